@@ -107,6 +107,16 @@ impl Failure {
         Self { code: "USAGE".into(), reason: "USAGE".into(), message, exit: exit::USAGE, ..failure }
     }
 
+    /// Converts the error of a stream that has begun. One without a reason is an error of a connection on its way.
+    pub(crate) fn from_stream(status: &tonic::Status) -> Self {
+        let mut failure = Self::from_status(status);
+        if failure.reason.is_empty() {
+            failure.message = format!("the connection was lost: {}", failure.message);
+            failure.remedy = "run the command again".to_owned();
+        }
+        failure
+    }
+
     /// An error with this exit code and reason.
     pub fn of(exit: u8, reason: &str, message: String, remedy: &str) -> Self {
         Self { reason: reason.into(), code: reason.into(), exit, ..Self::usage(message, remedy) }

@@ -1,11 +1,11 @@
 //! Commands that operators run in jobs of this host, their work on its volumes, and their forwarded connections.
 //!
-//! Each has a call of its own to the control node with the session, so that a slow operator holds up nothing else.
+//! Each has a connection of its own, so that a slow operator holds up nothing else. It also outlives the session, which
+//! gives up on a stalled link much earlier.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitStatus;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::network::RpcChannel;
@@ -15,11 +15,12 @@ use model::{Rejection, rejection::Code};
 use rustix::termios::{Winsize, tcsetwinsize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::timeout;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Status, Streaming};
 
+use crate::config::ForwardConfig;
 use crate::control::logs::{rejection_of, unknown_job};
 use crate::driver::guarded::command::start_command;
 use crate::driver::{CommandSpec, Driver, DriverError, JobCommand, LogStream};
@@ -32,42 +33,75 @@ const PART_BYTES: usize = 32 << 10;
 const PARTS_AHEAD: usize = 4;
 /// A program that a command left behind may keep its output open. Its output is read until it is silent for this long.
 const SILENCE: Duration = Duration::from_millis(300);
-/// Longest time for the last message to arrive.
-const FAREWELL: Duration = Duration::from_secs(30);
+/// Pause before another attempt to call the node.
+const CALL_PAUSE: Duration = Duration::from_secs(1);
 
 type Output = mpsc::Sender<v1::ExecOutput>;
 
-/// The commands in progress by id. They end with this value.
-#[derive(Default)]
+/// The commands in progress. They end with this value.
 pub(crate) struct CommandRunner {
-    tasks: JoinSet<()>,
-    by_id: BTreeMap<u64, AbortHandle>,
+    driver: Arc<dyn Driver>,
+    forwarder: Arc<PortForwarder>,
+    /// With their ids. A node may ask twice for one command, and gives it to the first call.
+    tasks: Mutex<Vec<(u64, JoinHandle<()>)>>,
 }
 
 impl CommandRunner {
+    pub(crate) fn new(driver: Arc<dyn Driver>, forward: ForwardConfig) -> Self {
+        Self { driver, forwarder: Arc::new(PortForwarder::new(forward)), tasks: Mutex::default() }
+    }
+
     /// Asks the node behind `calls` for the command `id`, and runs it.
-    pub(crate) fn start(
-        &mut self,
-        id: u64,
-        driver: Arc<dyn Driver>,
-        forwarder: Arc<PortForwarder>,
-        calls: RpcChannel,
-    ) {
-        while self.tasks.try_join_next().is_some() {}
-        self.by_id.retain(|_, task| !task.is_finished());
-        let task = self.tasks.spawn(async move {
+    pub(crate) fn start(&self, id: u64, calls: RpcChannel) {
+        let (driver, forwarder) = (self.driver.clone(), self.forwarder.clone());
+        let task = tokio::spawn(async move {
             if let Err(status) = Box::pin(run(&*driver, &forwarder, id, calls)).await {
                 tracing::info!(error = status.message(), "an exec command was interrupted");
             }
         });
-        self.by_id.insert(id, task);
+        let mut tasks = storage::lock(&self.tasks);
+        tasks.retain(|(_, task)| !task.is_finished());
+        tasks.push((id, task));
     }
 
     /// Kills a command whose operator has gone.
-    pub(crate) fn cancel(&mut self, id: u64) {
-        if let Some(task) = self.by_id.remove(&id) {
-            task.abort();
+    pub(crate) fn cancel(&self, id: u64) {
+        let tasks = storage::lock(&self.tasks);
+        tasks.iter().filter(|(own, _)| *own == id).for_each(|(_, task)| task.abort());
+    }
+
+    /// Kills all commands.
+    pub(crate) fn cancel_all(&self) {
+        storage::lock(&self.tasks).drain(..).for_each(|(_, task)| task.abort());
+    }
+}
+
+impl Drop for CommandRunner {
+    fn drop(&mut self) {
+        self.cancel_all();
+    }
+}
+
+/// Calls for a command for as long as a node waits. No command runs twice, because the node hands it out once.
+async fn call(id: u64, calls: RpcChannel) -> Result<(Output, Streaming<v1::ExecInput>), Status> {
+    let give_up_at = Instant::now() + api::limits::HOST_WAIT_MAX;
+    loop {
+        let (output, sent) = mpsc::channel(PARTS_AHEAD);
+        // Cannot fail: the queue is new.
+        drop(output.try_send(v1::ExecOutput { id, ..v1::ExecOutput::default() }));
+        let mut client = AgentsClient::new(calls.clone());
+        let status = match client.exec(ReceiverStream::new(sent)).await {
+            Ok(input) => return Ok((output, input.into_inner())),
+            Err(status) => status,
+        };
+        let is_final = matches!(
+            status.code(),
+            tonic::Code::NotFound | tonic::Code::PermissionDenied | tonic::Code::Unauthenticated
+        );
+        if is_final || Instant::now() >= give_up_at {
+            return Err(status);
         }
+        sleep(CALL_PAUSE).await;
     }
 }
 
@@ -77,15 +111,9 @@ async fn run(
     id: u64,
     calls: RpcChannel,
 ) -> Result<(), Status> {
-    let (output, sent) = mpsc::channel(PARTS_AHEAD);
-    // Cannot fail: the queue is new.
-    drop(output.try_send(v1::ExecOutput { id, ..v1::ExecOutput::default() }));
-    let mut input = AgentsClient::new(calls).exec(ReceiverStream::new(sent)).await?.into_inner();
+    let (output, mut input) = call(id, calls).await?;
     let gone = || Status::cancelled("the operator disconnected");
     let asked = input.message().await?.ok_or_else(gone)?;
-    // The reader of an archive or of a connection may be slow. The task is cancelled when it leaves.
-    let is_transfer = asked.volume_task.is_some() || asked.forward.is_some();
-    let farewell = if is_transfer { Duration::MAX } else { FAREWELL };
     let ended = match (&asked.volume_task, driver.volumes()) {
         _ if asked.forward.is_some() => {
             let target = asked.forward.clone().unwrap_or_default();
@@ -116,9 +144,9 @@ async fn run(
     };
     drop(output.send(last).await);
     drop(output);
-    // Dropping the answer now would reset the call, and with it what is still on its way.
-    let ended = async { while let Ok(Some(_)) = input.message().await {} };
-    drop(timeout(farewell, ended).await);
+    // Dropping the answer now would reset the call, and with it what is still on its way. The link or the reader may
+    // be slow, and the node ends the answer when the reader is done or gone.
+    while let Ok(Some(_)) = input.message().await {}
     Ok(())
 }
 
@@ -203,6 +231,8 @@ async fn serve(
         biased;
         status = ended => status,
         () = feed => return None,
+        // A command that reads nothing keeps `feed` from noticing a broken connection.
+        () = output.closed() => return None,
     };
     Some(status.map_or(-1, exit_code))
 }

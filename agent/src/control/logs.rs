@@ -1,32 +1,38 @@
 //! Sends job logs that control requested, from the guards' log files.
 //!
 //! Each log has a task that reads, sends and pauses. A slow link or reader holds up only this task,
-//! never the session. `lines` chooses the lines.
+//! never the session. `lines` chooses the lines, `delivery` takes them to the node, and `pacer` leaves room for the
+//! renewals of the lease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::log_search::{LineFilter, Mark};
 use api::reason::bad_field;
 use api::v1::{self, agent_message};
 use model::{Class, Clock, Rejection, Timestamp};
-use tokio::sync::{Semaphore, mpsc};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::config::LogSendConfig;
+use crate::control::logs::delivery::{LogDelivery, LogItem, LogRoute};
 use crate::control::logs::lines::search::{Search, Sieve};
 use crate::control::logs::lines::{DriverLog, LinePart, LineReader, LogSelection};
 use crate::control::logs::masked::StreamMasks;
+use crate::control::logs::pacer::LogPacer;
 use crate::control::session::message;
 use crate::driver::{Cause, Driver, DriverError, JobId, LogStream};
 use crate::host::naming;
 use crate::tasks::mask::Mask;
 
+mod delivery;
 mod lines;
 pub(crate) mod local;
 mod masked;
+mod pacer;
 mod tail;
 
 pub(crate) use tail::last_output;
@@ -36,45 +42,34 @@ type AgentMessages = mpsc::Sender<v1::AgentMessage>;
 /// Replaces an unknown time.
 pub(crate) const NO_TIME: &str = "-";
 
+/// Most bytes in one message. They take half a second at 128 kbit/s.
+const MESSAGE_BYTES: usize = 8 << 10;
+
 /// All logs that are being sent.
 pub(crate) struct LogSenders {
     config: LogSendConfig,
     driver: Arc<dyn Driver>,
     clock: Arc<dyn Clock>,
-    tasks: JoinSet<u64>,
+    /// Those of this session, by the id of their request.
     active: BTreeMap<u64, ActiveLog>,
+    /// Those of earlier sessions that a node may continue, the oldest first.
+    interrupted: Vec<ActiveLog>,
+    pacer: Arc<LogPacer>,
 }
 
-/// A log that is being sent.
+/// A log that is being sent. It ends with this value.
 struct ActiveLog {
-    task: AbortHandle,
-    window: Option<Arc<SendWindow>>,
+    task: JoinHandle<()>,
+    /// `LogTransfer.id`.
+    transfer: Option<u64>,
+    route: watch::Sender<Option<LogRoute>>,
+    /// Number of the last part that a node has.
+    confirmed: Arc<AtomicU64>,
 }
 
-/// Limits the parts sent ahead of the reader.
-struct SendWindow {
-    parts_max: usize,
-    parts: Semaphore,
-}
-
-impl SendWindow {
-    /// `None` if the control node does not set a limit.
-    fn of(asked: &v1::LogRequest) -> Option<Arc<Self>> {
-        let parts_max = usize::try_from(asked.parts_ahead).ok().filter(|parts| *parts > 0)?;
-        let parts_max = parts_max.min(Semaphore::MAX_PERMITS);
-        Some(Arc::new(Self { parts_max, parts: Semaphore::new(parts_max) }))
-    }
-
-    fn more(&self, parts: u32) {
-        let room = self.parts_max.saturating_sub(self.parts.available_permits());
-        self.parts.add_permits(room.min(usize::try_from(parts).unwrap_or(usize::MAX)));
-    }
-
-    async fn take(&self) {
-        // This semaphore is never closed.
-        if let Ok(part) = self.parts.acquire().await {
-            part.forget();
-        }
+impl Drop for ActiveLog {
+    fn drop(&mut self) {
+        self.task.abort();
     }
 }
 
@@ -84,7 +79,8 @@ impl LogSenders {
         driver: Arc<dyn Driver>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        Self { config, driver, clock, tasks: JoinSet::new(), active: BTreeMap::new() }
+        let (active, interrupted, pacer) = Default::default();
+        Self { config, driver, clock, active, interrupted, pacer }
     }
 
     /// Starts to send a log. `mask_of` gives the mask for the attempt of a task, if its secrets are known.
@@ -94,8 +90,15 @@ impl LogSenders {
         out: AgentMessages,
         mask_of: impl FnOnce(&JobId) -> Option<Mask>,
     ) {
-        self.remove_finished();
-        let id = asked.id;
+        self.active.retain(|_, log| !log.task.is_finished());
+        let (id, route) = (asked.id, LogRoute::new(&asked, out.clone(), &self.pacer));
+        if let Some(transfer) = asked.transfer {
+            let found = self.interrupted.iter().position(|log| log.transfer == Some(transfer.id));
+            let log = found.map(|at| self.interrupted.remove(at));
+            if transfer.parts > 0 {
+                return self.resume(log, transfer.parts, (id, &out), route);
+            }
+        }
         let rejection = if self.active.len() >= self.config.logs_max {
             Some(rejection(Class::ResourceExhausted, "OVERLOADED", "too many log streams are open"))
         } else {
@@ -117,55 +120,77 @@ impl LogSenders {
         if matches!(mask, Some(None)) {
             return end(&out, id, Some(&api::reason::cannot_mask()));
         }
-        let window = SendWindow::of(&asked);
-        let sender = LogSender {
-            config: self.config,
-            driver: self.driver.clone(),
-            clock: self.clock.clone(),
-            job,
-            out,
-            asked,
-            window: window.clone(),
-        };
-        let task = self.tasks.spawn(async move {
+        let transfer = asked.transfer.map(|transfer| transfer.id);
+        let ((out, items), confirmed) = (mpsc::channel(1), Arc::<AtomicU64>::default());
+        let (driver, clock) = (self.driver.clone(), self.clock.clone());
+        let sender = LogSender { config: self.config, driver, clock, job, out, asked };
+        let read = async move {
             let ended = sender.send(StreamMasks::by(mask.flatten())).await;
-            let over = agent_message::Message::LogEnd(v1::LogEnd {
-                id,
-                rejection: ended.err().as_ref().map(api::convert::rejection::to_proto),
-            });
-            // If the session has ended, no one needs this message.
-            drop(sender.out.send(message(over)).await);
-            id
+            let rejection = ended.err().as_ref().map(api::convert::rejection::to_proto);
+            // This fails only if no one needs the message.
+            drop(sender.out.send(LogItem::End(v1::LogEnd { id, rejection })).await);
+            drop(sender);
+            std::future::pending::<()>().await;
+        };
+        let (route, routes) = watch::channel(Some(route));
+        let deliver = LogDelivery::new(items, confirmed.clone()).run(routes);
+        let task = tokio::spawn(async move {
+            futures::future::select(Box::pin(deliver), Box::pin(read)).await;
         });
-        self.active.insert(id, ActiveLog { task, window });
+        self.active.insert(id, ActiveLog { task, transfer, route, confirmed });
+    }
+
+    /// Continues a log for a reader that has so many parts.
+    fn resume(
+        &mut self,
+        log: Option<ActiveLog>,
+        parts: u64,
+        (id, out): (u64, &AgentMessages),
+        route: LogRoute,
+    ) {
+        // A node may have confirmed parts that it could not pass on any more.
+        let has_rest = |log: &ActiveLog| log.confirmed.fetch_max(parts, Ordering::Relaxed) <= parts;
+        if let Some(log) = log.filter(has_rest)
+            && log.route.send(Some(route)).is_ok()
+        {
+            self.active.insert(id, log);
+            return;
+        }
+        let text = "the log was interrupted, and its host cannot continue it";
+        end(out, id, Some(&rejection(Class::Aborted, "STOPPED", text)));
     }
 
     /// The reader has processed more parts.
-    pub(crate) fn more(&mut self, more: &v1::LogMore) {
-        if let Some(ActiveLog { window: Some(window), .. }) = self.active.get(&more.id) {
-            window.more(more.parts);
+    pub(crate) fn more(&self, more: &v1::LogMore) {
+        if let Some(log) = self.active.get(&more.id)
+            && let Some(route) = &*log.route.borrow()
+        {
+            route.allow(more.parts);
         }
     }
 
-    /// Stops sending a log, because its reader has gone.
+    /// A part has reached the node.
+    pub(crate) fn confirm(&self, receipt: &v1::LogReceipt) {
+        if let Some(log) = self.active.get(&receipt.id) {
+            log.confirmed.store(receipt.number, Ordering::Relaxed);
+        }
+        self.pacer.confirm();
+    }
+
+    /// Stops sending a log, because its reader has gone or has all of it.
     pub(crate) fn cancel(&mut self, id: u64) {
-        if let Some(log) = self.active.remove(&id) {
-            log.task.abort();
-        }
+        self.active.remove(&id);
     }
 
-    /// Stops all logs, because the session has ended.
-    pub(crate) fn clear(&mut self) {
-        self.tasks.abort_all();
-        self.active.clear();
-    }
-
-    fn remove_finished(&mut self) {
-        while let Some(ended) = self.tasks.try_join_next() {
-            if let Ok(id) = ended {
-                self.active.remove(&id);
-            }
-        }
+    /// Interrupts all logs, because the session has ended.
+    pub(crate) fn interrupt(&mut self) {
+        self.pacer = Arc::default();
+        let logs = std::mem::take(&mut self.active).into_values();
+        let may_continue = |log: &ActiveLog| log.transfer.is_some() && log.route.send(None).is_ok();
+        self.interrupted.extend(logs.filter(may_continue));
+        self.interrupted.retain(|log| !log.task.is_finished());
+        let excess = self.interrupted.len().saturating_sub(self.config.logs_max);
+        self.interrupted.drain(..excess);
     }
 }
 
@@ -196,9 +221,8 @@ struct LogSender {
     driver: Arc<dyn Driver>,
     clock: Arc<dyn Clock>,
     job: JobId,
-    out: AgentMessages,
+    out: mpsc::Sender<LogItem>,
     asked: v1::LogRequest,
-    window: Option<Arc<SendWindow>>,
 }
 
 /// Lines of one stream that are sent together.
@@ -258,7 +282,7 @@ impl LogSender {
                 // An empty part says that the stored output is complete.
                 is_live = true;
                 self.pass(&mut part).await?;
-                self.pass_data(&part, Vec::new()).await?;
+                self.pass_data(&part, &[]).await?;
             }
             match lines.next(&log).await {
                 Ok(Some(piece)) => {
@@ -280,12 +304,13 @@ impl LogSender {
                     }
                     sleep(Duration::from_millis(self.config.follow_every_ms)).await;
                 }
-                Ok(None) if (is_whole || self.wants_all_matches()) && lines.has_lost() => {
+                // The reader would take a log with a gap for a complete one.
+                Ok(None) if (is_whole || !self.asked.follow) && lines.has_lost() => {
                     self.pass(&mut part).await?;
                     return Err(rejection(
                         Class::Aborted,
                         "FAULT",
-                        "a part of the log was deleted",
+                        "a part of the log was deleted before it could be sent",
                     ));
                 }
                 Ok(None) => {
@@ -295,7 +320,7 @@ impl LogSender {
                     return self.pass(&mut part).await;
                 }
                 // The job was removed from this host, and its log with it.
-                Err(error) if error.cause() == Cause::Unknown && !is_whole => {
+                Err(error) if error.cause() == Cause::Unknown && self.asked.follow && !is_whole => {
                     return self.pass(&mut part).await;
                 }
                 Err(error) => return Err(rejection_of(&error)),
@@ -310,11 +335,6 @@ impl LogSender {
         let marks = self.asked.search.as_ref().is_some_and(|search| search.marks);
         part.push(piece, self.asked.timestamps, marks);
         Ok(())
-    }
-
-    /// The reader, such as a download, would take a result with a gap for a complete one.
-    fn wants_all_matches(&self) -> bool {
-        self.asked.search.as_ref().is_some_and(|search| search.newest.is_none())
     }
 
     fn search(&self) -> Result<Search, Rejection> {
@@ -357,7 +377,9 @@ impl LogSender {
             return Ok(());
         }
         part.sent_bytes += data.len();
-        self.pass_data(part, data).await?;
+        for data in data.chunks(MESSAGE_BYTES) {
+            self.pass_data(part, data).await?;
+        }
         if part.sent_bytes >= self.config.part_bytes {
             part.sent_bytes = 0;
             sleep(Duration::from_millis(self.config.pause_ms)).await;
@@ -365,17 +387,14 @@ impl LogSender {
         Ok(())
     }
 
-    async fn pass_data(&self, part: &Part, data: Vec<u8>) -> Result<(), Rejection> {
-        if let Some(window) = &self.window {
-            window.take().await;
-        }
+    async fn pass_data(&self, part: &Part, data: &[u8]) -> Result<(), Rejection> {
         let part = v1::LogPart {
-            id: self.asked.id,
             stream: part.stream.into(),
-            data: data.into(),
+            data: data.to_vec().into(),
             time: api::convert::time_to_proto(self.clock.now()),
+            ..v1::LogPart::default()
         };
-        let sent = self.out.send(message(agent_message::Message::LogPart(part))).await;
+        let sent = self.out.send(LogItem::Part(part)).await;
         sent.map_err(|_| rejection(Class::Aborted, "STOPPED", "the session has ended"))
     }
 }

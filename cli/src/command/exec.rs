@@ -109,7 +109,9 @@ async fn connect(
     session: &Session,
     first: v1::ExecInput,
 ) -> Result<(mpsc::Sender<v1::ExecInput>, Streaming<v1::ExecOutput>), Failure> {
-    let send = async |channel, timeout| {
+    let send = async |shared, timeout| {
+        // The shared connection gives up on a stalled link early, so that other calls turn to the next node.
+        let channel = session.client.own_channel().unwrap_or(shared);
         let (input, messages) = mpsc::channel(PARTS_AHEAD);
         // Cannot fail: the queue is new.
         drop(input.try_send(first.clone()));
@@ -127,7 +129,7 @@ async fn print_output(
 ) -> Result<ExitCode, Failure> {
     loop {
         let message =
-            messages.next().await.transpose().map_err(|status| Failure::from_status(&status))?;
+            messages.next().await.transpose().map_err(|status| Failure::from_stream(&status))?;
         let Some(message) = message else {
             let remedy = "see `muster get jobs`: the job may have ended";
             let broke = "the connection to the command was lost".to_owned();

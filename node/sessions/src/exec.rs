@@ -1,30 +1,33 @@
 //! Connects an operator with a command in a job, or with a forwarded port.
 //!
 //! The agent hears of the command in its session and calls back, once for each command. Then the node passes messages
-//! from one call to the other. Neither waits for the session, which has the leases.
+//! from one call to the other. Neither waits for the session, which has the leases, and neither ends with it.
 
 use super::{Sessions, logs::SessionCommand};
-use api::{BoxStream, v1};
+use api::{BoxStream, limits::HOST_WAIT_MAX, v1};
 use consensus::Ledger;
-use futures::{StreamExt, future};
+use futures::{StreamExt, TryStreamExt, future, stream};
 use model::{HostState, State};
 use node_core::{limits::PoolShare, rows::HostKey};
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, sync::Mutex, time::Duration};
 use storage::lock;
 use tokio::{
     sync::{mpsc, oneshot},
-    time::timeout,
+    time::{sleep, timeout},
 };
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 /// An operator's messages to a command. The first one names it.
 pub type ExecInputs = BoxStream<'static, Result<v1::ExecInput, Status>>;
+
+/// The messages of a command.
+pub(crate) type ExecOutputs = BoxStream<'static, Result<v1::ExecOutput, Status>>;
 
 /// A command whose agent has not called yet.
 struct Waiting {
     host: HostKey,
     input: ExecInputs,
-    answer: oneshot::Sender<Streaming<v1::ExecOutput>>,
+    answer: oneshot::Sender<Result<ExecOutputs, Status>>,
 }
 
 /// The commands whose agents have not called yet, by id.
@@ -48,7 +51,6 @@ struct EndExec {
     sessions: Sessions,
     host: HostKey,
     id: u64,
-    commands: mpsc::Sender<SessionCommand>,
     _slot: PoolShare,
 }
 
@@ -56,7 +58,9 @@ impl Drop for EndExec {
     fn drop(&mut self) {
         drop(self.sessions.inner.execs.take(self.id, &self.host));
         // If this fails, the command ends with its call.
-        drop(self.commands.try_send(SessionCommand::EndExec(self.id)));
+        if let Some(commands) = self.sessions.commands_of(&self.host) {
+            drop(commands.try_send(SessionCommand::EndExec(self.id)));
+        }
     }
 }
 
@@ -64,73 +68,90 @@ impl Sessions {
     /// Runs a command on a host with a session on this node. Returns its output.
     ///
     /// # Errors
-    /// As [`Sessions::read_logs`]; UNAVAILABLE `HOST_NOT_CONNECTED` too if the agent does not call back in time.
-    pub async fn exec(
-        &self,
-        host: &HostKey,
-        input: ExecInputs,
-    ) -> Result<BoxStream<'static, Result<v1::ExecOutput, Status>>, Status> {
-        self.call_back(host, self.request_to(host)?, input).await
+    /// As [`Sessions::read_logs`]; the output has `HOST_NOT_CONNECTED` if the agent does not call back in time.
+    pub fn exec(&self, host: &HostKey, input: ExecInputs) -> Result<ExecOutputs, Status> {
+        Ok(self.call_back(host, self.request_to(host)?, input))
     }
 
     /// Like [`Sessions::exec`], for a forwarded connection. A browser opens many, so they have slots of their own.
-    pub async fn forward(
-        &self,
-        host: &HostKey,
-        input: ExecInputs,
-    ) -> Result<BoxStream<'static, Result<v1::ExecOutput, Status>>, Status> {
-        self.call_back(host, self.request_in(&self.inner.forward_slots, host)?, input).await
+    pub fn forward(&self, host: &HostKey, input: ExecInputs) -> Result<ExecOutputs, Status> {
+        Ok(self.call_back(host, self.request_in(&self.inner.forward_slots, host)?, input))
     }
 
-    /// A slot for a forwarded connection that this node relays to another.
+    /// A slot for a stream that has a connection of its own between this node and another.
     pub fn forward_slot(&self, tenant: &model::Name) -> Result<PoolShare, Status> {
         self.inner.forward_slots.one_for(tenant)
     }
 
-    async fn call_back(
+    /// The wait for the agent is a part of the output, so that it does not count towards the deadline of a call.
+    fn call_back(
         &self,
         host: &HostKey,
         (commands, slot, id): (mpsc::Sender<SessionCommand>, PoolShare, u64),
         input: ExecInputs,
-    ) -> Result<BoxStream<'static, Result<v1::ExecOutput, Status>>, Status> {
+    ) -> ExecOutputs {
         let (answer, answered) = oneshot::channel();
         self.inner.execs.add(id, Waiting { host: host.clone(), input, answer });
         let (sessions, host) = (self.clone(), host.clone());
-        let end = EndExec { sessions, host, id, commands: commands.clone(), _slot: slot };
-        let asked = async {
-            commands.send(SessionCommand::Exec(id)).await.ok()?;
-            answered.await.ok()
+        let end = EndExec { sessions: sessions.clone(), host: host.clone(), id, _slot: slot };
+        let output = async move {
+            let answer = tokio::select! {
+                biased;
+                answer = timeout(HOST_WAIT_MAX, answered) => answer.ok().and_then(Result::ok),
+                never = sessions.ask_to_call(&host, id, commands) => match never {},
+            };
+            answer.unwrap_or_else(|| Err(api::status::host_not_connected()))
         };
-        let limit = Duration::from_millis(self.config().hello_ms);
-        let output = timeout(limit, asked).await.ok().flatten();
-        let output = output.ok_or_else(api::status::host_not_connected)?;
-        Ok(Box::pin(output.map(move |message| {
+        Box::pin(stream::once(output).try_flatten().map(move |message| {
             let _end = &end;
             let message = message?;
             match message.rejection.clone().map(api::convert::rejection::from_proto) {
                 Some(Ok(rejection) | Err(rejection)) => Err(api::status::rejected(&rejection)),
                 None => Ok(message),
             }
-        })))
+        }))
     }
 
-    /// The messages for a command, in exchange for its output. The output begins with the command's id.
-    ///
-    /// # Errors
-    /// NOT_FOUND when no operator waits for this command of the host.
-    pub(crate) async fn answer_exec(
+    /// Asks in each session of the host, because a request may be lost with its session. Only one call gets the command.
+    async fn ask_to_call(
         &self,
         host: &HostKey,
-        mut output: Streaming<v1::ExecOutput>,
+        id: u64,
+        mut commands: mpsc::Sender<SessionCommand>,
+    ) -> Infallible {
+        loop {
+            if commands.send(SessionCommand::Exec(id)).await.is_ok() {
+                commands.closed().await;
+            }
+            sleep(Duration::from_millis(self.config().sweep_ms.max(1))).await;
+            commands = self.commands_of(host).unwrap_or(commands);
+        }
+    }
+
+    /// The messages for a host's command, in exchange for its output.
+    ///
+    /// # Errors
+    /// NOT_FOUND when no operator waits for this command of the host. `OVERLOADED` when the output `is_relayed` by
+    /// another node, and this one has no slot for that connection.
+    pub fn answer_exec(
+        &self,
+        (host, id): (&HostKey, u64),
+        output: ExecOutputs,
+        is_relayed: bool,
     ) -> Result<ExecInputs, Status> {
-        let limit = Duration::from_millis(self.config().hello_ms);
-        let first = timeout(limit, output.message()).await;
-        let first =
-            first.map_err(|_| Status::deadline_exceeded("timed out waiting for the id"))??;
-        let waiting = first.and_then(|first| self.inner.execs.take(first.id, host));
         let gone = || Status::not_found("no operator is waiting for this command");
-        let Waiting { input, answer, .. } = waiting.ok_or_else(gone)?;
-        answer.send(output).map_err(|_| gone())?;
+        let Waiting { input, answer, .. } = self.inner.execs.take(id, host).ok_or_else(gone)?;
+        let slot = match is_relayed.then(|| self.forward_slot(&host.0)).transpose() {
+            Ok(slot) => slot,
+            Err(full) => {
+                drop(answer.send(Err(full.clone())));
+                return Err(full);
+            }
+        };
+        let output = output.inspect(move |_| {
+            let _slot = &slot;
+        });
+        answer.send(Ok(output.boxed())).map_err(|_| gone())?;
         // A host that is in other hands need not end its call with its session.
         let (ledger, host) = (self.context().ledger.clone(), host.clone());
         Ok(Box::pin(input.take_while(move |_| {

@@ -5,7 +5,8 @@
 //! holds their session, and `admission` paces what all of them propose. `quorum` lets this node grant leases (`renewal`).
 //! Leases are kept in memory only, by the rules of `model::LeaseTimes`; the
 //! log records only when a host connects and when it is lost. `logs` transfers job output from a
-//! session to its reader, `exec` connects operators with their commands in jobs.
+//! session to its reader, `exec` connects operators with their commands in jobs. `relay` passes on the
+//! calls of agents that belong to another node.
 
 #![expect(missing_docs, reason = "items are public only for the other layers of the node")]
 
@@ -18,6 +19,7 @@ mod notifier;
 mod object_use;
 mod quorum;
 mod reaper;
+mod relay;
 mod renewal;
 mod route_tables;
 pub mod service;
@@ -105,6 +107,8 @@ struct Inner {
     forward_slots: Arc<node_core::limits::FairPool>,
     admission: admission::SessionLimiter,
     log_ids: AtomicU64,
+    /// Calls of agents that another node has not accepted yet, by that node: one that hangs holds up no other.
+    relays_opening: Mutex<BTreeMap<model::NodeId, Arc<Semaphore>>>,
     usage_calls: usage::UsageCalls,
     copies: duplicate_agents::DuplicateAgents,
     execs: exec::ExecCalls,
@@ -134,6 +138,7 @@ impl Sessions {
             forward_slots: node_core::limits::FairPool::new(forwards_max),
             admission: admission::SessionLimiter::new(),
             log_ids: AtomicU64::new(1),
+            relays_opening: Mutex::default(),
             usage_calls: usage::UsageCalls::new(),
             copies: duplicate_agents::DuplicateAgents::default(),
             execs: exec::ExecCalls::default(),
@@ -302,10 +307,19 @@ impl Sessions {
         slots: &Arc<node_core::limits::FairPool>,
         host: &HostKey,
     ) -> Result<(mpsc::Sender<SessionCommand>, node_core::limits::PoolShare, u64), Status> {
-        let commands = self.entries().get(host).and_then(|entry| entry.commands.clone());
         let disconnected = || api::status::host_disconnected(self.lost_after());
-        let commands = commands.ok_or_else(disconnected)?;
-        let slot = slots.one_for(&host.0)?;
-        Ok((commands, slot, self.inner.log_ids.fetch_add(1, Ordering::Relaxed)))
+        let commands = self.commands_of(host).ok_or_else(disconnected)?;
+        Ok((commands, slots.one_for(&host.0)?, self.request_id()))
+    }
+
+    /// The queue of a host's session, while its agent is connected.
+    fn commands_of(&self, host: &HostKey) -> Option<mpsc::Sender<SessionCommand>> {
+        self.entries().get(host)?.commands.clone()
+    }
+
+    /// An id for a request to an agent. It differs from those of other nodes, because requests outlive sessions.
+    pub fn request_id(&self) -> u64 {
+        let number = self.inner.log_ids.fetch_add(1, Ordering::Relaxed);
+        relay::request_id(self.context().node_id, number)
     }
 }

@@ -37,14 +37,25 @@ pub(crate) enum SessionCommand {
 /// The session's end of the queue.
 pub(crate) struct LogReader {
     chunks: mpsc::Sender<Chunk>,
-    /// The slot reserved for the final error.
-    end_slot: mpsc::OwnedPermit<Chunk>,
+    /// The slot reserved for the final error; `None` after the end.
+    end_slot: Option<mpsc::OwnedPermit<Chunk>>,
+    /// Whether the agent keeps the log until it is cancelled.
+    is_transfer: bool,
 }
 
 impl LogReader {
-    fn end(self, why: Option<Status>) {
-        if let Some(why) = why {
-            self.end_slot.send(Err(why));
+    fn end(mut self, why: Option<Status>) {
+        if let (Some(slot), Some(why)) = (self.end_slot.take(), why) {
+            slot.send(Err(why));
+        }
+    }
+}
+
+/// A log that is dropped with its session, or with a request that the session never took, must not look complete.
+impl Drop for LogReader {
+    fn drop(&mut self) {
+        if let Some(slot) = self.end_slot.take() {
+            slot.send(Err(api::status::host_not_connected()));
         }
     }
 }
@@ -86,8 +97,10 @@ impl LogStream {
             former,
             masked: asked.masked,
             search: asked.search.clone().map(Box::new),
+            transfer: asked.transfer,
         };
-        let reader = LogReader { chunks: sender, end_slot };
+        let is_transfer = asked.transfer.is_some();
+        let reader = LogReader { chunks: sender, end_slot: Some(end_slot), is_transfer };
         let begun = commands.send(SessionCommand::Start(Box::new(request), reader)).await;
         begun.map_err(|_| api::status::host_not_connected())?;
         let step = parts_ahead.div_ceil(2);
@@ -146,7 +159,8 @@ impl LogReaders {
     /// Passes a part to its reader. False if there is no reader any more and the agent must stop.
     pub(crate) fn pass(&mut self, part: v1::LogPart) -> bool {
         let Some(reader) = self.0.get(&part.id) else { return true };
-        let chunk = v1::LogsChunk { stream: part.stream, data: part.data, time: part.time };
+        let v1::LogPart { stream, data, time, number, .. } = part;
+        let chunk = v1::LogsChunk { stream, data, time, number };
         match reader.chunks.try_send(Ok(chunk)) {
             Ok(()) => true,
             Err(mpsc::error::TrySendError::Closed(_)) => {
@@ -163,19 +177,19 @@ impl LogReaders {
         }
     }
 
-    /// Ends a log.
-    pub(crate) fn end(&mut self, end: v1::LogEnd) {
-        let Some(reader) = self.0.remove(&end.id) else { return };
+    /// Ends a log. True if the agent has to hear that its end has arrived.
+    pub(crate) fn end(&mut self, end: v1::LogEnd) -> bool {
+        let Some(reader) = self.0.remove(&end.id) else { return false };
+        let is_transfer = reader.is_transfer;
         reader.end(end.rejection.map(|found| match api::convert::rejection::from_proto(found) {
             Ok(rejection) | Err(rejection) => api::status::rejected(&rejection),
         }));
+        is_transfer
     }
 
     /// Ends all logs with the session.
     pub(crate) fn end_all(&mut self) {
-        for (_, reader) in std::mem::take(&mut self.0) {
-            reader.end(Some(api::status::host_not_connected()));
-        }
+        self.0.clear();
     }
 }
 
@@ -183,6 +197,16 @@ impl LogReaders {
 mod tests {
     use super::*;
     use futures::StreamExt;
+
+    #[tokio::test]
+    async fn request_that_no_session_takes_is_no_empty_log() {
+        let slot = node_core::limits::FairPool::new(1).open(None);
+        let (commands, asked) = mpsc::channel(1);
+        let request = v1::ReadLogsRequest::default();
+        let mut stream = LogStream::begin(7, (&request, false), commands, (slot, 4)).await.unwrap();
+        drop(asked);
+        assert_eq!(stream.next().await.unwrap().unwrap_err().code(), tonic::Code::Unavailable);
+    }
 
     /// Simulates an agent that sends as many parts as permitted.
     #[tokio::test]

@@ -39,8 +39,7 @@ impl Service for Agents {
         let (Caller::Agent { tenant, host }, Some(key)) = (call.caller, call.key) else {
             return Err(Status::internal("the caller is not an agent"));
         };
-        let v1::RenewLeaseRequest { session, incarnation } = call.request;
-        let ttl_ms = self.0.renew(&(tenant, host), session, &(key, incarnation))?;
+        let ttl_ms = self.0.route_renewal(((tenant, host), key), call.request).await?;
         Ok(Response::new(v1::RenewLeaseResponse { ttl_ms }))
     }
 
@@ -52,7 +51,7 @@ impl Service for Agents {
         let Caller::Agent { tenant, host } = call.caller else {
             return Err(Status::internal("the caller is not an agent"));
         };
-        Ok(Response::new(self.0.answer_exec(&(tenant, host), call.request).await?))
+        Ok(Response::new(self.0.route_exec((tenant, host), call.request).await?))
     }
 }
 

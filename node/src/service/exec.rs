@@ -122,7 +122,7 @@ pub(super) async fn run_on(
     input: ExecInputs,
 ) -> Result<Output, Status> {
     if node == sessions.context().node_id {
-        sessions.exec(host, input).await
+        sessions.exec(host, input)
     } else {
         relay(sessions.context().peers.channel(node)?, input).await
     }

@@ -3,6 +3,7 @@
 mod failures;
 mod last_lines;
 mod lines;
+mod resume;
 
 use api::{
     BoxStream,
@@ -106,7 +107,7 @@ impl Logs {
                 .read(|state| former_host(state, &key, asked.host.as_deref()))
                 .ok_or(status)?,
         };
-        open_on(&self.0, host, node, asked).await
+        resume::open(&self.0, host, node, asked).await
     }
 }
 

@@ -4,10 +4,10 @@ use api::{
     BoxStream,
     v1::{self, peer_relay_server::PeerRelay as Service},
 };
-use futures::{StreamExt, future, stream};
-use model::Name;
+use futures::{StreamExt, TryStreamExt, future, stream};
+use model::{Digest, Name};
 use node_core::{grpc_status::rejected, rows::name_in};
-use node_sessions::Sessions;
+use node_sessions::{ExecInputs, Sessions};
 use tonic::{Request, Response, Status, Streaming};
 
 /// The service.
@@ -17,6 +17,7 @@ pub(crate) struct PeerRelay(pub(crate) Sessions);
 impl Service for PeerRelay {
     type ReadLogsStream = BoxStream<'static, Result<v1::LogsChunk, Status>>;
     type ExecStream = BoxStream<'static, Result<v1::ExecOutput, Status>>;
+    type AnswerExecStream = ExecInputs;
 
     async fn list_usage(
         &self,
@@ -81,8 +82,33 @@ impl Service for PeerRelay {
         let is_forward = first.forward.is_some();
         let input = stream::once(future::ready(Ok(first))).chain(input).boxed();
         if is_forward {
-            return self.0.forward(&host, input).await.map(Response::new);
+            return self.0.forward(&host, input).map(Response::new);
         }
-        self.0.exec(&host, input).await.map(Response::new)
+        self.0.exec(&host, input).map(Response::new)
+    }
+
+    async fn answer_exec(
+        &self,
+        request: Request<Streaming<v1::PeerExecOutput>>,
+    ) -> Result<Response<Self::AnswerExecStream>, Status> {
+        let mut messages = self.0.context().granted(request)?.request;
+        let first = messages.message().await?.unwrap_or_default();
+        let host = (name_in("tenant", &first.tenant)?, name_in("host", &first.host)?);
+        let id = first.output.unwrap_or_default().id;
+        let output = messages.map_ok(|message| message.output.unwrap_or_default());
+        self.0.answer_exec((&host, id), output.boxed(), true).map(Response::new)
+    }
+
+    async fn renew_lease(
+        &self,
+        request: Request<v1::PeerRenewRequest>,
+    ) -> Result<Response<v1::RenewLeaseResponse>, Status> {
+        let asked = self.0.context().granted(request)?.request;
+        let host = (name_in("tenant", &asked.tenant)?, name_in("host", &asked.host)?);
+        let key = <[u8; 32]>::try_from(&asked.agent_key[..]).map(Digest);
+        let key = key.map_err(|_| Status::invalid_argument("agent_key must have 32 bytes"))?;
+        let v1::RenewLeaseRequest { session, incarnation } = asked.request.unwrap_or_default();
+        let ttl_ms = self.0.renew(&host, session, &(key, incarnation))?;
+        Ok(Response::new(v1::RenewLeaseResponse { ttl_ms }))
     }
 }

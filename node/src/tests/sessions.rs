@@ -13,6 +13,7 @@ mod logs;
 mod metered;
 mod overload;
 mod raw_session;
+mod relay;
 mod renewal;
 mod routes;
 mod usage;
@@ -362,6 +363,7 @@ async fn changed_orders_are_sent_and_stale_reports_are_rejected() {
         restarts: 0,
         data_left_behind: false,
         still_ready: false.into(),
+        download: None.into(),
         completed: false.into(),
         error: None,
     };

@@ -13,15 +13,24 @@ use super::{
     selection::{JobCopy, JobSelection},
     source::{LastLine, LogSource},
 };
-use crate::{command::Session, failure::Failure, render::say};
-use api::{BoxFuture, log_search::ChunkFilter, rpc, v1};
+use crate::{
+    client::TRY_TIMEOUT, command::Session, failure::Failure, render::say, retry::CallKind,
+};
+use api::{
+    BoxFuture,
+    log_search::ChunkFilter,
+    rpc::{self, Method},
+    v1,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::poll_fn,
+    sync::Mutex,
     task::Poll,
     time::Duration,
 };
 use tokio::time::{Instant, timeout_at};
+use tonic::transport::Channel;
 
 /// Most copies that are read at once. A control node and an agent send 64 logs each.
 const COPIES_MAX: usize = 32;
@@ -47,6 +56,8 @@ pub(super) struct LogMerger<'a> {
     search: Option<Search>,
     output: LogOutput,
     sources: Vec<LogSource>,
+    /// By the address of their node.
+    channels: Mutex<BTreeMap<String, Option<Channel>>>,
     began: Instant,
     /// Whether the first copies have been opened.
     has_begun: bool,
@@ -75,6 +86,7 @@ impl<'a> LogMerger<'a> {
             search,
             output: LogOutput::new(arguments.timestamps, arguments.tail),
             sources: Vec::new(),
+            channels: Mutex::default(),
             began: Instant::now(),
             has_begun: false,
             jobs: BTreeSet::new(),
@@ -108,7 +120,12 @@ impl<'a> LogMerger<'a> {
             }
         }
         self.report_failures();
-        if follow { self.follow().await } else { Ok(()) }
+        if follow {
+            return self.follow().await;
+        }
+        // A part of a log must not pass for all of it.
+        let cut_off = self.failures.iter().find(|(copy, _)| self.last_lines.contains_key(copy));
+        cut_off.map_or(Ok(()), |(_, failure)| Err(failure.clone()))
     }
 
     /// Starts to read copies that are not being read yet.
@@ -140,7 +157,7 @@ impl<'a> LogMerger<'a> {
     async fn open(&self, copy: JobCopy) -> Result<LogSource, Failure> {
         let last = self.last_lines.get(&copy).cloned();
         let since = match (&last, self.arguments.since.and_then(Moment::ago)) {
-            (Some(last), _) => Some(last.at.elapsed() + MARGIN),
+            (Some(last), _) => Some(last.age() + MARGIN),
             (None, since) if !self.has_begun => since,
             // The newest lines have been printed. Only later ones follow.
             (None, _) if self.arguments.tail.is_some() => Some(self.began.elapsed() + MARGIN),
@@ -162,12 +179,27 @@ impl<'a> LogMerger<'a> {
             host: copy.host.clone(),
             since_ms: since.map(crate::parse::ms),
             masked: false,
+            transfer: None,
             search: self.search.as_ref().map(|search| search.request(tail)),
         };
-        let call = self.session.client.call(rpc::logs::Read, request);
-        let chunks = call.await?;
+        let client = &self.session.client;
+        let send = |shared, limit| {
+            let channel = self.patient_channel().unwrap_or(shared);
+            rpc::logs::Read.send(channel, request.clone(), Some(limit))
+        };
+        let chunks = client.retry(CallKind::Read, Some(TRY_TIMEOUT), client.timeout, send).await?;
         let filter = self.search.as_ref().map(|search| ChunkFilter::new(&search.filter));
         Ok(LogSource::new(copy, chunks, last, filter))
+    }
+
+    /// A connection to the current node that survives a stall. A follower turns to another node instead.
+    fn patient_channel(&self) -> Option<Channel> {
+        if self.arguments.follow {
+            return None;
+        }
+        let (client, mut channels) = (&self.session.client, storage::lock(&self.channels));
+        let known = channels.entry(client.server().0.to_owned());
+        known.or_insert_with(|| client.own_channel()).clone()
     }
 
     /// Prints the stored lines of all copies.

@@ -2,7 +2,7 @@
 
 use super::selection::JobCopy;
 use crate::failure::{Failure, exit};
-use api::{log_search::ChunkFilter, v1};
+use api::{limits::HOST_WAIT_MAX, log_search::ChunkFilter, v1};
 use std::{
     collections::VecDeque,
     future::Future,
@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 use tokio::time::{Instant, timeout};
-use tonic::{Status, Streaming};
+use tonic::Streaming;
 
 /// A line, or a part of a long or unfinished one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,20 @@ pub(super) struct LastLine {
     /// Number of lines with this time.
     lines: usize,
     /// When it arrived.
-    pub(super) at: Instant,
+    at: Instant,
+    /// When the host read it, by its own clock, in s since 1970.
+    read_at: Option<i64>,
+}
+
+impl LastLine {
+    /// The time since it was written. A stored line may be days old when it arrives.
+    pub(super) fn age(&self) -> Duration {
+        let written_at = self.time.parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_second);
+        let stored =
+            self.read_at.zip(written_at).map(|(read, written)| read.saturating_sub(written));
+        let stored = stored.and_then(|seconds| u32::try_from(seconds).ok()).unwrap_or(0);
+        self.at.elapsed() + Duration::from_secs(stored.into())
+    }
 }
 
 /// The current line of stdout or stderr.
@@ -56,7 +69,7 @@ pub(super) struct LineSplitter {
 
 impl LineSplitter {
     pub(super) fn new(last: Option<LastLine>) -> Self {
-        let none = LastLine { time: String::new(), lines: 0, at: Instant::now() };
+        let none = LastLine { time: String::new(), lines: 0, at: Instant::now(), read_at: None };
         let last = last.unwrap_or(none);
         let (old_before, old_lines) = (last.time.clone(), last.lines);
         Self { lines: <_>::default(), last, old_before, old_lines, pieces: VecDeque::new() }
@@ -64,7 +77,7 @@ impl LineSplitter {
 
     /// Takes a chunk in which every line begins with its time.
     fn take(&mut self, chunk: &v1::LogsChunk) {
-        self.last.at = Instant::now();
+        (self.last.at, self.last.read_at) = (Instant::now(), chunk.time.map(|time| time.seconds));
         let stream = chunk.stream();
         for text in chunk.data.split_inclusive(|byte| *byte == b'\n') {
             self.take_text(stream, text);
@@ -129,6 +142,7 @@ pub(super) struct LogSource {
     pub(super) lines: LineSplitter,
     /// Whether all stored lines have arrived, so that the next one may take any time.
     pub(super) is_live: bool,
+    has_answered: bool,
     pub(super) end: Option<Result<(), Failure>>,
 }
 
@@ -139,7 +153,8 @@ impl LogSource {
         last: Option<LastLine>,
         filter: Option<ChunkFilter>,
     ) -> Self {
-        Self { copy, chunks, filter, lines: LineSplitter::new(last), is_live: false, end: None }
+        let lines = LineSplitter::new(last);
+        Self { copy, chunks, filter, lines, is_live: false, has_answered: false, end: None }
     }
 
     /// The last line, if there was any.
@@ -154,7 +169,10 @@ impl LogSource {
 
     /// Waits for the next stored lines. A followed log without any counts as live.
     pub(super) async fn receive(&mut self, limit: Duration, follow: bool) {
+        // The node takes a while to notice a stalled link, and then waits for the host's next session.
+        let limit = if self.has_answered && !follow { limit + 2 * HOST_WAIT_MAX } else { limit };
         if timeout(limit, std::future::poll_fn(|cx| self.poll(cx))).await.is_ok() {
+            self.has_answered = true;
             return;
         }
         self.is_live = follow;
@@ -183,19 +201,10 @@ impl LogSource {
                 }
             }
             Ok(None) => self.end = Some(Ok(())),
-            Err(status) => self.end = Some(Err(failure_of(&status))),
+            Err(status) => self.end = Some(Err(Failure::from_stream(&status))),
         }
         Poll::Ready(())
     }
-}
-
-fn failure_of(status: &Status) -> Failure {
-    let mut failure = Failure::from_status(status);
-    if failure.reason.is_empty() {
-        failure.message = format!("the connection was lost: {}", failure.message);
-        failure.remedy = "run the command again".to_owned();
-    }
-    failure
 }
 
 #[cfg(test)]
@@ -228,6 +237,14 @@ mod tests {
                 .collect();
             assert_eq!(all, "[T1]one two\n[T2]\n[-]three\n", "{size} bytes at a time");
         }
+    }
+
+    #[test]
+    fn later_request_reaches_back_to_an_old_stored_line() {
+        let mut lines = LineSplitter::new(None);
+        let time = api::log_search::time_at(3_600_000);
+        lines.take(&v1::LogsChunk { time, ..chunk("1970-01-01T00:10:00.000Z a\n") });
+        assert_eq!(lines.last.age().as_secs() / 60, 50);
     }
 
     #[test]

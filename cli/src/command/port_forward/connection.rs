@@ -3,6 +3,7 @@
 use crate::{command::Session, failure::Failure, retry::CallKind};
 use api::{
     forward::{PART_BYTES, close_in_order, failed},
+    limits::HOST_WAIT_MAX,
     rpc::{self, Method},
     v1,
 };
@@ -18,12 +19,13 @@ use tonic::{Streaming, transport::Channel};
 
 /// Messages that wait for the control node.
 const PARTS_AHEAD: usize = 4;
-/// Timeout of a try while other servers have not been tried. It covers the record, and the call of the agent.
+/// Timeout of a try while other servers have not been tried. It covers the record, and a new connection.
 const TRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for a client to read the data that came before a failure.
 const LAST_WORDS: Duration = Duration::from_secs(1);
-/// Time to deliver the data of a client that has gone.
-const LAST_DATA: Duration = Duration::from_secs(60);
+/// Time to deliver the data of a client that has gone. Its progress cannot be seen from here, so this suffices for the
+/// 4 MiB that can be on their way, at 128 kbit/s.
+const LAST_DATA: Duration = Duration::from_secs(300);
 
 /// A connection that the agent has opened. Dropping it before it is complete resets the other end.
 pub(super) struct Connection {
@@ -59,7 +61,7 @@ impl Connection {
         // No data has been sent yet, so another node may be tried whatever became of this try.
         let tried = client.retry(CallKind::Read, Some(TRY_TIMEOUT), client.timeout, send);
         let (input, mut output) = Box::pin(tried).await?;
-        let answer = timeout(client.timeout, receive(&mut output)).await;
+        let answer = timeout(client.timeout + HOST_WAIT_MAX, receive(&mut output)).await;
         let answer = answer.map_err(|_| broken("the host did not answer in time"))??;
         Ok(Self { opened: answer.opened.unwrap_or_default(), input, output })
     }

@@ -77,8 +77,13 @@ pub(super) async fn export(session: &Session, arguments: &ExportArguments) -> Re
         .transpose()?;
     let request =
         v1::DownloadVolumeRequest { resource, host: arguments.host.clone().unwrap_or_default() };
-    let mut chunks =
-        session.client.call_as(CallKind::Read, rpc::volumes::Download, request.clone()).await?;
+    let client = &session.client;
+    // Over a connection of its own, which survives a stall.
+    let send = |shared, limit| {
+        let channel = client.own_channel().unwrap_or(shared);
+        rpc::volumes::Download.send(channel, request.clone(), Some(limit))
+    };
+    let mut chunks = client.retry(CallKind::Read, None, client.timeout, send).await?;
     let copy = rows.iter().find(|row| request.host.is_empty() || row["host"] == request.host);
     if let Some(copy) = copy.filter(|row| row["state"] == "in_use") {
         let name = word(&copy["name"]);
@@ -88,7 +93,7 @@ pub(super) async fn export(session: &Session, arguments: &ExportArguments) -> Re
     }
     let bar = progress("exporting");
     while let Some(chunk) =
-        chunks.message().await.map_err(|status| Failure::from_status(&status))?
+        chunks.message().await.map_err(|status| Failure::from_stream(&status))?
     {
         match (&mut file, path) {
             (Some(file), Some(path)) => {
@@ -129,7 +134,8 @@ pub(super) async fn import(session: &Session, arguments: &ImportArguments) -> Re
     let mut read_error = read_parts(archive, (parts, part), bar.clone());
     let parts = Box::pin(ReceiverStream::new(to_send));
     // Without a deadline, because it takes as long as the archive needs. The node has just answered.
-    let answer = rpc::volumes::Upload.send(session.client.server().1, parts, None).await;
+    let channel = session.client.own_channel().unwrap_or_else(|| session.client.server().1);
+    let answer = rpc::volumes::Upload.send(channel, parts, None).await;
     bar.finish_and_clear();
     match (answer, read_error.try_recv()) {
         (Ok(outcome), _) => {
@@ -142,7 +148,7 @@ pub(super) async fn import(session: &Session, arguments: &ImportArguments) -> Re
         (Err(_), Ok(error)) => {
             Err(file_failure(path.unwrap_or(Path::new("standard input")), &error))
         }
-        (Err(status), Err(_)) => Err(Failure::from_status(&status)),
+        (Err(status), Err(_)) => Err(Failure::from_stream(&status)),
     }
 }
 

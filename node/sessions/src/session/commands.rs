@@ -1,4 +1,4 @@
-//! Passes the requests of operators to the agent.
+//! Passes the requests of operators to the agent, and its logs to them.
 
 use super::{AgentGone, Session, cancel};
 use crate::logs::SessionCommand;
@@ -24,5 +24,17 @@ impl Session {
             SessionCommand::Cancel(id) if self.readers.remove(id) => self.send(cancel(id)).await,
             SessionCommand::More(_) | SessionCommand::Cancel(_) => Ok(()),
         }
+    }
+
+    pub(super) async fn pass_log(&mut self, part: v1::LogPart) -> Result<(), AgentGone> {
+        let (id, number) = (part.id, part.number);
+        if !self.readers.pass(part) {
+            self.send(cancel(id)).await?;
+        }
+        if number == 0 {
+            return Ok(());
+        }
+        // Also for a log that nobody reads any more: the part has left the link.
+        self.send(control_message::Message::LogReceipt(v1::LogReceipt { id, number })).await
     }
 }

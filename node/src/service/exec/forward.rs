@@ -91,7 +91,7 @@ pub(super) async fn open(
         // Over a connection of its own: streams that nobody reads would stall all others on a shared one.
         relay(context.peers.own_channel(node)?, input).await?
     } else {
-        sessions.forward(&(tenant, route.host.clone()), input).await?
+        sessions.forward(&(tenant, route.host.clone()), input)?
     };
     let output = output_data(route, output).inspect(move |_| {
         let _held = (&over, &slot);

@@ -39,10 +39,12 @@ const LEFT_OUT_MAX: usize = 20;
 const TAIL_DEFAULT: u32 = 200;
 /// Further lines of each copy, which show that it has older ones. The last line of each stream may be unfinished.
 const SPARE_LINES: u32 = 3;
-/// Longest wait for the stored lines of all copies.
-const STORED: Duration = Duration::from_secs(5);
-/// The same if hosts have to search. Proxies commonly end a call that is silent for a minute.
+/// The wait for the stored lines ends when no copy has sent any for this time.
+const STORED: Duration = Duration::from_secs(8);
+/// The same if hosts have to search.
 const SEARCH: Duration = Duration::from_secs(30);
+/// Longest wait for the stored lines while they keep coming. Proxies commonly end a call that is silent for a minute.
+const STORED_MAX: Duration = Duration::from_secs(50);
 /// New lines are gathered for this time, because hosts send them at different moments.
 const GATHER: Duration = Duration::from_millis(400);
 /// Time between two looks for new copies.
@@ -158,14 +160,18 @@ impl LogMerge {
     }
 
     /// Takes news until the deadline, or until the `awaited` copies, if there are any, have sent their stored lines.
-    async fn gather(&mut self, deadline: Instant, mut awaited: BTreeSet<JobCopy>) {
+    async fn gather(&mut self, mut deadline: Instant, mut awaited: BTreeSet<JobCopy>) {
         let is_first = !awaited.is_empty() || !self.asked.follow;
+        let latest = Instant::now() + STORED_MAX;
         while (!is_first || !awaited.is_empty()) && Instant::now() < deadline {
             let Ok(next) = timeout_at(deadline, self.sources.next()).await else { break };
             let Some((copy, news)) = next else { return tokio::time::sleep_until(deadline).await };
             let own = name(&copy);
             match news {
                 LogUpdate::Lines(lines) => {
+                    if awaited.contains(&copy) {
+                        deadline = deadline.max(Instant::now() + STORED).min(latest);
+                    }
                     self.message.unread.remove(&own);
                     let shown = self.last.entry(copy).or_default();
                     for line in &lines {

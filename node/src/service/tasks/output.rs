@@ -149,7 +149,7 @@ impl Reader {
             *read += chunk.data.len();
             (*sent, chunk.data) = (*read.max(sent), chunk.data.slice(known..));
             if !chunk.data.is_empty() {
-                return Some(chunk);
+                return Some(v1::LogsChunk { number: 0, ..chunk });
             }
         }
     }
@@ -188,6 +188,8 @@ impl Reader {
             job,
             follow: self.follow,
             masked: self.masked,
+            // For its pace. This reader begins anew after a break, and leaves out what it has.
+            transfer: Some(v1::LogTransfer { id: self.sessions.request_id(), parts: 0 }),
             ..Default::default()
         };
         open_on(&self.sessions, (key.tenant.clone(), host), node, asked).await.ok()
@@ -208,7 +210,7 @@ impl Reader {
             self.end = Some(Status::data_loss("the host could not send all of the output"));
         }
         let (stream, data) = (v1::LogStream::Stdout.into(), progress.output.into());
-        Some(v1::LogsChunk { stream, data, time: None })
+        Some(v1::LogsChunk { stream, data, ..Default::default() })
             .filter(|chunk| !has_part && !chunk.data.is_empty())
     }
 }

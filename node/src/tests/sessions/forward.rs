@@ -217,6 +217,19 @@ async fn broken_connection_never_looks_like_the_end_of_its_data() {
 }
 
 #[tokio::test]
+async fn connection_outlives_the_session_of_its_host() {
+    let site = Site::start(8).await;
+    let (mut tunnel, mut socket) = site.connect().await;
+    let session = site.fixture.contact().session();
+    // The node ends the session of a host that becomes metered, and the agent opens another.
+    super::metered::set_label(&site.fixture, "true").await;
+    until("the next session begins", 30_000, || site.fixture.contact().session() > session).await;
+    socket.write_all(b"hello").await.unwrap();
+    drop(socket);
+    assert_eq!(read_until(&mut tunnel.output, |part| part.end).await.unwrap(), b"hello");
+}
+
+#[tokio::test]
 async fn connections_of_a_browser_have_one_record_and_the_limit_of_their_host() {
     let site = Site::start(20).await;
     assert!(site.records().is_empty());

@@ -4,7 +4,7 @@ use super::*;
 use model::{Caller, FEATURE_LEVEL_MAX, Host};
 use node_core::testing::draft;
 
-async fn set_label(fixture: &SessionFixture, value: &str) {
+pub(super) async fn set_label(fixture: &SessionFixture, value: &str) {
     let mut draft = draft("edge");
     draft.labels.insert(Host::METERED_LABEL.to_owned(), value.to_owned());
     let command = Command::ApplyHost { tenant: name("acme"), draft, site: None, zone: None };

@@ -5,7 +5,7 @@ use super::{
     page::{LINES_MAX, TEXT_BYTES_MAX},
     source::{LogUpdate, MarkedLine, SILENT},
 };
-use api::{BoxStream, v1};
+use api::{BoxStream, limits::HOST_WAIT_MAX, v1};
 use futures::{StreamExt, future::join_all, stream};
 use std::collections::VecDeque;
 use tokio::time::timeout;
@@ -33,7 +33,7 @@ impl CopyLines {
     async fn fill(&mut self) {
         while self.lines.is_empty() {
             let Some(updates) = &mut self.updates else { return };
-            let next = timeout(SEARCH, updates.next()).await;
+            let next = timeout(SEARCH + HOST_WAIT_MAX, updates.next()).await;
             match next {
                 Ok(Some(LogUpdate::Lines(lines))) => self.lines.extend(lines),
                 Ok(Some(LogUpdate::Partial | LogUpdate::Live)) => {}
