@@ -27,10 +27,13 @@ pub struct FaultKinds {
     pub members: bool,
     /// Faults at named points of the product. Only in the full-stack simulation.
     pub points: bool,
+    /// Links of hosts have a low rate and a long round trip, and break every minute. Only in the full-stack
+    /// simulation.
+    pub slow: bool,
 }
 
 impl FaultKinds {
-    /// All of them.
+    /// All but `slow`, whose links need minutes to show an effect.
     pub const ALL: Self = Self {
         nodes: true,
         links: true,
@@ -42,6 +45,7 @@ impl FaultKinds {
         disks: true,
         members: true,
         points: true,
+        slow: false,
     };
     /// None of them.
     pub const NONE: Self = Self {
@@ -55,11 +59,12 @@ impl FaultKinds {
         disks: false,
         members: false,
         points: false,
+        slow: false,
     };
 }
 
 impl FaultKinds {
-    pub(crate) fn words(self) -> [(&'static str, bool); 10] {
+    pub(crate) fn words(self) -> [(&'static str, bool); 11] {
         [
             ("nodes", self.nodes),
             ("links", self.links),
@@ -71,6 +76,7 @@ impl FaultKinds {
             ("disks", self.disks),
             ("members", self.members),
             ("points", self.points),
+            ("slow", self.slow),
         ]
     }
 }
@@ -89,6 +95,7 @@ impl FaultKinds {
             "disks" => &mut self.disks,
             "members" => &mut self.members,
             "points" => &mut self.points,
+            "slow" => &mut self.slow,
             other => return Err(format!("no kind of fault is called {other:?}")),
         };
         *fault = true;
@@ -115,6 +122,7 @@ impl FromStr for FaultKinds {
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
             "all" => return Ok(Self::ALL),
+            "all,slow" => return Ok(Self { slow: true, ..Self::ALL }),
             "none" => return Ok(Self::NONE),
             _ => {}
         }

@@ -25,6 +25,7 @@
 //! | `single` | an agent has one step of a job under way | each start and stop |
 //! | `lease` | no guard gets a longer lease than control grants, a `stop` job ends with its lease, and the host of a lost lease has none left | each grant, four times a second, each loss |
 //! | `availability` | no job is stopped for its lease if its host could reach a node of a healthy majority throughout that lease | four times a second |
+//! | `slow link` | a host on a slow link has a lease at least once a minute while it can reach a node of a healthy majority | four times a second |
 //! | `memory` | an agent has synced a start before the job starts | each start |
 //! | `panic` | nothing panics | four times a second |
 //! | `log` | a crash of a healthy disk never leaves a log that cannot be opened | each start |
@@ -59,6 +60,7 @@ mod secrets;
 mod session_stream;
 mod settings;
 mod simulation;
+mod slow_links;
 mod task_starts;
 mod trace;
 mod users;

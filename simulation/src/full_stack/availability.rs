@@ -1,5 +1,6 @@
 //! The oracle `availability`: no job is stopped for its lease if its host could reach a node of a healthy majority
-//! throughout that lease.
+//! throughout that lease. A slow link may cost a lease, so the oracle `slow link` requires only that its host gets one
+//! again.
 //!
 //! It judges by the injected faults, not by what nodes and agents make of them.
 
@@ -14,6 +15,9 @@ use std::{
 };
 use tokio::time::Instant;
 
+/// A host on a slow link has a lease at some time between two breaks.
+const WITHOUT_LEASE_MAX: Duration = Duration::from_secs(60);
+
 /// The last time at which each machine and link was seen impaired.
 #[derive(Default)]
 pub(super) struct Availability {
@@ -24,6 +28,9 @@ pub(super) struct Availability {
     voters: Vec<BTreeSet<NodeId>>,
     /// Jobs that the lease of each host had stopped at the last look.
     stops: BTreeMap<usize, u32>,
+    /// The last time at which each host was seen with a slow link, and with a lease.
+    slow_at: BTreeMap<usize, Instant>,
+    leased_at: BTreeMap<usize, Instant>,
 }
 
 impl Availability {
@@ -52,11 +59,15 @@ impl FullSimulation {
     /// Notes the present faults, and judges the hosts whose lease has stopped a job since the last look.
     pub(super) fn judge_availability(&mut self) {
         self.note_impairments();
+        self.judge_slow_links();
         let ttl = Duration::from_millis(self.common.config.lease.ttl_ms);
         for edge in &self.edges {
             let stops = edge.host.lease_stops();
             let before = self.availability.stops.insert(edge.number, stops).unwrap_or_default();
+            // A lease may begin short if its renewal has passed a slow link.
+            let was_slow = self.availability.slow_at.get(&edge.number);
             if stops > before
+                && was_slow.is_none_or(|at| at.elapsed() > 2 * ttl)
                 && let Some(since) = Instant::now().checked_sub(ttl)
                 && let Some(nodes) = self.availability.reachable_majority(edge.endpoint(), since)
             {
@@ -66,6 +77,23 @@ impl FullSimulation {
                     "the lease of {host} stopped a job, although nodes {nodes:?} were healthy and in reach"
                 );
                 self.common.recorder.fail("availability", detail);
+            }
+        }
+    }
+
+    fn judge_slow_links(&mut self) {
+        let (now, seen) = (Instant::now(), &mut self.availability);
+        for edge in self.edges.iter().filter(|edge| self.common.net.slow_links.has(edge.number)) {
+            seen.slow_at.insert(edge.number, now);
+            let leased_at = seen.leased_at.entry(edge.number).or_insert(now);
+            if edge.host.lease_left_ms() > 0 {
+                *leased_at = now;
+            }
+            if now - *leased_at > WITHOUT_LEASE_MAX
+                && seen.reachable_majority(edge.endpoint(), now - WITHOUT_LEASE_MAX).is_some()
+            {
+                let detail = format!("{} has had no lease for a minute", edge.endpoint());
+                self.common.recorder.fail("slow link", detail);
             }
         }
     }

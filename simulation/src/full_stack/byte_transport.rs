@@ -6,6 +6,7 @@
 
 use super::net::{Endpoint, Net};
 use api::{BoxFuture, Incoming, Network};
+use futures::StreamExt as _;
 use identity::Peer;
 use model::NodeId;
 use std::{io, time::Duration};
@@ -62,6 +63,7 @@ impl ByteTransport {
         if !self.net.trip((here, there), DIAL).await {
             return Err(timed_out());
         }
+        self.net.slow_links.shake_hands(here, there).await;
         let node = self.net.reachable_node(id).filter(|_| !self.net.is_refused(here, there));
         if !self.net.trip((there, here), DIAL).await {
             return Err(timed_out());
@@ -108,13 +110,18 @@ struct ByteLink {
 }
 
 impl ByteLink {
-    async fn pump(self, mut from: ReadHalf<DuplexStream>, mut to: WriteHalf<DuplexStream>) {
-        let mut part = vec![0; PART];
+    async fn pump(self, from: ReadHalf<DuplexStream>, mut to: WriteHalf<DuplexStream>) {
+        let parts =
+            futures::stream::unfold((from, vec![0; PART]), |(mut from, mut part)| async move {
+                let read = from.read(&mut part).await.ok().filter(|read| *read > 0)?;
+                Some((part[..read].to_vec(), (from, part)))
+            });
+        let mut parts = self.net.slow_links.carry((self.from, self.to), parts.boxed(), Vec::len);
         loop {
-            let read = tokio::select! {
+            let part = tokio::select! {
                 biased;
                 () = self.broken.cancelled() => return,
-                read = from.read(&mut part) => read.unwrap_or(0),
+                part = parts.next() => part.unwrap_or_default(),
             };
             let arrived = tokio::select! {
                 biased;
@@ -124,14 +131,14 @@ impl ByteLink {
             if !arrived {
                 return self.broken.cancel();
             }
-            let written = match read {
+            let written = match part.len() {
                 0 => to.shutdown().await,
                 read => {
-                    self.note(read, &part[..read]);
-                    to.write_all(&part[..read]).await
+                    self.note(read, &part);
+                    to.write_all(&part).await
                 }
             };
-            if read == 0 || written.is_err() {
+            if part.is_empty() || written.is_err() {
                 return;
             }
         }

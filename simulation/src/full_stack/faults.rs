@@ -29,6 +29,8 @@ pub(super) enum ScheduledAction {
     AgentBack(usize),
     /// Repairs the links whose faults are over.
     Mend,
+    /// Breaks the connections over a host's slow link, or ends that fault if the time has come.
+    BreakSlowLink(usize, Instant),
     /// Ends the faults of a disk.
     Calm(Endpoint),
     /// Resumes a paused node or agent.
@@ -74,6 +76,7 @@ enum FaultKind {
     Upgrade,
     Downgrade,
     Point,
+    SlowSite,
 }
 
 /// Whether a kind is switched on.
@@ -109,6 +112,7 @@ const KINDS: &[(FaultKind, u64, IsOn)] = &[
     (FaultKind::Upgrade, 15, |on| on.members),
     (FaultKind::Downgrade, 8, |on| on.members),
     (FaultKind::Point, 80, |on| on.points),
+    (FaultKind::SlowSite, 30, |on| on.slow),
 ];
 
 impl FaultKind {
@@ -133,6 +137,7 @@ impl FullSimulation {
             ScheduledAction::NodeBack(number) => self.start_node(number).await,
             ScheduledAction::AgentBack(number) => self.edges[number].start(&self.common).await,
             ScheduledAction::Mend => self.common.net.mend_due(),
+            ScheduledAction::BreakSlowLink(edge, until) => self.break_slow_link(edge, until),
             ScheduledAction::Calm(Endpoint::Edge(number)) => self.edges[number].calm(),
             ScheduledAction::Calm(place) => {
                 let here = |control: &&ControlMachine| Endpoint::Node(control.id) == place;
@@ -189,6 +194,7 @@ impl FullSimulation {
                 self.isolate(place, 2_500, rng);
             }
             FaultKind::SlowLink => self.slow_link(rng),
+            FaultKind::SlowSite => self.slow_site(rng),
             FaultKind::IsolateEdge => self.isolate_edge(rng),
             FaultKind::Reset => {
                 let place = self.some_endpoint(rng);

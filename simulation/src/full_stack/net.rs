@@ -5,7 +5,9 @@
 //! streams ([`session_stream`](super::session_stream)): complete and in order until they break. All choices
 //! come from one stream of random numbers.
 
-use super::{byte_transport::NodePorts, logs::RaftLogOracle, recorder::Recorder};
+use super::{
+    byte_transport::NodePorts, logs::RaftLogOracle, recorder::Recorder, slow_links::SlowLinks,
+};
 use crate::rng::Rng;
 use consensus::{PeerService, RaftLedger};
 use model::NodeId;
@@ -100,6 +102,7 @@ pub(super) struct Net {
     pub(super) recorder: Recorder,
     /// The oracle of the nodes' logs.
     pub(super) logs: RaftLogOracle,
+    pub(super) slow_links: SlowLinks,
 }
 
 /// The fate of a message.
@@ -111,7 +114,7 @@ pub(super) enum Delivery {
 }
 
 impl Net {
-    pub(super) fn new(seed: u64, recorder: Recorder) -> Self {
+    pub(super) fn new(seed: u64, recorder: Recorder, slow_links: SlowLinks) -> Self {
         let inner = Inner {
             rng: Rng::new(seed ^ 0x6e65_7477),
             odds: FaultRates::default(),
@@ -127,7 +130,7 @@ impl Net {
             promises: 0,
         };
         let (logs, mended) = (RaftLogOracle::new(recorder.clone()), watch::Sender::new(0));
-        Self { inner: Arc::new(Mutex::new(inner)), mended, recorder, logs }
+        Self { inner: Arc::new(Mutex::new(inner)), mended, recorder, logs, slow_links }
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -167,6 +170,7 @@ impl Net {
 
     /// Repairs all links.
     pub(super) fn mend_all(&self) {
+        self.slow_links.end(None);
         self.mend(|_| true);
     }
 

@@ -14,6 +14,7 @@ use api::{
     network::{AddressError, CallError, RpcChannel},
 };
 use bytes::Bytes;
+use futures::StreamExt as _;
 use hyper::body::Frame;
 use identity::Peer;
 use model::NodeId;
@@ -82,6 +83,7 @@ impl AgentTransport {
         if !self.net.trip((here, there), DIAL).await {
             return Err(timed_out());
         }
+        self.net.slow_links.shake_hands(here, there).await;
         let node = self.net.reachable_node(id);
         if !self.net.trip((there, here), DIAL).await {
             return Err(timed_out());
@@ -120,10 +122,13 @@ impl StreamLink {
     }
 
     async fn pump(self, mut body: Body, out: mpsc::Sender<Arrived>) {
+        let frames = futures::stream::poll_fn(move |cx| {
+            tonic::codegen::Body::poll_frame(Pin::new(&mut body), cx)
+        });
+        let mut frames = self.net.slow_links.carry((self.from, self.to), frames.boxed(), |frame| {
+            frame.as_ref().ok().and_then(Frame::data_ref).map_or(0, Bytes::len)
+        });
         loop {
-            let next = std::future::poll_fn(|cx| {
-                tonic::codegen::Body::poll_frame(Pin::new(&mut body), cx)
-            });
             let next = tokio::select! {
                 biased;
                 () = self.broken.cancelled() => {
@@ -133,7 +138,7 @@ impl StreamLink {
                     return self.reset(out).await;
                 }
                 () = out.closed() => return,
-                next = next => next,
+                next = frames.next() => next,
             };
             if let Endpoint::Edge(number) = self.from {
                 self.net.note_sent(number);

@@ -13,6 +13,7 @@ use super::{
     points::PointCounts,
     recorder::Recorder,
     settings::{self, EnvironmentBug, FullSettings},
+    slow_links::SlowLinks,
     users::{Users, host_name},
 };
 use crate::{names::name, rng::Rng};
@@ -73,7 +74,7 @@ impl FullSimulation {
         let (now_ms, life) = (super::clock::EPOCH_MS, config.certificates.clone());
         let authority = Authority::generate_with(KEY, (cluster, now_ms), &*entropy, life);
         let authority = Arc::new(authority.map_err(|error| broken("authority", error))?);
-        let net = Net::new(settings.seed, recorder.clone());
+        let net = Net::new(settings.seed, recorder.clone(), SlowLinks::new(settings.faults.slow));
         let observers = Observers::new(recorder.clone());
         let users = Users::new(settings, net.clone(), recorder.clone());
         let wire = settings.wire;

@@ -96,6 +96,15 @@ fn nodes_come_and_go_and_learn_new_rules() {
 }
 
 #[test]
+fn hosts_on_slow_links_get_leases() {
+    let faults = FaultKinds { slow: true, ..FaultKinds::NONE };
+    let settings = FullSettings { seconds: 100, hosts: 4, faults, ..small() };
+    let report = run(&settings, SeedBatch { seeds: 1, ..FEW }).pop().unwrap().report.unwrap();
+    assert_eq!(report.broken, None);
+    assert!(report.figures.sessions >= 8, "each host connects again: {}", report.figures);
+}
+
+#[test]
 fn planted_bugs_are_caught() {
     for plant in EnvironmentBug::ALL {
         // The lease only matters while agents are away for long: other faults would hide that.

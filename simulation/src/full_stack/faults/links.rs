@@ -5,11 +5,15 @@ use crate::{
     full_stack::{
         net::{Endpoint, RepairTime},
         simulation::FullSimulation,
+        slow_links::LinkQuality,
     },
     rng::Rng,
 };
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// Time between two breaks of a slow link.
+const BREAK_EVERY: Duration = Duration::from_secs(60);
 
 impl FullSimulation {
     /// A random node or edge host.
@@ -33,6 +37,39 @@ impl FullSimulation {
         self.common.recorder.line(format_args!("{from}>{to} is slow by {ms} ms"));
         let until = self.mend_later(8_000, rng);
         self.common.net.slow(from, to, (ms, until));
+    }
+
+    /// Gives a host a slow link for some minutes. Half of them are the worst that muster supports.
+    pub(super) fn slow_site(&mut self, rng: &mut Rng) {
+        if self.edges.is_empty() {
+            return;
+        }
+        let edge = rng.index(self.edges.len());
+        if self.common.net.slow_links.has(edge) {
+            return;
+        }
+        let (kbit_per_s, round_trip_ms, queue_ms) = if rng.permille(500) {
+            (128, 1_500, 2_000)
+        } else {
+            (rng.range(128, 1_024), rng.range(300, 1_500), rng.range(0, 2_000))
+        };
+        let [round_trip, queue] = [round_trip_ms, queue_ms].map(Duration::from_millis);
+        let quality = LinkQuality { kbit_per_s, round_trip, queue };
+        self.common.recorder.line(format_args!("e{edge} has a slow link: {quality:?}"));
+        self.common.net.slow_links.begin(edge, quality);
+        let until = Instant::now() + Duration::from_secs(rng.range(30, 300));
+        let first = Duration::from_millis(rng.range(1, 30_000));
+        self.decide_later(first, ScheduledAction::BreakSlowLink(edge, until));
+    }
+
+    pub(super) fn break_slow_link(&mut self, edge: usize, until: Instant) {
+        if Instant::now() >= until {
+            return self.common.net.slow_links.end(Some(edge));
+        }
+        self.common.recorder.line(format_args!("the slow link of e{edge} breaks"));
+        self.common.net.reset(|(from, _)| *from == Endpoint::Edge(edge));
+        let next = until.min(Instant::now() + BREAK_EVERY);
+        self.decide_at(next, ScheduledAction::BreakSlowLink(edge, until));
     }
 
     pub(super) fn isolate_edge(&mut self, rng: &mut Rng) {
