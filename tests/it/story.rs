@@ -17,6 +17,7 @@ mod forms;
 mod gitops;
 mod infrastructure;
 mod kubernetes;
+mod links;
 mod machine;
 mod migrations;
 mod npm;

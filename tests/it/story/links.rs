@@ -1,0 +1,32 @@
+//! Sites on a slow link that breaks, and behind a proxy that inspects TLS. The scripts are in `tests/links`.
+
+use super::{Steps, browser};
+use std::{path::Path, process::Command};
+
+/// Runs a script in namespaces of its own. All processes that it starts end with it.
+fn run(story: &'static str, file: &str, programs: &[&str]) {
+    let has_network = nix::unistd::geteuid().is_root() && Path::new("/dev/net/tun").exists();
+    if !prerequisites::require(has_network, "run as root, on a kernel with tun devices")
+        || !prerequisites::require_programs(&[&["unshare", "nsenter", "ip"], programs].concat())
+    {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let mut script = Command::new("unshare");
+    script
+        .args(["--net", "--pid", "--mount-proc", "--kill-child", "python3", "-B"])
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/links").join(file))
+        .current_dir(folder.path())
+        .env("MUSTER", crate::BINARY);
+    browser::run(script, &mut Steps::begin(story));
+}
+
+#[test]
+fn a_site_works_on_a_slow_link_that_breaks() {
+    run("slow link", "slow.py", &[]);
+}
+
+#[test]
+fn one_port_is_enough_behind_an_inspecting_proxy() {
+    run("one port", "one_port.py", &["nginx", "mitmdump", "openssl"]);
+}
