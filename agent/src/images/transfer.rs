@@ -32,6 +32,8 @@ pub use stream::DownloadStream;
 
 /// Attempts per download with each control node.
 const ROUNDS_MAX: u32 = 2;
+/// The pause between them, in which a passing fault of a node can end.
+const FAILED_PAUSE_MS: u64 = 2_000;
 /// The pauses while the nodes are busy.
 const BUSY: Backoff = Backoff::from_millis(1_000, 30_000);
 /// The pauses after breaks between which nothing has arrived. A new session ends a pause.
@@ -117,7 +119,7 @@ impl Downloader {
     where
         F: Future<Output = Result<(), NodeError>>,
     {
-        let (mut failures, mut busy, mut breaks) = (0, 0_u32, 0);
+        let (mut failures, mut busy, mut breaks, mut furthest) = (0, 0_u32, 0, 0);
         loop {
             let (mut sessions, before) = (self.nodes.session_changes(), progress.arrived_bytes());
             let asks_all = busy > 0 && busy.is_multiple_of(ASK_ALL_EVERY);
@@ -125,11 +127,14 @@ impl Downloader {
             let pause_ms = match self.try_nodes(&round, &attempt).await {
                 Ok(()) => return Ok(()),
                 Err(NodeError::Failed(error)) => {
-                    failures += 1;
+                    // After a fault of the disk the same bytes arrive again, which is no progress.
+                    let reached = progress.received_bytes();
+                    failures = if reached > furthest { 1 } else { failures + 1 };
+                    furthest = furthest.max(reached);
                     if error.permanent || failures == ROUNDS_MAX {
                         return Err(error);
                     }
-                    continue;
+                    FAILED_PAUSE_MS
                 }
                 Err(NodeError::Busy | NodeError::TooLarge) => {
                     if asks_all {

@@ -20,8 +20,10 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-/// The smallest chunk that is read. Smaller ones would compress badly.
-const READ_BYTES_MIN: u64 = 32 << 10;
+/// A chunk of this size compresses well.
+const COMPRESSIBLE_BYTES: u64 = 32 << 10;
+/// A compressed chunk is lost at a break, so it is smaller if it would take more seconds than this.
+const CHUNK_SECONDS: u64 = 4;
 
 /// Timers are too coarse for a shorter pause, so it is added to the next one.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
@@ -125,7 +127,9 @@ impl Artifacts {
 
     async fn send_wanted(&self, mut wanted: Wanted, mut call: PacedCall<'_>) -> Result<(), Status> {
         while let Some(message_bytes) = call.credit().await {
-            let bytes = message_bytes.clamp(READ_BYTES_MIN, DOWNLOAD_BYTES);
+            let soon = call.credit.bytes_per_second.saturating_mul(CHUNK_SECONDS);
+            let soon = soon.max(call.credit.credit_bytes);
+            let bytes = soon.min(COMPRESSIBLE_BYTES).max(message_bytes).min(DOWNLOAD_BYTES);
             let bytes = bytes.min(u64::from(self.inner.config.chunk_bytes()));
             let chunk = match &mut wanted {
                 Wanted::Whole { item, offset } => self.next_of_whole(item, offset, bytes).await?,

@@ -17,6 +17,8 @@ const MESSAGE_TIME: f64 = 0.025;
 const CREDITS_PER_WINDOW: u64 = 3;
 /// The credit of the request itself, with which a manifest arrives in one round trip.
 const FIRST_CREDIT_BYTES: u64 = 4 * MESSAGE_BYTES_MIN;
+/// A node ends a call that gets no credit for a minute.
+const FIRST_PAUSE_MAX: Duration = Duration::from_secs(20);
 /// Credits catch up with a timer that was this late.
 const LATENESS_MAX: Duration = Duration::from_millis(10);
 /// After this long without a download the link may have become another one.
@@ -66,7 +68,7 @@ impl Pacer {
             shared.window = Some((session, Window::new(now - asked_at, now)));
         }
         shared.downloads += 1;
-        let due = now + time_for(FIRST_CREDIT_BYTES, shared.rate_max());
+        let due = now + time_for(FIRST_CREDIT_BYTES, shared.rate_max()).min(FIRST_PAUSE_MAX);
         let first = Credit { bytes: FIRST_CREDIT_BYTES, next_due: None, bytes_per_second: 1 };
         Share { pacer: self.clone(), credits: [first].into(), due }
     }

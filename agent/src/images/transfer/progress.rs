@@ -67,6 +67,10 @@ impl PartProgress {
         lock(&self.0).heard_at = Some(Instant::now());
     }
 
+    pub(super) fn received_bytes(&self) -> u64 {
+        lock(&self.0).received_bytes
+    }
+
     pub(super) fn arrived_bytes(&self) -> u64 {
         lock(&self.0).arrived_bytes
     }

@@ -61,8 +61,8 @@ impl Window {
     pub(super) fn new(round_trip: Duration, now: Instant) -> Self {
         let round_trip = round_trip.max(ROUND_TRIP_MIN);
         let bytes = (FIRST_RATE * round_trip.as_secs_f64()) as u64;
-        let bytes = bytes.clamp(2 * BYTES_MIN, 8 * BYTES_MIN);
-        let first = Round { bytes_per_second: bytes as f64 / round_trip.as_secs_f64(), bytes };
+        let bytes = bytes.clamp(BYTES_MIN, 4 * BYTES_MIN);
+        let first = Round { bytes_per_second: FIRST_RATE, bytes };
         Self {
             shortest: [round_trip; 2],
             is_measured: false,
@@ -90,7 +90,7 @@ impl Window {
         let idle = self.idle_round_trip();
         let bytes_in = |span: Duration| (self.bytes_per_second() * span.as_secs_f64()) as u64;
         let bytes = if now < self.drains_until {
-            bytes_in(idle.mul_f64(0.85))
+            bytes_in(idle - SEARCH_QUEUE.min(idle / 2))
         } else if self.calm_rounds >= CALM_ROUNDS {
             // A window that grows by less than a message changes nothing.
             bytes_in(idle + SEARCH_QUEUE.max(idle / 4)).max(bytes_in(idle) + BYTES_MIN)
@@ -117,20 +117,29 @@ impl Window {
             self.shortest = [round_trip; 2];
         }
         self.shortest[0] = self.shortest[0].min(round_trip);
-        if now - self.period_began >= PERIOD.max(self.idle_round_trip() * 12) {
+        let meanwhile = self.arrivals.iter().rev().take_while(|(at, _)| *at > due);
+        let delivered = meanwhile.map(|(_, bytes)| bytes).sum::<u64>().max(bytes);
+        // After the link has slowed down, the rest of the earlier window may take minutes. Its delay is not the route's.
+        let is_backlog = delivered > 2 * self.bytes(now) + 4 * BYTES_MIN;
+        if is_backlog {
+            self.period_began = now;
+        } else if now - self.period_began >= PERIOD.max(self.idle_round_trip() * 12) {
             self.shortest = [round_trip, self.shortest[0]];
             (self.period_began, self.drains_until) = (now, now + round_trip.mul_f64(1.25));
         }
-        if due >= self.round_began {
+        // A long queue must not keep the rate of better times alive.
+        let round_max = (self.idle_round_trip() + QUEUE) * 2;
+        if due >= self.round_began || now - self.round_began >= round_max {
             self.rounds.rotate_right(1);
             (self.rounds[0], self.round_began) = (Round::default(), now);
             self.calm_rounds = self.calm_rounds.saturating_add(1);
         }
+        if round_trip > round_max * ROUNDS as u32 {
+            self.rounds = Default::default();
+        }
         if round_trip > self.idle_round_trip() + QUEUE / 2 {
             self.calm_rounds = 0;
         }
-        let meanwhile = self.arrivals.iter().rev().take_while(|(at, _)| *at > due);
-        let delivered = meanwhile.map(|(_, bytes)| bytes).sum::<u64>().max(bytes);
         let round = &mut self.rounds[0];
         round.bytes = round.bytes.max(delivered);
         round.bytes_per_second =

@@ -134,6 +134,15 @@ fn window_follows_a_change_of_the_link() {
 }
 
 #[test]
+fn long_backlog_does_not_become_the_idle_round_trip() {
+    let mut link = Link::new(100_000, 50, 1);
+    link.run(2);
+    link.bytes_per_second = 16_000;
+    link.run(130);
+    link.is_full_with_a_short_queue(20);
+}
+
+#[test]
 fn download_yields_to_other_traffic_but_does_not_starve() {
     let mut link = Link::new(2_000, 50, 1);
     link.run(10);
