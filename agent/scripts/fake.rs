@@ -31,6 +31,7 @@ pub struct ScriptedHost {
     pub found: BTreeMap<JobKey, ObservedJob>,
     pub busy: BTreeMap<JobKey, ActiveStep>,
     pub begun: Vec<Step>,
+    pub downloads: BTreeMap<JobKey, agent::download_watch::DownloadState>,
     pub images: BTreeSet<Digest>,
     pub unusable_secrets: BTreeMap<JobKey, Failure>,
     pub data: BTreeSet<JobKey>,
@@ -50,6 +51,7 @@ impl ScriptedHost {
             found: BTreeMap::new(),
             busy: BTreeMap::new(),
             begun: Vec::new(),
+            downloads: BTreeMap::new(),
             images: BTreeSet::new(),
             unusable_secrets: BTreeMap::new(),
             data: BTreeSet::new(),
@@ -89,6 +91,7 @@ impl ScriptedHost {
             orders_received: self.orders_received,
             found: &self.found,
             busy: &self.busy,
+            downloads: &self.downloads,
             images: &self.images,
             data: &self.data,
             lease: self.lease,
@@ -117,6 +120,9 @@ impl ScriptedHost {
         let key = step.key().clone();
         if self.busy.get(&key) == Some(&step.busy()) {
             self.busy.remove(&key);
+        }
+        if matches!(step, Step::FetchImage { .. }) {
+            self.downloads.remove(&key);
         }
         match step {
             Step::FetchImage { image, .. } => match failure_at(failure, FailureStage::Fetch) {

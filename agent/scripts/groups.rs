@@ -101,6 +101,17 @@ impl HostScript {
                     Failure { stage: FailureStage::Fetch, reason, text, permanent: false };
                 self.host.unusable_secrets = keys.map(|key| (key, failure.clone())).collect();
             }
+            // slow PARTITION.., stalled PARTITION..: the state of their downloads.
+            word @ ("slow" | "stalled") => {
+                use agent::download_watch::DownloadState::{Advancing, Stalled};
+                let download = model::Download {
+                    received_bytes: 1 << 20,
+                    total_bytes: 8 << 20,
+                    bytes_per_second: 4_000,
+                };
+                let state = if word == "slow" { Advancing(download) } else { Stalled(download) };
+                self.host.downloads.extend(keys.map(|key| (key, state)));
+            }
             // steps [downloads=hang]: like `run`, and prints only the steps, one plan in each line.
             "steps" => out = self.describe_steps(args.take_key("downloads").is_some())?,
             // reports: prints the last report of each job.

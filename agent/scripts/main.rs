@@ -238,6 +238,9 @@ fn describe_report(report: &Report) -> String {
     if *report.still_ready {
         text.push_str(" still_ready");
     }
+    if let Some(download) = report.download.as_deref() {
+        text.push_str(&format!(" ({download})"));
+    }
     if *report.completed {
         text.push_str(" completed");
     }

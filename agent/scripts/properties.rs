@@ -362,6 +362,7 @@ fn state_stays_within_its_bounds() {
         restarts,
         data_left_behind: false,
         still_ready: false.into(),
+        download: None.into(),
         completed: false.into(),
         error: None,
     };

@@ -165,7 +165,7 @@ pub struct WorkConfig {
     pub log_file_bytes_max: u64,
     /// Log files to keep for each of stdout and stderr. The oldest is deleted first.
     pub log_files_max: u32,
-    /// Concurrent image downloads.
+    /// Concurrent image downloads. One that has taken 10 s no longer counts.
     pub fetches_max: usize,
     /// Concurrent queries to guards.
     pub probes_max: usize,

@@ -12,9 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{
-    Assignment, ChartCleanup, Digest, DriverKind, GuardTimes, JobKey, Name, Revision, Workload,
-};
+use model::{Assignment, ChartCleanup, DriverKind, GuardTimes, JobKey, Name, Revision, Workload};
 use storage::{Disk, Failpoint, with_causes};
 use tokio::sync::Semaphore;
 
@@ -27,6 +25,7 @@ use crate::images::{HostImages, ImageError};
 use crate::last_lines::attempt::JobLog;
 use crate::reconcile::{ActiveStep, Failure, FailureStage, ObservedJob, Step};
 
+mod fetch;
 mod job_spec;
 mod log_label;
 #[cfg(test)]
@@ -233,13 +232,6 @@ impl<D: Disk> Executor<D> {
                 ProbeResult::Unclear
             }
         }
-    }
-
-    pub(crate) async fn fetch(&self, image: Digest) -> Result<(), Failure> {
-        // This semaphore is never closed.
-        let _turn = self.fetches.acquire().await;
-        let fetched = self.images.fetch(&self.tenant, image).await;
-        fetched.map_err(|error| failure_of_image(FailureStage::Fetch, error))
     }
 
     /// Whether a planned start is still valid.

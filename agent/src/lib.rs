@@ -12,6 +12,7 @@ pub mod agent_state;
 pub mod config;
 pub mod control;
 pub mod credentials;
+pub mod download_watch;
 pub mod driver;
 mod executor;
 mod forward;

@@ -39,6 +39,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 
 use crate::agent_state::{AgentState, StateRecord};
+use crate::download_watch::DownloadState;
 
 pub use failure::{Failure, FailureStage, failed, retry_now};
 pub(crate) use failure::{failure_of_program, reason};
@@ -54,6 +55,8 @@ pub struct ReconcileInput<'a> {
     pub found: &'a BTreeMap<JobKey, ObservedJob>,
     /// Steps in progress.
     pub busy: &'a BTreeMap<JobKey, ActiveStep>,
+    /// The downloads that are worth a report.
+    pub downloads: &'a BTreeMap<JobKey, DownloadState>,
     /// Complete images on this host.
     pub images: &'a BTreeSet<Digest>,
     /// Jobs whose ordered workload cannot start with the secrets on this host.

@@ -15,6 +15,7 @@
 
 mod certificates;
 mod dependencies;
+mod downloads;
 mod forwarding;
 mod full_disk;
 mod host;
@@ -48,6 +49,7 @@ use tokio::time::{Instant, sleep_until};
 pub use self::dependencies::{AgentDependencies, RunError};
 use crate::agent_state::log::AgentStateLog;
 use crate::config::AgentConfig;
+use crate::control::commands::CommandRunner;
 use crate::control::lease::LeaseTracker;
 use crate::control::logs::LogSenders;
 use crate::control::report::Reporter;
@@ -113,7 +115,7 @@ pub(crate) async fn run_with_notices<D: Disk>(
     let session = SessionClient {
         control_nodes: deps.control_nodes.clone(),
         driver: deps.driver.clone(),
-        forwarder: crate::port_forward::PortForwarder::new(config.forward.clone()).into(),
+        commands: CommandRunner::new(deps.driver.clone(), config.forward.clone()),
         config: config.session,
         hello_info,
         events,
@@ -172,8 +174,7 @@ struct AgentLoop<D: Disk> {
     /// Incremented when a job's known state changes, to drop the results of older probes.
     versions: BTreeMap<JobKey, u64>,
     busy: BTreeMap<JobKey, ActiveStep>,
-    /// The downloads in progress. A restart of the earlier version takes their place in `busy`.
-    downloads: BTreeSet<(JobKey, Digest)>,
+    downloads: downloads::Downloads,
     images: BTreeSet<Digest>,
     unusable_secrets: BTreeMap<JobKey, Failure>,
     data: BTreeSet<JobKey>,
@@ -234,7 +235,7 @@ impl<D: Disk> AgentLoop<D> {
             found: BTreeMap::new(),
             versions: BTreeMap::new(),
             busy: BTreeMap::new(),
-            downloads: BTreeSet::new(),
+            downloads: Default::default(),
             images: BTreeSet::new(),
             unusable_secrets: BTreeMap::new(),
             data: BTreeSet::new(),
@@ -367,6 +368,7 @@ impl<D: Disk> AgentLoop<D> {
 
     fn plan(&mut self) -> ReconcilePlan {
         self.log.follow_reserve();
+        self.follow_downloads();
         let now_boot_ms = self.deps.driver.boottime_ms();
         reconcile(&ReconcileInput {
             control_level: self.control_level,
@@ -374,6 +376,7 @@ impl<D: Disk> AgentLoop<D> {
             orders_received: self.orders_received,
             found: &self.found,
             busy: &self.busy,
+            downloads: &self.downloads.states(),
             images: &self.images,
             unusable_secrets: &self.unusable_secrets,
             data: &self.data,

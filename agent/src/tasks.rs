@@ -6,6 +6,7 @@
 
 mod attempt;
 pub(crate) mod database;
+mod download;
 pub(crate) mod input;
 mod journal;
 pub(crate) mod mask;
@@ -20,16 +21,17 @@ use std::time::Duration;
 
 use api::v1::agent_message::Message;
 use model::{
-    JobKey, Revision, Slot, TaskOrder, TaskProgress, TaskReport, Timestamp, Uid, Workload,
+    Digest, JobKey, Revision, Slot, TaskOrder, TaskProgress, TaskReport, Timestamp, Uid, Workload,
 };
 use storage::{Disk, Fault};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::attempt::TaskAttempt;
 use self::journal::{AttemptOutcome, TaskJournal};
 use crate::control::session::{OutboundQueues, message};
+use crate::download_watch::DownloadWatch;
 use crate::executor::Executor;
 use crate::host::reserve::Need;
 use crate::reconcile::Failure;
@@ -52,7 +54,11 @@ pub(crate) enum TaskWorkResult {
 /// This process's present work on a run.
 enum Activity {
     Pause(Instant),
-    Preparing,
+    /// Dropping the sender ends its download.
+    Preparing(
+        #[expect(dead_code, reason = "only its drop counts")] oneshot::Sender<()>,
+        DownloadWatch,
+    ),
     Prepared(u64),
     /// The sender asks for a stop.
     Running(watch::Sender<bool>),
@@ -79,6 +85,8 @@ pub(crate) struct TaskRunner<D: Disk> {
     leftovers: Vec<(Instant, JobKey)>,
     /// When the images of schedules are checked next; `None` while they are.
     fetch_at: Option<Instant>,
+    /// The images of the last check. Dropping the sender ends it.
+    fetching: Option<(Vec<Digest>, oneshot::Sender<()>)>,
 }
 
 impl<D: Disk> TaskRunner<D> {
@@ -107,6 +115,7 @@ impl<D: Disk> TaskRunner<D> {
             in_flight,
             leftovers,
             fetch_at,
+            fetching: None,
         })
     }
 
@@ -148,6 +157,7 @@ impl<D: Disk> TaskRunner<D> {
             orders.iter().any(|order| (order.uid, order.assignment) == (*uid, *assignment))
         });
         self.is_current = true;
+        self.end_unwanted_fetch();
         self.fetch_at = self.fetch_at.map(|_| Instant::now());
     }
 
@@ -160,12 +170,6 @@ impl<D: Disk> TaskRunner<D> {
     /// Whether no run is open, and the disk has the journal.
     pub(crate) fn is_idle(&self) -> bool {
         self.journal.runs.is_empty() && self.journal == self.saved
-    }
-
-    /// Whether an image may be on its way.
-    pub(crate) fn is_fetching(&self) -> bool {
-        self.fetch_at.is_none()
-            || self.activities.values().any(|activity| matches!(activity, Activity::Preparing))
     }
 
     /// Whether a run may use the data folder of this job.
@@ -230,15 +234,22 @@ impl<D: Disk> TaskRunner<D> {
                 }
             }
             Some(Activity::Prepared(_)) => return may_start,
-            Some(Activity::Preparing) => {}
+            Some(Activity::Preparing(..)) => {}
             Some(Activity::Pause(until)) if *until > Instant::now() => {}
             Some(Activity::Pause(_)) | None => {
                 let slot = self.journal.number(now);
                 let attempt = TaskAttempt::new(&self.executor, &self.journal.runs[at], slot);
-                self.activities.insert(claim, Activity::Preparing);
+                let ((wanted, unwanted), watch) =
+                    (oneshot::channel(), DownloadWatch::new(Instant::now()));
+                self.activities.insert(claim, Activity::Preparing(wanted, watch));
                 let job = self.journal.runs[at].job(slot);
                 self.work.spawn(async move {
-                    TaskWorkResult::Prepared { claim, job, slot, result: attempt.prepare().await }
+                    TaskWorkResult::Prepared {
+                        claim,
+                        job,
+                        slot,
+                        result: attempt.prepare(unwanted).await,
+                    }
                 });
             }
         }
@@ -275,20 +286,7 @@ impl<D: Disk> TaskRunner<D> {
             });
         }
         if !self.journal.schedules.is_empty() && self.fetch_at.take_if(|at| *at <= now).is_some() {
-            let images: Vec<_> = self
-                .journal
-                .schedules
-                .iter()
-                .flat_map(|schedule| crate::images::needed_by(&schedule.order.workload))
-                .collect();
-            let executor = self.executor.clone();
-            self.work.spawn(async move {
-                for image in images {
-                    // The next round repeats it, and a run reports the reason.
-                    drop(executor.fetch(image).await);
-                }
-                TaskWorkResult::Fetched
-            });
+            self.fetch_for_schedules();
         }
     }
 
@@ -303,7 +301,7 @@ impl<D: Disk> TaskRunner<D> {
         match finished {
             TaskWorkResult::Prepared { claim, job, slot, result } => {
                 let is_awaited =
-                    matches!(self.activities.remove(&claim), Some(Activity::Preparing));
+                    matches!(self.activities.remove(&claim), Some(Activity::Preparing(..)));
                 let Some(run) = self.journal.run_mut(claim).filter(|_| is_awaited) else {
                     self.leftovers.push((Instant::now(), job));
                     return false;
@@ -335,14 +333,14 @@ impl<D: Disk> TaskRunner<D> {
     }
 
     /// Sends the next report, if the journal on the disk has it.
-    pub(crate) fn report(&mut self, out: &OutboundQueues) {
+    pub(crate) fn report(&mut self, out: &OutboundQueues, control_level: u32) {
         if !self.is_current || self.in_flight.is_some() {
             return;
         }
         let is_new = |report: &TaskReport| {
             self.told.get(&(report.uid, report.assignment, report.run)) != Some(&report.progress)
         };
-        let Some(report) = self.saved.reports().find(is_new) else { return };
+        let Some(report) = self.reports(control_level).find(is_new) else { return };
         if out
             .urgent
             .try_send(message(Message::TaskReport(api::convert::task::report_to_proto(&report))))

@@ -18,6 +18,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("STOPPED", "it was told to stop"),
     ("DRIVER", "the program could not be started"),
     ("IMAGE", "the image could not be fetched, verified or unpacked on the host"),
+    ("DOWNLOAD_STALLED", "its download has had no data for five minutes"),
     ("SPEC", "the workload is inconsistent or needs something that the host does not have"),
     ("NO_DRIVER", "the host has no driver of that kind"),
     ("ISOLATION", "the host cannot isolate the job as its policy needs"),

@@ -110,6 +110,7 @@ pub(crate) fn report(
         restarts: u32::try_from(words.number("restarts")?.unwrap_or(0))?,
         data_left_behind: words.flag("data-left"),
         still_ready: words.flag("still-ready").into(),
+        download: download(words)?.into(),
         completed: words.flag("completed").into(),
         error,
     };
@@ -120,6 +121,17 @@ pub(crate) fn report(
     };
     let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
     Ok((caller, Command::ReportJobs { tenant, host, first, items: vec![item] }))
+}
+
+/// `downloaded=3`: so many of 8 MiB have arrived.
+pub(crate) fn download(words: &mut ScriptWords) -> ParseResult<Option<Box<model::Download>>> {
+    Ok(words.number("downloaded")?.map(|mib| {
+        Box::new(model::Download {
+            received_bytes: mib << 20,
+            total_bytes: 8 << 20,
+            bytes_per_second: 4_000,
+        })
+    }))
 }
 
 fn phase(text: &str) -> ParseResult<Phase> {
@@ -154,6 +166,7 @@ pub(crate) fn agent(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseR
             restarts: 0,
             data_left_behind: order.data_elsewhere,
             still_ready: false.into(),
+            download: None.into(),
             completed: false.into(),
             error: None,
         })

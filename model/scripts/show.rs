@@ -16,7 +16,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
     match words.next()?.as_str() {
         "orders" => out = orders(state, words)?,
         what @ ("labels" | "runs-of" | "admission" | "progress" | "obstacle" | "hosts-of"
-        | "loss") => out = crate::infrastructure::show(state, what, words)?,
+        | "loss" | "download-rate") => out = crate::infrastructure::show(state, what, words)?,
         "urls" => out = crate::group::urls(state, words)?,
         "updates" => out = crate::group::update_rules(state, words)?,
         "needs" => out = crate::group::needs(state, words)?,

@@ -135,7 +135,7 @@ fn report(
 ) -> ParseResult<(Caller, Command)> {
     use TaskState::*;
     let (owner, word) = (words.name()?, words.next()?.to_uppercase());
-    let state = [Waiting, Running, Succeeded, Failed, Unknown, Cancelled]
+    let state = [Waiting, Pending, Running, Succeeded, Failed, Unknown, Cancelled]
         .into_iter()
         .find(|state| state.as_str() == word);
     let found = world.state.tasks_on(&tenant, &host).find(|(key, _)| *key.owner.name() == owner);
@@ -146,6 +146,7 @@ fn report(
     let progress = TaskProgress {
         state: state.ok_or("unknown state")?,
         message: word.to_lowercase(),
+        download: crate::loops::download(words)?.into(),
         output,
         ..Default::default()
     };

@@ -16,6 +16,7 @@ mod content;
 mod deletion;
 mod deployment;
 mod derive;
+mod download;
 mod flag;
 mod follow;
 mod forward;

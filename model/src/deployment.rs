@@ -295,6 +295,8 @@ pub struct DeploymentCluster {
     pub kept_labels: Added<1574, crate::KeptLabels>,
     /// The missing labels, for its status.
     pub label_note: Added<1575, Option<Box<crate::LabelNote>>>,
+    /// Whether it still downloaded at a progress deadline of the spec that it is to run. Later waves do not wait for it.
+    pub slow: Added<1654, bool>,
 }
 
 /// Numbers of partitions on clusters that the deployment has left. Hosts there may still hold data

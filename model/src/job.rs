@@ -2,6 +2,7 @@
 //! state.
 
 pub(crate) mod counts;
+pub(crate) mod download;
 pub(crate) mod ending;
 pub(crate) mod feasible;
 pub(crate) mod group;
@@ -307,6 +308,8 @@ pub struct CurrentState {
     pub still_ready: Added<1301, bool>,
     /// See [`Report::completed`](crate::Report).
     pub completed: Added<1542, bool>,
+    /// See [`Report::download`](crate::Report).
+    pub download: Added<1650, Option<Box<crate::Download>>>,
 }
 
 /// Number of a host's report. The later report has the greater number.

@@ -13,6 +13,10 @@ pub const PROGRESS_DEADLINE_MS: u64 = 600_000;
 pub const PROGRESS_DEADLINE_MIN_MS: u64 = ANTI_FLAP_MS + 5_000;
 /// Longest progress deadline, in ms.
 pub const PROGRESS_DEADLINE_MAX_MS: u64 = 86_400_000;
+/// How long the end of a rollout waits for a host that was lost during its download, in ms.
+pub const DOWNLOAD_BREAK_MS: u64 = 300_000;
+/// How long the download of a lost host still puts off progress deadlines, in ms.
+pub const DOWNLOAD_ABSENCE_MS: u64 = 86_400_000;
 /// How long a `replace` job waits for a lost host before it gets a second copy, in ms.
 pub const REPLACE_GRACE_MS: u64 = 60_000;
 /// Longest time by which a `stop` job may outlive its host's lease, in ms.

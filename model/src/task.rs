@@ -152,6 +152,8 @@ pub struct TaskTarget {
     pub frozen: Added<1612, Option<Box<FrozenSchedule>>>,
     /// Whether the reason of a waiting or scheduled target is a missing label; `None` below feature level 16.
     pub lacks_label: Added<1693, Option<bool>>,
+    /// The download that its host last reported for the pending run.
+    pub download: Added<1652, Option<Box<crate::Download>>>,
 }
 
 /// A run with all its attempts. Its number counts from 1; in a schedule it is the planned time in ms.
@@ -188,6 +190,9 @@ pub struct TaskProgress {
     pub output: String,
     /// Whether there was more output.
     pub output_cut: bool,
+    /// The download that a pending run waits for, while bytes arrive.
+    #[serde(default)]
+    pub download: Added<1653, Option<Box<crate::Download>>>,
 }
 
 /// A host's order for one target.

@@ -157,6 +157,7 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
           null,
           facts([
             ["Jobs", found.status.text],
+            ["Downloads", downloads(found)],
             ["Progress deadline", found.spec.strategy.progress_deadline_ms && span(found.spec.strategy.progress_deadline_ms)],
             ["After a failure", found.spec.strategy.on_failure === "pause" ? "The update pauses." : "The update is rolled back."],
             ["Requires", links(Object.values(found.requires))],
@@ -167,6 +168,14 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
       card("History", null, h("ol.history", null, generations.map(generation))),
     ),
   ];
+}
+
+/** @param {v1.Deployment} found */
+function downloads({ progress }) {
+  const shown = Object.entries(progress?.downloads ?? {}).slice(0, 5);
+  const more = (progress?.downloads_total ?? 0) - shown.length;
+  const lines = shown.map(([cluster, { text }]) => h("div", null, h("a", { href: link(`clusters/${cluster}`) }, cluster), `: ${text}`));
+  return shown.length > 0 && [lines, more > 0 && h("div.dim", null, `and ${number(more)} more`)];
 }
 
 /**

@@ -297,14 +297,14 @@ impl Engine {
             let edge = &mut self.hosts[host];
             let (lease, now_boot_ms) = (edge.lease(now, lease_ms), edge.machine.boot_ms(now));
             let incarnation = edge.incarnation;
-            let full = edge.full > 0;
             let Some(agent) = &mut edge.agent else { return };
             let woken = agent.wake_at.is_some_and(|at| at <= now);
-            if full || !(agent.needs_reconcile || woken) {
+            if edge.full > 0 || !(agent.needs_reconcile || woken) {
                 break;
             }
             agent.needs_reconcile = false;
             let round = reconcile(&ReconcileInput {
+                downloads: &Default::default(),
                 control_level: model::LEVEL_FALLBACK,
                 unusable_secrets: &Default::default(),
                 agent_state: &edge.memory,

@@ -48,6 +48,10 @@ impl Reporter {
         self.has_many_hosts = true;
     }
 
+    pub(crate) fn has_many_hosts(&self) -> bool {
+        self.has_many_hosts
+    }
+
     /// When to call [`Reporter::send`]; `None` if there is nothing to send.
     pub(crate) fn due(&mut self, memory: &AgentState) -> Option<Instant> {
         if self.in_flight.is_some() || memory.unsent().next().is_none() {
@@ -144,6 +148,7 @@ mod tests {
             data_left_behind: false,
             error: None,
             still_ready: Default::default(),
+            download: None.into(),
             completed: Default::default(),
         };
         assert_eq!(wait_for_result(&first, false), ON_THE_WAY);

@@ -94,7 +94,7 @@ pub(crate) fn order(app: &str, partition: u32) -> Order {
                 version: "1.0.0".to_owned(),
                 driver: DriverKind::Exec,
                 num_partitions: 16,
-                image: Digest([1; 32]),
+                image: model::Digest([1; 32]),
                 limits: Resources { cpu_millis: 100, memory_bytes: 1 << 20 },
                 on_disconnect: OnDisconnect::Stop,
                 stop_grace_ms: 1_000,

@@ -7,6 +7,7 @@ use super::failure::reason;
 use super::job::JobReconciler;
 use super::{ActiveStep, ObservedJob};
 use crate::agent_state::{AcceptedOrder, StateRecord};
+use crate::download_watch::DownloadState;
 
 /// Records a new report, if anything changed. `running` is the spec and image that ran before this
 /// plan.
@@ -18,6 +19,8 @@ pub(super) fn report(
     let (spec_revision, image) = running;
     let launch = reconciler.job.launch.as_ref().filter(|last| last.assignment == order.assignment);
     let phase = phase(reconciler, order);
+    let is_awaited = order.scheduled.active && !matches!(phase, Phase::Running | Phase::Failed);
+    let download = reconciler.input.downloads.get(reconciler.key).copied().filter(|_| is_awaited);
     let report = Report {
         key: reconciler.key.clone(),
         assignment: order.assignment,
@@ -27,7 +30,8 @@ pub(super) fn report(
         image,
         restarts: launch.map_or(0, |last| last.starts.saturating_sub(1)),
         data_left_behind: launch.is_some_and(|last| last.data_left_behind),
-        error: error(reconciler, order),
+        error: download.and_then(stall).or_else(|| error(reconciler, order)),
+        download: download.and_then(|own| own.figures(reconciler.input.control_level)).into(),
         completed: (phase == Phase::Running
             && reconciler.has_completed(order, &order.scheduled.workload))
         .into(),
@@ -168,6 +172,16 @@ fn waiting(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobE
         && !reconciler.retry(order).is_some_and(|retry| retry.permanent || retry.fell_back);
     let holdup = reconciler.part(order).filter(|_| is_due)?.holdup.clone();
     holdup.or_else(|| Some(reconciler.wait_of(order, workload)?.text)).map(wait)
+}
+
+/// The error of a download that has stalled. It goes on, so this counts as no attempt.
+fn stall(download: DownloadState) -> Option<JobError> {
+    matches!(download, DownloadState::Stalled(_)).then(|| JobError {
+        reason: "DOWNLOAD_STALLED".to_owned(),
+        text: download.text(),
+        retryable: true,
+        attempt: 0,
+    })
 }
 
 fn wait(text: String) -> JobError {

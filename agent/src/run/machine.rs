@@ -1,14 +1,19 @@
 //! Connects the main loop with the operator of the machine, and downloads images before their window.
 
 use super::AgentLoop;
+use crate::download_watch::{Contact, DownloadState, DownloadWatch};
 use crate::host_agent::add_component;
+use crate::images::HostImages;
 use crate::machine::{OperationHandle, OperationInput, OperationOrder, OperationOutput};
 use crate::reconcile::LeaseState;
 use api::v1::{self, agent_message::Message};
 use model::{Component, Digest, Facts, HostAction, InstalledKubernetes, OnDisconnect};
 use std::{collections::BTreeSet, time::Duration};
 use storage::Disk;
-use tokio::{task::JoinSet, time::sleep};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 
 /// Pause after a download that has failed.
 const PREFETCH_PAUSE: Duration = Duration::from_secs(60);
@@ -25,11 +30,21 @@ pub(super) struct MachineWork {
     pub(super) told: Option<v1::HostRunReport>,
     upcoming: BTreeSet<Digest>,
     download: JoinSet<Option<Digest>>,
+    /// The image of `download`.
+    fetched: Option<Digest>,
+    /// Follows the download of the ordered operation.
+    watch: Option<DownloadWatch>,
+    /// Whether this process has had orders.
+    pub(super) has_had_orders: bool,
 }
 
 impl MachineWork {
     pub(super) fn accept(&mut self, orders: &v1::MachineOrders) {
         self.upcoming = orders.prefetch.iter().filter_map(|text| text.parse().ok()).collect();
+        if self.fetched.take_if(|image| !self.upcoming.contains(image)).is_some() {
+            self.download.abort_all();
+        }
+        self.has_had_orders = true;
         self.kubernetes.clone_from(&orders.kubernetes);
         self.order = orders.run.as_ref().and_then(|run| {
             Some(OperationOrder {
@@ -38,6 +53,24 @@ impl MachineWork {
                 action: api::convert::operation::action_from_proto(run.action, &run.image).ok()?,
             })
         });
+    }
+
+    /// Looks at the download of an upgrade or of Kubernetes.
+    pub(super) fn follow_download(&mut self, images: &dyn HostImages, contact: Contact) {
+        let image = self.order.and_then(|order| match order.action {
+            HostAction::Upgrade(image) => Some(image),
+            _ => self.kubernetes.as_ref()?.distribution.parse().ok(),
+        });
+        let Some(progress) = image.and_then(|image| images.progress(image)) else {
+            self.watch = None;
+            return;
+        };
+        let now = Instant::now();
+        self.watch.get_or_insert_with(|| DownloadWatch::new(now)).update(
+            Some(progress),
+            contact,
+            now,
+        );
     }
 
     /// Whether there is neither an order nor a download. Both are followed at each tick.
@@ -50,12 +83,12 @@ impl MachineWork {
         self.link.as_mut()?.findings.changed().await.ok()
     }
 
-    /// The images to keep; `None` while one may be downloaded.
+    /// The images to keep; `None` while an operation may download one.
     pub(super) fn images(&self) -> Option<&BTreeSet<Digest>> {
         let downloads = self.order.is_some_and(|order| {
             matches!(order.action, HostAction::Upgrade(_)) || order.action.is_of_kubernetes()
         });
-        (!downloads && self.download.is_empty()).then_some(&self.upcoming)
+        (!downloads).then_some(&self.upcoming)
     }
 
     pub(super) fn add_facts(&self, facts: &mut Facts) {
@@ -98,14 +131,22 @@ impl<D: Disk> AgentLoop<D> {
             .report
             .as_ref()
             .filter(|report| work.order.is_some_and(|order| order.id == report.id));
+        // Each new text renews the time limit of the run.
+        let download = work.watch.as_ref().and_then(DownloadWatch::state).map(DownloadState::text);
+        let report = report.cloned().map(|report| match download {
+            Some(text) if report.state() == v1::HostRunState::Running => {
+                v1::HostRunReport { text, ..report }
+            }
+            _ => report,
+        });
         if let (Some(out), Some(report)) = (&self.out, report)
-            && work.told.as_ref() != Some(report)
+            && work.told.as_ref() != Some(&report)
             && out
                 .urgent
                 .try_send(v1::AgentMessage { message: Some(Message::RunReport(report.clone())) })
                 .is_ok()
         {
-            work.told = Some(report.clone());
+            work.told = Some(report);
         }
     }
 
@@ -155,6 +196,7 @@ impl<D: Disk> AgentLoop<D> {
             return;
         };
         let executor = self.executor.clone();
+        work.fetched = Some(image);
         work.download.spawn(async move {
             if let Err(failure) = executor.fetch(image).await {
                 tracing::warn!(%image, error = failure.text, "could not download an image before its window");

@@ -101,6 +101,7 @@ impl<D: Disk> AgentLoop<D> {
             && !self.out.as_ref().is_some_and(has_unsent)
             && self.certificates.is_current
             && self.machine.is_idle()
+            && self.downloads.running.is_empty()
             && self.tasks.is_idle()
             && self.probed_jobs().all(|(key, _)| self.rest.watches.is_quiet(key))
     }

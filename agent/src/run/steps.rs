@@ -2,9 +2,11 @@
 
 use model::JobKey;
 use storage::Disk;
+use tokio::time::Instant;
 
 use super::repairs::START_DELAY_MAX;
 use super::{AgentLoop, RunError};
+use crate::download_watch::DownloadWatch;
 use crate::executor::{FinishedStep, IMAGE};
 use crate::reconcile::{ActiveStep, Step, failed};
 
@@ -12,9 +14,11 @@ impl<D: Disk> AgentLoop<D> {
     pub(super) fn begin(&mut self, step: Step) {
         tracing::debug!(?step, "begin");
         self.busy.insert(step.key().clone(), step.busy());
-        if let Step::FetchImage { key, image } = &step
-            && !self.downloads.insert((key.clone(), *image))
-        {
+        let download = match &step {
+            Step::FetchImage { key, image } => Some((key.clone(), *image)),
+            _ => None,
+        };
+        if download.as_ref().is_some_and(|own| self.downloads.running.contains_key(own)) {
             return;
         }
         if step.busy() == ActiveStep::Starting {
@@ -25,12 +29,15 @@ impl<D: Disk> AgentLoop<D> {
         self.bump_version(step.key());
         let drain = self.drain_time(&step);
         let (repair, executor) = (self.begin_repair(&step), self.executor.clone());
-        self.steps.spawn(async move {
+        let task = self.steps.spawn(async move {
             if let Some(ended) = repair {
                 _ = tokio::time::timeout(START_DELAY_MAX, ended).await;
             }
             Box::pin(executor.carry_out_after(drain, step)).await
         });
+        if let Some(download) = download {
+            self.downloads.running.insert(download, (task, DownloadWatch::new(Instant::now())));
+        }
     }
 
     /// Records the result of a finished step.
@@ -44,7 +51,7 @@ impl<D: Disk> AgentLoop<D> {
             self.certificates.is_current = false;
         }
         if let ActiveStep::Fetching(image) = busy {
-            self.downloads.remove(&(key.clone(), image));
+            self.downloads.running.remove(&(key.clone(), image));
             self.images.extend(result.is_ok().then_some(image));
         }
         if placed.is_some() {

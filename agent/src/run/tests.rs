@@ -1,5 +1,7 @@
 //! The agent's main loop on a fake host without a network: events in, running jobs out.
 
+mod downloads;
+
 use api::v1::control_message::Message;
 use api::{Tcp, v1};
 use identity::{
@@ -40,6 +42,13 @@ struct Bench {
 
 impl Bench {
     async fn new(change: impl FnOnce(&mut AgentConfig)) -> Self {
+        Self::with_images(Arc::new(FakeImages::default()), change).await
+    }
+
+    async fn with_images(
+        images: Arc<dyn crate::images::HostImages>,
+        change: impl FnOnce(&mut AgentConfig),
+    ) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut config = AgentConfig::new(folder.path().to_owned());
         change(&mut config);
@@ -48,7 +57,7 @@ impl Bench {
         let deps = AgentDependencies {
             disk: RealDisk::start(&RealDiskConfig::new()).unwrap(),
             driver: Arc::new(host.driver()),
-            images: Arc::new(FakeImages::default()),
+            images,
             control_nodes: Arc::new(control_nodes(&clock)),
             profile: Arc::new(HostProfile::default),
             clock,

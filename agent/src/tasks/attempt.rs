@@ -10,7 +10,7 @@ use model::{
     Assignment, JobKey, OWN_PROGRAM, Slot, TaskOrder, TaskProgress, TaskState, named_secrets,
 };
 use storage::{Disk, with_causes};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use super::journal::{AttemptOutcome, SavedRun};
@@ -60,12 +60,16 @@ impl<D: Disk> TaskAttempt<D> {
         Self { executor: executor.clone(), order: run.order.clone(), job: run.job(slot) }
     }
 
-    /// Fetches the image and puts everything in place.
-    pub(super) async fn prepare(self) -> Result<(), Failure> {
+    /// Fetches the image and puts everything in place. The download ends when the run is `unwanted`.
+    pub(super) async fn prepare(self, mut unwanted: oneshot::Receiver<()>) -> Result<(), Failure> {
         let TaskOrder { job, deployment, workload, assignment, .. } = &self.order;
         let images = crate::images::needed_by(workload).filter(|image| *image != OWN_PROGRAM);
         for image in images.collect::<Vec<_>>() {
-            self.executor.fetch(image).await?;
+            tokio::select! {
+                biased;
+                fetched = self.executor.fetch(image) => fetched?,
+                _ = &mut unwanted => return Err(waits("it is no longer needed".to_owned())),
+            }
         }
         for (host, port) in self.order.servers.iter() {
             let checked = self.executor.driver.check_server(host, *port).await;

@@ -110,6 +110,7 @@ pub fn part_to_proto(
         restart: _,
         kept_labels: _,
         label_note: _,
+        slow,
     } = part;
     let key = Key::DeploymentCluster(tenant.clone(), deployment.clone(), cluster.clone());
     let partitions = |(name, number): (&Name, &u32)| (name.to_string(), *number);
@@ -122,6 +123,7 @@ pub fn part_to_proto(
         status: Some(meta::status_to_proto(status)),
         runs: runs.0.0,
         awaited: **awaited,
+        slow: **slow,
         generation: 0,
         wave: **wave,
         waiting: queued.as_ref().map(|wait| wait.text.clone()).unwrap_or_default(),

@@ -33,6 +33,7 @@ pub(super) fn site_to_proto(site: &Site) -> v1::SiteSpec {
         http_proxy: site.proxy.http.clone(),
         https_proxy: site.proxy.https.clone(),
         no_proxy: site.proxy.no_proxy.clone(),
+        download_rate: site.download_rate.0.clone(),
     }
 }
 
@@ -45,6 +46,7 @@ pub(super) fn site_from_proto(site: v1::SiteSpec) -> FieldResult<Site> {
             .transpose()?,
         time_zone: schedule::zone_name(&site.time_zone)?,
         proxy: Proxy { http: site.http_proxy, https: site.https_proxy, no_proxy: site.no_proxy },
+        download_rate: site.download_rate.into(),
     })
 }
 

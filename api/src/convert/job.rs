@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{resource, v1};
 use model::{
-    CurrentState, ExecRecord, HeldUpdate, Job, JobError, JobKey, JobProblem, Key, Name, Phase,
-    Placement, ReportNumber, Revision, ScheduledState, Slot, Workload,
+    CurrentState, Download, ExecRecord, HeldUpdate, Job, JobError, JobKey, JobProblem, Key, Name,
+    Phase, Placement, ReportNumber, Revision, ScheduledState, Slot, Workload,
 };
 use std::sync::Arc;
 
@@ -247,6 +247,7 @@ fn current_to_proto(key: &JobKey, current: &CurrentState) -> v1::Current {
         error,
         still_ready,
         completed,
+        download,
     } = current;
     let ReportNumber { session, item } = *number;
     v1::Current {
@@ -261,9 +262,20 @@ fn current_to_proto(key: &JobKey, current: &CurrentState) -> v1::Current {
         data_left_behind: *data_left_behind,
         still_ready: **still_ready,
         completed: **completed,
+        download: download.as_deref().map(download_to_proto),
         error: error.as_deref().map(error_to_proto),
         next_retry_at: model::retry::next_retry_at(key, current).map(field::time),
     }
+}
+
+pub(crate) fn download_to_proto(download: &Download) -> v1::Download {
+    let Download { received_bytes, total_bytes, bytes_per_second } = *download;
+    v1::Download { received_bytes, total_bytes, bytes_per_second, text: download.to_string() }
+}
+
+pub(crate) fn download_from_proto(download: &v1::Download) -> Download {
+    let v1::Download { received_bytes, total_bytes, bytes_per_second, .. } = *download;
+    Download { received_bytes, total_bytes, bytes_per_second }
 }
 
 pub(crate) fn error_to_proto(error: &JobError) -> v1::JobError {

@@ -89,6 +89,10 @@ pub fn progress_to_proto(
         behind: behind.map(|(name, version)| (name.to_string(), (*version).to_owned())).collect(),
         behind_total: count(progress.behind.len()),
         waiting: progress.waiting,
+        downloads: (progress.downloads.iter().take(NAMED_MAX))
+            .map(|(name, download)| (name.to_string(), super::job::download_to_proto(download)))
+            .collect(),
+        downloads_total: count(progress.downloads.len()),
         restarting: restart.is_some_and(|restart| restart.failure.is_empty()),
         restart_failure: restart.map(|restart| restart.failure.clone()).unwrap_or_default(),
     }

@@ -115,6 +115,7 @@ pub fn report_to_proto(report: &Report) -> v1::Report {
         data_left_behind: report.data_left_behind,
         still_ready: *report.still_ready,
         completed: *report.completed,
+        download: report.download.as_deref().map(super::job::download_to_proto),
         error: report.error.as_ref().map(error_to_proto),
     }
 }
@@ -154,6 +155,12 @@ pub fn report_from_proto(report: v1::Report) -> FieldResult<Report> {
         data_left_behind: report.data_left_behind,
         still_ready: report.still_ready.into(),
         completed: report.completed.into(),
+        download: report
+            .download
+            .as_ref()
+            .map(super::job::download_from_proto)
+            .map(Box::new)
+            .into(),
         error: report.error.map(error_from_proto),
     })
 }

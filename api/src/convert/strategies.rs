@@ -326,6 +326,15 @@ pub(super) fn report() -> impl Strategy<Value = Report> {
                 restarts,
                 data_left_behind,
                 still_ready: (restarts % 2 == 1).into(),
+                download: (restarts % 4 == 1)
+                    .then(|| {
+                        Box::new(model::Download {
+                            received_bytes: 1,
+                            total_bytes: assignment,
+                            bytes_per_second: 3,
+                        })
+                    })
+                    .into(),
                 completed: (restarts % 3 == 1).into(),
                 error,
             }
@@ -668,6 +677,7 @@ pub(super) fn a_report() -> Report {
         restarts: 0,
         data_left_behind: false,
         still_ready: false.into(),
+        download: None.into(),
         completed: false.into(),
         error: None,
     }

@@ -250,6 +250,7 @@ fn progress_to_proto(progress: &TaskProgress, output: String) -> v1::TaskProgres
         finished_at: progress.finished_at.map(field::time),
         output,
         output_cut: progress.output_cut,
+        download: progress.download.as_deref().map(super::job::download_to_proto),
     }
 }
 
@@ -281,6 +282,12 @@ pub fn report_from_proto(report: v1::TaskReport) -> FieldResult<TaskReport> {
         state: field::required("state", state)?,
         started_at: field::read_optional_time("started_at", progress.started_at)?,
         finished_at: field::read_optional_time("finished_at", progress.finished_at)?,
+        download: progress
+            .download
+            .as_ref()
+            .map(super::job::download_from_proto)
+            .map(Box::new)
+            .into(),
         attempt,
         slot,
         exit_code,

@@ -246,6 +246,7 @@ fn a_watcher_is_told_what_happened_to_a_row() {
             restart: Default::default(),
             kept_labels: Default::default(),
             label_note: Default::default(),
+            slow: Default::default(),
         }))
     };
     let name = "tenants/acme/deployments/shop/clusters/north";

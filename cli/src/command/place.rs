@@ -44,7 +44,8 @@ pub enum RegionVerb {
 pub enum SiteVerb {
     /// Create a site, or update the given fields
     #[command(after_help = "Examples:\n  \
-        muster site create store-4 --region north --time-zone Europe/Berlin\n\
+        muster site create store-4 --region north --time-zone Europe/Berlin\n  \
+        muster site create ferry --download-rate 500kbit\n\
         \n\
         Proxies are set by a manifest of the kind Site.")]
     Create {
@@ -62,6 +63,9 @@ pub enum SiteVerb {
         /// Latitude and longitude in degrees
         #[arg(long, value_name = "LAT,LON", allow_hyphen_values = true)]
         coordinates: Option<String>,
+        /// Most that its hosts together download per second, such as 500kbit, 2Mbit or 1MB [default: no limit]
+        #[arg(long, value_name = "RATE")]
+        download_rate: Option<String>,
     },
     /// Set labels of a site, and remove those written as KEY-
     #[command(after_help = "Examples:\n  \
@@ -96,14 +100,18 @@ pub(super) async fn region(session: &Session, verb: RegionVerb) -> Result<(), Fa
 
 pub(super) async fn site(session: &Session, verb: SiteVerb) -> Result<(), Failure> {
     match verb {
-        SiteVerb::Create { common, region, time_zone, address, coordinates } => {
+        SiteVerb::Create { common, region, time_zone, address, coordinates, download_rate } => {
             let patch = Patch::new(SITE, &common.name)
                 .set("region", region)
                 .set("timeZone", time_zone)
+                .set("downloadRate", download_rate)
                 .set("address", address);
             let patch = patch.set("coordinates", coordinates).labels(&common.labels);
             patch
-                .unset(&common.unset, &["region", "timeZone", "address", "coordinates"])?
+                .unset(
+                    &common.unset,
+                    &["region", "timeZone", "address", "coordinates", "downloadRate"],
+                )?
                 .create_or_update(session)
                 .await
         }

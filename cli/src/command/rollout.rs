@@ -217,6 +217,7 @@ fn details(deployment: &Value) -> Vec<String> {
     let lines = [
         last_lines,
         behind,
+        status::downloads(deployment),
         status::absent(deployment),
         said("waiting", "waiting: "),
         restart,

@@ -31,6 +31,8 @@ pub struct Arguments {
 
 /// Interval between two reads while waiting.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between two lines about downloads, without a terminal.
+const DOWNLOADS_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<ExitCode, Failure> {
     let Some(name) = &arguments.deployment else {
@@ -76,6 +78,22 @@ pub(super) fn absent(deployment: &Value) -> Option<String> {
     let names = progress["absent"].as_array().filter(|names| !names.is_empty())?;
     let names = some_of(number(&progress["absent_total"]), names.iter().map(render::word));
     Some(format!("fully or partly out of contact: {names}"))
+}
+
+/// The sentence about the clusters that download, if there are any. It has the figures of the one with most left to do.
+pub(super) fn downloads(deployment: &Value) -> Option<String> {
+    let progress = &deployment["progress"];
+    let seconds_left = |own: &Value| {
+        let rest = number(&own["total_bytes"]).saturating_sub(number(&own["received_bytes"]));
+        rest.checked_div(number(&own["bytes_per_second"]))
+    };
+    let all = progress["downloads"].as_object()?;
+    let (cluster, download) = all.iter().max_by_key(|(_, own)| seconds_left(own))?;
+    let text = render::word(&download["text"]);
+    Some(match number(&progress["downloads_total"]) {
+        ..=1 => format!("{cluster} is downloading: {text}"),
+        total => format!("{total} clusters are downloading, such as {cluster}: {text}"),
+    })
 }
 
 /// Waits for the end of a restart. One of the running versions ends although an update still waits.
@@ -133,10 +151,11 @@ pub(crate) async fn wait(
     span: Duration,
 ) -> Result<ExitCode, Failure> {
     let deadline = Instant::now() + span;
-    let progress = DeploymentProgress::new(name);
+    let mut progress = DeploymentProgress::new(name);
     loop {
         let found = get::read(session, ResourceKind::Deployment, name).await?;
         progress.show(&found);
+        progress.log_downloads(session, &found);
         let state = found["state"].as_str().unwrap_or_default();
         let in_progress = found["in_progress"].as_bool().unwrap_or(false);
         // Control nodes of earlier releases report no progress.
@@ -176,6 +195,7 @@ pub(crate) async fn wait(
                     ),
                 )
             } else {
+                let text = with_downloads(text, &found);
                 let message =
                     format!("deployment {name} is {state} after {} s: {text}", span.as_secs());
                 Failure::of(
@@ -195,6 +215,10 @@ pub(crate) async fn wait(
     }
 }
 
+fn with_downloads(text: &str, deployment: &Value) -> String {
+    downloads(deployment).map_or_else(|| text.to_owned(), |more| format!("{text}; {more}"))
+}
+
 fn show(session: &Session, deployment: &Value) -> Result<(), Failure> {
     session.printer.one(ResourceKind::Deployment, deployment)?;
     absent(deployment).inspect(|text| session.printer.say(text));
@@ -212,8 +236,8 @@ async fn reasons(session: &Session, name: &str) -> Option<String> {
     (!reasons.is_empty()).then(|| reasons.join(", "))
 }
 
-/// A progress bar on terminals; prints nothing elsewhere.
-pub(super) struct DeploymentProgress(indicatif::ProgressBar);
+/// A progress bar on terminals, and the time at which another output may get the next line about downloads.
+pub(super) struct DeploymentProgress(indicatif::ProgressBar, Instant);
 
 impl DeploymentProgress {
     pub(super) fn new(name: &str) -> Self {
@@ -224,7 +248,7 @@ impl DeploymentProgress {
             bar.set_style(style.progress_chars("=> "));
         }
         bar.set_prefix(name.to_owned());
-        Self(bar)
+        Self(bar, Instant::now())
     }
 
     pub(super) fn show(&self, deployment: &Value) {
@@ -232,7 +256,17 @@ impl DeploymentProgress {
         self.0.set_position(number(&deployment["counts"]["running"]));
         let state = deployment["state"].as_str().unwrap_or_default();
         let text = deployment["status"]["text"].as_str().unwrap_or_default();
-        self.0.set_message(format!("{state} {text}"));
+        let downloads = downloads(deployment);
+        self.0.set_message(format!("{state} {}", downloads.as_deref().unwrap_or(text)));
+    }
+
+    /// Shows in the log of a pipeline why the wait takes long.
+    fn log_downloads(&mut self, session: &Session, deployment: &Value) {
+        let is_due = self.0.is_hidden() && Instant::now() >= self.1;
+        if let Some(text) = downloads(deployment).filter(|_| is_due) {
+            session.printer.say(&text);
+            self.1 = Instant::now() + DOWNLOADS_INTERVAL;
+        }
     }
 
     pub(super) fn end(&self) {

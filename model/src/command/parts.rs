@@ -93,6 +93,9 @@ pub struct Report {
     /// follows its order.
     #[serde(default)]
     pub completed: Added<1543, bool>,
+    /// The download that the order waits for, while bytes arrive. A quick one is not reported.
+    #[serde(default)]
+    pub download: Added<1651, Option<Box<crate::Download>>>,
 }
 
 /// An agent's description of its machine.

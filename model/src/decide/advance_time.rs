@@ -2,13 +2,14 @@
 
 use super::{Decided, Decision, done};
 use crate::{Assignment, DueItem, Event, JobKey, Name, limits::ITEMS_MAX, state::deadlines};
+use std::collections::BTreeSet;
 
 impl Decision<'_> {
     pub(super) fn advance_time(&mut self, tenant: &Name) -> Decided {
         self.need_tenant(tenant)?;
         let due = self.state.due_by(tenant, self.context.time);
         let due: Vec<DueItem> = due.take(self.steps.at_most(ITEMS_MAX)).cloned().collect();
-        let changed = !due.is_empty();
+        let (changed, earlier) = (!due.is_empty(), self.events.len());
         for due in due {
             match due {
                 DueItem::Job(key) => self.advance_job(&key),
@@ -25,11 +26,27 @@ impl Decision<'_> {
                         self.step_restart(tenant, &deployment);
                     }
                 }
-                DueItem::Task(key) => self.advance_target(&key),
+                DueItem::Task(key) => {
+                    self.excuse_migration(&key);
+                    self.advance_target(&key);
+                }
                 DueItem::Host(host) => {
                     self.emit(Event::HostGraceEnded { tenant: tenant.clone(), host });
                 }
             }
+        }
+        // No row of the deployment has changed, so its actor would not look for the next step.
+        let slowed = self.events.iter().skip(earlier).filter_map(|event| match event {
+            Event::ClusterIsSlow { deployment, .. } => Some(deployment.clone()),
+            // The wait for a lost host may be over.
+            Event::JobDeadlineRenewed { key } => {
+                let host = self.state.host(tenant, self.state.jobs.get(key)?.download()?.0)?;
+                (!crate::state::index::in_contact(host)).then(|| key.deployment.clone())
+            }
+            _ => None,
+        });
+        for deployment in slowed.collect::<BTreeSet<_>>() {
+            self.step_rollout(tenant, &deployment);
         }
         done("", changed)
     }
@@ -52,7 +69,7 @@ impl Decision<'_> {
             self.emit(Event::JobStable { key: key.clone(), assignment });
         }
         let deadline = self.state.jobs.get(key).and_then(deadlines::of_progress);
-        if deadline.is_some_and(|at| at <= now) {
+        if deadline.is_some_and(|at| at <= now) && !self.excuse_job(key) {
             self.emit(Event::JobStalled { key: key.clone() });
         }
     }

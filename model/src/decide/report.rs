@@ -2,8 +2,8 @@
 
 use super::{Decided, Decision, check};
 use crate::{
-    ChartCleanup, CurrentState, Event, JobError, JobKey, Name, Phase, Placement, PlantedBug,
-    Rejection, RemovalReason, Reply, Report, ReportNumber,
+    Assignment, ChartCleanup, CurrentState, Event, Job, JobError, JobKey, Name, Phase, Placement,
+    PlantedBug, Rejection, RemovalReason, Reply, Report, ReportNumber, State,
     common::feature_level::LEVEL_WAVES,
     deployment::workload::keeps_place,
     job::{ending, ports},
@@ -90,8 +90,7 @@ impl Decision<'_> {
             && item.error.as_ref().is_some_and(|error| error.reason == PORT_TAKEN)
             && self.has_other_ports(key, host, placement);
         if before != Some(&current) {
-            let key = key.clone();
-            self.emit(Event::JobReported { key, assignment, current: Box::new(current) });
+            self.store_report(key, assignment, current);
         }
         if gone {
             let key = key.clone();
@@ -101,6 +100,15 @@ impl Decision<'_> {
             self.emit(Event::JobPortsChanged { key: item.key.clone(), assignment });
         }
         Ok(())
+    }
+
+    fn store_report(&mut self, key: &JobKey, assignment: Assignment, current: CurrentState) {
+        let downloads = |state: &State| state.jobs.get(key).and_then(Job::download).is_some();
+        let downloaded = downloads(&self.state);
+        self.emit(Event::JobReported { key: key.clone(), assignment, current: Box::new(current) });
+        if downloaded != downloads(&self.state) {
+            self.download_changed((&key.tenant, &key.cluster), Some(key), downloaded);
+        }
     }
 
     /// Whether other ports are free for a copy. Without any the agent tries the same again, with its pauses.
@@ -136,6 +144,7 @@ impl Decision<'_> {
             data_left_behind: item.data_left_behind,
             still_ready: item.still_ready.0.into(),
             completed: item.completed.0.into(),
+            download: item.download.0.clone().into(),
             error,
         })
     }

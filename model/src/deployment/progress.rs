@@ -2,8 +2,8 @@
 
 use super::rollout::{UpdateEvidence, is_reachable, watches_removal};
 use crate::{
-    Deployment, DeploymentCluster, DeploymentState, Job, JobKey, Name, RolloutPhase, State,
-    Timestamp, expected_workload, state::index::DeploymentClusterKey,
+    Deployment, DeploymentCluster, DeploymentState, Download, Job, JobKey, Name, RolloutPhase,
+    State, Timestamp, expected_workload, state::index::DeploymentClusterKey,
 };
 
 /// The progress of a deployment.
@@ -17,6 +17,8 @@ pub struct RolloutProgress<'a> {
     pub behind: Vec<(&'a Name, &'a str)>,
     /// The obstacle of the change on a cluster in contact; may be empty.
     pub waiting: String,
+    /// The clusters in contact that download, each with the download that will end last.
+    pub downloads: Vec<(&'a Name, Download)>,
 }
 
 impl Deployment {
@@ -87,6 +89,10 @@ impl State {
             }
             runs |= is_done && proof.holds();
             is_open |= !is_done && !is_absent;
+            is_open |= part.counts.unknown > 0 && self.has_download_break(at, now);
+            if !is_done && !is_absent {
+                progress.downloads.extend(self.download_on(at).map(|download| (&at.2, download)));
+            }
             let may_wait = may_wait || part.queued.is_some() || part.label_note.is_some();
             if !is_done && !is_absent && may_wait && progress.waiting.is_empty() {
                 progress.waiting = self.obstacle_on(row, at, part).unwrap_or_default();

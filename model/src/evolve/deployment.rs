@@ -235,6 +235,7 @@ impl StateWriter<'_> {
             restart: Added::default(),
             kept_labels: Added::default(),
             label_note: Added::default(),
+            slow: Added::default(),
         });
         row.targeted = targeted;
         row.queued.0 = row.queued.0.filter(|_| targeted);
@@ -245,7 +246,7 @@ impl StateWriter<'_> {
             // It gets an update that is under way when its turn comes.
             let stable = deployment.rollout.as_ref().map(|rollout| rollout.stable);
             row.runs.0 = stable.unwrap_or(deployment.workload_revision);
-            row.awaited.0 = false;
+            (row.awaited.0, row.slow.0) = (false, false);
             row.pinned.clear();
             row.kept_labels.pinned.clear();
             row.kept_labels.failed.clear();

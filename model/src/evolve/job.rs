@@ -309,12 +309,24 @@ impl StateWriter<'_> {
         });
     }
 
+    pub(super) fn job_deadline_renewed(&mut self, key: &JobKey) {
+        let now = self.context.time;
+        self.change_job(key, |job| {
+            job.trouble.take_if(|trouble| trouble.reason == PROGRESS_DEADLINE);
+            job.progress_since = now;
+        });
+    }
+
     pub(super) fn job_stalled(&mut self, key: &JobKey) {
         let now = self.context.time;
         let says_why = self.context.feature_level >= LEVEL_WAVES;
         self.change_job(key, |job| {
             let before = job.trouble.take();
             let mut text = "does not run as asked within the progress deadline".to_owned();
+            // The next report of a download is then its begin, with which the job recovers.
+            for current in job.placements.iter_mut().filter_map(|copy| copy.current.as_mut()) {
+                current.download.0 = None;
+            }
             if let Some(error) = counts::worst_error(job).filter(|_| says_why) {
                 text = format!("{text}: {}: {}", error.reason, error.text);
             }

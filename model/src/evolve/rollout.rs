@@ -225,6 +225,7 @@ impl StateWriter<'_> {
     ) {
         let awaited = awaited.unwrap_or(*part.awaited);
         if part.queued.take().is_some() || (*part.runs, *part.awaited) != (runs, awaited) {
+            part.slow.0 &= *part.runs == runs;
             (part.runs.0, part.awaited.0) = (runs, awaited);
             self.state.put_deployment_cluster(at, Some(part));
         }

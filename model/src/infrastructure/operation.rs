@@ -47,7 +47,7 @@ impl HostAction {
         matches!(self, Self::InstallKubernetes | Self::UpgradeKubernetes | Self::RemoveKubernetes)
     }
 
-    /// The time after which a host that has not reported its result counts as failed, in ms.
+    /// The time after which a host that has reported neither progress nor its result counts as failed, in ms.
     pub(super) fn deadline_ms(self) -> u64 {
         60_000 * if self == Self::Reboot { 45 } else { 180 }
     }
@@ -166,6 +166,8 @@ pub struct HostRun {
     pub check: Added<1524, Option<Box<super::RunCheck>>>,
     /// Whether a skipped run lost its operation while it ran; `None` below feature level 16.
     pub is_orphaned: Added<1694, Option<bool>>,
+    /// When its agent last reported progress, such as that of a download. Its time limit counts from then.
+    pub advanced_at: Added<1656, Option<Timestamp>>,
 }
 
 impl Host {

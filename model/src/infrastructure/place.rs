@@ -30,6 +30,8 @@ pub struct Site {
     pub time_zone: String,
     /// The proxies of its jobs.
     pub proxy: Proxy,
+    /// The rate at which its hosts together may download, as it was written; empty: any.
+    pub download_rate: crate::Added<1655, String>,
 }
 
 /// The proxy settings of a site. Empty fields set nothing.
@@ -67,6 +69,11 @@ impl Site {
     pub(crate) fn check(&self) -> Result<(), Rejection> {
         if self.address.len() > TEXT_MAX_BYTES || self.time_zone.len() > ADDRESS_MAX_BYTES {
             return invalid("address", "address has more than 1,024 bytes");
+        }
+        if !self.download_rate.is_empty()
+            && let Err(rule) = super::download_rate::parse(&self.download_rate)
+        {
+            return invalid("downloadRate", rule);
         }
         for (field, url) in [("httpProxy", &self.proxy.http), ("httpsProxy", &self.proxy.https)] {
             let is_url = url.contains("://")

@@ -155,7 +155,8 @@ impl State {
         let failure = |(host, run): (&Host, &HostRun)| {
             let text = match run.watched() {
                 Some(_) => self.watch_failure((tenant, host), (operation, run), now),
-                None => (run.since.plus_ms(run.action.deadline_ms()) <= now)
+                None => (run.advanced_at.unwrap_or(run.since).plus_ms(run.action.deadline_ms())
+                    <= now)
                     .then(|| "the host did not report its result in time".to_owned()),
             };
             Some(step(host, HostRunState::Failed, &text?))

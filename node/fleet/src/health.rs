@@ -92,7 +92,10 @@ impl<'a> FleetView<'a> {
             current.error.as_deref().filter(|error| match error.reason.as_str() {
                 "STOPPED" => false,
                 "DRIFT" | model::LOOPBACK => true,
-                "UNREADY" | "WAITING" => self.now.since_ms(job.progress_since) > UNREADY_MS,
+                "UNREADY" | "WAITING" => {
+                    self.now.since_ms(job.progress_since) > UNREADY_MS
+                        && !self.state.waits_for_download(key, job, self.now)
+                }
                 // Between two crashes a job runs for a moment.
                 _ => !(current.phase == Phase::Running && current.stable),
             })
@@ -309,7 +312,10 @@ impl<'a> FleetView<'a> {
     ) -> String {
         let failure = self.failures(deployment, cluster, part).next();
         failure.map_or_else(
-            || part.status.text.clone(),
+            || {
+                let at = (self.tenant.clone(), deployment.clone(), cluster.clone());
+                self.state.with_download(&at, part, part.status.text.clone())
+            },
             |(.., cause)| format!("{}: {}", cause.reason, cause.text),
         )
     }

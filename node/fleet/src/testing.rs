@@ -136,6 +136,7 @@ impl Fleet {
                 restarts: 0,
                 data_left_behind: false,
                 still_ready: false.into(),
+                download: None.into(),
                 completed: false.into(),
                 error: fails.then_some(error),
             };

@@ -62,6 +62,10 @@ impl Sessions {
                     let host = (tenant.clone(), host.clone());
                     self.check_status(&host);
                     self.wake(&host);
+                    let (was, is) = (site_share(&change.before), site_share(&change.after));
+                    for site in was.into_iter().chain(is).filter(|_| was != is) {
+                        self.wake_site(tenant, site, false);
+                    }
                 }
                 Key::Task(key) => {
                     for row in [&change.before, &change.after] {
@@ -88,10 +92,22 @@ impl Sessions {
                         self.wake(&(key.tenant.clone(), host));
                     }
                 }
+                Key::Object(tenant, ObjectKind::Site, site) => self.wake_site(tenant, site, true),
                 Key::Cluster(tenant, _) => self.wake_for_log_sinks(tenant, change),
                 _ => {}
             }
         }
+    }
+
+    /// Wakes the hosts of a site, because their shares of its `downloadRate` may be others. A site that `has_changed`
+    /// may have lost its rate.
+    fn wake_site(&self, tenant: &Name, site: &Name, has_changed: bool) {
+        let hosts: Vec<Name> = self.context().ledger.read(|state| {
+            let has_rate =
+                state.site(tenant, site).is_some_and(|own| !own.download_rate.is_empty());
+            state.hosts_at(tenant, site).take_while(|_| has_rate || has_changed).cloned().collect()
+        });
+        hosts.into_iter().for_each(|host| self.wake(&(tenant.clone(), host)));
     }
 
     /// Wakes the hosts that get or lose the labels of a cluster, because those select log sinks.
@@ -214,6 +230,12 @@ fn job_of(row: &Option<Row>) -> Option<&Job> {
         Some(Row::Job(job)) => Some(job),
         _ => None,
     }
+}
+
+/// The site of whose `downloadRate` a host takes a share.
+fn site_share(row: &Option<Row>) -> Option<&Name> {
+    let Some(Row::Host(host)) = row else { return None };
+    host.site.as_ref().filter(|_| host.state == model::HostState::Onboarded)
 }
 
 /// Whether an update waits for a window, so that its hosts download its images.

@@ -126,6 +126,7 @@ impl Owner {
             text: String::new(),
             check: Default::default(),
             is_orphaned: None.into(),
+            advanced_at: None.into(),
         });
         self.fleet.state.hosts.put(at, host);
     }

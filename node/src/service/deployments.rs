@@ -232,6 +232,10 @@ fn parts<'a>(
             message.generation = deployment.spec_at(deployment.revision_on(row)).0;
         }
         add_upcoming(&mut message.status, &upcoming.of(name, Some(cluster)), now);
+        if let Some(status) = &mut message.status {
+            let at = (tenant.clone(), name.clone(), cluster.clone());
+            status.text = state.with_download(&at, row, std::mem::take(&mut status.text));
+        }
         let is_ending = message.state == i32::from(v1::DeploymentState::Terminating);
         let remaining = is_ending.then(|| state.remaining_jobs(&key)).flatten();
         if let (Some(status), Some(remaining)) = (&mut message.status, remaining) {

@@ -351,6 +351,7 @@ impl TestState {
             restarts: 0,
             data_left_behind: false,
             still_ready: false.into(),
+            download: None.into(),
             completed: false.into(),
             error: None,
         };

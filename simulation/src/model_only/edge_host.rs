@@ -240,6 +240,7 @@ impl ModelSimulation {
             agent.stirred = false;
             let lease = agent.lease.at(now_boot_ms);
             let round = reconcile(&ReconcileInput {
+                downloads: &Default::default(),
                 control_level: model::LEVEL_FALLBACK,
                 unusable_secrets: &Default::default(),
                 agent_state: &agent.memory,

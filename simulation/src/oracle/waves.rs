@@ -38,7 +38,7 @@ pub(super) fn begin_over_healthy_ones(state: &State, applied: &ApplyResult) -> O
         for (at, part) in state.deployment_clusters_of(tenant, deployment) {
             let has_it = row.revision_on(part) == row.workload_revision;
             let had_it = has_it && !clusters.contains(&&at.2);
-            if !part.targeted || !*part.awaited || !had_it {
+            if !part.targeted || !*part.awaited || *part.slow || !had_it {
                 continue;
             }
             let jobs = state.jobs_of_deployment_cluster(tenant, deployment, &at.2);

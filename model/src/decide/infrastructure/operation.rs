@@ -110,6 +110,7 @@ impl Decision<'_> {
             text: String::new(),
             check: Default::default(),
             is_orphaned: None.into(),
+            advanced_at: None.into(),
         });
         self.emit(Event::HostRunsChanged { tenant: tenant.clone(), host: host.clone(), runs });
         Ok(())
@@ -171,6 +172,9 @@ impl Decision<'_> {
         else {
             return false;
         };
+        let advances = (run.state, state) == (HostRunState::Running, HostRunState::Running)
+            && self.context.feature_level >= crate::LEVEL_FALLBACK;
+        run.advanced_at.0 = advances.then_some(self.context.time);
         if run.state != state {
             (run.state, run.since) = (state, self.context.time);
             run.id = if state == HostRunState::Running { self.context.revision } else { run.id };

@@ -69,12 +69,14 @@ impl Decision<'_> {
         };
         let (events, progress) = (self.events.len(), report.progress.clone());
         let is_first = !self.state.task_runs.contains(&(key.clone(), report.run));
+        let downloaded = row.present_download().is_some();
         match progress.state {
             TaskState::Waiting if order.release => {
                 (row.order, row.state) = (None, TaskState::Waiting)
             }
             TaskState::Pending if row.state == TaskState::Pending => {
-                row.set(TaskState::Pending, &reason(&progress))
+                row.set(TaskState::Pending, &reason(&progress));
+                row.download.0 = progress.download.0;
             }
             TaskState::Running if order.schedule.is_some() => {
                 if is_first {
@@ -93,8 +95,12 @@ impl Decision<'_> {
             state if state.is_final() => self.record_run(&key, &mut row, report.run, progress),
             _ => {}
         }
+        let downloads = row.present_download().is_some();
         self.store_target(&key, row);
         self.sync_target(&key);
+        if downloaded != downloads {
+            self.download_changed((tenant, &key.cluster), None, downloaded);
+        }
         let changed = self.events.len() > events;
         if changed && self.context.feature_level >= LEVEL_TASK_BOUNDS {
             self.prune_spare_runs(tenant);

@@ -20,6 +20,7 @@ const STEPS_MAX: usize = 8;
 impl TaskTarget {
     pub(super) fn set(&mut self, state: TaskState, reason: &str) {
         (self.state, self.reason) = (state, check::cut(reason, TEXT_MAX_BYTES).to_owned());
+        self.download.0 = None;
         if state > TaskState::Pending {
             (self.due_at, self.overdue) = (None, false);
         }
@@ -145,7 +146,10 @@ impl Decision<'_> {
             self.context.time,
             is_reachable && !wanted.is_in_line && row.needed_by == wanted.needed_by,
         );
-        row.overdue = counts && (row.overdue || row.due_at.is_some_and(|at| at <= now));
+        // During a download `AdvanceTime` renews the deadline.
+        let is_missed = row.due_at.is_some_and(|at| at <= now)
+            && !self.state.downloads_for((&key.tenant, key.owner.name(), &key.cluster), now);
+        row.overdue = counts && (row.overdue || is_missed);
         let stated = match &key.owner {
             TaskOwner::Deployment(name) => self
                 .state

@@ -3,7 +3,7 @@
 use super::{
     PendingClusters, RolloutPhase, RolloutStep,
     evidence::{
-        UpdateEvidence, can_prove, gets_labels, has_update, is_for_labels, is_reachable,
+        UpdateEvidence, can_prove, gets_labels, has_update, is_for_labels, is_proven, is_reachable,
         is_touched, misses_values,
     },
     removal::Removals,
@@ -16,6 +16,7 @@ use crate::{
     limits::ANTI_FLAP_MS,
     state::index::DeploymentClusterKey,
 };
+use std::cell::LazyCell;
 
 type Part<'a> = (&'a DeploymentClusterKey, &'a DeploymentCluster);
 
@@ -55,11 +56,13 @@ pub fn rollout_step(
     if let Some(step) = queue.step(rollout.wave, &queued).filter(|_| !is_barred) {
         // A cluster that was away in its wave may return while that wave is still being proven.
         let is_earlier = |part: &&Part<'_>| *part.1.wave < rollout.wave;
+        let is_verified = LazyCell::new(|| is_proven(state, tenant, row));
         let is_early = state.globals.feature_level >= LEVEL_ROLLOUTS
             && matches!(step, RolloutStep::Begin { .. })
             && awaited.iter().filter(is_earlier).any(|part| {
-                !UpdateEvidence::of(state, row, *part).is_settled()
-                    || removals.is_awaited(part.0, now)
+                let is_passed = UpdateEvidence::of(state, row, *part).is_settled()
+                    || *part.1.slow && *is_verified;
+                !is_passed || removals.is_awaited(part.0, now)
             });
         return (!is_early).then_some(step);
     }
@@ -68,16 +71,20 @@ pub fn rollout_step(
     {
         return soaks_until.map(|_| RolloutStep::Interrupt);
     }
-    let Some(outcome) = WaveOutcome::of(state, row, &removals, awaited, now) else {
+    // Only a verified update passes a cluster that downloads. That may still fail, so the rollout does not end without it.
+    let outcome = WaveOutcome::of(state, row, &removals, awaited, now).filter(|outcome| {
+        !(outcome.has_slow || outcome.has_break) || outcome.is_proven && !rest.is_empty()
+    });
+    let Some(outcome) = outcome else {
         return soaks_until.map(|_| RolloutStep::Interrupt);
     };
     let wave = (rollout.wave as usize).checked_sub(1).and_then(|wave| row.waves().get(wave));
     let soak_ms = wave.filter(|_| !rest.is_empty()).map_or(0, |wave| wave.soak_ms);
     let soak_ms = if outcome.removes && !is_barred { soak_ms.max(ANTI_FLAP_MS) } else { soak_ms };
     // If no other cluster can try the removal, the rollout does not wait for a job that is left.
-    let is_proven =
+    let proven =
         outcome.is_proven || outcome.runs && !rest.iter().any(|part| can_prove(state, row, *part));
-    let done = (updated.len() + queued.len(), is_proven);
+    let done = (updated.len() + queued.len(), proven);
     let step = match soaks_until {
         Some(until) if now < until => return None,
         None if soak_ms > 0 && outcome.runs => {
@@ -102,6 +109,10 @@ struct WaveOutcome {
     is_proven: bool,
     /// Some jobs are on hosts out of contact. They do not hold the others up, but prove nothing.
     has_dark: bool,
+    /// Some cluster has downloaded beyond the progress deadline, and does not run the update yet.
+    has_slow: bool,
+    /// The link of some host has just broken during its download.
+    has_break: bool,
     /// The update removes something from one of the clusters.
     removes: bool,
 }
@@ -124,12 +135,17 @@ impl WaveOutcome {
         for part in busy.into_iter().chain(calm) {
             let proof = UpdateEvidence::of_running(state, part)
                 .unwrap_or_else(|| UpdateEvidence::of(state, row, part));
+            if *part.1.slow && !proof.is_settled() {
+                all.has_slow = true;
+                continue;
+            }
             if !proof.is_settled() || removals.is_awaited(part.0, now) {
                 return None;
             }
             all.runs |= proof.holds();
             all.is_proven = all.is_proven || proof.holds() && removals.is_complete(part.0);
             all.has_dark |= proof.dark > 0;
+            all.has_break |= proof.dark > 0 && state.has_download_break(part.0, now);
             all.removes = all.removes || removals.affects(part.0);
         }
         Some(all)

@@ -151,6 +151,7 @@ fn machine_orders(
     };
     v1::MachineOrders {
         is_late: row.present_run().is_some_and(is_late),
+        download_bytes_per_second: state.download_rate_of(tenant, host).unwrap_or(0),
         kubernetes: operation
             .and_then(|own| api::convert::operation::kubernetes_order(state, (tenant, host), own)),
         prefetch: state.upcoming_images(tenant, host).iter().map(ToString::to_string).collect(),

@@ -146,6 +146,7 @@ async fn job_that_is_not_in_the_summary_is_read_from_its_host_on_request() {
         restarts: 0,
         data_left_behind: false,
         still_ready: false.into(),
+        download: None.into(),
         completed: false.into(),
         error: None,
     }];

@@ -1,0 +1,77 @@
+//! Puts off progress deadlines for downloads. `job::download` has the rule.
+
+use super::Decision;
+use crate::{Event, Job, JobKey, Name, TaskKey, TaskOwner, TaskTarget, job::counts::is_stalled};
+
+impl Decision<'_> {
+    /// Follows the begin or the end of a download, which is that of the job `own` or of a task. All that wait for it get
+    /// their whole deadline when it ends. Those that have missed it recover when it begins.
+    pub(super) fn download_changed(
+        &mut self,
+        (tenant, cluster): (&Name, &Name),
+        own: Option<&JobKey>,
+        has_ended: bool,
+    ) {
+        let state = &self.state;
+        let jobs = state.jobs_in(tenant, cluster).filter(|(key, job)| {
+            (has_ended || is_stalled(job))
+                && (own == Some(*key)
+                    || state.starts_after_others(key, job)
+                        && state.may_wait_for(
+                            tenant,
+                            &key.deployment,
+                            own.map(|own| &own.deployment),
+                        ))
+        });
+        for key in jobs.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.emit(Event::JobDeadlineRenewed { key });
+        }
+        let migrations = self.state.live_targets(tenant, cluster).filter(|(_, row)| {
+            row.needed_by.is_some() && if has_ended { row.due_at.is_some() } else { row.overdue }
+        });
+        for key in migrations.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.renew_migration(&key);
+        }
+    }
+
+    /// Renews the passed deadline of a job if a download explains it. Returns whether it does.
+    pub(super) fn excuse_job(&mut self, key: &JobKey) -> bool {
+        let waits = |job: &Job| self.state.waits_for_download(key, job, self.context.time);
+        let is_excused = self.state.jobs.get(key).is_some_and(waits);
+        if is_excused {
+            self.emit(Event::JobDeadlineRenewed { key: key.clone() });
+            self.mark_slow(&key.tenant, &key.deployment, &key.cluster);
+        }
+        is_excused
+    }
+
+    /// The same for a migration.
+    pub(super) fn excuse_migration(&mut self, key: &TaskKey) {
+        let (TaskOwner::Deployment(deployment), now) = (&key.owner, self.context.time) else {
+            return;
+        };
+        let is_due = |row: &TaskTarget| row.due_at.is_some_and(|at| at <= now);
+        if self.state.tasks.get(key).is_some_and(is_due)
+            && self.state.downloads_for((&key.tenant, deployment, &key.cluster), now)
+        {
+            self.renew_migration(key);
+            self.mark_slow(&key.tenant, deployment, &key.cluster);
+        }
+    }
+
+    fn renew_migration(&mut self, key: &TaskKey) {
+        let Some(row) = self.state.tasks.get(key).cloned() else { return };
+        self.store_target(key, TaskTarget { due_at: None, overdue: false, ..row });
+        self.sync_target(key);
+    }
+
+    fn mark_slow(&mut self, tenant: &Name, deployment: &Name, cluster: &Name) {
+        let at = (tenant.clone(), deployment.clone(), cluster.clone());
+        let is_updated =
+            self.state.deployment(tenant, deployment).is_some_and(|row| row.rollout.is_some());
+        if is_updated && self.state.deployment_clusters.get(&at).is_some_and(|part| !*part.slow) {
+            let (tenant, deployment, cluster) = at;
+            self.emit(Event::ClusterIsSlow { tenant, deployment, cluster });
+        }
+    }
+}
