@@ -23,6 +23,7 @@ use crate::control::logs::lines::search::{Search, Sieve};
 use crate::control::logs::lines::{DriverLog, LinePart, LineReader, LogSelection};
 use crate::control::logs::masked::StreamMasks;
 use crate::control::logs::pacer::LogPacer;
+use crate::control::logs::part::Part;
 use crate::control::session::message;
 use crate::driver::{Cause, Driver, DriverError, JobId, LogStream};
 use crate::host::naming;
@@ -33,6 +34,7 @@ mod lines;
 pub(crate) mod local;
 mod masked;
 mod pacer;
+mod part;
 mod tail;
 
 pub(crate) use tail::last_output;
@@ -223,36 +225,6 @@ struct LogSender {
     job: JobId,
     out: mpsc::Sender<LogItem>,
     asked: v1::LogRequest,
-}
-
-/// Lines of one stream that are sent together.
-#[derive(Default)]
-struct Part {
-    stream: v1::LogStream,
-    data: Vec<u8>,
-    /// Bytes sent since the last pause.
-    sent_bytes: usize,
-}
-
-impl Part {
-    /// Whether a piece belongs to the same part.
-    fn takes(&self, piece: &LinePart, bytes_max: usize) -> bool {
-        let fits = self.data.len() + piece.bytes.len() <= bytes_max;
-        self.data.is_empty() || (fits && self.stream == stream_of(piece.stream))
-    }
-
-    fn push(&mut self, piece: &LinePart, timestamps: bool, marks: bool) {
-        self.stream = stream_of(piece.stream);
-        if timestamps && piece.begins {
-            let time = piece.written_at_ms.map(|ms| time_text(Timestamp(ms)));
-            self.data.extend_from_slice(time.as_deref().unwrap_or(NO_TIME).as_bytes());
-            if marks {
-                self.data.extend_from_slice(format!(",{}", piece.mark).as_bytes());
-            }
-            self.data.push(b' ');
-        }
-        self.data.extend_from_slice(&piece.bytes);
-    }
 }
 
 pub(crate) fn stream_of(stream: LogStream) -> v1::LogStream {
