@@ -40,6 +40,9 @@
 //!    agent. A restarted node does not know which losses it has proposed, and session numbers begin
 //!    anew when a host is deleted and created again.
 //!
+//! Another node may pass such a renewal on, with the key that the agent has proved to it. It grants
+//! nothing itself, and its delay is harmless, because the agent counts from when it sent the request.
+//!
 //! The grace allows for clocks that run at different speeds. `stop_after` extends the argument to
 //! jobs that outlive the lease.
 

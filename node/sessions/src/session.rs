@@ -185,6 +185,9 @@ impl Session {
         self.next = ReportNumber { session: u32::try_from(session).unwrap_or(u32::MAX), item: 1 };
         let over = self.serve_agent(&mut channels).await;
         self.readers.end_all();
+        // Requests that are still in the queue fail now, and not when the lease ends.
+        channels.commands.close();
+        while channels.commands.try_recv().is_ok() {}
         self.sessions.mark_disconnected(&self.host, session);
         match over {
             Disconnect::Ended(EndReason::Superseded) => {
@@ -289,13 +292,10 @@ impl Session {
                 self.report_host(self.storable(profile));
                 Ok(())
             }
-            agent_message::Message::LogPart(part) => {
-                let id = part.id;
-                if self.readers.pass(part) { Ok(()) } else { self.send(cancel(id)).await }
-            }
+            agent_message::Message::LogPart(part) => self.pass_log(part).await,
             agent_message::Message::LogEnd(end) => {
-                self.readers.end(end);
-                Ok(())
+                let id = end.id;
+                if self.readers.end(end) { self.send(cancel(id)).await } else { Ok(()) }
             }
             agent_message::Message::LastLines(report) => {
                 self.accept_last_lines(report);
