@@ -14,7 +14,7 @@ use crate::{
 };
 use api::{
     json::{Schema, SchemaError},
-    network::GrpcConfig,
+    network::{GrpcConfig, Network},
     reason::UNKNOWN_OUTCOME,
     rpc::Method,
     status::ClientError,
@@ -178,18 +178,18 @@ impl Client {
             let most = try_timeout.filter(|_| !round_over).map(|most| most.saturating_mul(round));
             let limit = most.map_or(left, |most| most.min(left / 3));
             let (addr, channel) = self.server();
-            let status = match within(
-                &self.network,
-                (addr, limit, deadline),
-                Box::pin(send(channel, limit)),
-            )
-            .await
-            {
+            let sent = Box::pin(send(channel, limit));
+            let answer = within(&self.network, (addr, limit, deadline), sent).await;
+            // Nothing is sent without a connection. Tests make theirs on another network.
+            let is_unsent =
+                answer.is_none() && self.operator.is_some() && self.network.way_to(addr).is_none();
+            let status = match answer {
                 Some(Ok(response)) => return Ok(response),
                 Some(Err(status)) => status,
                 None => Status::deadline_exceeded(format!("{addr} did not answer in time")),
             };
-            let try_result = TryResult::of(&status);
+            let try_result =
+                if is_unsent { TryResult::NotExecuted } else { TryResult::of(&status) };
             unknown |= try_result == TryResult::Unknown;
             if !ClientError::from(status.clone()).reason.is_empty() {
                 last_reason = Some(status.clone());
@@ -254,9 +254,14 @@ impl Client {
         let certificate = self.operator.as_ref()?.certificate();
         let trust = certificate.current().trust().clone();
         let config = identity::client_config(&trust, Some(certificate), Arc::new(now_ms)).ok()?;
-        dial(&self.network, self.server().0.to_owned(), config, GrpcConfig::default().for_agents())
-            .ok()
-            .map(|(_, channel)| channel)
+        dial(
+            &self.network.patient(),
+            self.server().0.to_owned(),
+            config,
+            GrpcConfig::default().for_agents(),
+        )
+        .ok()
+        .map(|(_, channel)| channel)
     }
 
     /// Returns the addresses of all known servers.

@@ -218,7 +218,10 @@ impl Connections<'_> {
             );
         }
         let calls = match &self.bridge {
-            Some(bridge) if bridge.addr == addr => Ok(bridge.calls.clone()),
+            // A second attempt needs a connection of its own, which may lead to another node.
+            Some(bridge) if bridge.addr == addr && !busy.contains(&addr.as_str()) => {
+                Ok(bridge.calls.clone())
+            }
             _ => client.control_nodes.calls(&addr),
         };
         let head_start =

@@ -38,6 +38,9 @@ const LOOKUP_HEAD_START: Duration = Duration::from_millis(250);
 /// The first limit of a step for a caller that has to turn to the next server itself.
 const STEP_FIRST: Duration = Duration::from_secs(2);
 
+/// A link is fast if TCP connects within this time.
+const FAST_LINK: Duration = Duration::from_millis(300);
+
 /// One way to a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Path {
@@ -51,6 +54,8 @@ struct Path {
 pub struct ControlNetwork {
     proxies: ProxiedTcp,
     is_proxy_first: bool,
+    /// Whether connections survive a stall also on a fast link. Others notice a lost node sooner.
+    is_patient: bool,
     /// The shortest limit of a step. It grows with the link's delay, and after each timeout.
     step: Duration,
     /// For this long a refused connection fails at once, so that the caller can ask the next node.
@@ -65,6 +70,7 @@ impl ControlNetwork {
         Self {
             proxies: ProxiedTcp::from_env(),
             is_proxy_first: true,
+            is_patient: true,
             step: STEP_MAX,
             tunnels_after: HEAD_START,
             memory: Arc::default(),
@@ -74,13 +80,19 @@ impl ControlNetwork {
 
     /// For a command, which asks one node after the other, and tries again. It prefers a direct connection.
     pub fn for_command() -> Self {
-        Self { is_proxy_first: false, step: STEP_FIRST, ..Self::for_agent() }
+        Self { is_proxy_first: false, is_patient: false, step: STEP_FIRST, ..Self::for_agent() }
     }
 
     /// This network for a caller that tries only once, and gives each step this time.
     #[must_use]
     pub fn once(self, step: Duration) -> Self {
         Self { step, tunnels_after: Duration::ZERO, ..self }
+    }
+
+    /// This network for connections that have to survive a stall.
+    #[must_use]
+    pub fn patient(&self) -> Self {
+        Self { is_patient: true, ..self.clone() }
     }
 
     /// This network, which shows each new TCP connection to `note`.
@@ -135,9 +147,11 @@ impl ControlNetwork {
             let is_guess = |path: &Path| {
                 path.web_port.is_some() && !server.is_web && Some(*path) != plan.preferred
             };
+            let guesses_from =
+                if running.is_empty() { plan.tunnels_from } else { began + plan.tunnels_after };
             let due = waiting
                 .front()
-                .map(|next| if is_guess(next) { next_at.max(plan.tunnels_from) } else { next_at });
+                .map(|next| if is_guess(next) { next_at.max(guesses_from) } else { next_at });
             let is_due = due.is_some_and(|due| due <= Instant::now());
             if let Some(path) = waiting.pop_front_if(|_| is_due) {
                 let (at, attempt) = (Instant::now(), self.attempt(&server, path, &wrap, plan.step));
@@ -170,7 +184,7 @@ impl ControlNetwork {
             {
                 waiting.retain(|other| *other != same_port);
                 waiting.push_front(same_port);
-                plan.tunnels_from = next_at;
+                (plan.tunnels_from, plan.tunnels_after) = (next_at, Duration::ZERO);
             }
             faults.push((path, fault));
         }
@@ -196,6 +210,9 @@ impl ControlNetwork {
                 .map_err(|error| Step::Proxy.because(error))?,
             None => self.connect_directly(host, port, limit).await?,
         };
+        let is_patient = self.is_patient || began.elapsed() > FAST_LINK;
+        let options = if is_patient { Tcp::default().patient() } else { Tcp::default() };
+        let tcp = options.configure(tcp).map_err(|error| Step::Connection.because(error))?;
         (self.note)(&tcp);
         // The first answer shows how slow the link is.
         let limit = limit.max(STEP_MAX.min(began.elapsed() * 4));
@@ -222,7 +239,6 @@ impl ControlNetwork {
             let addresses = ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect();
             let made = timeout(limit, connect_to_any(addresses)).await;
             made.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-                .and_then(|stream| Tcp::default().patient().configure(stream))
                 .map_err(|error| Step::Connection.because(format!("no connection: {error}")))
         };
         let host = host.trim_matches(['[', ']']);

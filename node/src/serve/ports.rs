@@ -20,6 +20,9 @@ use tokio::{runtime::Handle, sync::mpsc, task::JoinHandle};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
+/// Most tunnels that wait for their handshake, like connections in the kernel's queue.
+const TUNNELS_QUEUED_MAX: usize = 256;
+
 /// Both ports, and the token that closes the peer port.
 pub(super) struct Ports {
     pub(super) client: JoinHandle<()>,
@@ -69,7 +72,7 @@ pub(super) fn open_ports<F: Network>(
 fn with_tunnels<Io: ByteStream + 'static>(
     direct: Incoming<Io>,
 ) -> (Incoming<Box<dyn ByteStream>>, Tunnels) {
-    let (tunnels, tunnelled) = mpsc::channel(1);
+    let (tunnels, tunnelled) = mpsc::channel(TUNNELS_QUEUED_MAX);
     let direct = direct.map_ok(|io| Box::new(io) as Box<dyn ByteStream>);
     let direct = direct.map(Some).chain(stream::iter([None]));
     let all = stream::select(direct, ReceiverStream::new(tunnelled).map(Ok).map(Some));

@@ -92,6 +92,8 @@ type Connection = api::CallerConnection<Box<dyn Stream>, Manner>;
 
 /// Most requests at a time on one connection of HTTP/2.
 const STREAMS_MAX: u32 = 100;
+/// On a slow link a ping waits behind megabytes of a download.
+const PING_ANSWER_MAX: Duration = Duration::from_secs(300);
 
 /// Opens the port over TCP.
 ///
@@ -223,6 +225,7 @@ async fn serve_connection(
         .timer(TokioTimer::new())
         .max_concurrent_streams(STREAMS_MAX)
         .keep_alive_interval(idle)
+        .keep_alive_timeout(PING_ANSWER_MAX)
         .adaptive_window(true);
     let mut connection = std::pin::pin!(server.serve_connection(TokioIo::new(io), answer));
     let unused = async {

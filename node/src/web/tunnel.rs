@@ -31,8 +31,8 @@ pub(super) fn open(
     let (upgrade, tunnels) = (hyper::upgrade::on(&mut request), tunnels.clone());
     held.spawn(Box::pin(async move {
         let Ok(io) = upgrade.await else { return };
-        // It fails when the node stops.
-        drop(tunnels.send(Box::new(Tunnel::accept(TokioIo::new(io)).await)).await);
+        // Waiting for a busy client port would hold a connection of the web port. The caller tries again.
+        drop(tunnels.try_send(Box::new(Tunnel::accept(TokioIo::new(io)).await)));
     }));
     Ok(response)
 }

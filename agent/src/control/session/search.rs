@@ -5,7 +5,7 @@
 //! to end, no node is waited for: the next one is asked too.
 //!
 //! An address that has worked and is not a node's own may be a balancer's, and the only one that the site reaches. It
-//! is asked in a pair with each node. So is the address of a web port, as the second, once all nodes have been asked.
+//! is asked in a pair with each node. The address of a web port that has not worked yet is the last resort.
 
 use std::time::Duration;
 
@@ -22,6 +22,9 @@ use crate::control::nodes::spread;
 const ATTEMPTS_MAX: usize = 3;
 /// Time between the attempts of a pair.
 const PAIR_GAP: Duration = Duration::from_millis(250);
+/// A host that has reached a client port tries a tunnel only this often. Otherwise an outage of the nodes would move
+/// much of the fleet into tunnels.
+const WEB_EVERY: Duration = Duration::from_secs(45);
 
 /// The position in the rounds over all nodes.
 pub(super) struct NodeSearch {
@@ -41,6 +44,8 @@ pub(super) struct NodeSearch {
     tried: Vec<String>,
     /// Whether no node is left that has not been asked since the last session.
     has_asked_all: bool,
+    /// The next time at which a web port may be asked.
+    web_at: Instant,
     /// The address that may lead to any node.
     shared: Option<String>,
     /// Whether the last attempt was the first of a pair.
@@ -78,6 +83,7 @@ impl NodeSearch {
             members: 0,
             tried: Vec::new(),
             has_asked_all: false,
+            web_at: now,
             shared: None,
             is_pair_open: false,
             preferred: None,
@@ -93,9 +99,10 @@ impl NodeSearch {
             && now.has_stop_jobs
             && now.attempts < ATTEMPTS_MAX + usize::from(self.shared.is_some());
         let is_web = self.shared.as_deref().is_some_and(ServerAddress::is_web);
-        let is_paired = self.is_pair_open && !self.is_rejected && (is_web || !now.is_crowded);
-        let second = (is_paired && !now.has_session && !now.is_connected)
-            .then_some(self.began_at + PAIR_GAP);
+        let is_paired = self.is_pair_open && !self.is_rejected;
+        let second =
+            (is_paired && (is_web || !now.is_crowded) && !now.has_session && !now.is_connected)
+                .then_some(self.began_at + PAIR_GAP);
         // A node that refuses at once has not used up the time for an answer.
         let answered_at = self.began_at + if is_paired { PAIR_GAP } else { ANSWER };
         let free_at =
@@ -129,16 +136,19 @@ impl NodeSearch {
         // The agent may have joined another control plane.
         self.shared.take_if(|shared| !known.contains(shared));
         let is_web = |addr: &&String| ServerAddress::is_web(addr);
-        if self.shared.is_none()
-            && (self.has_asked_all || known.first().is_some_and(|first| is_web(&first)))
-        {
-            self.shared = known.iter().find(is_web).cloned();
-            is_second = true;
+        if self.shared.is_none() && known.first().is_some_and(|first| is_web(&first)) {
+            (self.shared, is_second) = (known.first().cloned(), true);
         }
-        let is_other = |addr: &&String| match &self.shared {
-            Some(shared) => *addr != shared,
-            None => !is_web(addr),
-        };
+        let webs = known.iter().filter(|addr| is_web(addr) && self.shared.as_ref() != Some(addr));
+        let web = webs.cycle().nth(self.failures as usize % known.len().max(1));
+        let has_asked_all = self.has_asked_all || known.iter().all(|addr| is_web(&addr));
+        if let Some(web) = web.filter(|_| has_asked_all && self.web_at <= self.began_at) {
+            // Before the first session nothing speaks for the client ports.
+            self.web_at = self.began_at + if self.members == 0 { ANSWER * 5 } else { WEB_EVERY };
+            self.is_pair_open = is_second;
+            return Some(web.clone());
+        }
+        let is_other = |addr: &&String| !is_web(addr) && self.shared.as_ref() != Some(addr);
         let others: Vec<String> = known.iter().filter(is_other).cloned().collect();
         if let Some(shared) = &self.shared {
             self.is_pair_open = !is_second && !others.is_empty();
@@ -189,6 +199,7 @@ impl NodeSearch {
     /// Notes a session that was of use.
     pub(super) fn note_success(&mut self) {
         self.failures = 0;
+        self.web_at = Instant::now() + WEB_EVERY / 3;
     }
 
     /// The number of rounds over all nodes that have failed.
@@ -254,7 +265,7 @@ mod tests {
         for seed in 0..3 {
             let mut search = NodeSearch::new(SessionConfig::default(), seed, String::new());
             let is_web = |_| search.choose(&known, &[]).unwrap() == "https://w";
-            assert_eq!((0..5).map(is_web).collect::<Vec<_>>(), [false, false, true, false, true]);
+            assert_eq!((0..5).map(is_web).collect::<Vec<_>>(), [false, false, true, false, false]);
         }
     }
 }

@@ -95,7 +95,12 @@ impl DialError {
         faults.sort_by_key(|(path, _)| (path.web_port, !path.is_proxied));
         // The other ports are guesses, at which any program may listen.
         let named = faults.iter().filter(|(path, _)| server.is_web || path.web_port.is_none());
-        let step = named.map(|(_, fault)| fault.step).max().unwrap_or(Step::Connection);
+        // A site with a working proxy often has no name server for outside names.
+        let has_passed =
+            named.clone().any(|(path, fault)| path.is_proxied && fault.step != Step::Proxy);
+        let steps =
+            named.filter(|(path, _)| path.is_proxied || !has_passed).map(|(_, fault)| fault.step);
+        let step = steps.max().unwrap_or(Step::Connection);
         let has_proxy = faults.iter().any(|(path, _)| path.is_proxied);
         let (mut seen, mut parts) = (Vec::new(), Vec::new());
         for (path, Fault { step, text }) in faults {

@@ -10,7 +10,9 @@ pub(super) const HEAD_START: Duration = Duration::from_secs(1);
 pub(super) const STEP_MAX: Duration = Duration::from_secs(20);
 /// Once a client port has answered, tunnels wait this long. The silence is then more likely that of a failed or busy
 /// node, and a whole fleet would add to its load.
-const TUNNELS_AFTER: Duration = Duration::from_secs(5);
+const TUNNELS_AFTER: Duration = Duration::from_secs(10);
+/// Most time that an earlier slow connection adds to a limit.
+const SLOWNESS_MAX: Duration = Duration::from_secs(5);
 /// After this time all ways are compared again, so that a tunnel does not outlast its cause.
 const PREFERRED_FOR: Duration = Duration::from_secs(3_600);
 
@@ -41,7 +43,10 @@ pub(super) struct Plan {
     pub(super) preferred: Option<Path>,
     /// The head start of the first attempt.
     pub(super) lead: Duration,
+    /// The time from which tunnels follow attempts that have failed.
     pub(super) tunnels_from: Instant,
+    /// The head start of an attempt that has not failed before tunnels.
+    pub(super) tunnels_after: Duration,
     /// The limit of each step.
     pub(super) step: Duration,
 }
@@ -51,7 +56,7 @@ impl Memory {
     pub(super) fn plan(&mut self, addr: &str, step: Duration, tunnels_after: Duration) -> Plan {
         let server = self.servers.entry(addr.to_owned()).or_default();
         let preferred = server.way.filter(|(_, since)| since.elapsed() < PREFERRED_FOR);
-        let slowness = self.last.map_or(Duration::ZERO, |(_, took)| took.min(TUNNELS_AFTER));
+        let slowness = self.last.map_or(Duration::ZERO, |(_, took)| took.min(SLOWNESS_MAX));
         let wait = match self.last {
             Some((Path { web_port: Some(_), .. }, _)) => Duration::ZERO,
             Some(_) if !tunnels_after.is_zero() => TUNNELS_AFTER + slowness,
@@ -62,6 +67,7 @@ impl Memory {
             preferred: preferred.map(|(path, _)| path),
             lead: HEAD_START + preferred.map_or(Duration::ZERO, |_| slowness * 3),
             tunnels_from: *self.unanswered_since.get_or_insert_with(Instant::now) + wait,
+            tunnels_after: wait,
             step: grown.min(STEP_MAX.max(step)),
         }
     }

@@ -35,9 +35,12 @@ pub struct Tunnel<Io> {
     unread: Bytes,
 }
 
-/// A node has thousands of tunnels, so their buffers are small.
+/// A node has thousands of tunnels, so their buffers are small. Answers to pings pile up if the caller reads nothing.
 fn config() -> Option<WebSocketConfig> {
-    let config = WebSocketConfig::default().read_buffer_size(4 << 10).write_buffer_size(0);
+    let config = WebSocketConfig::default()
+        .read_buffer_size(4 << 10)
+        .write_buffer_size(0)
+        .max_write_buffer_size(4 * MESSAGE_BYTES_MAX);
     Some(config.max_message_size(Some(MESSAGE_BYTES_MAX)).max_frame_size(Some(MESSAGE_BYTES_MAX)))
 }
 
