@@ -69,6 +69,7 @@ export type Methods = {
   "History/GetRevision": { request: GetRevisionRequest; response: PastRevision };
   "History/ListChanges": { request: ListChangesRequest; response: ListChangesResponse };
   "Hosts/Apply": { request: ApplyHostRequest; response: Outcome };
+  "Hosts/Approve": { request: ApproveHostRequest; response: Outcome };
   "Hosts/Cordon": { request: CordonHostRequest; response: Outcome };
   "Hosts/DeclareLost": { request: DeclareHostLostRequest; response: Outcome };
   "Hosts/Delete": { request: DeleteRequest; response: Outcome };
@@ -315,6 +316,12 @@ export type ApproveCommitRequest = {
   commit: string;
   plan_id: string;
   keep: boolean;
+  validate_only: boolean;
+  request_id: string;
+};
+
+export type ApproveHostRequest = {
+  resource: string;
   validate_only: boolean;
   request_id: string;
 };
@@ -578,6 +585,7 @@ export type Current = {
   next_retry_at?: string;
   still_ready: boolean;
   completed: boolean;
+  download?: Download;
 };
 
 export type DataFate = "deleted" | "left_behind" | "unmounted" | "unused";
@@ -724,6 +732,7 @@ export type DeploymentCluster = {
   wave: number;
   waiting: string;
   waits_until?: string;
+  slow: boolean;
 };
 
 export type DeploymentDraft = {
@@ -743,6 +752,8 @@ export type DeploymentProgress = {
   waiting: string;
   restarting: boolean;
   restart_failure: string;
+  downloads: { [key: string]: Download };
+  downloads_total: number;
 };
 
 export type DeploymentRevision = {
@@ -812,6 +823,13 @@ export type Document = {
   identity_provider?: IdentityProviderDraft;
 };
 
+export type Download = {
+  received_bytes: number;
+  total_bytes: number;
+  bytes_per_second: number;
+  text: string;
+};
+
 export type DownloadArtifactRequest = {
   resource: string;
   digest: string;
@@ -830,6 +848,7 @@ export type DownloadChunk = {
   size_bytes: number;
   is_selection: boolean;
   is_deflated: boolean;
+  is_continued: boolean;
 };
 
 export type DownloadRequest = {
@@ -1160,6 +1179,7 @@ export type Host = {
   runs: HostRun[];
   facts_stale: boolean;
   metered: boolean;
+  readmission?: Readmission;
 };
 
 export type HostAction = "reboot" | "update" | "upgrade" | "install_kubernetes" | "upgrade_kubernetes" | "remove_kubernetes";
@@ -1576,6 +1596,7 @@ export type ListNodesResponse = {
   next_page_token: string;
   revision: number;
   web: string;
+  public_registry: string;
 };
 
 export type ListObjectsRequest = {
@@ -1743,10 +1764,16 @@ export type LogSinkType = "otlp" | "syslog";
 
 export type LogStream = "stdout" | "stderr" | "both";
 
+export type LogTransfer = {
+  id: number;
+  parts: number;
+};
+
 export type LogsChunk = {
   stream?: LogStream;
   data: string;
   time?: string;
+  number: number;
 };
 
 export type LostData = {
@@ -2324,6 +2351,7 @@ export type ReadLogsRequest = {
   since_ms?: number;
   masked: boolean;
   search?: LogSearch;
+  transfer?: LogTransfer;
 };
 
 export type ReadRunFileRequest = {
@@ -2338,6 +2366,11 @@ export type ReadTaskOutputRequest = {
   target: string;
   run: number;
   follow: boolean;
+};
+
+export type Readmission = {
+  asked_at?: string;
+  approved_until?: string;
 };
 
 export type RegionSpec = {
@@ -2795,6 +2828,7 @@ export type SiteSpec = {
   http_proxy: string;
   https_proxy: string;
   no_proxy: string;
+  download_rate: string;
 };
 
 export type SourceCommit = {
@@ -2951,6 +2985,7 @@ export type TaskProgress = {
   finished_at?: string;
   output: string;
   output_cut: boolean;
+  download?: Download;
 };
 
 export type TaskRequest = {
