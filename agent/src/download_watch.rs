@@ -93,7 +93,9 @@ impl DownloadWatch {
             return;
         };
         if contact == Contact::None {
-            // Control knows why no byte arrives, and further reports would only pile up.
+            // Control knows why no byte arrives, and further reports would only pile up. The next figures wait for
+            // bytes of the next session, or their rate would be 0.
+            self.due = self.due.max(now + QUICK);
             return;
         }
         self.quiet = (self.quiet + passed).min(progress.idle);
@@ -153,7 +155,7 @@ mod tests {
         let away = |second| (10..9_000).contains(&second);
         let link =
             |second| (if away(second) { Contact::None } else { Contact::AmongFew }, second < 10);
-        assert_eq!(changes(9_100, link), [(5, false), (9_000, false)]);
+        assert_eq!(changes(9_100, link), [(5, false), (9_004, false)]);
         let flaps =
             |second| (if second % 60 < 30 { Contact::None } else { Contact::AmongFew }, false);
         assert_eq!(changes(700, flaps), [(30, false), (599, true)]);

@@ -29,6 +29,8 @@ const NO_TOKEN: &str = "the agent has no join token";
 const EXPIRED_PAUSE_MS: u64 = 10_000;
 /// The usual pause of an agent without a session, until it knows whether its certificate has expired, in ms.
 const DOUBT_PAUSE_MS: u64 = 30_000;
+/// An agent that has had a session lets this many pauses pass first. A whole fleet would ask in each short outage.
+const DOUBT_PAUSES: u32 = 10;
 
 /// Everything needed to renew an agent's certificate.
 #[derive(Clone)]
@@ -48,17 +50,22 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
     /// Renews the certificate whenever it is due, until dropped. Retries soon after a failure, then
     /// with growing pauses.
     pub(crate) async fn run(self) {
-        let (mut failures, mut logged) = (0, None);
-        let (mut has_token, mut is_first) = (self.has_unused_token().await, true);
+        let (mut failures, mut logged, mut doubts) = (0, None, 0_u32);
+        let mut has_token = self.has_unused_token().await;
         loop {
             // A clock that has stood still, in a sleep or without a battery, hides the expiry.
             let mut doubts_clock = self.control_nodes.session_calls().is_none();
+            doubts = if doubts_clock { doubts.saturating_add(1) } else { 0 };
+            let had_session = *self.control_nodes.session_changes().borrow() > 0;
             let bundle = self.certificate.current();
             let result = if bundle.has_ended(self.now_ms()) {
                 self.replace_expired(&bundle, std::mem::take(&mut has_token)).await
-            } else if doubts_clock && !is_first {
+            } else if doubts > if had_session { DOUBT_PAUSES } else { 1 } {
                 match self.replace_expired(&bundle, false).await {
-                    Err(Setback::Failed(_)) => Ok(()),
+                    // Older nodes do not know the call.
+                    Err(Setback::Failed(_)) => {
+                        self.renew_if_due(&bundle).await.map_err(Setback::Failed)
+                    }
                     Err(Setback::NotExpired) => {
                         doubts_clock = false;
                         self.renew_if_due(&bundle).await.map_err(Setback::Failed)
@@ -68,7 +75,6 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
             } else {
                 self.renew_if_due(&bundle).await.map_err(Setback::Failed)
             };
-            is_first = false;
             let setback = result.err();
             let usual_ms = match &setback {
                 Some(Setback::Rejected(_)) => None,

@@ -59,7 +59,10 @@ impl MachineWork {
     pub(super) fn follow_download(&mut self, images: &dyn HostImages, contact: Contact) {
         let image = self.order.and_then(|order| match order.action {
             HostAction::Upgrade(image) => Some(image),
-            _ => self.kubernetes.as_ref()?.distribution.parse().ok(),
+            action if action.is_of_kubernetes() => {
+                self.kubernetes.as_ref()?.distribution.parse().ok()
+            }
+            _ => None,
         });
         let Some(progress) = image.and_then(|image| images.progress(image)) else {
             self.watch = None;

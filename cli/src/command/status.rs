@@ -237,7 +237,7 @@ async fn reasons(session: &Session, name: &str) -> Option<String> {
 }
 
 /// A progress bar on terminals, and the time at which another output may get the next line about downloads.
-pub(super) struct DeploymentProgress(indicatif::ProgressBar, Instant);
+pub(super) struct DeploymentProgress(indicatif::ProgressBar, Option<Instant>);
 
 impl DeploymentProgress {
     pub(super) fn new(name: &str) -> Self {
@@ -248,7 +248,7 @@ impl DeploymentProgress {
             bar.set_style(style.progress_chars("=> "));
         }
         bar.set_prefix(name.to_owned());
-        Self(bar, Instant::now())
+        Self(bar, None)
     }
 
     pub(super) fn show(&self, deployment: &Value) {
@@ -262,10 +262,12 @@ impl DeploymentProgress {
 
     /// Shows in the log of a pipeline why the wait takes long.
     fn log_downloads(&mut self, session: &Session, deployment: &Value) {
-        let is_due = self.0.is_hidden() && Instant::now() >= self.1;
-        if let Some(text) = downloads(deployment).filter(|_| is_due) {
+        let is_due = self.0.is_hidden() && self.1.is_none_or(|next| Instant::now() >= next);
+        // A host that was lost during its download is waited for.
+        let away = || absent(deployment).filter(|_| self.1.is_some());
+        if let Some(text) = downloads(deployment).or_else(away).filter(|_| is_due) {
             session.printer.say(&text);
-            self.1 = Instant::now() + DOWNLOADS_INTERVAL;
+            self.1 = Some(Instant::now() + DOWNLOADS_INTERVAL);
         }
     }
 

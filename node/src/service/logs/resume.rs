@@ -63,7 +63,8 @@ impl Transfer {
                 Ok(Some(chunk)) => break chunk,
                 Ok(None) => return Ok(None),
                 Err(status) if self.is_numbered && is_interruption(&status) => {
-                    give_up_at = give_up_at.filter(|_| began.elapsed() < SETTLED);
+                    give_up_at =
+                        give_up_at.filter(|_| !self.asked.follow || began.elapsed() < SETTLED);
                     let until = *give_up_at.get_or_insert_with(|| Instant::now() + HOST_WAIT_MAX);
                     // This gives back its slot.
                     self.chunks = Box::pin(stream::empty());
