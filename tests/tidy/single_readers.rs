@@ -87,6 +87,7 @@ fn background_loops_are_supervised() {
         "node/src/service/exec.rs",
         "node/src/service/watch.rs",
         "node/sessions/src/lib.rs",
+        "node/sessions/src/relay.rs",
         "node/sessions/src/session/last_lines.rs",
         "node/src/sign_on/cache.rs",
         "node/src/web/port.rs",

@@ -286,7 +286,7 @@ fn ask_all<'a, F: Network>(
     staggered(attempts, Duration::from_millis(config.wire.connect_timeout_ms))
 }
 
-/// What to check if no connection was made.
+/// The remedy if no connection was made.
 fn dial_remedy(status: &Status, clock: &dyn Clock) -> Option<String> {
     Some(match outbound::find_cause::<DialError>(status)?.step {
         Step::Expiry => clock_remedy(clock),

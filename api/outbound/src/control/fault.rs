@@ -26,7 +26,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// What to check.
+    /// The remedy for a fault at this step.
     pub fn remedy(self) -> &'static str {
         match self {
             Self::Connection => {
