@@ -93,6 +93,9 @@ pub trait HostImages: Send + Sync + 'static {
     /// Limits all downloads of this host together.
     fn limit_rate(&self, _bytes_per_second: Option<u64>) {}
 
+    /// Says whether jobs would end if a download delayed the lease.
+    fn protect_lease(&self, _is_needed: bool) {}
+
     /// Reads all files of a present image, and replaces the damaged ones. The image stays present if that fails.
     fn repair<'a>(
         &'a self,

@@ -47,11 +47,14 @@ class Link:
 
     def __init__(self, names, kbit_per_s, round_trip_s, queue_s):
         self.devices = [open_tun(name) for name in names]
-        self.bytes_per_s, self.delay_s, self.queue_s = kbit_per_s * 125, round_trip_s / 2, queue_s
+        self.set_quality(kbit_per_s, round_trip_s, queue_s)
         self.known, self.breaks, self.bytes_to_site = set(), 0, 0
         self.break_every_s, self.break_at, self.stalled_until = None, None, 0
         self.free_at, self.arrivals, self.numbers = [0, 0], [], itertools.count()
         threading.Thread(target=self.run, daemon=True).start()
+
+    def set_quality(self, kbit_per_s, round_trip_s, queue_s):
+        self.bytes_per_s, self.delay_s, self.queue_s = kbit_per_s * 125, round_trip_s / 2, queue_s
 
     def break_now(self):
         self.known = set()

@@ -100,23 +100,34 @@ def is_in_contact(host):
     return any(own["meta"]["name"] == host and own["contact"]["state"] == "CONNECTED" for own in hosts)
 
 
-def join(host, server, site=None, **variables):
+def join(host, server, *flags, site=None, **variables):
     """Starts an agent, and makes its host a cluster of the same name."""
     token = muster("token", "create", "--kind", "agent").strip()
-    background(host, [MUSTER, "agent", "run", "--data", os.path.abspath(host), "--host", host, "--server", server, "--join", token], site, **variables)
+    command = [MUSTER, "agent", "run", "--data", os.path.abspath(host), "--host", host, "--server", server, "--join", token]
+    background(host, [*command, *flags], site, **variables)
     until(f"{host} is in contact", 180, lambda: is_in_contact(host))
     muster("cluster", "create", host, "--members", host)
 
 
-def image(version, padding_bytes=0):
-    folder = Path(f"image-{version}")
-    (folder / "till").mkdir(parents=True)
-    (folder / "application.json").write_text(json.dumps({"schema_version": 1, "name": "till", "version": version, "driver": "exec", "num_partitions": 1}))
-    (folder / "till/package.json").write_text(json.dumps({"name": "till", "version": version}))
-    program = folder / f"till/package.exe.{platform.machine()}"
-    program.write_bytes(PROGRAM.encode() + os.urandom(padding_bytes))
+def image(version, padding_bytes=0, name="till", script=PROGRAM, **fields):
+    folder = Path(f"image-{name}-{version}")
+    (folder / name).mkdir(parents=True)
+    application = {"schema_version": 1, "name": name, "version": version, "driver": "exec", "num_partitions": 1}
+    (folder / "application.json").write_text(json.dumps(application | fields))
+    (folder / name / "package.json").write_text(json.dumps({"name": name, "version": version}))
+    program = folder / name / f"package.exe.{platform.machine()}"
+    program.write_bytes(script.encode() + os.urandom(padding_bytes))
     program.chmod(0o755)
     return str(folder.resolve())
+
+
+def start_singleton(cluster, *flags):
+    """Deploys a `stop` job. Returns a function that tells whether its first process still runs."""
+    script = "#!/bin/sh\nexec sleep 86400\n"
+    muster("deploy", image("1.0.0", name="pay", script=script, stop_grace_ms=10_000), "--cluster", cluster, "--on-disconnect", "stop", *flags, "--wait=5m")
+    find = ["pgrep", "--full", "^sleep 86400"]
+    first = subprocess.check_output(find)
+    return lambda: subprocess.run(find, stdout=subprocess.PIPE, check=False).stdout == first
 
 
 def add_site(site, device, number):

@@ -269,6 +269,10 @@ impl<D: Disk> HostImages for StoredImages<D> {
         self.downloader.limit_rate(bytes_per_second);
     }
 
+    fn protect_lease(&self, is_needed: bool) {
+        self.downloader.protect_lease(is_needed);
+    }
+
     fn repair<'a>(
         &'a self,
         tenant: &'a Name,

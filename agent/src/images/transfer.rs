@@ -105,6 +105,11 @@ impl Downloader {
         self.pacer.limit_rate(bytes_per_second);
     }
 
+    /// Keeps few bytes on their way, so that the lease survives a sudden fall of the link's rate.
+    pub fn protect_lease(&self, is_needed: bool) {
+        self.pacer.protect_lease(is_needed);
+    }
+
     /// Repeats `attempt`, which has to continue where the last one stopped, until it succeeds. Breaks and busy nodes
     /// are no failures and have no limit: a large image for many sites takes hours.
     ///

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use model::{Digest, JobKey};
+use model::{Digest, JobKey, OnDisconnect, Workload};
 use storage::Disk;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -14,6 +14,9 @@ use crate::agent_state::SavedJob;
 use crate::download_watch::{Contact, DownloadState, DownloadWatch};
 use crate::images::{DownloadProgress, needed_by};
 use crate::reconcile::ActiveStep;
+
+/// A `stopAfter` of this length outlasts the backlog of any download, in ms.
+const OUTLASTS_BACKLOG_MS: u64 = 120_000;
 
 /// The downloads of jobs.
 #[derive(Default)]
@@ -45,6 +48,12 @@ impl<D: Disk> AgentLoop<D> {
                 self.busy.remove(&key);
             }
         }
+        let ends_soon = |workload: &Workload| {
+            workload.on_disconnect == OnDisconnect::Stop
+                && *workload.process.stop_after_ms < OUTLASTS_BACKLOG_MS
+        };
+        let mut workloads = state.jobs().flat_map(|(_, job)| job.workloads());
+        self.deps.images.protect_lease(workloads.any(|workload| ends_soon(workload)));
         let contact = match (self.orders_received, self.reporter.has_many_hosts()) {
             (false, _) => Contact::None,
             (true, false) => Contact::AmongFew,

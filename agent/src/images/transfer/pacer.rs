@@ -23,6 +23,9 @@ const FIRST_PAUSE_MAX: Duration = Duration::from_secs(20);
 const LATENESS_MAX: Duration = Duration::from_millis(10);
 /// After this long without a download the link may have become another one.
 const REMEMBERED: Duration = Duration::from_secs(5);
+/// The most bytes on their way while jobs depend on the lease. If the link suddenly becomes slow, the next grant waits
+/// behind all of them: at 256 kbit/s, these take 2 s.
+const BEFORE_GRANT_BYTES_MAX: u64 = 64 << 10;
 
 /// The pace of all downloads of a host.
 #[derive(Debug, Default)]
@@ -35,6 +38,7 @@ struct Shared {
     downloads: u64,
     last_ended: Option<Instant>,
     bytes_per_second_max: Option<u64>,
+    protects_lease: bool,
 }
 
 impl Shared {
@@ -47,6 +51,10 @@ impl Shared {
 impl Pacer {
     pub(super) fn limit_rate(&self, bytes_per_second: Option<u64>) {
         lock(&self.0).bytes_per_second_max = bytes_per_second;
+    }
+
+    pub(super) fn protect_lease(&self, is_needed: bool) {
+        lock(&self.0).protects_lease = is_needed;
     }
 
     /// The request for a download.
@@ -110,6 +118,7 @@ impl Share {
         let shared = lock(&self.pacer.0);
         let (_, window) = shared.window.as_ref().filter(|_| now >= self.due)?;
         let (all, rate_max) = (window.bytes(now), shared.rate_max());
+        let all = if shared.protects_lease { all.min(BEFORE_GRANT_BYTES_MAX) } else { all };
         let own = all / shared.downloads;
         let message_bytes = ((window.bytes_per_second() * MESSAGE_TIME) as u64)
             .min(own.min(rate_max) / 4)
@@ -120,7 +129,9 @@ impl Share {
             return None;
         }
         // A credit lasts about a second at most, so a new limit soon takes effect.
-        let bytes = (all / CREDITS_PER_WINDOW).min(own).min(rate_max).max(1);
+        // It may reach beyond the window, which several downloads must not add up while the lease is at stake.
+        let divided = if shared.protects_lease { own } else { all };
+        let bytes = (divided / CREDITS_PER_WINDOW).min(own).min(rate_max).max(1);
         let bytes = bytes.next_multiple_of(message_bytes);
         let bytes_per_second = (own as f64 / window.idle_round_trip().as_secs_f64()) as u64;
         let bytes_per_second = bytes_per_second.clamp(1, rate_max);

@@ -143,6 +143,19 @@ fn long_backlog_does_not_become_the_idle_round_trip() {
 }
 
 #[test]
+fn backlog_after_a_fall_of_the_rate_is_short_while_jobs_need_the_lease() {
+    for (kbit, round_trip_ms, downloads) in [(20_000, 20, 1), (100_000, 50, 3), (2_000, 600, 1)] {
+        let mut link = Link::new(kbit, round_trip_ms, downloads);
+        link.pacer.protect_lease(true);
+        link.run(10);
+        link.bytes_per_second = 32_000;
+        let longest = (0..10).map(|_| link.run(1).queue).max().unwrap();
+        assert!(longest <= ms(3_500), "{kbit} kbit/s, {round_trip_ms} ms: {longest:?}");
+        link.is_full_with_a_short_queue(20);
+    }
+}
+
+#[test]
 fn download_yields_to_other_traffic_but_does_not_starve() {
     let mut link = Link::new(2_000, 50, 1);
     link.run(10);
