@@ -264,7 +264,8 @@ impl DeploymentProgress {
     fn log_downloads(&mut self, session: &Session, deployment: &Value) {
         let is_due = self.0.is_hidden() && self.1.is_none_or(|next| Instant::now() >= next);
         // A host that was lost during its download is waited for.
-        let away = || absent(deployment).filter(|_| self.1.is_some());
+        let has_waited = self.1.is_some() || self.0.elapsed() >= DOWNLOADS_INTERVAL;
+        let away = || absent(deployment).filter(|_| has_waited);
         if let Some(text) = downloads(deployment).or_else(away).filter(|_| is_due) {
             session.printer.say(&text);
             self.1 = Some(Instant::now() + DOWNLOADS_INTERVAL);

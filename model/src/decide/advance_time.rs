@@ -39,9 +39,9 @@ impl Decision<'_> {
         let slowed = self.events.iter().skip(earlier).filter_map(|event| match event {
             Event::ClusterIsSlow { deployment, .. } => Some(deployment.clone()),
             // The wait for a lost host may be over.
-            Event::JobDeadlineRenewed { key } => {
-                let host = self.state.host(tenant, self.state.jobs.get(key)?.download()?.0)?;
-                (!crate::state::index::in_contact(host)).then(|| key.deployment.clone())
+            Event::JobDeadlineRenewed { key } | Event::JobStalled { key } => {
+                let broken_at = self.state.download_broken_at(tenant, self.state.jobs.get(key)?);
+                broken_at.map(|_| key.deployment.clone())
             }
             _ => None,
         });

@@ -1,7 +1,11 @@
 //! Puts off progress deadlines for downloads. `job::download` has the rule.
 
 use super::Decision;
-use crate::{Event, Job, JobKey, Name, TaskKey, TaskOwner, TaskTarget, job::counts::is_stalled};
+use crate::{
+    Contact, Event, Job, JobKey, LEVEL_FALLBACK, Name, Placement, TaskKey, TaskOwner, TaskTarget,
+    job::counts::{is_stalled, worst_error},
+    state::deadlines,
+};
 
 impl Decision<'_> {
     /// Follows the begin or the end of a download, which is that of the job `own` or of a task. All that wait for it get
@@ -31,6 +35,36 @@ impl Decision<'_> {
         });
         for key in migrations.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.renew_migration(&key);
+        }
+    }
+
+    /// Renews the deadlines that a lost host could not meet, before it connects. Otherwise its return would fail an update
+    /// that it has had no time for, or has finished meanwhile. A job that was already failing gets no more time, or a
+    /// link that breaks often would put off its deadline for ever.
+    pub(super) fn excuse_absence(&mut self, tenant: &Name, host: &Name) {
+        let contact = self.state.host(tenant, host).map(|row| &row.contact);
+        let is_new = self.context.feature_level >= LEVEL_FALLBACK;
+        let Some(&Contact::Lost { since, .. }) = contact.filter(|_| is_new) else { return };
+        let is_unanswered = |copy: &Placement| {
+            copy.host == *host
+                && copy.scheduled.active
+                && copy.current.as_ref().is_none_or(|own| own.order < copy.scheduled.revision)
+        };
+        let jobs = self.state.jobs_on(tenant, host).filter(|(_, job)| {
+            if worst_error(job)
+                .is_some_and(|own| own.attempt > 0 || own.reason == "DOWNLOAD_STALLED")
+            {
+                return false;
+            }
+            if is_stalled(job) {
+                return job.trouble.as_ref().is_some_and(|trouble| trouble.since >= since);
+            }
+            deadlines::of_progress(job).is_some()
+                && (job.placements.iter().any(is_unanswered)
+                    || self.state.download_broken_at(tenant, job).is_some())
+        });
+        for key in jobs.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.emit(Event::JobDeadlineRenewed { key });
         }
     }
 

@@ -113,6 +113,7 @@ impl Decision<'_> {
             let (tenant, host) = (tenant.clone(), host.clone());
             self.emit(Event::HostEnrolled { tenant, host, agent_key, machine: Default::default() });
         }
+        self.excuse_absence(tenant, host);
         self.emit(Event::HostConnected {
             tenant: tenant.clone(),
             host: host.clone(),

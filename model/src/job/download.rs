@@ -4,8 +4,8 @@
 //! download has stalled. The deadline begins anew with the first report without one.
 
 use crate::{
-    Contact, DeploymentCluster, DeploymentState, Job, JobKey, Name, State, TaskKey, TaskOwner,
-    TaskState, TaskTarget, Timestamp,
+    Contact, CurrentState, DeploymentCluster, DeploymentState, Job, JobKey, LEVEL_FALLBACK, Name,
+    Phase, State, TaskKey, TaskOwner, TaskState, TaskTarget, Timestamp,
     job::counts::worst_error,
     limits::{DOWNLOAD_ABSENCE_MS, DOWNLOAD_BREAK_MS, RETRY_ATTEMPTS},
     state::index::DeploymentClusterKey,
@@ -78,12 +78,17 @@ impl Job {
     /// The download for its present order, with its host. One that keeps failing does not count, because it would
     /// put off the deadline for ever.
     pub fn download(&self) -> Option<(&Name, &Download)> {
-        self.placements.iter().filter(|copy| copy.scheduled.active).find_map(|copy| {
+        self.hopeful_reports()
+            .find_map(|(host, current)| Some((host, current.download.as_deref()?)))
+    }
+
+    /// The reports about its present orders, unless they keep failing.
+    fn hopeful_reports(&self) -> impl Iterator<Item = (&Name, &CurrentState)> {
+        self.placements.iter().filter(|copy| copy.scheduled.active).filter_map(|copy| {
             let current = copy.current.as_ref()?;
-            let download = current.download.as_deref()?;
             let attempts = current.error.as_ref().map_or(0, |error| error.attempt);
             (current.order == copy.scheduled.revision && attempts < RETRY_ATTEMPTS)
-                .then_some((&copy.host, download))
+                .then_some((&copy.host, current))
         })
     }
 }
@@ -143,9 +148,25 @@ impl State {
         now: Timestamp,
     ) -> bool {
         let jobs = self.jobs_of_deployment_cluster(tenant, name, cluster);
-        jobs.filter_map(|(_, job)| self.host(tenant, job.download()?.0)).any(|host| {
-            matches!(host.contact, Contact::Lost { since, .. } if now.since_ms(since) < DOWNLOAD_BREAK_MS)
-        })
+        jobs.filter_map(|(_, job)| self.download_broken_at(tenant, job))
+            .any(|since| now.since_ms(since) < DOWNLOAD_BREAK_MS)
+    }
+
+    /// The time at which a job's host was lost during its download. The link may break before the first figures.
+    pub(crate) fn download_broken_at(&self, tenant: &Name, job: &Job) -> Option<Timestamp> {
+        if self.globals.feature_level < LEVEL_FALLBACK {
+            return None;
+        }
+        job.hopeful_reports()
+            .filter(|(_, current)| {
+                // A download that has stalled has an error instead of figures.
+                current.download.is_some()
+                    || current.phase == Phase::Downloading && current.error.is_none()
+            })
+            .find_map(|(host, _)| match self.host(tenant, host)?.contact {
+                Contact::Lost { since, .. } => Some(since),
+                Contact::Connected { .. } | Contact::Never => None,
+            })
     }
 
     /// Whether a deployment on a cluster may have to wait for a download there.
@@ -172,7 +193,9 @@ impl State {
 
     /// Whether a job downloads, or waits for others that may.
     pub fn waits_for_download(&self, key: &JobKey, job: &Job, now: Timestamp) -> bool {
+        let broken_at = self.download_broken_at(&key.tenant, job);
         job.download().is_some_and(|(host, _)| self.may_download(&key.tenant, host, now))
+            || broken_at.is_some_and(|since| now.since_ms(since) < DOWNLOAD_ABSENCE_MS)
             || self.starts_after_others(key, job)
                 && self.downloads_for((&key.tenant, &key.deployment, &key.cluster), now)
     }
