@@ -12,7 +12,7 @@ mod journal;
 pub(crate) mod mask;
 mod schedule;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -81,6 +81,8 @@ pub(crate) struct TaskRunner<D: Disk> {
     /// The reports that control has answered in this session, by target, assignment and run.
     told: BTreeMap<(Uid, Revision, u64), TaskProgress>,
     in_flight: Option<TaskReport>,
+    /// The claims of the runs that are older than this session. Control may still have the figures of their downloads.
+    earlier: Vec<u64>,
     /// Jobs of past attempts, with the time of their removal.
     leftovers: Vec<(Instant, JobKey)>,
     /// When the images of schedules are checked next; `None` while they are.
@@ -100,6 +102,7 @@ impl<D: Disk> TaskRunner<D> {
         let journal = TaskJournal::read(&disk, &path).await?;
         let (is_current, activities, work, told, in_flight, leftovers) = Default::default();
         let (saved, fetch_at) = (journal.clone(), Some(Instant::now()));
+        let earlier = journal.runs.iter().map(|run| run.claim).collect();
         Ok(Self {
             executor,
             disk,
@@ -113,6 +116,7 @@ impl<D: Disk> TaskRunner<D> {
             work,
             told,
             in_flight,
+            earlier,
             leftovers,
             fetch_at,
             fetching: None,
@@ -131,6 +135,7 @@ impl<D: Disk> TaskRunner<D> {
     /// Starts anew with the reports, because a session began or ended.
     pub(crate) fn reset(&mut self) {
         (self.is_current, self.told, self.in_flight) = Default::default();
+        self.earlier = self.journal.runs.iter().map(|run| run.claim).collect();
     }
 
     /// Takes all orders of the host.

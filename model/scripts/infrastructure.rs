@@ -77,14 +77,21 @@ pub(crate) fn command(
         _ => {
             let row = world.state.host(&tenant, &name);
             let run = row.and_then(model::Host::present_run).ok_or("no run")?.id;
-            let state =
-                if words.flag("failed") { HostRunState::Failed } else { HostRunState::Succeeded };
+            let state = reported_state(words);
             let caller = Caller::Agent { tenant: tenant.clone(), host: name.clone() };
             let text = words.take("text").unwrap_or_default();
             (caller, InfrastructureCommand::Report { tenant, host: name, run, state, text })
         }
     };
     Ok((caller, Command::Infrastructure(Box::new(command))))
+}
+
+fn reported_state(words: &mut ScriptWords) -> HostRunState {
+    match (words.flag("failed"), words.flag("running")) {
+        (true, _) => HostRunState::Failed,
+        (_, true) => HostRunState::Running,
+        _ => HostRunState::Succeeded,
+    }
 }
 
 /// The state of an operation on each of its hosts, in one line.

@@ -153,7 +153,7 @@ impl<D: Disk> AgentLoop<D> {
         }
     }
 
-    fn situation(&mut self) -> OperationInput {
+    pub(super) fn situation(&mut self) -> OperationInput {
         let mut situation = OperationInput {
             order: self.machine.order,
             kubernetes: self.machine.kubernetes.clone(),
@@ -181,9 +181,14 @@ impl<D: Disk> AgentLoop<D> {
                 && let LeaseState::Alive { until_boot_ms } = self.lease.at(now)
             {
                 // Its guard begins the stop early, so that it has ended when the lease does.
-                let early =
-                    order.scheduled.workload.stop_grace_ms + self.config.work.kill_margin_ms;
-                let left = until_boot_ms.saturating_sub(now + early);
+                let workload = &order.scheduled.workload;
+                let early = workload.stop_grace_ms + self.config.work.kill_margin_ms;
+                // An earlier version with a shorter `stopAfter` may still be running.
+                let stopping =
+                    job.workloads().filter(|own| own.on_disconnect == OnDisconnect::Stop);
+                let longer_ms = stopping.map(|own| *own.process.stop_after_ms).min();
+                let ends_at = until_boot_ms.saturating_add(longer_ms.unwrap_or(0));
+                let left = ends_at.saturating_sub(now + early);
                 situation.lease_left_ms = situation.lease_left_ms.into_iter().chain([left]).min();
             }
         }

@@ -34,8 +34,8 @@ struct Bench {
     host: FakeHost,
     core: AgentLoop<RealDisk>,
     folder: tempfile::TempDir,
-    /// Receives the agent's messages; kept open.
-    _said: mpsc::Receiver<v1::AgentMessage>,
+    /// Receives the agent's messages.
+    said: mpsc::Receiver<v1::AgentMessage>,
     out: mpsc::Sender<v1::AgentMessage>,
     renewals: u64,
 }
@@ -78,7 +78,7 @@ impl Bench {
         let secrets = HostSecrets::open(disk, data, deps.secrets.clone()).await;
         let core = AgentLoop::new(config, deps, (log, data_gc, secrets), (hello, 1)).await.unwrap();
         let (out, said) = mpsc::channel(256);
-        Self { host, core, folder, _said: said, out, renewals: 0 }
+        Self { host, core, folder, said, out, renewals: 0 }
     }
 
     async fn opens(&mut self) {

@@ -27,7 +27,8 @@ impl<D: Disk> TaskRunner<D> {
             let download = self.download_of(run.claim);
             // The journal has no news about a pending run, but control has to learn that its download has ended.
             let told = self.told.get(&(run.order.uid, run.order.assignment, run.number));
-            let has_ended = told.is_some_and(|told| told.download.is_some());
+            let may_have_told = run.order.schedule.is_none() && self.earlier.contains(&run.claim);
+            let has_ended = told.map_or(may_have_told, |told| told.download.is_some());
             if download.is_none() && !has_ended {
                 return None;
             }

@@ -19,7 +19,7 @@ fn at(ms: u64) -> Timestamp {
     Timestamp(START + ms)
 }
 
-fn once(idempotent: bool, retries: u32) -> TaskOrder {
+pub(crate) fn once(idempotent: bool, retries: u32) -> TaskOrder {
     let name = Name::new("a").unwrap();
     let (limits, on_disconnect, env, zones, serving, process) = Default::default();
     let workload = Workload {

@@ -30,3 +30,13 @@ fn a_site_works_on_a_slow_link_that_breaks() {
 fn one_port_is_enough_behind_an_inspecting_proxy() {
     run("one port", "one_port.py", &["nginx", "mitmdump", "openssl"]);
 }
+
+#[test]
+fn a_site_is_maintained_on_a_slow_link() {
+    run("maintenance", "maintenance.py", &["pgrep", "socat"]);
+}
+
+#[test]
+fn a_stop_job_survives_a_link_that_becomes_slow_during_a_download() {
+    run("falling link", "falling.py", &["pgrep"]);
+}

@@ -18,6 +18,7 @@ struct SlowImages {
     /// Each open download holds a clone.
     open: Arc<()>,
     rate: Mutex<Option<u64>>,
+    protects_lease: Mutex<bool>,
     kept: Mutex<BTreeSet<Digest>>,
 }
 
@@ -50,6 +51,10 @@ impl HostImages for SlowImages {
 
     fn limit_rate(&self, bytes_per_second: Option<u64>) {
         *storage::lock(&self.rate) = bytes_per_second;
+    }
+
+    fn protect_lease(&self, is_needed: bool) {
+        *storage::lock(&self.protects_lease) = is_needed;
     }
 
     fn modules(&self, image: Digest) -> BoxFuture<'_, Result<Vec<ModuleSpec>, ImageError>> {
@@ -121,4 +126,74 @@ async fn rate_limit_holds_after_a_restart_until_orders_lift_it() {
     assert_eq!(*storage::lock(&images.rate), None);
     bench.core.recover().await.unwrap();
     assert_eq!(*storage::lock(&images.rate), None);
+}
+
+#[tokio::test]
+async fn lease_is_protected_only_for_jobs_that_would_soon_end_with_it() {
+    use OnDisconnect::{KeepRunning, Stop};
+    for (on_disconnect, stop_after_ms, is_protected) in
+        [(KeepRunning, 0, false), (Stop, 0, true), (Stop, 10_000, true), (Stop, 120_000, false)]
+    {
+        let images = Arc::new(SlowImages::default());
+        let mut bench = Bench::with_images(images.clone(), |_| {}).await;
+        let mut order = order(on_disconnect);
+        Arc::make_mut(&mut order.scheduled.workload).process.stop_after_ms.0 = stop_after_ms;
+        bench.opens().await;
+        bench.hears(7, &[&order]).await;
+        bench.core.follow_downloads();
+        assert_eq!(*storage::lock(&images.protects_lease), is_protected, "{stop_after_ms}");
+    }
+}
+
+#[tokio::test]
+async fn end_of_a_tasks_download_during_a_break_is_reported() {
+    let images = Arc::new(SlowImages::default());
+    let mut bench = Bench::with_images(images.clone(), |_| {}).await;
+    let mut task = crate::tasks::tests::once(false, 0);
+    // The download of this image has figures until `advancing` is dropped.
+    Arc::make_mut(&mut task.workload).image = Digest([2; 32]);
+    let advancing = images.open.clone();
+    let reports_in_a_new_session = async |bench: &mut Bench| {
+        bench.opens().await;
+        let tasks =
+            Some(v1::TaskOrders { orders: vec![api::convert::task::order_to_proto(&task)] });
+        let orders = v1::Orders { full: true, revision: 7, tasks, ..Default::default() };
+        bench.core.on_session_event(SessionEvent::Received(Message::Orders(orders))).await.unwrap();
+        bench.core.tasks.advance(FixedClock.now()).await.unwrap();
+        tokio::time::pause();
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        tokio::time::resume();
+        bench.core.follow_downloads();
+        let (mut reports, out) = (Vec::new(), bench.core.out.clone().unwrap());
+        for _ in 0..3 {
+            bench.core.tasks.report(&out, model::LEVEL_FALLBACK);
+            bench.core.tasks.taken();
+        }
+        while let Ok(said) = bench.said.try_recv() {
+            if let Some(v1::agent_message::Message::TaskReport(report)) = said.message {
+                let progress = api::convert::task::report_from_proto(report).unwrap().progress;
+                reports.push((progress.state, progress.download.is_some()));
+            }
+        }
+        bench.core.on_session_event(SessionEvent::Closed).await.unwrap();
+        reports
+    };
+    assert_eq!(reports_in_a_new_session(&mut bench).await, [(model::TaskState::Pending, true)]);
+    drop(advancing);
+    assert_eq!(reports_in_a_new_session(&mut bench).await, [(model::TaskState::Pending, false)]);
+}
+
+#[tokio::test]
+async fn stop_after_gives_an_upgrade_time_for_a_slow_link() {
+    let mut bench = Bench::new(|_| {}).await;
+    let mut order = order(OnDisconnect::Stop);
+    Arc::make_mut(&mut order.scheduled.workload).process.stop_after_ms.0 = 120_000;
+    bench.opens().await;
+    bench.hears(7, &[&order]).await;
+    bench.lease(20_000).await;
+    let action = v1::HostAction::Reboot.into();
+    let run = Some(v1::HostRun { id: 1, action, ..Default::default() });
+    bench.core.machine.accept(&v1::MachineOrders { run, ..Default::default() });
+    let left_ms = bench.core.situation().lease_left_ms.unwrap();
+    assert!((120_000..140_000).contains(&left_ms), "{left_ms}");
 }
