@@ -45,9 +45,9 @@ impl Decision<'_> {
         let contact = self.state.host(tenant, host).map(|row| &row.contact);
         let is_new = self.context.feature_level >= LEVEL_FALLBACK;
         let Some(&Contact::Lost { since, .. }) = contact.filter(|_| is_new) else { return };
+        let is_here = |copy: &Placement| copy.host == *host && copy.scheduled.active;
         let is_unanswered = |copy: &Placement| {
-            copy.host == *host
-                && copy.scheduled.active
+            is_here(copy)
                 && copy.current.as_ref().is_none_or(|own| own.order < copy.scheduled.revision)
         };
         let jobs = self.state.jobs_on(tenant, host).filter(|(_, job)| {
@@ -57,7 +57,8 @@ impl Decision<'_> {
                 return false;
             }
             if is_stalled(job) {
-                return job.trouble.as_ref().is_some_and(|trouble| trouble.since >= since);
+                return job.placements.iter().any(is_here)
+                    && job.trouble.as_ref().is_some_and(|trouble| trouble.since >= since);
             }
             deadlines::of_progress(job).is_some()
                 && (job.placements.iter().any(is_unanswered)
