@@ -20,6 +20,8 @@ use crate::control::nodes::spread;
 
 /// Nodes that are asked at a time.
 const ATTEMPTS_MAX: usize = 3;
+/// After this many nodes a web port is asked too, because `stop` jobs have no time for more.
+const NODES_BEFORE_WEB: usize = 3;
 /// Time between the attempts of a pair.
 const PAIR_GAP: Duration = Duration::from_millis(250);
 /// A host that has reached a client port tries a tunnel only this often. Otherwise an outage of the nodes would move
@@ -42,8 +44,8 @@ pub(super) struct NodeSearch {
     members: usize,
     /// The addresses of the last session's node, and those that were asked since.
     tried: Vec<String>,
-    /// Whether no node is left that has not been asked since the last session.
-    has_asked_all: bool,
+    /// Whether so many nodes have been asked since the last session that the client ports may be closed.
+    has_asked_enough: bool,
     /// The next time at which a web port may be asked.
     web_at: Instant,
     /// The address that may lead to any node.
@@ -82,7 +84,7 @@ impl NodeSearch {
             began_at: now,
             members: 0,
             tried: Vec::new(),
-            has_asked_all: false,
+            has_asked_enough: false,
             web_at: now,
             shared: None,
             is_pair_open: false,
@@ -121,7 +123,7 @@ impl NodeSearch {
         (self.tried, self.members) = (vec![dialled.to_owned(), own.to_owned()], members);
         self.shared = (dialled != own).then(|| dialled.to_owned());
         (self.preferred, self.is_rejected) = (None, false);
-        (self.has_asked_all, self.is_pair_open) = (false, false);
+        (self.has_asked_enough, self.is_pair_open) = (false, false);
     }
 
     /// Begins an attempt. The addresses in `busy` have the session or an attempt.
@@ -141,8 +143,8 @@ impl NodeSearch {
         }
         let webs = known.iter().filter(|addr| is_web(addr) && self.shared.as_ref() != Some(addr));
         let web = webs.cycle().nth(self.failures as usize % known.len().max(1));
-        let has_asked_all = self.has_asked_all || known.iter().all(|addr| is_web(&addr));
-        if let Some(web) = web.filter(|_| has_asked_all && self.web_at <= self.began_at) {
+        let has_asked_enough = self.has_asked_enough || known.iter().all(|addr| is_web(&addr));
+        if let Some(web) = web.filter(|_| has_asked_enough && self.web_at <= self.began_at) {
             // Before the first session nothing speaks for the client ports.
             self.web_at = self.began_at + if self.members == 0 { ANSWER * 5 } else { WEB_EVERY };
             self.is_pair_open = is_second;
@@ -174,7 +176,9 @@ impl NodeSearch {
             _ => self.next_of(members, is_new),
         };
         self.tried.extend(untried.iter().map(|(_, addr)| addr.clone()));
-        self.has_asked_all = members.iter().all(|addr| self.tried.contains(addr));
+        let asked = members.iter().filter(|addr| self.tried.contains(addr)).count();
+        // After a start the addresses may be those of former nodes.
+        self.has_asked_enough = asked == count || self.members > 0 && asked >= NODES_BEFORE_WEB;
         let other = || self.next_of(known, is_free).or_else(|| self.next_of(known, |_| true));
         let (turn, addr) = untried.or_else(other)?;
         self.turn = turn + 1;
@@ -257,6 +261,15 @@ mod tests {
         let asked: Vec<_> =
             (0..5).filter_map(|_| search.choose(&known, &["balancer", "a"])).collect();
         assert_eq!(asked, ["balancer", "b", "balancer", "c", "balancer"]);
+    }
+
+    #[tokio::test]
+    async fn web_port_does_not_wait_for_more_than_three_nodes() {
+        let known = ["a", "b", "c", "d", "e", "https://w"].map(str::to_owned);
+        let mut search = NodeSearch::new(SessionConfig::default(), 0, String::new());
+        search.note_session("a", "a", 5);
+        let asked: Vec<_> = (0..5).filter_map(|_| search.choose(&known, &[])).collect();
+        assert_eq!(asked, ["b", "c", "https://w", "d", "e"]);
     }
 
     #[tokio::test]
