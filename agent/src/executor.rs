@@ -361,7 +361,7 @@ fn failure_of_stale_start(key: &JobKey, stale: StaleStart) -> Failure {
 }
 
 fn failure_of_image(stage: FailureStage, error: ImageError) -> Failure {
-    let ImageError { permanent, message } = error;
+    let ImageError { permanent, message, .. } = error;
     Failure { stage, reason: IMAGE.to_owned(), text: message, permanent }
 }
 

@@ -36,6 +36,8 @@ pub use transfer::{
 pub struct ImageError {
     /// Whether this image will always fail here: it is invalid, or not built for this machine.
     pub permanent: bool,
+    /// Whether the disk is full. The bytes are then dropped, so another node would only send them again in vain.
+    pub is_disk_full: bool,
     /// One line for a person.
     pub message: String,
 }
@@ -43,12 +45,12 @@ pub struct ImageError {
 impl ImageError {
     /// An error that a retry may solve.
     pub fn transient(message: impl Into<String>) -> Self {
-        Self { permanent: false, message: message.into() }
+        Self { permanent: false, is_disk_full: false, message: message.into() }
     }
 
     /// An error that will always occur on this host.
     pub fn permanent(message: impl Into<String>) -> Self {
-        Self { permanent: true, message: message.into() }
+        Self { permanent: true, ..Self::transient(message) }
     }
 }
 

@@ -373,9 +373,11 @@ pub(super) fn digest_in_store(image: Digest) -> artifact::Digest {
 }
 
 pub(super) fn disk_error(fault: &storage::Fault) -> ImageError {
-    ImageError::transient(with_causes(fault))
+    let is_disk_full = matches!(fault, storage::Fault::Full { .. });
+    ImageError { is_disk_full, ..ImageError::transient(with_causes(fault)) }
 }
 
 pub(super) fn store_error(error: &StoreError) -> ImageError {
-    ImageError::transient(with_causes(error))
+    let is_disk_full = matches!(error, StoreError::Fault(storage::Fault::Full { .. }));
+    ImageError { is_disk_full, ..ImageError::transient(with_causes(error)) }
 }

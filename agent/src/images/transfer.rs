@@ -114,7 +114,7 @@ impl Downloader {
     /// are no failures and have no limit: a large image for many sites takes hours.
     ///
     /// # Errors
-    /// A permanent error at once; another one when each node has had its attempts.
+    /// A permanent error or a full disk at once; another one when each node has had its attempts.
     pub async fn download<F>(
         &self,
         progress: &Arc<PartProgress>,
@@ -136,7 +136,7 @@ impl Downloader {
                     let reached = progress.received_bytes();
                     failures = if reached > furthest { 1 } else { failures + 1 };
                     furthest = furthest.max(reached);
-                    if error.permanent || failures == ROUNDS_MAX {
+                    if error.permanent || error.is_disk_full || failures == ROUNDS_MAX {
                         return Err(error);
                     }
                     FAILED_PAUSE_MS
@@ -200,7 +200,9 @@ impl Downloader {
             match attempt(source).await {
                 Err(NodeError::TooLarge) => {}
                 Err(NodeError::Busy) if round.asks_all => is_busy = true,
-                Err(NodeError::Failed(error)) if !error.permanent => failed = Some(error),
+                Err(NodeError::Failed(error)) if !error.permanent && !error.is_disk_full => {
+                    failed = Some(error)
+                }
                 // Handshakes are costly on a slow link, so other nodes are asked only if this one is the cause.
                 Err(NodeError::Broken(why))
                     if (round.has_broken || !is_session)

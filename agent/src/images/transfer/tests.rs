@@ -129,3 +129,15 @@ async fn rejection_ends_the_download_although_other_nodes_are_out_of_reach() {
     assert_eq!(host.download(WithoutLink::Wait, answer).await, Err(unknown));
     assert_eq!(host.dialled().len(), 6);
 }
+
+#[tokio::test(start_paused = true)]
+async fn full_disk_ends_the_download_at_once() {
+    let (host, attempts) = (Host::in_contact(), AtomicU64::new(0));
+    let full = ImageError { is_disk_full: true, ..ImageError::transient("no space") };
+    let answer = |_| {
+        attempts.fetch_add(1, Ordering::Relaxed);
+        Err(full.clone().into())
+    };
+    assert_eq!(host.download(WithoutLink::Wait, answer).await, Err(full.clone()));
+    assert_eq!(attempts.into_inner(), 1);
+}
