@@ -23,13 +23,24 @@ pub fn health_from_proto(health: v1::Health) -> Option<AlertHealth> {
 }
 
 pub(super) fn to_proto(notifier: &Notifier) -> v1::NotifierSpec {
-    let Notifier { kind, secret, to, selector, health, for_ms } = notifier;
+    let Notifier {
+        kind,
+        secret,
+        to,
+        selector,
+        health,
+        for_ms,
+        control_plane,
+        heartbeat,
+        log_lines,
+    } = notifier;
     let kind = match kind {
         NotifierType::Webhook => v1::NotifierType::Webhook,
         NotifierType::Slack => v1::NotifierType::Slack,
         NotifierType::Teams => v1::NotifierType::Teams,
         NotifierType::Alertmanager => v1::NotifierType::Alertmanager,
         NotifierType::Mail => v1::NotifierType::Mail,
+        NotifierType::Pagerduty => v1::NotifierType::Pagerduty,
     };
     v1::NotifierSpec {
         r#type: kind.into(),
@@ -38,19 +49,36 @@ pub(super) fn to_proto(notifier: &Notifier) -> v1::NotifierSpec {
         selector: selector.iter().map(|(key, value)| (key.clone(), value.clone())).collect(),
         health: health.iter().map(|health| health_to_proto(*health).into()).collect(),
         for_ms: Some(*for_ms),
+        control_plane: control_plane.0,
+        heartbeat: heartbeat.as_ref().map(Name::to_string),
+        log_lines: log_lines.0,
     }
 }
 
 pub(super) fn from_proto(notifier: v1::NotifierSpec) -> FieldResult<Notifier> {
-    let v1::NotifierSpec { r#type, secret, to, selector, health, for_ms } = notifier;
+    let v1::NotifierSpec {
+        r#type,
+        secret,
+        to,
+        selector,
+        health,
+        for_ms,
+        control_plane,
+        heartbeat,
+        log_lines,
+    } = notifier;
     let kind = match v1::NotifierType::try_from(r#type) {
         Ok(v1::NotifierType::Webhook) => NotifierType::Webhook,
         Ok(v1::NotifierType::Slack) => NotifierType::Slack,
         Ok(v1::NotifierType::Teams) => NotifierType::Teams,
         Ok(v1::NotifierType::Alertmanager) => NotifierType::Alertmanager,
         Ok(v1::NotifierType::Mail) => NotifierType::Mail,
+        Ok(v1::NotifierType::Pagerduty) => NotifierType::Pagerduty,
         Ok(v1::NotifierType::Unspecified) | Err(_) => {
-            return field::unknown_word("type", "webhook, slack, teams, alertmanager, mail");
+            return field::unknown_word(
+                "type",
+                "webhook, slack, teams, alertmanager, mail, pagerduty",
+            );
         }
     };
     let read = |number: i32| {
@@ -59,17 +87,24 @@ pub(super) fn from_proto(notifier: v1::NotifierSpec) -> FieldResult<Notifier> {
         })
     };
     let health = health.into_iter().map(read).collect::<FieldResult<BTreeSet<_>>>()?;
-    // The rejection of a name would quote a part of the address, which is a secret.
-    if secret.as_ref().is_some_and(|secret| secret.contains("://")) {
-        let remedy = "store the address with `muster secret set NAME url`, and write NAME here";
-        return Err(bad_field("secret", "secret is an address instead of a name", remedy));
-    }
     Ok(Notifier {
         kind,
-        secret: field::optional_name("secret", secret.as_deref())?,
+        secret: secret_name("secret", secret.as_deref())?,
         to,
         selector: selector.into_iter().collect(),
         health: if health.is_empty() { AlertHealth::ALL.into() } else { health },
         for_ms: for_ms.unwrap_or(FOR_DEFAULT_MS),
+        control_plane: control_plane.into(),
+        heartbeat: secret_name("heartbeat", heartbeat.as_deref())?.into(),
+        log_lines: log_lines.into(),
     })
+}
+
+fn secret_name(at: &'static str, text: Option<&str>) -> FieldResult<Option<Name>> {
+    // The rejection of a name would quote a part of the address, which is a secret.
+    if text.is_some_and(|text| text.contains("://")) {
+        let remedy = "store the address with `muster secret set NAME url`, and write NAME here";
+        return Err(bad_field(at, format!("{at} is an address instead of a name"), remedy));
+    }
+    field::optional_name(at, text)
 }

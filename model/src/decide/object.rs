@@ -25,6 +25,9 @@ impl Decision<'_> {
         let Some(mut written) = self.written(meta, draft, rewritten) else {
             return done(resource, false);
         };
+        for spec in before.iter().map(|row| &row.spec).chain([spec]) {
+            self.check_control_alerts(tenant, &draft.name, spec)?;
+        }
         self.check_references(tenant, &draft.name, spec)?;
         self.check_task_owner(tenant, &draft.name, spec)?;
         if kind == ObjectKind::LogSink
@@ -69,6 +72,7 @@ impl Decision<'_> {
         else {
             return Err(check::unknown(Code::UnknownObject, kind.word(), name, "resource"));
         };
+        self.check_control_alerts(tenant, name, &row.spec)?;
         if kind == ObjectKind::Secret
             && let Some(users) = self.state.users_of_secrets(tenant).get(name)
             && let Some(user) = users.first()
@@ -93,6 +97,33 @@ impl Decision<'_> {
         self.object_changed(tenant, &row)?;
         self.task_owner_changed(tenant, kind, name, false)?;
         done(resource(tenant, kind, name), true)
+    }
+
+    /// Leaves to admins the resources that decide who hears of the control plane's problems.
+    fn check_control_alerts(
+        &self,
+        tenant: &Name,
+        name: &Name,
+        spec: &ObjectSpec,
+    ) -> Result<(), Rejection> {
+        let reports = |notifier: &Name| self.state.reports_control_plane(tenant, notifier);
+        let is_reserved = || match spec {
+            ObjectSpec::Notifier(notifier) => *notifier.control_plane || reports(name),
+            ObjectSpec::Silence(silence) => crate::is_control_key(&silence.alert),
+            ObjectSpec::Secret(_) => self.state.notifiers(tenant).any(|(user, notifier)| {
+                notifier.secrets().any(|(secret, _)| secret == name) && reports(user)
+            }),
+            _ => false,
+        };
+        if self.context.feature_level < crate::LEVEL_FALLBACK
+            || !is_reserved()
+            || self.is_called_by_admin()
+        {
+            return Ok(());
+        }
+        let message =
+            format!("{} {name} affects the alerts of the control plane", spec.kind().word());
+        Err(Code::ControlAlerts.reject(message).at("metadata.name"))
     }
 
     /// Without its reservation a scope would come from the tenant's other registries, or from the next one.

@@ -135,10 +135,11 @@ impl Decision<'_> {
                 .map(|(user, _, key)| (key, user.to_string()))
         };
         let in_notifier = || {
-            let (_, key) = values.iter().find(|(_, key)| key == crate::Notifier::URL_KEY)?;
-            let mut notifiers = self.state.notifiers(tenant);
-            let (name, _) = notifiers.find(|(_, own)| own.secret.as_ref() == Some(secret))?;
-            Some((key.clone(), format!("notifiers/{name}")))
+            self.state.notifiers(tenant).find_map(|(name, notifier)| {
+                let mut used = notifier.secrets().map(|(name, key)| (name.clone(), key.to_owned()));
+                let (_, key) = used.find(|value| values.contains(value))?;
+                Some((key, format!("notifiers/{name}")))
+            })
         };
         let in_source = || {
             self.state.git_sources_of(tenant).find_map(|(meta, source)| {

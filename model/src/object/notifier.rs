@@ -1,19 +1,28 @@
 //! Notifiers: where a tenant's alerts are sent, and which ones.
 
 use crate::{
-    Labels, Name, ObjectKind, ObjectSpec, Rejection, State, decide::check, rejection::Code,
+    Added, Labels, Name, ObjectKind, ObjectSpec, Rejection, State, decide::check, rejection::Code,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 const RECIPIENTS_MAX: usize = 20;
 const SELECTOR_MAX: usize = 10;
+const LOG_LINES_MAX: u32 = 20;
 const FOR_MAX_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 /// The longest address that SMTP carries, and the longest part before its `@`.
 const MAIL_ADDRESS_MAX_BYTES: usize = 254;
 const MAIL_USER_MAX_BYTES: usize = 64;
 /// Notifiers of one tenant.
 const NOTIFIERS_MAX: usize = 32;
+
+/// The first part of the keys of alerts about the control plane.
+pub const CONTROL_KEY: &str = "control";
+
+/// Whether a key is that of an alert about the control plane, or the first parts of one.
+pub fn is_control_key(key: &str) -> bool {
+    crate::is_below_key(key, CONTROL_KEY)
+}
 
 /// The kind of receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -29,6 +38,9 @@ pub enum NotifierType {
     Alertmanager,
     /// Mail, by the relay of the control nodes.
     Mail,
+    /// The Events API of PagerDuty.
+    #[serde(serialize_with = "crate::added_variant::<16, _>")]
+    Pagerduty,
 }
 
 /// The health of a problem, the worst first.
@@ -62,7 +74,7 @@ impl AlertHealth {
 pub struct Notifier {
     /// The kind of receiver.
     pub kind: NotifierType,
-    /// The secret with the key [`Notifier::URL_KEY`]; `None` for mail.
+    /// The secret with the key [`Notifier::needed_key`]; `None` for mail.
     pub secret: Option<Name>,
     /// The recipients of mail.
     #[serde(default)]
@@ -76,6 +88,15 @@ pub struct Notifier {
     /// Time for which a case must have lasted, in ms.
     #[serde(default)]
     pub for_ms: u64,
+    /// Whether it also sends the problems of the control plane.
+    #[serde(default)]
+    pub control_plane: Added<1628, bool>,
+    /// The secret with the address of a dead man's switch.
+    #[serde(default)]
+    pub heartbeat: Added<1629, Option<Name>>,
+    /// Number of a failure's last log lines in its alert.
+    #[serde(default)]
+    pub log_lines: Added<1633, u32>,
 }
 
 fn every_health() -> BTreeSet<AlertHealth> {
@@ -110,7 +131,21 @@ impl Notifier {
 
     /// Whether its receiver gets the token of its secret.
     pub fn sends_token(&self) -> bool {
-        matches!(self.kind, NotifierType::Webhook | NotifierType::Alertmanager)
+        matches!(
+            self.kind,
+            NotifierType::Webhook | NotifierType::Alertmanager | NotifierType::Pagerduty
+        )
+    }
+
+    /// The key that its secret must have.
+    pub fn needed_key(&self) -> &'static str {
+        if self.kind == NotifierType::Pagerduty { Self::TOKEN_KEY } else { Self::URL_KEY }
+    }
+
+    /// Its secrets, each with the key that it must have.
+    pub fn secrets(&self) -> impl Iterator<Item = (&Name, &'static str)> {
+        let own = self.secret.as_ref().map(|name| (name, self.needed_key()));
+        own.into_iter().chain(self.heartbeat.as_ref().map(|name| (name, Self::URL_KEY)))
     }
 
     pub(super) fn check(&self) -> Result<(), Rejection> {
@@ -121,6 +156,10 @@ impl Notifier {
         }
         if self.for_ms > FOR_MAX_MS {
             return Err(Code::ObjectField.reject("for is at most 30 days").at("spec.for_ms"));
+        }
+        if *self.log_lines > LOG_LINES_MAX {
+            let message = format!("logLines is at most {LOG_LINES_MAX}");
+            return Err(Code::ObjectField.reject(message).at("spec.log_lines"));
         }
         Ok(())
     }
@@ -137,7 +176,11 @@ impl Notifier {
             return reject("to", "mail needs at least one recipient");
         }
         if !is_mail && self.secret.is_none() {
-            return reject("secret", "this type needs a secret with the key url");
+            let key = self.needed_key();
+            return reject("secret", &format!("this type needs a secret with the key {key}"));
+        }
+        if self.heartbeat.is_some() && *self.heartbeat == self.secret {
+            return reject("heartbeat", "the heartbeat needs a secret of its own");
         }
         if !is_mail && !self.to.is_empty() {
             return reject("to", "only the type mail has recipients");
@@ -179,8 +222,17 @@ impl State {
     pub fn notifier_problem(&self, tenant: &Name, notifier: &Notifier) -> Option<String> {
         let name = notifier.secret.as_ref()?;
         let secret = self.secret(tenant, name);
-        let has_url = secret.is_some_and(|secret| secret.values.contains_key(Notifier::URL_KEY));
-        (!has_url).then(|| format!("secret {name} has no value url"))
+        let key = notifier.needed_key();
+        let has_key = secret.is_some_and(|secret| secret.values.contains_key(key));
+        (!has_key).then(|| format!("secret {name} has no value {key}"))
+    }
+
+    /// Whether a notifier sends problems of the control plane, or has yet to resolve one.
+    pub(crate) fn reports_control_plane(&self, tenant: &Name, name: &Name) -> bool {
+        let mut open =
+            self.alerts_of(tenant, name).filter(|row| row.is_firing() || !row.is_delivered());
+        self.notifier(tenant, name).is_some_and(|notifier| *notifier.control_plane)
+            || open.any(|row| is_control_key(&row.last.cause))
     }
 
     /// Rejects one notifier too many: each one is a pass over the tenant's problems.

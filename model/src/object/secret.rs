@@ -240,7 +240,7 @@ impl State {
             users.entry(secret).or_default().insert(user.to_string());
         }
         for (name, notifier) in self.notifiers(tenant) {
-            if let Some(secret) = &notifier.secret {
+            for (secret, _) in notifier.secrets() {
                 users.entry(secret.clone()).or_default().insert(format!("notifiers/{name}"));
             }
         }

@@ -165,6 +165,7 @@ codes! {
     SourceForbidden, "SOURCE_FORBIDDEN", PermissionDenied, "remove it from the repository, and make this change by hand";
     OtherSource, "OTHER_SOURCE", FailedPrecondition, "choose another name, or let the other source release it first";
     SourceRoles, "SOURCE_ROLES", PermissionDenied, "ask somebody who has all roles of the source";
+    ControlAlerts, "CONTROL_ALERTS", PermissionDenied, "ask an admin of the whole control plane to make this change by hand";
     SourcePaused, "SOURCE_PAUSED", FailedPrecondition, "set spec.paused to false first";
     NotWaiting, "NOT_WAITING", FailedPrecondition, "see `muster source status` for the newest commit";
     NotApproved, "NOT_APPROVED", FailedPrecondition, "approve the commit with `muster source approve`";

@@ -147,7 +147,7 @@ impl Decision<'_> {
             .with("deployment", &other.name))
     }
 
-    fn is_called_by_admin(&self) -> bool {
+    pub(in crate::decide) fn is_called_by_admin(&self) -> bool {
         match &self.context.caller {
             caller @ (Caller::Operator(_) | Caller::Person { .. }) => {
                 self.state.roles_of_caller(caller, None).contains(&Role::Admin)
