@@ -32,8 +32,8 @@ const ALLOWED_IN: &[(&str, &[&str])] = &[
     ("sled", &["storage"]),
     ("bincode", &["storage"]),
     ("ractor", &["actors"]),
-    // `bench` speaks to etcd with it.
-    ("prost", &["api", "bench"]),
+    // `bench` speaks to etcd with it, and `agent` to log servers.
+    ("prost", &["api", "agent", "bench"]),
     ("tonic", &["api", "consensus", "agent", "cli", "node", "bench"]),
     ("rustls", &["identity"]),
     ("rcgen", &["identity"]),
