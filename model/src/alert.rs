@@ -160,6 +160,8 @@ pub struct Delivery {
     pub succeeded_at: Option<Timestamp>,
     /// Set while attempts fail.
     pub failure: Option<DeliveryFailure>,
+    /// Set while its heartbeat fails.
+    pub heartbeat_failure: crate::Added<1634, Option<DeliveryFailure>>,
 }
 
 impl State {

@@ -66,6 +66,10 @@ pub enum DeliveryStep {
         /// The reason.
         text: String,
     },
+    /// A heartbeat has failed for this reason, or has arrived again.
+    Heartbeat(
+        #[serde(serialize_with = "crate::common::added::added_value::<16, _, _>")] Option<String>,
+    ),
 }
 
 /// A change of one alert. Variants are appended only.

@@ -73,6 +73,11 @@ impl Decision<'_> {
                     (self.context.feature_level >= crate::LEVEL_FALLBACK).then_some(false);
                 delivery.failure = Some(failed(before.failure.as_ref(), text, by_check, now));
             }
+            DeliveryStep::Heartbeat(text) => {
+                let known = before.heartbeat_failure.as_ref();
+                *delivery.heartbeat_failure =
+                    text.as_ref().map(|text| failed(known, text, None, now));
+            }
             // Another step came first.
             _ => {}
         }
