@@ -16,7 +16,7 @@ mod registry;
 mod secret;
 
 pub use git_source::{GitServer, GitSource};
-pub use log_sink::{LogSink, LogSinkServer, LogSinkType};
+pub use log_sink::{LogSink, LogSinkServer, LogSinkStreams, LogSinkType};
 pub use notifier::{AlertHealth, CONTROL_KEY, Notifier, NotifierType, is_control_key};
 pub use policy::{Certifiers, PRODUCTION, Policy, PolicyMode};
 pub use product::{Gate, Product, Stage, Subscription, Validator, ValidatorState};

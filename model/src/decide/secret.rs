@@ -4,8 +4,8 @@ mod restarts;
 
 use super::{Decision, package::in_use};
 use crate::{
-    Deployment, DeploymentSpec, Event, LogSink, Meta, Name, ObjectKind, PreviousValue, Rejection,
-    Revision, RolloutPhase, RolloutStep, Secret, TaskKey, TaskOwner, WrittenMeta,
+    Deployment, DeploymentSpec, Event, Meta, Name, ObjectKind, PreviousValue, Rejection, Revision,
+    RolloutPhase, RolloutStep, Secret, TaskKey, TaskOwner, WrittenMeta,
     common::feature_level::LEVEL_VOLUMES, named_secrets, task::desired::wanted,
 };
 use restarts::SecretRestart;
@@ -38,17 +38,16 @@ impl Decision<'_> {
         if let Some((key, user)) = self.user_of_values(tenant, &removed) {
             return Err(in_use(&format!("the value {key}"), &user).at("spec.values"));
         }
-        // A sink may change from a password to a token, but it must not lose its login.
-        if let Some(key) =
-            LogSink::login_keys(was).iter().find(|key| !now.values.contains_key(**key))
-            && LogSink::login_keys(now).is_empty()
-            && let Some((sink, _)) = self
-                .state
-                .log_sinks(tenant)
-                .find(|(_, sink)| sink.credentials.as_ref() == Some(name))
-        {
-            let user = format!("logsinks/{}", sink.name);
-            return Err(in_use(&format!("the value {key}"), &user).at("spec.values"));
+        // A sink may change from a password to a token, but it must not lose its login or a header.
+        for (meta, sink) in self.state.log_sinks(tenant) {
+            if sink.credentials.as_ref() == Some(name)
+                && sink.missing_in(now).is_some()
+                && let Some(key) =
+                    sink.keys_in(was).iter().find(|key| !now.values.contains_key(*key))
+            {
+                let user = format!("logsinks/{}", meta.name);
+                return Err(in_use(&format!("the value {key}"), &user).at("spec.values"));
+            }
         }
         let mut new = NewValues::default();
         for (key, value) in &now.values {

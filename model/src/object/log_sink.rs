@@ -1,23 +1,53 @@
 //! Log sinks: servers to which agents send the output of their jobs.
 
 use crate::{
-    Component, Contact, DriverKind, Facts, Host, HostState, Labels, Meta, Name, ObjectKind,
-    ObjectSpec, Rejection, Secret, State,
+    Added, Component, Contact, DriverKind, Facts, Host, HostState, LEVEL_FALLBACK, Labels, Meta,
+    Name, ObjectKind, ObjectSpec, Rejection, Secret, State,
     decide::check,
     limits::{ADDRESS_MAX_BYTES, LOG_SINK_CA_MAX_BYTES, LOG_SINK_DEPLOYMENTS_MAX, SELECTOR_MAX},
     rejection::Code,
 };
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, net::Ipv6Addr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv6Addr,
+};
+
+const HEADERS_MAX: usize = 16;
+const HEADER_VALUE_MAX_BYTES: usize = 1_024;
+/// The beginnings of the headers that describe the body or the connection.
+const RESERVED_HEADERS: [&str; 9] = [
+    "connection-",
+    "content-",
+    "expect-",
+    "host-",
+    "keep-alive-",
+    "proxy-",
+    "te-",
+    "transfer-",
+    "upgrade-",
+];
+/// A header with one of these in its name is taken for a login.
+const SECRET_WORDS: [&str; 6] = ["authorization", "cookie", "key", "password", "secret", "token"];
 
 /// The protocol of a log sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogSinkType {
-    /// OTLP over HTTP, with JSON.
+    /// OTLP over HTTP.
     Otlp,
     /// RFC 5424 over TCP or TLS.
     Syslog,
+}
+
+/// The lines that form one stream at an OTLP server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LogSinkStreams {
+    /// All lines of a host.
+    Host,
+    /// The lines of one job on one host.
+    Job,
 }
 
 /// A log sink.
@@ -41,6 +71,15 @@ pub struct LogSink {
     /// The deployments whose logs are sent; empty for all.
     #[serde(default)]
     pub deployments: BTreeSet<Name>,
+    /// Headers of each request.
+    #[serde(default)]
+    pub headers: Added<1639, BTreeMap<String, String>>,
+    /// Further headers, whose names are keys of the secret too.
+    #[serde(default)]
+    pub secret_headers: Added<1642, Vec<String>>,
+    /// `None` leaves the choice to [`LogSink::chosen_streams`].
+    #[serde(default)]
+    pub streams: Added<1643, Option<LogSinkStreams>>,
 }
 
 /// The server in the address of a log sink.
@@ -86,12 +125,33 @@ impl LogSink {
         (is_host && is_path && port > 0).then_some(LogSinkServer { has_tls, host, port })
     }
 
-    /// The keys of a secret with which a sink logs in; none if the secret lacks them.
-    pub fn login_keys(secret: &Secret) -> &'static [&'static str] {
-        let logins: [&'static [&'static str]; 2] = [&["token"], &["username", "password"]];
-        let found =
-            logins.into_iter().find(|keys| keys.iter().all(|key| secret.values.contains_key(*key)));
-        found.unwrap_or(&[])
+    /// Its streams. Loki limits their number, whereas other servers show each application as a service.
+    pub fn chosen_streams(&self) -> LogSinkStreams {
+        let is_loki = self.address.trim_end_matches('/').ends_with("/otlp/v1/logs");
+        self.streams.0.unwrap_or(if is_loki { LogSinkStreams::Host } else { LogSinkStreams::Job })
+    }
+
+    /// The keys of its secret that it sends: a login, and its secret headers.
+    pub fn keys_in(&self, secret: &Secret) -> Vec<String> {
+        let has = |key: &&str| secret.values.contains_key(*key);
+        let logins: [&[&str]; 2] = [&["token"], &["username", "password"]];
+        let login = logins.into_iter().find(|keys| keys.iter().all(has)).unwrap_or_default();
+        let headers = self.secret_headers.iter().map(String::as_str).filter(has);
+        login.iter().copied().chain(headers).map(str::to_owned).collect()
+    }
+
+    /// The keys that its secret lacks, in words. Secret headers may take the place of a login.
+    pub(crate) fn missing_in(&self, secret: &Secret) -> Option<&str> {
+        if self.secret_headers.is_empty() {
+            return self.keys_in(secret).is_empty().then_some("token, or username and password");
+        }
+        self.secret_headers.iter().find(|key| !secret.values.contains_key(*key)).map(String::as_str)
+    }
+
+    /// Whether the agent of a host can serve it. An older one would leave out the headers, which may choose the tenant.
+    pub fn is_served_by(&self, host: &Host) -> bool {
+        let has_headers = !(self.headers.is_empty() && self.secret_headers.is_empty());
+        host.facts.forwards_logs() && (!has_headers || host.agent.feature_level >= LEVEL_FALLBACK)
     }
 
     /// The beginning of each problem that an agent reports about the sink of this name.
@@ -129,7 +189,49 @@ impl LogSink {
             let number = self.deployments.len();
             return Err(check::too_many("spec.deployments", number, LOG_SINK_DEPLOYMENTS_MAX));
         }
+        if self.kind == LogSinkType::Syslog && self.streams.is_some() {
+            return invalid("streams", "only otlp has streams");
+        }
+        self.check_headers()?;
         check::labels(&self.selector, "spec.selector", SELECTOR_MAX)
+    }
+
+    /// The errors quote neither a value nor an invalid name, which may be a mistyped `NAME: VALUE`.
+    fn check_headers(&self) -> Result<(), Rejection> {
+        let plain = self.headers.iter().map(|(name, value)| ("spec.headers", name, Some(value)));
+        let secret = self.secret_headers.iter().map(|name| ("spec.secret_headers", name, None));
+        let mut seen = BTreeSet::new();
+        for (field, name, value) in plain.chain(secret) {
+            let lower = name.to_ascii_lowercase() + "-";
+            let is_value = |value: &String| {
+                (1..=HEADER_VALUE_MAX_BYTES).contains(&value.trim().len())
+                    && value.trim() == value
+                    && value.bytes().all(|c| c == b' ' || c.is_ascii_graphic())
+            };
+            let rule = if self.kind == LogSinkType::Syslog {
+                "syslog has no headers".to_owned()
+            } else if seen.len() >= HEADERS_MAX {
+                format!("a sink has at most {HEADERS_MAX} headers, including secret ones")
+            } else if !check::label_word(name) {
+                "the name of a header is up to 63 letters, digits and inner - _ or .".to_owned()
+            } else if RESERVED_HEADERS.iter().any(|start| lower.starts_with(start)) {
+                format!("only the agent sets the header {name}")
+            } else if value.is_some() && SECRET_WORDS.iter().any(|word| lower.contains(word)) {
+                format!("viewers would see the value of {name}, so it belongs in secretHeaders")
+            } else if !value.is_none_or(is_value) {
+                format!(
+                    "the value of {name} is not 1 to 1,024 printable ASCII characters without outer spaces"
+                )
+            } else if value.is_none() && self.credentials.is_none() {
+                format!("the value of {name} needs a secret in credentials")
+            } else if !seen.insert(lower) {
+                format!("the header {name} is named twice")
+            } else {
+                continue;
+            };
+            return Err(Code::ObjectField.reject(rule).at(field));
+        }
+        Ok(())
     }
 }
 
@@ -165,7 +267,7 @@ impl State {
     ) -> Vec<(&'a Meta, &'a LogSink)> {
         let applies = |sink: &LogSink| {
             self.host(tenant, host)
-                .is_some_and(|row| row.facts.forwards_logs() && self.selects(tenant, sink, row))
+                .is_some_and(|row| sink.is_served_by(row) && self.selects(tenant, sink, row))
         };
         self.log_sinks(tenant).filter(|(_, sink)| applies(sink)).collect()
     }
@@ -197,19 +299,18 @@ impl State {
     }
 
     /// The keys of its secret that the hosts of a sink get.
-    pub fn login_keys_of(&self, tenant: &Name, sink: &LogSink) -> &'static [&'static str] {
-        match sink.credentials.as_ref().and_then(|name| self.secret(tenant, name)) {
-            Some(secret) => LogSink::login_keys(secret),
-            None => &[],
-        }
+    pub fn login_keys_of(&self, tenant: &Name, sink: &LogSink) -> Vec<String> {
+        let secret = sink.credentials.as_ref().and_then(|name| self.secret(tenant, name));
+        secret.map(|secret| sink.keys_in(secret)).unwrap_or_default()
     }
 
     /// The reason why a sink does not get all logs, if one is known.
     pub fn log_sink_problem(&self, tenant: &Name, name: &Name, sink: &LogSink) -> Option<String> {
         if let Some(secret) = &sink.credentials
-            && self.login_keys_of(tenant, sink).is_empty()
+            && let Some(keys) =
+                sink.missing_in(self.secret(tenant, secret).unwrap_or(&Secret::default()))
         {
-            return Some(format!("the secret {secret} needs token, or username and password"));
+            return Some(format!("the secret {secret} needs {keys}"));
         }
         let hosts: Vec<&Host> = self.hosts_of_log_sink(tenant, sink).collect();
         if hosts.is_empty() {
@@ -220,7 +321,7 @@ impl State {
             hosts.iter().filter(|host| matches!(host.contact, Contact::Connected { .. }));
         let causes: Vec<&str> = connected
             .filter_map(|host| {
-                if !host.facts.forwards_logs() {
+                if !sink.is_served_by(host) {
                     return Some("the agent is too old");
                 }
                 let problems =

@@ -4,8 +4,8 @@ use api::v1;
 use model::{LogSink, Meta, Revision, State, Timestamp, Uid};
 use node_core::rows::HostKey;
 
-/// Differs when a sink, or the kind of its login, has changed.
-pub(super) type SinkMark = (Uid, Revision, &'static [&'static str]);
+/// Differs when a sink, or the set of its secret keys, has changed.
+pub(super) type SinkMark = (Uid, Revision, Vec<String>);
 
 /// The sinks of a host, and their orders unless the agent has them: those of `sent`, or none in `full` orders.
 pub(super) fn since(
@@ -24,7 +24,7 @@ pub(super) fn since(
         name: meta.name.to_string(),
         uid: meta.uid.to_string(),
         spec: Some(api::convert::log_sink::to_proto(sink)),
-        keys: state.login_keys_of(tenant, sink).iter().map(|key| (*key).to_owned()).collect(),
+        keys: state.login_keys_of(tenant, sink),
         age_ms: state.time_at(now).since_ms(meta.created_at),
     };
     let orders =

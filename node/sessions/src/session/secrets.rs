@@ -4,8 +4,8 @@ use super::{AgentGone, Session};
 use crate::object_use::UsedObjects;
 use api::v1::{self, control_message};
 use model::{
-    DatabaseConnection, DatabaseField, Digest, LEVEL_VOLUMES, LogSink, Name, ObjectKind, Order,
-    Revision, SealedValue, State, TaskOrder, named_secrets,
+    DatabaseConnection, DatabaseField, Digest, LEVEL_VOLUMES, Name, ObjectKind, Order, Revision,
+    SealedValue, State, TaskOrder, named_secrets,
 };
 use node_core::rows::HostKey;
 use std::{collections::BTreeMap, sync::Arc};
@@ -87,9 +87,9 @@ pub(super) fn named_by(
         let Some(secret) = state.secret(tenant, name) else { continue };
         let (values, memory_only) = found.entry(name.clone()).or_default();
         *memory_only = secret.memory_only;
-        values.extend(LogSink::login_keys(secret).iter().filter_map(|key| {
-            let value = SecretSource::Stored(secret.values.get(*key)?.clone());
-            Some((((*key).to_owned(), None), value))
+        values.extend(sink.keys_in(secret).into_iter().filter_map(|key| {
+            let value = SecretSource::Stored(secret.values.get(&key)?.clone());
+            Some(((key, None), value))
         }));
     }
     found.retain(|_, (values, _)| !values.is_empty());

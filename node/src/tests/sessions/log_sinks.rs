@@ -18,7 +18,10 @@ async fn set_token(fixture: &SessionFixture, token: &str) {
         let path = (&name("acme"), &name("login"), key);
         (key.to_owned(), fixture.context.seal(path, 1, token.as_bytes()).unwrap())
     };
-    let secret = Secret { values: [seal("token"), seal("unrelated")].into(), memory_only: false };
+    let secret = Secret {
+        values: [seal("token"), seal("Api-Key"), seal("unrelated")].into(),
+        memory_only: false,
+    };
     apply(fixture, "login", ObjectSpec::Secret(secret)).await;
 }
 
@@ -52,6 +55,7 @@ async fn sink_and_its_login_follow_the_labels_of_the_cluster() {
     let fixture = SessionFixture::start().await;
     fixture.acme(OnDisconnect::KeepRunning).await;
     let mut machine = profile();
+    machine.agent.feature_level = FEATURE_LEVEL_MAX;
     let kind = Component::LOG_FORWARDER.to_owned();
     machine.facts.components.push(Component { kind, name: String::new(), detail: String::new() });
     let mut session = RawSession::say_hello_as(&fixture, 0, &machine).await;
@@ -73,13 +77,19 @@ async fn sink_and_its_login_follow_the_labels_of_the_cluster() {
         selector: [("environment".to_owned(), "pilot".to_owned())].into(),
         metered: false,
         deployments: Default::default(),
+        headers: Default::default(),
+        secret_headers: Default::default(),
+        streams: Default::default(),
     };
-    apply(&fixture, "central", ObjectSpec::LogSink(sink)).await;
+    apply(&fixture, "central", ObjectSpec::LogSink(sink.clone())).await;
     assert!(news(&mut session).await.is_empty(), "the host is not selected");
     set_environment(&fixture, "pilot").await;
     assert_eq!(news(&mut session).await, ["token=first", "1 sinks"]);
     set_token(&fixture, "second").await;
     assert_eq!(news(&mut session).await, ["token=second"]);
+    let sink = LogSink { secret_headers: vec!["Api-Key".to_owned()].into(), ..sink };
+    apply(&fixture, "central", ObjectSpec::LogSink(sink)).await;
+    assert_eq!(news(&mut session).await, ["Api-Key=second", "token=second", "1 sinks"]);
     set_environment(&fixture, "test").await;
     assert_eq!(news(&mut session).await, ["0 sinks"]);
     set_token(&fixture, "third").await;

@@ -23,6 +23,9 @@ fn sink(floor: &str) -> Command {
         selector: [("floor".to_owned(), floor.to_owned())].into(),
         metered: false,
         deployments: Default::default(),
+        headers: Default::default(),
+        secret_headers: Default::default(),
+        streams: Default::default(),
     }));
     Command::ApplyObject { tenant: name("acme"), draft: draft("central"), spec }
 }

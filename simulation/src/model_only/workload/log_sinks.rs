@@ -37,6 +37,9 @@ fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
                 selector: Default::default(),
                 metered: rng.permille(500),
                 deployments: Default::default(),
+                headers: Default::default(),
+                secret_headers: Default::default(),
+                streams: Default::default(),
             };
             apply_object(&sink, ObjectSpec::LogSink(spec))
         }
