@@ -44,5 +44,5 @@ mod tests;
 
 pub use background::Loop;
 pub use config::ActorsConfig;
-pub use status::{ActorStatus, ActorStatuses};
+pub use status::{ActorStatus, ActorStatuses, CrashSeries};
 pub use supervisor::Actors;

@@ -5,9 +5,13 @@ use serde::Serialize;
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
+use tokio::time::Instant;
+
+/// Crashes with less than this time between them are one series, which ends this long after its last.
+const SERIES_GAP: Duration = Duration::from_secs(30 * 60);
 
 /// The place of an actor in the tree.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,12 +76,39 @@ pub struct ActorStatus {
 
 /// The status of all actors. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct ActorStatuses(Arc<Mutex<BTreeMap<ActorPath, ActorStatus>>>);
+pub struct ActorStatuses(
+    Arc<Mutex<BTreeMap<ActorPath, ActorStatus>>>,
+    /// By path. Unlike a status, a series outlasts its actor, and finding it needs no walk over all actors.
+    Arc<Mutex<BTreeMap<String, CrashSeries>>>,
+);
+
+/// The recent crashes of one actor.
+#[derive(Clone, Debug)]
+pub struct CrashSeries {
+    /// Path of the actor.
+    pub path: String,
+    /// Number of crashes.
+    pub crashes: u64,
+    /// The last error.
+    pub error: String,
+    last_at: Instant,
+}
 
 impl ActorStatuses {
     /// Status of every actor, in tree order.
     pub fn all(&self) -> Vec<ActorStatus> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+    }
+
+    /// The longest series that has not ended, if it has more than one crash.
+    pub fn crashing(&self) -> Option<CrashSeries> {
+        self.series().values().filter(|own| own.crashes > 1).max_by_key(|own| own.crashes).cloned()
+    }
+
+    fn series(&self) -> MutexGuard<'_, BTreeMap<String, CrashSeries>> {
+        let mut all = self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, own| own.last_at.elapsed() < SERIES_GAP);
+        all
     }
 
     /// Changes the status of one actor, and adds it if it is new.
@@ -106,6 +137,9 @@ impl ActorStatuses {
         if let Some(above) = path.above() {
             self.update(&above, |status| status.crashes_below += 1);
         }
+        let (mut all, path, error) = (self.series(), path.to_string(), error.to_owned());
+        let crashes = all.get(&path).map_or(1, |own| own.crashes + 1);
+        all.insert(path.clone(), CrashSeries { path, crashes, error, last_at: Instant::now() });
     }
 
     /// Marks the tree as down and removes those that never crashed. The others keep their crash
@@ -122,5 +156,25 @@ impl ActorStatuses {
     /// Removes an actor that is no longer needed.
     pub(crate) fn remove(&self, path: &ActorPath) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(path);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::advance;
+
+    #[tokio::test(start_paused = true)]
+    async fn repeated_crashes_count_until_they_have_stayed_away() {
+        let statuses = ActorStatuses::default();
+        let crashes = || statuses.crashing().map(|series| series.crashes);
+        for wanted in [None, Some(2), Some(3)] {
+            statuses.crashed(&ActorPath::Root, "planted");
+            advance(SERIES_GAP / 2).await;
+            assert_eq!(crashes(), wanted);
+        }
+        advance(SERIES_GAP / 2).await;
+        statuses.crashed(&ActorPath::Root, "planted");
+        assert_eq!(crashes(), None);
     }
 }

@@ -203,6 +203,16 @@ impl CertificateBundle {
         self.facts.not_after_ms
     }
 
+    /// Begin and end of the certificate's validity, Unix milliseconds.
+    pub fn valid_ms(&self) -> (u64, u64) {
+        (self.facts.not_before_ms, self.facts.not_after_ms)
+    }
+
+    /// The same of its authority.
+    pub fn authority_valid_ms(&self) -> Option<(u64, u64)> {
+        crate::unverified::validity(self.trust.authority())
+    }
+
     /// Whether the certificate has expired.
     pub fn has_ended(&self, now_ms: u64) -> bool {
         self.facts.not_after_ms <= now_ms

@@ -57,7 +57,7 @@ where
 }
 
 /// Reads only the dates: the serials of other authorities are too long for `CertificateFields`.
-fn validity(certificate: &CertificateDer<'_>) -> Option<(u64, u64)> {
+pub(crate) fn validity(certificate: &CertificateDer<'_>) -> Option<(u64, u64)> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000);
     let dates = parsed.validity();

@@ -39,6 +39,12 @@ impl WebCertificate {
         CertifiedKey::from_der(vec![first], key, &provider()).err() == Some(mismatch)
     }
 
+    /// Begin and end of the validity of the certificate that is presented, Unix milliseconds.
+    pub fn valid_ms(&self) -> Option<(u64, u64)> {
+        let own = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        own.cert.first().and_then(crate::unverified::validity)
+    }
+
     /// Presents another certificate from the next handshake on.
     ///
     /// # Errors

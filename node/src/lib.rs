@@ -2,7 +2,7 @@
 //!
 //! From the top: [`serve`] starts and stops everything, `web` and `routes` are the ports, and `service` has one file for
 //! each gRPC service. They use the features `git`, `changes` (manifests and deploys), `alerts`, `sign_on`, `recovery`,
-//! `membership` and `keys`, and the crates in this folder. No module imports one above it.
+//! `membership`, `vitals` and `keys`, and the crates in this folder. No module imports one above it.
 //!
 //! Raft and the peer port run on the thread `raft`, so that no heartbeat waits behind sessions. The thread `apply`
 //! applies entries once the state is large. The main thread has the other ports, the sessions and the actors, so reads
@@ -23,6 +23,7 @@ mod service;
 mod sign_on;
 #[cfg(test)]
 mod tests;
+mod vitals;
 mod web;
 
 pub use alerts::{

@@ -45,7 +45,7 @@ use node_core::{
 };
 use node_registry::Artifacts;
 use open_files::limit_connections;
-use parts::{client_tls, node_context, start_ledger, store_of};
+use parts::{check_certificate, client_tls, node_context, start_ledger, store_of};
 use ports::open_ports;
 use raft_thread::RaftThread;
 use std::{sync::Arc, time::Duration};
@@ -294,6 +294,7 @@ impl Node {
         let releases = context.background("releases").while_leader(&context.ledger);
         releases.start(context, crate::service::releases::automatic::certify_when_due);
         crate::recovery::automatic::start(context);
+        crate::vitals::start(context, self.web.1.clone());
         crate::alerts::start(context, crate::alerts::send::network_sender(context));
         context.background("git").start(&self.follower, crate::git::Follower::run);
         context
@@ -312,6 +313,7 @@ impl Node {
             stop: self.context.stop.clone(),
             stop_ms: config.server.stop_ms,
             upkeep: self.context.background("web"),
+            vitals: self.context.vitals.clone(),
         };
         match web::open(tcp.patient(), (&config.web, config.accept), &addr, parts).await {
             Ok((listening, port)) => {
@@ -367,16 +369,6 @@ async fn end(mut port: JoinHandle<()>, limit: Duration, name: &str) {
         tracing::warn!(port = name, "closed connections that did not end in time");
         port.abort();
     }
-}
-
-fn check_certificate(node_identity: &NodeIdentity, folders: &Folders) -> Result<(), ServeError> {
-    let bundle = node_identity.certificate.current();
-    let identity = bundle.identity();
-    let own = identity::Principal::Node { id: node_identity.node.node_id.0 };
-    let same = identity.principal == own
-        && identity.cluster.as_str() == node_identity.node.cluster_id
-        && node_identity.authority.sha256() == bundle.trust().sha256();
-    if same { Ok(()) } else { Err(ServeError::OtherIdentity { path: folders.identity() }) }
 }
 
 /// Initializes the Raft group of the first node, only once. With an empty log this would create

@@ -25,7 +25,6 @@ pub(crate) use tunnel::Tunnels;
 use crate::{changes::ChangeApplier, git::Follower, service::NodeParts};
 use api::BoxFuture;
 use bytes::Bytes;
-use consensus::Ledger;
 use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
 use hyper::{
     Method, Request, Response, StatusCode,
@@ -162,12 +161,13 @@ impl Web {
         }
     }
 
-    /// Whether this node can serve requests: it knows a leader.
+    /// Whether this node can serve requests.
     fn ready(&self) -> Response<Body> {
-        match self.context.ledger.leadership().borrow().leader {
-            Some(_) => text(StatusCode::OK, "ok\n"),
-            None => text(StatusCode::SERVICE_UNAVAILABLE, "the control nodes have no leader\n"),
+        if self.context.has_leader() {
+            return text(StatusCode::OK, "ok\n");
         }
+        let why = "this control node has no leader that a majority follows\n";
+        text(StatusCode::SERVICE_UNAVAILABLE, why)
     }
 }
 

@@ -184,7 +184,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     ));
                 }
             }
-            Ok(())
+            session.printer.text(&super::fleet::problems(&document))
         }
     }
 }

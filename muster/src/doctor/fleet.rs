@@ -46,7 +46,12 @@ async fn check_tenant(link: &Link, tenant: &str, level: u32) -> Section {
     };
     let request = v1::FleetSummaryRequest { tenant: tenant.into(), group_by: Some(String::new()) };
     match link.call(rpc::fleet::GetSummary, request).await {
-        Ok(summary) => judge_summary(&mut section, tenant, &summary),
+        Ok(mut summary) => {
+            // The section of the control plane has these, once for all tenants.
+            let own = summary.problems.extract_if(.., |found| model::is_control_key(&found.id));
+            summary.problems_total -= own.count() as u32;
+            judge_summary(&mut section, tenant, &summary);
+        }
         Err(error) if ["NOT_FOUND", "UNKNOWN_TENANT"].contains(&error.reason.as_str()) => {
             section.failed("hosts", &error.message, "`muster get tenants` lists yours");
             return section;

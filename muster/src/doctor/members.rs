@@ -16,6 +16,12 @@ pub(super) fn judge(section: &mut Section, status: &v1::ControlPlaneStatus) {
     judge_majority(section, status);
     judge_versions(section, status);
     judge_backups(section, status);
+    // The other kinds have checks of their own.
+    for found in &status.problems {
+        if ["disk", "/actors", "/audit"].iter().any(|kind| found.id.ends_with(kind)) {
+            section.warning("problems", &found.title, &found.text);
+        }
+    }
     if let Ok(facts) = Schema::load().and_then(|schema| schema.write(status)) {
         section.attach("control-plane.json", facts);
     }

@@ -23,27 +23,3 @@ pub use list::list;
 pub use peers::{answer, hand_over};
 pub(crate) use target::target_of;
 pub use target::target_of_document;
-
-use crate::NodeContext;
-use api::v1;
-use consensus::Ledger;
-use model::{Caller, Role};
-
-/// Adds the nodes that cannot write their audit log to a tenant's summary, if its reader is an admin everywhere.
-pub fn add_to_summary(context: &NodeContext, reader: &Caller, summary: &mut v1::FleetSummary) {
-    if !context.ledger.read(|state| state.roles_of_caller(reader, None).contains(&Role::Admin)) {
-        return;
-    }
-    let shared = context.audit.shared();
-    let all = shared.problems_of_others.iter().chain([(&context.node_id, &shared.problem)]);
-    for (node, text) in all.filter(|(_, text)| !text.is_empty()) {
-        summary.problems_total += 1;
-        summary.problems.push(v1::Problem {
-            id: format!("audit/{node}"),
-            health: v1::Health::Degraded.into(),
-            title: format!("Control node {node} cannot write its audit log"),
-            text: text.clone(),
-            ..v1::Problem::default()
-        });
-    }
-}

@@ -1,9 +1,7 @@
 //! The records of the audit log in memory and on disk. The module `audit` writes, copies and lists them.
 
 use folder::Folder;
-use model::NodeId;
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, OnceLock},
     time::Duration,
 };
@@ -65,6 +63,11 @@ impl AuditLog {
         [pending.denials.take(0), pending.calls.take(0)].concat()
     }
 
+    /// The reason why this node cannot write; empty if it can.
+    pub fn problem(&self) -> String {
+        self.shared().problem.clone()
+    }
+
     /// The name, the description and the value of each metric.
     pub fn metrics(&self) -> [(&'static str, &'static str, u64); 4] {
         let head = self.folder().map(|folder| folder.head(CHANGES)).unwrap_or_default();
@@ -114,6 +117,4 @@ pub(crate) struct Shared {
     pub is_ready: bool,
     /// The reason why this node cannot write; empty if it can.
     pub problem: String,
-    /// The same of the other nodes, when they were last asked.
-    pub(crate) problems_of_others: BTreeMap<NodeId, String>,
 }

@@ -6,11 +6,15 @@
 pub(crate) mod records;
 mod steps;
 
-use crate::{Config, Folders, Peers, grpc_status, grpc_status::AccessError};
+use crate::{
+    Config, Folders, Peers, grpc_status, grpc_status::AccessError, vitals::ControlProblems,
+};
 use api::v1;
 use consensus::{AnyLedger, Ledger, Proposal};
 use identity::{Authority, Entropy, Principal};
-use model::{Caller, Clock, Command, Name, NodeId, Outcome, RequestId, Revision, State, Timestamp};
+use model::{
+    Caller, Clock, Command, Name, NodeId, Outcome, RequestId, Revision, Role, State, Timestamp,
+};
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
@@ -21,6 +25,8 @@ use tonic::{Status, codegen::http::HeaderMap};
 
 /// Time reserved for the response to reach the caller, at most.
 const ANSWER: Duration = Duration::from_millis(200);
+/// A node asks every `raft.duty_ms` whether a majority follows the leader. After this many missed answers it has none.
+const MISSED_PROBES: u32 = 10;
 
 /// Shared by all services. Clones share all data.
 #[derive(Clone)]
@@ -59,12 +65,14 @@ pub struct NodeContext {
     pub web: Arc<OnceLock<String>>,
     /// The state of its automatic backups.
     pub backups: crate::BackupStatus,
+    /// The problems of this node and of the others.
+    pub vitals: crate::vitals::Vitals,
     /// Threads and memory, divided among tenants.
     pub turns: Arc<crate::limits::WorkLimits>,
 }
 
 model::thread_safe!(NodeContext: ledger clock entropy node_id cluster_id folders config last_seen
-    audit peers authority actor_statuses usage stop started_at web backups turns);
+    audit peers authority actor_statuses usage stop started_at web backups vitals turns);
 
 impl NodeContext {
     /// A supervised loop that ends when the node stops.
@@ -89,6 +97,26 @@ impl NodeContext {
     /// The address of the console for people, which ends with `/ui/`; `None` if none is known.
     pub fn console_url(&self) -> Option<String> {
         self.web_url().map(|root| format!("{root}/ui/"))
+    }
+
+    /// Whether a majority has followed a leader lately. Raft itself keeps a leader that has lost its majority.
+    pub fn has_leader(&self) -> bool {
+        let leadership = *self.ledger.leadership().borrow();
+        let patience = Duration::from_millis(self.config.raft.duty_ms) * MISSED_PROBES;
+        let is_followed = leadership.quorum_at.is_some_and(|at| at.elapsed() <= patience);
+        let is_alone = || leadership.is_leader && self.ledger.read(|state| state.nodes.len() <= 1);
+        leadership.leader.is_some() && (is_followed || is_alone())
+    }
+
+    /// The problems of all control nodes.
+    pub fn control_problems(&self) -> ControlProblems {
+        self.ledger.read(|state| self.vitals.problems(state, self.node_id, self.clock.now()))
+    }
+
+    /// The same for a view of a tenant; `None` unless its reader is an admin everywhere.
+    pub fn control_problems_for(&self, reader: &Caller) -> Option<ControlProblems> {
+        let roles = self.ledger.read(|state| state.roles_of_caller(reader, None));
+        roles.contains(&Role::Admin).then(|| self.control_problems())
     }
 
     /// A fork of the local state, and the time that a command would have now.

@@ -36,6 +36,7 @@ pub mod testing;
 mod trials;
 pub mod usage;
 pub mod validation_time;
+pub mod vitals;
 
 pub use backup_status::BackupStatus;
 pub use clock::SystemClock;

@@ -61,6 +61,7 @@ pub fn context(config: Config, state: State, clock: Arc<dyn Clock>, folder: &Pat
         clock,
         web: Default::default(),
         backups: Default::default(),
+        vitals: Default::default(),
         turns: Default::default(),
     }
 }

@@ -92,7 +92,21 @@ pub(super) fn node_context<F: Network, H: KvFactory>(
         started_at: env.clock.now(),
         web: Default::default(),
         backups: Default::default(),
+        vitals: Default::default(),
         turns: Default::default(),
         config: Arc::new(config),
     })
+}
+
+pub(super) fn check_certificate(
+    node_identity: &NodeIdentity,
+    folders: &Folders,
+) -> Result<(), ServeError> {
+    let bundle = node_identity.certificate.current();
+    let identity = bundle.identity();
+    let own = identity::Principal::Node { id: node_identity.node.node_id.0 };
+    let same = identity.principal == own
+        && identity.cluster.as_str() == node_identity.node.cluster_id
+        && node_identity.authority.sha256() == bundle.trust().sha256();
+    if same { Ok(()) } else { Err(ServeError::OtherIdentity { path: folders.identity() }) }
 }

@@ -184,7 +184,7 @@ impl Fleet {
         let mut summary = Box::pin(self.shared_summary(asked, seen, deadline)).await?;
         Box::pin(crate::sign_on::problems::add_to_summary(&self.sign_on, reader, &mut summary))
             .await;
-        node_core::audit::add_to_summary(&self.context, reader, &mut summary);
+        crate::vitals::add_to_summary(&self.context, reader, &mut summary);
         Ok(summary)
     }
 

@@ -194,6 +194,7 @@ impl Service for NodeParts {
             last_backup_at: self.context.backups.last().and_then(api::convert::time_to_proto),
             backup_problem: self.context.backups.problem(),
             provider_failures,
+            problems: self.context.vitals.report_of(self.context.node_id),
         }))
     }
 }

@@ -1,7 +1,6 @@
 //! gRPC's own services: health checks for load balancers, and reflection for tools such as grpcurl.
 
 use api::BoxStream;
-use consensus::Ledger;
 use node_core::NodeContext;
 use tonic::{Request, Response, Status, service::Routes};
 use tonic_health::pb::{
@@ -27,7 +26,7 @@ pub(crate) fn add_to(routes: Routes, context: &NodeContext) -> Routes {
     }
 }
 
-/// Serves while the node knows a leader, like `/readyz`.
+/// Serves while the node has a leader, like `/readyz`.
 struct Readiness(NodeContext);
 
 #[tonic::async_trait]
@@ -44,7 +43,7 @@ impl Health for Readiness {
         {
             return Err(Status::not_found("there is no such service"));
         }
-        let has_leader = self.0.ledger.leadership().borrow().leader.is_some();
+        let has_leader = self.0.has_leader();
         let status = if has_leader { ServingStatus::Serving } else { ServingStatus::NotServing };
         Ok(Response::new(HealthCheckResponse { status: status.into() }))
     }

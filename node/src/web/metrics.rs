@@ -2,6 +2,7 @@
 
 mod state;
 mod usage;
+mod vitals;
 
 use super::{
     Body, Web,
@@ -128,8 +129,8 @@ impl Web {
 
     fn write_node(&self, out: &mut Series) {
         let context = &self.context;
-        let leadership = *context.ledger.leadership().borrow();
-        let (leads, is_led) = (leadership.is_leader, leadership.leader.is_some());
+        let is_led = context.has_leader();
+        let leads = is_led && context.ledger.leadership().borrow().is_leader;
         let uptime = context.clock.now().0.saturating_sub(context.started_at.0) / 1_000;
         let (sessions, members) = (self.sessions.count(), self.raft_group.members());
         let version = vec![("version", env!("CARGO_PKG_VERSION").to_owned())];
@@ -143,7 +144,9 @@ impl Web {
         }
         let voters = members.iter().filter(|member| member.voter).count() as u64;
         out.one("muster_voters", "Control nodes with a vote.", voters);
-        out.one("muster_has_leader", "Whether this control node knows a leader.", is_led.into());
+        let help = "Whether this control node has a leader that a majority follows.";
+        out.one("muster_has_leader", help, is_led.into());
+        vitals::write(context, out);
     }
 }
 

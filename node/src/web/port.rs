@@ -13,7 +13,7 @@ use hyper_util::{
 };
 use identity::{RotatingCertificate, Secret, ServerConfig, WebCertificate};
 use model::Clock;
-use node_core::{WebConfig, clock::time};
+use node_core::{WebConfig, clock::time, vitals::Vitals};
 use socket::{OpenEnded, Socket};
 use std::{
     convert::Infallible,
@@ -57,6 +57,8 @@ pub(crate) struct PortParts {
     pub(crate) stop_ms: u64,
     /// Supervises the tidying and the reloading of the certificate.
     pub(crate) upkeep: actors::Loop,
+    /// Gets the operator's certificate, to watch its end.
+    pub(crate) vitals: Vitals,
 }
 
 /// The place of a connection among those of the port. Each request has it as an extension.
@@ -107,6 +109,7 @@ pub(crate) async fn open(
 ) -> io::Result<(SocketAddr, JoinHandle<()>)> {
     let own = OwnCertificate::load(config).await?;
     let shared = own.as_ref().map(|own| own.shared.clone());
+    parts.vitals.lock().web_certificate.clone_from(&shared);
     let tls = identity::web_port_config(&parts.certificate, shared, time(&parts.clock));
     let tls = config.tls.then_some(tls.map_err(io::Error::other)?);
     let (addr, incoming) = tcp.bind(addr).await?;

@@ -277,6 +277,7 @@ impl ControlMachine {
             started_at: self.clock.now(),
             web: Default::default(),
             backups: Default::default(),
+            vitals: Default::default(),
             turns: Default::default(),
         }
     }

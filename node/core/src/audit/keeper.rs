@@ -264,8 +264,6 @@ impl Keeper {
         }
         let mut all = self.plane().survey(has_news, false).await;
         all.answers.remove(&self.context.node_id);
-        self.context.audit.shared().problems_of_others =
-            all.answers.iter().map(|(id, survey)| (*id, survey.problem.clone())).collect();
         let mut has_trouble =
             !all.silent.is_empty() || all.answers.values().any(|survey| !survey.problem.is_empty());
         let mut has_more = false;

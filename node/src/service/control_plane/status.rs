@@ -3,21 +3,13 @@
 //! It needs no leader, because operators also need it when there is none.
 
 use super::ControlPlane;
-use api::v1::{self, inspect_client::InspectClient};
-use consensus::{Leadership, Ledger, Member};
+use api::v1;
+use consensus::{Ledger, Member};
 use futures::future::join_all;
 use model::{ControlNode, NodeId};
 use node_core::past::timeline::Timeline;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
-use tonic::Request;
-
-/// A node asks the leader every `raft.duty_ms` whether a majority follows it. After this many
-/// missed answers the node assumes that there is no leader.
-const MISSED_PROBES: u32 = 4;
 
 impl ControlPlane {
     pub(super) async fn status(&self, deadline: Instant) -> v1::ControlPlaneStatus {
@@ -28,7 +20,7 @@ impl ControlPlane {
         let newest = answers.values().filter_map(|answer| answer.last_log_index).max();
         let quorum = quorum(&self.raft_group.voter_sets(), |id| answers.contains_key(&id));
         // `quorum_at` may be seconds old, the answers are current.
-        let followed = quorum.up >= quorum.needed && self.is_followed(&leadership, &members);
+        let followed = quorum.up >= quorum.needed && self.context.has_leader();
         let leader = leadership.leader.filter(|_| followed);
         let (globals, rows) = self.context.ledger.read(|state| {
             let rows: BTreeMap<NodeId, ControlNode> =
@@ -54,40 +46,18 @@ impl ControlPlane {
             leaving: self.losing_vote().into_iter().map(|id| id.0).collect(),
             history_since: oldest.and_then(|oldest| api::convert::time_to_proto(oldest.time)),
             history_revision: oldest.map_or(0, |oldest| oldest.revision.0),
+            problems: self.context.control_problems().all,
         }
-    }
-
-    /// Whether a majority has followed the leader recently. A leader that lost its majority does
-    /// not know it, and nor do followers of a dead leader: without a majority no other node is
-    /// elected.
-    fn is_followed(&self, leadership: &Leadership, members: &[Member]) -> bool {
-        let probe = Duration::from_millis(self.context.config.raft.duty_ms);
-        let lately = leadership.quorum_at.is_some_and(|at| at.elapsed() <= probe * MISSED_PROBES);
-        lately
-            || (leadership.is_leader && members.iter().filter(|member| member.voter).count() == 1)
     }
 
     /// The status of each member that answers in time.
     async fn ask(&self, members: &[Member], deadline: Instant) -> BTreeMap<NodeId, v1::NodeStatus> {
-        let limit = Duration::from_millis(self.context.config.server.status_ms);
-        let until = deadline.min(Instant::now() + limit);
         let asked = members.iter().map(|member| async move {
             let id = member.id;
             if id == self.context.node_id {
                 return Some((id, self.own()));
             }
-            let asking = async {
-                let channel = self.context.peers.channel(id).ok()?;
-                let mut request = Request::new(v1::GetNodeStatusRequest {});
-                request.set_timeout(limit);
-                InspectClient::new(channel).get_status(request).await.ok()
-            };
-            let answer = tokio::time::timeout_at(until, asking).await.ok().flatten();
-            if answer.is_none() {
-                // The channel may be stuck, so the next request opens a new one.
-                self.context.peers.forget(id);
-            }
-            Some((id, answer?.into_inner()))
+            Some((id, crate::vitals::ask(&self.context, id, deadline).await?))
         });
         join_all(asked).await.into_iter().flatten().collect()
     }

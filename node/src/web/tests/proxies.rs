@@ -35,6 +35,7 @@ async fn port_of(
         stop: node.context.stop.clone(),
         stop_ms: 60_000,
         upkeep: node.context.background("web"),
+        vitals: node.context.vitals.clone(),
     };
     let settings = (&config, api::network::AcceptConfig::default());
     Box::pin(open(api::Tcp::default(), settings, "127.0.0.1:0", parts)).await.unwrap()

@@ -1,0 +1,134 @@
+//! Turns the readings of this node into problems.
+
+use api::{
+    convert::time_to_proto,
+    v1::{self, Health},
+};
+use model::Timestamp;
+use node_core::{
+    NodeContext,
+    vitals::{ACTORS, AUDIT, AUTHORITY, BACKUPS, CERTIFICATE, DISK, Space, key},
+};
+
+const DAY_MS: u64 = 86_400_000;
+const GIB: u64 = 1 << 30;
+/// The longest delay of a backup that is no problem, in ms.
+const BACKUP_GRACE_MS: u64 = 3_600_000;
+const TEXT_MAX: usize = 400;
+
+/// The health, the title after the name of the node, and the text of a problem.
+type Finding = (Health, String, String);
+
+/// The problems of this node. Each keeps the time at which the node first found it.
+pub(super) fn problems(context: &NodeContext, now: Timestamp) -> Vec<v1::Problem> {
+    let (node, audit) = (context.node_id, context.audit.problem());
+    let audit = (!audit.is_empty())
+        .then(|| (Health::Degraded, "cannot write its audit log".to_owned(), audit));
+    let mut all =
+        vec![(BACKUPS, backups(context, now)), (ACTORS, restarts(context)), (AUDIT, audit)];
+    let before = context.vitals.report_of(node);
+    let readings = context.vitals.lock();
+    all.extend(readings.disks.iter().map(|(&kind, &space)| (kind, disk(kind, space))));
+    all.extend(readings.certificates().map(|(kind, valid)| (kind, certificate(kind, valid, now))));
+    let problems = all.into_iter().filter_map(|(kind, finding)| {
+        let ((health, title, text), id) = (finding?, key(node, kind));
+        let since = before.iter().find(|known| known.id == id).and_then(|known| known.since);
+        Some(v1::Problem {
+            id,
+            health: health.into(),
+            title: format!("Control node {node} {title}"),
+            text: text.chars().take(TEXT_MAX).collect::<String>().replace(char::is_control, " "),
+            since: since.or(time_to_proto(now)),
+            ..v1::Problem::default()
+        })
+    });
+    problems.collect()
+}
+
+fn date(at: Timestamp) -> String {
+    let time = jiff::Timestamp::from_millisecond(i64::try_from(at.0).unwrap_or_default());
+    time.unwrap_or_default().strftime("%Y-%m-%d %H:%M UTC").to_string()
+}
+
+fn disk(kind: &str, space: Space) -> Option<Finding> {
+    let Space { used_bytes, available_bytes, inodes_percent } = space;
+    let size = used_bytes.saturating_add(available_bytes);
+    let percent = used_bytes.saturating_mul(100).checked_div(size)?;
+    // A tenth of a large disk is still much room.
+    let exceeds = |most: u64, room: u64| {
+        (percent >= most && available_bytes < room) || inodes_percent >= most
+    };
+    let (name, harm) = if kind == DISK {
+        ("data", "The node stops when it cannot write its log.")
+    } else {
+        ("backup", "Backups are skipped when space is short.")
+    };
+    let is_full = exceeds(98, GIB);
+    let health = if is_full && kind == DISK { Health::Failing } else { Health::Degraded };
+    let text = format!(
+        "{percent} % of its space and {inodes_percent} % of its inodes are in use, and {} MiB are left. {harm} \
+         Free some space, or enlarge the disk.",
+        available_bytes >> 20
+    );
+    let title = format!("has a {}full {name} disk", if is_full { "" } else { "nearly " });
+    exceeds(90, 10 * GIB).then_some((health, title, text))
+}
+
+fn backups(context: &NodeContext, now: Timestamp) -> Option<Finding> {
+    let every_ms = context.config.backups.every_ms;
+    let (last, problem) = context.backups.lock().clone();
+    let due = last.map_or(context.started_at, |at| at.plus_ms(every_ms));
+    let grace_ms = every_ms.saturating_mul(2).min(BACKUP_GRACE_MS);
+    let late_ms = now.since_ms(due).saturating_sub(grace_ms);
+    if every_ms == 0 || (problem.is_empty() && late_ms == 0) {
+        return None;
+    }
+    // A node that was switched off gets the time to catch up.
+    let has_missed_two = late_ms > every_ms && now.since_ms(context.started_at) > grace_ms;
+    let health = if has_missed_two { Health::Failing } else { Health::Degraded };
+    let newest = last.map_or_else(
+        || "It has no backup.".to_owned(),
+        |at| format!("Its newest backup is from {}.", date(at)),
+    );
+    Some(if problem.is_empty() {
+        let step = "It tries within ten minutes of its start; after that, check the disk of backups.folder.";
+        (health, "is late with its backup".to_owned(), format!("{newest} {step}"))
+    } else {
+        let text = format!("{newest} The last attempt failed: {problem}");
+        (health, "cannot make backups".to_owned(), text)
+    })
+}
+
+/// Certificates are renewed in their last third, so one in its last quarter is overdue.
+fn certificate(kind: &str, (begin_ms, end_ms): (u64, u64), now: Timestamp) -> Option<Finding> {
+    let (name, days, step) = match kind {
+        CERTIFICATE => {
+            ("certificate", 30, "The node renews it by itself: read its log, and check its clock.")
+        }
+        AUTHORITY => {
+            ("certificate authority", 180, "No certificate outlasts it: see docs/recovery.md.")
+        }
+        _ => (
+            "web certificate",
+            30,
+            "Replace the files of the settings web.certificate and web.key.",
+        ),
+    };
+    let (left_ms, end) = (end_ms.saturating_sub(now.0), date(Timestamp(end_ms)));
+    if left_ms == 0 {
+        let text = format!("It expired on {end}. {step}");
+        return Some((Health::Failing, format!("has an expired {name}"), text));
+    }
+    (left_ms < (days * DAY_MS).min(end_ms.saturating_sub(begin_ms) / 4)).then(|| {
+        let text = format!("It expires on {end}. {step}");
+        (Health::Degraded, format!("has a {name} that expires soon"), text)
+    })
+}
+
+fn restarts(context: &NodeContext) -> Option<Finding> {
+    let actors::CrashSeries { path, crashes, error, .. } = context.actor_statuses.crashing()?;
+    let text = format!(
+        "{path} has crashed {crashes} times; `muster inspect actors` lists all actors. Its last error: {error}"
+    );
+    Some((Health::Degraded, "keeps restarting an actor".to_owned(), text))
+}
