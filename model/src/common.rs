@@ -10,5 +10,6 @@ pub(crate) mod meta;
 pub(crate) mod name;
 pub mod retry;
 pub(crate) mod small_map;
+pub(crate) mod streak;
 mod thread_safe;
 pub(crate) mod time;

@@ -17,7 +17,7 @@ mod rollout;
 mod steps;
 
 use crate::{
-    Contact, Content, Context, Event, Image, Meta, NodeId, Object, ObjectKind, RemovedNode, State,
+    Content, Context, Event, Image, Meta, NodeId, Object, ObjectKind, RemovedNode, State,
     common::feature_level::LEVEL_REMOVED_NODES, limits::REMOVED_NODES_MAX,
 };
 use std::sync::Arc;
@@ -58,13 +58,7 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::HostEnrolled { tenant, host, agent_key, machine } => {
             write.host_enrolled(tenant, host, *agent_key, machine.0);
         }
-        Event::HostLost { tenant, host } => {
-            let since = write.context.time;
-            write.change_host(tenant, host, |row| {
-                row.contact = Contact::Lost { since, session: row.contact.session() };
-                row.replaceable = false;
-            });
-        }
+        Event::HostLost { tenant, host } => write.host_lost(tenant, host),
         Event::ReadmissionStored { tenant, host, readmission } => {
             write.change_host(tenant, host, |row| row.readmission.0 = Some(*readmission));
         }

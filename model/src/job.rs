@@ -4,6 +4,7 @@
 pub(crate) mod counts;
 pub(crate) mod download;
 pub(crate) mod ending;
+pub(crate) mod failures;
 pub(crate) mod feasible;
 pub(crate) mod group;
 pub(crate) mod ports;
@@ -156,6 +157,8 @@ pub struct Job {
     /// The strategy's progress deadline when the job last changed. With this copy, `due_at` depends on the row alone,
     /// and a new strategy rewrites no job.
     pub progress_deadline_ms: Added<1631, Option<u64>>,
+    /// Its failures so far; `None` before the first.
+    pub failures: Added<1600, Option<Box<crate::JobFailures>>>,
 }
 
 impl Job {

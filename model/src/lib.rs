@@ -89,6 +89,7 @@ pub use common::meta::{
 pub use common::name::{BadName, Name};
 pub use common::retry;
 pub use common::small_map::SmallMap;
+pub use common::streak::Streak;
 pub use common::time::{Clock, Timestamp};
 pub use decide::{
     Matcher, PARAMETER_DETAIL, ParameterProblem, STEPS_DETAIL, decide, is_evictable, is_placeable,
@@ -134,6 +135,7 @@ pub use fleet::tenant::Tenant;
 pub use infrastructure::*;
 pub use job::counts::LOOPBACK;
 pub use job::download::Download;
+pub use job::failures::JobFailures;
 pub use job::feasible::{Obstacle, feasible, waits_for};
 pub use job::group::{Group, Misfit};
 pub use job::resolve::interpolate;

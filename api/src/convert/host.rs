@@ -40,6 +40,7 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         routes_at: _,
         fingerprint: _,
         forwards: _,
+        outages: _,
         readmission,
     } = host;
     let key = Key::Host(tenant.clone(), meta.name.clone());

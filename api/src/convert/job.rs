@@ -30,6 +30,7 @@ pub fn to_proto(key: &JobKey, job: &Job) -> v1::Job {
         last_exec,
         held,
         progress_deadline_ms: _,
+        failures: _,
     } = job;
     let mut message = v1::Job {
         resource: resource::format(&Key::Job(key.clone())).unwrap_or_default(),
@@ -51,9 +52,24 @@ pub fn to_proto(key: &JobKey, job: &Job) -> v1::Job {
             text: text.clone(),
         }),
         volumes_left_on: Vec::new(),
+        last_failure: last_failure(job),
     };
     message.set_phase(phase_of(&message));
     message
+}
+
+/// The last failure of the program that a job has now.
+pub fn last_failure(job: &Job) -> Option<v1::JobFailure> {
+    let failures = job.failures.as_deref().filter(|failures| !failures.reason.is_empty())?;
+    let streak = failures.streak();
+    Some(v1::JobFailure {
+        reason: failures.reason.clone(),
+        text: crate::job_reason::without_retry_note(&failures.text).to_owned(),
+        time: Some(field::time(failures.at)),
+        count: streak.count,
+        since: (streak.count > 0).then(|| field::time(streak.first_at)),
+        recurring_until: streak.until().map(field::time),
+    })
 }
 
 fn trouble_to_proto(trouble: &JobProblem) -> v1::Trouble {

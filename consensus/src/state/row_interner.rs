@@ -139,6 +139,7 @@ impl RowInterner {
             last_exec,
             held,
             progress_deadline_ms: reader.read()?,
+            failures: reader.read()?,
         }))
     }
 
@@ -298,6 +299,7 @@ pub(crate) mod tests {
             last_exec: number.is_multiple_of(4).then(|| Box::new(command)).into(),
             held: number.is_multiple_of(6).then(|| Box::new(held)).into(),
             progress_deadline_ms: number.is_multiple_of(7).then_some(30_000).into(),
+            failures: number.is_multiple_of(9).then(Box::default).into(),
         };
         (Key::Job(key), Row::Job(Arc::new(job)))
     }

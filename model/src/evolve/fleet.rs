@@ -162,6 +162,18 @@ impl StateWriter<'_> {
         self.change_host_profile(tenant, host, connect, profile);
     }
 
+    pub(super) fn host_lost(&mut self, tenant: &Name, host: &Name) {
+        let since = self.context.time;
+        let counts = self.context.feature_level >= crate::LEVEL_FALLBACK;
+        self.change_host(tenant, host, |row| {
+            row.contact = Contact::Lost { since, session: row.contact.session() };
+            row.replaceable = false;
+            if counts && row.present_run().is_none() {
+                row.outages.add(since);
+            }
+        });
+    }
+
     /// Drops the reports of the former machine: they say nothing about the new one.
     pub(super) fn host_enrolled(
         &mut self,
@@ -273,6 +285,7 @@ fn new_host(meta: Meta) -> Host {
         fingerprint: Default::default(),
         forwards: Default::default(),
         readmission: Default::default(),
+        outages: Default::default(),
         waited_ms: Default::default(),
     }
 }

@@ -68,6 +68,7 @@ impl StateWriter<'_> {
             last_exec: Added::default(),
             held: Added::default(),
             progress_deadline_ms,
+            failures: Added::default(),
         };
         self.state.put_job(key, Some(job));
     }
@@ -88,7 +89,14 @@ impl StateWriter<'_> {
                 (ports, self.state.runs_on_with(key, &copy.scheduled.workload, &workload))
             })
             .collect();
+        let row = self.state.deployment(&key.tenant, &key.deployment);
+        let stable = row.and_then(|row| row.rollout.as_ref()).map(|rollout| rollout.stable);
         self.change_job(key, |job| {
+            if let Some(failures) = job.failures.as_deref_mut() {
+                let (from, to) = (job.workload.spec_revision, workload.spec_revision);
+                let goes_on = changes.last().is_some_and(|(_, goes_on)| *goes_on);
+                failures.note_update([from, to, stable.unwrap_or(to)], goes_on, now);
+            }
             job.active = true;
             job.held.0 = None;
             job.trouble = None;
@@ -136,7 +144,11 @@ impl StateWriter<'_> {
             // It may be the server of a database.
             self.state.dirty.task_clusters.insert((key.tenant.clone(), key.cluster.clone()));
         }
-        self.change_placement(key, assignment, |placement| {
+        let now = self.context.time;
+        let remembers = self.context.feature_level >= crate::LEVEL_FALLBACK;
+        self.change_job(key, |job| {
+            let mut placements = job.placements.iter_mut();
+            let Some(placement) = placements.find(|p| p.assignment == assignment) else { return };
             if current.order == placement.scheduled.revision {
                 placement.previous.0 = None;
                 // Until then the host may run a spec of the lost history.
@@ -146,7 +158,10 @@ impl StateWriter<'_> {
                     placement.unconfirmed.0 = false;
                 }
             }
-            placement.current = Some(current.clone());
+            let before = placement.current.replace(current.clone());
+            if let Some(before) = before.filter(|_| remembers && placement.scheduled.active) {
+                job.note_report(&before, current, now);
+            }
         });
     }
 

@@ -254,6 +254,8 @@ pub struct Host {
     pub fingerprint: Added<1672, u64>,
     /// The request of its machine for a new certificate, after the last one has expired.
     pub readmission: Added<1674, Option<crate::Readmission>>,
+    /// Its last losses of contact, except for those during an operation.
+    pub outages: Added<1603, crate::Streak>,
 }
 
 impl Host {

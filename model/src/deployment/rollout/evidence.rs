@@ -1,7 +1,7 @@
 //! The evidence that a cluster gives about an update.
 
 use crate::{
-    Deployment, DeploymentCluster, LEVEL_FALLBACK, Name, State,
+    Deployment, DeploymentCluster, LEVEL_FALLBACK, Name, State, Timestamp,
     common::feature_level::LEVEL_STEPS,
     deployment::workload,
     state::index::{DeploymentClusterKey, in_contact},
@@ -114,6 +114,25 @@ pub(crate) fn can_prove(
 /// other cluster has something unproven.
 pub(super) fn is_touched(row: &Deployment, part: &DeploymentCluster) -> bool {
     row.rollout.as_ref().is_some_and(|rollout| rollout.stable != row.revision_on(part))
+}
+
+/// The first job of a cluster that has begun to fail repeatedly with the update. The failures count even after a quiet
+/// time, because the rollout may have been paused.
+pub(crate) fn regression(
+    state: &State,
+    row: &Deployment,
+    (tenant, deployment, cluster): &DeploymentClusterKey,
+) -> Option<String> {
+    let mut jobs = state.recurring_jobs(tenant, deployment, Some(cluster), Timestamp(0));
+    jobs.find_map(|(key, job)| {
+        let has_update = job.workload.spec_revision == row.workload_revision;
+        let failures = job.failures.as_deref().filter(|_| has_update)?;
+        let (count, reason, text) = (failures.regression()?.count, &failures.reason, &failures.text);
+        let (application, slot) = (&key.application, &key.slot);
+        Some(format!(
+            "app {application} partition {slot} has failed {count} times since the update: {reason}: {text}"
+        ))
+    })
 }
 
 /// Whether a host of the cluster is in contact.

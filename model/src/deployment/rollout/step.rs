@@ -4,7 +4,7 @@ use super::{
     PendingClusters, RolloutPhase, RolloutStep,
     evidence::{
         UpdateEvidence, can_prove, gets_labels, has_update, is_for_labels, is_proven, is_reachable,
-        is_touched, misses_values,
+        is_touched, misses_values, regression,
     },
     removal::Removals,
 };
@@ -187,6 +187,7 @@ fn failure(
         let text = text
             .or_else(|| checks_ports.then(|| unreachable(at))?)
             .or_else(|| removals.failure(at))
+            .or_else(|| regression(state, row, at))
             .or_else(|| surge::failure(state, row, at))?;
         Some((at.2.clone(), format!("cluster {}: {text}", at.2)))
     })

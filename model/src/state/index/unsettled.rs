@@ -12,6 +12,8 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct UnsettledJobs {
     with_errors: OrdSet<Arc<JobKey>>,
+    /// Jobs that have failed repeatedly, each with the end of that problem. An entry stays until its job changes.
+    recurring: OrdMap<Arc<JobKey>, Timestamp>,
     /// Numbers of jobs by (tenant, deployment, the time from which they count as running).
     stabilizing: OrdMap<(Name, Name, Timestamp), u64>,
 }
@@ -25,6 +27,26 @@ fn stable_at(job: &Job) -> Option<Timestamp> {
     job.placements.iter().filter_map(deadlines::of_placement).max()
 }
 
+/// The lowest job key of a deployment, or of one of its clusters, and a test for the keys that belong to it.
+fn scope(
+    tenant: &Name,
+    deployment: &Name,
+    cluster: Option<&Name>,
+) -> (Arc<JobKey>, impl Fn(&JobKey) -> bool + use<>) {
+    let start = Arc::new(JobKey {
+        tenant: tenant.clone(),
+        deployment: deployment.clone(),
+        cluster: cluster.cloned().unwrap_or_else(Name::first),
+        ..first_key()
+    });
+    let (first, is_whole) = (start.clone(), cluster.is_none());
+    let has = move |key: &JobKey| {
+        (&key.tenant, &key.deployment) == (&first.tenant, &first.deployment)
+            && (is_whole || key.cluster == first.cluster)
+    };
+    (start, has)
+}
+
 impl State {
     /// Moves a job in the index by the difference between its old and new row.
     pub(crate) fn move_unsettled(
@@ -35,10 +57,16 @@ impl State {
     ) {
         let [had, has] = [before, after].map(|job| job.is_some_and(has_error));
         let [was, is] = [before, after].map(|job| job.and_then(stable_at));
-        if (had, was) == (has, is) {
+        let [recurred, recurs] = [before, after].map(|job| job.and_then(Job::recurs_until));
+        if (had, was, recurred) == (has, is, recurs) {
             return;
         }
         let index = Arc::make_mut(&mut self.index.unsettled);
+        if let Some(until) = recurs {
+            index.recurring.insert(key.clone(), until);
+        } else if recurred.is_some() {
+            index.recurring.remove(key);
+        }
         if has && !had {
             index.with_errors.insert(key.clone());
         } else if had && !has {
@@ -66,21 +94,29 @@ impl State {
     ) -> impl Iterator<Item = (&JobKey, &Job)> + use<'_> {
         let all = &self.index.unsettled.with_errors;
         let own = (!all.is_empty()).then(|| {
-            let (tenant, deployment) = (tenant.clone(), deployment.clone());
-            let cluster = cluster.cloned();
-            let start = JobKey {
-                tenant: tenant.clone(),
-                deployment: deployment.clone(),
-                cluster: cluster.clone().unwrap_or_else(Name::first),
-                ..first_key()
-            };
-            all.range(Arc::new(start)..).take_while(move |key| {
-                key.tenant == tenant
-                    && key.deployment == deployment
-                    && cluster.as_ref().is_none_or(|cluster| key.cluster == *cluster)
-            })
+            let (start, has) = scope(tenant, deployment, cluster);
+            all.range(start..).take_while(move |key| has(key))
         });
         own.into_iter().flatten().filter_map(|key| {
+            let key: &JobKey = key;
+            Some((key, self.jobs.get(key)?))
+        })
+    }
+
+    /// The jobs of a deployment whose repeated failures are a problem at `now`; on all clusters or on one, in key order.
+    pub fn recurring_jobs(
+        &self,
+        tenant: &Name,
+        deployment: &Name,
+        cluster: Option<&Name>,
+        now: Timestamp,
+    ) -> impl Iterator<Item = (&JobKey, &Job)> + use<'_> {
+        let all = &self.index.unsettled.recurring;
+        let own = (!all.is_empty()).then(|| {
+            let (start, has) = scope(tenant, deployment, cluster);
+            all.range(start..).take_while(move |(key, _)| has(key))
+        });
+        own.into_iter().flatten().filter(move |(_, until)| now <= **until).filter_map(|(key, _)| {
             let key: &JobKey = key;
             Some((key, self.jobs.get(key)?))
         })

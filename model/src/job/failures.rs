@@ -1,0 +1,134 @@
+//! The memory of a job's failures, which outlasts the error in its reports.
+//!
+//! It follows from the sequence of reports alone. So it works with agents of any release, and with the reports that a host
+//! has kept while it was out of contact. Failed starts in a row count once: the job's error shows them.
+
+use crate::{CurrentState, Job, JobError, Phase, Revision, Streak, Timestamp};
+use serde::{Deserialize, Serialize};
+
+const GUARD_LOST: &str = "GUARD_LOST";
+const UNHEALTHY: &str = "UNHEALTHY";
+const UNREADY: &str = "UNREADY";
+
+/// The last failure of a job, and how often it has failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct JobFailures {
+    /// The reason of the last one; empty if an update has replaced the program since.
+    pub reason: String,
+    /// Its message.
+    pub text: String,
+    /// The time of its report.
+    pub at: Timestamp,
+    /// Whether the job has yet to run well again.
+    is_down: bool,
+    /// The failures since the job's last update.
+    since_update: Streak,
+    /// The failures under the last spec that had reached all clusters.
+    before_update: Streak,
+    /// Whether the job was down when it left that spec.
+    was_down: bool,
+    /// Whether the job runs the program of that spec, because the update left it alone or was taken back.
+    is_unchanged: bool,
+}
+
+impl JobFailures {
+    /// The present series. An update ends it, unless the new program fails too.
+    pub fn streak(&self) -> Streak {
+        let is_relapse = self.since_update.count > 0 && self.before_update.until().is_some();
+        if self.is_unchanged || is_relapse {
+            self.before_update.followed_by(self.since_update)
+        } else {
+            self.since_update
+        }
+    }
+
+    /// The series since the job's last update, if the program did clearly better before.
+    pub fn regression(&self) -> Option<Streak> {
+        let is_worse = !self.was_down && self.since_update.is_worse_than(self.before_update);
+        (is_worse && self.reason != GUARD_LOST).then_some(self.since_update)
+    }
+
+    /// Follows the job to another spec. Only a `stable` one, which all clusters had, is a measure for its successors.
+    pub(crate) fn note_update(
+        &mut self,
+        [from, to, stable]: [Revision; 3],
+        goes_on: bool,
+        now: Timestamp,
+    ) {
+        if from < to && from <= stable {
+            let streak = self.streak();
+            self.before_update = if streak.is_open(now) { streak } else { Streak::default() };
+            (self.was_down, self.is_unchanged) = (self.is_down, goes_on);
+        } else if goes_on || from == to {
+            return;
+        } else {
+            self.is_unchanged = to < from;
+        }
+        self.since_update = Streak::default();
+        if !goes_on && self.streak().count == 0 {
+            (self.reason, self.text) = Default::default();
+        }
+    }
+}
+
+/// Whether a copy runs, and its host has cleared any earlier failure.
+fn is_well(current: &CurrentState) -> bool {
+    current.phase == Phase::Running && current.error.as_ref().is_none_or(|error| error.attempt == 0)
+}
+
+/// The failure of the program that a report is the first to tell.
+fn new_failure<'a>(before: &CurrentState, after: &'a CurrentState) -> Option<&'a JobError> {
+    // A copy that is being stopped repeats its last error.
+    let is_new = after.error != before.error && after.phase != Phase::Stopping;
+    let run = |own: &CurrentState| (own.order, own.spec_revision, own.restarts);
+    after.error.as_deref().filter(|_| is_new).filter(|error| match error.reason.as_str() {
+        "CRASHED" | "OOM" | "COMPLETED" | UNHEALTHY => true,
+        UNREADY => before.phase == Phase::Running && run(before) == run(after),
+        // A reboot would have ended the session too.
+        GUARD_LOST => before.number.session == after.number.session,
+        _ => false,
+    })
+}
+
+impl Job {
+    /// Takes in a report of an active copy.
+    pub(crate) fn note_report(
+        &mut self,
+        before: &CurrentState,
+        after: &CurrentState,
+        now: Timestamp,
+    ) {
+        let Some(error) = new_failure(before, after) else {
+            if let Some(failures) = self.failures.as_deref_mut().filter(|_| is_well(after)) {
+                failures.is_down = false;
+            }
+            return;
+        };
+        let failures = self.failures.0.get_or_insert_default();
+        // A failed liveness probe stops the program first.
+        let counts = !failures.is_down && (is_well(before) || before.phase == Phase::Stopping);
+        // Both probes fail for one cause, which must not alternate between two problems.
+        let is_same = error.reason == UNREADY
+            && failures.reason == UNHEALTHY
+            && failures.streak().is_open(now);
+        let is_ordered = after.spec_revision == self.workload.spec_revision;
+        if counts && is_ordered {
+            failures.since_update.add(now);
+        } else if counts && after.spec_revision < self.workload.spec_revision {
+            failures.before_update.add(now);
+        }
+        failures.is_down = true;
+        if is_ordered || failures.is_unchanged {
+            failures.at = now;
+            if !is_same {
+                failures.reason.clone_from(&error.reason);
+                failures.text.clone_from(&error.text);
+            }
+        }
+    }
+
+    /// The time until which its failures are a problem, even while it runs.
+    pub(crate) fn recurs_until(&self) -> Option<Timestamp> {
+        self.failures.as_deref().filter(|_| self.active)?.streak().until()
+    }
+}
