@@ -155,6 +155,10 @@ bugs! {
     RenewDuringLoss = "renew-during-loss",
     /// A node renews the lease of a session for another agent than the one that opened it.
     RenewForOtherAgent = "renew-for-other-agent",
+    /// A case counts as announced if its cause has a firing alert already.
+    HideLaterCase = "hide-later-case",
+    /// A new owner of a tenant does not resolve an alert whose cases have ended before it took over.
+    ForgetFiringAlert = "forget-firing-alert",
 }
 
 impl std::fmt::Display for PlantedBug {
