@@ -1,7 +1,8 @@
 //! Reports of hosts on tasks, and the history of runs.
 
 use crate::{
-    Event, Name, TaskKey, TaskOwner, TaskProgress, TaskReport, TaskRun, TaskState, TaskTarget,
+    Event, Name, Task, TaskKey, TaskOwner, TaskPart, TaskProgress, TaskReport, TaskRun, TaskState,
+    TaskTarget,
     common::feature_level::LEVEL_TASK_BOUNDS,
     decide::{Decided, Decision, check, done},
     limits::{
@@ -96,8 +97,12 @@ impl Decision<'_> {
             _ => {}
         }
         let downloads = row.present_download().is_some();
+        let has_succeeded = row.state == TaskState::Succeeded;
         self.store_target(&key, row);
         self.sync_target(&key);
+        if has_succeeded && self.context.feature_level >= crate::LEVEL_FALLBACK {
+            self.repair_schedules(&key, host);
+        }
         if downloaded != downloads {
             self.download_changed((tenant, &key.cluster), None, downloaded);
         }
@@ -106,6 +111,36 @@ impl Decision<'_> {
             self.prune_spare_runs(tenant);
         }
         done(format!("tenants/{tenant}/{}", key.owner), changed)
+    }
+
+    /// Lets a successful one-time run stand in for the failed run of each schedule with the same program and volumes.
+    fn repair_schedules(&mut self, run: &TaskKey, host: &Name) {
+        let (state, tenant) = (&self.state, &run.tenant);
+        let Some(task) = self.task_of(run) else { return };
+        let volumes = |task: &Task, name: &Name| {
+            task.volumes_from.clone().or_else(|| task.has_own_volumes().then(|| name.clone()))
+        };
+        let mut repaired = Vec::new();
+        for (owner, object) in state.task_owners(tenant) {
+            let crate::ObjectSpec::Task(own) = &object.spec else { continue };
+            let is_same = own.schedule.is_some()
+                && (own.image, &own.env, &own.process) == (task.image, &task.env, &task.process)
+                && volumes(own, owner.name()) == volumes(task, run.owner.name());
+            if !is_same {
+                continue;
+            }
+            for (key, row) in state.targets_of(tenant, &owner, Some(&run.cluster)) {
+                let is_elsewhere = matches!(&key.part, TaskPart::Host(other) if other != host);
+                if row.has_failed_last() && !is_elsewhere {
+                    repaired.push((key.clone(), row.clone()));
+                }
+            }
+        }
+        for (key, mut row) in repaired {
+            (row.last, row.reason) = (Some(TaskState::Succeeded), String::new());
+            self.store_target(&key, row);
+            self.sync_target(&key);
+        }
     }
 
     /// Keeps the history of a tenant within its bound. The oldest runs go first.
