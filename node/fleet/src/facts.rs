@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 pub(crate) struct ClusterFacts {
     name: Name,
     pub(crate) reach: HostContacts,
-    /// Whether any of its jobs is in the index of errors.
+    /// Whether any of its jobs has an error, or keeps failing.
     pub(crate) has_errors: bool,
 }
 
@@ -28,7 +28,9 @@ impl FleetFacts {
         });
         let mut facts = Self { clusters: clusters.collect(), last: AtomicUsize::new(0) };
         for row in view.state.deployments_of(view.tenant) {
-            for (key, _) in view.state.jobs_with_errors(view.tenant, &row.meta.name, None) {
+            let (state, name) = (view.state, &row.meta.name);
+            let recurring = state.recurring_jobs(view.tenant, name, None, view.now);
+            for (key, _) in state.jobs_with_errors(view.tenant, name, None).chain(recurring) {
                 if let Some(position) = facts.position(&key.cluster) {
                     facts.clusters[position].has_errors = true;
                 }

@@ -4,12 +4,14 @@ use super::{FleetView, counted, facts::FleetFacts};
 use api::{job_reason::without_retry_note, v1::Health};
 use model::{
     Cluster, Component, Contact, Deployment, DeploymentCluster, DeploymentState, HeldUpdate, Host,
-    HostState, Job, JobKey, Name, Phase, RolloutPhase, Timestamp,
+    HostState, Job, JobKey, Name, Phase, RolloutPhase, Streak, Timestamp,
 };
 use std::collections::BTreeMap;
 
 /// A program may take this long to become ready before that is a problem, in ms.
 const UNREADY_MS: u64 = 60_000;
+/// A job that keeps failing is only degraded for this time after each failure, so that its health does not flap, in ms.
+const RECOVERY_MS: u64 = 60_000;
 
 /// The word of a health in JSON. Its first letter is the cell of a cluster.
 pub fn word(health: Health) -> &'static str {
@@ -35,6 +37,10 @@ pub(crate) fn tally(all: impl IntoIterator<Item = Health>) -> BTreeMap<String, u
 pub(crate) struct ProblemCause<'a> {
     pub(crate) reason: &'a str,
     pub(crate) text: &'a str,
+    /// The begin of the trouble.
+    pub(crate) since: Timestamp,
+    /// The series of failures, if the job keeps failing for this reason.
+    pub(crate) streak: Option<Streak>,
 }
 
 /// The hosts of a cluster by contact.
@@ -56,12 +62,17 @@ pub(crate) fn reported(host: &Host) -> impl Iterator<Item = &str> {
         .map(|component| component.name.as_str())
 }
 
-pub(crate) fn of_host(host: &Host) -> Health {
+/// The problems of a host, even if it is in contact now.
+pub(crate) fn troubles(host: &Host, now: Timestamp) -> impl Iterator<Item = &str> {
+    reported(host).chain(host.outages.is_recurring(now).then_some("it keeps losing contact"))
+}
+
+pub(crate) fn of_host(host: &Host, now: Timestamp) -> Health {
     match host.contact {
         _ if host.state == HostState::Untrusted => Health::Lost,
         Contact::Never => Health::Idle,
         Contact::Lost { .. } => Health::Lost,
-        Contact::Connected { .. } if reported(host).next().is_some() => Health::Degraded,
+        Contact::Connected { .. } if troubles(host, now).next().is_some() => Health::Degraded,
         Contact::Connected { .. } => Health::Healthy,
     }
 }
@@ -79,14 +90,27 @@ impl<'a> FleetView<'a> {
         if copy.is_some_and(|copy| self.is_lost(&copy.host)) {
             return None;
         }
-        self.last_cause(key, job)
+        self.last_cause(key, job, self.now)
     }
 
-    /// The failure of a job by its last report, even if its host is lost.
-    pub(crate) fn last_cause(self, key: &JobKey, job: &'a Job) -> Option<ProblemCause<'a>> {
+    /// The failure of a job by its last report, even if its host is lost. It was last known to be quiet at `seen_at`.
+    pub(crate) fn last_cause(
+        self,
+        key: &JobKey,
+        job: &'a Job,
+        seen_at: Timestamp,
+    ) -> Option<ProblemCause<'a>> {
         let copy = job.placements.last();
+        let recurring = job.failures.as_deref().filter(|failures| {
+            job.active && copy.is_some() && failures.streak().is_recurring(seen_at)
+        });
+        let cause = |reason: &'a str, text: &'a str| {
+            let streak = recurring.filter(|own| own.reason == reason).map(|own| own.streak());
+            let since = streak.map_or(job.progress_since, |streak| streak.first_at);
+            ProblemCause { reason, text, since, streak }
+        };
         if let Some(held) = job.held.as_deref() {
-            return Some(ProblemCause { reason: HeldUpdate::REASON, text: &held.text });
+            return Some(cause(HeldUpdate::REASON, &held.text));
         }
         let error = copy.and_then(|copy| copy.current.as_ref()).and_then(|current| {
             current.error.as_deref().filter(|error| match error.reason.as_str() {
@@ -101,16 +125,23 @@ impl<'a> FleetView<'a> {
             })
         });
         if let Some(error) = error {
-            return Some(ProblemCause {
-                reason: &error.reason,
-                text: without_retry_note(&error.text),
-            });
+            return Some(cause(&error.reason, without_retry_note(&error.text)));
+        }
+        if let Some(last) = recurring {
+            return Some(cause(&last.reason, without_retry_note(&last.text)));
         }
         let trouble = job.trouble.as_deref()?;
         let waits = model::waits_for(self.state, key, &job.workload).is_some()
             || self.state.missing_provider(key, &job.workload).is_some();
-        (!waits || trouble.reason != "UNSCHEDULABLE")
-            .then_some(ProblemCause { reason: &trouble.reason, text: &trouble.text })
+        (!waits || trouble.reason != "UNSCHEDULABLE").then(|| cause(&trouble.reason, &trouble.text))
+    }
+
+    /// Whether a job that keeps failing has only just done so again, and may be back soon.
+    fn may_recover(self, job: &Job, cause: ProblemCause<'_>) -> bool {
+        let current = job.placements.last().and_then(|copy| copy.current.as_ref());
+        cause.streak.is_some()
+            && current.is_some_and(|current| current.phase != Phase::Failed)
+            && self.now.since_ms(job.progress_since) <= RECOVERY_MS
     }
 
     pub(crate) fn of_job(self, key: &JobKey, job: &'a Job) -> Health {
@@ -124,7 +155,7 @@ impl<'a> FleetView<'a> {
         };
         match self.cause(key, job) {
             _ if copy.is_some_and(|copy| self.is_lost(&copy.host)) => Health::Lost,
-            Some(_) if runs => Health::Degraded,
+            Some(cause) if runs || self.may_recover(job, cause) => Health::Degraded,
             Some(_) => Health::Failing,
             None if runs => Health::Healthy,
             None if is_stopped() => Health::Idle,
@@ -155,20 +186,22 @@ impl<'a> FleetView<'a> {
         reach
     }
 
-    /// The failing jobs of a deployment on a cluster. A running one has none.
+    /// The failing jobs of a deployment on a cluster, and those that keep failing. A running one has only these.
     pub(crate) fn failures(
         self,
         deployment: &Name,
         cluster: &Name,
         part: &DeploymentCluster,
     ) -> impl Iterator<Item = (&'a JobKey, &'a Job, ProblemCause<'a>)> + use<'a> {
-        let known = || self.facts.and_then(|facts| facts.get(cluster));
-        let jobs = (part.state != DeploymentState::Running
-            && known().is_none_or(|own| own.has_errors))
-        .then(|| self.state.jobs_with_errors(self.tenant, deployment, Some(cluster)));
-        jobs.into_iter()
-            .flatten()
-            .filter_map(move |(key, job)| Some((key, job, self.cause(key, job)?)))
+        let mut jobs = BTreeMap::new();
+        if self.facts.and_then(|facts| facts.get(cluster)).is_none_or(|own| own.has_errors) {
+            let (state, tenant) = (self.state, self.tenant);
+            jobs.extend(state.recurring_jobs(tenant, deployment, Some(cluster), self.now));
+            if part.state != DeploymentState::Running {
+                jobs.extend(state.jobs_with_errors(tenant, deployment, Some(cluster)));
+            }
+        }
+        jobs.into_iter().filter_map(move |(key, job)| Some((key, job, self.cause(key, job)?)))
     }
 
     /// The health of a deployment on a cluster.
@@ -191,19 +224,23 @@ impl<'a> FleetView<'a> {
         (deployment, cluster): (&Name, &Name),
         part: &DeploymentCluster,
     ) -> Health {
+        let mut failures = self.failures(deployment, cluster, part).peekable();
+        let fails = failures.peek().is_some();
         match part.state {
+            DeploymentState::Running if fails => return Health::Degraded,
             DeploymentState::Running if part.counts.total > 0 => return Health::Healthy,
             DeploymentState::Stopped => return Health::Idle,
             _ => {}
         }
         let reach = reach();
-        let fails = self.failures(deployment, cluster, part).next().is_some();
+        let is_down = part.counts.running == 0
+            && failures.any(|(_, job, cause)| !self.may_recover(job, cause));
         match part.state {
             _ if reach.connected == 0 && reach.lost > 0 => Health::Lost,
             _ if reach.connected == 0 => Health::Idle,
             DeploymentState::Running => Health::Healthy,
             DeploymentState::Error | DeploymentState::InternalError => Health::Failing,
-            _ if fails && part.counts.running == 0 => Health::Failing,
+            _ if is_down => Health::Failing,
             _ if fails || part.counts.unknown > 0 => Health::Degraded,
             _ => Health::Updating,
         }
@@ -228,7 +265,8 @@ impl<'a> FleetView<'a> {
 
     /// The health of a cluster by its hosts alone.
     fn of_members(self, cluster: &'a Cluster, reach: HostContacts) -> Health {
-        let has_problem = || self.members(cluster).any(|host| reported(host).next().is_some());
+        let has_problem =
+            || self.members(cluster).any(|host| troubles(host, self.now).next().is_some());
         match (reach.connected, reach.lost) {
             (0, 0) => Health::Idle,
             (0, _) => Health::Lost,
@@ -298,7 +336,9 @@ impl<'a> FleetView<'a> {
             None if reach.connected == 0 => "no host has connected".to_owned(),
             None => self
                 .members(cluster)
-                .find_map(|host| Some(format!("{}: {}", host.meta.name, reported(host).next()?)))
+                .find_map(|host| {
+                    Some(format!("{}: {}", host.meta.name, troubles(host, self.now).next()?))
+                })
                 .unwrap_or_default(),
         };
         (health, text)
@@ -325,12 +365,15 @@ impl<'a> FleetView<'a> {
             let all = self.state.deployment_clusters_of(self.tenant, &row.meta.name);
             all.map(|((_, name, cluster), part)| self.of_part(name, cluster, part)).min()
         };
+        let recurs = || {
+            self.state.recurring_jobs(self.tenant, &row.meta.name, None, self.now).next().is_some()
+        };
         let is_paused =
             row.rollout.as_ref().is_some_and(|rollout| rollout.phase == RolloutPhase::Paused);
         match row.state {
             DeploymentState::Error | DeploymentState::InternalError => Health::Failing,
             DeploymentState::Stopped | DeploymentState::NoTargetClusters => Health::Idle,
-            DeploymentState::Running if row.flag().is_some() => Health::Degraded,
+            DeploymentState::Running if row.flag().is_some() || recurs() => Health::Degraded,
             DeploymentState::Running => Health::Healthy,
             _ => match parts() {
                 Some(Health::Failing) if row.counts.running == 0 || row.rollout.is_some() => {

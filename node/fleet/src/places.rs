@@ -90,7 +90,8 @@ impl<'a> FleetView<'a> {
                 self.state.objects.get(&(self.tenant.clone(), kind, name.clone()));
             let site = self.state.site(self.tenant, name).filter(|_| kind == ObjectKind::Site);
             let coordinates = site.and_then(|site| site.coordinates);
-            let of_hosts: Vec<_> = hosts.iter().map(|host| health::of_host(host)).collect();
+            let of_hosts: Vec<_> =
+                hosts.iter().map(|host| health::of_host(host, self.now)).collect();
             let of_clusters: Vec<_> = clusters.map(|cluster| self.of_cluster(cluster)).collect();
             places.push(v1::Place {
                 kind: kind.word().to_owned(),

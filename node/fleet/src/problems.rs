@@ -2,6 +2,7 @@
 
 mod causes;
 mod hosts;
+mod jobs;
 mod labels;
 mod last_reports;
 mod log_sinks;
@@ -22,10 +23,7 @@ use api::{
     v1::{self, Health},
 };
 use model::{Cluster, Deployment, DeploymentState, Name, Revision, RolloutPhase, Timestamp};
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::{cmp::Reverse, collections::BTreeSet};
 
 const EXAMPLES_MAX: usize = 5;
 const SHARED_MAX: usize = 3;
@@ -41,6 +39,8 @@ pub(crate) struct ProblemGroup<'a> {
     reason: &'a str,
     /// The deployment, with the workload revision whose jobs fail.
     of: Option<(&'a Deployment, Revision)>,
+    /// The generation before the update with which it began.
+    rollback_to: Option<u64>,
     since: Timestamp,
     /// Whether `since` is its beginning. The state does not have that of a problem that an agent reports.
     is_dated: bool,
@@ -58,6 +58,7 @@ impl<'a> ProblemGroup<'a> {
             text,
             reason: "",
             of: None,
+            rollback_to: None,
             since,
             is_dated: true,
             clusters,
@@ -103,26 +104,6 @@ impl<'a> ProblemGroup<'a> {
     }
 }
 
-/// The words for a reason between a deployment and its clusters.
-fn verb(reason: &str) -> String {
-    let known = match reason {
-        "CRASHED" => "crashes",
-        "COMPLETED" => "keeps exiting",
-        "OOM" => "runs out of memory",
-        "UNHEALTHY" => "fails its health check",
-        "UNREADY" => "does not become ready",
-        "EXITED_UNREADY" => "exits before it is ready",
-        "UNSCHEDULABLE" => "cannot be scheduled",
-        "UPDATE_HELD" => "has no room for its update",
-        "NO_SECRET" => "lacks a secret",
-        "IMAGE" => "cannot pull its image",
-        "DOWNLOAD_STALLED" => "gets no data for its download",
-        "PROGRESS_DEADLINE" => "makes no progress",
-        other => return format!("fails with {}", cut(other, 40)),
-    };
-    known.to_owned()
-}
-
 impl<'a> FleetView<'a> {
     /// All problems, or those of one deployment; the worst and widest first.
     pub(crate) fn problems(self, only: Option<&'a Deployment>) -> Vec<ProblemGroup<'a>> {
@@ -141,6 +122,7 @@ impl<'a> FleetView<'a> {
         if only.is_none() {
             all.extend(self.of_lost_clusters());
             all.extend(self.of_hosts());
+            all.extend(self.of_flapping_hosts());
             all.extend(self.of_unapproved_hosts());
             all.extend(self.of_expired_hosts());
             all.extend(self.of_notifiers());
@@ -163,72 +145,6 @@ impl<'a> FleetView<'a> {
             .find(|found| found.id == id)
             .map(|found| found.clusters)
             .unwrap_or_default()
-    }
-
-    fn of_jobs(self, row: &'a Deployment) -> Vec<ProblemGroup<'a>> {
-        let (name, mut groups) = (&row.meta.name, BTreeMap::new());
-        let jobs = (row.state != DeploymentState::Running)
-            .then(|| self.state.jobs_with_errors(self.tenant, name, None));
-        let clusters: BTreeSet<&Name> =
-            jobs.into_iter().flatten().map(|(key, _)| &key.cluster).collect();
-        for cluster in clusters {
-            let at = (self.tenant.clone(), name.clone(), cluster.clone());
-            let Some(part) = self.state.deployment_clusters.get(&at) else { continue };
-            // `of_labels` has the jobs that wait for a label.
-            let failures = self.failures(name, cluster, part).filter(|(key, job, _)| {
-                !job.placements.is_empty()
-                    || self.state.label_obstacle(key, &job.workload).is_none()
-            });
-            let mut failures = failures.peekable();
-            if failures.peek().is_none() {
-                continue;
-            }
-            let (health, revision) = (self.of_part(name, cluster, part), row.revision_on(part));
-            if !matches!(health, Health::Failing | Health::Degraded) {
-                continue;
-            }
-            for (key, job, cause) in failures {
-                let found = groups
-                    .entry((revision, &key.application, cause.reason))
-                    .or_insert_with(|| ProblemGroup {
-                        reason: cause.reason,
-                        of: Some((row, revision)),
-                        ..ProblemGroup::new(
-                            format!("jobs/{name}/{revision}/{}/{}", key.application, cause.reason),
-                            health,
-                            job.progress_since,
-                        )
-                    });
-                found.health = found.health.min(health);
-                if found.cases.is_empty() && found.takes(self, ListItem::Job(key, job)) {
-                    (found.text, found.since) = (cause.text.to_owned(), job.progress_since);
-                }
-                found.add(self, ListItem::Job(key, job), job.progress_since);
-            }
-        }
-        let titled = |((revision, application, reason), found): (
-            (Revision, &Name, &str),
-            ProblemGroup<'a>,
-        )| {
-            let has_several = self.state.workloads_of(self.tenant, name, revision).nth(1).is_some();
-            let subject =
-                if has_several { format!("{application} of {name}") } else { name.to_string() };
-            let waits = matches!(found.cases.first(), Some(ListItem::Job(key, job)) if reason == "UNSCHEDULABLE" && self.state.task_obstacle(key, &job.workload).is_some());
-            ProblemGroup {
-                title: format!(
-                    "{subject} {} {} on {}",
-                    row.spec_at(revision).1.version,
-                    if waits {
-                        "waits for a database, migration or task".to_owned()
-                    } else {
-                        verb(reason)
-                    },
-                    found.places()
-                ),
-                ..found
-            }
-        };
-        groups.into_iter().map(titled).collect()
     }
 
     /// The problems of a deployment as a whole.
@@ -301,8 +217,10 @@ impl<'a> FleetView<'a> {
     fn comparable(self, found: &ProblemGroup<'a>, healthy: &[&'a Cluster]) -> Vec<&'a Cluster> {
         let Some((row, revision)) = found.of else { return healthy.to_vec() };
         let parts = self.state.deployment_clusters_of(self.tenant, &row.meta.name);
-        let running = parts.filter(|(_, part)| {
-            part.state == DeploymentState::Running && row.revision_on(part) == revision
+        let running = parts.filter(|((.., cluster), part)| {
+            part.state == DeploymentState::Running
+                && row.revision_on(part) == revision
+                && !found.clusters.contains(cluster)
         });
         running.filter_map(|((.., cluster), _)| self.state.cluster(self.tenant, cluster)).collect()
     }
@@ -328,6 +246,7 @@ impl<'a> FleetView<'a> {
             text: cut(&found.text, TEXT_MAX),
             title: found.title,
             id: found.id,
+            rollback_to: found.rollback_to,
         }
     }
 }

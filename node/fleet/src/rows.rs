@@ -92,7 +92,7 @@ impl<'a> ListItem<'a> {
 
     pub(crate) fn health(self, view: FleetView<'a>) -> Health {
         match self {
-            Self::Host(row) => health::of_host(row),
+            Self::Host(row) => health::of_host(row, view.now),
             Self::Cluster(row) => view.of_cluster(row),
             Self::Deployment(row) => view.of_deployment(row),
             Self::Target(row, cluster, part) => {
@@ -125,9 +125,8 @@ impl<'a> ListItem<'a> {
             Self::Target(.., part) => part.status.since,
             Self::Job(key, job) => {
                 let current = job.placements.last().and_then(|copy| copy.current.as_ref());
-                current
-                    .filter(|_| view.cause(key, job).is_none())
-                    .map_or(job.progress_since, |current| current.since)
+                let cause = view.cause(key, job).map(|cause| cause.since);
+                cause.or(current.map(|current| current.since)).unwrap_or(job.progress_since)
             }
             Self::Volume(_, row) => row.created_at,
         }
@@ -178,7 +177,10 @@ impl<'a> ListItem<'a> {
                 row.total = Some(view.state.number_of_jobs_on(view.tenant, &host.meta.name));
                 row.version =
                     Some(host.facts.agent_version.clone()).filter(|text| !text.is_empty());
-                (host_state(host).to_owned(), health::reported(host).collect::<Vec<_>>().join("; "))
+                (
+                    host_state(host).to_owned(),
+                    health::troubles(host, view.now).collect::<Vec<_>>().join("; "),
+                )
             }
             Self::Cluster(cluster) => {
                 (row.ready, row.total) = (
@@ -205,6 +207,9 @@ impl<'a> ListItem<'a> {
             }
             Self::Job(key, job) => {
                 row.version = Some(job.workload.version.clone());
+                let current = job.placements.last().and_then(|copy| copy.current.as_ref());
+                row.restarts = current.map(|current| current.restarts);
+                row.last_failure = convert::job::last_failure(job);
                 let download = job.download().filter(|_| row.health() != Health::Lost);
                 let waits = (download.map(|(_, download)| download.to_string()))
                     .or_else(|| job.trouble.as_ref().map(|trouble| trouble.text.clone()));

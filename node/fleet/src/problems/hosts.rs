@@ -3,11 +3,13 @@
 use super::ProblemGroup;
 use crate::{FleetView, counted, cut, health, rows::ListItem};
 use api::v1::Health;
-use model::{Component, Contact, LogSink};
+use model::{Component, Contact, Host, LogSink};
 use std::collections::BTreeMap;
 
 /// Clusters that lose contact this soon after each other probably have one cause, in ms.
 const BURST_MS: u64 = 60_000;
+
+pub(super) const FLAPPING: &str = "hosts/flapping";
 
 pub(super) const STOP_JOBS_WAIT: &str = "These jobs move after their stopAfter, or after 24 hours if the host \
     has not reported since a restore. Declare a host lost only if its machine is off.";
@@ -135,6 +137,24 @@ impl<'a> FleetView<'a> {
             }
         };
         groups.into_iter().map(titled).collect()
+    }
+
+    /// The hosts that keep losing contact, both during their outages and between them.
+    pub(super) fn of_flapping_hosts(self) -> Option<ProblemGroup<'a>> {
+        let mut found = ProblemGroup::new(FLAPPING.to_owned(), Health::Degraded, self.now);
+        let flaps = |host: &&Host| host.outages.is_recurring(self.now) && !host.declared_lost;
+        for host in self.hosts().filter(flaps) {
+            found.add(self, ListItem::Host(host), host.outages.first_at);
+        }
+        let ListItem::Host(first) = *found.cases.first()? else { return None };
+        let (name, count) = (&first.meta.name, first.outages.count);
+        found.title = match found.cases.len() {
+            1 => format!("Host {name} keeps losing contact"),
+            number => format!("{number} hosts keep losing contact"),
+        };
+        found.text =
+            format!("{name} has been out of contact {count} times. Check its link and its power.");
+        Some(found)
     }
 
     /// The hosts that have returned with an expired certificate.

@@ -5,7 +5,7 @@
 
 use super::{
     causes::{Causes, HiddenCase, LOST_HOSTS, Place, update_key},
-    hosts::reported_id,
+    hosts::{FLAPPING, reported_id},
 };
 use crate::FleetView;
 use model::{
@@ -43,6 +43,9 @@ impl<'a> FleetView<'a> {
         for problem in host.facts.components.iter().filter(|own| own.kind == Component::PROBLEM) {
             causes.hide(reported_id(&problem.name), case(Timestamp(0), lost_at));
         }
+        if host.outages.is_recurring(lost_at) && !host.outages.is_recurring(self.now) {
+            causes.hide(FLAPPING.to_owned(), case(host.outages.first_at, lost_at));
+        }
         for run in host.newest_runs().filter(|run| run.state == HostRunState::Waiting) {
             if let Some(ObjectSpec::Operation(operation)) =
                 self.state.object(self.tenant, ObjectKind::Operation, &run.operation)
@@ -70,7 +73,7 @@ impl<'a> FleetView<'a> {
         let current = copy.and_then(|copy| copy.current.as_ref());
         let runs = current.is_some_and(|current| current.phase == Phase::Running && current.stable);
         let jobs = format!("jobs/{deployment}/{}", key.application);
-        let mut keys = match (copy, self.last_cause(key, job)) {
+        let mut keys = match (copy, self.last_cause(key, job, lost_at)) {
             // Its last report went with its copy, so it may have had any reason.
             (None, _) => vec![jobs],
             (Some(_), Some(cause)) => vec![format!("{jobs}/{}", cause.reason)],

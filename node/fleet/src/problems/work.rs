@@ -54,7 +54,18 @@ impl<'a> FleetView<'a> {
                 ),
                 _ => return None,
             };
-            Some(ProblemGroup { title: format!("{subject} failed on {}", found.places()), ..found })
+            let mut text = found.text.clone();
+            if matches!(owner, TaskOwner::Task(_)) {
+                text = format!(
+                    "{}; `muster run --from task/{name}` runs it again",
+                    crate::cut(&text, 380)
+                );
+            }
+            Some(ProblemGroup {
+                title: format!("{subject} failed on {}", found.places()),
+                text,
+                ..found
+            })
         };
         self.state.task_owners(self.tenant).filter_map(one).collect()
     }

@@ -1,0 +1,142 @@
+//! Problems of jobs that fail now, or keep failing.
+
+use super::ProblemGroup;
+use crate::{FleetView, cut, health::ProblemCause, rollback::suggestion, rows::ListItem};
+use api::v1::Health;
+use model::{Deployment, DeploymentState, Job, JobKey, Name, Revision};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Failures that begin this long after an update may still come from it, in ms. Many need the load of the next day.
+const AFTER_UPDATE_MS: u64 = 24 * 3_600_000;
+/// Most characters of a job's message in a text that goes on after it.
+const MESSAGE_MAX: usize = 200;
+
+/// The words for a cause between a deployment and its clusters.
+fn verb(cause: ProblemCause<'_>) -> String {
+    let known = match (cause.reason, cause.streak.is_some()) {
+        ("CRASHED", false) => "crashes",
+        ("CRASHED", true) => "keeps crashing",
+        ("COMPLETED", _) => "keeps exiting",
+        ("OOM", false) => "runs out of memory",
+        ("OOM", true) => "keeps running out of memory",
+        ("UNHEALTHY", false) => "fails its health check",
+        ("UNHEALTHY", true) => "keeps failing its health check",
+        ("UNREADY", false) => "does not become ready",
+        ("UNREADY", true) => "keeps failing its readiness check",
+        ("EXITED_UNREADY", _) => "exits before it is ready",
+        ("UNSCHEDULABLE", _) => "cannot be scheduled",
+        ("UPDATE_HELD", _) => "has no room for its update",
+        ("NO_SECRET", _) => "lacks a secret",
+        ("IMAGE", _) => "cannot pull its image",
+        ("DOWNLOAD_STALLED", _) => "gets no data for its download",
+        ("PROGRESS_DEADLINE", _) => "makes no progress",
+        (other, _) => return format!("fails with {}", cut(other, 40)),
+    };
+    known.to_owned()
+}
+
+impl<'a> FleetView<'a> {
+    pub(super) fn of_jobs(self, row: &'a Deployment) -> Vec<ProblemGroup<'a>> {
+        let (name, mut groups) = (&row.meta.name, BTreeMap::new());
+        let jobs = (row.state != DeploymentState::Running)
+            .then(|| self.state.jobs_with_errors(self.tenant, name, None));
+        let recurring = self.state.recurring_jobs(self.tenant, name, None, self.now);
+        let clusters: BTreeSet<&Name> =
+            jobs.into_iter().flatten().chain(recurring).map(|(key, _)| &key.cluster).collect();
+        for cluster in clusters {
+            let at = (self.tenant.clone(), name.clone(), cluster.clone());
+            let Some(part) = self.state.deployment_clusters.get(&at) else { continue };
+            // `of_labels` has the jobs that wait for a label.
+            let failures = self.failures(name, cluster, part).filter(|(key, job, _)| {
+                !job.placements.is_empty()
+                    || self.state.label_obstacle(key, &job.workload).is_none()
+            });
+            let mut failures = failures.peekable();
+            if failures.peek().is_none() {
+                continue;
+            }
+            let (health, revision) = (self.of_part(name, cluster, part), row.revision_on(part));
+            if !matches!(health, Health::Failing | Health::Degraded) {
+                continue;
+            }
+            for (key, job, cause) in failures {
+                let found = groups
+                    .entry((revision, &key.application, cause.reason))
+                    .or_insert_with(|| ProblemGroup {
+                        reason: cause.reason,
+                        of: Some((row, revision)),
+                        ..ProblemGroup::new(
+                            format!("jobs/{name}/{revision}/{}/{}", key.application, cause.reason),
+                            health,
+                            cause.since,
+                        )
+                    });
+                found.health = found.health.min(health);
+                if found.cases.is_empty() && found.takes(self, ListItem::Job(key, job)) {
+                    found.since = cause.since;
+                    self.describe_by(found, (row, revision), (key, job, cause));
+                }
+                found.add(self, ListItem::Job(key, job), cause.since);
+            }
+        }
+        let finished = |mut found: ProblemGroup<'a>| {
+            found.title = format!("{} on {}", found.title, found.places());
+            self.name_update(&mut found, row);
+            found
+        };
+        groups.into_values().map(finished).collect()
+    }
+
+    /// Takes the text of a problem and the start of its title from its first case.
+    fn describe_by(
+        self,
+        found: &mut ProblemGroup<'a>,
+        (row, revision): (&Deployment, Revision),
+        (key, job, cause): (&JobKey, &Job, ProblemCause<'_>),
+    ) {
+        let name = &row.meta.name;
+        let has_several = self.state.workloads_of(self.tenant, name, revision).nth(1).is_some();
+        let subject =
+            if has_several { format!("{} of {name}", key.application) } else { name.to_string() };
+        let waits = cause.reason == "UNSCHEDULABLE"
+            && self.state.task_obstacle(key, &job.workload).is_some();
+        let verb =
+            if waits { "waits for a database, migration or task".to_owned() } else { verb(cause) };
+        found.title = format!("{subject} {} {verb}", row.spec_at(revision).1.version);
+        found.text = match cause.streak {
+            Some(streak) => {
+                format!("{} ({} times so far)", cut(cause.text, MESSAGE_MAX), streak.count)
+            }
+            None => cause.text.to_owned(),
+        };
+    }
+
+    /// Names the finished update after which jobs began to fail repeatedly, and the way back.
+    fn name_update(self, found: &mut ProblemGroup<'a>, row: &Deployment) {
+        let began = found.cases.iter().filter_map(|item| match item {
+            ListItem::Job(_, job) => Some(job.failures.as_deref()?.regression()?.first_at),
+            _ => None,
+        });
+        let Some(began) = began.min().filter(|_| row.rollout.is_none()) else { return };
+        // Later generations may have changed only the targets or the strategy.
+        let all = row.generations();
+        let before = all.iter().rposition(|(_, spec, _)| !spec.runs_like(&row.spec));
+        let Some((generation, spec, note)) = before.and_then(|before| all.get(before + 1)) else {
+            return;
+        };
+        if began < note.at || began.since_ms(note.ran_at.unwrap_or(note.at)) > AFTER_UPDATE_MS {
+            return;
+        }
+        found.rollback_to = suggestion(self.state, self.tenant, row);
+        let way_back = found
+            .rollback_to
+            .map(|_| format!("; `muster rollback {}` takes it back", row.meta.name));
+        found.text = format!(
+            "{}. This began after the update to {}@{} (generation {generation}){}.",
+            found.text,
+            spec.package,
+            spec.version,
+            way_back.unwrap_or_default()
+        );
+    }
+}
