@@ -20,8 +20,8 @@ use crate::driver::Driver;
 
 /// The folder with the failures and the beginnings of attempts, in the agent's folder.
 const FOLDER: &str = "last-lines";
-/// The lines of one job and spec are sent once in this time, in ms.
-const ONCE_IN_MS: u64 = 24 * 60 * 60 * 1_000;
+/// A sent failure is remembered for this time, in ms.
+const KEPT_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Most failures that wait for control. The oldest are dropped first.
 const UNSENT_MAX: usize = 128;
 /// Most failures that are remembered, sent or not.
@@ -91,12 +91,21 @@ impl<D: Disk> LastLinesOutbox<D> {
         Self { disk, data, failures, is_requested: false, in_flight: None }
     }
 
-    /// Whether this job and spec have failed within a day.
-    pub(crate) fn has_recent(&self, of: &JobVersion, now: &Moment) -> bool {
-        self.failures.iter().any(|known| known.of == *of && now.ms_since(&known.at) < ONCE_IN_MS)
+    /// Whether it has the failure of the attempt that began at this time of the present boot, or else in an earlier one.
+    pub(crate) fn has(
+        &self,
+        of: &JobVersion,
+        started_at_boot_ms: Option<u64>,
+        now: &Moment,
+    ) -> bool {
+        self.failures.iter().any(|known| {
+            known.of == *of
+                && known.at.boot_id == now.boot_id
+                && Some(known.at.boot_ms) > started_at_boot_ms
+        })
     }
 
-    /// Adds failures, and saves them.
+    /// Adds failures, and saves them. Each replaces the one before of its job and spec.
     pub(crate) async fn add(&mut self, new: Vec<(JobVersion, v1::LastLinesReport)>, now: &Moment) {
         if new.is_empty() {
             return;
@@ -110,8 +119,7 @@ impl<D: Disk> LastLinesOutbox<D> {
         for dropped in unsent.skip(UNSENT_MAX) {
             dropped.unsent = None;
         }
-        self.failures
-            .retain(|known| known.unsent.is_some() || now.ms_since(&known.at) < ONCE_IN_MS);
+        self.failures.retain(|known| known.unsent.is_some() || now.ms_since(&known.at) < KEPT_MS);
         let excess = self.failures.len().saturating_sub(FAILURES_MAX);
         self.failures.drain(..excess);
         self.save().await;
@@ -235,10 +243,15 @@ mod tests {
         let mut outbox = LastLinesOutbox::open(&disk.crash(CrashLoss::Unsynced), data).await;
         outbox.on_request(request(false)).await;
         assert_eq!(sent(&mut outbox, &host), Some((2, 5_000)));
-        assert!(outbox.has_recent(&failure(1).0, &now()));
-        assert!(!outbox.has_recent(&failure(3).0, &now()));
-        tokio::time::advance(Duration::from_millis(ONCE_IN_MS)).await;
-        assert!(!outbox.has_recent(&failure(1).0, &now()));
+
+        // A later attempt fails while the lines of the one before are on their way.
+        let started_at = Some(now().boot_ms);
+        assert!(!outbox.has(&failure(2).0, started_at, &now()));
+        tokio::time::advance(Duration::from_secs(1)).await;
+        outbox.add(vec![failure(2)], &now()).await;
+        assert!(outbox.has(&failure(2).0, started_at, &now()));
+        outbox.on_request(request(true)).await;
+        assert_eq!(sent(&mut outbox, &host), Some((2, 0)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -39,7 +39,9 @@ impl<D: Disk> AgentLoop<D> {
             return;
         }
         let now = Moment::now(&*self.deps.driver, &*self.deps.clock);
-        failed.retain(|own| !self.last_lines.has_recent(&(own.key.clone(), own.placed.1), &now));
+        failed.retain(|own| {
+            !self.last_lines.has(&(own.key.clone(), own.placed.1), own.started_at_boot_ms, &now)
+        });
         let mut reads = Vec::new();
         for attempt in failed {
             reads.push(with_lines(&self.deps, &self.config.data, attempt, &now));
