@@ -153,7 +153,7 @@ const JOB: &[Column] = &[
         let endpoints = placement(job)["endpoints"].as_object().into_iter().flatten();
         endpoints.map(|(_, address)| word(address)).collect::<Vec<_>>().join(",")
     }),
-    column("DETAIL", detail),
+    column("DETAIL", detail_or_last_failure),
 ];
 const JOB_WIDE: &[Column] = &[
     JOB_CPU,
@@ -178,7 +178,7 @@ pub(crate) const JOB_ON_HOST: &[Column] = &[
     JOB_CPU,
     JOB_MEMORY,
     column("SINCE", |job| age(&placement(job)["current"]["since"])),
-    column("DETAIL", detail),
+    column("DETAIL", detail_or_last_failure),
 ];
 const NODE: &[Column] = &[
     column("ID", |node| word(&node["id"])),
@@ -293,6 +293,20 @@ pub(crate) fn detail(job: &Value) -> String {
     format!("host out of contact{last}{more}")
 }
 
+/// Explains why a job does not run, or else why it has restarted.
+fn detail_or_last_failure(job: &Value) -> String {
+    let (present, last) = (detail(job), &job["last_failure"]);
+    if !present.is_empty() || last.is_null() {
+        return present;
+    }
+    let times = match number(&last["count"]) {
+        0 | 1 => String::new(),
+        count => format!(", {count} times in {}", age(&last["since"])),
+    };
+    let (reason, text) = (word(&last["reason"]), word(&last["text"]));
+    format!("last failure: {reason}: {text} ({} ago{times})", age(&last["time"]))
+}
+
 /// The error in the last report of a job.
 fn own_detail(job: &Value, current: &Value) -> String {
     match trouble(job) {
@@ -358,6 +372,15 @@ mod tests {
         for text in [waits, "exit code 1; tried again at once", "exit code 1"] {
             assert_eq!(detail(&job("RUNNING", text)), "last failure: CRASHED: exit code 1");
         }
+    }
+
+    #[test]
+    fn list_shows_the_last_failure_of_a_job_that_has_recovered() {
+        let time = "9999-01-01T00:00:00Z";
+        let last =
+            json!({"reason": "OOM", "text": "killed", "count": 4, "time": time, "since": time});
+        let text = detail_or_last_failure(&json!({"last_failure": last}));
+        assert_eq!(text, "last failure: OOM: killed (0s ago, 4 times in 0s)");
     }
 
     #[test]
