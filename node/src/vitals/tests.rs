@@ -73,7 +73,7 @@ fn certificates_are_problems_before_they_expire() {
 }
 
 async fn register(node: &TestNode, id: u64, peer_addr: &str) {
-    let command = Command::RegisterNode {
+    let command = Command::ApplyNode {
         id: NodeId(id),
         peer_addr: peer_addr.to_owned(),
         client_addr: format!("127.0.0.1:{id}"),
@@ -130,7 +130,7 @@ async fn leader_without_a_majority_has_no_leader() {
     for id in [1, 2, 3] {
         let (peer_addr, client_addr) = (format!("10.0.0.{id}:1"), format!("10.0.0.{id}:2"));
         let (id, feature_level_max) = (NodeId(id), model::FEATURE_LEVEL_MAX);
-        let command = Command::RegisterNode { id, peer_addr, client_addr, feature_level_max };
+        let command = Command::ApplyNode { id, peer_addr, client_addr, feature_level_max };
         node.decide_as(Caller::Node(id), command).await;
     }
     node.context.linearize(node.context.longest()).await.unwrap();
