@@ -22,6 +22,7 @@ mod summary;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod usage;
+mod versions;
 
 pub use health::word;
 pub(crate) use problems::scope::ProblemScope;

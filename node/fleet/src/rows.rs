@@ -143,6 +143,7 @@ impl<'a> ListItem<'a> {
             deployment: self.deployment().map(Name::to_string),
             cluster: self.cluster(view).map(Name::to_string),
             host: self.host().map(Name::to_string),
+            running: view.running_versions(self),
             ..Default::default()
         };
         self.describe(view, &mut row);
@@ -169,8 +170,7 @@ impl<'a> ListItem<'a> {
 
     /// Sets the fields that differ by kind.
     fn describe(self, view: FleetView<'a>, row: &mut v1::FleetRow) {
-        let package =
-            |spec: &model::DeploymentSpec| Some(format!("{}@{}", spec.package, spec.version));
+        let package = |spec: &model::DeploymentSpec| Some(super::versions::package_name(spec));
         let word = health::word(row.health());
         (row.state, row.detail) = match self {
             Self::Host(host) => {

@@ -3,6 +3,7 @@
 mod plans;
 mod rollback;
 mod usage;
+mod versions;
 
 use super::testing::{Fleet, shop};
 use api::{json::Schema, v1};
