@@ -64,6 +64,17 @@ impl Sequence {
     }
 }
 
+/// A line without a terminal's control sequences, such as colours.
+pub fn without_sequences(line: &str) -> String {
+    let mut sequence = Sequence::Outside;
+    let is_shown = |byte: &u8| {
+        let was_outside = sequence == Sequence::Outside;
+        sequence = sequence.after(*byte);
+        was_outside && *byte != ESCAPE
+    };
+    String::from_utf8_lossy(&line.bytes().filter(is_shown).collect::<Vec<u8>>()).into_owned()
+}
+
 /// Judges the lines of one stream, piece by piece. The default takes every line.
 #[derive(Clone, Debug, Default)]
 pub struct LineFilter {

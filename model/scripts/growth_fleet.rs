@@ -206,8 +206,15 @@ fn announcement(world: &ScriptRunner, cause: &str) -> ParseResult<Command> {
         shared: Vec::new(),
         compared: 0,
         examples: Vec::new(),
+        incident: None.into(),
     };
-    let news = Box::new(Announcement { content, count: 1, newest: at, pause_ms: 0 });
+    let news = Box::new(Announcement {
+        content,
+        count: 1,
+        newest: at,
+        pause_ms: 0,
+        members: Default::default(),
+    });
     let changes = vec![(cause.to_owned(), AlertChange::Announce(news))];
     let step = DeliveryStep::Record { seen, at, changes };
     Ok(AlertCommand::Step { tenant, notifier, uid, step }.into())

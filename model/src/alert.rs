@@ -9,13 +9,15 @@ mod silence;
 pub use command::{AlertChange, AlertCommand, Announcement, DeliveryStep};
 pub use silence::{Silence, is_below_key};
 
-use crate::{AlertHealth, Name, Revision, State, Timestamp};
+use crate::{Added, AlertHealth, Name, Revision, State, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// Most alerts of one notifier, resolved ones included.
 pub const ALERTS_MAX: usize = 2_000;
 /// Most alerts that one command changes.
 pub const ALERT_CHANGES_MAX: usize = 100;
+/// Most cases that the row of an incident lists, and that a silence names.
+pub const INCIDENT_CASES_MAX: usize = 1_000;
 
 /// The key of an alert's row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -24,7 +26,7 @@ pub struct AlertKey {
     pub tenant: Name,
     /// Notifier.
     pub notifier: Name,
-    /// The cause, such as `lost`.
+    /// The name of the row: see [`AlertContent::row_name`].
     pub cause: String,
 }
 
@@ -43,6 +45,37 @@ pub struct AlertExample {
     pub cluster: Option<String>,
     /// Its host.
     pub host: Option<String>,
+}
+
+/// The harm of a case, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AlertSeverity {
+    /// Something does not work.
+    Critical,
+    /// Something needs attention, but still works.
+    Warning,
+}
+
+impl AlertSeverity {
+    /// Its word, as in the label `severity`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+        }
+    }
+}
+
+/// The cases of one cause that began together. Receivers know it by its id and severity, so it never changes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct AlertIncident {
+    /// Some hexadecimal digits.
+    pub id: String,
+    /// That of its worst case.
+    pub severity: AlertSeverity,
+    /// The names of its oldest cases.
+    pub names: Vec<String>,
 }
 
 /// A problem as it was announced.
@@ -70,6 +103,23 @@ pub struct AlertContent {
     pub compared: u32,
     /// Its first cases.
     pub examples: Vec<AlertExample>,
+    /// `None` if it fired below feature level 16, where a cause has one row for all its cases.
+    pub incident: Added<1615, Option<AlertIncident>>,
+}
+
+impl AlertContent {
+    /// The id of its incident; empty without one.
+    pub fn incident_id(&self) -> &str {
+        self.incident.0.as_ref().map_or("", |incident| &incident.id)
+    }
+
+    /// The name of its row among those of a notifier.
+    pub fn row_name(&self, cause: &str) -> String {
+        match self.incident_id() {
+            "" => cause.to_owned(),
+            id => format!("{cause}#{id}"),
+        }
+    }
 }
 
 /// One announcement or resolution.
@@ -87,7 +137,14 @@ pub struct AlertNotice {
     pub resolved_at: Option<Timestamp>,
 }
 
-/// One cause at one notifier.
+impl AlertNotice {
+    /// The name of its row among those of a notifier.
+    pub fn row_name(&self) -> String {
+        self.content.row_name(&self.cause)
+    }
+}
+
+/// One incident at one notifier.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Alert {
     /// Its last announcement, or its resolution.
@@ -98,12 +155,15 @@ pub struct Alert {
     pub count: u32,
     /// Begin of the newest of them.
     pub newest: Timestamp,
-    /// Pause until the next update, in ms.
+    /// Pause until the next update, in ms. Only earlier releases read it.
     pub pause_ms: u64,
     /// The sequence of the last notice that the receiver has accepted.
     pub delivered: Revision,
     /// The notices that no message has taken yet, oldest first. Announcements and resolutions alternate.
     pub waiting: Vec<AlertNotice>,
+    /// Hashes of the names of its cases that have not ended, in order. Empty if they are too many, and below feature
+    /// level 16.
+    pub members: Added<1616, Vec<u64>>,
 }
 
 impl Alert {
@@ -139,7 +199,7 @@ pub struct DeliveryFailure {
     /// When the text was written.
     pub noted_at: Timestamp,
     /// Whether a check of the setup found it; `None` below feature level 16.
-    pub by_check: crate::Added<1696, Option<bool>>,
+    pub by_check: Added<1696, Option<bool>>,
 }
 
 impl DeliveryFailure {
@@ -194,7 +254,7 @@ impl State {
     /// Removes the rows that a notifier has written.
     fn remove_alerts(&mut self, tenant: &Name, notifier: &Name) {
         let causes: Vec<String> =
-            self.alerts_of(tenant, notifier).map(|row| row.last.cause.clone()).collect();
+            self.alerts_of(tenant, notifier).map(|row| row.last.row_name()).collect();
         for cause in causes {
             self.alerts.remove(&AlertKey {
                 tenant: tenant.clone(),

@@ -26,6 +26,7 @@ pub(super) fn silence_to_proto(silence: &Silence) -> v1::SilenceSpec {
         until: silence.until.map(time_text).unwrap_or_default(),
         window: text(&silence.window),
         reason: silence.reason.clone(),
+        cases: silence.cases.iter().cloned().collect(),
     }
 }
 
@@ -42,6 +43,7 @@ pub(super) fn silence_from_proto(spec: v1::SilenceSpec) -> FieldResult<Silence> 
         until: (!spec.until.is_empty()).then(|| time_of(&spec.until)).transpose()?,
         window: field::optional_name("window", spec.window.as_deref())?,
         reason: spec.reason,
+        cases: model::Added(spec.cases.into_iter().collect()),
     })
 }
 
@@ -137,6 +139,7 @@ pub fn content_of(problem: v1::Problem, health: AlertHealth) -> AlertContent {
         shared: problem.shared.into_iter().map(|shared| (shared.label, shared.healthy)).collect(),
         compared: problem.compared,
         examples: problem.examples.into_iter().map(example).collect(),
+        incident: None.into(),
     }
 }
 

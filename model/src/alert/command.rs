@@ -37,7 +37,7 @@ pub enum DeliveryStep {
         seen: Revision,
         /// The time of the evaluation.
         at: Timestamp,
-        /// The changes, by the keys of their alerts.
+        /// An announcement comes with its cause, and any other change with the name of its row.
         changes: Vec<(String, AlertChange)>,
     },
     /// Put the waiting notices into a message, unless one is being sent.
@@ -83,6 +83,8 @@ pub enum AlertChange {
     Forget,
     /// It has ended, and its resolution has this text.
     ResolveWith(String),
+    /// It goes on with these cases. Its receiver is not told.
+    SetMembers(#[serde(serialize_with = "crate::common::added::added_value::<16, _, _>")] Vec<u64>),
 }
 
 /// The fields of an [`Alert`](super::Alert) that an announcement sets.
@@ -96,6 +98,8 @@ pub struct Announcement {
     pub newest: Timestamp,
     /// Pause until the next update, in ms.
     pub pause_ms: u64,
+    /// Hashes of its cases.
+    pub members: crate::Added<1617, Vec<u64>>,
 }
 
 impl From<AlertCommand> for crate::Command {

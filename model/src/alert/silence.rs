@@ -1,10 +1,11 @@
 //! Silences: cases that notifiers do not announce for a time.
 
 use crate::{
-    Labels, Name, Object, ObjectKind, ObjectSpec, Rejection, State, Timestamp, decide::check,
-    rejection::Code,
+    Added, INCIDENT_CASES_MAX, Labels, Name, Object, ObjectKind, ObjectSpec, Rejection, State,
+    Timestamp, decide::check, rejection::Code,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// A silence is deleted this long after its end or its last change, in ms.
 const KEPT_MS: u64 = 7 * 24 * 3_600_000;
@@ -37,6 +38,8 @@ pub struct Silence {
     pub window: Option<Name>,
     /// For people.
     pub reason: String,
+    /// The names of some cases of `alert`; empty for all.
+    pub cases: Added<1618, BTreeSet<String>>,
 }
 
 /// Whether `key` is `first_parts`, or begins with them and a slash.
@@ -55,6 +58,15 @@ impl Silence {
         let is_limited = names.iter().any(|name| name.is_some())
             || !self.selector.is_empty()
             || !self.alert.is_empty();
+        if !self.cases.is_empty() && self.alert.is_empty() {
+            return invalid("alert", "a silence of cases needs the key of their alert");
+        }
+        if self.cases.len() > INCIDENT_CASES_MAX {
+            return Err(check::too_many("spec.cases", self.cases.len(), INCIDENT_CASES_MAX));
+        }
+        if !self.cases.iter().all(|name| is_line(name) && !name.is_empty()) {
+            return invalid("cases", "the name of a case is one line, up to 500 bytes");
+        }
         if is_limited == self.all {
             return invalid(
                 "all",

@@ -98,7 +98,10 @@ impl Decision<'_> {
         let (events, sequence) = (self.events.len(), self.context.revision);
         let mut rows = self.state.alerts_of(owner.0, owner.1).count();
         for (cause, change) in changes {
-            let key = key_of(owner, cause);
+            let key = match change {
+                AlertChange::Announce(news) => key_of(owner, &news.content.row_name(cause)),
+                _ => key_of(owner, cause),
+            };
             let before = self.state.alerts.get(&key).cloned();
             let was_there = usize::from(before.is_some());
             let after = match (change, before) {
@@ -112,7 +115,11 @@ impl Decision<'_> {
                         row.last.content.text.clone_from(text);
                     }
                     row.last = AlertNotice { sequence, resolved_at: Some(at), ..row.last };
+                    row.members.0 = Vec::new();
                     Some(with_last_queued(row))
+                }
+                (AlertChange::SetMembers(members), Some(row)) if row.is_firing() => {
+                    Some(Alert { members: members.clone().into(), ..row })
                 }
                 (AlertChange::Forget, Some(row)) if !row.is_firing() && row.is_delivered() => None,
                 _ => continue,
@@ -137,7 +144,7 @@ impl Decision<'_> {
         let mut notices = Vec::new();
         for mut row in rows.into_iter().take(most) {
             notices.push(row.waiting.remove(0));
-            let key = key_of(owner, &row.last.cause);
+            let key = key_of(owner, &row.last.row_name());
             self.emit(Event::AlertStored { key, alert: Some(Box::new(row)) });
         }
         let (sequence, at) = (self.context.revision, self.context.time);
@@ -149,7 +156,7 @@ impl Decision<'_> {
             (delivery.succeeded_at, delivery.failure) = (Some(self.context.time), None);
         }
         for notice in delivery.batch.take().into_iter().flat_map(|batch| batch.notices) {
-            let key = key_of(owner, &notice.cause);
+            let key = key_of(owner, &notice.row_name());
             if let Some(row) = self.state.alerts.get(&key).cloned() {
                 let alert = Some(Box::new(Alert { delivered: notice.sequence, ..row }));
                 self.emit(Event::AlertStored { key, alert });
@@ -205,7 +212,17 @@ fn announced(
         resolved_at: None,
     };
     let Announcement { count, newest, pause_ms, .. } = *news;
-    with_last_queued(Alert { last, announced_at: at, count, newest, pause_ms, delivered, waiting })
+    let (announced_at, members) = (at, news.members.clone());
+    with_last_queued(Alert {
+        last,
+        announced_at,
+        count,
+        newest,
+        pause_ms,
+        delivered,
+        waiting,
+        members,
+    })
 }
 
 /// Queues the last notice of an alert. An update replaces the announcement that still waits, but a resolution follows
