@@ -1,13 +1,15 @@
 //! Announces the problems of tenants by their notifiers. The owner of a tenant does this work.
 //!
-//! Reading order: `pace` (when one alert fires and resolves), `silences`, `evaluate` (all alerts of a tenant),
-//! `deliver` (from the log to a receiver), `message` and `send` (what is sent, and how), `list` (alerts for people).
+//! Reading order: `incidents` (when the cases of one cause fire and resolve), `silences`, `evaluate` (all alerts of a tenant),
+//! `deliver` (from the log to a receiver), `message`, `last_lines` and `send` (what is sent, and how), `list`
+//! (alerts for people).
 
 mod deliver;
 mod evaluate;
+mod incidents;
+mod last_lines;
 pub(crate) mod list;
 pub(crate) mod message;
-mod pace;
 pub(crate) mod send;
 mod silences;
 #[cfg(test)]

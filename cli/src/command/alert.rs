@@ -35,7 +35,8 @@ pub enum NotifierVerb {
 #[command(after_help = "Examples:\n  \
     muster silence --site ferry --for 3d --reason \"dry dock\"\n  \
     muster silence --deployment reports --window night\n  \
-    muster silence --alert jobs/shop --until 2027-01-15T18:00:00Z\n\
+    muster silence --alert jobs/shop --until 2027-01-15T18:00:00Z\n  \
+    muster silence --alert lost --present --for 8h\n\
     \n\
     A job, host or cluster is silenced if it matches all flags. `muster get silences` lists silences, and\n\
     `muster delete silence NAME` ends one.")]
@@ -66,6 +67,15 @@ pub struct SilenceArguments {
     /// Silence the alert with this key, or those whose keys begin with these parts
     #[arg(long, group = "subject", value_name = "KEY")]
     alert: Option<String>,
+    /// Silence only this job, host or cluster of the alert; may be repeated
+    #[arg(long = "case", requires = "alert", value_name = "NAME")]
+    cases: Vec<String>,
+    /// Silence only the cases that the alert has now
+    #[arg(long, requires = "alert", conflicts_with = "cases")]
+    present: bool,
+    /// Silence the cases of this incident
+    #[arg(long, group = "subject", value_name = "ID", conflicts_with_all = ["cases", "present", "all"])]
+    incident: Option<String>,
     /// Silence all alerts of the tenant
     #[arg(long, group = "subject")]
     all: bool,
@@ -112,6 +122,7 @@ pub(super) async fn silence(session: &Session, flags: SilenceArguments) -> Resul
         until: flags.until.unwrap_or_default(),
         window: flags.window,
         reason: flags.reason,
+        cases: flags.cases,
     };
     let request = v1::SilenceRequest {
         tenant: session.client.tenant().await?,
@@ -120,6 +131,8 @@ pub(super) async fn silence(session: &Session, flags: SilenceArguments) -> Resul
         duration: flags.duration.unwrap_or_default(),
         validate_only: session.dry_run,
         request_id: request_id()?,
+        present: flags.present,
+        incident: flags.incident.unwrap_or_default(),
     };
     let outcome = session.client.change(rpc::alerts::Silence, request).await?;
     session.print_changed(&outcome, "applied")
@@ -140,6 +153,16 @@ const WIDE_COLUMNS: &[Column] = &[
     column("NOTE", |alert| word(&alert["note"])),
 ];
 
+const INCIDENT_COLUMNS: &[Column] = &[
+    column("INCIDENT", |incident| word(&incident["id"])),
+    column("STATE", |incident| word(&incident["state"])),
+    column("SEVERITY", |incident| word(&incident["severity"])),
+    column("CASES", |incident| word(&incident["cases"])),
+    column("NOTIFIED", |incident| words(&incident["notifiers"])),
+    column("AGE", |incident| age(&incident["since"])),
+    column("NAMES", |incident| words(&incident["names"])),
+];
+
 /// The notifiers that have announced an alert.
 fn notified(alert: &Value) -> String {
     let deliveries = alert["deliveries"].as_array().into_iter().flatten();
@@ -151,12 +174,17 @@ fn notified(alert: &Value) -> String {
     words(&names.collect::<Value>())
 }
 
-/// Lists the alerts, or those whose keys begin with the parts in `key`.
+/// Lists the alerts, or those whose keys begin with the parts in `key`, with their incidents.
 pub(super) async fn list(session: &Session, key: Option<&str>) -> Result<(), Failure> {
     let (client, printer) = (&session.client, session.printer);
-    let request = v1::ListAlertsRequest { tenant: client.tenant().await?, ..Default::default() };
+    let request = v1::ListAlertsRequest {
+        tenant: client.tenant().await?,
+        key: key.unwrap_or_default().to_owned(),
+        ..Default::default()
+    };
     let mut found = client.call(rpc::alerts::List, request).await?;
     let (listed, total) = (found.alerts.len(), found.total as usize);
+    // A node of an earlier release ignores the key.
     if let Some(key) = key {
         let below = format!("{key}/");
         found.alerts.retain(|alert| alert.key == key || alert.key.starts_with(&below));
@@ -174,6 +202,12 @@ pub(super) async fn list(session: &Session, key: Option<&str>) -> Result<(), Fai
         printer.table(&[COLUMNS, WIDE_COLUMNS].concat(), rows)?;
     } else {
         printer.table(COLUMNS, rows)?;
+    }
+    let incidents = rows.iter().filter_map(|alert| alert["incidents"].as_array()).flatten();
+    let incidents: Vec<Value> = incidents.cloned().collect();
+    if key.is_some() && !incidents.is_empty() && printer.headers {
+        printer.text("\n")?;
+        printer.table(INCIDENT_COLUMNS, &incidents)?;
     }
     if total > listed {
         printer.say(&format!("only the first {listed} of {total} alerts were read"));

@@ -1,17 +1,19 @@
 //! Takes the notices of one notifier from the log to its receiver, at least once.
 //!
 //! A message is committed, sent, and then marked as accepted. An owner that dies in between leaves it in the log, and
-//! the next one sends it again with the same id and content.
+//! the next one sends it again with the same id and content. A stored message that is too much for one request is sent
+//! in parts, each with an id of its own.
 
 use super::{
     is_owner,
-    message::{self, Message},
+    last_lines::SentLines,
+    message::{Alert, Message},
     propose,
-    send::{SendError, Sender},
+    send::{SendError, Sender, capacity},
 };
 use model::{
-    AlertCommand, AlertHealth, AlertNotice, Delivery, DeliveryStep, Name, Notifier, NotifierType,
-    ObjectKind, ObjectSpec, Revision, State, Timestamp, Uid, retry::Backoff,
+    AlertBatch, AlertCommand, Delivery, DeliveryStep, Name, Notifier, NotifierType, ObjectKind,
+    ObjectSpec, Revision, State, Timestamp, Uid, retry::Backoff,
 };
 use node_core::NodeContext;
 use std::{sync::Arc, time::Duration};
@@ -44,7 +46,10 @@ pub(super) struct Attempts {
     retry: Option<(Instant, Setup)>,
     /// The message that the receiver has accepted. Only its commit is repeated.
     accepted: Option<Revision>,
-    /// Why that message did not reach all recipients.
+    /// The message of which the receiver has accepted some parts, with the number of their alerts.
+    progress: (Option<Revision>, usize),
+    lines: SentLines,
+    /// Why the accepted message did not reach all recipients.
     shortfall: Option<String>,
     repeated_at: Option<Instant>,
     /// The setup that was checked last, and the text of the failure that the log had then.
@@ -65,6 +70,8 @@ struct Attempt {
     message: Message,
     /// `None` for a repetition of the firing alerts.
     batch: Option<Revision>,
+    /// The number of alerts up to the end of this part; `None` for the last part.
+    continues_at: Option<usize>,
 }
 
 impl Courier {
@@ -96,7 +103,14 @@ impl Courier {
         self.context.linearize(self.context.longest()).await?;
         match self.next(attempts) {
             Some(Next::Commit(step)) => self.commit(step).await?,
-            Some(Next::Send(attempt)) => self.send(&attempt, attempts).await?,
+            Some(Next::Send(mut attempt)) => {
+                let number = *attempt.notifier.log_lines;
+                if number > 0 {
+                    Box::pin(attempts.lines.add_to(&self.context, &mut attempt.message, number))
+                        .await;
+                }
+                self.send(&attempt, attempts).await?;
+            }
             None => return Ok(false),
         }
         Ok(true)
@@ -178,35 +192,57 @@ impl Courier {
             return None;
         }
         let repeat = Duration::from_millis(config.send_every_ms.min(REPEAT_MS));
-        let message = match &delivery.batch {
-            Some(batch) => self.message((batch.sequence, batch.at), batch.notices.iter())?,
+        let sent = if attempts.progress.0 == batch { attempts.progress.1 } else { 0 };
+        let (message, continues_at) = match &delivery.batch {
+            Some(batch) => self.part(notifier, batch, sent)?,
             None if notifier.kind != NotifierType::Alertmanager => return None,
             None if attempts.repeated_at.is_some_and(|at| at.elapsed() < repeat) => return None,
-            None => self.repetition(&state, now)?,
+            None => (self.repetition(&state, now)?, None),
         };
-        Some(Next::Send(Box::new(Attempt { notifier: notifier.clone(), setup, message, batch })))
+        Some(Next::Send(Box::new(Attempt {
+            notifier: notifier.clone(),
+            setup,
+            message,
+            batch,
+            continues_at,
+        })))
     }
 
     /// The firing alerts that the receiver knows, silenced ones included: Alertmanager would resolve the others.
     fn repetition(&self, state: &State, now: Timestamp) -> Option<Message> {
         let alerts = state.alerts_of(&self.tenant, &self.notifier);
         let firing = alerts.filter(|row| row.is_firing() && row.is_delivered());
-        self.message((Revision(0), now), firing.map(|row| &row.last))
+        let alerts = firing.map(|row| Alert::of(&self.tenant, &row.last)).collect();
+        self.message((Revision(0), now), None, alerts)
     }
 
-    /// `None` without notices.
-    fn message<'a>(
+    /// The part of a stored message that follows its first `sent` alerts, and the place of the next part.
+    fn part(
+        &self,
+        notifier: &Notifier,
+        batch: &AlertBatch,
+        sent: usize,
+    ) -> Option<(Message, Option<usize>)> {
+        let mut all: Vec<_> =
+            batch.notices.iter().map(|notice| Alert::of(&self.tenant, notice)).collect();
+        all.sort_by_key(|alert| (!alert.is_firing(), alert.severity, alert.health));
+        let rest = all.get(sent..)?;
+        let alerts = rest[..capacity(notifier, rest)].to_vec();
+        let continues_at = (alerts.len() < rest.len()).then_some(sent + alerts.len());
+        let part = (alerts.len() < all.len()).then_some(sent);
+        Some((self.message((batch.sequence, batch.at), part, alerts)?, continues_at))
+    }
+
+    /// `None` without alerts.
+    fn message(
         &self,
         (sequence, at): (Revision, Timestamp),
-        notices: impl Iterator<Item = &'a AlertNotice>,
+        part: Option<usize>,
+        alerts: Vec<Alert>,
     ) -> Option<Message> {
-        let mut alerts: Vec<_> = notices.map(alert_of).collect();
-        alerts.sort_by_key(|alert| (!alert.is_firing(), alert.health));
         // The time tells two restores of one backup apart.
-        let id = Message::id_of([format!(
-            "{}/{}/{sequence}/{}",
-            self.context.cluster_id, self.uid, at.0
-        )]);
+        let whole = format!("{}/{}/{sequence}/{}", self.context.cluster_id, self.uid, at.0);
+        let id = Message::id_of([whole].into_iter().chain(part.map(|first| first.to_string())));
         let (tenant, notifier) = (self.tenant.clone(), self.notifier.clone());
         (!alerts.is_empty()).then_some(Message { id, tenant, notifier, alerts })
     }
@@ -237,7 +273,12 @@ impl Courier {
             }
             return Ok(());
         }
-        (attempts.failures, attempts.retry, attempts.accepted) = (0, None, batch);
+        (attempts.failures, attempts.retry) = (0, None);
+        if let Some(sent) = attempt.continues_at {
+            attempts.progress = (batch, sent);
+            return Ok(());
+        }
+        attempts.accepted = batch;
         if batch.is_none() || attempts.repeated_at.is_none() {
             attempts.repeated_at = Some(Instant::now());
         }
@@ -265,37 +306,4 @@ fn failure_of(delivery: &Delivery) -> Option<(String, Timestamp)> {
 fn retry_pause(failures: u32, longest_ms: u64, error: &SendError) -> Duration {
     let backoff = Backoff::from_millis(RETRY_MS, longest_ms).pause(failures);
     backoff.max(error.retry_after.unwrap_or_default())
-}
-
-/// The command for the last lines of jobs that have exited, or of a failed update; otherwise an empty text.
-pub(super) fn logs_command(notice: &AlertNotice) -> String {
-    let content = &notice.content;
-    let has_exited = matches!(content.reason.as_str(), "CRASHED" | "OOM" | "EXITED_UNREADY");
-    let is_failed_update = notice.cause.starts_with("update/")
-        && content.reason.is_empty()
-        && content.health == AlertHealth::Failing;
-    if (has_exited || is_failed_update) && !content.deployment.is_empty() {
-        format!("muster logs {} --previous", content.deployment)
-    } else {
-        String::new()
-    }
-}
-
-fn alert_of(notice: &AlertNotice) -> message::Alert {
-    let content = &notice.content;
-    message::Alert {
-        key: notice.cause.clone(),
-        health: content.health,
-        title: content.title.clone(),
-        text: content.text.clone(),
-        cases: content.cases,
-        clusters: content.clusters,
-        shared_labels: content.shared.iter().map(|(label, _)| label.clone()).collect(),
-        examples: content.examples.iter().map(|example| example.name.clone()).collect(),
-        logs_command: logs_command(notice),
-        // It stays the same for all notices of an alert, by which receivers match them.
-        began_at: notice.fired_at,
-        ended_at: notice.resolved_at,
-        link: String::new(),
-    }
 }

@@ -1,21 +1,27 @@
 //! One evaluation of a tenant: from a fork of the state to the commands that record its alerts. Pure.
 
 use super::{
-    pace::{Moment, Sighting, Step, Watch},
+    incidents::{Moment, News, Sighting, Watch},
+    message::Message,
     silences::{Silenced, Silences},
 };
 use api::{convert::alert::content_of, v1};
 use model::{
-    ALERT_CHANGES_MAX, ALERTS_MAX, Alert, AlertChange, AlertCommand, AlertHealth, Announcement,
-    DeliveryStep, Name, Notifier, ObjectKind, ObjectSpec, Timestamp, Uid,
+    ALERT_CHANGES_MAX, ALERTS_MAX, Alert, AlertChange, AlertCommand, AlertIncident, Announcement,
+    DeliveryStep, INCIDENT_CASES_MAX, LEVEL_FALLBACK, Name, Notifier, ObjectKind, ObjectSpec,
+    Timestamp, Uid,
 };
 use node_core::config::AlertsConfig;
-use node_fleet::{Case, Causes, FleetView, Place, notifier_key};
+use node_fleet::{Case, Causes, FleetView, HiddenCase, notifier_key};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An evaluation stands for at most two intervals and this time, in ms. Nobody has watched a longer gap.
 const SLACK_MS: u64 = 5_000;
-const UNCOVERED: &str = "The problem goes on in cases that this notifier does not cover.";
+/// A resolved incident is listed for this time, in ms.
+const RESOLVED_KEPT_MS: u64 = 24 * 3_600_000;
+/// Most text of the names of cases in an announcement.
+const NAMES_BYTES_MAX: usize = 1_000;
+const ID_DIGITS: usize = 10;
 
 /// The cases of a tenant with their silences, which are the same for all its notifiers.
 pub(super) struct Survey<'a> {
@@ -29,7 +35,7 @@ impl<'a> Survey<'a> {
     pub(super) fn new(view: FleetView<'a>, causes: &'a Causes) -> Self {
         let silences = Silences::new(view);
         let cases = causes.present.iter().map(|(key, cases)| {
-            let judged = cases.iter().map(|case| (case, silences.of(key, &case.place)));
+            let judged = cases.iter().map(|case| (case, silences.of(key, &case.name, &case.place)));
             (key.as_str(), judged.collect())
         });
         let cases = cases.collect();
@@ -37,8 +43,8 @@ impl<'a> Survey<'a> {
     }
 
     /// The silence of a hidden case.
-    pub(super) fn silence_of(&self, key: &str, place: &Place) -> Option<Silenced<'a>> {
-        self.silences.of(key, place)
+    pub(super) fn silence_of(&self, key: &str, case: &HiddenCase) -> Option<Silenced<'a>> {
+        self.silences.of(key, &case.name, &case.place)
     }
 
     /// The cases of a cause that a notifier selects. Its own failure is for the other notifiers.
@@ -48,12 +54,10 @@ impl<'a> Survey<'a> {
             return seen;
         }
         for &(case, silenced) in self.cases.get(key).into_iter().flatten() {
-            let is_taken = notifier.health.contains(&case.health);
-            if (is_taken || case.health == AlertHealth::Failing)
+            if notifier.health.contains(&case.health)
                 && self.view.is_selected(&case.place, &notifier.selector)
             {
                 match silenced {
-                    _ if !is_taken => seen.worse.push(case),
                     Some(silenced) => seen.silenced.push((case, silenced.since)),
                     None => seen.visible.push(case),
                 }
@@ -97,13 +101,14 @@ impl Evaluator {
         if state.notifiers(tenant).next().is_none() {
             return commands;
         }
-        let causes = view.causes();
+        let (causes, has_incidents) =
+            (view.causes(), state.globals.feature_level >= LEVEL_FALLBACK);
         let survey = Survey::new(view, &causes);
         for row in state.objects_of(tenant, ObjectKind::Notifier) {
             let ObjectSpec::Notifier(notifier) = &row.spec else { continue };
             let (name, uid) = (&row.meta.name, row.meta.uid);
             let mut watches = before.remove(&uid).unwrap_or_default();
-            let moment = Moment { now, elapsed_ms, for_ms: notifier.for_ms, config };
+            let moment = Moment { now, elapsed_ms, for_ms: notifier.for_ms, has_incidents, config };
             let changes = changes(&survey, (name, notifier), &mut watches, moment);
             self.watches.insert(uid, watches);
             if !changes.is_empty() {
@@ -117,69 +122,109 @@ impl Evaluator {
     }
 }
 
+/// The rows of a notifier by their causes, the oldest first.
+pub(super) fn rows_by_cause<'a>(
+    view: FleetView<'a>,
+    notifier: &'a Name,
+) -> BTreeMap<&'a str, Vec<&'a Alert>> {
+    let mut all = BTreeMap::<&str, Vec<&Alert>>::new();
+    for row in view.state.alerts_of(view.tenant, notifier) {
+        all.entry(row.last.cause.as_str()).or_default().push(row);
+    }
+    all.values_mut().for_each(|rows| rows.sort_by_key(|row| row.last.fired_at));
+    all
+}
+
 /// The changes of one notifier's alerts. Those that do not fit into one command are found again next time.
-fn changes(
-    survey: &Survey<'_>,
-    notifier: (&Name, &Notifier),
+fn changes<'a>(
+    survey: &Survey<'a>,
+    notifier: (&'a Name, &Notifier),
     watches: &mut BTreeMap<String, Watch>,
     moment: Moment<'_>,
 ) -> Vec<(String, AlertChange)> {
-    let view = survey.view;
-    let rows = view.state.alerts_of(view.tenant, notifier.0);
-    let rows: BTreeMap<&str, &Alert> = rows.map(|row| (row.last.cause.as_str(), row)).collect();
+    let rows = rows_by_cause(survey.view, notifier.0);
     let keys = survey.cases.keys().chain(rows.keys()).map(|key| (*key).to_owned());
     let keys: BTreeSet<String> = keys.chain(watches.keys().cloned()).collect();
-    let mut room = ALERTS_MAX.saturating_sub(rows.len());
-    let (mut changes, mut news) = (Vec::new(), Vec::new());
+    let mut room = ALERTS_MAX.saturating_sub(rows.values().map(Vec::len).sum());
+    let (mut changes, mut due) = (Vec::new(), Vec::new());
     for key in keys {
-        let (row, seen) = (rows.get(key.as_str()).copied(), survey.sighting(&key, notifier));
-        let is_spare = rows.len() >= ALERTS_MAX
-            && row.is_some_and(|row| !row.is_firing() && row.is_delivered());
-        let watch = watches.entry(key.clone()).or_default();
-        match watch.observe(row, &seen, moment) {
-            Some(Step::Announce { .. }) if row.is_none() && room == 0 => {}
-            Some(Step::Announce { pause_ms }) => {
-                room -= usize::from(row.is_none());
-                news.push((key, seen.visible, pause_ms));
-            }
-            Some(Step::Resolve) => {
-                changes.push((key, resolution(row, &seen, watch)));
-            }
-            Some(Step::Forget) => changes.push((key, AlertChange::Forget)),
-            None if is_spare => changes.push((key, AlertChange::Forget)),
-            None => {}
-        }
+        let own = rows.get(key.as_str()).map(Vec::as_slice).unwrap_or_default();
+        let seen = survey.sighting(&key, notifier);
+        let (changed, news) = watches.entry(key.clone()).or_default().observe(own, &seen, moment);
+        changes.extend(changed);
+        due.extend(news.map(|news| (key, news)));
     }
     watches.retain(|_, watch| !watch.is_empty());
+    let kept_ms = if room < ALERT_CHANGES_MAX { 0 } else { RESOLVED_KEPT_MS };
+    let old = rows.values().flatten().filter(|row| {
+        row.is_delivered()
+            && row.last.resolved_at.is_some_and(|at| moment.now.since_ms(at) >= kept_ms)
+    });
+    changes.extend(old.map(|row| (row.last.row_name(), AlertChange::Forget)));
     changes.truncate(ALERT_CHANGES_MAX / 2);
-    news.sort_by_cached_key(|(_, cases, _)| cases.iter().map(|case| case.health).min());
-    news.truncate(ALERT_CHANGES_MAX - changes.len());
-    let wanted: Vec<_> = news.iter().map(|(key, cases, _)| (key.as_str(), &cases[..])).collect();
-    let mut problems = view.describe(&wanted);
-    for (key, cases, pause_ms) in news {
-        let Some(mut found) = problems.remove(&key) else { continue };
-        // It comes first, because the formats cut off the end of a long text.
-        if let Some(missed) = watches.get(&key).and_then(Watch::missed_text) {
-            found.text = format!("{missed} {}", found.text);
-        }
-        changes.extend(announce(found, &cases, pause_ms).map(|change| (key, change)));
+    due.sort_by_cached_key(|(_, news)| news.fresh.iter().map(|case| case.severity).min());
+    due.retain(|(_, news)| {
+        let fits = news.joins.is_some() || room > 0;
+        room = room.saturating_sub(usize::from(news.joins.is_none()));
+        fits
+    });
+    due.truncate(ALERT_CHANGES_MAX - changes.len());
+    let cases: Vec<Vec<&Case>> =
+        due.iter().map(|(_, news)| [&news.fresh[..], &news.known[..]].concat()).collect();
+    let wanted: Vec<_> =
+        due.iter().zip(&cases).map(|((key, _), cases)| (key.as_str(), &cases[..])).collect();
+    let mut problems = survey.view.describe(&wanted);
+    for ((key, news), cases) in due.iter().zip(&cases) {
+        let found = problems
+            .remove(key)
+            .and_then(|found| announcement(key, (found, &cases[..]), news, moment));
+        changes.extend(found.map(|found| (key.clone(), AlertChange::Announce(Box::new(found)))));
     }
     changes
 }
 
-fn resolution(row: Option<&Alert>, seen: &Sighting<'_>, watch: &Watch) -> AlertChange {
-    // A new owner cannot tell whether the cases that the row does not name are among the uncovered ones.
-    let has_unnamed = row.is_some_and(|row| row.count as usize > row.last.content.examples.len());
-    let uncovered = (has_unnamed && !seen.uncovered.is_empty()).then(|| UNCOVERED.to_owned());
-    let parts: Vec<String> = uncovered.into_iter().chain(watch.missed_text()).collect();
-    if parts.is_empty() { AlertChange::Resolve } else { AlertChange::ResolveWith(parts.join(" ")) }
-}
-
-fn announce(problem: v1::Problem, cases: &[&Case], pause_ms: u64) -> Option<AlertChange> {
-    Some(AlertChange::Announce(Box::new(Announcement {
-        content: content_of(problem, cases.iter().map(|case| case.health).min()?),
+pub(super) fn announcement(
+    key: &str,
+    (problem, cases): (v1::Problem, &[&Case]),
+    news: &News<'_>,
+    moment: Moment<'_>,
+) -> Option<Announcement> {
+    let mut content = content_of(problem, cases.iter().map(|case| case.health).min()?);
+    let mut bytes = 0;
+    let named = news.fresh.iter().filter(|case| !case.is_whole()).take_while(|case| {
+        bytes += case.name.len() + ", ".len();
+        bytes <= NAMES_BYTES_MAX
+    });
+    let names: Vec<String> = named.map(|case| case.name.clone()).collect();
+    content.since = news.began_at;
+    if let Some(row) = news.joins {
+        (content.since, content.incident) = (began_at(row), row.last.content.incident.clone());
+        if !names.is_empty() {
+            // The examples are the first of all cases, and the formats cut off the end of a long text.
+            content.text = format!("New: {}. {}", names.join(", "), content.text);
+        }
+    } else if moment.has_incidents {
+        let severity = cases.iter().map(|case| case.severity).min()?;
+        // Equal cases give an equal id, also at another notifier and after a restore.
+        let facts = format!("{key} {} {} {:?}", news.began_at.0, severity.as_str(), news.members);
+        let id = Message::id_of([facts])[..ID_DIGITS].to_owned();
+        content.incident = Some(AlertIncident { id, severity, names }).into();
+    }
+    let is_listed = moment.has_incidents && news.members.len() <= INCIDENT_CASES_MAX;
+    let members: Vec<u64> = news.members.iter().copied().filter(|_| is_listed).collect();
+    Some(Announcement {
+        content,
         count: u32::try_from(cases.len()).unwrap_or(u32::MAX),
         newest: cases.iter().map(|case| case.since).max()?,
-        pause_ms,
-    })))
+        pause_ms: moment.config.update_every_ms.min(moment.config.update_every_max_ms),
+        members: members.into(),
+    })
+}
+
+/// When an incident began. Earlier releases stored no time for the problems that agents report.
+pub(super) fn began_at(row: &Alert) -> Timestamp {
+    match row.last.content.since {
+        Timestamp(0) => row.last.fired_at,
+        since => since.min(row.last.fired_at),
+    }
 }

@@ -1,15 +1,19 @@
 //! The alerts of a tenant for people. They follow from the state alone, so every node gives the same answer.
 
+mod incidents;
+
+pub(crate) use incidents::present_cases;
+
 use super::{
-    evaluate::Survey,
-    pace::{Sighting, may_be_hidden_in},
+    evaluate::{Survey, began_at, rows_by_cause},
+    incidents::{Sighting, case_id, open_incidents},
 };
 use api::{
     convert::{alert::problem_of, time_to_proto},
     reason::bad_field,
     v1::{self, AlertState},
 };
-use model::{Alert, AlertHealth, AlertKey, Key, Name, Notifier, ObjectKind, Rejection};
+use model::{Alert, AlertHealth, Key, Name, Notifier, ObjectKind, Rejection, is_below_key};
 use node_core::rows::unknown;
 use node_fleet::FleetView;
 use std::{
@@ -19,8 +23,13 @@ use std::{
 
 const LISTED_MAX: usize = 500;
 const SILENCERS_MAX: usize = 10;
+/// Most incidents of each alert, unless the request has a key.
+const INCIDENTS_MAX: usize = 10;
 const HIDDEN: &str = "its cases are out of contact, or part of another alert";
 const CLEARING: &str = "it is resolved when it has stayed clear";
+
+/// A notifier with its rows by their causes.
+type Rows<'a> = ((&'a Name, &'a Notifier), BTreeMap<&'a str, Vec<&'a Alert>>);
 
 fn small(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
@@ -40,12 +49,14 @@ pub(crate) fn list(
     }
     let causes = view.causes();
     let survey = Survey::new(view, &causes);
-    let rows = notifiers.iter().flat_map(|&(name, _)| state.alerts_of(tenant, name));
-    let keys: BTreeSet<&str> =
-        rows.map(|row| row.last.cause.as_str()).chain(survey.cases.keys().copied()).collect();
+    let rows: Vec<Rows<'_>> =
+        notifiers.iter().map(|&own| (own, rows_by_cause(view, own.0))).collect();
+    let keys = rows.iter().flat_map(|(_, rows)| rows.keys()).chain(survey.cases.keys());
+    let keys: BTreeSet<&str> = keys.copied().collect();
     let mut all: Vec<_> = keys
         .into_iter()
-        .filter_map(|key| alert(view, &survey, key, &notifiers))
+        .filter(|key| asked.key.is_empty() || is_below_key(key, &asked.key))
+        .filter_map(|key| alert(&survey, key, &rows))
         .filter(|(_, alert)| asked.notifier.is_empty() || !alert.deliveries.is_empty())
         .filter(|(_, alert)| asked.states.is_empty() || asked.states.contains(&alert.state))
         .collect();
@@ -64,6 +75,12 @@ pub(crate) fn list(
     for alert in &mut alerts {
         let present = problems.remove(&alert.key);
         set_problem(alert, present);
+        if alert.key == asked.key
+            && let Ok((_, names)) = present_cases(view, (&asked.key, ""))
+        {
+            alert.case_names = names.into_iter().collect();
+        }
+        alert.incidents.truncate(if asked.key.is_empty() { INCIDENTS_MAX } else { LISTED_MAX });
     }
     Ok(v1::ListAlertsResponse {
         alerts,
@@ -90,32 +107,32 @@ fn set_problem(alert: &mut v1::Alert, present: Option<v1::Problem>) {
 }
 
 /// An alert with its health. Its problem is the one that was announced last.
-fn alert(
-    view: FleetView<'_>,
-    survey: &Survey<'_>,
+fn alert<'a>(
+    survey: &Survey<'a>,
     key: &str,
-    notifiers: &[(&Name, &Notifier)],
+    notifiers: &[Rows<'a>],
 ) -> Option<(AlertHealth, v1::Alert)> {
     let cases = survey.cases.get(key).map(Vec::as_slice).unwrap_or_default();
     let (mut deliveries, mut rows) = (Vec::<v1::AlertDelivery>::new(), Vec::<&Alert>::new());
-    let (mut is_hidden, mut silenced_hidden) = (false, BTreeMap::new());
-    for &(name, notifier) in notifiers {
-        let (tenant, cause) = (view.tenant.clone(), key.to_owned());
-        let row = view.state.alerts.get(&AlertKey { tenant, notifier: name.clone(), cause });
-        let seen = survey.sighting(key, (name, notifier));
-        let hidden: Vec<_> = seen
-            .hidden
-            .iter()
-            .filter(|case| row.is_some_and(|row| row.is_firing() && may_be_hidden_in(row, case)))
-            .map(|case| (case.name.clone(), survey.silence_of(key, &case.place)))
-            .collect();
+    let (mut is_hidden, mut silenced_hidden, mut incidents) = (false, BTreeMap::new(), Vec::new());
+    for (notifier, all) in notifiers {
+        let own = all.get(key).map(Vec::as_slice).unwrap_or_default();
+        let seen = survey.sighting(key, *notifier);
+        let firing = open_incidents(own, &seen);
+        let members: BTreeSet<u64> =
+            firing.iter().flat_map(|open| &open.members).copied().collect();
+        let hidden = seen.hidden.iter().filter(|case| members.contains(&case_id(&case.name)));
+        let hidden: Vec<_> =
+            hidden.map(|case| (case.name.clone(), survey.silence_of(key, case))).collect();
         is_hidden |= !hidden.is_empty();
         let is_silent = !seen.silenced.is_empty()
             || (!hidden.is_empty() && hidden.iter().all(|(_, silenced)| silenced.is_some()));
+        incidents.extend(incidents::of_notifier(notifier.0, (own, &firing[..]), &seen, &hidden));
         silenced_hidden.extend(hidden.into_iter().filter_map(|(case, by)| Some((case, by?))));
-        deliveries.extend(delivery(name, row, &seen, is_silent));
-        rows.extend(row);
+        deliveries.extend(delivery(notifier.0, own, &seen, is_silent));
+        rows.extend(own);
     }
+    let first = rows.iter().filter(|row| row.is_firing()).map(|row| began_at(row)).min();
     let newest = rows.into_iter().max_by_key(|row| (row.is_firing(), row.last.sequence));
     let mut silenced: Vec<_> = cases.iter().filter_map(|(_, silenced)| *silenced).collect();
     let state = match deliveries.iter().map(v1::AlertDelivery::state).min() {
@@ -133,11 +150,12 @@ fn alert(
     let silencers: BTreeSet<_> = silenced.iter().map(|silenced| silenced.by).collect();
     let silencers = silencers.into_iter().take(SILENCERS_MAX);
     let resolved_at = newest.filter(|_| cases.is_empty()).and_then(|row| row.last.resolved_at);
+    let incidents = incidents::merged(incidents);
     let alert = v1::Alert {
         key: key.to_owned(),
         state: state.into(),
         problem: newest.map(|row| v1::Problem {
-            since: time_to_proto(row.last.content.since.min(row.last.fired_at)),
+            since: time_to_proto(first.unwrap_or_else(|| began_at(row))),
             ..problem_of(&row.last.content)
         }),
         resolved_at: resolved_at.and_then(time_to_proto),
@@ -145,6 +163,9 @@ fn alert(
         silenced_by: silencers.map(|(kind, name)| format!("{}/{name}", kind.plural())).collect(),
         deliveries,
         note: note.to_owned(),
+        open_incidents: small(incidents.iter().filter(|own| own.resolved_at.is_none()).count()),
+        incidents,
+        case_names: Vec::new(),
     };
     let worst = cases.iter().map(|(case, _)| case.health).min();
     Some((worst.or(newest.map(|row| row.last.content.health))?, alert))
@@ -152,10 +173,11 @@ fn alert(
 
 fn delivery(
     notifier: &Name,
-    row: Option<&Alert>,
+    rows: &[&Alert],
     seen: &Sighting<'_>,
     is_silent: bool,
 ) -> Option<v1::AlertDelivery> {
+    let row = rows.iter().copied().max_by_key(|row| (row.is_firing(), row.last.sequence));
     let state = match row {
         _ if seen.visible.is_empty() && is_silent => AlertState::Silenced,
         Some(row) if row.is_firing() => AlertState::Firing,
@@ -165,13 +187,14 @@ fn delivery(
     };
     // A case that has returned does not show the delivery of its earlier alert.
     let row = row.filter(|row| row.is_firing() || state == AlertState::Resolved);
+    let firing = rows.iter().filter(|row| row.is_firing());
     Some(v1::AlertDelivery {
         notifier: notifier.to_string(),
         state: state.into(),
-        delivered: row.is_some_and(Alert::is_delivered),
+        delivered: row.is_some() && rows.iter().all(|row| row.is_delivered()),
         announced_at: row
             .and_then(|row| time_to_proto(row.last.resolved_at.unwrap_or(row.announced_at))),
-        cases: row.map_or(0, |row| row.count),
+        cases: row.map_or(0, |row| row.count).max(firing.map(|row| row.count).sum()),
     })
 }
 

@@ -8,6 +8,8 @@ mod smtp;
 #[cfg(test)]
 mod tests;
 
+pub(super) use format::capacity;
+
 use super::message::Message;
 use api::BoxFuture;
 use credentials::Credentials;

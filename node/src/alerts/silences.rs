@@ -31,23 +31,29 @@ impl<'a> Silences<'a> {
     }
 
     /// The silence of a case of the alert `key`. A case of a whole cluster is silent only if all its hosts are.
-    pub(super) fn of(&self, key: &str, place: &Place) -> Option<Silenced<'a>> {
+    pub(super) fn of(&self, key: &str, case: &str, place: &Place) -> Option<Silenced<'a>> {
         let hosts = self.view.hosts_at(place);
         if hosts.is_empty() {
-            return self.on_host(key, place, None);
+            return self.on_host((key, case), place, None);
         }
-        let each = hosts.into_iter().map(|host| self.on_host(key, place, Some(host)));
+        let each = hosts.into_iter().map(|host| self.on_host((key, case), place, Some(host)));
         each.collect::<Option<Vec<_>>>()?.into_iter().max()
     }
 
-    fn on_host(&self, key: &str, place: &Place, host: Option<&'a Host>) -> Option<Silenced<'a>> {
+    fn on_host(
+        &self,
+        (key, case): (&str, &str),
+        place: &Place,
+        host: Option<&'a Host>,
+    ) -> Option<Silenced<'a>> {
         let run = host.and_then(Host::present_run).filter(|run| {
             self.view.now.since_ms(run.since) < OPERATION_MS && !is_below_key(key, "operations")
         });
         let operation = run
             .map(|run| Silenced { since: run.since, by: (ObjectKind::Operation, &run.operation) });
         let silences = self.all.iter().filter_map(|&(row, silence)| {
-            if !self.matches(silence, key, (place, host)) {
+            let is_named = silence.cases.is_empty() || silence.cases.contains(case);
+            if !is_named || !self.matches(silence, key, (place, host)) {
                 return None;
             }
             let opened_at = match silence.window {

@@ -2,10 +2,11 @@
 
 mod changes;
 mod delivery;
-mod pacing;
+mod incidents;
+mod messages;
 mod silences;
 
-use super::{evaluate::Evaluator, list::list};
+use super::{evaluate::Evaluator, list::list, message::Alert};
 use api::v1::{self, AlertState};
 use model::{
     AlertChange, AlertCommand, AlertHealth, Caller, Command, Component, DeliveryStep, DriverKind,
@@ -15,7 +16,10 @@ use node_core::{
     config::AlertsConfig,
     testing::{digest, draft, name},
 };
-use node_fleet::testing::{Fleet, shop};
+use node_fleet::{
+    FleetView,
+    testing::{Fleet, shop},
+};
 
 const MINUTE: u64 = 60_000;
 const NOTHING: [&str; 0] = [];
@@ -62,13 +66,15 @@ fn connect(number: u8, problem: Option<&str>) -> Command {
 struct Owner {
     fleet: Fleet,
     evaluator: Evaluator,
+    /// The feature level that the evaluator sees.
+    level: u32,
 }
 
 impl Owner {
     fn new(notifier: Notifier) -> Self {
         let mut fleet = Fleet::running();
         fleet.user(apply("ops", ObjectSpec::Notifier(notifier)));
-        Self { fleet, evaluator: Evaluator::default() }
+        Self { fleet, evaluator: Evaluator::default(), level: model::LEVEL_FALLBACK }
     }
 
     /// Another node takes over, or all nodes restart.
@@ -90,15 +96,24 @@ impl Owner {
         let mut lines = Vec::new();
         for _ in 0..2 * minutes {
             self.fleet.now = self.fleet.now.plus_ms(MINUTE / 2);
-            for command in self.evaluator.evaluate(self.fleet.view(), &AlertsConfig::default()) {
+            let mut state = self.fleet.state.clone();
+            state.globals.feature_level = self.level;
+            let view = FleetView { state: &state, ..self.fleet.view() };
+            for command in self.evaluator.evaluate(view, &AlertsConfig::default()) {
                 if let AlertCommand::Step { step: DeliveryStep::Record { changes, .. }, .. } =
                     &command
                 {
-                    lines.extend(changes.iter().map(|(key, change)| match change {
-                        AlertChange::Announce(news) => format!("{key}: {}", news.content.title),
-                        AlertChange::Resolve => format!("{key} resolved"),
-                        AlertChange::ResolveWith(text) => format!("{key} resolved. {text}"),
-                        AlertChange::Forget => format!("{key} forgotten"),
+                    lines.extend(changes.iter().filter_map(|(row, change)| {
+                        let key = row.split('#').next()?;
+                        match change {
+                            AlertChange::Announce(news) => {
+                                Some(format!("{key}: {}", news.content.title))
+                            }
+                            AlertChange::Resolve | AlertChange::ResolveWith(_) => {
+                                Some(format!("{key} resolved"))
+                            }
+                            AlertChange::Forget | AlertChange::SetMembers(_) => None,
+                        }
                     }));
                 }
                 self.fleet.must(Caller::System, command.into());
@@ -107,9 +122,11 @@ impl Owner {
         lines
     }
 
-    /// The text of the last message about the first alert.
-    fn text(&self) -> String {
-        self.fleet.state.alerts.iter().next().unwrap().1.last.content.text.clone()
+    /// The last message about each incident, the oldest first.
+    fn alerts(&self) -> Vec<Alert> {
+        let mut rows: Vec<_> = self.fleet.state.alerts.iter().map(|(_, row)| &row.last).collect();
+        rows.sort_by_key(|notice| notice.fired_at);
+        rows.into_iter().map(|notice| Alert::of(&self.fleet.tenant, notice)).collect()
     }
 
     /// Gives `h01` a run of the operation `reboot`.
@@ -244,7 +261,7 @@ fn a_message_names_only_the_cases_that_are_selected_and_not_silenced() {
     owner.silence(60, Silence { host: Some(name("h02")), ..Default::default() });
     ["h01", "h02", "h03", "h07"].into_iter().for_each(|host| owner.fleet.lose(host, 0));
     assert_eq!(owner.run(59), ["lost: c01 and c03 are out of contact"]);
-    assert_eq!(owner.run(7), ["lost: 3 clusters are out of contact"]);
+    assert_eq!(owner.run(7), ["lost: c02 is out of contact"]);
 }
 
 #[test]
@@ -324,7 +341,7 @@ fn the_text_of_a_message_is_that_of_a_selected_case() {
     job.placements[0].current.as_mut().unwrap().error.as_mut().unwrap().text = "north".to_owned();
     owner.fleet.state.jobs.put(key, job);
     assert_eq!(owner.run(6), ["jobs/shop/web/CRASHED: shop 1 crashes on 6 clusters"]);
-    assert_eq!(owner.text(), "exit code 1");
+    assert_eq!(owner.alerts()[0].text, "exit code 1");
 }
 
 #[test]
@@ -339,26 +356,6 @@ fn an_update_is_not_blamed_for_the_crashes_before_it() {
     assert_eq!(owner.run(1), NOTHING);
     owner.fleet.must(Caller::System, Command::SyncJobs { keys });
     assert_eq!(owner.run(1), NOTHING);
-}
-
-#[test]
-fn a_case_that_ends_within_a_pause_is_named_by_the_next_message() {
-    let mut owner = Owner::new(Notifier { for_ms: 0, ..mail() });
-    let flap = |owner: &mut Owner, number| {
-        owner.connect(number, Some(DISK));
-        assert_eq!(owner.run(1), NOTHING);
-        owner.connect(number, None);
-    };
-    (1..=2).for_each(|number| owner.connect(number, Some(DISK)));
-    assert_eq!(owner.run(1).len(), 1);
-    flap(&mut owner, 3);
-    assert_eq!(owner.run(15).len(), 1);
-    assert_eq!(owner.text(), format!("Also affected between two messages: h03. {DISK}"));
-    flap(&mut owner, 4);
-    (1..=2).for_each(|number| owner.connect(number, None));
-    assert_eq!(owner.run(11).len(), 1);
-    assert_eq!(owner.listed(), [(format!("hosts/{DISK}"), AlertState::Resolved)]);
-    assert_eq!(owner.text(), "Also affected between two messages: h04.");
 }
 
 #[test]

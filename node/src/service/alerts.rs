@@ -1,7 +1,7 @@
 //! Lists alerts, and creates silences that begin now.
 
 use super::{ResourceApi, WriteOptions, fleet::Fleet, tenant_of};
-use crate::alerts::list::list;
+use crate::alerts::list::{list, present_cases};
 use api::{
     convert::alert::requested_silence,
     reason::bad_field,
@@ -12,6 +12,7 @@ use model::{
     Timestamp, is_below_key,
 };
 use node_core::rows::unknown;
+use node_fleet::FleetView;
 use tonic::{Request, Response, Status};
 
 /// Characters of a place in the name of its silence.
@@ -68,12 +69,60 @@ impl Service for Alerts {
         context.linearize(call.deadline).await?;
         let mut suffix = [0; 3];
         context.entropy.fill(&mut suffix).map_err(|error| Status::internal(error.to_string()))?;
+        let mut asked = call.request.clone();
+        if asked.present || !asked.incident.is_empty() {
+            let completed = self
+                .1
+                .look(&call.request.tenant, call.deadline, move |view, _| with_cases(view, asked));
+            asked = Box::pin(completed).await?;
+        }
         let (state, now) = context.fork();
-        let command = command(&state, &call.request, now, &hex::encode(suffix));
+        let command = command(&state, &asked, now, &hex::encode(suffix));
         drop(state);
         let v1::SilenceRequest { validate_only, request_id, .. } = &call.request;
         let options = WriteOptions { validate_only: *validate_only, request_id };
         self.0.changed(&call, command, options).await
+    }
+}
+
+/// Names the cases that a request means by `present` or `incident`.
+fn with_cases(
+    view: FleetView<'_>,
+    mut asked: v1::SilenceRequest,
+) -> Result<v1::SilenceRequest, Rejection> {
+    let spec = asked.spec.get_or_insert_default();
+    if !spec.cases.is_empty() {
+        let rule = "the cases are given twice";
+        return Err(bad_field(
+            "spec.cases",
+            rule,
+            "leave out either them, or present and incident",
+        ));
+    }
+    if spec.alert.is_empty() && asked.incident.is_empty() {
+        return Err(bad_field(
+            "spec.alert",
+            "present needs the key of an alert",
+            "give one, such as lost",
+        ));
+    }
+    let (key, cases) = present_cases(view, (&spec.alert, &asked.incident))?;
+    (spec.alert, spec.cases) = (key, cases.into_iter().collect());
+    Ok(asked)
+}
+
+/// Rejects a case that is neither a host nor a cluster, nor looks like a job or a problem.
+fn check_cases(state: &State, tenant: &Name, silence: &Silence) -> Result<(), Rejection> {
+    let exists =
+        |name: Name| state.host(tenant, &name).is_some() || state.cluster(tenant, &name).is_some();
+    let mut cases = silence.cases.iter();
+    match cases.find(|case| !case.contains('/') && !Name::new(case).is_ok_and(exists)) {
+        Some(case) => Err(bad_field(
+            "spec.cases",
+            format!("there is no host or cluster {case:?}"),
+            "write a name as `muster get alerts KEY` shows it",
+        )),
+        None => Ok(()),
     }
 }
 
@@ -88,6 +137,9 @@ fn command(
         return Err(Rejection { field: format!("spec.{field}"), ..unknown(&key) });
     }
     check_alert(state, &tenant, &silence.alert)?;
+    if !asked.present && asked.incident.is_empty() {
+        check_cases(state, &tenant, &silence)?;
+    }
     let is_new = asked.name.is_empty();
     let name = if is_new { format!("{}-{suffix}", subject(&silence)) } else { asked.name.clone() };
     let name =

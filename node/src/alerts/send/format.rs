@@ -6,16 +6,22 @@ mod programs;
 pub(super) use people::{mail, slack, teams};
 pub(super) use programs::{alertmanager, webhook};
 
-use crate::alerts::message::{Alert, Message};
-use model::Timestamp;
+use crate::alerts::{
+    last_lines,
+    message::{Alert, Message},
+};
+use model::{Notifier, NotifierType, Timestamp};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use reqwest::Url;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const TITLE_CHARS_MAX: usize = 200;
 const TEXT_CHARS_MAX: usize = 600;
 const ITEM_CHARS_MAX: usize = 150;
 const ITEMS_MAX: usize = 5;
+const NAMES_CHARS_MAX: usize = 1_500;
+/// The size of the alerts in one message to a chat, and the share of an alert's frame and link in it.
+const CHAT_BYTES: (usize, usize) = (10_000, 700);
 /// The characters that would end a link in Slack or in a mail.
 const ENDS_LINK: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'|');
 
@@ -36,6 +42,27 @@ impl Origin {
             "" => format!("{console}#/{}/alerts", message.tenant),
             page => format!("{console}{}", utf8_percent_encode(page, ENDS_LINK)),
         })
+    }
+}
+
+/// The number of the first alerts that make one message of a notifier. It does not depend on log lines, which only one
+/// node may have.
+pub(in crate::alerts) fn capacity(notifier: &Notifier, alerts: &[Alert]) -> usize {
+    match notifier.kind {
+        // Their receivers open and close an incident by a key of the whole request.
+        NotifierType::Webhook | NotifierType::Pagerduty => alerts.len().min(1),
+        NotifierType::Mail | NotifierType::Alertmanager => alerts.len(),
+        NotifierType::Slack | NotifierType::Teams => {
+            let mut bytes = 0;
+            let fitting = alerts.iter().take_while(|alert| {
+                let texts = [title(alert), text(alert), names(alert), list(&alert.shared_labels)];
+                let has_lines = *notifier.log_lines > 0 && !alert.logs_command.is_empty();
+                let lines = if has_lines { 2 * last_lines::BYTES_MAX } else { 0 };
+                bytes += CHAT_BYTES.1 + size(&json!(texts)) + lines;
+                bytes <= CHAT_BYTES.0
+            });
+            fitting.count().max(1).min(alerts.len())
+        }
     }
 }
 
@@ -70,6 +97,15 @@ fn text(alert: &Alert) -> String {
 fn list(items: &[String]) -> String {
     let items = items.iter().take(ITEMS_MAX).map(|item| line(item, ITEM_CHARS_MAX));
     items.collect::<Vec<_>>().join(", ")
+}
+
+fn names(alert: &Alert) -> String {
+    line(&alert.examples.join(", "), NAMES_CHARS_MAX)
+}
+
+fn log_lines(alert: &Alert) -> Vec<String> {
+    let lines = alert.log_lines.iter().map(|text| line(text, last_lines::BYTES_MAX));
+    lines.filter(|text| !text.is_empty()).collect()
 }
 
 fn time(moment: Timestamp) -> jiff::Timestamp {

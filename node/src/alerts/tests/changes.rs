@@ -1,7 +1,7 @@
 //! Announced alerts whose notifiers or sites change.
 
 use super::{NOTHING, Owner, apply, mail};
-use crate::alerts::{deliver::logs_command, list::list};
+use crate::alerts::list::list;
 use api::v1::{self, AlertState};
 use model::{AlertHealth, Notifier, ObjectSpec, Silence};
 use node_fleet::testing::shop;
@@ -60,7 +60,5 @@ fn a_failed_update_keeps_its_age_and_has_a_case() {
 
 #[test]
 fn a_crash_names_the_command_for_its_last_lines() {
-    let owner = crashing();
-    let (_, row) = owner.fleet.state.alerts.iter().next().unwrap();
-    assert_eq!(logs_command(&row.last), "muster logs shop --previous");
+    assert_eq!(crashing().alerts()[0].logs_command, "muster logs shop --previous");
 }

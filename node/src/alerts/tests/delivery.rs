@@ -1,18 +1,20 @@
 //! From the log to a receiver, with paused time and a sender that records its messages.
 
-use super::{MINUTE, apply, connect, mail};
+use super::{DISK, MINUTE, apply, connect, mail};
 use crate::{
     alerts::{
         deliver::{Attempts, Courier},
         evaluate,
         evaluate::Evaluator,
-        message::Message,
+        last_lines::SentLines,
+        message::{Alert, Message},
         send::{SendError, Sender},
         start,
     },
+    changes::secrets::set_command,
     tests::node::TestNode,
 };
-use api::BoxFuture;
+use api::{BoxFuture, v1};
 use consensus::{AnyLedger, Ledger, MemoryLedger};
 use model::{
     Caller, Clock, Command, Name, NodeId, Notifier, NotifierType, ObjectKind, ObjectSpec, Revision,
@@ -281,4 +283,76 @@ async fn a_wrong_setup_is_a_problem_without_an_alert_until_it_is_repaired() {
     minutes(1).await;
     assert!(!next.has_problem("notifiers/ops"));
     assert!(first.receiver.take().1.is_empty() && next.receiver.take().1.is_empty());
+}
+
+#[tokio::test]
+async fn a_webhook_gets_each_incident_alone_and_an_accepted_one_not_again_and_rows_end() {
+    let (kind, secret) = (NotifierType::Webhook, Some(name("hook")));
+    let plane = Plane::new(&[("ops", Notifier { kind, secret, to: Vec::new(), ..mail() })]).await;
+    plane.must(connect(2, Some(DISK))).await;
+    evaluate(&plane.context, &name("acme"), &mut Evaluator::default()).await.unwrap();
+    let (courier, mut attempts) = (plane.courier(), Attempts::default());
+    let refusal = Some(SendError::new("no answer", "check it"));
+    for error in [None, None, refusal, None, None] {
+        *plane.receiver.error.lock().unwrap() = error;
+        assert!(courier.step(&mut attempts).await.unwrap());
+        minutes(1).await;
+    }
+    let (_, messages) = plane.receiver.take();
+    let sent: Vec<_> =
+        messages.iter().map(|own| (own.alerts.len(), own.alerts[0].key == "lost")).collect();
+    assert_eq!(sent, [(1, true), (1, false), (1, false)]);
+    assert!(messages[0].id != messages[1].id && messages[1] == messages[2]);
+
+    plane.start();
+    plane.must(connect(1, None)).await;
+    plane.must(connect(2, None)).await;
+    minutes(13).await;
+    assert_eq!(firing(&plane.receiver.take().1), [false]);
+    tokio::time::advance(Duration::from_millis(24 * 60 * MINUTE)).await;
+    minutes(1).await;
+    assert!(plane.state().alerts.iter().all(|(_, row)| row.is_firing()));
+}
+
+#[tokio::test]
+async fn last_lines_are_masked_and_withheld_once_their_secret_has_changed() {
+    let (first, tenant, secret) = (Plane::new(&[("ops", mail())]).await, name("acme"), name("db"));
+    let mut state = first.state();
+    let (key, job) = state.jobs.iter().next().unwrap();
+    let (key, mut job) = (key.clone(), job.clone());
+    let (file, path) = Default::default();
+    let value =
+        model::Value::SecretRef { name: secret.clone(), key: "password".to_owned(), file, path };
+    Arc::make_mut(&mut job.workload).env.insert("PASSWORD".to_owned(), value);
+    let line = |text: &str| v1::LogLine { text: text.to_owned(), ..Default::default() };
+    let report = v1::LastLinesReport {
+        key: Some(api::convert::job::key_to_proto(&key)),
+        spec_revision: job.workload.spec_revision.0,
+        lines: ["starting", "login with sesame", "giving up"].map(line).into(),
+        ..Default::default()
+    };
+    let alert = Alert {
+        examples: vec![key.to_string()],
+        logs_command: "muster logs shop --previous".to_owned(),
+        ..Alert::new("jobs/shop/web/CRASHED", model::AlertHealth::Failing, Timestamp(0))
+    };
+    state.jobs.put(key, job);
+    let plane = first.with_state(state);
+    for (value, expected) in [("sesame", &["login with ***", "giving up"][..]), ("other", &[][..])]
+    {
+        let values = [("password", value)];
+        plane
+            .must(set_command(&plane.context, &plane.state(), (&tenant, &secret), &values).unwrap())
+            .await;
+        minutes(1).await;
+        if value == "sesame" {
+            let host = (tenant.clone(), name("h01"));
+            assert!(node_sessions::last_lines::keep(&plane.context, &host, report.clone()).await);
+            minutes(1).await;
+        }
+        let (id, alerts) = (String::new(), vec![alert.clone()]);
+        let mut message = Message { id, tenant: tenant.clone(), notifier: name("ops"), alerts };
+        SentLines::default().add_to(&plane.context, &mut message, 2).await;
+        assert_eq!(message.alerts[0].log_lines, expected);
+    }
 }

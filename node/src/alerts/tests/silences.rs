@@ -62,5 +62,5 @@ fn a_window_silences_its_hosts_during_the_times_of_their_zone() {
     owner.silence(900, Silence { all: true, window: Some(name("night")), ..Default::default() });
     assert_eq!(owner.run(6), ["lost: c02 is out of contact"]);
     assert_eq!(owner.run(28), NOTHING);
-    assert_eq!(owner.run(2), ["lost: c01 and c02 are out of contact"]);
+    assert_eq!(owner.run(2), ["lost: c01 is out of contact"]);
 }

@@ -1,12 +1,12 @@
 //! The formats that people read: Slack, Teams and mail.
 
-use super::{Origin, fit, line, list, text, time, title};
+use super::{Origin, fit, line, list, log_lines, names, text, time, title};
 use crate::alerts::message::{Alert, Message, TEST_KEY};
 use model::Timestamp;
 use serde_json::{Value, json};
 
-/// Alerts and their bytes. Slack takes 50 blocks, of which an alert has two.
-const SLACK_LIMITS: (usize, usize) = (20, 11_000);
+/// Alerts and their bytes. Slack takes 50 blocks, of which an alert has two, or three with log lines.
+const SLACK_LIMITS: (usize, usize) = (16, 11_000);
 const SLACK_SECTION_CHARS_MAX: usize = 3_000;
 /// Teams drops a message above 28 KB, including the parts that it adds, after it has accepted it.
 const TEAMS_LIMITS: (usize, usize) = (20, 18_000);
@@ -49,14 +49,19 @@ fn details(alert: &Alert) -> Vec<String> {
         (cases, 0 | 1) => cases.to_string(),
         (cases, clusters) => format!("{cases} in {clusters} clusters"),
     };
+    let incident = match alert.incident.as_str() {
+        "" => String::new(),
+        id => format!("{id}, {}", alert.severity.as_str()),
+    };
     let facts = [
         ("Details", text(alert)),
         ("Last lines", alert.logs_command.clone()),
         ("Affected", affected),
         ("Shared labels", list(&alert.shared_labels)),
-        ("Examples", list(&alert.examples)),
+        ("Examples", names(alert)),
         ("Began", shown(alert.began_at)),
         ("Ended", alert.ended_at.map(shown).unwrap_or_default()),
+        ("Incident", incident),
     ];
     let facts = facts.into_iter().filter(|(_, value)| !value.is_empty());
     facts.map(|(name, value)| format!("{name}: {value}")).collect()
@@ -86,6 +91,10 @@ pub(in crate::alerts::send) fn slack(message: &Message, origin: &Origin) -> Valu
     let (shown, left_out) = fit(&message.alerts, SLACK_LIMITS, |alert| {
         let lines = format!("{}\n{}", heading(alert), details(alert).join("\n"));
         let mut blocks = vec![json!({ "type": "section", "text": plain(&lines) })];
+        let log = log_lines(alert).join("\n");
+        if !log.is_empty() {
+            blocks.push(json!({ "type": "section", "text": plain(&log) }));
+        }
         if let Some(link) = origin.link(message, &alert.link) {
             let link = format!("<{}|{OPEN}>", slack_escaped(&link));
             let link = json!({ "type": "mrkdwn", "text": link, "verbatim": true });
@@ -114,6 +123,8 @@ pub(in crate::alerts::send) fn teams(message: &Message, origin: &Origin) -> Valu
         let mut items =
             vec![paragraph(&heading(alert), json!({ "weight": "Bolder", "color": color }))];
         items.extend(details(alert).iter().map(|line| paragraph(line, json!({}))));
+        let code = json!({ "fontType": "Monospace" });
+        items.extend(log_lines(alert).iter().map(|line| paragraph(line, code.clone())));
         if let Some(link) = origin.link(message, &alert.link) {
             let action = json!({ "type": "Action.OpenUrl", "title": OPEN, "url": link });
             items.push(json!({ "type": "ActionSet", "actions": [action] }));
@@ -139,7 +150,8 @@ pub(in crate::alerts::send) fn mail(message: &Message, origin: &Origin) -> (Stri
     let mut lines = Vec::new();
     for alert in shown {
         lines.push(heading(alert));
-        let below = details(alert).into_iter().chain(origin.link(message, &alert.link));
+        let log = log_lines(alert).into_iter().map(|line| format!("| {line}"));
+        let below = details(alert).into_iter().chain(log).chain(origin.link(message, &alert.link));
         lines.extend(below.map(|line| format!("  {line}")));
         lines.push(String::new());
     }

@@ -1,10 +1,9 @@
 //! The formats that programs read: Alertmanager's API, and the JSON of its webhooks.
 
-use super::{Origin, fit, list, text, time, title};
+use super::{Origin, fit, list, log_lines, names, text, time, title};
 use crate::alerts::message::{Alert, Message, TEST_KEY};
 use model::Timestamp;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeSet;
 
 /// Alerts and their bytes in one request. nginx accepts 1 MiB by default.
 const LIMITS: (usize, usize) = (1_000, 900_000);
@@ -19,18 +18,16 @@ fn rfc3339(moment: Timestamp) -> String {
     format!("{:.3}", time(moment))
 }
 
-/// Alertmanager knows an alert by all its labels, so they depend only on its key and its sender. Its health may
-/// change, and is an annotation.
+/// Alertmanager knows an alert by all its labels, so they depend only on its incident and its sender.
 fn labels(message: &Message, origin: &Origin, alert: &Alert) -> Value {
     let mut parts = alert.key.split('/');
     let kind = parts.next().unwrap_or_default();
     let mut letters = kind.chars().filter(char::is_ascii_alphanumeric);
     let first = letters.next().map(|letter| letter.to_ascii_uppercase());
     let name: String = first.into_iter().chain(letters).collect();
-    let is_warning = matches!(kind, "hosts" | "waiting" | "approval" | "notifiers" | TEST_KEY);
     let mut labels = json!({
         "alertname": format!("Muster{name}"),
-        "severity": if is_warning { "warning" } else { "critical" },
+        "severity": alert.severity.as_str(),
         "key": alert.key,
         "tenant": message.tenant.as_str(),
         "notifier": message.notifier.as_str(),
@@ -38,6 +35,9 @@ fn labels(message: &Message, origin: &Origin, alert: &Alert) -> Value {
     });
     if let Some(deployment) = parts.next().filter(|_| kind == "jobs") {
         labels["deployment"] = deployment.into();
+    }
+    if !alert.incident.is_empty() {
+        labels["incident"] = alert.incident.as_str().into();
     }
     labels
 }
@@ -51,7 +51,8 @@ fn fields(message: &Message, origin: &Origin, alert: &Alert) -> Value {
         ("cases", alert.cases.to_string()),
         ("clusters", alert.clusters.to_string()),
         ("shared_labels", list(&alert.shared_labels)),
-        ("examples", list(&alert.examples)),
+        ("examples", names(alert)),
+        ("log_lines", log_lines(alert).join("\n")),
     ];
     let annotations: Map<String, Value> = annotations
         .into_iter()
@@ -100,24 +101,19 @@ fn common(alerts: &[Value], field: &str) -> Map<String, Value> {
     shared
 }
 
+/// The message has one alert, so that the status of its group is that of the alert.
 pub(in crate::alerts::send) fn webhook(message: &Message, origin: &Origin) -> Value {
-    let sender =
-        [origin.control_plane.as_str(), message.tenant.as_str(), message.notifier.as_str()];
+    let identity = |alert: &Alert| message.identity(&origin.control_plane, alert);
     let (alerts, left_out) = fit(&message.alerts, LIMITS, |alert| {
         let mut value = fields(message, origin, alert);
-        let hash = Message::id_of(sender.into_iter().chain([alert.key.as_str()]));
         value["status"] = status(alert.is_firing()).into();
         value["endsAt"] = alert.ended_at.map_or_else(|| NO_END.to_owned(), rfc3339).into();
-        value["fingerprint"] = hash.chars().take(16).collect::<String>().into();
+        value["fingerprint"] = identity(alert).chars().take(16).collect::<String>().into();
         value
     });
-    // A message has only the alerts that changed. With one key for all messages, a receiver that tracks groups would
-    // take the resolution of one alert for that of all.
-    let keys: BTreeSet<&str> = message.alerts.iter().map(|alert| alert.key.as_str()).collect();
-    let group = Message::id_of(sender.into_iter().chain(keys));
     json!({
         "version": "4",
-        "groupKey": group,
+        "groupKey": message.alerts.first().map(identity),
         "truncatedAlerts": left_out.len(),
         "status": status(message.alerts.iter().any(Alert::is_firing)),
         "receiver": message.notifier.as_str(),

@@ -1,0 +1,161 @@
+//! Adds the last log lines of a failure to its alert.
+//!
+//! They are read when a message is sent, so that neither the Raft log nor a backup has them.
+
+use super::message::{Alert, Message};
+use crate::last_lines::of_all_nodes;
+use api::{log_search::without_sequences, v1};
+use futures::future::join_all;
+use identity::Mask;
+use model::{Name, ObjectKind, State, named_secrets};
+use node_core::NodeContext;
+use node_sessions::last_lines::FailureKey;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Most alerts whose lines are looked up for one message.
+const LOOKUPS_MAX: usize = 50;
+/// Most text of the lines of one alert.
+pub(super) const BYTES_MAX: usize = 1_500;
+/// An agent may notice a failure this long before its report is in the log, in seconds.
+const REPORT_DELAY_S: i64 = 60;
+
+/// The lines that a notifier has sent, by key and incident. Each repetition replaces the annotations in Alertmanager.
+#[derive(Default)]
+pub(super) struct SentLines(BTreeMap<(String, String), Vec<String>>);
+
+impl SentLines {
+    /// Gives the firing alerts of failed jobs up to `number` lines. One whose lines cannot be had is sent without them.
+    pub(super) async fn add_to(
+        &mut self,
+        context: &NodeContext,
+        message: &mut Message,
+        number: u32,
+    ) {
+        let (state, _) = context.fork();
+        let rows =
+            state.alerts_of(&message.tenant, &message.notifier).filter(|row| row.is_firing());
+        let firing: BTreeSet<_> =
+            rows.map(|row| (row.last.cause.as_str(), row.last.content.incident_id())).collect();
+        self.0.retain(|(key, incident), _| firing.contains(&(key.as_str(), incident.as_str())));
+        let at = |alert: &Alert| (alert.key.clone(), alert.incident.clone());
+        let mut lookups = Vec::new();
+        for alert in &message.alerts {
+            let is_wanted = alert.is_firing() && !alert.logs_command.is_empty();
+            if is_wanted && !self.0.contains_key(&at(alert)) && lookups.len() < LOOKUPS_MAX {
+                let (state, tenant, own) = (&state, &message.tenant, at(alert));
+                lookups.push(Box::pin(async move {
+                    Some((own, lines_of(context, state, tenant, alert).await?))
+                }));
+            }
+        }
+        self.0.extend(join_all(lookups).await.into_iter().flatten());
+        for alert in message.alerts.iter_mut().filter(|alert| alert.is_firing()) {
+            let lines = self.0.get(&at(alert)).map(Vec::as_slice).unwrap_or_default();
+            alert.log_lines = lines[lines.len().saturating_sub(number as usize)..].to_vec();
+        }
+    }
+}
+
+/// The lines of the first job that an alert names, or of any job of a failed update.
+async fn lines_of(
+    context: &NodeContext,
+    state: &State,
+    tenant: &Name,
+    alert: &Alert,
+) -> Option<Vec<String>> {
+    let job = alert.examples.iter().find(|name| name.contains('/'));
+    let asked = v1::ListLastLinesRequest {
+        tenant: tenant.to_string(),
+        jobs: job.map(String::as_str).or(alert.key.split('/').nth(1))?.to_owned(),
+        newest_spec: alert.key.starts_with("update/"),
+        limit: 1,
+        ..Default::default()
+    };
+    let list = Box::pin(of_all_nodes(context, state, tenant, &asked, context.longest())).await;
+    let failure = list.failures.first()?;
+    let began_s = i64::try_from(alert.began_at.0 / 1_000).ok()?;
+    if job.is_some() && failure.time?.seconds + REPORT_DELAY_S < began_s {
+        return None;
+    }
+    Some(shown(failure, &mask_of(context, state, tenant, failure)?))
+}
+
+/// The mask for the secrets that a failed job could read. `None` if the state may no longer have one of their values.
+fn mask_of(
+    context: &NodeContext,
+    state: &State,
+    tenant: &Name,
+    failure: &v1::LastLines,
+) -> Option<Mask> {
+    let key = FailureKey::of(failure).job_in(tenant)?;
+    let (row, job) = (state.deployment(tenant, &key.deployment)?, state.jobs.get(&key)?);
+    row.specs().find(|(revision, ..)| revision.0 == failure.spec_revision)?;
+    let failed_ms =
+        failure.time.map(|time| time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000);
+    let failed_ms = u64::try_from(failed_ms?).ok()?;
+    let mut named = state.secrets_of(tenant, row);
+    // The logins of databases are only in the job.
+    let own = named_secrets(job.workload.env.values());
+    named.extend(own.map(|(name, key)| (name.clone(), key.to_owned())));
+    let mut values = Vec::new();
+    for (name, part) in &named {
+        let at = (tenant.clone(), ObjectKind::Secret, name.clone());
+        if state.objects.get(&at).is_some_and(|secret| secret.meta.updated_at.0 > failed_ms) {
+            return None;
+        }
+        let previous = state.previous_values(tenant, name).iter();
+        let previous = previous.filter(|old| old.key == *part).map(|old| &old.value);
+        let current = state.secret(tenant, name).and_then(|secret| secret.values.get(part));
+        for sealed in previous.chain(current) {
+            values.push(context.open((tenant, name, part), sealed)?);
+        }
+        if let Some((connection, field)) = state.database_secret(tenant, &key.cluster, part) {
+            values.push(context.database_value(tenant, &key.cluster, &connection, field)?);
+        }
+    }
+    Some(Mask::of(&values))
+}
+
+/// The newest lines that fit, masked and without colours. They are shortened last, so that no cut divides a secret.
+fn shown(failure: &v1::LastLines, mask: &Mask) -> Vec<String> {
+    let (mut lines, mut room) = (Vec::new(), BYTES_MAX);
+    // The agent may have cut off the beginning of a line within a secret.
+    for line in failure.lines.iter().rev().filter(|line| !line.text.starts_with('…')) {
+        let mut mask = mask.clone();
+        let masked = [mask.push(without_sequences(&line.text).as_bytes()), mask.finish()].concat();
+        let mut text = String::from_utf8_lossy(&masked).into_owned();
+        if text.len() >= room {
+            if lines.is_empty() {
+                text.truncate(text.floor_char_boundary(room));
+                lines.push(text);
+            }
+            break;
+        }
+        room -= text.len() + 1;
+        lines.push(text);
+    }
+    lines.reverse();
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use identity::Secret;
+
+    fn shown_of(texts: &[&str]) -> Vec<String> {
+        let line = |text: &&str| v1::LogLine { text: (*text).to_owned(), ..Default::default() };
+        let failure =
+            v1::LastLines { lines: texts.iter().map(line).collect(), ..Default::default() };
+        shown(&failure, &Mask::of(&[Secret::new(b"open-sesame".to_vec())]))
+    }
+
+    #[test]
+    fn no_colour_or_cut_reveals_a_secret() {
+        let texts = ["…sesame was wrong", "\u{1b}[31mopen-\u{1b}[0msesame!", "login open-ses"];
+        assert_eq!(shown_of(&texts), ["***!", "login ***"]);
+        let long = format!("{}open-sesame and more", "x".repeat(BYTES_MAX - 4));
+        let lines = shown_of(&["older", &long]);
+        assert!(lines.len() == 1 && lines[0].ends_with("x*** "), "{lines:?}");
+    }
+}
