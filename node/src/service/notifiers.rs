@@ -73,18 +73,9 @@ impl Notifiers {
     fn message(&self, tenant: &Name, notifier: &Name) -> Message {
         let (now, node) = (self.context.clock.now(), self.context.node_id.0);
         let alert = Alert {
-            key: TEST_KEY.to_owned(),
-            health: AlertHealth::Degraded,
             title: format!("Test of the notifier {notifier}"),
             text: "An operator asked for this message. Nothing is wrong.".to_owned(),
-            cases: 0,
-            clusters: 0,
-            shared_labels: Vec::new(),
-            examples: Vec::new(),
-            logs_command: String::new(),
-            began_at: now,
-            ended_at: None,
-            link: String::new(),
+            ..Alert::new(TEST_KEY, AlertHealth::Degraded, now)
         };
         Message {
             id: Message::id_of([format!("{TEST_KEY}/{tenant}/{notifier}/{node}/{}", now.0)]),

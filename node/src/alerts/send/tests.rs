@@ -25,18 +25,15 @@ const HIDDEN: &str = "hush";
 
 fn alert(key: &str) -> Alert {
     Alert {
-        key: key.to_owned(),
-        health: AlertHealth::Failing,
+        severity: model::AlertSeverity::Critical,
         title: "shop 2.1 crashes on 300 clusters".to_owned(),
         text: "exit code 1".to_owned(),
         cases: 600,
         clusters: 300,
         shared_labels: vec!["till=v2".to_owned()],
         examples: vec!["shop/north/web/0".to_owned()],
-        logs_command: String::new(),
-        began_at: Timestamp(1_700_000_000_000),
-        ended_at: None,
         link: "#/acme/deployments/shop".to_owned(),
+        ..Alert::new(key, AlertHealth::Failing, Timestamp(1_700_000_000_000))
     }
 }
 

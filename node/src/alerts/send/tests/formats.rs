@@ -1,11 +1,11 @@
 //! The bodies of messages, without a network.
 
-use super::{alert, message};
+use super::{alert, message, notifier};
 use crate::alerts::{
-    message::Alert,
-    send::format::{Origin, alertmanager, can_be_opened, mail, slack, teams, webhook},
+    message::{Alert, Message},
+    send::format::{Origin, alertmanager, can_be_opened, capacity, mail, slack, teams, webhook},
 };
-use model::{AlertHealth, Timestamp};
+use model::{AlertHealth, Notifier, NotifierType, Timestamp};
 
 fn origin() -> Origin {
     let console = Some("https://muster.example.com/ui/".to_owned());
@@ -40,7 +40,45 @@ fn labels_stay_while_health_counts_and_texts_change() {
     assert_eq!(hook["alerts"][0]["fingerprint"], hook["alerts"][1]["fingerprint"]);
     assert_eq!(hook["commonLabels"]["deployment"], "shop");
     assert!(hook["commonAnnotations"]["summary"].is_null());
-    assert_ne!(hook["groupKey"], webhook(&message(vec![alert("lost")]), &origin())["groupKey"]);
+}
+
+#[test]
+fn an_incident_has_an_identity_of_its_own_and_an_earlier_alert_keeps_its_one() {
+    let hook = |incident: &str, ended_at| {
+        let own = Alert { incident: incident.to_owned(), ended_at, ..alert("lost") };
+        webhook(&message(vec![own]), &origin())
+    };
+    let (earlier, first, resolved) =
+        (hook("", None), hook("a1", None), hook("a1", Some(Timestamp(1))));
+    assert_eq!(earlier["groupKey"], Message::id_of(["c1", "acme", "on-call", "lost"]));
+    assert!(
+        earlier["commonLabels"]["incident"].is_null() && first["commonLabels"]["incident"] == "a1"
+    );
+    assert!(resolved["groupKey"] == first["groupKey"] && resolved["status"] == "resolved");
+    let second = hook("b2", None);
+    assert_ne!(first["groupKey"], second["groupKey"]);
+    assert_ne!(first["alerts"][0]["fingerprint"], second["alerts"][0]["fingerprint"]);
+}
+
+#[test]
+fn a_chat_gets_no_more_alerts_at_once_than_it_shows_with_all_names_and_lines() {
+    let large = Alert {
+        examples: (0..40).map(|site| format!("shop/site-{site}/web/0")).collect(),
+        logs_command: "muster logs shop --previous".to_owned(),
+        log_lines: vec![format!("<!channel> {}", "x".repeat(60)); 20],
+        ..alert("lost")
+    };
+    let (all, chat) =
+        (vec![large; 10], Notifier { log_lines: 20_u32.into(), ..notifier(NotifierType::Slack) });
+    let part = message(all[..capacity(&chat, &all)].to_vec());
+    let (chat, card) = (slack(&part, &origin()).to_string(), teams(&part, &origin()).to_string());
+    assert!(!chat.contains("<!"), "{chat}");
+    for body in [chat, card, mail(&part, &origin()).1, webhook(&part, &origin()).to_string()] {
+        assert!(
+            body.contains("site-39") && body.contains("xxx") && !body.contains("Left out"),
+            "{body}"
+        );
+    }
 }
 
 #[test]
