@@ -46,6 +46,8 @@ pub(crate) struct ProblemGroup<'a> {
     is_dated: bool,
     clusters: BTreeSet<&'a Name>,
     cases: Vec<ListItem<'a>>,
+    /// When each of its cases began.
+    begins: Vec<Timestamp>,
 }
 
 impl<'a> ProblemGroup<'a> {
@@ -63,6 +65,7 @@ impl<'a> ProblemGroup<'a> {
             is_dated: true,
             clusters,
             cases,
+            begins: Vec::new(),
         }
     }
 
@@ -84,6 +87,7 @@ impl<'a> ProblemGroup<'a> {
         }
         self.clusters.extend(item.cluster(view));
         self.cases.push(item);
+        self.begins.push(since);
         self.since = self.since.min(since);
     }
 

@@ -6,11 +6,18 @@ use api::{
     convert::notifier::health_from_proto,
     v1::{self, Health},
 };
-use model::{AlertHealth, Host, Labels, Name, Timestamp};
+use model::{AlertHealth, AlertSeverity, Component, Host, JobKey, Labels, Name, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 const LOST_CLUSTERS: &str = "lost";
 pub(super) const LOST_HOSTS: &str = "hosts/lost";
+
+/// The problems that agents report, and that keep the jobs of their host from working.
+const STOPPING: [&str; 3] =
+    [Component::DISK_FULL, Component::DISK_READ_ONLY, Component::KUBERNETES_DOWN];
+
+/// Whether an application is down, by its deployment, cluster and name.
+type Outages<'a> = BTreeMap<[&'a Name; 3], bool>;
 
 /// The names of some cases, by the ids of their problems.
 pub(crate) type CaseNames = BTreeMap<String, BTreeSet<String>>;
@@ -31,8 +38,18 @@ pub struct Case {
     /// The id of its problem.
     pub problem: String,
     pub health: AlertHealth,
+    pub severity: AlertSeverity,
     pub since: Timestamp,
+    /// Whether `since` is its beginning, and not merely some earlier change.
+    pub is_dated: bool,
     pub place: Place,
+}
+
+impl Case {
+    /// Whether it stands for a problem that has no jobs, hosts or clusters.
+    pub fn is_whole(&self) -> bool {
+        self.place.host.is_none() && self.place.cluster.is_none()
+    }
 }
 
 /// A case that no problem shows although it has not ended, because its host is lost or another cause explains it.
@@ -112,11 +129,13 @@ impl<'a> FleetView<'a> {
     /// Reads all problems that a notifier may select.
     pub fn causes(self) -> Causes {
         let groups = self.problems(None);
-        let mut all = Vec::new();
+        let (mut all, mut outages) = (Vec::new(), Outages::new());
         for found in &groups {
-            let whole = found.cases.is_empty().then_some(None);
-            for item in found.cases.iter().copied().map(Some).chain(whole) {
-                all.extend(self.case(found, item).map(|case| (found, item, case)));
+            let whole = found.cases.is_empty().then_some((None, found.since));
+            let items = found.cases.iter().copied().map(Some).zip(found.begins.iter().copied());
+            for (item, since) in items.chain(whole) {
+                let case = self.case(found, (item, since), &mut outages);
+                all.extend(case.map(|case| (found, item, case)));
             }
         }
         let part = |case: &Case| case.place.deployment.clone().zip(case.place.cluster.clone());
@@ -143,7 +162,12 @@ impl<'a> FleetView<'a> {
         causes
     }
 
-    fn case(self, found: &ProblemGroup<'a>, item: Option<ListItem<'a>>) -> Option<Case> {
+    fn case(
+        self,
+        found: &ProblemGroup<'a>,
+        (item, since): (Option<ListItem<'a>>, Timestamp),
+        outages: &mut Outages<'a>,
+    ) -> Option<Case> {
         let health = health_from_proto(found.health)?;
         let of_route = || {
             let name = found.id.strip_prefix("routes/")?.split('/').next()?;
@@ -151,20 +175,47 @@ impl<'a> FleetView<'a> {
                 self.state.routes(self.tenant).find(|(own, _)| own.as_str() == name)?;
             Some(route.deployment.clone())
         };
-        let since = match item {
-            Some(ListItem::Cluster(row)) if found.kind() == LOST_CLUSTERS => {
-                self.reach(row).lost_at
-            }
-            Some(item) => item.since(self),
-            None => found.since,
-        };
         let place = Place {
             host: item.and_then(ListItem::host).cloned(),
             cluster: item.and_then(|item| item.cluster(self)).cloned(),
             deployment: found.of.map(|(row, _)| row.meta.name.clone()).or_else(of_route),
         };
-        let name = item.map_or_else(|| found.id.clone(), |item| item.name().into_owned());
-        Some(Case { name, problem: found.id.clone(), health, since, place })
+        let name = match (item, found.of) {
+            (Some(item), _) => item.name().into_owned(),
+            // The next update may fail before the case of the last one has ended.
+            (None, Some((_, revision))) if found.kind() == "held" => {
+                format!("{}/{revision}", found.id)
+            }
+            (None, _) => found.id.clone(),
+        };
+        let is_critical = match (found.kind(), item) {
+            ("jobs", Some(ListItem::Job(key, _))) => *outages
+                .entry([&key.deployment, &key.cluster, &key.application])
+                .or_insert_with(|| self.is_down(key)),
+            ("hosts", _) => {
+                found.id.split_once('/').is_some_and(|(_, text)| STOPPING.contains(&text))
+            }
+            ("notifiers", _) => false,
+            (kind, _) => health == AlertHealth::Failing || kind == LOST_CLUSTERS,
+        };
+        let severity = if is_critical { AlertSeverity::Critical } else { AlertSeverity::Warning };
+        // These have the time of the last change of their resource, which may be months before.
+        let is_dated = found.is_dated
+            && !matches!((found.kind(), item), ("routes", None) | ("logsinks", _))
+            && found.reason != "DRIFT";
+        Some(Case { name, problem: found.id.clone(), health, severity, since, is_dated, place })
+    }
+
+    /// Whether a job's deployment fails on its cluster, or its application has no healthy replica there.
+    fn is_down(self, key: &JobKey) -> bool {
+        let (deployment, cluster) = (&key.deployment, &key.cluster);
+        let at = (self.tenant.clone(), deployment.clone(), cluster.clone());
+        let part = self.state.deployment_clusters.get(&at);
+        let mut jobs = self.state.jobs_of_deployment_cluster(self.tenant, deployment, cluster);
+        part.is_some_and(|part| self.of_part(deployment, cluster, part) == Health::Failing)
+            || !jobs.any(|(other, job)| {
+                other.application == key.application && self.of_job(other, job) == Health::Healthy
+            })
     }
 
     /// Whether a case is of a kind that another failure of its deployment on its cluster brings about.
@@ -265,6 +316,7 @@ fn merged<'a>(key: &str, mut groups: Vec<ProblemGroup<'a>>) -> Option<ProblemGro
         all.since = all.since.min(found.since);
         all.clusters.extend(found.clusters);
         all.cases.extend(found.cases);
+        all.begins.extend(found.begins);
     }
     let is = if all.cases.len() == 1 { "is" } else { "are" };
     all.title = match (key, all.title.strip_suffix(&places)) {
