@@ -130,6 +130,10 @@ impl Component {
     pub const UPDATES: &str = "updates";
     /// Name of the problem of a host whose Kubernetes does not answer, or whose node is not ready.
     pub const KUBERNETES_DOWN: &str = "its Kubernetes is not ready";
+    /// The name of the problem of a host whose agent cannot write for lack of space.
+    pub const DISK_FULL: &str = "the disk is full";
+    /// The name of the problem of a host whose file system takes no writes.
+    pub const DISK_READ_ONLY: &str = "the disk is read-only";
 }
 
 /// Knowledge and offers of a host's agent, beside its runtimes.

@@ -116,7 +116,7 @@ impl State {
     }
 
     /// The keys of secrets that the jobs of a deployment get.
-    pub(crate) fn secrets_of(&self, tenant: &Name, row: &Deployment) -> BTreeSet<(Name, String)> {
+    pub fn secrets_of(&self, tenant: &Name, row: &Deployment) -> BTreeSet<(Name, String)> {
         row.specs().flat_map(|(revision, ..)| self.secrets_at(tenant, row, revision)).collect()
     }
 
