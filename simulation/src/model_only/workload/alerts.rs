@@ -95,8 +95,15 @@ fn announcement(at: Timestamp) -> AlertChange {
         shared: Vec::new(),
         compared: 0,
         examples: Vec::new(),
+        incident: None.into(),
     };
-    AlertChange::Announce(Box::new(Announcement { content, count: 1, newest: at, pause_ms: 1_000 }))
+    AlertChange::Announce(Box::new(Announcement {
+        content,
+        count: 1,
+        newest: at,
+        pause_ms: 1_000,
+        members: Default::default(),
+    }))
 }
 
 /// Each notice has to reach its receiver, and no row may outlive its notifier.
