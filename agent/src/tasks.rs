@@ -9,7 +9,6 @@ pub(crate) mod database;
 mod download;
 pub(crate) mod input;
 mod journal;
-pub(crate) mod mask;
 mod schedule;
 #[cfg(test)]
 pub(crate) mod tests;

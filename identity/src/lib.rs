@@ -3,7 +3,7 @@
 //! Reading order: `principal` (identities), `authority` and `certificate` (their proof), `token` (a
 //! new member's way to its first certificate), `rotating_certificate` (the certificate in use), `tls`
 //! (checks of certificates), `api_token`,
-//! `pass` and `web_certificate` (the web port), `secret` (values that must never be printed), `sealing` (encryption of
+//! `pass` and `web_certificate` (the web port), `secret` and `mask` (values that must never be printed), `sealing` (encryption of
 //! secrets), `id_token` and `login` (single sign-on).
 //!
 //! Time and randomness are arguments: this crate reads no clock, and gets random bytes only from
@@ -18,6 +18,7 @@ mod error;
 mod file;
 mod id_token;
 mod login;
+mod mask;
 mod pass;
 mod principal;
 mod rotating_certificate;
@@ -43,6 +44,7 @@ pub use crate::id_token::{
     ExpectedToken, ID_TOKEN_BYTES_MAX, IdToken, IdTokenError, KeySet, TestSigner, is_same_issuer,
 };
 pub use crate::login::{login_code, read_login_code, request_key_sha256};
+pub use crate::mask::Mask;
 pub use crate::principal::{IDENTITY_BYTES_MAX, Identity, Principal, PrincipalError};
 pub use crate::rotating_certificate::RotatingCertificate;
 pub use crate::sealing::{HmacSha256, SealingKey, SealingKeys, hmac_sha256};

@@ -12,6 +12,7 @@ use std::time::Duration;
 use api::log_search::{LineFilter, Mark};
 use api::reason::bad_field;
 use api::v1::{self, agent_message};
+use identity::Mask;
 use model::{Class, Clock, Rejection, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -27,7 +28,6 @@ use crate::control::logs::part::Part;
 use crate::control::session::message;
 use crate::driver::{Cause, Driver, DriverError, JobId, LogStream};
 use crate::host::naming;
-use crate::tasks::mask::Mask;
 
 mod delivery;
 mod lines;

@@ -9,9 +9,6 @@ use crate::host::reserve::Shortage;
 use crate::host_agent::add_component;
 use crate::reconcile::{ActiveStep, Step};
 
-/// Shown in the status of the host.
-const DISK_FULL: &str = "the disk is full";
-
 impl<D: Disk> AgentLoop<D> {
     pub(super) fn lacks_room(&self) -> bool {
         self.log.state().is_disk_full() || self.log.shortage() != Shortage::Nobody
@@ -49,7 +46,7 @@ impl<D: Disk> AgentLoop<D> {
     /// Tells control when the disk becomes full, and when it has room again.
     pub(super) fn report_full_disk(&self) {
         let is_problem = |component: &Component| {
-            component.kind == Component::PROBLEM && component.name == DISK_FULL
+            component.kind == Component::PROBLEM && component.name == Component::DISK_FULL
         };
         let told = self.hello.borrow().profile.facts.components.iter().any(is_problem);
         if told != self.lacks_room() {
@@ -63,7 +60,7 @@ impl<D: Disk> AgentLoop<D> {
             let detail = format!(
                 "free up space in {folder}; until then jobs may not start, and updates may wait"
             );
-            add_component(facts, Component::PROBLEM, DISK_FULL, &detail);
+            add_component(facts, Component::PROBLEM, Component::DISK_FULL, &detail);
         }
     }
 }

@@ -56,7 +56,7 @@ impl<D: Disk> AgentLoop<D> {
                 if let Some(out) = &self.out {
                     let secrets = &self.executor.secrets;
                     self.logs.start(asked, out.bulk.clone(), |job| {
-                        secrets.of_attempt(job).map(|values| crate::tasks::mask::Mask::of(&values))
+                        secrets.of_attempt(job).map(|values| identity::Mask::of(&values))
                     });
                 }
             }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use identity::Secret;
+use identity::{Mask, Secret};
 use model::limits::TASK_OUTPUT_MAX_BYTES;
 use model::{
     Assignment, JobKey, OWN_PROGRAM, Slot, TaskOrder, TaskProgress, TaskState, named_secrets,
@@ -14,7 +14,6 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use super::journal::{AttemptOutcome, SavedRun};
-use super::mask::Mask;
 use crate::control::logs::last_output;
 use crate::driver::{
     Cause, DriverError, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState,

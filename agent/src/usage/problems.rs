@@ -63,7 +63,7 @@ impl Problems {
         let clock = [(Cause::Clock, clock.to_owned())];
         let all = [
             (NEARLY_FULL, &full[..]),
-            ("the disk is read-only", &read_only[..]),
+            (model::Component::DISK_READ_ONLY, &read_only[..]),
             ("memory is short", &memory[..]),
             ("its clock is wrong", &clock[..]),
         ];

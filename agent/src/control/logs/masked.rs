@@ -1,10 +1,10 @@
 //! Masks the pieces of a log, each stream by itself: the other one may come between two parts of a value.
 
 use api::log_search::Mark;
+use identity::Mask;
 
 use super::lines::LinePart;
 use crate::driver::LogStream;
-use crate::tasks::mask::Mask;
 
 /// The masks of both streams, or none.
 pub(super) struct StreamMasks(Vec<(LogStream, Mask)>);

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use identity::Mask;
+
 use super::lines::{DriverLog, LineReader, LogSelection};
 use super::masked::StreamMasks;
 use crate::driver::{Driver, JobId, LogStream};
-use crate::tasks::mask::Mask;
 
 /// About the last `bytes_max` bytes of both streams, masked and merged by time, and whether there were more. A log that
 /// cannot be read gives what was read so far.

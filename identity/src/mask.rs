@@ -1,4 +1,4 @@
-//! Replaces the values of secrets in the output of a task with `***`.
+//! Replaces the values of secrets in the output of a program with `***`.
 //!
 //! The output arrives in pieces that may end anywhere, so bytes that could begin a value are held back. The result does not
 //! depend on the pieces: a reader that connects again skips what it has by counting bytes.
@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use identity::Secret;
 use percent_encoding::percent_decode;
 use serde_json::Value;
+
+use crate::Secret;
 
 /// Shorter values stay in the output: hiding them would destroy it.
 const BYTES_MIN: usize = 4;
@@ -19,7 +20,7 @@ type Texts = BTreeMap<[u8; BYTES_MIN], BTreeSet<Vec<u8>>>;
 
 /// The mask for one stream.
 #[derive(Clone)]
-pub(crate) struct Mask {
+pub struct Mask {
     texts: Arc<Texts>,
     /// For each byte, whether a text begins with it.
     begins: [bool; 256],
@@ -83,7 +84,8 @@ fn in_json(text: &str) -> impl Iterator<Item = String> + use<> {
 }
 
 impl Mask {
-    pub(crate) fn of(values: &[Secret<Vec<u8>>]) -> Self {
+    /// The mask for these values, also in other forms such as JSON.
+    pub fn of(values: &[Secret<Vec<u8>>]) -> Self {
         let (mut texts, mut begins) = (Texts::new(), [false; 256]);
         for text in values.iter().flat_map(|value| forms(value.expose())) {
             if let Some(first) = text.first_chunk::<BYTES_MIN>() {
@@ -95,13 +97,13 @@ impl Mask {
     }
 
     /// Takes the next piece, and returns the bytes that can be shown.
-    pub(crate) fn push(&mut self, piece: &[u8]) -> Vec<u8> {
+    pub fn push(&mut self, piece: &[u8]) -> Vec<u8> {
         self.held.extend_from_slice(piece);
         self.show(false)
     }
 
-    /// Returns the rest. The beginning of a value counts as the value: the task may have been stopped within it.
-    pub(crate) fn finish(&mut self) -> Vec<u8> {
+    /// Returns the rest. The beginning of a value counts as the value: the program may have been stopped within it.
+    pub fn finish(&mut self) -> Vec<u8> {
         self.show(true)
     }
 
