@@ -13,6 +13,7 @@ mod changes;
 mod git;
 mod install_script;
 mod keys;
+mod last_lines;
 mod local_port;
 mod membership;
 mod process;

@@ -1,6 +1,7 @@
 //! The failed production jobs of a release. Its owner reads those of the subscribers that share them.
 
-use super::{Logs, last_lines::of_all_nodes};
+use super::Logs;
+use crate::last_lines::of_all_nodes;
 use api::v1;
 use consensus::Ledger;
 use futures::{

@@ -1,23 +1,16 @@
-//! Lists the last lines of failed jobs. Each is on the node that had its host's session then, so all nodes are asked.
+//! Lists the last lines of failed jobs.
 
 use super::Logs;
-use crate::service::tenant_of;
-use api::{
-    reason::bad_field,
-    v1::{self, peer_relay_client::PeerRelayClient},
-};
+use crate::{last_lines::of_all_nodes, service::tenant_of};
+use api::{reason::bad_field, v1};
 use consensus::Ledger;
-use futures::future::join_all;
-use model::{Key, Name, NodeId, State};
+use model::{Key, Name, State};
 use node_core::{
-    NodeContext,
     grpc_status::rejected,
     rows::{name_in, unknown},
 };
-use node_sessions::{last_lines, last_lines::FailureKey};
-use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
-use tokio::time::{Instant, timeout_at};
-use tonic::{Code, Status};
+use tokio::time::Instant;
+use tonic::Status;
 
 const LIMIT_DEFAULT: u32 = 20;
 const LIMIT_MAX: u32 = 100;
@@ -70,88 +63,5 @@ fn check(asked: &v1::ListLastLinesRequest) -> Result<Option<Name>, Status> {
     match Name::new(asked.jobs.split('/').next().unwrap_or_default()) {
         Ok(deployment) => Ok(Some(deployment)),
         Err(error) => bad("jobs", error.to_string(), "write DEPLOYMENT, or the name of a job"),
-    }
-}
-
-/// The last failure of each copy that a request selects, from the nodes that answer in time.
-pub(super) async fn of_all_nodes(
-    context: &NodeContext,
-    state: &State,
-    tenant: &Name,
-    asked: &v1::ListLastLinesRequest,
-    deadline: Instant,
-) -> v1::LastLinesList {
-    let limit = Duration::from_millis(context.config.server.status_ms);
-    let deadline = deadline.min(Instant::now() + limit);
-    let mut nodes: BTreeSet<NodeId> = state.nodes.iter().map(|(id, _)| *id).collect();
-    nodes.insert(context.node_id);
-    let ask = |id: NodeId| async move {
-        (id, timeout_at(deadline, Box::pin(of_node(context, id, asked))).await.ok().flatten())
-    };
-    let mut list = merged(join_all(nodes.into_iter().map(ask)).await);
-    // A node that is behind may still have a deleted deployment or tenant.
-    list.failures.retain(|failure| FailureKey::of(failure).matches(state, tenant, asked));
-    list.has_more |= list.failures.len() > asked.limit as usize;
-    list.failures.truncate(asked.limit as usize);
-    list
-}
-
-async fn of_node(
-    context: &NodeContext,
-    id: NodeId,
-    asked: &v1::ListLastLinesRequest,
-) -> Option<v1::LastLinesList> {
-    if id == context.node_id {
-        return Some(last_lines::list(context, asked).await);
-    }
-    let mut relay = PeerRelayClient::new(context.peers.channel(id).ok()?);
-    match relay.list_last_lines(asked.clone()).await {
-        Ok(answer) => Some(answer.into_inner()),
-        // A node of an earlier release has none.
-        Err(status) if status.code() == Code::Unimplemented => Some(v1::LastLinesList::default()),
-        Err(_) => None,
-    }
-}
-
-/// The newest failure of each copy in the answers of all nodes, the newest first.
-fn merged(answers: Vec<(NodeId, Option<v1::LastLinesList>)>) -> v1::LastLinesList {
-    let mut all = v1::LastLinesList::default();
-    for (id, answer) in answers {
-        match answer {
-            Some(answer) => {
-                all.has_more |= answer.has_more;
-                all.failures.extend(answer.failures);
-            }
-            None => all.unanswered_nodes.push(id.0),
-        }
-    }
-    all.failures
-        .sort_by_key(|own| Reverse(own.time.as_ref().map(|time| (time.seconds, time.nanos))));
-    let mut copies = BTreeSet::new();
-    all.failures.retain(|own| copies.insert((own.job.clone(), own.host.clone())));
-    all
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use model::Timestamp;
-
-    #[test]
-    fn newest_failure_of_each_copy_wins_and_silent_nodes_are_named() {
-        let failure = |host: &str, ms| v1::LastLines {
-            job: "shop/north/web/0".to_owned(),
-            host: host.to_owned(),
-            time: api::convert::time_to_proto(Timestamp(ms)),
-            ..Default::default()
-        };
-        let answer = |failures| Some(v1::LastLinesList { failures, ..Default::default() });
-        let all = merged(vec![
-            (NodeId(1), answer(vec![failure("h2", 2_000), failure("h1", 1_000)])),
-            (NodeId(2), None),
-            (NodeId(3), answer(vec![failure("h1", 3_000)])),
-        ]);
-        assert_eq!(all.failures, [failure("h1", 3_000), failure("h2", 2_000)]);
-        assert_eq!(all.unanswered_nodes, [2]);
     }
 }
