@@ -168,7 +168,13 @@ pub(crate) const SIMPLE_KINDS: &[SimpleKind] = &[
                 let fields = ["region", "site", "cluster", "host", "deployment", "alert"];
                 let has_labels = spec["selector"].as_object().is_some_and(|own| !own.is_empty());
                 let labels = has_labels.then(|| pairs(&spec["selector"]));
-                let all: Vec<_> = fields.into_iter().filter_map(named).chain(labels).collect();
+                let cases = spec["cases"].as_array().filter(|own| !own.is_empty());
+                let cases = cases.map(|own| match &own[..] {
+                    [only] => format!("case/{}", word(only)),
+                    _ => format!("{} cases", own.len()),
+                });
+                let all: Vec<_> =
+                    fields.into_iter().filter_map(named).chain(cases).chain(labels).collect();
                 if all.is_empty() { "all".to_owned() } else { all.join(",") }
             }),
             column("UNTIL", |silence| word(&silence["spec"]["until"])),

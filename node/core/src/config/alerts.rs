@@ -11,9 +11,9 @@ pub struct AlertsConfig {
     pub evaluate_every_ms: u64,
     /// A case ends after it has been clear for this time, in ms.
     pub resolve_after_ms: u64,
-    /// Pause before the first update of an alert, in ms. It doubles with each update.
+    /// Pause before a node of an earlier release updates an alert of this one, in ms.
     pub update_every_ms: u64,
-    /// Longest pause between two updates of an alert, in ms.
+    /// Longest clear time of a case that keeps returning, in ms.
     pub update_every_max_ms: u64,
     /// Shortest time between two messages of a notifier, in ms.
     pub send_every_ms: u64,
