@@ -30,10 +30,13 @@ pub struct FaultKinds {
     /// Links of hosts have a low rate and a long round trip, and break every minute. Only in the full-stack
     /// simulation.
     pub slow: bool,
+    /// Hosts and clusters are away for minutes, and nodes announce that to a receiver that fails at times. Only in the
+    /// full-stack simulation.
+    pub alerts: bool,
 }
 
 impl FaultKinds {
-    /// All but `slow`, whose links need minutes to show an effect.
+    /// All but `slow` and `alerts`, which need minutes to show an effect.
     pub const ALL: Self = Self {
         nodes: true,
         links: true,
@@ -46,6 +49,7 @@ impl FaultKinds {
         members: true,
         points: true,
         slow: false,
+        alerts: false,
     };
     /// None of them.
     pub const NONE: Self = Self {
@@ -60,11 +64,12 @@ impl FaultKinds {
         members: false,
         points: false,
         slow: false,
+        alerts: false,
     };
 }
 
 impl FaultKinds {
-    pub(crate) fn words(self) -> [(&'static str, bool); 11] {
+    pub(crate) fn words(self) -> [(&'static str, bool); 12] {
         [
             ("nodes", self.nodes),
             ("links", self.links),
@@ -77,6 +82,7 @@ impl FaultKinds {
             ("members", self.members),
             ("points", self.points),
             ("slow", self.slow),
+            ("alerts", self.alerts),
         ]
     }
 }
@@ -96,6 +102,7 @@ impl FaultKinds {
             "members" => &mut self.members,
             "points" => &mut self.points,
             "slow" => &mut self.slow,
+            "alerts" => &mut self.alerts,
             other => return Err(format!("no kind of fault is called {other:?}")),
         };
         *fault = true;
@@ -122,12 +129,12 @@ impl FromStr for FaultKinds {
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
             "all" => return Ok(Self::ALL),
-            "all,slow" => return Ok(Self { slow: true, ..Self::ALL }),
             "none" => return Ok(Self::NONE),
             _ => {}
         }
-        let mut faults = Self::NONE;
-        for word in text.split(',') {
+        let (mut faults, words) =
+            text.strip_prefix("all,").map_or((Self::NONE, text), |more| (Self::ALL, more));
+        for word in words.split(',') {
             faults.switch_on(word.trim())?;
         }
         Ok(faults)

@@ -63,6 +63,12 @@ const AWAY: SearchLevel = SearchLevel::Full {
     seconds: 40,
     faults: FaultKinds { hosts: true, users: true, ..FaultKinds::NONE },
 };
+/// Outages overlap, and the owner of their alerts changes.
+const OUTAGES: SearchLevel = SearchLevel::Full {
+    hosts: 6,
+    seconds: 200,
+    faults: FaultKinds { nodes: true, alerts: true, ..FaultKinds::NONE },
+};
 
 const fn row(bug: PlantedBug, level: SearchLevel, why: &'static str) -> BugEntry {
     BugEntry { bug, level, why }
@@ -143,6 +149,12 @@ pub const CATALOGUE: &[BugEntry] = {
             ShowOtherTenants,
             FULL,
             "a viewer of one tenant watches while other tenants are written",
+        ),
+        row(HideLaterCase, OUTAGES, "a host is lost while the alert of another one fires"),
+        row(
+            ForgetFiringAlert,
+            OUTAGES,
+            "the owner fails between the end of an outage and its resolution",
         ),
     ]
 };

@@ -39,6 +39,16 @@ impl Availability {
         parts.iter().all(|part| self.impaired.get(part).is_none_or(|at| *at < since))
     }
 
+    /// Whether these nodes are a majority, and all of them and their links were healthy at the present look.
+    pub(super) fn is_healthy_majority(&self, nodes: &[NodeId]) -> bool {
+        let places = || nodes.iter().map(|id| Endpoint::Node(*id));
+        let is_majority = |voters: &BTreeSet<NodeId>| {
+            nodes.iter().filter(|id| voters.contains(id)).count() > voters.len() / 2
+        };
+        self.voters.iter().all(is_majority)
+            && places().all(|one| places().all(|other| self.is_sound(one, other, Instant::now())))
+    }
+
     /// A majority that was healthy since that time, with a node that the host could reach.
     fn reachable_majority(&self, host: Endpoint, since: Instant) -> Option<Vec<NodeId>> {
         let [voters] = &self.voters[..] else { return None };

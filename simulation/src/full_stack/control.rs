@@ -64,6 +64,8 @@ pub(super) struct SimContext {
     pub(super) wire: settings::TransportKind,
     pub(super) membership: Membership,
     pub(super) fault_points: super::points::FaultPoints,
+    /// Nodes evaluate alerts only in a run that has one.
+    pub(super) receiver: Option<Arc<super::alerts::Receiver>>,
 }
 
 /// A control machine, with or without a running node.
@@ -193,6 +195,9 @@ impl ControlMachine {
         let shared = self.shared(common, &ledger, (&actors, &stop));
         let members: Arc<dyn RaftGroup> = Arc::new(LedgerRaftGroup::new(ledger.clone()));
         let port = LocalPort::open(&shared, &members);
+        if let Some(receiver) = &common.receiver {
+            node::start_alerts(&shared, receiver.clone());
+        }
         let peers = ledger.peer_service();
         let mut tasks = common.observers.observe(&ledger, &self.watched);
         tasks.push(tokio::spawn(settle(ledger.clone(), self.knows)));

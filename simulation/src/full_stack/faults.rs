@@ -77,6 +77,7 @@ enum FaultKind {
     Downgrade,
     Point,
     SlowSite,
+    Outage,
 }
 
 /// Whether a kind is switched on.
@@ -113,6 +114,7 @@ const KINDS: &[(FaultKind, u64, IsOn)] = &[
     (FaultKind::Downgrade, 8, |on| on.members),
     (FaultKind::Point, 80, |on| on.points),
     (FaultKind::SlowSite, 30, |on| on.slow),
+    (FaultKind::Outage, 50, |on| on.alerts),
 ];
 
 impl FaultKind {
@@ -157,11 +159,16 @@ impl FullSimulation {
     async fn fault(&mut self, at: Instant) {
         let number = self.common.recorder.next_fault();
         let mut rng = Rng::of(self.settings.seed, number);
-        let next = at + Duration::from_millis(rng.range(50, 1_500));
+        let mut next = at + Duration::from_millis(rng.range(50, 1_500));
+        let kind = FaultKind::draw(&mut rng, self.settings.faults);
+        if kind == Some(FaultKind::Outage) {
+            // The time limits of alerts run only between faults. The next one meets an alert at any of its stages.
+            next += Duration::from_millis(rng.below(90_000));
+        }
         if next < self.faults_until {
             self.decide_at(next, ScheduledAction::Fault);
         }
-        let Some(kind) = FaultKind::draw(&mut rng, self.settings.faults) else { return };
+        let Some(kind) = kind else { return };
         if self.settings.only_faults.as_ref().is_some_and(|only| !only.has(number)) {
             return;
         }
@@ -201,6 +208,7 @@ impl FullSimulation {
                 self.common.recorder.line(format_args!("connections of {place} break"));
                 self.common.net.reset(|(from, to)| *from == place || *to == place);
             }
+            FaultKind::Outage => self.begin_outage(rng),
             FaultKind::EndAgent => self.end_agent(rng),
             FaultKind::KillGuard => self.kill_some_guard(rng),
             FaultKind::Programs => self.spoil_programs(rng),

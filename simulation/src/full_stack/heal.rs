@@ -285,6 +285,8 @@ impl FullSimulation {
         self.go_on(QUIET).await;
         let mut rows = BTreeMap::new();
         let found = journals::read(&ledger, since, &mut rows);
+        // Alerts follow their problems by a delay, which is up to an hour for recurring ones.
+        rows.retain(|_, row| !matches!(row.command.unwrapped(), model::Command::Alert(_)));
         let written = rows.values().map(|row| (&row.command, row.outcome.result.is_err()));
         self.recorder().judge("quiescence", found.and_then(|()| stays_quiet(written)));
         since

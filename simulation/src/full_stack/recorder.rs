@@ -45,6 +45,8 @@ pub struct RunCounters {
     pub sessions: u64,
     /// Jobs that ran after convergence.
     pub running: u64,
+    /// Outages that outlasted the time limit of alerts, and were found announced.
+    pub outages: u64,
     /// Simulated time from the last fault to convergence, in ms.
     pub healed_ms: u64,
 }
@@ -63,6 +65,7 @@ impl RunCounters {
         self.revisions += more.revisions;
         self.sessions += more.sessions;
         self.running += more.running;
+        self.outages += more.outages;
         self.healed_ms = self.healed_ms.max(more.healed_ms);
     }
 }
@@ -72,7 +75,7 @@ impl fmt::Display for RunCounters {
         write!(
             f,
             "messages {} ({} lost), faults {}, starts of nodes {}, leaders {}, revisions {}, acknowledged \
-             {}, reads {}, watched {}, sessions {}, jobs running {}, slowest to heal {} ms",
+             {}, reads {}, watched {}, sessions {}, jobs running {}, announced outages {}, slowest to heal {} ms",
             self.messages,
             self.lost,
             self.faults,
@@ -84,6 +87,7 @@ impl fmt::Display for RunCounters {
             self.watched,
             self.sessions,
             self.running,
+            self.outages,
             self.healed_ms,
         )
     }

@@ -115,6 +115,9 @@ async fn run_phases(settings: &FullSettings, recorder: &Recorder) -> PointCounts
             return PointCounts::default();
         }
     };
+    if settings.faults.alerts {
+        Box::pin(simulation.apply_notifier()).await;
+    }
     match &settings.scenario {
         Some(scenario) => Box::pin(simulation.run_scenario(scenario)).await,
         None => simulation.suffer().await,

@@ -200,5 +200,6 @@ pub(super) fn node(settings: &FullSettings) -> node::Config {
     if settings.seed % 8 == 5 && settings.scenario.is_none() {
         actors.step_rows = 1;
     }
-    node::Config { lease, raft, log, actors, watch, ..node::Config::default() }
+    let alerts = super::alerts::CONFIG;
+    node::Config { lease, raft, log, actors, watch, alerts, ..node::Config::default() }
 }

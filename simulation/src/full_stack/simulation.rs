@@ -2,6 +2,7 @@
 //! loop lets time pass, runs scheduled actions, restarts what has stopped, and runs the checks.
 
 use super::{
+    alerts::Receiver,
     availability::Availability,
     control::{ControlMachine, SimContext},
     edge::EdgeMachine,
@@ -80,6 +81,8 @@ impl FullSimulation {
         let wire = settings.wire;
         let membership = Membership::default();
         let fault_points = super::points::FaultPoints::default();
+        let receiver =
+            settings.faults.alerts.then(|| Receiver::new(settings.seed, recorder.clone()));
         let common = SimContext {
             net,
             recorder,
@@ -90,6 +93,7 @@ impl FullSimulation {
             wire,
             membership,
             fault_points,
+            receiver,
         };
         let mut controls = Vec::new();
         for id in (1..=settings.nodes as u64).map(NodeId) {
@@ -183,6 +187,7 @@ impl FullSimulation {
         self.notice_ends().await;
         self.look();
         self.judge_availability();
+        self.judge_alerts();
         self.look_at_a_log().await;
     }
 

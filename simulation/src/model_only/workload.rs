@@ -29,6 +29,7 @@ mod task_runs;
 mod volumes;
 mod windows;
 
+pub(crate) use alerts::mail_notifier;
 pub use breaking_change::ChangeKind;
 pub(crate) use catalog::{cluster_of, package_of};
 

@@ -27,6 +27,18 @@ impl FullSimulation {
         self.decide_later(after, ScheduledAction::AgentBack(number));
     }
 
+    /// Ends the agent of one host, or those of its whole cluster, for up to three minutes.
+    pub(super) fn begin_outage(&mut self, rng: &mut Rng) {
+        let (first, is_whole) = (rng.index(self.edges.len()), rng.permille(250));
+        let away = Duration::from_millis(rng.range(15_000, 180_000));
+        // Even and odd hosts form the two clusters.
+        let is_struck = |number: &usize| *number == first || (is_whole && number % 2 == first % 2);
+        for number in (0..self.edges.len()).filter(is_struck) {
+            self.edges[number].crash(&self.common);
+            self.decide_later(away, ScheduledAction::AgentBack(number));
+        }
+    }
+
     pub(super) fn kill_some_guard(&mut self, rng: &mut Rng) {
         let running: Vec<(usize, JobId)> = self
             .edges

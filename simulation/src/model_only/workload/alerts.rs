@@ -15,6 +15,21 @@ use model::{
 pub(super) const FEATURE: Feature =
     Feature { name: "alerts", request, work, unfinished, ..Feature::EMPTY };
 
+/// A notifier that sends every problem.
+pub(crate) fn mail_notifier(for_ms: u64) -> Notifier {
+    Notifier {
+        kind: NotifierType::Mail,
+        secret: None,
+        to: vec!["ops@example.com".to_owned()],
+        selector: Default::default(),
+        health: AlertHealth::ALL.into(),
+        for_ms,
+        control_plane: Default::default(),
+        heartbeat: Default::default(),
+        log_lines: Default::default(),
+    }
+}
+
 fn request(rng: &mut Rng, state: &State, now: Timestamp) -> Option<Command> {
     let (tenant, object) = (name(TENANT), format!("alerts-{}", rng.below(2)));
     let spec = match rng.below(10) {
@@ -28,14 +43,7 @@ fn request(rng: &mut Rng, state: &State, now: Timestamp) -> Option<Command> {
             reason: "a repair".to_owned(),
             ..Default::default()
         }),
-        _ => ObjectSpec::Notifier(Notifier {
-            kind: NotifierType::Mail,
-            secret: None,
-            to: vec!["ops@example.com".to_owned()],
-            selector: Default::default(),
-            health: AlertHealth::ALL.into(),
-            for_ms: rng.below(2) * 60_000,
-        }),
+        _ => ObjectSpec::Notifier(mail_notifier(rng.below(2) * 60_000)),
     };
     Some(apply_object(&object, spec))
 }

@@ -1,0 +1,202 @@
+//! The oracle `alerts`: every lasting outage is announced once and in time, and resolved after its end.
+//!
+//! It compares the contacts of hosts with the messages that the receiver has accepted, and uses neither the product's
+//! problems nor its rows of alerts. Times are those since the start of the run.
+
+use model::{Contact, Host, State};
+use node::{Alert, Message};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+const CLUSTERS: &str = "lost";
+const HOSTS: &str = "hosts/lost";
+/// Stands for all cases of a key, in an alert that does not name all of its own.
+const ANY: &str = "*";
+
+/// The key of an alert, and the name of a host or cluster.
+type Case = (String, String);
+/// The key of an alert, and the id of its incident. That is empty below the feature level of incidents.
+type Incident = (String, String);
+
+/// The hosts and clusters that are out of contact.
+#[derive(Default)]
+pub(super) struct Outages {
+    /// Those that a person has to hear of.
+    needed: BTreeSet<Case>,
+    /// Those that may keep an incident firing, such as a host whose whole cluster has been lost since.
+    lasting: BTreeSet<Case>,
+}
+
+impl Outages {
+    pub(super) fn of(state: &State) -> Self {
+        let is_lost = |host: &Host| matches!(host.contact, Contact::Lost { .. });
+        let is_missed =
+            |host: &Host| is_lost(host) && !host.declared_lost && host.meta.deletion.is_none();
+        let (mut all, mut explained) = (Self::default(), BTreeSet::new());
+        for ((tenant, name), cluster) in state.clusters.iter() {
+            let members = &cluster.spec.members;
+            let hosts = || members.iter().filter_map(|host| state.host(tenant, host));
+            if !hosts().any(|host| matches!(host.contact, Contact::Connected { .. })) {
+                let is_needed = hosts().any(is_missed) && cluster.meta.deletion.is_none();
+                all.add(CLUSTERS, name.as_str(), is_needed);
+                explained.extend(members);
+            }
+        }
+        for ((_, name), host) in state.hosts.iter().filter(|(_, host)| is_lost(host)) {
+            all.add(HOSTS, name.as_str(), is_missed(host) && !explained.contains(name));
+        }
+        all
+    }
+
+    fn add(&mut self, key: &str, name: &str, is_needed: bool) {
+        self.needed.extend(is_needed.then(|| case(key, name)));
+        self.lasting.extend([case(key, name), case(key, ANY)]);
+    }
+}
+
+fn case(key: &str, name: &str) -> Case {
+    (key.to_owned(), name.to_owned())
+}
+
+/// The outages so far, and the receiver's knowledge of them.
+#[derive(Default)]
+pub(super) struct AlertOracle {
+    /// Time limits count from here at the earliest.
+    pub(super) disturbed_at: Duration,
+    /// The outages whose time limit is running, with their starts.
+    young: BTreeMap<Case, Duration>,
+    /// The outages that have outlasted it. Later disturbances excuse nothing.
+    due: BTreeSet<Case>,
+    /// The cases that each incident has named, with the last time at which they lasted.
+    firing: BTreeMap<Incident, BTreeMap<Case, Duration>>,
+    resolved: BTreeSet<Incident>,
+    messages: BTreeMap<String, Vec<Alert>>,
+}
+
+impl AlertOracle {
+    /// Takes in a message that the receiver has accepted. Like a real receiver it ignores a repeated id.
+    pub(super) fn receive(&mut self, message: &Message, now: Duration) -> Result<(), String> {
+        match self.messages.insert(message.id.clone(), message.alerts.clone()) {
+            Some(first) if first == message.alerts => Ok(()),
+            Some(_) => Err(format!("message {} has two contents", message.id)),
+            None => message.alerts.iter().try_for_each(|alert| self.take(alert, now)),
+        }
+    }
+
+    fn take(&mut self, alert: &Alert, now: Duration) -> Result<(), String> {
+        let (key, has_id) = (&alert.key, !alert.incident.is_empty());
+        let incident = (key.clone(), alert.incident.clone());
+        if !alert.is_firing() {
+            let was_firing = self.firing.remove(&incident).is_some();
+            if self.resolved.insert(incident) && !was_firing {
+                return Err(format!("{key} {} is resolved, and never fired", alert.incident));
+            }
+            return Ok(());
+        }
+        if has_id && self.resolved.contains(&incident) {
+            return Err(format!("{key} {} fires after its resolution", alert.incident));
+        }
+        let is_complete = has_id && alert.examples.len() >= alert.cases as usize;
+        let names = alert.examples.iter().map(String::as_str).chain((!is_complete).then_some(ANY));
+        for named in names.map(|name| case(key, name)) {
+            let mut others = self.firing.iter().filter(|(other, _)| **other != incident);
+            if self.due.contains(&named)
+                && others.any(|((_, id), cases)| !id.is_empty() && cases.contains_key(&named))
+            {
+                return Err(format!("the outage of {} has a second incident", named.1));
+            }
+            self.firing.entry(incident.clone()).or_default().insert(named, now);
+        }
+        self.firing.entry(incident).or_default();
+        Ok(())
+    }
+
+    /// Judges the present. Returns the number of outages that have outlasted `limit` since the last call.
+    pub(super) fn judge(
+        &mut self,
+        outages: &Outages,
+        now: Duration,
+        limit: Duration,
+    ) -> Result<u64, String> {
+        let disturbed_at = self.disturbed_at;
+        let is_late = |since: Duration| now > since.max(disturbed_at) + limit;
+        self.young.retain(|case, _| outages.needed.contains(case));
+        self.due.retain(|case| outages.needed.contains(case));
+        let mut newly_due = 0;
+        for case in &outages.needed {
+            if is_late(*self.young.entry(case.clone()).or_insert(now)) {
+                newly_due += u64::from(self.due.insert(case.clone()));
+            }
+        }
+        for ((key, id), cases) in &mut self.firing {
+            cases.retain(|case, lasted_at| {
+                if outages.lasting.contains(case) {
+                    *lasted_at = now;
+                }
+                !is_late(*lasted_at)
+            });
+            if cases.is_empty() && [CLUSTERS, HOSTS].contains(&key.as_str()) {
+                return Err(format!("{key} {id} still fires {limit:?} after its outages ended"));
+            }
+        }
+        let is_named = |case: &Case| self.firing.values().any(|cases| cases.contains_key(case));
+        match self.due.iter().find(|due| !is_named(due) && !is_named(&case(&due.0, ANY))) {
+            Some((key, name)) => {
+                Err(format!("{name} is out of contact for {limit:?}, and no firing {key} names it"))
+            }
+            None => Ok(newly_due),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::names::name;
+    use model::{AlertHealth, Timestamp};
+
+    const LIMIT: Duration = Duration::from_secs(30);
+
+    /// Plays steps that are a limit and a second apart: `out`, `back`, `failover`, `fire ID` and `resolve ID`.
+    fn verdict(steps: &[&str]) -> Result<(), String> {
+        let (mut oracle, mut outages) = (AlertOracle::default(), Outages::default());
+        for (number, step) in (1..).zip(steps) {
+            let now = (LIMIT + Duration::from_secs(1)) * number;
+            match step.split_once(' ') {
+                Some((verb, incident)) => {
+                    let alert = Alert {
+                        incident: incident.to_owned(),
+                        examples: vec!["oslo".to_owned()],
+                        ended_at: (verb == "resolve").then_some(Timestamp(1)),
+                        ..Alert::new(CLUSTERS, AlertHealth::Lost, Timestamp(0))
+                    };
+                    let (id, tenant, notifier) = (number.to_string(), name("acme"), name("ops"));
+                    oracle.receive(&Message { id, tenant, notifier, alerts: vec![alert] }, now)?;
+                }
+                None if *step == "out" => outages.add(CLUSTERS, "oslo", true),
+                None if *step == "back" => outages = Outages::default(),
+                None => oracle.disturbed_at = now,
+            }
+            oracle.judge(&outages, now, LIMIT)?;
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn each_rule_has_its_violation() {
+        assert_eq!(verdict(&["out", "failover", "fire a", "failover", "out"]), Ok(()));
+        let wrong: [(&[&str], &str); 5] = [
+            (&["out", "out"], "no firing lost names it"),
+            (&["out", "fire a", "resolve a"], "no firing lost names it"),
+            (&["out", "fire a", "fire b"], "a second incident"),
+            (&["out", "fire a", "back"], "still fires"),
+            (&["out", "fire a", "resolve b"], "never fired"),
+        ];
+        for (steps, expected) in wrong {
+            let found = verdict(steps).unwrap_err();
+            assert!(found.contains(expected), "{steps:?}: {found}");
+        }
+    }
+}
