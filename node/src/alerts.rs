@@ -39,7 +39,7 @@ enum Work {
 }
 
 /// Keeps a loop running for each tenant and notifier that this node owns.
-pub(crate) fn start(context: &NodeContext, sender: Arc<dyn Sender>) {
+pub fn start(context: &NodeContext, sender: Arc<dyn Sender>) {
     context.background("alerts").start(context, move |context| run(context, sender.clone()));
 }
 

@@ -30,6 +30,7 @@ mod web;
 pub use alerts::{
     message::{Alert, Message},
     send::{SendError, Sender},
+    start as start_alerts,
 };
 pub use keys::node_identity::{NodeFile, NodeIdentity, NodeIdentityError};
 pub use local_port::LocalPort;
