@@ -4,6 +4,8 @@
 //! the next one sends it again with the same id and content. A stored message that is too much for one request is sent
 //! in parts, each with an id of its own.
 
+mod deferred;
+
 use super::{
     is_owner,
     last_lines::SentLines,
@@ -11,6 +13,7 @@ use super::{
     propose,
     send::{SendError, Sender, capacity},
 };
+use deferred::DeferredMails;
 use model::{
     AlertBatch, AlertCommand, Delivery, DeliveryStep, Name, Notifier, NotifierType, ObjectKind,
     ObjectSpec, Revision, State, Timestamp, Uid, retry::Backoff,
@@ -51,6 +54,7 @@ pub(super) struct Attempts {
     lines: SentLines,
     /// Why the accepted message did not reach all recipients.
     shortfall: Option<String>,
+    deferred: DeferredMails,
     repeated_at: Option<Instant>,
     /// The setup that was checked last, and the text of the failure that the log had then.
     checked: Option<(Setup, Option<String>)>,
@@ -97,6 +101,7 @@ impl Courier {
     pub(super) async fn step(&self, attempts: &mut Attempts) -> Result<bool, Status> {
         if self.next(attempts).is_none() {
             Box::pin(self.check(attempts)).await?;
+            Box::pin(self.send_deferred(&mut attempts.deferred)).await?;
             return Ok(false);
         }
         // A node that is cut off must not repeat what the next owner has resolved since.
@@ -255,11 +260,11 @@ impl Courier {
         drop(state);
         attempts.shortfall =
             result.as_ref().err().filter(|error| error.is_partial).map(ToString::to_string);
-        if let Err(error) = result
+        if let Err(error) = &result
             && !error.is_partial
         {
             let text = error.to_string();
-            let pause = retry_pause(attempts.failures, config.retry_max_ms, &error);
+            let pause = retry_pause(attempts.failures, config.retry_max_ms, error);
             attempts.failures = attempts.failures.saturating_add(1);
             attempts.retry = Some((Instant::now() + pause, attempt.setup));
             // A receiver that alternates between two errors must not fill the log.
@@ -273,6 +278,7 @@ impl Courier {
             }
             return Ok(());
         }
+        attempts.deferred.note(&attempt.message, result.as_ref().err());
         (attempts.failures, attempts.retry) = (0, None);
         if let Some(sent) = attempt.continues_at {
             attempts.progress = (batch, sent);

@@ -54,12 +54,23 @@ pub struct SendError {
     pub retry_after: Option<Duration>,
     /// Whether some recipients got the message. Another attempt would only repeat it to them.
     pub is_partial: bool,
+    /// The other recipients that may take it later.
+    pub deferred: Vec<String>,
+    /// The other recipients that never will.
+    pub rejected: Vec<String>,
 }
 
 impl SendError {
     /// An error without a pause.
     pub fn new(text: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { text: text.into(), remedy: remedy.into(), retry_after: None, is_partial: false }
+        Self {
+            text: text.into(),
+            remedy: remedy.into(),
+            retry_after: None,
+            is_partial: false,
+            deferred: Vec::new(),
+            rejected: Vec::new(),
+        }
     }
 
     fn of_proxy(fault: outbound::ProxyFault) -> Self {
@@ -129,6 +140,7 @@ impl NetworkSender {
             NotifierType::Slack => vec![format::slack(message, &origin)],
             NotifierType::Teams => vec![format::teams(message, &origin)],
             NotifierType::Alertmanager => format::alertmanager(message, &origin),
+            NotifierType::Pagerduty => format::pagerduty(message, &origin),
         };
         let credentials = Credentials::read(context, &message.tenant, notifier)?;
         let filter = EgressFilter::for_notifiers(context, &message.tenant);

@@ -14,6 +14,7 @@ const CA: &str = "ca";
 /// Marks a key of Standard Webhooks, which is in base64.
 const KEY_PREFIX: &str = "whsec_";
 const ALERTMANAGER_PATH: &str = "/api/v2/alerts";
+const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
 
 /// The address of a receiver, and the means to be accepted by it.
 pub(super) struct Credentials {
@@ -49,8 +50,10 @@ impl Credentials {
                 .ok_or_else(|| invalid(key, "is not UTF-8"))?;
             Ok(Some(text.trim().to_owned()))
         };
-        let url =
-            text(Notifier::URL_KEY)?.ok_or_else(|| invalid(Notifier::URL_KEY, "is missing"))?;
+        let needed = notifier.needed_key();
+        text(needed)?.ok_or_else(|| invalid(needed, "is missing"))?;
+        // Only PagerDuty needs no url.
+        let url = text(Notifier::URL_KEY)?.unwrap_or_else(|| PAGERDUTY_URL.to_owned());
         let url = parse_url(&url, notifier.kind)
             .ok_or_else(|| invalid(Notifier::URL_KEY, "is not one URL with https:// or http://"))?;
         let token = if notifier.sends_token() { text(TOKEN)? } else { None };

@@ -1,8 +1,10 @@
 //! Gives a message the form that its receiver reads. Texts of jobs stay text, and each size has a bound.
 
+mod pagerduty;
 mod people;
 mod programs;
 
+pub(super) use pagerduty::pagerduty;
 pub(super) use people::{mail, slack, teams};
 pub(super) use programs::{alertmanager, webhook};
 

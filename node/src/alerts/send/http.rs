@@ -59,9 +59,13 @@ impl Receiver {
         &self,
         id: &str,
         now: Timestamp,
-        body: Value,
+        mut body: Value,
     ) -> Result<(), SendError> {
         let Credentials { url, token, signing_key, .. } = &self.credentials;
+        let mut bearer = token.as_ref();
+        if let Some(key) = bearer.take_if(|_| self.kind == NotifierType::Pagerduty) {
+            body["routing_key"] = key.expose().as_str().into();
+        }
         let (body, seconds) = (body.to_string(), now.0 / 1_000);
         let mut request =
             self.client.request(Method::POST, url).header(CONTENT_TYPE, "application/json");
@@ -72,13 +76,13 @@ impl Receiver {
             let signature = signature(key.expose(), id, seconds, &body);
             request = request.header("webhook-signature", signature);
         }
-        if let Some(token) = token {
+        if let Some(token) = bearer {
             request = request.bearer_auth(token.expose());
         }
         let mut response =
             self.client.send_by(&self.route, request.body(body)).await.map_err(of_client)?;
         if !response.status().is_success() {
-            return Err(of_status(&response, now));
+            return Err(of_status(self.kind, &response, now));
         }
         if self.kind == NotifierType::Teams
             && let Ok(Some(start)) = response.chunk().await
@@ -97,11 +101,14 @@ pub(super) fn signature(key: &[u8], id: &str, seconds: u64, body: &str) -> Strin
     format!("v1,{}", BASE64_STANDARD.encode(tag))
 }
 
-fn of_status(response: &Response, now: Timestamp) -> SendError {
+fn of_status(kind: NotifierType, response: &Response, now: Timestamp) -> SendError {
     let status = response.status();
     let remedy = match Kind::of_status(status) {
         Kind::Refused(300..=399) => {
             "redirects are not followed, so set the final address as the secret's url"
+        }
+        Kind::Refused(400) if kind == NotifierType::Pagerduty => {
+            "set the integration key of an Events API v2 integration as the secret's token"
         }
         Kind::Login => "check the url, token and signingKey in the secret",
         Kind::Refused(404 | 405 | 410) => {

@@ -7,18 +7,16 @@ use super::{
 };
 use crate::alerts::message::Message;
 use lettre::{
-    Address,
     message::{
         Mailbox,
         header::{ContentType, HeaderName, HeaderValue},
     },
     transport::smtp::{
-        self,
         authentication::{Credentials, DEFAULT_MECHANISMS},
         client::AsyncSmtpConnection,
         commands::{Data, Mail, Rcpt},
         extension::{ClientId, MailBodyParameter, MailParameter},
-        response::Severity,
+        response::{Code, Severity},
     },
 };
 use node_core::{
@@ -31,6 +29,14 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+/// Most recipients that an error names.
+const NAMED_MAX: usize = 3;
+/// The enhanced status codes with which Microsoft 365 refuses every password.
+const NO_PASSWORDS: [&str; 2] = ["5.7.30", "5.7.139"];
+
+/// A recipient that did not get a mail, and the relay's answer; `None` if the node's settings forbid it.
+type Missed = (String, Option<Code>);
+
 pub(super) async fn send(
     config: &MailConfig,
     to: &[String],
@@ -39,7 +45,11 @@ pub(super) async fn send(
 ) -> Result<(), SendError> {
     let ((host, port), from) = relay_and_sender(config)?;
     let hello = ClientId::Domain(from.email.domain().to_owned());
-    let mail = compose(from, recipients(config, to)?, message, origin)?;
+    let permitted: Vec<_> = to.iter().filter_map(|to| recipient(config, to).ok()).collect();
+    if permitted.is_empty() {
+        check(config, to)?;
+    }
+    let mail = compose(from, permitted, message, origin)?;
     let settings = config.clone();
     let files = aside(move || read_files(&settings)).await;
     let (tls, login) = files.map_err(|_| bad_setting("mail.relay"))??;
@@ -50,17 +60,20 @@ pub(super) async fn send(
     tokio::spawn(async move {
         let _closed = tokio::time::timeout(Duration::from_secs(1), session.abort()).await;
     });
-    sent.map_err(of_relay)?.map_or(Ok(()), |rejected| Err(of_recipient(&rejected, message)))
+    let mut missed = sent.map_err(of_relay)?;
+    missed
+        .extend(to.iter().filter(|to| recipient(config, to).is_err()).map(|to| (to.clone(), None)));
+    if missed.is_empty() { Ok(()) } else { Err(of_missed(&missed, message)) }
 }
 
-/// Returns a recipient that the relay has rejected. One closed mailbox must not keep alerts from the others.
+/// Returns the recipients that the relay has refused. None of them may keep alerts from the others.
 async fn submit(
     session: &mut AsyncSmtpConnection,
     login: Option<Credentials>,
     mail: &lettre::Message,
-) -> Result<Option<Address>, RelayError> {
+) -> Result<Vec<Missed>, RelayError> {
     if let Some(login) = login {
-        session.auth(DEFAULT_MECHANISMS, &login).await?;
+        session.auth(DEFAULT_MECHANISMS, &login).await.map_err(RelayError::Login)?;
     }
     let (envelope, text, mut options) = (mail.envelope(), mail.formatted(), Vec::new());
     // Only addresses are not encoded as ASCII.
@@ -69,30 +82,29 @@ async fn submit(
             vec![MailParameter::SmtpUtfEight, MailParameter::Body(MailBodyParameter::EightBitMime)];
     }
     session.command(Mail::new(envelope.from().cloned(), options)).await?;
-    let mut rejected = Vec::new();
+    let mut missed = Vec::new();
     for to in envelope.to() {
-        // After a closed mailbox no attempt can reach everybody, so a busy one is skipped too.
-        let is_partial = !rejected.is_empty();
-        let skips =
-            |error: &smtp::Error| is_of_mailbox(error) || (is_partial && error.status().is_some());
         match session.command(Rcpt::new(to.clone(), Vec::new())).await {
             Ok(_) => {}
-            Err(error) if skips(&error) && rejected.len() + 1 < envelope.to().len() => {
-                tracing::warn!(%error, "the mail relay rejected a recipient");
-                rejected.push(to.clone());
+            Err(error) if error.status().is_none() => return Err(error.into()),
+            Err(error) if missed.len() + 1 == envelope.to().len() => {
+                return Err(RelayError::Recipients(error));
             }
-            Err(error) => return Err(error.into()),
+            Err(error) => {
+                tracing::warn!(%error, "the mail relay refused a recipient");
+                missed.push((to.to_string(), error.status()));
+            }
         }
     }
     let is_accepted = session.command(Data).await?.has_code(354)
         && session.message(&text).await?.code().severity == Severity::PositiveCompletion;
-    if is_accepted { Ok(rejected.into_iter().next()) } else { Err(RelayError::OutOfStep) }
+    if is_accepted { Ok(missed) } else { Err(RelayError::OutOfStep) }
 }
 
 /// Checks that there is a relay, and that the settings permit all recipients.
 pub(super) fn check(config: &MailConfig, to: &[String]) -> Result<(), SendError> {
     relay_and_sender(config)?;
-    recipients(config, to).map(drop)
+    to.iter().try_for_each(|to| recipient(config, to).map(drop))
 }
 
 fn relay_and_sender(config: &MailConfig) -> Result<((&str, u16), Mailbox), SendError> {
@@ -102,20 +114,16 @@ fn relay_and_sender(config: &MailConfig) -> Result<((&str, u16), Mailbox), SendE
     })
 }
 
-fn recipients(config: &MailConfig, to: &[String]) -> Result<Vec<Mailbox>, SendError> {
-    let read = |text: &String| {
-        let mailbox = text.parse::<Mailbox>().map_err(|_| {
-            SendError::new(format!("{text} is not a mail address"), "correct the notifier's to")
-        })?;
-        let is_own = |domain: &String| domain.eq_ignore_ascii_case(mailbox.email.domain());
-        if config.domains.is_empty() || config.domains.iter().any(is_own) {
-            return Ok(mailbox);
-        }
-        let remedy =
-            "remove the recipient, or add its domain to mail.domains on every control node";
-        Err(SendError::new(format!("the control node sends no mail to {text}"), remedy))
-    };
-    to.iter().map(read).collect()
+fn recipient(config: &MailConfig, text: &str) -> Result<Mailbox, SendError> {
+    let mailbox = text.parse::<Mailbox>().map_err(|_| {
+        SendError::new(format!("{text} is not a mail address"), "correct the notifier's to")
+    })?;
+    let is_own = |domain: &String| domain.eq_ignore_ascii_case(mailbox.email.domain());
+    if config.domains.is_empty() || config.domains.iter().any(is_own) {
+        return Ok(mailbox);
+    }
+    let remedy = "remove the recipient, or add its domain to mail.domains on every control node";
+    Err(SendError::new(format!("the control node sends no mail to {text}"), remedy))
 }
 
 fn compose(
@@ -158,29 +166,68 @@ fn bad_setting(setting: &str) -> SendError {
     SendError::new(text, "correct the setting, or the file that it names")
 }
 
-fn is_of_mailbox(error: &smtp::Error) -> bool {
-    error.status().is_some_and(|code| code.to_string().starts_with("55"))
-}
-
-fn of_recipient(to: &Address, message: &Message) -> SendError {
+fn of_missed(missed: &[Missed], message: &Message) -> SendError {
+    let named = missed.iter().take(NAMED_MAX).map(|(to, code)| match code {
+        Some(code) => format!("{to} (the relay answered {code})"),
+        None => format!("{to} (not permitted by mail.domains)"),
+    });
+    let more = if missed.len() > NAMED_MAX { " and more" } else { "" };
+    let names = named.collect::<Vec<_>>().join(", ");
+    let text = format!("the mail reached some recipients, but not {names}{more}");
     let notifier = &message.notifier;
-    let text =
-        format!("the mail relay rejected some recipients, such as {to}, and accepted the others");
-    let remedy = format!("correct the recipients, then run `muster notifier test {notifier}`");
-    SendError { is_partial: true, ..SendError::new(text, remedy) }
+    let remedy = format!(
+        "check these addresses and their mailboxes, then run `muster notifier test {notifier}`"
+    );
+    let mut error = SendError { is_partial: true, ..SendError::new(text, remedy) };
+    for (to, code) in missed {
+        let is_temporary =
+            code.is_some_and(|code| code.severity == Severity::TransientNegativeCompletion);
+        let list = if is_temporary { &mut error.deferred } else { &mut error.rejected };
+        list.push(to.clone());
+    }
+    error
 }
 
 /// The relay belongs to the operator of the nodes, so only their log gets its name and its words.
 fn of_relay(error: RelayError) -> SendError {
     tracing::warn!(%error, "the mail relay did not accept a mail");
     let settings = "check the settings in [mail]; the control node's log has the details";
-    let code = if let RelayError::Smtp(error) = &error { error.status() } else { None };
+    let (code, words) = match &error {
+        RelayError::Smtp(error) | RelayError::Login(error) | RelayError::Recipients(error) => {
+            (error.status(), error.to_string())
+        }
+        _ => (None, String::new()),
+    };
+    if let Some(status) = words.split_whitespace().find(|word| NO_PASSWORDS.contains(word)) {
+        return SendError::new(
+            format!(
+                "the mail relay answered {status}: Microsoft 365 does not accept a login with a password"
+            ),
+            "set mail.relay to the MX of your domain, such as example-com.mail.protection.outlook.com:25, remove \
+             mail.username and mail.password_file, and add an inbound connector for the control nodes' addresses",
+        );
+    }
     match (error, code) {
-        (RelayError::Smtp(error), Some(code)) if is_of_mailbox(&error) => SendError::new(
-            format!("the mail relay answered {code}"),
-            "check the notifier's recipients, and that the relay accepts mail.from",
+        (RelayError::Login(error), None) if error.is_client() => SendError::new(
+            "the mail relay offers no login with a password",
+            "remove mail.username and mail.password_file, or set another mail.relay",
         ),
-        (_, Some(code)) => SendError::new(format!("the mail relay answered {code}"), settings),
+        (RelayError::Login(_), Some(code)) => SendError::new(
+            format!("the mail relay answered {code} to the login"),
+            "check mail.username and mail.password_file; the control node's log has the details",
+        ),
+        (error, Some(code)) => {
+            let remedy = match (error, u16::from(code)) {
+                (RelayError::Recipients(_), 450..=459 | 550..=559) => {
+                    "check the notifier's recipients, and that the relay accepts mail.from"
+                }
+                (_, 550..=559) => {
+                    "check that the relay accepts mail.from; the control node's log has the details"
+                }
+                _ => settings,
+            };
+            SendError::new(format!("the mail relay answered {code}"), remedy)
+        }
         (RelayError::NoStarttls, _) => {
             SendError::new("the mail relay does not offer STARTTLS", "change the setting mail.tls")
         }

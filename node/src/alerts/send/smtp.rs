@@ -28,6 +28,10 @@ pub(super) enum RelayError {
     Outbound(#[from] outbound::Error),
     #[error(transparent)]
     Smtp(#[from] smtp::Error),
+    #[error("the login failed: {0}")]
+    Login(smtp::Error),
+    #[error("it takes no recipient: {0}")]
+    Recipients(smtp::Error),
     #[error("it does not offer STARTTLS")]
     NoStarttls,
     #[error("its answer does not fit the command")]

@@ -42,8 +42,8 @@ fn labels(message: &Message, origin: &Origin, alert: &Alert) -> Value {
     labels
 }
 
-/// The fields that both formats have.
-fn fields(message: &Message, origin: &Origin, alert: &Alert) -> Value {
+/// The fields that all formats for programs have.
+pub(super) fn fields(message: &Message, origin: &Origin, alert: &Alert) -> Value {
     let annotations = [
         ("summary", title(alert)),
         ("description", text(alert)),
