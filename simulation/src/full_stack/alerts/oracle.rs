@@ -65,13 +65,12 @@ fn case(key: &str, name: &str) -> Case {
 pub(super) struct AlertOracle {
     /// Time limits count from here at the earliest.
     pub(super) disturbed_at: Duration,
-    /// The outages whose time limit is running, with their starts.
-    young: BTreeMap<Case, Duration>,
-    /// The outages that have outlasted it. Later disturbances excuse nothing.
+    /// The outages that need an announcement, with their starts.
+    began: BTreeMap<Case, Duration>,
+    /// Those that have outlasted their time limit. Later disturbances excuse nothing.
     due: BTreeSet<Case>,
     /// The cases that each incident has named, with the last time at which they lasted.
     firing: BTreeMap<Incident, BTreeMap<Case, Duration>>,
-    resolved: BTreeSet<Incident>,
     messages: BTreeMap<String, Vec<Alert>>,
 }
 
@@ -89,14 +88,8 @@ impl AlertOracle {
         let (key, has_id) = (&alert.key, !alert.incident.is_empty());
         let incident = (key.clone(), alert.incident.clone());
         if !alert.is_firing() {
-            let was_firing = self.firing.remove(&incident).is_some();
-            if self.resolved.insert(incident) && !was_firing {
-                return Err(format!("{key} {} is resolved, and never fired", alert.incident));
-            }
-            return Ok(());
-        }
-        if has_id && self.resolved.contains(&incident) {
-            return Err(format!("{key} {} fires after its resolution", alert.incident));
+            let unknown = || format!("{key} {} is resolved, and does not fire", alert.incident);
+            return self.firing.remove(&incident).map(drop).ok_or_else(unknown);
         }
         let is_complete = has_id && alert.examples.len() >= alert.cases as usize;
         let names = alert.examples.iter().map(String::as_str).chain((!is_complete).then_some(ANY));
@@ -122,11 +115,11 @@ impl AlertOracle {
     ) -> Result<u64, String> {
         let disturbed_at = self.disturbed_at;
         let is_late = |since: Duration| now > since.max(disturbed_at) + limit;
-        self.young.retain(|case, _| outages.needed.contains(case));
+        self.began.retain(|case, _| outages.needed.contains(case));
         self.due.retain(|case| outages.needed.contains(case));
         let mut newly_due = 0;
         for case in &outages.needed {
-            if is_late(*self.young.entry(case.clone()).or_insert(now)) {
+            if is_late(*self.began.entry(case.clone()).or_insert(now)) {
                 newly_due += u64::from(self.due.insert(case.clone()));
             }
         }
@@ -192,7 +185,7 @@ mod tests {
             (&["out", "fire a", "resolve a"], "no firing lost names it"),
             (&["out", "fire a", "fire b"], "a second incident"),
             (&["out", "fire a", "back"], "still fires"),
-            (&["out", "fire a", "resolve b"], "never fired"),
+            (&["out", "fire a", "resolve b"], "does not fire"),
         ];
         for (steps, expected) in wrong {
             let found = verdict(steps).unwrap_err();
