@@ -2,10 +2,11 @@
 //!
 //! Reading order: `incidents` (when the cases of one cause fire and resolve), `silences`, `evaluate` (all alerts of a tenant),
 //! `deliver` (from the log to a receiver), `message`, `last_lines` and `send` (what is sent, and how), `list`
-//! (alerts for people).
+//! (alerts for people), `heartbeat`.
 
 mod deliver;
 mod evaluate;
+mod heartbeat;
 mod incidents;
 mod last_lines;
 pub(crate) mod list;
@@ -23,7 +24,7 @@ use node_core::{NodeContext, blocking::aside, limits::QuotaOwner};
 use node_fleet::{FleetView, RouteFacts};
 use send::Sender;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::time::sleep;
+use tokio::{sync::Notify, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
@@ -56,7 +57,10 @@ async fn run(context: NodeContext, sender: Arc<dyn Sender>) {
                 AbortOnDropHandle::new(match work {
                     Work::Evaluate { tenant } => {
                         let own = context.background("alerts").of_tenant(&tenant);
-                        own.start(&context, move |context| watch(context, tenant.clone()))
+                        let sender = sender.clone();
+                        own.start(&context, move |context| {
+                            watch(context, sender.clone(), tenant.clone())
+                        })
                     }
                     Work::Deliver { tenant, notifier } => {
                         let own =
@@ -92,15 +96,22 @@ fn work_of(state: &State, node: NodeId, now: Timestamp) -> BTreeMap<Uid, Work> {
     all
 }
 
-/// Evaluates a tenant again and again.
-async fn watch(context: NodeContext, tenant: Name) {
-    let mut evaluator = Evaluator::default();
-    loop {
-        if let Err(error) = Box::pin(evaluate(&context, &tenant, &mut evaluator)).await {
-            tracing::info!(%tenant, error = error.message(), "could not evaluate alerts");
+/// Evaluates a tenant again and again, and sends its heartbeats while that succeeds.
+async fn watch(context: NodeContext, sender: Arc<dyn Sender>, tenant: Name) {
+    let (mut evaluator, evaluated) = (Evaluator::default(), Notify::new());
+    let evaluations = async {
+        loop {
+            match Box::pin(evaluate(&context, &tenant, &mut evaluator)).await {
+                Ok(()) => evaluated.notify_one(),
+                Err(error) => {
+                    tracing::info!(%tenant, error = error.message(), "could not evaluate alerts");
+                }
+            }
+            sleep(Duration::from_millis(context.config.alerts.evaluate_every_ms)).await;
         }
-        sleep(Duration::from_millis(context.config.alerts.evaluate_every_ms)).await;
-    }
+    };
+    let heartbeats = Box::pin(heartbeat::run(&context, &*sender, &tenant, &evaluated));
+    futures::future::join(evaluations, heartbeats).await;
 }
 
 async fn evaluate(
@@ -126,7 +137,12 @@ async fn evaluate(
     let work = move || {
         let _turn = turn;
         let routes = RouteFacts::of(&node, &state, &tenant);
-        let view = FleetView { routes: Some(&routes), ..FleetView::new(&state, &tenant, now) };
+        let control = node.control_problems();
+        let view = FleetView {
+            routes: Some(&routes),
+            control: Some(&control),
+            ..FleetView::new(&state, &tenant, now)
+        };
         let commands = own.evaluate(view, &node.config.alerts);
         (own, commands)
     };

@@ -29,7 +29,7 @@ pub(crate) use problems::scope::ProblemScope;
 pub use problems::{Case, Causes, HiddenCase, Place, RouteFacts, notifier_key};
 
 use model::{Cluster, Host, Name, State, Timestamp};
-use node_core::rows::of_tenant;
+use node_core::{rows::of_tenant, vitals::ControlProblems};
 
 /// A tenant at one moment.
 #[derive(Clone, Copy)]
@@ -39,6 +39,8 @@ pub struct FleetView<'a> {
     pub now: Timestamp,
     /// Needed only for the problems of routes.
     pub routes: Option<&'a RouteFacts>,
+    /// `None` for a reader who may not know the problems of the control plane.
+    pub control: Option<&'a ControlProblems>,
     /// Limits problems to these cases, so that the title and the numbers of an alert fit its notifier.
     pub only: Option<&'a problems::CaseNames>,
     /// Saves lookups in a view that reads each deployment on each cluster.
@@ -47,7 +49,7 @@ pub struct FleetView<'a> {
 
 impl<'a> FleetView<'a> {
     pub fn new(state: &'a State, tenant: &'a Name, now: Timestamp) -> Self {
-        Self { state, tenant, now, routes: None, only: None, facts: None }
+        Self { state, tenant, now, routes: None, control: None, only: None, facts: None }
     }
 
     pub fn clusters(self) -> impl Iterator<Item = &'a Cluster> {

@@ -1,6 +1,7 @@
 //! Groups all that is wrong by its cause, and finds the labels that set the affected clusters apart.
 
 mod causes;
+mod control;
 mod hosts;
 mod jobs;
 mod labels;
@@ -130,6 +131,8 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_unapproved_hosts());
             all.extend(self.of_expired_hosts());
             all.extend(self.of_notifiers());
+            all.extend(self.of_heartbeats());
+            all.extend(self.of_control_plane());
             all.extend(self.of_tasks());
             all.extend(self.of_labels_of_tasks());
             all.extend(self.of_operations());

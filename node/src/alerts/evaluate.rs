@@ -50,7 +50,7 @@ impl<'a> Survey<'a> {
     /// The cases of a cause that a notifier selects. Its own failure is for the other notifiers.
     pub(super) fn sighting(&self, key: &str, (name, notifier): (&Name, &Notifier)) -> Sighting<'a> {
         let mut seen = Sighting::default();
-        if key == notifier_key(name) {
+        if key == notifier_key(name) || (model::is_control_key(key) && !*notifier.control_plane) {
             return seen;
         }
         for &(case, silenced) in self.cases.get(key).into_iter().flatten() {
@@ -122,13 +122,14 @@ impl Evaluator {
     }
 }
 
-/// The rows of a notifier by their causes, the oldest first.
+/// The rows of a notifier that the view shows, by their causes and the oldest first.
 pub(super) fn rows_by_cause<'a>(
     view: FleetView<'a>,
     notifier: &'a Name,
 ) -> BTreeMap<&'a str, Vec<&'a Alert>> {
     let mut all = BTreeMap::<&str, Vec<&Alert>>::new();
-    for row in view.state.alerts_of(view.tenant, notifier) {
+    for row in view.state.alerts_of(view.tenant, notifier).filter(|row| view.shows(&row.last.cause))
+    {
         all.entry(row.last.cause.as_str()).or_default().push(row);
     }
     all.values_mut().for_each(|rows| rows.sort_by_key(|row| row.last.fired_at));

@@ -199,11 +199,15 @@ fn delivery(
 }
 
 fn health_of(view: FleetView<'_>, name: &Name) -> v1::NotifierHealth {
-    let alerts = || view.state.alerts_of(view.tenant, name);
+    let alerts =
+        || view.state.alerts_of(view.tenant, name).filter(|row| view.shows(&row.last.cause));
     let (error, since) = view.failure_of_notifier(name).unzip();
     // The repair of a setup counts as a success in the log, also before the first alert.
     let delivery = view.state.delivery(view.tenant, name).filter(|row| row.recorded.0 > 0);
-    let succeeded_at = delivery.and_then(|row| row.succeeded_at);
+    // The time of a message would tell a tenant when the control plane had a problem.
+    let is_shown = view.control.is_some()
+        || view.state.notifier(view.tenant, name).is_some_and(|own| !*own.control_plane);
+    let succeeded_at = delivery.filter(|_| is_shown).and_then(|row| row.succeeded_at);
     v1::NotifierHealth {
         name: name.to_string(),
         last_success_at: succeeded_at.and_then(time_to_proto),

@@ -79,7 +79,9 @@ impl<'a> Silences<'a> {
             silence.host.clone().map(WindowScope::Host),
         ];
         let on_host = || Place { host: host.map(|host| host.meta.name.clone()), ..place.clone() };
-        (silence.alert.is_empty() || is_below_key(key, &silence.alert))
+        // Only admins can name an alert of the control plane, so a silence of all alerts leaves those out.
+        ((silence.alert.is_empty() && !model::is_control_key(key))
+            || is_below_key(key, &silence.alert))
             && (silence.deployment.is_none() || silence.deployment == place.deployment)
             && scopes.iter().flatten().all(|scope| self.is_within(scope, place, host))
             && self.view.has_labels(&on_host(), &silence.selector)

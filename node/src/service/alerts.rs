@@ -30,7 +30,8 @@ const DEPLOYMENT_KEYS: [&str; 9] = [
     "waiting",
 ];
 /// The first parts of all other keys.
-const OTHER_KEYS: [&str; 11] = [
+const OTHER_KEYS: [&str; 12] = [
+    model::CONTROL_KEY,
     "lost",
     "hosts",
     "approval",
@@ -55,8 +56,10 @@ impl Service for Alerts {
     ) -> Result<Response<v1::ListAlertsResponse>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         let asked = call.request.clone();
-        let listed =
-            self.1.look(&call.request.tenant, call.deadline, move |view, _| list(view, &asked));
+        let control = self.0.context.control_problems_for(&call.caller);
+        let listed = self.1.look(&call.request.tenant, call.deadline, move |view, _| {
+            list(FleetView { control: control.as_ref(), ..view }, &asked)
+        });
         listed.await.map(Response::new)
     }
 
@@ -71,9 +74,10 @@ impl Service for Alerts {
         context.entropy.fill(&mut suffix).map_err(|error| Status::internal(error.to_string()))?;
         let mut asked = call.request.clone();
         if asked.present || !asked.incident.is_empty() {
-            let completed = self
-                .1
-                .look(&call.request.tenant, call.deadline, move |view, _| with_cases(view, asked));
+            let control = context.control_problems_for(&call.caller);
+            let completed = self.1.look(&call.request.tenant, call.deadline, move |view, _| {
+                with_cases(FleetView { control: control.as_ref(), ..view }, asked)
+            });
             asked = Box::pin(completed).await?;
         }
         let (state, now) = context.fork();

@@ -134,7 +134,10 @@ impl Secrets {
         let sender = self.0.context.ledger.read(|state| {
             state
                 .notifiers(tenant)
-                .find(|(_, own)| own.secret.as_ref() == Some(name) && own.sends_token())
+                .find(|(_, own)| {
+                    (own.secret.as_ref() == Some(name) && own.sends_token())
+                        || own.heartbeat.as_ref() == Some(name)
+                })
                 .map(|(sender, _)| sender.clone())
         });
         let Some(sender) = sender else { return Ok(()) };

@@ -159,6 +159,7 @@ impl<'a> FleetView<'a> {
             }
         }
         self.add_cases_out_of_contact(&mut causes);
+        self.add_cases_of_silent_nodes(&mut causes);
         causes
     }
 

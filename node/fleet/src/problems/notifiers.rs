@@ -46,4 +46,19 @@ impl<'a> FleetView<'a> {
         });
         failing.collect()
     }
+
+    /// A switch that has never had a heartbeat raises no alarm by itself.
+    pub(super) fn of_heartbeats(self) -> Vec<ProblemGroup<'a>> {
+        let beating = self.state.notifiers(self.tenant).filter(|(_, own)| own.heartbeat.is_some());
+        let failing = beating.filter_map(|(name, _)| {
+            let failure = self.state.delivery(self.tenant, name)?.heartbeat_failure.as_ref()?;
+            let id = format!("{}/heartbeat", notifier_key(name));
+            Some(ProblemGroup {
+                title: format!("Notifier {name} cannot send its heartbeat"),
+                text: failure.text.clone(),
+                ..ProblemGroup::new(id, Health::Degraded, failure.since)
+            })
+        });
+        failing.collect()
+    }
 }
