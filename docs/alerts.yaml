@@ -16,10 +16,13 @@ groups:
 - name: muster-tenants
   rules:
   - alert: MusterDeploymentFailing
-    expr: max by (tenant, deployment) (muster_deployment_status{status=~"ERROR|INTERNAL_ERROR|DOWN"})
+    expr: >-
+      max by (tenant, deployment) (
+        muster_deployment_status{status=~"ERROR|INTERNAL_ERROR|DOWN"} or muster_problem_cases{kind="jobs"}
+      )
     for: 5m
     labels: {severity: critical}
-    annotations: {summary: "Jobs of {{ $labels.tenant }}/{{ $labels.deployment }} do not run."}
+    annotations: {summary: "Jobs of {{ $labels.tenant }}/{{ $labels.deployment }} do not run, or keep failing."}
   - alert: MusterUpdateHalted
     expr: max by (tenant, deployment) (muster_deployment_update_halted) == 1
     for: 15m
@@ -30,6 +33,12 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations: {summary: "{{ $value }} clusters of {{ $labels.tenant }} are {{ $labels.health }}."}
+  # All other problems, such as a flapping link or a failed schedule.
+  - alert: MusterProblem
+    expr: max by (tenant, kind) (muster_problem_cases{kind!~"jobs|internal|held|paused|lost", health!="idle"})
+    for: 10m
+    labels: {severity: warning}
+    annotations: {summary: "`muster status` shows a problem of the kind {{ $labels.kind }} in {{ $labels.tenant }}."}
   # The two rules for hosts look back, because a host's series pause when it turns to another control node.
   - alert: MusterDisksNearlyFull
     expr: >-

@@ -24,7 +24,10 @@ use api::{
     v1::{self, Health},
 };
 use model::{Cluster, Deployment, DeploymentState, Name, Revision, RolloutPhase, Timestamp};
-use std::{cmp::Reverse, collections::BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 const EXAMPLES_MAX: usize = 5;
 const SHARED_MAX: usize = 3;
@@ -144,6 +147,18 @@ impl<'a> FleetView<'a> {
             (found.health, Reverse(found.clusters.len()), Reverse(found.since))
         });
         all
+    }
+
+    /// The number of cases of all problems, by the first part of their ids, their deployment and their health.
+    pub fn count_cases(self) -> BTreeMap<(String, Option<&'a Name>, Health), usize> {
+        let mut counts = BTreeMap::new();
+        for found in self.problems(None) {
+            let kind = found.id.split('/').next().unwrap_or_default().to_owned();
+            let deployment = found.of.map(|(row, _)| &row.meta.name);
+            *counts.entry((kind, deployment, found.health)).or_default() +=
+                found.cases.len().max(1);
+        }
+        counts
     }
 
     pub(crate) fn clusters_with_problem(self, id: &str) -> BTreeSet<&'a Name> {

@@ -17,6 +17,8 @@ pub struct Fleet {
     pub now: Timestamp,
     /// The phase that a job reports when it crashes.
     pub crashed: Phase,
+    /// The feature level of its commands.
+    pub level: u32,
 }
 
 impl Fleet {
@@ -26,6 +28,7 @@ impl Fleet {
             tenant: name("acme"),
             now: Timestamp(1_000_000),
             crashed: Phase::Failing,
+            level: LEVEL_CONSOLE,
         };
         fleet.state.globals.feature_level = LEVEL_CONSOLE;
         fleet.user(tenant("acme"));
@@ -88,7 +91,7 @@ impl Fleet {
     pub fn apply(&mut self, caller: Caller, command: &Command) -> Outcome {
         self.state
             .apply(
-                &Stamp { time: self.now, feature_level: LEVEL_CONSOLE, caller, request_id: None },
+                &Stamp { time: self.now, feature_level: self.level, caller, request_id: None },
                 command,
             )
             .outcome

@@ -1,6 +1,7 @@
 //! The views of a small fleet whose agents the test plays.
 
 mod plans;
+mod recurring;
 mod rollback;
 mod usage;
 mod versions;
@@ -47,8 +48,11 @@ fn indexes_and_summary_agree_with_the_single_rows() {
             assert_eq!(health, view.of_cluster(cluster), "{}", cluster.meta.name);
             seen.insert(super::word(health));
         }
-        let failing =
-            fleet.state.jobs.iter().filter(|(key, job)| view.last_cause(key, job).is_some());
+        let failing = fleet
+            .state
+            .jobs
+            .iter()
+            .filter(|(key, job)| view.last_cause(key, job, view.now).is_some());
         let indexed = fleet.state.jobs_with_errors(&fleet.tenant, &deployment, None);
         assert!(failing.map(|(key, _)| key).eq(indexed.map(|(key, _)| key)));
     };

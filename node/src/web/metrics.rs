@@ -110,6 +110,7 @@ impl Web {
         if only.as_ref().is_some_and(|tenant| !state.tenants.contains(tenant)) {
             return Err((StatusCode::NOT_FOUND, "the tenant does not exist\n"));
         }
+        let context = context.clone();
         let written = aside(move || {
             let _turn = turn;
             let scrape = Scrape { state: &state, only: only.as_ref(), now };
@@ -120,6 +121,7 @@ impl Web {
             scrape.write_totals(&mut out);
             scrape.write_deployments(&mut out);
             scrape.write_clusters(&mut out);
+            scrape.write_problems(&mut out, &context);
             scrape.write_usage(&mut out, &usage, node);
             out.0
         });

@@ -2,7 +2,8 @@
 
 use super::{Labels, Scrape, Series, labels};
 use model::{Contact, Deployment, Name, RolloutPhase};
-use node_core::rows::of_tenant;
+use node_core::{NodeContext, rows::of_tenant};
+use node_fleet::{FleetView, RouteFacts};
 use std::collections::BTreeMap;
 
 impl<'a> Scrape<'a> {
@@ -80,13 +81,29 @@ impl<'a> Scrape<'a> {
 
     pub(super) fn write_clusters(self, out: &mut Series) {
         let all = self.tenants().flat_map(|tenant| {
-            let clusters = node_fleet::FleetView::new(self.state, tenant, self.now).of_clusters();
+            let clusters = FleetView::new(self.state, tenant, self.now).of_clusters();
             clusters.into_iter().map(move |(row, health)| {
                 let labels = labels(tenant, "cluster", &row.meta.name);
                 (with(labels, "health", node_fleet::word(health)), 1.0)
             })
         });
         out.of("muster_cluster_health", "The health of each cluster, in the label health.", all);
+    }
+
+    /// The problems of `muster status`, so that rules need not guess them from states.
+    pub(super) fn write_problems(self, out: &mut Series, context: &NodeContext) {
+        let mut all = Vec::new();
+        for tenant in self.tenants() {
+            let routes = RouteFacts::of(context, self.state, tenant);
+            let view =
+                FleetView { routes: Some(&routes), ..FleetView::new(self.state, tenant, self.now) };
+            for ((kind, deployment, health), cases) in view.count_cases() {
+                let mut labels = vec![("tenant", tenant.to_string()), ("kind", kind)];
+                labels.extend(deployment.map(|name| ("deployment", name.to_string())));
+                all.push((with(labels, "health", node_fleet::word(health)), cases as f64));
+            }
+        }
+        out.of("muster_problem_cases", "Jobs, hosts or clusters that have a problem.", all);
     }
 }
 
