@@ -1,6 +1,7 @@
 //! Sends to receivers of the tests' own, on loopback.
 
 mod formats;
+mod receivers;
 
 use super::{
     http::{retry_after, signature},
@@ -96,6 +97,12 @@ impl Listener {
                         "550 <gone@example.com>: hush\r\n"
                     } else if line.contains("<busy@") {
                         "450 later\r\n"
+                    } else if line.contains("<odd@") {
+                        "501 bad address\r\n"
+                    } else if line.starts_with("AUTH") {
+                        "550 5.7.30 hush\r\n"
+                    } else if line.starts_with("EHLO login.") {
+                        "250-relay\r\n250 AUTH PLAIN\r\n"
                     } else if line.starts_with("EHLO") && tls.is_some() {
                         "250-relay\r\n250 STARTTLS\r\n"
                     } else {
@@ -267,7 +274,7 @@ async fn mail_needs_tls_by_default_and_passes_a_closed_mailbox() {
     assert!(relay.take().is_empty());
     let all = to(&["ops@example.com", "gone@example.com", "busy@example.com"]);
     let error = send(&node, &all).await.unwrap_err();
-    assert!(error.is_partial && error.text.contains("such as gone@example.com"), "{error}");
+    assert!(error.is_partial && error.text.contains("not gone@example.com"), "{error}");
     let mail = relay.take().remove(0);
     assert_eq!(header(&mail, "Message-ID"), "<id@example.com>");
     assert_eq!(header(&mail, "Subject"), "[acme] FAILING: shop 2.1 crashes on 300 clusters");

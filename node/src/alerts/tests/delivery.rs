@@ -1,5 +1,7 @@
 //! From the log to a receiver, with paused time and a sender that records its messages.
 
+mod deferred;
+
 use super::{DISK, MINUTE, apply, connect, mail};
 use crate::{
     alerts::{
