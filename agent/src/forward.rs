@@ -3,6 +3,7 @@
 //! Each sink has a task (`worker`) that only reads the guards' log files, which are its buffer. So a sink that fails or
 //! hangs holds up nothing else. `label` says whose output a folder has, `reader` and `lines` collect the oldest unsent
 //! lines, `otlp` and `syslog` send them, and `positions` remembers how far a sink has confirmed each log.
+//! `rejections` finds the lines that a sink does not take.
 //!
 //! Only real hosts get sinks, so this module uses files and the network directly.
 
@@ -13,6 +14,7 @@ mod lines;
 mod otlp;
 mod positions;
 mod reader;
+mod rejections;
 mod syslog;
 #[cfg(test)]
 mod tests;
@@ -47,7 +49,7 @@ const FORMER_FILES_MAX: usize = 2 * model::limits::LOG_SINKS_MAX;
 
 /// Returns the present value of a key of a secret.
 pub(crate) type SecretReader =
-    Box<dyn Fn(Name, &'static str) -> BoxFuture<'static, Option<Secret<Vec<u8>>>> + Send + Sync>;
+    Box<dyn Fn(Name, String) -> BoxFuture<'static, Option<Secret<Vec<u8>>>> + Send + Sync>;
 
 /// The parts of the agent that the task of a sink uses.
 pub(crate) struct ForwardingHost {

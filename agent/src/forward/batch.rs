@@ -9,6 +9,10 @@ use super::label::Offset;
 
 /// About the bytes that a protocol adds to a line.
 const OVERHEAD_BYTES: usize = 200;
+/// About the bytes with which OTLP describes the source of a group of lines.
+const GROUP_BYTES: usize = 600;
+/// Longest time between the lines of a group, in ms.
+const GROUP_MS: u64 = 3_000;
 
 /// The origin of a line.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +51,17 @@ impl Record {
         let text = format!("[muster: {text}]").into_bytes();
         Self { source, time_ms, offset: 0, text, is_notice: true }
     }
+
+    /// The notice of lines that the sink did not take.
+    pub(super) fn of_rejected(time_ms: u64, lines: u64) -> Self {
+        Self::notice(None, time_ms, &format!("the sink rejected up to {lines} lines"))
+    }
+
+    /// Records of one group share the description of their source. Groups are short and sorted by time, because
+    /// several sources share a stream, in which Loki takes no line that is far behind the newest.
+    pub(super) fn group(&self) -> (u64, Option<&Source>) {
+        (self.time_ms / GROUP_MS, self.source.as_deref())
+    }
 }
 
 /// Records, and the progress that their delivery makes.
@@ -66,7 +81,11 @@ pub(super) struct Batch {
 impl Batch {
     /// Adds a record if there is room for it. The first one always fits.
     pub(super) fn push(&mut self, record: Record, bytes_max: usize) -> bool {
-        let bytes = self.bytes + record.text.len() + OVERHEAD_BYTES;
+        let group = record.group();
+        let earlier = self.records.iter().rev().map(Record::group);
+        let is_known = earlier.take_while(|other| other.0 == group.0).any(|other| other == group);
+        let overhead = OVERHEAD_BYTES + if is_known { 0 } else { GROUP_BYTES };
+        let bytes = self.bytes + record.text.len() + overhead;
         self.is_full |= bytes > bytes_max && !self.records.is_empty();
         if !self.is_full {
             self.bytes = bytes;

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub(super) enum Delivery {
     /// It has the batch, except for this many records.
     Accepted { rejected: u64 },
-    /// It will never take the batch.
+    /// It objects to the batch, or to a line in it.
     Rejected,
     /// It takes only smaller batches.
     TooLarge,
@@ -25,6 +25,7 @@ pub(super) enum SinkFailure {
     Overloaded,
     WrongAddress,
     Rejected,
+    RejectsAll,
     Unreadable,
 }
 
@@ -46,9 +47,12 @@ impl SinkFailure {
             ),
             Self::NoSecret => (
                 "its secret is missing or invalid",
-                "set the key token, or the keys username and password",
+                "set the key token, the keys username and password, or a key for each of secretHeaders",
             ),
-            Self::Login => ("the server refuses the login", "check the credentials of the sink"),
+            Self::Login => (
+                "the server refuses the login",
+                "check the credentials and headers of the sink; Loki needs the header X-Scope-OrgID",
+            ),
             Self::Overloaded => {
                 ("the server is overloaded or broken", "check the server and its rate limits")
             }
@@ -58,7 +62,11 @@ impl SinkFailure {
             ),
             Self::Rejected => (
                 "lines are rejected and dropped",
-                "check that the server accepts OTLP in JSON, and the host's clock",
+                "check the server's limits for the age and the size of lines, and the host's clock",
+            ),
+            Self::RejectsAll => (
+                "the server rejects every batch",
+                "check the server's log, the headers of the sink and the host's clock; the lines wait",
             ),
             Self::Unreadable => ("the host cannot read its logs", "check the disk of the host"),
         }

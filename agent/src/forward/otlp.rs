@@ -1,50 +1,79 @@
-//! Sends batches by OTLP over HTTP, in JSON.
+//! Sends batches by OTLP over HTTP. Some servers take only JSON and others only protobuf, so it tries both.
 
-use std::collections::BTreeMap;
+pub(super) mod request;
+
 use std::time::Duration;
 
-use identity::Secret;
+use model::{LogSink, LogSinkStreams};
 use outbound::{Client, Error, Kind, Limits, Tls};
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
+use prost::Message;
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, RETRY_AFTER};
 use reqwest::{Method, Response, Version};
-use serde_json::{Value, json};
 
-use super::batch::{Batch, Origin, Record, Source};
+use self::request::{ExportRequest, rejected_records};
+use super::batch::{Batch, Origin};
 use super::delivery::{Delivery, SendError, SinkFailure};
 
 /// Longer lines are split. Loki takes 256 KiB by default, and invalid UTF-8 may become three times as long.
 pub(super) const LINE_BYTES_MAX: usize = 64 << 10;
 /// The rest of an answer is not read.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
-/// `SEVERITY_NUMBER_WARN`.
-const WARN: u32 = 13;
 
 /// The connection to an OTLP server.
 pub(super) struct OtlpSender {
     url: String,
+    streams: LogSinkStreams,
     client: Client,
+    /// Whether the server accepted protobuf last; `None` before it has accepted anything.
+    takes_protobuf: Option<bool>,
 }
 
 impl OtlpSender {
-    pub(super) fn new(url: &str, tls: &Tls, timeout: Duration) -> Result<Self, SendError> {
-        Ok(Self { url: url.to_owned(), client: Client::new(tls, Limits::Bypass(timeout))? })
+    pub(super) fn new(sink: &LogSink, tls: &Tls, timeout: Duration) -> Result<Self, SendError> {
+        let (url, streams) = (sink.address.clone(), sink.chosen_streams());
+        let client = Client::new(tls, Limits::Bypass(timeout))?;
+        Ok(Self { url, streams, client, takes_protobuf: None })
     }
 
-    /// Sends a batch. `login` is the value of the header `Authorization`.
     pub(super) async fn send(
-        &self,
+        &mut self,
         (batch, origin): (&Batch, Origin<'_>),
-        login: Option<&Secret<String>>,
+        headers: &HeaderMap,
     ) -> Result<Delivery, SendError> {
-        let login = login.map(|login| HeaderValue::from_str(login.expose())).transpose();
-        let login = login.map_err(|_| SinkFailure::NoSecret.because("no header can hold it"))?;
-        let request = self.client.request(Method::POST, &self.url);
-        let body = encode(batch, origin).to_string();
-        let mut request = request.header(CONTENT_TYPE, "application/json").body(body);
-        if let Some(mut login) = login {
-            login.set_sensitive(true);
-            request = request.header(AUTHORIZATION, login);
+        let (logs, lines) = (ExportRequest::of(batch, origin, self.streams), batch.lines());
+        let mut is_protobuf = self.takes_protobuf.unwrap_or(false);
+        let mut answer = self.post(&logs, is_protobuf, headers).await?;
+        // Once an encoding has worked, only a rejected notice casts doubt on it.
+        if answer == Delivery::Rejected
+            && (self.takes_protobuf.is_none() || lines == 0)
+            && let Ok(other @ Delivery::Accepted { .. }) =
+                self.post(&logs, !is_protobuf, headers).await
+        {
+            (answer, is_protobuf) = (other, !is_protobuf);
         }
+        if let Delivery::Accepted { rejected } = answer {
+            self.takes_protobuf = Some(is_protobuf);
+            if rejected >= lines.max(1) {
+                return Ok(Delivery::Rejected);
+            }
+        }
+        Ok(answer)
+    }
+
+    async fn post(
+        &self,
+        logs: &ExportRequest,
+        is_protobuf: bool,
+        headers: &HeaderMap,
+    ) -> Result<Delivery, SendError> {
+        let (kind, body) = if is_protobuf {
+            ("application/x-protobuf", logs.encode_to_vec())
+        } else {
+            let json = serde_json::to_vec(logs);
+            ("application/json", json.map_err(|error| SinkFailure::Unreadable.because(error))?)
+        };
+        let request = self.client.request(Method::POST, &self.url).headers(headers.clone());
+        let request = request.header(CONTENT_TYPE, kind).body(body);
         match Box::pin(self.client.send_or_bypass(request)).await {
             Ok(response) => Box::pin(judge(response)).await,
             Err(error) if error.is_connect() => Err(Error::of(&error).into()),
@@ -75,7 +104,7 @@ async fn judge(mut response: Response) -> Result<Delivery, SendError> {
             }
             return Ok(Delivery::Accepted { rejected: rejected_records(&body) });
         }
-        400 | 422 if !is_page && !is_bare => return Ok(Delivery::Rejected),
+        400 | 415 | 422 if !is_page && !is_bare => return Ok(Delivery::Rejected),
         413 => return Ok(Delivery::TooLarge),
         _ => match Kind::of_status(response.status()) {
             Kind::Login => SinkFailure::Login,
@@ -88,61 +117,4 @@ async fn judge(mut response: Response) -> Result<Delivery, SendError> {
     };
     let error = cause.because(format!("status {status}"));
     Err(SendError { retry_after: Duration::from_secs(retry_after), ..error })
-}
-
-/// The number in a partial success. JSON has 64-bit numbers as strings, but not all servers follow that.
-fn rejected_records(body: &[u8]) -> u64 {
-    let answer: Value = serde_json::from_slice(body).unwrap_or_default();
-    let number = &answer["partialSuccess"]["rejectedLogRecords"];
-    number.as_u64().or_else(|| number.as_str()?.parse().ok()).unwrap_or_default()
-}
-
-/// An `ExportLogsServiceRequest` with one resource for each source.
-fn encode(batch: &Batch, origin: Origin<'_>) -> Value {
-    let mut by_source: BTreeMap<Option<&Source>, Vec<Value>> = BTreeMap::new();
-    for record in &batch.records {
-        by_source.entry(record.source.as_deref()).or_default().push(log_record(record));
-    }
-    let resource = |(source, records): (Option<&Source>, Vec<Value>)| {
-        json!({
-            "resource": { "attributes": attributes(source, origin) },
-            "scopeLogs": [{ "scope": { "name": "muster" }, "logRecords": records }],
-        })
-    };
-    let resources: Vec<Value> = by_source.into_iter().map(resource).collect();
-    json!({ "resourceLogs": resources })
-}
-
-fn log_record(record: &Record) -> Value {
-    // Loki takes equal lines with equal times for duplicates. With the offset, only lines that were sent twice are.
-    let nanos = record.time_ms.saturating_mul(1_000_000).saturating_add(record.offset % 1_000_000);
-    let mut fields = json!({
-        "timeUnixNano": nanos.to_string(),
-        "body": { "stringValue": String::from_utf8_lossy(&record.text) },
-    });
-    if record.is_notice {
-        (fields["severityNumber"], fields["severityText"]) = (json!(WARN), json!("WARN"));
-    }
-    fields
-}
-
-fn attributes(source: Option<&Source>, origin: Origin<'_>) -> Vec<Value> {
-    let mut all =
-        vec![("muster.tenant", origin.tenant.to_string()), ("host.name", origin.host.to_string())];
-    match source {
-        Some(Source { key, version, stream }) => all.extend([
-            ("service.name", key.application.to_string()),
-            ("service.namespace", key.deployment.to_string()),
-            ("service.instance.id", key.to_string()),
-            ("service.version", version.clone()),
-            ("muster.deployment", key.deployment.to_string()),
-            ("muster.cluster", key.cluster.to_string()),
-            ("muster.application", key.application.to_string()),
-            ("muster.job", key.to_string()),
-            ("log.iostream", (*stream).to_owned()),
-        ]),
-        None => all.push(("service.name", "muster-agent".to_owned())),
-    }
-    let known = all.into_iter().filter(|(_, value)| !value.is_empty());
-    known.map(|(key, value)| json!({ "key": key, "value": { "stringValue": value } })).collect()
 }

@@ -46,7 +46,10 @@ impl LogReader {
         bytes_max: usize,
     ) -> io::Result<Batch> {
         let logs = self.discover(order)?;
-        let mut batch = self.notices(rules.now_ms, bytes_max);
+        let mut batch = Batch::default();
+        if self.positions.rejected > 0 {
+            batch.push(Record::of_rejected(rules.now_ms, self.positions.rejected), bytes_max);
+        }
         let mut streams: Vec<StreamLines<'_>> = Vec::new();
         for log in &logs {
             let cursor = self.positions.logs.get(&log.label.id);
@@ -77,6 +80,7 @@ impl LogReader {
             batch.ends.insert((lines.log.label.id.clone(), lines.stream), end);
             due.push(index);
         }
+        self.add_losses(&mut batch, rules.now_ms, bytes_max);
         self.mark_sent(logs.iter().filter(|log| !unfinished.contains(log.label.id.as_str())));
         match failure {
             Some(error) if batch.records.is_empty() => Err(error),
@@ -84,7 +88,7 @@ impl LogReader {
         }
     }
 
-    /// Moves the positions behind a batch, of which the sink has rejected this many lines.
+    /// Moves the positions behind a batch, of which the sink has yet to hear that it rejected this many lines.
     pub(super) fn confirm(&mut self, batch: &Batch, rejected: u64) {
         for ((id, stream), end) in &batch.ends {
             if let Some(cursor) = self.positions.logs.get_mut(id) {
@@ -92,9 +96,7 @@ impl LogReader {
             }
         }
         self.positions.logs.retain(|id, _| !batch.lost.contains(id));
-        // The notice of earlier rejections was in the batch. It is given up if it fails without any line beside it.
-        let is_all = rejected > 0 && rejected == batch.lines();
-        self.positions.rejected = rejected + if is_all { self.positions.rejected } else { 0 };
+        self.positions.rejected = rejected;
         self.note();
     }
 
@@ -131,13 +133,8 @@ impl LogReader {
         }
     }
 
-    /// A batch that begins with the reports of rejected lines and deleted logs.
-    fn notices(&self, now_ms: u64, bytes_max: usize) -> Batch {
-        let mut batch = Batch::default();
-        if self.positions.rejected > 0 {
-            let text = format!("the sink rejected up to {} lines", self.positions.rejected);
-            batch.push(Record::notice(None, now_ms, &text), bytes_max);
-        }
+    /// Reports deleted logs once no line waits. Loki would take no older line after such a notice.
+    fn add_losses(&self, batch: &mut Batch, now_ms: u64, bytes_max: usize) {
         let lost = self.positions.logs.iter().filter(|(_, log)| log.state == LogState::Lost);
         for (id, cursor) in lost {
             let source =
@@ -146,7 +143,6 @@ impl LogReader {
                 batch.lost.push(id.clone());
             }
         }
-        batch
     }
 
     /// Lists the logs that can be read now. New ones get a cursor, and those that are gone lose it.

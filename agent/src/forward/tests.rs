@@ -1,5 +1,6 @@
 //! Tests with real log files, and with servers on loopback.
 
+mod otlp;
 mod servers;
 
 use guard::logs::{LogStream, RotatedLog};
@@ -41,6 +42,9 @@ fn order(kind: LogSinkType, address: &str) -> SinkOrder {
         selector: Default::default(),
         metered: false,
         deployments: Default::default(),
+        headers: Default::default(),
+        secret_headers: Default::default(),
+        streams: Default::default(),
     };
     let (id, created_at) = ("central@7-0".to_owned(), Timestamp(CREATED_MS));
     SinkOrder { id, name: name("central"), sink, keys: Vec::new(), created_at }

@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use identity::Secret;
 use model::{LogSink, LogSinkType, Name, retry::Backoff};
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::batch::{Batch, Origin};
+use super::batch::{Batch, Origin, Record};
 use super::delivery::{Delivery, SendError, SinkFailure};
 use super::lines::LineRules;
 use super::otlp::{self, OtlpSender};
 use super::positions::PositionFiles;
 use super::reader::LogReader;
+use super::rejections::Rejections;
 use super::syslog::{self, SyslogSender};
 use super::{ForwardingHost, SinkOrder};
 use crate::images::stored::blocking;
@@ -49,6 +51,7 @@ pub(super) struct SinkWorker {
     reader: Arc<Mutex<Option<LogReader>>>,
     sender: Option<Sender>,
     batch_bytes: usize,
+    rejections: Rejections,
     outage: Option<Outage>,
     sync_at: Instant,
 }
@@ -68,6 +71,7 @@ impl SinkWorker {
             reader: Arc::default(),
             sender: None,
             batch_bytes: BATCH_BYTES_MAX,
+            rejections: Rejections::default(),
             outage: None,
             sync_at: Instant::now(),
         }
@@ -89,6 +93,7 @@ impl SinkWorker {
             let order = self.orders.borrow_and_update().clone();
             if order.sink != self.order.sink {
                 (self.sender, self.batch_bytes) = (None, BATCH_BYTES_MAX);
+                self.rejections = Rejections::default();
                 self.recover();
             }
             self.order = order;
@@ -129,25 +134,31 @@ impl SinkWorker {
         }
         let rate = self.host.config.bytes_per_second.max(1);
         let pace = Duration::from_millis(batch.bytes as u64 * 1_000 / rate);
-        let rejected = match self.send(&batch).await? {
-            Delivery::TooLarge if batch.records.len() > 1 => {
-                self.batch_bytes = batch.bytes / 2;
+        let mut answer = self.send(&batch).await?;
+        if answer == Delivery::TooLarge && batch.records.len() > 1 {
+            self.batch_bytes = batch.bytes / 2;
+            return Ok(pace);
+        }
+        if !matches!(answer, Delivery::Accepted { .. }) {
+            if self.rejections.narrow(&batch, self.host.clock.now().0) {
                 return Ok(pace);
             }
-            Delivery::Accepted { rejected } if rejected < batch.records.len() as u64 => {
-                let grown = self.batch_bytes + self.batch_bytes / 16 + 1;
-                self.batch_bytes = grown.min(BATCH_BYTES_MAX);
-                self.recover();
-                rejected.min(batch.lines())
+            answer = Box::pin(self.try_last_time(&batch)).await?;
+        }
+        let rejected = if let Delivery::Accepted { rejected } = answer {
+            let grown = self.batch_bytes + self.batch_bytes / 16 + 1;
+            self.batch_bytes = grown.min(BATCH_BYTES_MAX);
+            self.rejections.note_accepted(&batch);
+            self.recover();
+            rejected
+        } else {
+            if answer == Delivery::TooLarge {
+                // The line was to blame, not the size of the batches.
+                self.batch_bytes = BATCH_BYTES_MAX;
             }
-            answer => {
-                if answer == Delivery::TooLarge {
-                    // The line was to blame, not the size of the batches.
-                    self.batch_bytes = BATCH_BYTES_MAX;
-                }
-                self.fail(&SinkFailure::Rejected.because(format!("{} lines", batch.lines())));
-                batch.lines()
-            }
+            self.rejections.note_dropped(&batch);
+            self.fail(&SinkFailure::Rejected.because(format!("{} lines", batch.lines())));
+            0
         };
         let pause = if batch.is_full { pace } else { pace.max(every) };
         let confirmed = self.with_reader(move |reader| {
@@ -158,13 +169,24 @@ impl SinkWorker {
         Ok(pause)
     }
 
+    /// Tells the sink that lines are dropped. If it rejects even that, they are not to blame, and wait. Otherwise they
+    /// get another chance, because the server may have been repaired a moment ago.
+    async fn try_last_time(&mut self, batch: &Batch) -> Result<Delivery, SendError> {
+        let notice = Record::of_rejected(self.host.clock.now().0, batch.records.len() as u64);
+        match self.send(&Batch { records: vec![notice], ..Batch::default() }).await? {
+            Delivery::Accepted { .. } => self.send(batch).await,
+            answer => Err(SinkFailure::RejectsAll.because(format!("{answer:?}"))),
+        }
+    }
+
     async fn next_batch(&self) -> io::Result<Batch> {
         let bytes_max = match self.order.sink.kind {
             LogSinkType::Otlp => otlp::LINE_BYTES_MAX,
             LogSinkType::Syslog => syslog::LINE_BYTES_MAX,
         };
         let rules = LineRules { bytes_max, now_ms: self.host.clock.now().0 };
-        let (order, batch_bytes) = (self.order.clone(), self.batch_bytes);
+        let order = self.order.clone();
+        let batch_bytes = self.batch_bytes.min(self.rejections.bytes_max.unwrap_or(usize::MAX));
         self.with_reader(move |reader| reader.next_batch(&order, rules, batch_bytes)).await
     }
 
@@ -184,10 +206,7 @@ impl SinkWorker {
     }
 
     async fn send(&mut self, batch: &Batch) -> Result<Delivery, SendError> {
-        let login = match &self.order.sink.credentials {
-            Some(secret) => Some(login(&self.host, secret).await?),
-            None => None,
-        };
+        let headers = headers(&self.host, &self.order).await?;
         let sender = match self.sender.take() {
             Some(sender) => sender,
             None => {
@@ -197,7 +216,7 @@ impl SinkWorker {
         };
         let lines = (batch, Origin { tenant: &self.host.tenant, host: &self.host.name });
         match self.sender.insert(sender) {
-            Sender::Otlp(sender) => Box::pin(sender.send(lines, login.as_ref())).await,
+            Sender::Otlp(sender) => Box::pin(sender.send(lines, &headers)).await,
             Sender::Syslog(sender) => Box::pin(sender.send(lines)).await,
         }
     }
@@ -241,12 +260,38 @@ async fn sender_for(sink: &LogSink, timeout: Duration) -> Result<Sender, SendErr
     let tls = tls.map_err(|error| SinkFailure::Certificate.because(error))?;
     let server = sink.server().ok_or_else(|| SinkFailure::WrongAddress.because("it is invalid"))?;
     Ok(match sink.kind {
-        LogSinkType::Otlp => Sender::Otlp(OtlpSender::new(&sink.address, &tls, timeout)?),
+        LogSinkType::Otlp => Sender::Otlp(OtlpSender::new(sink, &tls, timeout)?),
         LogSinkType::Syslog => Sender::Syslog(SyslogSender::new(server, tls, timeout)),
     })
 }
 
-/// The header `Authorization`. It is read for each batch, so that a rotated secret applies at once.
+/// The headers of a request. They are read for each batch, so that a rotated secret applies at once.
+async fn headers(host: &ForwardingHost, order: &SinkOrder) -> Result<HeaderMap, SendError> {
+    let (sink, mut all) = (&order.sink, HeaderMap::new());
+    let mut add = |name: &str, value: &str| {
+        let invalid = || SinkFailure::NoSecret.because(format!("the header {name} cannot hold it"));
+        let mut value = HeaderValue::from_str(value).map_err(|_| invalid())?;
+        value.set_sensitive(true);
+        all.insert(HeaderName::try_from(name).map_err(|_| invalid())?, value);
+        Ok::<(), SendError>(())
+    };
+    for (name, value) in sink.headers.iter() {
+        add(name, value)?;
+    }
+    if let Some(secret) = &sink.credentials {
+        let is_of_login = |key: &String| !sink.secret_headers.contains(key);
+        if sink.secret_headers.is_empty() || order.keys.iter().any(is_of_login) {
+            add(AUTHORIZATION.as_str(), login(host, secret).await?.expose())?;
+        }
+        for name in sink.secret_headers.iter() {
+            let value = text(host, secret, name).await;
+            add(name, value.ok_or_else(|| SinkFailure::NoSecret.because(name))?.expose())?;
+        }
+    }
+    Ok(all)
+}
+
+/// The header `Authorization`.
 async fn login(host: &ForwardingHost, secret: &Name) -> Result<Secret<String>, SendError> {
     if let Some(token) = text(host, secret, "token").await {
         return Ok(Secret::new(format!("Bearer {}", token.expose())));
@@ -259,7 +304,7 @@ async fn login(host: &ForwardingHost, secret: &Name) -> Result<Secret<String>, S
 }
 
 /// A value without the line break that it has if it came from a file.
-async fn text(host: &ForwardingHost, secret: &Name, key: &'static str) -> Option<Secret<String>> {
-    let value = (host.secrets)(secret.clone(), key).await?;
+async fn text(host: &ForwardingHost, secret: &Name, key: &str) -> Option<Secret<String>> {
+    let value = (host.secrets)(secret.clone(), key.to_owned()).await?;
     Some(Secret::new(outbound::credential(value.expose())?.to_owned()))
 }

@@ -64,9 +64,9 @@ impl<D: Disk> AgentLoop<D> {
             label_logs(&self.config.data, self.running_versions()).await;
         }
         let executor = self.executor.clone();
-        let secrets = move |name: Name, key: &'static str| {
+        let secrets = move |name: Name, key: String| {
             let executor = executor.clone();
-            async move { executor.secrets.value(&name, key, NEWEST).await }.boxed()
+            async move { executor.secrets.value(&name, &key, NEWEST).await }.boxed()
         };
         let host = ForwardingHost {
             config: self.config.log_forwarding,

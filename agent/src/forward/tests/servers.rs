@@ -4,11 +4,13 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use futures::FutureExt;
+use prost::Message;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
+use crate::forward::otlp::request::ExportRequest;
 
 struct FixedClock;
 
@@ -23,9 +25,10 @@ pub(super) fn host(folder: &Folder) -> Arc<ForwardingHost> {
 }
 
 fn host_with(folder: &Folder, token: Arc<Mutex<String>>, timeout_ms: u64) -> Arc<ForwardingHost> {
-    let secrets = move |_: Name, key: &'static str| {
+    let secrets = move |_: Name, key: String| {
         let token = token.lock().unwrap().clone();
-        let value = (key == "token" && !token.is_empty()).then(|| Secret::new(token.into_bytes()));
+        let value =
+            (key != "username" && !token.is_empty()).then(|| Secret::new(token.into_bytes()));
         std::future::ready(value).boxed()
     };
     Arc::new(ForwardingHost {
@@ -40,8 +43,8 @@ fn host_with(folder: &Folder, token: Arc<Mutex<String>>, timeout_ms: u64) -> Arc
 }
 
 /// A sink with its server, and a job `shop`.
-struct Sink {
-    folder: Folder,
+pub(super) struct Sink {
+    pub(super) folder: Folder,
     listener: TcpListener,
     worker: SinkWorker,
     problem: watch::Receiver<Option<SinkFailure>>,
@@ -50,6 +53,14 @@ struct Sink {
 
 impl Sink {
     async fn new(kind: LogSinkType, timeout_ms: u64) -> Self {
+        Self::with(kind, timeout_ms, |_| {}).await
+    }
+
+    pub(super) async fn with(
+        kind: LogSinkType,
+        timeout_ms: u64,
+        change: impl FnOnce(&mut SinkOrder),
+    ) -> Self {
         let (folder, listener) = (Folder::new(), TcpListener::bind("127.0.0.1:0").await.unwrap());
         folder.start("shop", "1.0", 0);
         let address = listener.local_addr().unwrap();
@@ -58,6 +69,7 @@ impl Sink {
             order.sink.address = format!("http://{address}/v1/logs");
             order.sink.credentials = Some(name("login"));
         }
+        change(&mut order);
         let token = Arc::new(Mutex::new("first\n".to_owned()));
         let (failure, problem) = watch::channel(None);
         let host = host_with(&folder, token.clone(), timeout_ms);
@@ -65,32 +77,36 @@ impl Sink {
         Self { folder, listener, worker, problem, token }
     }
 
-    fn problem(&self) -> Option<SinkFailure> {
+    pub(super) fn problem(&self) -> Option<SinkFailure> {
         *self.problem.borrow()
     }
 
     /// Runs a round whose request gets this status, with any headers, and this body.
-    async fn answer(&mut self, status: &str, body: &str) -> Request {
-        let listener = &self.listener;
-        let serve = async {
-            let (mut stream, mut head) = (listener.accept().await.unwrap().0, Vec::new());
-            while !head.ends_with(b"\r\n\r\n") {
-                head.push(stream.read_u8().await.unwrap());
+    pub(super) async fn answer(&mut self, status: &str, body: &str) -> Request {
+        let serve = exchange(&self.listener, |_| (status, body));
+        let (pause, request) = tokio::join!(self.worker.round(), serve);
+        Request { pause, ..request }
+    }
+
+    /// Runs rounds with a server that answers 400 to the requests that it does not take. Returns the lines of the others.
+    pub(super) async fn serve(
+        &mut self,
+        rounds: usize,
+        mut takes: impl FnMut(&Request) -> bool,
+    ) -> Vec<String> {
+        let (listener, worker, mut lines) = (&self.listener, &mut self.worker, Vec::new());
+        let mut judge = |request: &Request| {
+            if !takes(request) {
+                return ("400 No", "");
             }
-            let head = String::from_utf8(head).unwrap();
-            let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-            let mut json = vec![0; length.unwrap().parse::<usize>().unwrap()];
-            stream.read_exact(&mut json).await.unwrap();
-            let length = body.len();
-            let version = if status.starts_with("HTTP/") { "" } else { "HTTP/1.1 " };
-            let answer = format!(
-                "{version}{status}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
-            );
-            stream.write_all(answer.as_bytes()).await.unwrap();
-            (head, serde_json::from_slice::<Value>(&json).unwrap())
+            lines.extend(request.lines().into_iter().map(str::to_owned));
+            ("200 OK", "")
         };
-        let (pause, (head, json)) = tokio::join!(self.worker.round(), serve);
-        Request { head, json, pause }
+        tokio::select! {
+            () = async { for _ in 0..rounds { worker.round().await; } } => {}
+            () = async { loop { exchange(listener, &mut judge).await; } } => {}
+        }
+        lines
     }
 
     /// Runs a round with this many connections, each read to its end.
@@ -107,21 +123,49 @@ impl Sink {
     }
 }
 
+/// Answers one request.
+async fn exchange<'a>(
+    listener: &TcpListener,
+    judge: impl FnOnce(&Request) -> (&'a str, &'a str),
+) -> Request {
+    let (mut stream, mut head) = (listener.accept().await.unwrap().0, Vec::new());
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(stream.read_u8().await.unwrap());
+    }
+    let head = String::from_utf8(head).unwrap();
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+    let mut bytes = vec![0; length.unwrap().parse::<usize>().unwrap()];
+    stream.read_exact(&mut bytes).await.unwrap();
+    let json = if head.contains("application/x-protobuf") {
+        serde_json::to_value(ExportRequest::decode(bytes.as_slice()).unwrap())
+    } else {
+        serde_json::from_slice(&bytes)
+    };
+    let request = Request { head, json: json.unwrap(), pause: Duration::ZERO };
+    let (status, body) = judge(&request);
+    let (version, length) =
+        (if status.starts_with("HTTP/") { "" } else { "HTTP/1.1 " }, body.len());
+    let answer =
+        format!("{version}{status}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}");
+    stream.write_all(answer.as_bytes()).await.unwrap();
+    request
+}
+
 async fn read_all(stream: &mut TcpStream) -> String {
     let mut text = String::new();
     stream.read_to_string(&mut text).await.unwrap();
     text
 }
 
-struct Request {
-    head: String,
-    json: Value,
+pub(super) struct Request {
+    pub(super) head: String,
+    pub(super) json: Value,
     /// The pause of the sink's task after it.
     pause: Duration,
 }
 
 impl Request {
-    fn lines(&self) -> Vec<&str> {
+    pub(super) fn lines(&self) -> Vec<&str> {
         let resources = self.json["resourceLogs"].as_array().unwrap().iter();
         let records =
             resources.flat_map(|logs| logs["scopeLogs"][0]["logRecords"].as_array().unwrap());
@@ -183,18 +227,18 @@ async fn otlp_splits_a_large_batch_and_counts_rejected_lines() {
     let mut sink = Sink::new(LogSinkType::Otlp, 10_000).await;
     sink.folder.print("shop", "a\nb\nc\nd\n", 1);
     assert_eq!(sink.answer("413 Large", "").await.lines(), ["a", "b", "c", "d"]);
-    assert_eq!(sink.answer("413 Large", "").await.lines(), ["a", "b"]);
-    assert_eq!(sink.answer("413 Large", "").await.lines(), ["a"]);
-    let rest = ["[muster: the sink rejected up to 1 lines]", "b", "c", "d"];
-    assert_eq!(sink.answer("400 No", "").await.lines(), rest);
-    assert_eq!(sink.problem(), Some(SinkFailure::Rejected));
-    sink.folder.print("shop", "e\nf\n", 2);
-    let request = sink.answer("200 OK", r#"{"partialSuccess":{"rejectedLogRecords":"1"}}"#).await;
-    assert_eq!(request.lines(), ["[muster: the sink rejected up to 4 lines]", "e", "f"]);
-    assert_eq!(sink.answer("400 No", "").await.lines(), rest[..1]);
-    // The rejected notice is not sent again, and the problem stays.
-    sink.worker.round().await;
-    assert_eq!(sink.problem(), Some(SinkFailure::Rejected));
+    assert_eq!(sink.answer("200 OK", "").await.lines(), ["a"]);
+    assert_eq!(sink.serve(3, |_| true).await, ["b", "c", "d"]);
+
+    let mut sink = Sink::new(LogSinkType::Otlp, 10_000).await;
+    let partial = r#"{"partialSuccess":{"rejectedLogRecords":"2"}}"#;
+    sink.folder.print("shop", "a\nb\nc\n", 1);
+    sink.answer("200 OK", partial).await;
+    assert_eq!(sink.serve(1, |_| true).await, ["[muster: the sink rejected up to 2 lines]"]);
+    // A success without any line is a rejection.
+    sink.folder.print("shop", "d\ne\n", 2);
+    sink.answer("200 OK", partial).await;
+    assert_eq!(sink.serve(2, |_| true).await, ["d", "e"]);
 }
 
 #[tokio::test]
