@@ -4,10 +4,11 @@ import os
 import re
 import socket
 import time
+from urllib.parse import quote
 
 from compose import upload_project
 from console import Tab, answer, chromium, expect, muster
-from views import check_colours, check_map, check_menu, search_logs
+from views import check_colours, check_map, check_menu, check_overview, search_logs
 
 HOSTILE = "<script>alert(1)</script> \"'><img src=x onerror=alert(1)> `$(id)`"
 PAGES = [
@@ -114,12 +115,14 @@ def break_update(tab):
     order("kill-leader")
     tab.press("Apply on 1 cluster")
     tab.sees("shop 1.0 crashes on north")
-    tab.sees("invalid time interval")
+    expect(tab.page.get_by_role("group", name="Last lines").first).to_contain_text("invalid time interval")
     assert shop()["meta"]["generation"] == 2 and "SITE" in shop()["spec"]["parameters"]
     assert re.search("Problems, grouped by cause:.*shop", acme("status"), re.DOTALL)
     tab.check("deployment-failing")
+    check_overview(tab)
     order("restart")
-    done("the leader is killed, and the page goes on: a broken update shows its cause and its log")
+    tab.open("acme/deployments/shop")
+    done("the leader is killed, and the page goes on: a broken update shows its cause and its last lines, and the overview the lost node")
 
     tab.press("Roll back")
     tab.fill("Reason", "it crashes")
@@ -285,12 +288,18 @@ def silence_alert(tab):
     tab.sees("Nobody is told about alerts")
     tab.page.locator(".alerts li", has_text="there is no deployment till").get_by_role("button", name="Silence").click()
     expect(tab.scope().get_by_label("Alert", exact=True)).not_to_have_value("")
+    tab.sees("This silences only")
+    key, cases = (tab.scope().get_by_label(label, exact=True).input_value() for label in ["Alert", "Only these cases"])
     tab.fill("Reason", HOSTILE)
     tab.confirm("Silence")
+    tab.open(f"acme/alerts?key={quote(key)}&incident=0123456789")
+    tab.sees("The incident of this link is no longer listed")
+    expect(tab.page.locator(".alerts > li")).to_have_count(1)
     tab.sees("silenced by")
     tab.check("alerts")
     tab.open("acme/silences")
     tab.sees(HOSTILE)
+    tab.sees(f"alert {key}, only {cases}")
     tab.press("End silence")
     tab.confirm("End")
     tab.sees("No silences")
@@ -313,7 +322,10 @@ def add_receivers(tab):
         tab.scope().get_by_label("Type", exact=True).select_option("mail")
         tab.fill("Recipients", "ops@example.com")
         tab.fill("With all these labels", "ring=none")
+        tab.fill("Last log lines", "5")
+        tab.scope().get_by_label("Also send the problems of the control plane").check()
         tab.confirm("Save")
+        expect(tab.page.locator("tbody")).to_contain_text(re.compile("problems of the control plane.*With 5 log lines"))
         expect(tab.page.locator("tbody .label")).to_have_text(["ring=none"])
         tab.press("Send a test")
         tab.press("Send a test")
@@ -326,7 +338,9 @@ def add_receivers(tab):
         tab.press("Create a log sink")
         for label, text in [("Name", "central"), ("Address", f"https://{address}/v1/logs"), ("Hosts with all these labels", "ring=none")]:
             tab.fill(label, text)
+        tab.fill("Headers", "X-Scope-OrgID: shops")
         tab.confirm("Create")
+        tab.sees("Headers: X-Scope-OrgID")
         tab.press("Delete log sink central")
         tab.confirm("Delete")
         tab.sees("No log sinks yet")
@@ -406,6 +420,7 @@ def look_around(tab):
 
 def lose_the_node(tab):
     tab.open("acme/jobs/shop/north/web/0")
+    expect(tab.page.locator(".facts")).to_contain_text(re.compile(r"ticker-exec:[\d.]+ \([0-9a-f]{8}\)"))
     tab.press("Restart")
     tab.sees("muster -t acme restart shop/north/web/0")
     tab.confirm("Restart on 1 cluster")

@@ -1,4 +1,4 @@
-"""Steps of the console's story for logs, the menu and the map."""
+"""Steps of the console's story for logs, the overview, the menu and the map."""
 
 from pathlib import Path
 
@@ -65,6 +65,20 @@ def check_colours(tab):
         blue, black, white, reset = tab.page.evaluate(DRAW, ["\x1b[1;38;5;31mx", "\x1b[38;2;0;0;0mx", "\x1b[97mx", "\x1b[1;31m\x1b[mx"])
         assert blue["bold"] and blue["rgb"][2] > blue["rgb"][0] + 100 and not reset["bold"], (blue, reset)
         assert min(black["rgb"]) > 100 if theme == "dark" else max(white["rgb"]) < 130, (theme, black, white)
+
+
+def check_overview(tab):
+    """An update of shop has failed, and a control node is down."""
+    tab.open("acme/")
+    causes = tab.page.locator("details.causes").first
+    expect(causes.locator("> summary")).to_contain_text("Changed just before")
+    expect(causes.get_by_role("link")).to_have_count(0)
+    expect(tab.page.locator(".map")).to_be_in_viewport()
+    causes.locator("> summary").click()
+    expect(causes.get_by_role("link", name="shop").first).to_be_visible()
+    tab.page.locator(".problems").get_by_role("link", name="Nodes", exact=True).first.click()
+    expect(tab.page.locator(".problems")).to_contain_text("node-")
+    expect(tab.page.get_by_role("columnheader", name="Last backup")).to_be_visible()
 
 
 def check_map(tab):

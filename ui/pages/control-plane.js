@@ -1,11 +1,12 @@
 // The control nodes: their health, the leader, and backups.
 
-import { call, now } from "../api.js";
+import { call, details, now } from "../api.js";
 import { caller, definePage } from "../app.js";
 import { h } from "../dom.js";
 import { action, card, command, empty, facts, head, save, state, table } from "../parts/basics.js";
 import { perform } from "../parts/plan.js";
-import { age, moment, number } from "../text.js";
+import { age, moment, number, sentence } from "../text.js";
+import { problemItem } from "./overview.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Column} from "../parts/basics.js" */
@@ -19,6 +20,18 @@ const lead = ({ id, name }) =>
     run: async () => h("p", null, `The leader is node ${(await call("ControlPlane/TransferLeader", { node: id })).leader ?? id}.`),
   });
 
+/** @param {v1.Member} member */
+const lastBackup = ({ answers, last_backup_at: at, backup_problem }) => [
+  at ? h("time", { title: moment(at) }, `${age(at)} ago`) : answers && "none",
+  backup_problem && h("p.note.fail", null, sentence(backup_problem)),
+];
+
+/** @param {v1.Member[]} members */
+function newestBackup(members) {
+  const [newest] = members.flatMap((member) => member.last_backup_at ?? []).sort((one, other) => Date.parse(other) - Date.parse(one));
+  return newest ? `The last automatic backup was made ${age(newest)} ago.` : "No node that answers has an automatic backup.";
+}
+
 /** @type {Column<v1.Member>[]} */
 const MEMBERS = [
   ["Node", (row) => h("b", null, row.name)],
@@ -26,6 +39,7 @@ const MEMBERS = [
   ["Address", (row) => row.client_addr, "roomy"],
   ["Behind by", (row) => (row.lag === undefined ? "" : `${number(row.lag)} entries`), "num roomy"],
   ["Version", (row) => row.version, "roomy"],
+  ["Last backup", lastBackup, "text roomy"],
   [
     "Actions",
     (row) => row.role === "voter" && row.answers && action("Make leader…", "ControlPlane/TransferLeader", () => lead(row), { class: "small" }),
@@ -49,7 +63,8 @@ export const controlPlane = () =>
     polls: true,
     load: async () => ({
       status: caller().methods.includes("ControlPlane/GetStatus") && (await call("ControlPlane/GetStatus")),
-      programs: await call("Programs/Get"),
+      // This call needs a leader, and the page matters most when there is none.
+      programs: await call("Programs/Get").catch((error) => void details(error)),
     }),
     view({ status, programs }) {
       if (!status) return [head("Control plane"), h("section.card", null, empty("This page needs a role that applies to all tenants."))];
@@ -57,9 +72,10 @@ export const controlPlane = () =>
       const backup = () => save(`muster-${new Date(now()).toISOString().slice(0, 10)}.backup`, "ControlPlane/Backup", {});
       return [
         head(`${up} of ${voters} control nodes are up`, {
-          text: `Writes need ${needed}. Jobs keep running without them.`,
+          text: `Writes need ${needed}. Jobs keep running without them. ${newestBackup(status.members)}`,
           actions: action("Download a backup", "ControlPlane/Backup", backup),
         }),
+        status.problems?.length > 0 && card("Problems", null, h("ul.problems", null, status.problems.map(problemItem))),
         card(
           "Members",
           null,

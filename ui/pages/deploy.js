@@ -290,7 +290,7 @@ function sourceFields(form, changeVersion, renew) {
       field(entry ? "Or another image" : "Image", values, "image", {
         wide: Boolean(entry),
         placeholder: "web:1.0",
-        note: tag && (values.image ? tag : `It runs ${tag}.`),
+        note: tag && (values.image ? tag : existing?.rollout ? `Its update has ${tag}.` : `It runs ${tag}.`),
         onchange: renew,
         "data-later": true,
       }),

@@ -1,9 +1,11 @@
 // The changes of one deployment, each with its plan.
 
-import { link } from "../app.js";
+import { call, details } from "../api.js";
+import { link, resource as resourceOf, toast } from "../app.js";
+import { action } from "../parts/basics.js";
 import { field, tick } from "../parts/fields.js";
 import { offer, patch, propose, step } from "../parts/plan.js";
-import { muster } from "../text.js";
+import { muster, sentence } from "../text.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Method, RequestOf} from "../api.js" */
@@ -34,6 +36,20 @@ export function rollBack({ meta: { name, resource } }, { generations, rollback_t
           }
         : null,
   });
+}
+
+/**
+ * The rollback that a problem offers, if it began with an update.
+ * @param {v1.Problem} problem
+ */
+export function rollBackButton({ deployment, rollback_to }) {
+  const own = { resource: resourceOf(`deployments/${deployment}`) };
+  const open = () =>
+    Promise.all([call("Deployments/Get", own), call("Fleet/GetRollout", own)]).then(
+      ([found, report]) => rollBack(found, { ...report, rollback_to }),
+      (error) => toast(sentence(details(error).message)),
+    );
+  return rollback_to !== undefined && action("Roll back…", "Deployments/Rollback", open, { class: "small", "aria-label": `Roll back ${deployment}` });
 }
 
 /**

@@ -1,17 +1,17 @@
 // The list of deployments, and one deployment: how far its update is, why it fails, and its history.
 
 import { call } from "../api.js";
-import { app, asked, definePage, link, resource } from "../app.js";
+import { app, asked, definePage, link, reloadSoon, resource } from "../app.js";
 import { h } from "../dom.js";
 import { action, card, cells, diff, empty, facts, HEALTH, head, icon, legend, mark, pill, table, tabs } from "../parts/basics.js";
 import { sections } from "../parts/events.js";
 import { LastLines } from "../parts/last-lines.js";
-import { listView, loadList, loadRow, openCluster } from "../parts/list.js";
+import { listView, loadList, loadRow, openCluster, otherVersions, RESTARTS } from "../parts/list.js";
 import { authorLink } from "../parts/names.js";
 import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
 import { UsageHistory } from "../parts/usage/history.js";
 import { author, clock, count, defused, duration, number, sourceOf, span, sum } from "../text.js";
-import { more, pause, retry, rollBack } from "./deployment-actions.js";
+import { more, pause, retry, rollBack, rollBackButton } from "./deployment-actions.js";
 import { managedNotice } from "./git/managed.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
 
@@ -23,10 +23,10 @@ import { CELLS_MAX, sharedLabels } from "./overview.js";
 
 const TABS = ["rollout", "clusters", "jobs", "logs", "manifest", "activity"];
 
-/**
- * Whether a problem is an update that has halted. The live log is then that of the version before.
- * @param {v1.Problem} problem
- */
+/** This many problems of a deployment show last lines. */
+const PROBLEMS_WITH_LINES = 3;
+
+/** @param {v1.Problem} problem */
 const isHalt = (problem) => /^(held|paused)\//.test(problem.id);
 
 export function deployments() {
@@ -42,7 +42,7 @@ export function deployments() {
 /** @param {string} name */
 export function deployment(name) {
   const parts = sections("deployment", name);
-  const lastLines = new LastLines();
+  const lastLines = Array.from({ length: PROBLEMS_WITH_LINES }, () => new LastLines());
   const migrations = targetParts(resource(`deployments/${name}`));
   const usage = new UsageHistory(resource(`deployments/${name}`), "limit");
   const managed = managedNotice();
@@ -57,12 +57,13 @@ export function deployment(name) {
         parts.load(tab),
         tab ? null : migrations.load(),
       ]);
+      if (report.problems.length) reloadSoon();
       return { found, report, row, tab, part, targets };
     },
     view({ found, report, row, tab, part, targets }) {
       const runs = migrations.runs(targets);
       if (runs) parts.log.show(null);
-      lastLines.show(!tab && !runs && report.problems.some(isHalt) && { jobs: name, newest_spec: true });
+      if (tab || runs) for (const own of lastLines) own.show(null);
       const content = tab ? parts.view(tab, part) : runs || [rollout(found, report, parts.log, lastLines, targets?.list), usage.view()];
       return [header(found, report, row), managed(found.meta), tabs(TABS), content];
     },
@@ -82,9 +83,16 @@ function header(found, report, row) {
   const word = { PAUSED: "paused", HELD: "update failed" }[String(update?.phase)] ?? row?.state;
   // The cluster on which a held update failed runs the version before again.
   const failing = update?.phase === "HELD" ? 0 : progress.clusters.failing;
+  const { degraded } = progress.clusters;
+  const running = row ? otherVersions(row) : [];
   return head(meta.name, {
-    pills: [row && pill(word === "updating" ? "updating" : row.health, word), failing > 0 && pill("failing", `${number(failing)} failing`)],
+    pills: [
+      row && pill(word === "updating" ? "updating" : row.health, word),
+      failing > 0 && pill("failing", `${number(failing)} failing`),
+      degraded > 0 && pill("degraded", `${number(degraded)} degraded`),
+    ],
     text: [
+      running.length > 0 && ["Runs ", h("b", null, running.join(", ")), h("br")],
       h("a", { href: link(`catalog/${spec.package}@${spec.version}`) }, h("b", null, version)),
       spec.profile && `, profile ${spec.profile}`,
       note && [", applied by ", authorLink(note.by), ` at ${clock(note.at)}`],
@@ -101,10 +109,40 @@ function header(found, report, row) {
 }
 
 /**
+ * The output for each problem: the last lines of its failure. The live log may be that of a later start or of the version
+ * before, so it only stands in for them.
+ * @param {v1.Deployment} found
+ * @param {v1.Problem[]} problems
+ * @param {import("../parts/log.js").Log} log
+ * @param {LastLines[]} lastLines
+ * @returns {Child[]}
+ */
+function outputs({ meta, rollout: update }, problems, log, lastLines) {
+  const cluster = /^cluster ([a-z0-9-]+):/.exec(update?.reason ?? "")?.[1];
+  let [live, showsUpdate] = [/** @type {Parameters<typeof log.show>[0]} */ (null), false];
+  const views = lastLines.map((own, at) => {
+    const problem = problems.at(at);
+    const job = problem?.examples.find((row) => row.resource.split("/")[2] === "jobs")?.name;
+    const isUpdate = problem && isHalt(problem) && !showsUpdate;
+    own.show(isUpdate ? { jobs: meta.name, newest_spec: true } : job ? { jobs: job, limit: 1 } : null);
+    const [newest] = own.failures();
+    if (newest && (isUpdate || newest.reason === problem?.reason)) {
+      showsUpdate ||= newest.generation === meta.generation;
+      return own.view();
+    }
+    if (live || own.isLoading() || !(job || (isUpdate && cluster))) return null;
+    live = { deployment: meta.name, ...(job ? { job } : { cluster }), copies: 3, tail_lines: 40 };
+    return () => [h("p.pad.note", null, "Its present log, because no last lines of this failure have arrived:"), log.view({ isShort: true })];
+  });
+  log.show(live);
+  return views;
+}
+
+/**
  * @param {v1.Deployment} found
  * @param {v1.RolloutReport} report
  * @param {import("../parts/log.js").Log} log
- * @param {LastLines} lastLines
+ * @param {LastLines[]} lastLines
  * @param {TargetList | undefined} targets Those of its migrations.
  */
 function rollout(found, { progress, waves, problems, generations }, log, lastLines, targets) {
@@ -116,10 +154,7 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
   const words = found.rollout && { healthy: `on generation ${found.meta.generation}`, ...before };
   // The list of clusters has their present health, which these words are not about.
   const unlisted = isHeld ? ["healthy", "idle", "failing"] : ["healthy", "idle"];
-  const failed = /^cluster ([a-z0-9-]+):/.exec(found.rollout?.reason ?? "")?.[1];
-  const job = problems.flatMap((problem) => problem.examples)[0]?.name;
-  const logged = problems.find((problem) => (job ? problem.examples.length : failed && !(isHalt(problem) && lastLines.hasFailures())));
-  log.show(logged && { deployment: name, job, cluster: failed, copies: 3, tail_lines: 40 });
+  const logs = outputs(found, problems, log, lastLines);
   /** @param {string[]} names */
   const links = (names) =>
     names.length > 0 &&
@@ -151,7 +186,7 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
       h(
         "div.stack",
         null,
-        problems.map((problem) => failure(found, problem, [isHalt(problem) && lastLines.view(), problem === logged && log.view({ isShort: true })])),
+        problems.map((problem, at) => failure(found, problem, logs[at])),
         card(
           "Status",
           null,
@@ -237,6 +272,7 @@ function failure(found, problem, log) {
   const columns = [
     ["Job", (row) => h("a", { href: link(`jobs/${row.name}`) }, h("b", null, row.name.slice(found.meta.name.length + 1)))],
     ["Host", (row) => row.host, "dim roomy"],
+    ...(problem.examples.some((row) => row.restarts) ? [RESTARTS] : []),
     ["Since", (row) => clock(row.since), "dim right"],
   ];
   return h(
@@ -251,7 +287,7 @@ function failure(found, problem, log) {
         "div.row.end",
         null,
         h("a.button.small", { href: link(`deployments/${found.meta.name}`, { tab: "logs" }) }, "All logs"),
-        problem.reason && action("Retry now…", "Deployments/Retry", () => retry(found), { class: "small" }),
+        rollBackButton(problem) || (problem.reason && action("Retry now…", "Deployments/Retry", () => retry(found), { class: "small" })),
       ),
     ),
     facts([

@@ -1,16 +1,17 @@
 // The jobs, one job, and the volumes.
 
 import { call } from "../api.js";
-import { app, definePage, link, resource } from "../app.js";
+import { app, definePage, link, reloadSoon, resource } from "../app.js";
 import { h } from "../dom.js";
 import { action, card, empty, facts, head, pill } from "../parts/basics.js";
 import { eventsView, loadEvents } from "../parts/events.js";
+import { withImageNames } from "../parts/image.js";
 import { LastLines } from "../parts/last-lines.js";
-import { listView, loadList } from "../parts/list.js";
+import { failureText, listView, loadList, otherVersions } from "../parts/list.js";
 import { Log } from "../parts/log.js";
 import { propose, step } from "../parts/plan.js";
 import { UsageHistory } from "../parts/usage/history.js";
-import { bytes, muster, pairs } from "../text.js";
+import { bytes, clock, count, muster, pairs } from "../text.js";
 import { terminalButton } from "./terminal.js";
 
 /** @import * as v1 from "../v1.js" */
@@ -54,6 +55,7 @@ export function job(name) {
   return definePage({
     crumbs: [["Jobs", "jobs"], [name]],
     async load() {
+      reloadSoon();
       const [found, { rows }, events] = await Promise.all([
         call("Jobs/Get", { resource: own }),
         call("Fleet/List", { tenant: app.tenant, kind: "jobs", deployment, cluster, search: name }),
@@ -63,7 +65,11 @@ export function job(name) {
     },
     view({ found, row, events }) {
       const [copy, { version, driver, image, limits }] = [found.placements.at(-1), found.workload];
-      lastLines.show((copy?.host_lost || Object.keys(log.status?.unread ?? {}).length > 0) && { jobs: name });
+      const [other] = row ? otherVersions(row) : [];
+      const running = copy?.current?.image || image;
+      const last = found.last_failure;
+      const hasTrouble = row?.health !== "healthy" || last || copy?.current?.restarts || Object.keys(log.status?.unread ?? {}).length > 0;
+      lastLines.show(hasTrouble ? { jobs: name, limit: 1 } : null);
       /** @type {(kind: string, own?: string) => import("../dom.js").Child} */
       const reference = (kind, target) => target && h("a", { href: link(`${kind}/${target}`) }, target);
       return [
@@ -79,8 +85,8 @@ export function job(name) {
             ["Deployment", reference("deployments", deployment)],
             ["Cluster", reference("clusters", cluster)],
             ["Host", reference("hosts", copy?.host)],
-            ["Version", `${version} (${driver})`],
-            ["Image", h("code", null, image)],
+            ["Version", [`${other ?? version} (${driver})`, other && h("span.warn", null, `, not ${version}`)]],
+            ["Image", h("span", { title: running }, withImageNames(running))],
             [
               "Limits",
               [limits.cpu_millis && `${limits.cpu_millis / 1_000} CPUs`, limits.memory_bytes && bytes(limits.memory_bytes)].filter(Boolean).join(", ") ||
@@ -88,9 +94,11 @@ export function job(name) {
             ],
             ["Endpoints", pairs(copy?.endpoints ?? {}).join(", ")],
             ["Restarts", String(copy?.current?.restarts ?? 0)],
+            ["Last reason", last && `${failureText(last)}: ${last.text}`],
+            ["Recurring", last?.recurring_until && last.since && `${count(last.count, "failure")} since ${clock(last.since)}`],
           ]),
         ),
-        lastLines.hasFailures() && card("Last failure", null, lastLines.view()),
+        lastLines.failures().length > 0 && card("Last failure", null, lastLines.view()),
         card("Log", null, log.view()),
         usage.view(),
         eventsView(events),

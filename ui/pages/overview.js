@@ -10,6 +10,7 @@ import { chooser } from "../parts/fields.js";
 import { openCluster } from "../parts/list.js";
 import { named } from "../parts/world.js";
 import { age, clock, count, number, sum } from "../text.js";
+import { rollBackButton } from "./deployment-actions.js";
 import { addHosts } from "./hosts.js";
 
 /** @import * as v1 from "../v1.js" */
@@ -49,12 +50,16 @@ function view(summary, events) {
       card(
         "Problems",
         summary.problems_total > 0 && h("span.dim", null, `${summary.problems_total}, grouped by cause`),
-        summary.problems.length ? h("ul.problems", { "data-steady": true }, summary.problems.map(problemItem)) : empty("Nothing needs attention."),
+        summary.problems.length ? h("ul.problems.capped", { "data-steady": true }, summary.problems.map(problemItem)) : empty("Nothing needs attention."),
       ),
       h(
         "div.stack",
         null,
-        card("Updates", null, summary.updates.length ? summary.updates.map(update) : h("p.pad.dim", null, "No update is under way.")),
+        card(
+          "Updates",
+          summary.updates.length > 2 && h("span.dim", null, summary.updates.length),
+          summary.updates.length ? h("div.updates.capped", null, summary.updates.map(update)) : h("p.pad.dim", null, "No update is under way."),
+        ),
         card(
           "Recent changes",
           h("a.end.note", { href: link("activity") }, "All activity"),
@@ -72,6 +77,7 @@ export const sharedLabels = (problem) => problem.shared.map(({ label }) => [h("c
 /** The label and address of the page that helps with a problem. @param {v1.Problem} problem @returns {[string, string]} */
 export function pageOf(problem) {
   const [kind, name] = problem.id.split("/");
+  if (kind === "control") return ["Nodes", link("control-plane")];
   if (kind === "gitsources") return ["Source", link(`gitsources/${name}`)];
   if (problem.deployment) return ["Rollout", link(`deployments/${problem.deployment}`)];
   if (problem.id === "approval/expired") return ["Hosts", link("hosts", { health: "lost,idle" })];
@@ -87,9 +93,10 @@ export function pageOf(problem) {
 }
 
 /** @param {v1.Problem} problem */
-function problemItem(problem) {
+export function problemItem(problem) {
   const [label, href] = pageOf(problem);
   const { since } = problem;
+  const isHere = href === link(app.path.join("/"));
   return h(
     "li",
     { key: problem.id },
@@ -97,13 +104,13 @@ function problemItem(problem) {
     h(
       "div",
       null,
-      h("a", { href }, h("b", null, problem.title)),
+      isHere ? h("b", null, problem.title) : h("a", { href }, h("b", null, problem.title)),
       h("p.clamp", null, problem.text),
       problem.shared.length > 0 && h("p", null, "All have ", sharedLabels(problem)),
-      causesView(problem),
+      !problem.id.startsWith("control/") && causesView(problem),
     ),
     h("div.since", null, since ? [h("span.num", null, age(since)), h("p", null, h("time", null, `since ${clock(since).split(",")[0]}`))] : null),
-    h("a.button.small", { href }, label),
+    rollBackButton(problem) || (!isHere && h("a.button.small", { href }, label)),
   );
 }
 

@@ -4,6 +4,7 @@ import { details, download } from "../api.js";
 import { app, asked, link, obstacle, toast } from "../app.js";
 import { h } from "../dom.js";
 import { capital, number, pairs, sentence, sum } from "../text.js";
+import { withImageNames } from "./image.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {DownloadMethod, ErrorText, Method, RequestOf} from "../api.js" */
@@ -172,7 +173,7 @@ export function problem(error) {
 export function diff(changes, most = 12) {
   /** @type {(tag: string, sign: string, field: string, value?: string) => Child} */
   const line = (tag, sign, field, value) =>
-    value !== undefined && h(tag, null, `${sign} ${field.replace(/^spec\./, "")}: ${value.length > 300 ? `${value.slice(0, 300)}…` : value}`);
+    value !== undefined && h(tag, null, `${sign} ${field.replace(/^spec\./, "")}: ${withImageNames(value.length > 300 ? `${value.slice(0, 300)}…` : value)}`);
   const lines = changes.slice(0, most).map(({ field, before, after }) => [line("del", "-", field, before), line("ins", "+", field, after)]);
   return changes.length > 0 && [h("pre.diff", null, lines), changes.length > most && h("p.note", null, `and ${changes.length - most} more`)];
 }

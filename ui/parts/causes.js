@@ -3,7 +3,7 @@
 import { call } from "../api.js";
 import { app } from "../app.js";
 import { h } from "../dom.js";
-import { clock, count, defused } from "../text.js";
+import { author, clock, count, defused } from "../text.js";
 import { diff } from "./basics.js";
 import { Lazy } from "./lazy.js";
 import { authorLink, resourceLink } from "./names.js";
@@ -42,5 +42,8 @@ export function causesView({ id, since }) {
   const { tenant } = app;
   const changes = since ? found.get(`${tenant} ${id}`, since, () => load(tenant, id)) : undefined;
   if (!changes?.length) return null;
-  return h("div.causes", { role: "group", "aria-label": "Changed just before" }, h("p", null, h("b", null, "Changed just before")), changes.map(entry));
+  // The halt of an update is a change too, but it only repeats the problem.
+  const { resource, action, caller } = changes.find((change) => change.caller !== "system") ?? changes[0];
+  const line = [resourceLink(resource, true), ` ${action} by ${author(caller)}`, changes.length > 1 && `, and ${changes.length - 1} more`];
+  return h("details.causes", { "aria-label": "Changed just before" }, h("summary.note.cut", null, "Changed just before: ", line), changes.map(entry));
 }

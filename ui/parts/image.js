@@ -26,3 +26,10 @@ export function tagOf(digest) {
   }
   return names.get(own) ?? "";
 }
+
+/**
+ * A text with the name of each stored image in place of its digest. A tag can move, so the start of the digest stays.
+ * @param {string} text
+ */
+export const withImageNames = (text) =>
+  text.replace(/(?<!@)sha256:[0-9a-f]{64}/g, (digest) => (tagOf(digest) ? `${tagOf(digest)} (${digest.slice(7, 15)})` : digest));

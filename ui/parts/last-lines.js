@@ -52,8 +52,13 @@ export class LastLines {
     }
   }
 
-  hasFailures() {
-    return Boolean(this.#found?.failures.length);
+  /** The newest first. */
+  failures() {
+    return this.#found?.failures ?? [];
+  }
+
+  isLoading() {
+    return Boolean(this.#asked) && !this.#found && !this.#error;
   }
 
   /** @returns {Child} */
@@ -61,7 +66,7 @@ export class LastLines {
     const silent = this.#found?.unanswered_nodes ?? [];
     return [
       this.#error && h("div.pad", null, problem(this.#error)),
-      this.#found?.failures.map(failure),
+      this.failures().map(failure),
       this.#found?.has_more && h("p.pad.note", null, "More replicas have failed. These are the newest failures."),
       silent.length > 0 && h("p.pad.note", null, `No answer from these control nodes, which may have other failures: ${silent.join(", ")}.`),
     ];

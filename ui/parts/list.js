@@ -3,7 +3,7 @@
 import { ApiError, call } from "../api.js";
 import { app, asked, here, link, narrow, reloadSoon } from "../app.js";
 import { h } from "../dom.js";
-import { age, number } from "../text.js";
+import { age, count, number } from "../text.js";
 import { empty, HEALTH, icon, labels, legend, problem, state, table } from "./basics.js";
 import { chooser } from "./fields.js";
 import { hasUsage, usageColumns, usageNotes, usageOrders } from "./usage/columns.js";
@@ -30,6 +30,36 @@ const named = (title, kind) => [title, (row) => h("b", null, reference(kind, row
 /** @type {(title: string) => Column<v1.FleetRow>} */
 const ready = (title) => [title, (row) => `${number(row.ready)} of ${number(row.total)}`, "num roomy"];
 
+/**
+ * The versions that the jobs of a row run, the most frequent first. It is empty unless one differs from `row.version`.
+ * @param {v1.FleetRow} row
+ */
+export function otherVersions({ version, running = {} }) {
+  const all = Object.entries(running).sort(([, one], [, other]) => other - one);
+  if (all.every(([own]) => own === version)) return [];
+  return all.map(([own, jobs]) => (own || "an earlier version") + (all.length > 1 ? ` (${count(jobs, "job")})` : ""));
+}
+
+/** @param {v1.FleetRow} row */
+function versions(row) {
+  const [{ version = "", running = {} }, others] = [row, otherVersions(row)];
+  if (!others.length) return h("span", { class: !running[version] && "dim", title: !running[version] && "No job runs it" }, version);
+  return [others.map((own) => h("p", null, own)), !running[version] && h("p.note.warn", null, `not ${version}`)];
+}
+
+/** @param {v1.JobFailure} failure */
+export const failureText = ({ reason, time }) => (time ? `${reason}, ${age(time)} ago` : reason);
+
+/** @type {Column<v1.FleetRow>} */
+export const RESTARTS = [
+  "Restarts",
+  ({ restarts, last_failure: last }) => [
+    h("span", { class: !restarts && "dim" }, number(restarts)),
+    last && h("p.note", { title: last.text }, failureText(last)),
+  ],
+  "num roomy",
+];
+
 /** @type {Record<string, Column<v1.FleetRow>>} */
 const COMMON = {
   state: ["State", (row) => state(HEALTH[row.health].tone, row.state === "lost" ? HEALTH.lost.word : row.state)],
@@ -37,7 +67,7 @@ const COMMON = {
   since: ["For", (row) => age(row.since), "dim num right roomy"],
   labels: ["Labels", (row) => labels(row.labels), "text roomy"],
   host: ["Host", (row) => reference("hosts", row.host), "roomy"],
-  version: ["Version", (row) => row.version, "roomy"],
+  version: ["Version", versions, "roomy"],
 };
 
 /** @type {Record<string, Column<v1.FleetRow>[]>} */
@@ -54,7 +84,7 @@ const COLUMNS = {
   clusters: [named("Cluster", "clusters"), COMMON.state, ready("Hosts in contact"), COMMON.labels, COMMON.detail, COMMON.since],
   deployments: [named("Deployment", "deployments"), COMMON.state, COMMON.version, ready("Jobs running"), COMMON.detail, COMMON.since],
   targets: [named("Cluster", "clusters"), COMMON.state, COMMON.version, ready("Jobs running"), COMMON.detail, COMMON.since],
-  jobs: [named("Job", "jobs"), COMMON.state, COMMON.host, COMMON.version, COMMON.detail, COMMON.since],
+  jobs: [named("Job", "jobs"), COMMON.state, COMMON.host, COMMON.version, RESTARTS, COMMON.detail, COMMON.since],
   volumes: [["Volume", (row) => h("b", null, row.name)], COMMON.state, COMMON.host, COMMON.detail, COMMON.since],
 };
 

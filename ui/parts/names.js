@@ -1,7 +1,9 @@
 // Resources and callers by name, as links to their pages.
 
+import { app } from "../app.js";
 import { h } from "../dom.js";
 import { author, sourceOf } from "../text.js";
+import { tagOf } from "./image.js";
 
 /** @import {Child} from "../dom.js" */
 
@@ -41,7 +43,8 @@ const NOUNS = { gitsources: "Git source", logsinks: "log sink" };
 export function resourceLink(resource, isGone) {
   if (!/^tenants\/[a-z0-9-]+(\/[a-z]+(\/[\w.+@:-]+)+)?$/.test(resource)) return h("b", null, resource);
   const [, tenant, collection = "tenants", ...parts] = resource.split("/");
-  const name = h("b", null, collection === "images" ? parts[0].slice(7, 19) : parts.join("/").replace("/versions/", "@") || tenant);
+  const image = () => (tenant === app.tenant && tagOf(parts[0])) || parts[0].slice(7, 19);
+  const name = h("b", null, collection === "images" ? image() : parts.join("/").replace("/versions/", "@") || tenant);
   const noun = Object.hasOwn(NOUNS, collection) ? NOUNS[collection] : collection.replace(/ies$/, "y").replace(/s$/, "");
   const page = Object.hasOwn(PAGES, collection) ? PAGES[collection](parts) : "";
   return [h("span.dim", null, `${noun} `), isGone || (!page && parts.length) ? name : h("a", { href: `#/${tenant}/${page}` }, name)];

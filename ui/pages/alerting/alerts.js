@@ -1,10 +1,10 @@
 // The alerts, each with its state at the notifiers.
 
-import { call } from "../../api.js";
-import { app, asked, definePage, here, link, narrow, reloadSoon } from "../../app.js";
+import { call, details } from "../../api.js";
+import { app, asked, definePage, here, link, narrow, reloadSoon, toast } from "../../app.js";
 import { h } from "../../dom.js";
 import { action, empty, HEALTH, head, icon, mark, segments } from "../../parts/basics.js";
-import { age, capital, clock, count, number, sentence } from "../../text.js";
+import { age, capital, clock, count, number, sentence, some } from "../../text.js";
 import { pageOf, sharedLabels } from "../overview.js";
 import { silence } from "./silences.js";
 
@@ -34,8 +34,55 @@ function silencer(name) {
   return [" ", h("a.link", { href: kind === "silences" ? link(kind, { search: own }) : link(name) }, name)];
 }
 
+/**
+ * Opens a silence of the cases that an alert has now. The form names them, so one that begins while it is open stays audible.
+ * @param {string} key
+ */
+const silenceAlert = (key) =>
+  call("Alerts/List", { tenant: app.tenant, key }).then(
+    ({ alerts: found }) => {
+      const own = found.find((alert) => alert.key === key && alert.state !== "resolved");
+      return own ? silence({ alert: key, cases: own.case_names }) : toast("This alert has ended.");
+    },
+    (error) => toast(sentence(details(error).message)),
+  );
+
+/** @param {v1.AlertIncident} incident */
+function incidentItem(incident) {
+  const { id, state = "firing", severity, title, since, resolved_at, cases, names } = incident;
+  const times = [since && `began ${clock(since)}`, resolved_at && `resolved ${clock(resolved_at)}`, state === "silenced" && "silenced"];
+  return h(
+    "li",
+    { key: `${id} ${since}`, "aria-current": Boolean(id) && id === asked("incident") && "true" },
+    mark({ resolved: "ok", silenced: "skip" }[String(state)] ?? (severity === "critical" ? "fail" : "warn"), state),
+    h(
+      "div",
+      null,
+      h("b", null, title),
+      h("p", null, [capital(severity), ...times].filter(Boolean).join(", ")),
+      state !== "resolved" && names.some((name) => !title.includes(name)) && h("p", null, some(names, cases, names.length)),
+    ),
+    id &&
+      state === "firing" &&
+      action("Silence…", "Alerts/Silence", () => silence({ incident }), { class: "small", "aria-label": `Silence the incident ${title}` }),
+  );
+}
+
+/**
+ * The incidents of an alert, with that of the address first. A single one would only repeat its alert.
+ * @param {v1.Alert} alert
+ */
+function incidentsView({ key, incidents = [], open_incidents }) {
+  if (incidents.length < (asked("key") ? 1 : 2)) return null;
+  const sorted = incidents.toSorted((one, other) => Number(other.id === asked("incident")) - Number(one.id === asked("incident")));
+  const all =
+    open_incidents > incidents.length && h("li", null, h("a.link.note", { href: link("alerts", { key }) }, `All ${count(open_incidents, "incident")}`));
+  return h("ul.incidents", { "aria-label": "Incidents" }, sorted.map(incidentItem), all);
+}
+
 /** @param {v1.Alert} alert */
-function item({ key, state = "firing", problem, resolved_at, silenced_cases, silenced_by, deliveries, note }) {
+function item(alert) {
+  const { key, state = "firing", problem, resolved_at, silenced_cases, silenced_by, deliveries, note } = alert;
   const title = problem?.title || key;
   const tone = { firing: HEALTH[problem?.health ?? ""]?.tone ?? "fail", pending: "wait", silenced: "skip", resolved: "ok" }[state];
   const time = resolved_at ? `${age(resolved_at)} ago` : problem?.since && `began ${age(problem.since)} ago`;
@@ -55,7 +102,8 @@ function item({ key, state = "firing", problem, resolved_at, silenced_cases, sil
     ),
     h("div.since", null, h("span", null, capital(state)), h("p", null, time)),
     (state === "firing" || state === "pending") &&
-      action("Silence…", "Alerts/Silence", () => silence(key), { class: "small", "aria-label": `Silence ${title}` }),
+      action("Silence…", "Alerts/Silence", () => silenceAlert(key), { class: "small", "aria-label": `Silence ${title}` }),
+    incidentsView(alert),
   );
 }
 
@@ -72,17 +120,20 @@ export const alerts = () =>
     crumbs: [["Alerts"]],
     load() {
       reloadSoon();
-      return call("Alerts/List", { tenant: app.tenant, notifier: asked("notifier"), states: STATES.filter((state) => state === asked("state")) });
+      const states = STATES.filter((state) => state === asked("state"));
+      return call("Alerts/List", { tenant: app.tenant, notifier: asked("notifier"), key: asked("key") || undefined, states });
     },
     view({ alerts: rows, total, notifiers }) {
       const choices = { "": "All", ...Object.fromEntries(STATES.map((state) => [state, capital(state)])) };
       const none =
-        asked("state") || asked("notifier")
+        asked("state") || asked("notifier") || asked("key")
           ? empty("Nothing matches.", h("a.button", { href: link("alerts") }, "Show all"))
           : empty("No alerts.", "Failing jobs, lost sites and problems of hosts appear here, and stay for a day after they are resolved.");
+      const isGone = asked("incident") && !asked("state") && !rows.some((row) => row.incidents?.some(({ id }) => id === asked("incident")));
       return [
-        head("Alerts", { text: "One alert for each cause, however many sites it affects." }),
+        head("Alerts", { text: "One alert for each cause. Its cases that begin together are one incident, and one message." }),
         warnings(notifiers),
+        isGone && h("p.alert", null, icon("bell"), "The incident of this link is no longer listed. Resolved ones stay for a day."),
         h(
           "section.card",
           null,
@@ -90,12 +141,15 @@ export const alerts = () =>
             "header",
             null,
             h("h2", null, count(total, "alert")),
-            asked("notifier") &&
-              h(
-                "a.button.small",
-                { href: here({ notifier: null }), "aria-label": "Remove the filter notifier" },
-                `notifier ${asked("notifier").slice(0, 63)}`,
-                icon("close"),
+            ["notifier", "key"]
+              .filter(asked)
+              .map((name) =>
+                h(
+                  "a.button.small",
+                  { href: here({ [name]: null, incident: null }), "aria-label": `Remove the filter ${name}` },
+                  name === "key" ? "one cause" : `notifier ${asked(name).slice(0, 63)}`,
+                  icon("close"),
+                ),
               ),
             h(
               "div.end",

@@ -1,7 +1,7 @@
 // The form that creates or edits a notifier, with the values of its secret. No page gets those back.
 
 import { hex, json } from "../../api.js";
-import { app, resource } from "../../app.js";
+import { app, caller, resource } from "../../app.js";
 import { h } from "../../dom.js";
 import { mark } from "../../parts/basics.js";
 import { field, tick } from "../../parts/fields.js";
@@ -20,13 +20,13 @@ import { creating } from "../tasks.js";
 export const METHOD = "Notifiers/Test";
 
 /** @type {Record<v1.NotifierType, string>} */
-export const TYPES = { slack: "Slack", teams: "Microsoft Teams", webhook: "Webhook", alertmanager: "Alertmanager", mail: "Mail" };
+export const TYPES = { slack: "Slack", teams: "Microsoft Teams", webhook: "Webhook", alertmanager: "Alertmanager", pagerduty: "PagerDuty", mail: "Mail" };
 
 const HEALTHS = /** @type {const} */ (["failing", "lost", "degraded"]);
 const LABELS = { url: "Address", token: "Token", signingKey: "Signing key" };
 
-/** @type {Record<string, (keyof typeof LABELS)[]>} The keys of the secret that each type reads. */
-const KEYS = { slack: ["url"], teams: ["url"], webhook: ["url", "token", "signingKey"], alertmanager: ["url", "token"], mail: [] };
+/** @type {Record<string, (keyof typeof LABELS)[]>} The keys of the secret that each type reads. It needs the first. */
+const KEYS = { slack: ["url"], teams: ["url"], webhook: ["url", "token", "signingKey"], alertmanager: ["url", "token"], pagerduty: ["token", "url"], mail: [] };
 
 /** @param {Objects["notifiers"]} [found] */
 function valuesOf(found) {
@@ -41,6 +41,9 @@ function valuesOf(found) {
       .join(", "),
     health: Object.fromEntries(HEALTHS.map((health) => [health, own?.health.includes(health) ?? true])),
     for: own?.for_ms === undefined ? "" : span(own.for_ms),
+    logLines: String(own?.log_lines || ""),
+    heartbeat: own?.heartbeat ?? "",
+    controlPlane: own?.control_plane ?? false,
   };
 }
 
@@ -56,6 +59,10 @@ const specOf = (values, selector = {}) => ({
   selector,
   health: HEALTHS.filter((health) => values.health[health]),
   for: values.for.trim() || null,
+  // A text that is no number goes to the node as it is, which rejects it.
+  logLines: /^\d+$/.test(values.logLines.trim()) ? Number(values.logLines) : values.logLines.trim() || null,
+  heartbeat: values.heartbeat.trim() || null,
+  controlPlane: values.controlPlane || null,
 });
 
 /**
@@ -95,34 +102,45 @@ export function notifierForm(secrets, found) {
     const texts = sides.map(({ type, to }) => (type === "mail" ? `Mail to ${list(to).join(", ")}` : TYPES[type]));
     const isMail = sides.every(({ type }) => type === "mail");
     const { type, to } = isMail ? { type: values.type, to: merge.names(sides.map((side) => side.to)) } : sides[merge.side("Type", texts)];
-    const fields = merge.fields(sides, { secret: "Secret", selector: "With all these labels", for: "After a problem has lasted" });
+    const labels = {
+      secret: "Secret",
+      selector: "With all these labels",
+      for: "After a problem has lasted",
+      logLines: "Last log lines",
+      heartbeat: "Heartbeat",
+    };
+    const fields = merge.fields(sides, labels);
+    const { controlPlane } = values.controlPlane === before.controlPlane ? theirs : values;
     if (merge.open.length) return;
-    Object.assign(values, fields, { type, to, health: merged(before.health, values.health, theirs.health) });
+    Object.assign(values, fields, { type, to, controlPlane, health: merged(before.health, values.health, theirs.health) });
     found = present;
   };
   const seen = new Seen("notifier", found ? [found] : [], (name) => getObject("notifiers", name), adopt);
   const stored = () => seenSecrets.rows.get(specOf(values).secret ?? "")?.spec.secret;
   const has = (/** @type {string} */ key) => stored()?.keys.includes(key) ?? false;
-  const toRemove = () => KEYS[values.type].filter((key) => dropped[key] && has(key));
+  const toRemove = () => KEYS[values.type].slice(1).filter((key) => dropped[key] && has(key));
   const toSet = () => KEYS[values.type].filter((key) => typed[key] && !toRemove().includes(key));
   /** Whether it replaces values that are not only this notifier's own. */
   const destroys = () =>
     [...toSet(), ...toRemove()].some(has) && (specOf(values).secret !== found?.spec.notifier.secret || (stored()?.used_by.length ?? 0) > 1);
 
   /** @param {keyof typeof LABELS} key The stored token is not sent to a new address. */
-  const isRequired = (key) => (key === "url" ? !has(key) : key === "token" && has(key) && toSet().includes("url"));
+  const isRequired = (key) => (has(key) ? key === "token" && toSet().includes("url") : key === KEYS[values.type][0]);
+  /** @param {keyof typeof LABELS} key */
+  const labelOf = (key) => (key === "token" && values.type === "pagerduty" ? "Integration key" : LABELS[key]);
 
   /** @param {keyof typeof LABELS} key */
   const secretField = (key) => [
-    field(LABELS[key], typed, key, {
+    field(labelOf(key), typed, key, {
       wide: true,
       type: "password",
       autocomplete: "new-password",
       required: isRequired(key),
       disabled: toRemove().includes(key),
-      placeholder: has(key) && !isRequired(key) ? "stored; leave empty to keep it" : key === "url" && "https://",
+      placeholder:
+        has(key) && !isRequired(key) ? "stored; leave empty to keep it" : key === "url" && (isRequired(key) ? "https://" : "only for an account in the EU"),
     }),
-    key !== "url" && has(key) && h("div.wide", { key }, tick(`Remove the stored ${LABELS[key].toLowerCase()}`, dropped, key)),
+    key !== KEYS[values.type][0] && has(key) && h("div.wide", { key }, tick(`Remove the stored ${LABELS[key].toLowerCase()}`, dropped, key)),
   ];
   const warning = () =>
     `This replaces values of the existing secret ${specOf(values).secret}, which is used by ${stored()?.used_by.slice(0, 5).join(", ") || "nothing"}.`;
@@ -149,6 +167,12 @@ export function notifierForm(secrets, found) {
       destroys() && h("p.alert.wide", null, mark("warn"), warning()),
       field("With all these labels", values, "selector", { placeholder: "environment=production" }),
       field("After a problem has lasted", values, "for", { placeholder: "5m" }),
+      field("Last log lines", values, "logLines", { inputmode: "numeric", placeholder: "0", note: "Up to 20 for a failed job, with secrets masked." }),
+      field("Heartbeat", values, "heartbeat", {
+        suggestions: secrets.filter(({ spec }) => spec.secret.keys.includes("url")).map(({ meta }) => meta.name),
+        placeholder: "none",
+        note: "A secret with the url of a dead man's switch.",
+      }),
       h(
         "div.row.wrap.wide.ticks",
         { role: "group", "aria-label": "Problems to send" },
@@ -156,6 +180,8 @@ export function notifierForm(secrets, found) {
         HEALTHS.map((health) => tick(health === "lost" ? "out of contact" : health, values.health, health)),
         !specOf(values).health.length && h("span.note.fail", null, "Choose at least one."),
       ),
+      // Like a backup, this needs an admin of the whole control plane.
+      caller().methods.includes("ControlPlane/Backup") && h("div.wide", null, tick("Also send the problems of the control plane", values, "controlPlane")),
       seen.view(),
       seenSecrets.view(),
     );
@@ -163,8 +189,9 @@ export function notifierForm(secrets, found) {
   async function change() {
     const spec = specOf(values, await parseSelector(values.selector));
     const padded = toSet().find((key) => typed[key] !== typed[key].trim());
-    if (padded) throw invalid(`the ${LABELS[padded].toLowerCase()} begins or ends with white space`, "remove it");
-    const hasReceiver = spec.to ? spec.to.length > 0 : has("url") || toSet().includes("url");
+    if (padded) throw invalid(`the ${labelOf(padded).toLowerCase()} begins or ends with white space`, "remove it");
+    const [needed] = KEYS[values.type];
+    const hasReceiver = spec.to ? spec.to.length > 0 : has(needed) || toSet().includes(needed);
     if (!values.name || !hasReceiver || !spec.health.length) return null;
     const filled = Object.fromEntries(Object.entries(spec).filter(([, value]) => value !== null));
     const changesSecret = toSet().length + toRemove().length > 0;

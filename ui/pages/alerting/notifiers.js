@@ -52,6 +52,9 @@ const sends = ({ spec: { notifier: own } }) => [
   own.health.map((health) => HEALTH[health].word).join(", "),
   own.for_ms ? `, after ${span(own.for_ms)} ` : " ",
   labels(own.selector),
+  own.control_plane && h("p.note", null, "Also the problems of the control plane"),
+  own.log_lines > 0 && h("p.note", null, `With ${count(own.log_lines, "log line")}`),
+  own.heartbeat && h("p.note", null, `Heartbeat: secret ${own.heartbeat}`),
 ];
 
 /**
@@ -92,7 +95,7 @@ export const notifiers = () =>
     },
     view({ rows, secrets }) {
       const button = () => action([icon("plus"), "Create a notifier"], METHOD, () => notifierForm(secrets), { class: "primary" });
-      const none = empty("No notifiers yet.", "A notifier sends alerts to Slack, Teams, a webhook, Alertmanager or by mail.", button());
+      const none = empty("No notifiers yet.", "A notifier sends alerts to Slack, Teams, PagerDuty, a webhook, Alertmanager or by mail.", button());
       return [head("Notifiers", { text: "Who is told about problems, and about their end.", actions: button() }), searchable(columns(secrets), rows, none)];
     },
   });

@@ -7,9 +7,10 @@ import { field, tick } from "../../parts/fields.js";
 import { listObjects } from "../../parts/objects.js";
 import { propose, step } from "../../parts/plan.js";
 import { parseSelector } from "../../parts/selector.js";
-import { clock, muster, pairs } from "../../text.js";
+import { clock, list, muster, pairs, some } from "../../text.js";
 import { searchable } from "../tasks.js";
 
+/** @import * as v1 from "../../v1.js" */
 /** @import {Column} from "../../parts/basics.js" */
 /** @import {Objects} from "../../parts/objects.js" */
 
@@ -17,37 +18,60 @@ import { searchable } from "../tasks.js";
 const METHOD = "Alerts/Silence";
 const SCOPES = /** @type {const} */ (["region", "site", "cluster", "host", "deployment"]);
 
-/** @param {string} [alert] The key of the alert to silence. */
-export function silence(alert = "") {
-  const values = { alert, by: "", target: "", selector: "", all: false, duration: "2h", window: "", reason: "" };
-  const isNarrowed = () => Boolean(values.alert.trim() || values.by || values.selector.trim());
+/** @param {{alert?: string, cases?: string[], incident?: v1.AlertIncident}} [clicked] The key of an alert with its cases, or an incident. */
+export function silence({ alert = "", cases = [], incident } = {}) {
+  const values = { alert, cases: cases.join(", "), by: "", target: "", selector: "", all: false, later: false, duration: "2h", window: "", reason: "" };
+  const isNarrowed = () => Boolean(incident || values.alert.trim() || values.by || values.selector.trim());
+  const named = () => (values.alert.trim() ? list(values.cases) : []);
+  /** A click on an alert must not silence its later cases unless the user asks for that. */
+  const isWider = () => Boolean(alert && values.alert.trim() && !named().length && !values.by && !values.selector.trim());
   const choices = { "": "Everything", ...Object.fromEntries(SCOPES.map((kind) => [kind, `A ${kind}`])) };
+  const scope = () => [
+    field("Alert", values, "alert", { wide: true, placeholder: "any alert", note: "Its key, such as lost, or the first parts, such as jobs/shop." }),
+    values.alert.trim() &&
+      field("Only these cases", values, "cases", { wide: true, lines: true, placeholder: "all", note: "Names of jobs, hosts or clusters." }),
+    field("Of", values, "by", { choices }),
+    values.by && field(`Name of the ${values.by}`, values, "target", { required: true }),
+    field("With all these labels", values, "selector", { wide: true, placeholder: "ring=pilot" }),
+    !isNarrowed() && h("div.wide", null, tick("Silence all alerts of this tenant", values, "all")),
+    isWider() && h("div.wide", null, tick("Also silence the cases that begin later", values, "later")),
+  ];
+  function effect() {
+    const names = incident ? some(incident.names, incident.cases, Math.min(incident.names.length, 5)) : some(named(), named().length);
+    if (incident || names) return ["This silences only ", h("b", null, names), ". Notifiers still announce other cases of this alert."];
+    return "Notifiers do not announce what matches all these fields, including failures that begin later.";
+  }
   propose({
-    title: alert ? "Silence an alert" : "Create a silence",
+    title: incident ? "Silence an incident" : alert ? "Silence an alert" : "Create a silence",
     label: "Silence",
     method: METHOD,
-    text: "Notifiers do not announce what matches all these fields, including failures that begin later.",
-    fields: () =>
+    fields: () => [
+      h("p.dim", null, effect()),
       h(
         "div.fields",
         null,
-        field("Alert", values, "alert", { wide: true, placeholder: "any alert", note: "Its key, such as lost, or the first parts, such as jobs/shop." }),
-        field("Of", values, "by", { choices }),
-        values.by && field(`Name of the ${values.by}`, values, "target", { required: true }),
-        field("With all these labels", values, "selector", { wide: true, placeholder: "ring=pilot" }),
-        !isNarrowed() && h("div.wide", null, tick("Silence all alerts of this tenant", values, "all")),
+        !incident && scope(),
         field("Duration", values, "duration", { required: !values.window, note: "Such as 90m or 3d. With a window it may be empty." }),
         field("Only during the window", values, "window", { placeholder: "at any time" }),
         field("Reason", values, "reason", { required: true, wide: true }),
       ),
+    ],
     async change() {
       const [key, target, duration, window, reason] = [values.alert, values.target, values.duration, values.window, values.reason].map((text) => text.trim());
       const [selector, all] = [await parseSelector(values.selector), !isNarrowed()];
-      if (!reason || (values.by && !target) || (all && !values.all) || !(duration || window)) return null;
-      const spec = { alert: key, selector, all, window: window || undefined, reason, ...(values.by ? { [values.by]: target } : {}) };
-      const flags = { alert: key, [values.by]: values.by && target, selector: pairs(selector).join(","), for: duration, window, reason };
-      const words = Object.entries(flags).map(([flag, value]) => value && `--${flag}=${value}`);
-      return { calls: [step(METHOD, { tenant: app.tenant, spec, duration })], command: muster("silence", all && "--all", ...words) };
+      if (!reason || (values.by && !target) || (all && !values.all) || (isWider() && !values.later) || !(duration || window)) return null;
+      const spec = { alert: key, cases: named(), selector, all, window: window || undefined, reason, ...(values.by ? { [values.by]: target } : {}) };
+      const flags = {
+        incident: incident?.id,
+        alert: key,
+        [values.by]: values.by && target,
+        selector: pairs(selector).join(","),
+        for: duration,
+        window,
+        reason,
+      };
+      const words = [...Object.entries(flags).map(([flag, value]) => value && `--${flag}=${value}`), ...named().map((name) => `--case=${name}`)];
+      return { calls: [step(METHOD, { tenant: app.tenant, spec, incident: incident?.id, duration })], command: muster("silence", all && "--all", ...words) };
     },
   });
 }
@@ -69,7 +93,12 @@ function endButton({ meta: { name, resource }, silence_state }) {
 
 /** @param {Objects["silences"]} row */
 function matches({ spec: { silence: own } }) {
-  const parts = [own.all && "all alerts", own.alert && `alert ${own.alert}`, ...SCOPES.map((kind) => own[kind] && `${kind} ${own[kind]}`)];
+  const parts = [
+    own.all && "all alerts",
+    own.alert && `alert ${own.alert}`,
+    own.cases?.length && `only ${some(own.cases, own.cases.length)}`,
+    ...SCOPES.map((kind) => own[kind] && `${kind} ${own[kind]}`),
+  ];
   return [parts.filter(Boolean).join(", "), " ", labels(own.selector)];
 }
 
