@@ -160,6 +160,7 @@ pub fn problem_of(content: &AlertContent) -> v1::Problem {
     let shared = |(label, healthy)| v1::SharedLabel { label, healthy };
     v1::Problem {
         id: String::new(),
+        rollback_to: None,
         health,
         title: content.title,
         text: content.text,

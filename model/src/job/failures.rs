@@ -48,6 +48,13 @@ impl JobFailures {
         (is_worse && self.reason != GUARD_LOST).then_some(self.since_update)
     }
 
+    /// The first failure since the job's last update, if the job is down and had no trouble before that update.
+    pub fn new_outage(&self) -> Option<Timestamp> {
+        let was_sound = !self.was_down && self.before_update.count == 0;
+        (self.is_down && was_sound && self.since_update.count > 0)
+            .then_some(self.since_update.first_at)
+    }
+
     /// Follows the job to another spec. Only a `stable` one, which all clusters had, is a measure for its successors.
     pub(crate) fn note_update(
         &mut self,

@@ -119,7 +119,12 @@ impl ProblemGroup<'_> {
                     && (current.order < copy.scheduled.revision || copy.scheduled.workload.spec_revision <= stable)
             })
         }));
-        let is_update = reports_on_update || (revision != stable && !is_old_failure);
+        // A job that failed as often before the update keeps its own alert.
+        let is_old_series = matches!(item, Some(ListItem::Job(_, job)) if job.failures.as_deref().is_some_and(|own| {
+            own.reason == self.reason && own.streak().until().is_some() && own.regression().is_none()
+        }));
+        let is_update =
+            !is_old_series && (reports_on_update || (revision != stable && !is_old_failure));
         let is_part = matches!(self.kind(), "jobs" | "held" | "paused" | "waiting" | "migrations");
         (is_part && is_update).then(|| update_key(&row.meta.name))
     }

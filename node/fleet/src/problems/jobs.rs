@@ -3,7 +3,7 @@
 use super::ProblemGroup;
 use crate::{FleetView, cut, health::ProblemCause, rollback::suggestion, rows::ListItem};
 use api::v1::Health;
-use model::{Deployment, DeploymentState, Job, JobKey, Name, Revision};
+use model::{Deployment, DeploymentState, Job, JobKey, Name, Revision, limits::BROKEN_ATTEMPTS};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Failures that begin this long after an update may still come from it, in ms. Many need the load of the next day.
@@ -113,9 +113,13 @@ impl<'a> FleetView<'a> {
 
     /// Names the finished update after which jobs began to fail repeatedly, and the way back.
     fn name_update(self, found: &mut ProblemGroup<'a>, row: &Deployment) {
-        let began = found.cases.iter().filter_map(|item| match item {
-            ListItem::Job(_, job) => Some(job.failures.as_deref()?.regression()?.first_at),
-            _ => None,
+        let began = found.cases.iter().filter_map(|item| {
+            let ListItem::Job(_, job) = item else { return None };
+            let failures = job.failures.as_deref().filter(|own| own.reason == found.reason)?;
+            let error = job.placements.last()?.current.as_ref()?.error.as_deref();
+            let fails_to_start = error.is_some_and(|error| error.attempt >= BROKEN_ATTEMPTS);
+            let outage = failures.new_outage().filter(|_| fails_to_start);
+            failures.regression().map(|streak| streak.first_at).or(outage)
         });
         let Some(began) = began.min().filter(|_| row.rollout.is_none()) else { return };
         // Later generations may have changed only the targets or the strategy.

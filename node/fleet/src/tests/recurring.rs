@@ -213,6 +213,16 @@ fn problem_names_the_finished_update_and_ends_with_its_rollback() {
 }
 
 #[test]
+fn problem_names_the_update_after_which_a_job_no_longer_starts() {
+    let mut fleet = fleet();
+    fleet.user(shop("two"));
+    (0..4).for_each(|_| fleet.settle(|_| false));
+    let starts = [1, 2, 3].map(|attempt| (Phase::Failing, Some(("CRASHED", attempt))));
+    fleet.play(MINUTE_MS, &starts);
+    assert_eq!(fleet.present_problems()[0].rollback_to, Some(1));
+}
+
+#[test]
 fn flapping_link_is_one_case_from_its_first_outage() {
     let mut fleet = fleet();
     let began = fleet.now.plus_ms(5 * MINUTE_MS);
