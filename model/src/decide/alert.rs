@@ -212,7 +212,7 @@ fn announced(
         resolved_at: None,
     };
     let Announcement { count, newest, pause_ms, .. } = *news;
-    let (announced_at, members) = (at, news.members.clone());
+    let (announced_at, members) = (at, news.members.0.clone().into());
     with_last_queued(Alert {
         last,
         announced_at,
