@@ -33,6 +33,9 @@ fn mail() -> Notifier {
         selector: Default::default(),
         health: AlertHealth::ALL.into(),
         for_ms: 5 * MINUTE,
+        control_plane: Default::default(),
+        heartbeat: Default::default(),
+        log_lines: Default::default(),
     }
 }
 

@@ -44,7 +44,17 @@ fn message(alerts: Vec<Alert>) -> Message {
 
 fn notifier(kind: NotifierType) -> Notifier {
     let (secret, health) = (Some(name("hook")), AlertHealth::ALL.into());
-    Notifier { kind, secret, to: Vec::new(), selector: Default::default(), health, for_ms: 0 }
+    Notifier {
+        kind,
+        secret,
+        to: Vec::new(),
+        selector: Default::default(),
+        health,
+        for_ms: 0,
+        control_plane: Default::default(),
+        heartbeat: Default::default(),
+        log_lines: Default::default(),
+    }
 }
 
 /// A server, with all that it has received.
