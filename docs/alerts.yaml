@@ -13,6 +13,16 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations: {summary: A control node is down or cut off.}
+  - alert: MusterControlNodeFailing
+    expr: max by (node, kind) (muster_node_problem{health="failing"})
+    for: 5m
+    labels: {severity: critical}
+    annotations: {summary: "Control node {{ $labels.node }} has a serious problem: {{ $labels.kind }}. See muster control status."}
+  - alert: MusterControlNodeDegraded
+    expr: max by (node, kind) (muster_node_problem{health="degraded"})
+    for: 15m
+    labels: {severity: warning}
+    annotations: {summary: "Control node {{ $labels.node }} has a problem: {{ $labels.kind }}. See muster control status."}
 - name: muster-tenants
   rules:
   - alert: MusterDeploymentFailing
