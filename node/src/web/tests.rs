@@ -15,6 +15,7 @@ mod spans;
 use super::*;
 use crate::tests::node::TestNode;
 use artifact::Digest;
+use consensus::Ledger;
 use hyper::header::{
     AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, LOCATION, RANGE, WWW_AUTHENTICATE,
 };

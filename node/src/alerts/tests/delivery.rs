@@ -1,5 +1,6 @@
 //! From the log to a receiver, with paused time and a sender that records its messages.
 
+mod control;
 mod deferred;
 
 use super::{DISK, MINUTE, apply, connect, mail};

@@ -2,17 +2,15 @@
 
 use super::*;
 use crate::alerts::list::{list, present_cases};
-use api::v1;
-use consensus::Leadership;
 use model::{Silence, is_control_key};
-use node_core::vitals::{DISK, key};
+use node_core::vitals::{self, key};
 
 impl Plane {
-    /// Lets node 2 be alive or down, with or without a full disk. Node 1 sees the result.
+    /// Lets node 2 be alive or down, with or without a full disk. This node sees the result.
     async fn report(&self, alive: bool, is_full: bool) {
         let id = NodeId(2);
         self.must(Command::MarkNode { id, alive }).await;
-        let (id, health) = (key(id, DISK), v1::Health::Failing.into());
+        let (id, health) = (key(id, vitals::DISK), v1::Health::Failing.into());
         let full = is_full.then(|| v1::Problem { id, health, ..Default::default() });
         self.context.vitals.lock().reports.insert(NodeId(2), Vec::from_iter(full));
     }
@@ -103,10 +101,9 @@ async fn heartbeat_needs_a_majority_and_a_notifier_that_works() {
     assert_eq!(plane.beats_within(10).await, 10);
 
     let ledger = plane.context.memory_ledger();
-    let before = *ledger.leadership().borrow();
-    ledger.set_leadership(Leadership::default());
+    ledger.set_lag(Duration::from_millis(99 * MINUTE));
     assert_eq!(plane.beats_within(5).await, 0);
-    ledger.set_leadership(before);
+    ledger.set_lag(Duration::ZERO);
 
     for error in [Some(SendError::new("gone", "correct it")), None] {
         let fails = error.is_some();
