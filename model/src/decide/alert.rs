@@ -130,12 +130,15 @@ impl Decision<'_> {
         self.events.len() > events
     }
 
-    /// Makes a message of the first waiting notice of each alert. The oldest go first, so that none waits for ever.
+    /// Makes a message of the first waiting notice of each alert. The oldest go first, so that none waits for ever,
+    /// but incidents that have ended while the receiver was away do not delay those that fire.
     fn take_notices(&mut self, owner: Owner<'_>) -> Option<AlertBatch> {
         let rows = self.state.alerts_of(owner.0, owner.1).filter(|row| !row.waiting.is_empty());
         let mut rows: Vec<Alert> = rows.cloned().collect();
+        let prefers_firing = self.context.feature_level >= crate::LEVEL_FALLBACK;
         rows.sort_by_key(|row| {
-            row.waiting.first().map(|next| (next.sequence, next.content.health))
+            let is_later = prefers_firing && !row.is_firing();
+            row.waiting.first().map(|next| (is_later, next.sequence, next.content.health))
         });
         let most = match self.state.notifier(owner.0, owner.1).map(|notifier| notifier.kind) {
             Some(NotifierType::Slack | NotifierType::Teams) => CHAT_NOTICES_MAX,
