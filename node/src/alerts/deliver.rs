@@ -109,10 +109,9 @@ impl Courier {
         match self.next(attempts) {
             Some(Next::Commit(step)) => self.commit(step).await?,
             Some(Next::Send(mut attempt)) => {
-                let number = *attempt.notifier.log_lines;
-                if number > 0 {
-                    Box::pin(attempts.lines.add_to(&self.context, &mut attempt.message, number))
-                        .await;
+                let Attempt { notifier, message, .. } = &mut *attempt;
+                if *notifier.log_lines > 0 {
+                    Box::pin(attempts.lines.add_to(&self.context, message, notifier)).await;
                 }
                 self.send(&attempt, attempts).await?;
             }

@@ -76,7 +76,7 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// The owner's memory of one tenant. Losing it delays announcements by `for`, and resolutions by the clear time.
+/// The owner's memory of one tenant. Losing it delays announcements by up to `for`, and resolutions by the clear time.
 #[derive(Debug, Default)]
 pub(super) struct Evaluator {
     at: Option<Timestamp>,
@@ -108,7 +108,9 @@ impl Evaluator {
             let ObjectSpec::Notifier(notifier) = &row.spec else { continue };
             let (name, uid) = (&row.meta.name, row.meta.uid);
             let mut watches = before.remove(&uid).unwrap_or_default();
-            let moment = Moment { now, elapsed_ms, for_ms: notifier.for_ms, has_incidents, config };
+            let firing = state.alerts_of(tenant, name).filter(|row| row.is_firing()).count();
+            let (for_ms, is_crowded) = (notifier.for_ms, firing > ALERTS_MAX / 2);
+            let moment = Moment { now, elapsed_ms, for_ms, has_incidents, is_crowded, config };
             let changes = changes(&survey, (name, notifier), &mut watches, moment);
             self.watches.insert(uid, watches);
             if !changes.is_empty() {
@@ -206,7 +208,7 @@ pub(super) fn announcement(
         }
     } else if moment.has_incidents {
         let severity = cases.iter().map(|case| case.severity).min()?;
-        // Equal cases give an equal id, also at another notifier and after a restore.
+        // Equal cases give an equal id, also at another notifier.
         let facts = format!("{key} {} {} {:?}", news.began_at.0, severity.as_str(), news.members);
         let id = Message::id_of([facts])[..ID_DIGITS].to_owned();
         content.incident = Some(AlertIncident { id, severity, names }).into();

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// An announcement waits at most this long for cases that keep arriving, in ms.
 const GATHER_MS: u64 = 60_000;
-/// Most firing incidents of one cause. Sites that stay away for weeks must leave room for other causes.
-pub(super) const FIRING_MAX: usize = 500;
+/// The firing incidents that each cause keeps in a crowded notifier.
+pub(super) const FIRING_KEPT: usize = 5;
 /// The clear time of a case that keeps returning grows up to this multiple.
 const CLEAR_FACTOR_MAX: u64 = 4;
 
@@ -22,12 +22,14 @@ const CLEAR_FACTOR_MAX: u64 = 4;
 #[derive(Clone, Copy)]
 pub(super) struct Moment<'a> {
     pub(super) now: Timestamp,
-    /// The time that this evaluation stands for, in ms.
+    /// The time that this evaluation stands for, in ms; 0 in the first one of an owner.
     pub(super) elapsed_ms: u64,
     /// The notifier's `for`.
     pub(super) for_ms: u64,
     /// Whether the feature level allows several rows for a cause. Otherwise new cases update its only row.
     pub(super) has_incidents: bool,
+    /// Whether so many incidents fire that old ones have to make room, as for sites that stay away for weeks.
+    pub(super) is_crowded: bool,
     pub(super) config: &'a AlertsConfig,
 }
 
@@ -127,6 +129,8 @@ struct Track {
     present_ms: u64,
     /// Time since it was last seen.
     clear_ms: u64,
+    /// Time for which it has been less severe than its incident, without a break.
+    milder_ms: u64,
     /// How often it has left an incident since it was last quiet for long.
     endings: u32,
     is_member: bool,
@@ -178,13 +182,20 @@ impl Watch {
             }
         }
         let due = self.advance(&firing, seen, moment);
+        let mut earlier = BTreeSet::<u64>::new();
         for open in &mut firing {
-            let has_ended = |track: &Track| track.clear_ms >= track.end_ms(moment.config);
-            open.members.retain(|id| !self.tracks.get(id).is_some_and(has_ended));
+            open.members.retain(|id| {
+                self.tracks.get(id).is_none_or(|track| {
+                    // A case that had got worse and has improved goes on in its first incident.
+                    let milder_ms = if earlier.contains(id) { track.milder_ms } else { 0 };
+                    track.clear_ms.max(milder_ms) < track.end_ms(moment.config)
+                })
+            });
+            earlier.extend(&open.members);
         }
         let news = self.news(due, &firing, seen, moment);
         let joined = news.as_ref().and_then(|news| news.joins);
-        let folded = fold_oldest(&mut firing);
+        let folded = if moment.is_crowded { fold_oldest(&mut firing) } else { None };
         let mut changes = Vec::new();
         for (at, Open { row, members }) in firing.into_iter().enumerate() {
             let can_list = moment.has_incidents && members.len() <= INCIDENT_CASES_MAX;
@@ -222,12 +233,19 @@ impl Watch {
         }
         self.age(&incidents, seen, moment);
         let hides_all = PlantedBug::HideLaterCase.is_planted() && !firing.is_empty();
-        let (mut waiting, mut is_due, mut is_growing) = (Vec::new(), false, false);
+        let (mut waiting, mut due, mut is_growing) = (Vec::new(), BTreeSet::new(), false);
+        // A new owner counts the time that a case has lasted, but leaves its agent two evaluations to return.
+        let credit_ms =
+            moment.for_ms.saturating_sub(moment.config.evaluate_every_ms.saturating_mul(2));
         for &case in &seen.visible {
             let id = case_id(&case.name);
             let track = self.tracks.entry(id).or_default();
             track.clear_ms = 0;
-            if hides_all || incidents.get(&id).is_some_and(|row| covers(row, case)) {
+            let row = incidents.get(&id).copied();
+            let incident = row.and_then(|row| row.last.content.incident.0.as_ref());
+            let is_milder = incident.is_some_and(|incident| incident.severity < case.severity);
+            track.milder_ms = if is_milder { track.milder_ms + moment.elapsed_ms } else { 0 };
+            if hides_all || row.is_some_and(|row| covers(row, case)) {
                 track.begin_again();
                 continue;
             }
@@ -235,8 +253,11 @@ impl Watch {
                 track.present_ms += moment.elapsed_ms;
             } else {
                 (track.seen_at, is_growing) = (Some(moment.now), true);
+                if moment.elapsed_ms == 0 && case.is_dated && row.is_none() {
+                    track.present_ms = moment.now.since_ms(case.since).min(credit_ms);
+                }
             }
-            is_due |= track.present_ms >= moment.for_ms;
+            due.extend((track.present_ms >= moment.for_ms).then_some(case.severity));
             waiting.push(case);
         }
         self.tracks.retain(|_, track| {
@@ -247,9 +268,11 @@ impl Watch {
             track.is_member
                 || track.clear_ms < end_ms.saturating_mul(1 + u64::from(track.endings > 0))
         });
-        let gathers = is_due && is_growing && waiting.len() > 1 && self.gathered_ms < GATHER_MS;
+        // A case that is not due goes along with others, but must not raise their severity.
+        waiting.retain(|case| due.first().is_some_and(|worst| *worst <= case.severity));
+        let gathers = is_growing && waiting.len() > 1 && self.gathered_ms < GATHER_MS;
         self.gathered_ms = if gathers { self.gathered_ms + moment.elapsed_ms } else { 0 };
-        if is_due && !gathers { waiting } else { Vec::new() }
+        if gathers { Vec::new() } else { waiting }
     }
 
     /// Counts the clear time. Cases that a message would not name have none, but get no closer to `for`.
@@ -296,7 +319,8 @@ impl Watch {
         let began_at = began(fresh.first()?);
         // The halt of an update is no second incident beside the failing jobs that brought it about.
         let is_sequel = |open: &&Open<'a>| {
-            open.row.last.content.cases > 0
+            // Unlike `cases`, `count` includes a halt that has joined already.
+            open.row.count <= open.row.last.content.cases
                 && !open.members.is_empty()
                 && open.row.last.cause.starts_with("update/")
                 && fresh.iter().all(|case| case.is_whole() && covers(open.row, case))
@@ -313,9 +337,9 @@ impl Watch {
     }
 }
 
-/// Above the limit, moves the cases of an old incident into the one before it. Returns its place, and its last text.
+/// Moves the cases of an old incident into the one before it. Returns its place, and its last text.
 fn fold_oldest(firing: &mut [Open<'_>]) -> Option<(usize, String)> {
-    if firing.len() <= FIRING_MAX {
+    if firing.len() <= FIRING_KEPT {
         return None;
     }
     let (at, id) = firing.windows(2).enumerate().find_map(|(at, pair)| {
@@ -329,7 +353,7 @@ fn fold_oldest(firing: &mut [Open<'_>]) -> Option<(usize, String)> {
     let moved = std::mem::take(&mut firing[at + 1].members);
     firing[at].members.extend(moved);
     let text = format!(
-        "The problem has not ended. It goes on in incident {id}, because this alert has {FIRING_MAX} open incidents."
+        "The problem has not ended. It goes on in incident {id}, because too many incidents are open."
     );
     Some((at + 1, text))
 }

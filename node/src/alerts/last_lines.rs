@@ -7,29 +7,32 @@ use crate::last_lines::of_all_nodes;
 use api::{log_search::without_sequences, v1};
 use futures::future::join_all;
 use identity::Mask;
-use model::{Name, ObjectKind, State, named_secrets};
+use model::{Name, Notifier, ObjectKind, State, named_secrets};
 use node_core::NodeContext;
+use node_fleet::{FleetView, Place};
 use node_sessions::last_lines::FailureKey;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most alerts whose lines are looked up for one message.
 const LOOKUPS_MAX: usize = 50;
+/// The newest failures of an update, among which one that the notifier selects is looked for.
+const FAILURES_MAX: u32 = 20;
 /// Most text of the lines of one alert.
 pub(super) const BYTES_MAX: usize = 1_500;
 /// An agent may notice a failure this long before its report is in the log, in seconds.
 const REPORT_DELAY_S: i64 = 60;
 
-/// The lines that a notifier has sent, by key and incident. Each repetition replaces the annotations in Alertmanager.
+/// The lines that were found for a notifier, by key and incident. Each repetition replaces the annotations in Alertmanager.
 #[derive(Default)]
 pub(super) struct SentLines(BTreeMap<(String, String), Vec<String>>);
 
 impl SentLines {
-    /// Gives the firing alerts of failed jobs up to `number` lines. One whose lines cannot be had is sent without them.
+    /// Gives the firing alerts of failed jobs their lines. One whose lines cannot be had is sent without them.
     pub(super) async fn add_to(
         &mut self,
         context: &NodeContext,
         message: &mut Message,
-        number: u32,
+        notifier: &Notifier,
     ) {
         let (state, _) = context.fork();
         let rows =
@@ -44,23 +47,25 @@ impl SentLines {
             if is_wanted && !self.0.contains_key(&at(alert)) && lookups.len() < LOOKUPS_MAX {
                 let (state, tenant, own) = (&state, &message.tenant, at(alert));
                 lookups.push(Box::pin(async move {
-                    Some((own, lines_of(context, state, tenant, alert).await?))
+                    let lines = lines_of(context, state, (tenant, notifier), alert).await;
+                    (own, lines.unwrap_or_default())
                 }));
             }
         }
-        self.0.extend(join_all(lookups).await.into_iter().flatten());
+        self.0.extend(join_all(lookups).await);
         for alert in message.alerts.iter_mut().filter(|alert| alert.is_firing()) {
             let lines = self.0.get(&at(alert)).map(Vec::as_slice).unwrap_or_default();
-            alert.log_lines = lines[lines.len().saturating_sub(number as usize)..].to_vec();
+            alert.log_lines =
+                lines[lines.len().saturating_sub(*notifier.log_lines as usize)..].to_vec();
         }
     }
 }
 
-/// The lines of the first job that an alert names, or of any job of a failed update.
+/// The lines of the first job that an alert names, or of any job of a failed update that the notifier selects.
 async fn lines_of(
     context: &NodeContext,
     state: &State,
-    tenant: &Name,
+    (tenant, notifier): (&Name, &Notifier),
     alert: &Alert,
 ) -> Option<Vec<String>> {
     let job = alert.examples.iter().find(|name| name.contains('/'));
@@ -68,11 +73,19 @@ async fn lines_of(
         tenant: tenant.to_string(),
         jobs: job.map(String::as_str).or(alert.key.split('/').nth(1))?.to_owned(),
         newest_spec: alert.key.starts_with("update/"),
-        limit: 1,
+        limit: FAILURES_MAX,
         ..Default::default()
     };
     let list = Box::pin(of_all_nodes(context, state, tenant, &asked, context.longest())).await;
-    let failure = list.failures.first()?;
+    let view = FleetView::new(state, tenant, context.clock.now());
+    let failure = list.failures.iter().find(|failure| {
+        FailureKey::of(failure).job_in(tenant).is_some_and(|key| {
+            let host = Name::new(&failure.host).ok();
+            let place =
+                Place { host, cluster: Some(key.cluster), deployment: Some(key.deployment) };
+            view.is_selected(&place, &notifier.selector)
+        })
+    })?;
     let began_s = i64::try_from(alert.began_at.0 / 1_000).ok()?;
     if job.is_some() && failure.time?.seconds + REPORT_DELAY_S < began_s {
         return None;

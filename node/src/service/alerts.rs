@@ -13,6 +13,7 @@ use model::{
 };
 use node_core::rows::unknown;
 use node_fleet::FleetView;
+use std::collections::BTreeSet;
 use tonic::{Request, Response, Status};
 
 /// Characters of a place in the name of its silence.
@@ -119,7 +120,11 @@ fn with_cases(
 fn check_cases(state: &State, tenant: &Name, silence: &Silence) -> Result<(), Rejection> {
     let exists =
         |name: Name| state.host(tenant, &name).is_some() || state.cluster(tenant, &name).is_some();
-    let mut cases = silence.cases.iter();
+    // An incident keeps a deleted host for the clear time.
+    let rows = state.notifiers(tenant).flat_map(|(name, _)| state.alerts_of(tenant, name));
+    let incidents = rows.filter_map(|row| row.last.content.incident.0.as_ref());
+    let announced: BTreeSet<&String> = incidents.flat_map(|incident| &incident.names).collect();
+    let mut cases = silence.cases.iter().filter(|case| !announced.contains(case));
     match cases.find(|case| !case.contains('/') && !Name::new(case).is_ok_and(exists)) {
         Some(case) => Err(bad_field(
             "spec.cases",

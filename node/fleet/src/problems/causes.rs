@@ -194,7 +194,12 @@ impl<'a> FleetView<'a> {
             }
             (None, _) => found.id.clone(),
         };
+        // A job may have these reasons while its program has run for months.
+        let may_run = matches!(found.reason, "DRIFT" | model::HeldUpdate::REASON);
         let is_critical = match (found.kind(), item) {
+            ("jobs", Some(ListItem::Job(key, job))) if may_run => {
+                self.of_job(key, job) == Health::Failing
+            }
             ("jobs", Some(ListItem::Job(key, _))) => *outages
                 .entry([&key.deployment, &key.cluster, &key.application])
                 .or_insert_with(|| self.is_down(key)),
@@ -207,8 +212,9 @@ impl<'a> FleetView<'a> {
         let severity = if is_critical { AlertSeverity::Critical } else { AlertSeverity::Warning };
         // These have the time of the last change of their resource, which may be months before.
         let is_dated = found.is_dated
-            && !matches!((found.kind(), item), ("routes", None) | ("logsinks", _))
-            && found.reason != "DRIFT";
+            && !matches!((found.kind(), item), ("routes", None) | ("logsinks" | "notifiers", _))
+            && !may_run
+            && found.reason != model::LOOPBACK;
         Some(Case { name, problem: found.id.clone(), health, severity, since, is_dated, place })
     }
 

@@ -9,8 +9,7 @@ use crate::{
         deliver::{Attempts, Courier},
         evaluate,
         evaluate::Evaluator,
-        last_lines::SentLines,
-        message::{Alert, Message},
+        message::Message,
         send::{SendError, Sender},
         start,
     },
@@ -319,43 +318,38 @@ async fn a_webhook_gets_each_incident_alone_and_an_accepted_one_not_again_and_ro
 
 #[tokio::test]
 async fn last_lines_are_masked_and_withheld_once_their_secret_has_changed() {
-    let (first, tenant, secret) = (Plane::new(&[("ops", mail())]).await, name("acme"), name("db"));
-    let mut state = first.state();
-    let (key, job) = state.jobs.iter().next().unwrap();
+    let (mut fleet, tenant, secret) = (Fleet::running(), name("acme"), name("db"));
+    let asking = Notifier { for_ms: 0, log_lines: 2_u32.into(), ..mail() };
+    fleet.user(apply("ops", ObjectSpec::Notifier(asking)));
+    fleet.settle(|cluster| cluster.meta.name.as_str() == "c01");
+    fleet.state.globals.feature_level = model::FEATURE_LEVEL_MAX;
+    let (key, job) = fleet.state.jobs.iter().next().unwrap();
     let (key, mut job) = (key.clone(), job.clone());
     let (file, path) = Default::default();
     let value =
         model::Value::SecretRef { name: secret.clone(), key: "password".to_owned(), file, path };
     Arc::make_mut(&mut job.workload).env.insert("PASSWORD".to_owned(), value);
     let line = |text: &str| v1::LogLine { text: text.to_owned(), ..Default::default() };
-    let report = v1::LastLinesReport {
+    let mut report = Some(v1::LastLinesReport {
         key: Some(api::convert::job::key_to_proto(&key)),
         spec_revision: job.workload.spec_revision.0,
         lines: ["starting", "login with sesame", "giving up"].map(line).into(),
         ..Default::default()
-    };
-    let alert = Alert {
-        examples: vec![key.to_string()],
-        logs_command: "muster logs shop --previous".to_owned(),
-        ..Alert::new("jobs/shop/web/CRASHED", model::AlertHealth::Failing, Timestamp(0))
-    };
-    state.jobs.put(key, job);
-    let plane = first.with_state(state);
+    });
+    fleet.state.jobs.put(key, job);
+    let plane = Plane::new(&[]).await.with_state(fleet.state);
     for (value, expected) in [("sesame", &["login with ***", "giving up"][..]), ("other", &[][..])]
     {
-        let values = [("password", value)];
-        plane
-            .must(set_command(&plane.context, &plane.state(), (&tenant, &secret), &values).unwrap())
-            .await;
+        let (at, values) = ((&tenant, &secret), [("password", value)]);
+        plane.must(set_command(&plane.context, &plane.state(), at, &values).unwrap()).await;
         minutes(1).await;
-        if value == "sesame" {
+        if let Some(report) = report.take() {
             let host = (tenant.clone(), name("h01"));
-            assert!(node_sessions::last_lines::keep(&plane.context, &host, report.clone()).await);
-            minutes(1).await;
+            assert!(node_sessions::last_lines::keep(&plane.context, &host, report).await);
         }
-        let (id, alerts) = (String::new(), vec![alert.clone()]);
-        let mut message = Message { id, tenant: tenant.clone(), notifier: name("ops"), alerts };
-        SentLines::default().add_to(&plane.context, &mut message, 2).await;
-        assert_eq!(message.alerts[0].log_lines, expected);
+        let sending = plane.with_state(plane.state());
+        sending.start();
+        minutes(1).await;
+        assert_eq!(sending.receiver.take().1[0].alerts[0].log_lines, expected);
     }
 }

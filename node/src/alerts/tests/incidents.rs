@@ -3,7 +3,7 @@
 use super::{MINUTE, NOTHING, Owner, mail};
 use crate::alerts::{
     evaluate::{announcement, rows_by_cause},
-    incidents::{FIRING_MAX, Moment, Sighting, Watch, case_id},
+    incidents::{FIRING_KEPT, Moment, Sighting, Watch, case_id},
 };
 use api::v1;
 use model::{
@@ -17,12 +17,12 @@ use std::collections::BTreeSet;
 /// The rows of the cause `lost`, which is evaluated once a minute.
 struct Story {
     fleet: Fleet,
-    for_ms: u64,
+    is_crowded: bool,
     new_owners: Vec<u64>,
 }
 
 fn story(new_owners: &[u64]) -> Story {
-    Story { fleet: Owner::new(mail()).fleet, for_ms: 5 * MINUTE, new_owners: new_owners.to_vec() }
+    Story { fleet: Owner::new(mail()).fleet, is_crowded: false, new_owners: new_owners.to_vec() }
 }
 
 impl Story {
@@ -31,13 +31,20 @@ impl Story {
         let (config, mut watch, mut lines) =
             (AlertsConfig::default(), Watch::default(), Vec::new());
         for minute in 0..minutes {
+            let (mut elapsed_ms, for_ms, is_crowded) = (MINUTE, 5 * MINUTE, self.is_crowded);
             if self.new_owners.contains(&minute) {
-                watch = Watch::default();
+                (watch, elapsed_ms) = (Watch::default(), 0);
             }
             let (cases, ops, now) = (down(minute), name("ops"), Timestamp(minute * MINUTE));
             let seen = Sighting { visible: cases.iter().collect(), ..Default::default() };
-            let (elapsed_ms, for_ms) = (MINUTE, self.for_ms);
-            let moment = Moment { now, elapsed_ms, for_ms, has_incidents: true, config: &config };
+            let moment = Moment {
+                now,
+                elapsed_ms,
+                for_ms,
+                has_incidents: true,
+                is_crowded,
+                config: &config,
+            };
             let rows = rows_by_cause(self.fleet.view(), &ops).remove("lost").unwrap_or_default();
             let (mut changes, news) = watch.observe(&rows, &seen, moment);
             let ended = changes.iter().filter(|(_, change)| *change == AlertChange::Resolve);
@@ -51,16 +58,16 @@ impl Story {
                     announcement("lost", (problem, &news.fresh[..]), &news, moment).unwrap();
                 changes.push(("lost".to_owned(), AlertChange::Announce(Box::new(found))));
             }
-            self.record(now, changes);
+            let seen = self.fleet.state.delivery(&name("acme"), &ops).map(|row| row.recorded);
+            self.step(DeliveryStep::Record { seen: seen.unwrap_or_default(), at: now, changes });
         }
         lines
     }
 
-    fn record(&mut self, at: Timestamp, changes: Vec<(String, AlertChange)>) {
-        let (state, tenant, notifier) = (&self.fleet.state, name("acme"), name("ops"));
-        let row = state.objects.get(&(tenant.clone(), ObjectKind::Notifier, notifier.clone()));
-        let seen = state.delivery(&tenant, &notifier).map(|row| row.recorded).unwrap_or_default();
-        let (uid, step) = (row.unwrap().meta.uid, DeliveryStep::Record { seen, at, changes });
+    fn step(&mut self, step: DeliveryStep) {
+        let (tenant, notifier) = (name("acme"), name("ops"));
+        let at = (tenant.clone(), ObjectKind::Notifier, notifier.clone());
+        let uid = self.fleet.state.objects.get(&at).unwrap().meta.uid;
         self.fleet.must(Caller::System, AlertCommand::Step { tenant, notifier, uid, step }.into());
     }
 
@@ -134,17 +141,17 @@ fn a_later_case_fires_and_ends_by_itself() {
 #[test]
 fn a_case_that_has_left_its_incident_is_news_again_also_for_a_new_owner() {
     let down = |minute| lost_at([0, if minute < 10 { 0 } else { 60 }], minute);
-    assert_eq!(story(&[62]).run(90, down), ["5: 2", "67: 1"]);
+    assert_eq!(story(&[62]).run(90, down), ["5: 2", "65: 1"]);
 }
 
 #[test]
-fn a_case_that_gets_worse_is_a_second_incident() {
+fn a_case_that_gets_worse_is_a_second_incident_until_it_improves() {
     let down = |minute: u64| {
         let is_worse = minute == 10 || (30..40).contains(&minute);
         let severity = if is_worse { AlertSeverity::Critical } else { AlertSeverity::Warning };
         Vec::from_iter((minute < 50).then(|| Case { severity, ..case(1, 0) }))
     };
-    assert_eq!(story(&[]).run(70, down), ["5: 1", "35: 1", "59: resolved", "59: resolved"]);
+    assert_eq!(story(&[]).run(70, down), ["5: 1", "35: 1", "49: resolved", "59: resolved"]);
 }
 
 #[test]
@@ -154,11 +161,37 @@ fn short_outages_of_other_sites_do_not_keep_an_incident_firing() {
 }
 
 #[test]
-fn a_trickle_of_sites_that_stay_away_has_few_open_rows_and_loses_no_case() {
-    let (mut story, sites) = (Story { for_ms: 0, ..story(&[]) }, FIRING_MAX + 4);
-    let lines = story.run(sites as u64 + 2, |minute| lost_at(0..sites as u64, minute));
-    assert!(lines.len() == sites && lines.iter().all(|line| line.ends_with(": 1")));
+fn a_crowded_notifier_joins_old_incidents_and_loses_no_case() {
+    let mut story = Story { is_crowded: true, ..story(&[]) };
+    let lines = story.run(130, |minute| lost_at((0..12).map(|site| site * 10), minute));
+    assert_eq!(lines, Vec::from_iter((0..12).map(|site| format!("{}: 1", site * 10 + 5))));
     let members = story.members();
-    assert_eq!(members.len(), FIRING_MAX);
-    assert_eq!(BTreeSet::from_iter(members.concat()).len(), sites);
+    assert_eq!((members.len(), BTreeSet::from_iter(members.concat()).len()), (FIRING_KEPT, 12));
+}
+
+#[test]
+fn owners_that_change_more_often_than_for_announce_a_case() {
+    assert_eq!(story(&[3, 6, 9]).run(12, |minute| lost_at([0], minute)), ["5: 1"]);
+}
+
+#[test]
+fn a_short_critical_case_does_not_raise_the_severity_of_a_warning() {
+    let down = |minute: u64| {
+        let warning = Case { severity: AlertSeverity::Warning, ..case(0, 0) };
+        [warning].into_iter().chain((minute == 5).then(|| case(1, 5))).collect()
+    };
+    assert_eq!(story(&[]).run(12, down), ["5: 1"]);
+}
+
+#[test]
+fn incidents_that_ended_while_the_receiver_was_away_do_not_delay_a_firing_one() {
+    let mut story = story(&[]);
+    story.run(61 * 20 - 10, |minute| {
+        Vec::from_iter((minute % 20 < 6).then(|| case(minute / 20, minute)))
+    });
+    story.fleet.state.globals.feature_level = model::LEVEL_FALLBACK;
+    story.step(DeliveryStep::Batch { seen: None });
+    let delivery = story.fleet.state.delivery(&name("acme"), &name("ops")).unwrap();
+    let first = &delivery.batch.as_ref().unwrap().notices[0];
+    assert_eq!(first.content.examples[0].name, "site-60");
 }
