@@ -26,12 +26,12 @@
 //! | `lease` | no guard gets a longer lease than control grants, a `stop` job ends with its lease, and the host of a lost lease has none left | each grant, four times a second, each loss |
 //! | `availability` | no job is stopped for its lease if its host could reach a node of a healthy majority throughout that lease | four times a second |
 //! | `slow link` | a host on a slow link has a lease at least once a minute while it can reach a node of a healthy majority | four times a second |
-//! | `alerts` | a lost host or cluster is named by one firing incident in time and until it returns, and the incident is then resolved in time | each accepted message, four times a second; with `--faults alerts` |
+//! | `alerts` | a lost host or cluster is named by one firing incident in time and until it returns, and the incident is then resolved in time; none fires before `for` | each accepted message, four times a second; with `--faults alerts` |
 //! | `memory` | an agent has synced a start before the job starts | each start |
 //! | `panic` | nothing panics | four times a second |
 //! | `log` | a crash of a healthy disk never leaves a log that cannot be opened | each start |
 //! | `convergence` | without faults: one leader, equal nodes, all trusted hosts in contact, every job runs its ordered image or has a reason, no deletion is unfinished | the end |
-//! | `quiescence` | for 45 s after convergence only `AdvanceTime` and rejected `ConnectHost` commands, and alerts, are written | the end |
+//! | `quiescence` | for 45 s after convergence only `AdvanceTime` and rejected `ConnectHost` commands, and a few for each alert that changes, are written | the end |
 //! | `invariants`, `deletion` | as in the model simulation | the end |
 //! | `journal` | the journals of all nodes agree | the end |
 //! | `acknowledged` | the journal has every acknowledged request once, with the same answer, and no request that was reported as not done | the end |

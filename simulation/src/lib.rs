@@ -9,6 +9,9 @@
 //! requests and faults instead of drawn ones, in the words of [`script`]. [`mod@shrink`] makes a failing run smaller.
 //! [`bugs`] are planted in the product to show that the simulation catches them.
 
+// The futures of the main loop are nested too deeply for the default.
+#![recursion_limit = "256"]
+
 pub mod bugs;
 mod fault_kinds;
 pub mod full_stack;

@@ -10,12 +10,14 @@ use crate::{
     rng::Rng,
     scenario::Simulation as _,
 };
+use actors::ownership::tenant_owner;
 use api::BoxFuture;
-use consensus::Ledger as _;
+use consensus::{JournalRow, Ledger as _};
 use model::{Clock as _, Command, NodeId, Notifier, NotifierType, ObjectSpec, Revision, State};
 use node::{Message, SendError, Sender, config::AlertsConfig};
 use oracle::{AlertOracle, Outages};
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -35,6 +37,21 @@ pub(super) const CONFIG: AlertsConfig = AlertsConfig {
 /// Time limit for an announcement or a resolution: `for` or the longest clear time, a call that hangs for 10 s since
 /// before a failover, and a few evaluations and lost messages.
 const LIMIT: Duration = Duration::from_secs(35);
+/// Most commands that record and deliver the changes of one alert within the quiet time at the end of a run.
+const COMMANDS_MAX: usize = 12;
+
+/// Removes the commands that changed alerts account for. Alerts follow their problems by up to an hour, so they may
+/// change after convergence.
+pub(super) fn excuse_commands(
+    (before, after): (&State, &State),
+    rows: &mut BTreeMap<Revision, JournalRow>,
+) {
+    let changed = after.alerts.iter().filter(|(key, row)| before.alerts.get(*key) != Some(*row));
+    let is_of_alert = |row: &JournalRow| matches!(row.command.unwrapped(), Command::Alert(_));
+    if rows.values().filter(|row| is_of_alert(row)).count() <= changed.count() * COMMANDS_MAX {
+        rows.retain(|_, row| !is_of_alert(row));
+    }
+}
 
 /// The notifier. Mail gets many alerts in a message, and a webhook one in each.
 fn notifier(seed: u64) -> Command {
@@ -56,9 +73,9 @@ struct Inner {
     rng: Rng,
     oracle: AlertOracle,
     fails_until: Duration,
-    /// The newest state that was judged, and its live nodes.
+    /// The newest state that was judged, and the owner of the tenant in it.
     revision: Revision,
-    alive: Vec<NodeId>,
+    owner: Option<NodeId>,
     /// The largest difference between two clocks so far, in ms. An owner's time can stand still for so long.
     skew_ms: u64,
 }
@@ -70,7 +87,7 @@ impl Receiver {
             oracle: AlertOracle::default(),
             fails_until: Duration::ZERO,
             revision: Revision(0),
-            alive: Vec::new(),
+            owner: None,
             skew_ms: 0,
         });
         Arc::new(Self { recorder, inner })
@@ -128,8 +145,8 @@ impl FullSimulation {
         }
     }
 
-    /// Shows the newest state to the oracle. Its time limits begin again when the owner of the tenant may have changed
-    /// or lost its majority. An election among healthy nodes, or the absence of a dead one, extends nothing.
+    /// Shows the newest state to the oracle. Its time limits begin again when the tenant gets another owner, or while
+    /// owner and leader are not in a healthy majority. The death of a leader that is not the owner extends nothing.
     pub(super) fn judge_alerts(&self) {
         let Some(receiver) = &self.common.receiver else { return };
         let (mut inner, now) = (receiver.inner(), self.recorder().age());
@@ -142,15 +159,23 @@ impl FullSimulation {
         };
         let alive = state.nodes.iter().filter(|(_, node)| node.alive).map(|(id, _)| *id);
         let alive: Vec<NodeId> = alive.collect();
-        if alive != inner.alive || !self.availability.is_healthy_majority(&alive) {
+        let owner = tenant_owner(&alive, &name("acme"));
+        let leaders = self.controls.iter().filter(|control| {
+            alive.contains(&control.id)
+                && control.ledger().is_some_and(|ledger| ledger.leadership().borrow().is_leader)
+        });
+        let needed: Vec<NodeId> = leaders.map(|control| control.id).chain(owner).collect();
+        if owner != inner.owner || !self.availability.is_in_majority(&needed) {
             inner.oracle.disturbed_at = now;
         }
-        (inner.revision, inner.alive) = (state.globals.revision, alive);
+        (inner.revision, inner.owner) = (state.globals.revision, owner);
         let clocks = || self.members().map(|control| control.clock.now());
         let latest = clocks().fold(state.globals.time, Ord::max);
         inner.skew_ms = clocks().map(|clock| latest.since_ms(clock)).fold(inner.skew_ms, Ord::max);
         let limit = LIMIT + Duration::from_millis(inner.skew_ms);
-        match inner.oracle.judge(&Outages::of(&state), now, limit) {
+        // Evaluations see an outage at other moments than these looks, and a clock may jump from one extreme to the other.
+        let least = Duration::from_millis((FOR_MS / 2).saturating_sub(2 * inner.skew_ms));
+        match inner.oracle.judge(Outages::of(&state), now, least..limit) {
             Ok(due) => self.recorder().count(|figures| figures.outages += due),
             Err(detail) => self.recorder().fail("alerts", detail),
         }

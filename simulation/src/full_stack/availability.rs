@@ -39,28 +39,30 @@ impl Availability {
         parts.iter().all(|part| self.impaired.get(part).is_none_or(|at| *at < since))
     }
 
-    /// Whether these nodes are a majority, and all of them and their links were healthy at the present look.
-    pub(super) fn is_healthy_majority(&self, nodes: &[NodeId]) -> bool {
-        let places = || nodes.iter().map(|id| Endpoint::Node(*id));
-        let is_majority = |voters: &BTreeSet<NodeId>| {
-            nodes.iter().filter(|id| voters.contains(id)).count() > voters.len() / 2
-        };
-        self.voters.iter().all(is_majority)
-            && places().all(|one| places().all(|other| self.is_sound(one, other, Instant::now())))
+    /// Whether these nodes belong to a majority that was healthy at the present look.
+    pub(super) fn is_in_majority(&self, needed: &[NodeId]) -> bool {
+        self.majorities(Instant::now()).any(|nodes| needed.iter().all(|id| nodes.contains(id)))
     }
 
     /// A majority that was healthy since that time, with a node that the host could reach.
     fn reachable_majority(&self, host: Endpoint, since: Instant) -> Option<Vec<NodeId>> {
-        let [voters] = &self.voters[..] else { return None };
-        let is_sound = |one, other: &NodeId| self.is_sound(one, Endpoint::Node(*other), since);
-        let subsets = (0..1_u32 << voters.len()).map(|mask| {
-            let chosen = voters.iter().enumerate().filter(|(bit, _)| mask >> bit & 1 == 1);
-            chosen.map(|(_, id)| *id).collect::<Vec<_>>()
+        let is_reached = |node: &NodeId| self.is_sound(host, Endpoint::Node(*node), since);
+        self.majorities(since).find(|nodes| nodes.iter().any(is_reached))
+    }
+
+    /// The majorities that were healthy since that time. There is none while the voters change.
+    fn majorities(&self, since: Instant) -> impl Iterator<Item = Vec<NodeId>> {
+        let voters = self.voters.iter().filter(|_| self.voters.len() == 1);
+        let subsets = voters.flat_map(|voters| {
+            let subsets = (0..1_u32 << voters.len()).map(move |mask| {
+                let chosen = voters.iter().enumerate().filter(|(bit, _)| mask >> bit & 1 == 1);
+                chosen.map(|(_, id)| *id).collect::<Vec<_>>()
+            });
+            subsets.filter(move |nodes| nodes.len() > voters.len() / 2)
         });
-        subsets.filter(|nodes| nodes.len() > voters.len() / 2).find(|nodes| {
-            let hears_all =
-                |one: &NodeId| nodes.iter().all(|other| is_sound(Endpoint::Node(*one), other));
-            nodes.iter().all(hears_all) && nodes.iter().any(|node| is_sound(host, node))
+        subsets.filter(move |nodes| {
+            let places = || nodes.iter().map(|id| Endpoint::Node(*id));
+            places().all(|one| places().all(|other| self.is_sound(one, other, since)))
         })
     }
 }

@@ -281,12 +281,12 @@ impl FullSimulation {
         let Some(ledger) = self.members().find_map(ControlMachine::ledger).cloned() else {
             return Revision(0);
         };
-        let since = ledger.read(|state| state.globals.revision);
+        let before = ledger.read(State::clone);
+        let since = before.globals.revision;
         self.go_on(QUIET).await;
         let mut rows = BTreeMap::new();
         let found = journals::read(&ledger, since, &mut rows);
-        // Alerts follow their problems by a delay, which is up to an hour for recurring ones.
-        rows.retain(|_, row| !matches!(row.command.unwrapped(), model::Command::Alert(_)));
+        ledger.read(|after| super::alerts::excuse_commands((&before, after), &mut rows));
         let written = rows.values().map(|row| (&row.command, row.outcome.result.is_err()));
         self.recorder().judge("quiescence", found.and_then(|()| stays_quiet(written)));
         since

@@ -7,6 +7,7 @@ use model::{Contact, Host, State};
 use node::{Alert, Message};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     time::Duration,
 };
 
@@ -21,7 +22,7 @@ type Case = (String, String);
 type Incident = (String, String);
 
 /// The hosts and clusters that are out of contact.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Outages {
     /// Those that a person has to hear of.
     needed: BTreeSet<Case>,
@@ -60,11 +61,21 @@ fn case(key: &str, name: &str) -> Case {
     (key.to_owned(), name.to_owned())
 }
 
+fn is_of_outages(key: &str) -> bool {
+    key == CLUSTERS || key == HOSTS
+}
+
 /// The outages so far, and the receiver's knowledge of them.
 #[derive(Default)]
 pub(super) struct AlertOracle {
     /// Time limits count from here at the earliest.
     pub(super) disturbed_at: Duration,
+    /// The last look, with its time.
+    looked: (Duration, Outages),
+    /// The total time for which each case has lasted.
+    lasted: BTreeMap<Case, Duration>,
+    /// The cases of each announcement since the last look.
+    announced: Vec<Vec<Case>>,
     /// The outages that need an announcement, with their starts.
     began: BTreeMap<Case, Duration>,
     /// Those that have outlasted their time limit. Later disturbances excuse nothing.
@@ -93,7 +104,9 @@ impl AlertOracle {
         }
         let is_complete = has_id && alert.examples.len() >= alert.cases as usize;
         let names = alert.examples.iter().map(String::as_str).chain((!is_complete).then_some(ANY));
-        for named in names.map(|name| case(key, name)) {
+        let cases: Vec<Case> = names.map(|name| case(key, name)).collect();
+        self.announced.extend(is_of_outages(key).then(|| cases.clone()));
+        for named in cases {
             let mut others = self.firing.iter().filter(|(other, _)| **other != incident);
             if self.due.contains(&named)
                 && others.any(|((_, id), cases)| !id.is_empty() && cases.contains_key(&named))
@@ -106,13 +119,24 @@ impl AlertOracle {
         Ok(())
     }
 
-    /// Judges the present. Returns the number of outages that have outlasted `limit` since the last call.
+    /// Judges the present: an announcement comes within the `times` after the start of an outage, and a resolution before
+    /// their end. Returns the number of outages that have become due since the last look.
     pub(super) fn judge(
         &mut self,
-        outages: &Outages,
+        outages: Outages,
         now: Duration,
-        limit: Duration,
+        times: Range<Duration>,
     ) -> Result<u64, String> {
+        let (looked_at, before) = std::mem::replace(&mut self.looked, (now, outages));
+        let (outages, limit) = (&self.looked.1, times.end);
+        for case in outages.lasting.union(&before.lasting) {
+            *self.lasted.entry(case.clone()).or_default() += now - looked_at;
+        }
+        let has_lasted =
+            |case: &Case| self.lasted.get(case).copied().unwrap_or_default() >= times.start;
+        if let Some(cases) = self.announced.drain(..).find(|cases| !cases.iter().any(has_lasted)) {
+            return Err(format!("none of {cases:?} has lasted long enough for its announcement"));
+        }
         let disturbed_at = self.disturbed_at;
         let is_late = |since: Duration| now > since.max(disturbed_at) + limit;
         self.began.retain(|case, _| outages.needed.contains(case));
@@ -130,7 +154,7 @@ impl AlertOracle {
                 }
                 !is_late(*lasted_at)
             });
-            if cases.is_empty() && [CLUSTERS, HOSTS].contains(&key.as_str()) {
+            if cases.is_empty() && is_of_outages(key) {
                 return Err(format!("{key} {id} still fires {limit:?} after its outages ended"));
             }
         }
@@ -172,7 +196,7 @@ mod tests {
                 None if *step == "back" => outages = Outages::default(),
                 None => oracle.disturbed_at = now,
             }
-            oracle.judge(&outages, now, LIMIT)?;
+            oracle.judge(outages.clone(), now, LIMIT / 3..LIMIT)?;
         }
         Ok(())
     }
@@ -180,7 +204,8 @@ mod tests {
     #[test]
     fn each_rule_has_its_violation() {
         assert_eq!(verdict(&["out", "failover", "fire a", "failover", "out"]), Ok(()));
-        let wrong: [(&[&str], &str); 5] = [
+        let wrong: [(&[&str], &str); 6] = [
+            (&["fire a"], "long enough"),
             (&["out", "out"], "no firing lost names it"),
             (&["out", "fire a", "resolve a"], "no firing lost names it"),
             (&["out", "fire a", "fire b"], "a second incident"),

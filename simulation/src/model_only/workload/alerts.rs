@@ -8,8 +8,9 @@ use crate::{
     rng::Rng,
 };
 use model::{
-    AlertChange, AlertCommand, AlertContent, AlertHealth, Announcement, Caller, Command, Contact,
-    DeliveryStep, Name, Notifier, NotifierType, ObjectKind, ObjectSpec, Silence, State, Timestamp,
+    AlertChange, AlertCommand, AlertContent, AlertHealth, AlertIncident, AlertSeverity,
+    Announcement, Caller, Command, Contact, DeliveryStep, Name, Notifier, NotifierType, ObjectKind,
+    ObjectSpec, Silence, State, Timestamp,
 };
 
 pub(super) const FEATURE: Feature =
@@ -66,13 +67,19 @@ fn next_command(state: &State) -> Option<Command> {
 
 fn next_step(state: &State, tenant: &Name, notifier: &Name) -> Option<DeliveryStep> {
     let delivery = state.delivery(tenant, notifier).cloned().unwrap_or_default();
-    let (row, at) = (state.alerts_of(tenant, notifier).next(), state.globals.time);
+    let (rows, at) = (|| state.alerts_of(tenant, notifier), state.globals.time);
     let mut hosts = state.hosts.iter();
     let is_lost =
         hosts.any(|((of, _), host)| of == tenant && matches!(host.contact, Contact::Lost { .. }));
-    if is_lost != row.is_some_and(|row| row.is_firing()) {
-        let change = if is_lost { announcement(at) } else { AlertChange::Resolve };
-        let changes = vec![("lost".to_owned(), change)];
+    let change = match rows().find(|row| row.is_firing()) {
+        None => is_lost.then(|| ("lost".to_owned(), announcement(state))),
+        Some(row) if !is_lost => Some((row.last.row_name(), AlertChange::Resolve)),
+        Some(row) => {
+            (row.members.len() > 1).then(|| (row.last.row_name(), AlertChange::SetMembers(vec![1])))
+        }
+    };
+    if let Some(change) = change {
+        let changes = vec![change];
         return Some(DeliveryStep::Record { seen: delivery.recorded, at, changes });
     }
     match delivery.batch.map(|batch| batch.sequence) {
@@ -85,12 +92,20 @@ fn next_step(state: &State, tenant: &Name, notifier: &Name) -> Option<DeliverySt
             })
         }
         Some(batch) => Some(DeliveryStep::Succeed { batch: Some(batch) }),
-        None => (!row?.waiting.is_empty())
+        None => rows()
+            .any(|row| !row.waiting.is_empty())
             .then_some(DeliveryStep::Batch { seen: delivery.succeeded_at }),
     }
 }
 
-fn announcement(at: Timestamp) -> AlertChange {
+fn announcement(state: &State) -> AlertChange {
+    let at = state.globals.time;
+    let incident = (state.globals.feature_level >= model::LEVEL_FALLBACK).then(|| AlertIncident {
+        id: format!("{:010x}", at.0 % 3),
+        severity: AlertSeverity::Critical,
+        names: Vec::new(),
+    });
+    let members = if incident.is_some() { vec![1, 2] } else { Vec::new() };
     let content = AlertContent {
         health: AlertHealth::Lost,
         title: "hosts are out of contact".to_owned(),
@@ -103,14 +118,14 @@ fn announcement(at: Timestamp) -> AlertChange {
         shared: Vec::new(),
         compared: 0,
         examples: Vec::new(),
-        incident: None.into(),
+        incident: incident.into(),
     };
     AlertChange::Announce(Box::new(Announcement {
         content,
         count: 1,
         newest: at,
         pause_ms: 1_000,
-        members: Default::default(),
+        members: members.into(),
     }))
 }
 
