@@ -68,10 +68,13 @@ impl Streak {
         self.until().is_some_and(|until| now <= until)
     }
 
-    /// Whether its failures repeat where those of `before` did not, or come more than twice as often.
-    pub(crate) fn is_worse_than(self, before: Self) -> bool {
+    /// Whether its failures repeat where those of `before` did not, or more than twice as often as those had until `changed_at`.
+    /// Late reports alone do not say so, because their failures may have been days apart.
+    pub(crate) fn is_worse_than(self, before: Self, changed_at: Timestamp) -> bool {
+        let gap_before_ms = before.gap_ms.max(changed_at.since_ms(before.last_at));
         self.until().is_some()
-            && (before.count < 2 || self.gap_ms > 0 && self.gap_ms < before.gap_ms / 2)
+            && self.gap_ms > 0
+            && (before.count < 2 || self.gap_ms < gap_before_ms / 2)
     }
 }
 
@@ -107,10 +110,17 @@ mod tests {
 
     #[test]
     fn only_a_new_or_much_faster_series_is_worse() {
-        let before = at_minutes(&[0, 10, 20]);
-        assert!(before.is_worse_than(at_minutes(&[0])));
-        assert!(at_minutes(&[30, 32, 34]).is_worse_than(before));
-        assert!(!at_minutes(&[30, 37, 44]).is_worse_than(before));
-        assert!(!at_minutes(&[30, 30, 30]).is_worse_than(before), "its pace is unknown");
+        let cases: [(&[u64], &[u64], bool); 5] = [
+            (&[20], &[30, 40, 50], true),
+            (&[0, 10, 20], &[30, 32, 34], true),
+            (&[0, 10, 20], &[30, 37, 44], false),
+            (&[0, 1], &[30, 32, 34], true),
+            (&[], &[30, 30, 30], false),
+        ];
+        for (before, after, is_worse) in cases {
+            let changed_at = Timestamp(25 * MINUTE_MS);
+            let found = at_minutes(after).is_worse_than(at_minutes(before), changed_at);
+            assert_eq!(found, is_worse, "{before:?} {after:?}");
+        }
     }
 }

@@ -11,7 +11,7 @@ mod step;
 
 pub(super) use choice::PendingClusters;
 pub(super) use evidence::{UpdateEvidence, is_affected, is_reachable};
-pub(crate) use evidence::{awaited, can_prove, is_proven, regression};
+pub(crate) use evidence::{awaited, can_prove, crashing_jobs, is_proven};
 pub(super) use removal::watches_removal;
 pub use step::rollout_step;
 

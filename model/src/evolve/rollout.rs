@@ -4,7 +4,7 @@ use super::{StateWriter, deployment::workload_fields};
 use crate::{
     Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, HaltCause, LEVEL_CONSOLE,
     Name, OnFailure, PartChange, Revision, Rollout, RolloutPhase, RolloutStep, State,
-    deployment::rollout::{awaited, can_prove, is_proven, regression},
+    deployment::rollout::{awaited, can_prove, crashing_jobs, is_proven},
     state::index::DeploymentClusterKey,
 };
 use std::collections::BTreeSet;
@@ -260,9 +260,10 @@ fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Roll
     // The operator has seen the failures that paused it.
     let seen = rollout.halt_cause() != HaltCause::Operator;
     (rollout.reason, rollout.halt) = Default::default();
+    let crashing = crashing_jobs(state, tenant, row);
     let failed = targeted(state, tenant, &row.meta.name).into_iter().filter(|(at, part)| {
         seen && row.revision_on(part) == runs
-            && (part.state == DeploymentState::Error || regression(state, row, at).is_some())
+            && (part.state == DeploymentState::Error || crashing.contains_key(&at.2))
     });
     let change = PartChange::Release { runs, awaited: Some(false), clears_wave: false };
     failed.map(|(at, _)| (at.2.clone(), change.clone())).collect()

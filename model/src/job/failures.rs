@@ -6,8 +6,8 @@
 use crate::{CurrentState, Job, JobError, Phase, Revision, Streak, Timestamp};
 use serde::{Deserialize, Serialize};
 
-const GUARD_LOST: &str = "GUARD_LOST";
-const UNHEALTHY: &str = "UNHEALTHY";
+/// The reasons for which a program ends by its own fault.
+const CRASHES: [&str; 4] = ["CRASHED", "OOM", "UNHEALTHY", "COMPLETED"];
 const UNREADY: &str = "UNREADY";
 
 /// The last failure of a job, and how often it has failed.
@@ -23,9 +23,13 @@ pub struct JobFailures {
     is_down: bool,
     /// The failures since the job's last update.
     since_update: Streak,
+    /// The crashes under the job's present spec. Other failures more often come from outside, and halt no rollout.
+    crashes: Streak,
     /// The failures under the last spec that had reached all clusters.
     before_update: Streak,
-    /// Whether the job was down when it left that spec.
+    /// When the job left that spec.
+    updated_at: Timestamp,
+    /// Whether it was down then.
     was_down: bool,
     /// Whether the job runs the program of that spec, because the update left it alone or was taken back.
     is_unchanged: bool,
@@ -42,17 +46,22 @@ impl JobFailures {
         }
     }
 
-    /// The series since the job's last update, if the program did clearly better before.
-    pub fn regression(&self) -> Option<Streak> {
-        let is_worse = !self.was_down && self.since_update.is_worse_than(self.before_update);
-        (is_worse && self.reason != GUARD_LOST).then_some(self.since_update)
+    fn is_regression(&self, streak: Streak) -> bool {
+        !self.was_down && streak.is_worse_than(self.before_update, self.updated_at)
     }
 
-    /// The first failure since the job's last update, if the job is down and had no trouble before that update.
-    pub fn new_outage(&self) -> Option<Timestamp> {
-        let was_sound = !self.was_down && self.before_update.count == 0;
-        (self.is_down && was_sound && self.since_update.count > 0)
-            .then_some(self.since_update.first_at)
+    /// The number of crashes under the job's present spec, if they repeat and the program did clearly better before.
+    pub fn new_crashes(&self) -> Option<u32> {
+        self.is_regression(self.crashes).then_some(self.crashes.count)
+    }
+
+    /// The begin of the trouble: after the job's last update if it got clearly worse then, and otherwise as far back as it goes.
+    pub fn began_at(&self) -> Timestamp {
+        if self.is_regression(self.since_update) {
+            self.since_update.first_at
+        } else {
+            self.before_update.followed_by(self.since_update).first_at
+        }
     }
 
     /// Follows the job to another spec. Only a `stable` one, which all clusters had, is a measure for its successors.
@@ -62,17 +71,22 @@ impl JobFailures {
         goes_on: bool,
         now: Timestamp,
     ) {
-        if from < to && from <= stable {
+        if from == to {
+            return;
+        }
+        if to < from {
+            (self.is_down, self.is_unchanged) = (self.was_down, true);
+            self.since_update = Streak::default();
+        } else if from <= stable {
             let streak = self.streak();
             self.before_update = if streak.is_open(now) { streak } else { Streak::default() };
-            (self.was_down, self.is_unchanged) = (self.is_down, goes_on);
-        } else if goes_on || from == to {
-            return;
-        } else {
-            self.is_unchanged = to < from;
+            (self.updated_at, self.was_down, self.is_unchanged) = (now, self.is_down, goes_on);
+            self.since_update = Streak::default();
+        } else if !goes_on {
+            (self.since_update, self.is_unchanged) = (Streak::default(), false);
         }
-        self.since_update = Streak::default();
-        if !goes_on && self.streak().count == 0 {
+        self.crashes = Streak::default();
+        if !goes_on {
             (self.reason, self.text) = Default::default();
         }
     }
@@ -89,11 +103,10 @@ fn new_failure<'a>(before: &CurrentState, after: &'a CurrentState) -> Option<&'a
     let is_new = after.error != before.error && after.phase != Phase::Stopping;
     let run = |own: &CurrentState| (own.order, own.spec_revision, own.restarts);
     after.error.as_deref().filter(|_| is_new).filter(|error| match error.reason.as_str() {
-        "CRASHED" | "OOM" | "COMPLETED" | UNHEALTHY => true,
         UNREADY => before.phase == Phase::Running && run(before) == run(after),
         // A reboot would have ended the session too.
-        GUARD_LOST => before.number.session == after.number.session,
-        _ => false,
+        "GUARD_LOST" => before.stable && before.number.session == after.number.session,
+        other => CRASHES.contains(&other),
     })
 }
 
@@ -114,28 +127,38 @@ impl Job {
         let failures = self.failures.0.get_or_insert_default();
         // A failed liveness probe stops the program first.
         let counts = !failures.is_down && (is_well(before) || before.phase == Phase::Stopping);
-        // Both probes fail for one cause, which must not alternate between two problems.
-        let is_same = error.reason == UNREADY
-            && failures.reason == UNHEALTHY
-            && failures.streak().is_open(now);
+        // If the last outage ended in a crash, this one may too, and must not become a second problem meanwhile.
+        let streak = failures.streak();
+        let is_symptom = error.reason == UNREADY
+            && CRASHES.contains(&failures.reason.as_str())
+            && streak.is_open(now)
+            && failures.at >= streak.last_at;
         let is_ordered = after.spec_revision == self.workload.spec_revision;
+        // A program often stops answering before it crashes.
+        let was_unready =
+            failures.is_down && failures.crashes.last_at < failures.since_update.last_at;
+        if (counts || was_unready) && is_ordered && CRASHES.contains(&error.reason.as_str()) {
+            failures.crashes.add(now);
+        }
         if counts && is_ordered {
             failures.since_update.add(now);
         } else if counts && after.spec_revision < self.workload.spec_revision {
             failures.before_update.add(now);
         }
         failures.is_down = true;
-        if is_ordered || failures.is_unchanged {
+        if (is_ordered || failures.is_unchanged) && !is_symptom {
             failures.at = now;
-            if !is_same {
-                failures.reason.clone_from(&error.reason);
-                failures.text.clone_from(&error.text);
-            }
+            failures.reason.clone_from(&error.reason);
+            failures.text.clone_from(&error.text);
         }
     }
 
     /// The time until which its failures are a problem, even while it runs.
-    pub(crate) fn recurs_until(&self) -> Option<Timestamp> {
-        self.failures.as_deref().filter(|_| self.active)?.streak().until()
+    pub fn recurs_until(&self) -> Option<Timestamp> {
+        self.failures
+            .as_deref()
+            .filter(|own| self.active && !own.reason.is_empty())?
+            .streak()
+            .until()
     }
 }

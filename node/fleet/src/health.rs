@@ -101,9 +101,8 @@ impl<'a> FleetView<'a> {
         seen_at: Timestamp,
     ) -> Option<ProblemCause<'a>> {
         let copy = job.placements.last();
-        let recurring = job.failures.as_deref().filter(|failures| {
-            job.active && copy.is_some() && failures.streak().is_recurring(seen_at)
-        });
+        let recurs = copy.is_some() && job.recurs_until().is_some_and(|until| seen_at <= until);
+        let recurring = job.failures.as_deref().filter(|_| recurs);
         let cause = |reason: &'a str, text: &'a str| {
             let streak = recurring.filter(|own| own.reason == reason).map(|own| own.streak());
             let since = streak.map_or(job.progress_since, |streak| streak.first_at);

@@ -1,12 +1,12 @@
 //! The evidence that a cluster gives about an update.
 
 use crate::{
-    Deployment, DeploymentCluster, LEVEL_FALLBACK, Name, State, Timestamp,
+    Deployment, DeploymentCluster, JobFailures, JobKey, LEVEL_FALLBACK, Name, State, Timestamp,
     common::feature_level::LEVEL_STEPS,
     deployment::workload,
     state::index::{DeploymentClusterKey, in_contact},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The copies of a deployment on one cluster, as far as they say something about an update.
 #[derive(Clone, Copy, Debug, Default)]
@@ -116,23 +116,20 @@ pub(super) fn is_touched(row: &Deployment, part: &DeploymentCluster) -> bool {
     row.rollout.as_ref().is_some_and(|rollout| rollout.stable != row.revision_on(part))
 }
 
-/// The first job of a cluster that has begun to fail repeatedly with the update. The failures count even after a quiet
-/// time, because the rollout may have been paused.
-pub(crate) fn regression(
-    state: &State,
+/// The jobs that have begun to crash repeatedly with the update, one for each cluster. They count even after a quiet time,
+/// because the rollout may have been paused.
+pub(crate) fn crashing_jobs<'a>(
+    state: &'a State,
+    tenant: &Name,
     row: &Deployment,
-    (tenant, deployment, cluster): &DeploymentClusterKey,
-) -> Option<String> {
-    let mut jobs = state.recurring_jobs(tenant, deployment, Some(cluster), Timestamp(0));
-    jobs.find_map(|(key, job)| {
-        let has_update = job.workload.spec_revision == row.workload_revision;
-        let failures = job.failures.as_deref().filter(|_| has_update)?;
-        let (count, reason, text) = (failures.regression()?.count, &failures.reason, &failures.text);
-        let (application, slot) = (&key.application, &key.slot);
-        Some(format!(
-            "app {application} partition {slot} has failed {count} times since the update: {reason}: {text}"
-        ))
-    })
+) -> BTreeMap<&'a Name, (&'a JobKey, &'a JobFailures)> {
+    let jobs = state.recurring_jobs(tenant, &row.meta.name, None, Timestamp(0));
+    let updated = jobs.filter(|(_, job)| job.workload.spec_revision == row.workload_revision);
+    let crashing = updated.filter_map(|(key, job)| {
+        let failures = job.failures.as_deref().filter(|own| own.new_crashes().is_some())?;
+        Some((&key.cluster, (key, failures)))
+    });
+    crashing.collect()
 }
 
 /// Whether a host of the cluster is in contact.

@@ -3,20 +3,20 @@
 use super::{
     PendingClusters, RolloutPhase, RolloutStep,
     evidence::{
-        UpdateEvidence, can_prove, gets_labels, has_update, is_for_labels, is_proven, is_reachable,
-        is_touched, misses_values, regression,
+        UpdateEvidence, can_prove, crashing_jobs, gets_labels, has_update, is_for_labels,
+        is_proven, is_reachable, is_touched, misses_values,
     },
     removal::Removals,
 };
 use crate::{
-    Deployment, DeploymentCluster, DeploymentState, HaltCause, LEVEL_ROLLOUTS, LOOPBACK, Name,
-    PlantedBug, State, Timestamp,
+    Deployment, DeploymentCluster, DeploymentState, HaltCause, JobKey, LEVEL_ROLLOUTS, LOOPBACK,
+    Name, PlantedBug, State, Timestamp,
     deployment::{queue::WindowQueue, surge, workload::on_one_cluster},
     job::counts::worst_error,
     limits::ANTI_FLAP_MS,
     state::index::DeploymentClusterKey,
 };
-use std::cell::LazyCell;
+use std::{cell::LazyCell, collections::BTreeMap};
 
 type Part<'a> = (&'a DeploymentClusterKey, &'a DeploymentCluster);
 
@@ -182,15 +182,38 @@ fn failure(
                 .then(|| format!("app {}: {LOOPBACK}: {}", key.application, error.text))
         })
     };
-    awaited.iter().find_map(|(at, part)| {
+    let failed = awaited.iter().find_map(|(at, part)| {
         let text = (part.state == DeploymentState::Error).then(|| part.status.text.clone());
         let text = text
             .or_else(|| checks_ports.then(|| unreachable(at))?)
             .or_else(|| removals.failure(at))
-            .or_else(|| regression(state, row, at))
             .or_else(|| surge::failure(state, row, at))?;
         Some((at.2.clone(), format!("cluster {}: {text}", at.2)))
-    })
+    });
+    failed.or_else(|| repeated_crashes(state, (tenant, row), awaited))
+}
+
+/// The trouble of a wave in which jobs keep crashing on a tenth of the clusters. In a large wave, a few would with any version.
+fn repeated_crashes(
+    state: &State,
+    (tenant, row): (&Name, &Deployment),
+    awaited: &[Part<'_>],
+) -> Option<(Name, String)> {
+    let crashing = Some(crashing_jobs(state, tenant, row)).filter(|jobs| !jobs.is_empty())?;
+    let mut waves = BTreeMap::<u32, (usize, Vec<(&JobKey, &crate::JobFailures)>)>::new();
+    for (at, part) in awaited {
+        let (clusters, jobs) = waves.entry(*part.wave).or_default();
+        *clusters += 1;
+        jobs.extend(crashing.get(&at.2).copied());
+    }
+    let (_, jobs) = waves.into_values().find(|(clusters, jobs)| 10 * jobs.len() >= *clusters)?;
+    let (JobKey { cluster, application, slot, .. }, failures) = *jobs.first()?;
+    let (count, reason, text) = (failures.new_crashes()?, &failures.reason, &failures.text);
+    let job = format!("cluster {cluster}: app {application} partition {slot}");
+    Some((
+        cluster.clone(),
+        format!("{job} has failed {count} times since the update: {reason}: {text}"),
+    ))
 }
 
 /// Chooses the clusters of the next wave among the `rest`, which do not have the update.

@@ -119,9 +119,9 @@ impl ProblemGroup<'_> {
                     && (current.order < copy.scheduled.revision || copy.scheduled.workload.spec_revision <= stable)
             })
         }));
-        // A job that failed as often before the update keeps its own alert.
+        // Recurring trouble that does not halt the update keeps its own alert.
         let is_old_series = matches!(item, Some(ListItem::Job(_, job)) if job.failures.as_deref().is_some_and(|own| {
-            own.reason == self.reason && own.streak().until().is_some() && own.regression().is_none()
+            own.reason == self.reason && own.streak().until().is_some() && own.new_crashes().is_none()
         }));
         let is_update =
             !is_old_series && (reports_on_update || (revision != stable && !is_old_failure));

@@ -118,17 +118,20 @@ impl<'a> FleetView<'a> {
             let failures = job.failures.as_deref().filter(|own| own.reason == found.reason)?;
             let error = job.placements.last()?.current.as_ref()?.error.as_deref();
             let fails_to_start = error.is_some_and(|error| error.attempt >= BROKEN_ATTEMPTS);
-            let outage = failures.new_outage().filter(|_| fails_to_start);
-            failures.regression().map(|streak| streak.first_at).or(outage)
+            (fails_to_start || job.recurs_until().is_some()).then(|| failures.began_at())
         });
-        let Some(began) = began.min().filter(|_| row.rollout.is_none()) else { return };
+        let began: Vec<_> = began.collect();
+        if began.is_empty() || row.rollout.is_some() {
+            return;
+        }
         // Later generations may have changed only the targets or the strategy.
         let all = row.generations();
         let before = all.iter().rposition(|(_, spec, _)| !spec.runs_like(&row.spec));
         let Some((generation, spec, note)) = before.and_then(|before| all.get(before + 1)) else {
             return;
         };
-        if began < note.at || began.since_ms(note.ran_at.unwrap_or(note.at)) > AFTER_UPDATE_MS {
+        let soon = note.at..=note.ran_at.unwrap_or(note.at).plus_ms(AFTER_UPDATE_MS);
+        if 2 * began.iter().filter(|at| soon.contains(*at)).count() < began.len() {
             return;
         }
         found.rollback_to = suggestion(self.state, self.tenant, row);

@@ -55,10 +55,10 @@ impl<'a> FleetView<'a> {
                 _ => return None,
             };
             let mut text = found.text.clone();
-            if matches!(owner, TaskOwner::Task(_)) {
+            if let (TaskOwner::Task(_), Some(first)) = (&owner, found.clusters.first()) {
                 text = format!(
-                    "{}; `muster run --from task/{name}` runs it again",
-                    crate::cut(&text, 380)
+                    "{}; `muster run --from task/{name} --cluster {first}` runs it again",
+                    crate::cut(&text, 300)
                 );
             }
             Some(ProblemGroup {

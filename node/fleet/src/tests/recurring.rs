@@ -183,6 +183,26 @@ fn rollout_halts_for_new_crashes_in_an_earlier_wave_also_after_a_failed_correcti
 }
 
 #[test]
+fn rollout_goes_on_after_lost_readiness_late_reports_or_crashes_on_one_of_many_clusters() {
+    let unready = [(Phase::Starting, Some(("UNREADY", 0))), (Phase::Running, None)];
+    let late = CRASH.repeat(3);
+    for (wave, times, reports) in [(2, 3, &unready[..]), (2, 1, &late[..]), (11, 3, CRASH)] {
+        let (mut fleet, mut update) = (fleet(), shop("two"));
+        let Command::ApplyDeployment { spec, .. } = &mut update else { unreachable!() };
+        spec.strategy.waves.0 = vec![model::Wave {
+            clusters: model::WaveClusters::Count(wave),
+            soak_ms: 60 * MINUTE_MS,
+        }];
+        fleet.user(update);
+        fleet.settle(|_| false);
+        (0..times).for_each(|_| fleet.play(2 * MINUTE_MS, reports));
+        fleet.advance_rollout();
+        assert!(matches!(fleet.rollout_phase(), Some(RolloutPhase::Soaking(_))), "{reports:?}");
+        assert_eq!(fleet.present_problems()[0].health(), Health::Degraded);
+    }
+}
+
+#[test]
 fn rollout_goes_on_if_the_job_crashed_as_often_before() {
     let mut fleet = fleet();
     fleet.crash_thrice();
@@ -203,8 +223,14 @@ fn problem_names_the_finished_update_and_ends_with_its_rollback() {
     fleet.user(shop("two"));
     (0..4).for_each(|_| fleet.settle(|_| false));
     fleet.crash_thrice();
+    let mut restart = shop("two");
+    let Command::ApplyDeployment { spec, .. } = &mut restart else { unreachable!() };
+    spec.restarts.0 = 1;
+    fleet.user(restart);
+    (0..4).for_each(|_| fleet.settle(|_| false));
+    fleet.play(MINUTE_MS, CRASH);
     let problem = fleet.present_problems().remove(0);
-    let text = "it broke (3 times so far). This began after the update to shop@1 (generation 2); \
+    let text = "it broke (4 times so far). This began after the update to shop@1 (generation 2); \
         `muster rollback shop` takes it back.";
     assert_eq!((problem.text.as_str(), problem.rollback_to), (text, Some(1)));
     fleet.user(shop("one"));
