@@ -45,9 +45,9 @@ groups:
     annotations: {summary: "{{ $value }} clusters of {{ $labels.tenant }} are {{ $labels.health }}."}
   # All other problems, such as a flapping link or a failed schedule.
   - alert: MusterProblem
-    expr: max by (tenant, kind) (muster_problem_cases{kind!~"jobs|internal|held|paused|lost", health!="idle"})
+    expr: max by (tenant, kind, health) (muster_problem_cases{kind!~"jobs|internal|held|paused|lost", health!="idle"})
     for: 10m
-    labels: {severity: warning}
+    labels: {severity: '{{ if eq $labels.health "failing" }}critical{{ else }}warning{{ end }}'}
     annotations: {summary: "`muster status` shows a problem of the kind {{ $labels.kind }} in {{ $labels.tenant }}."}
   # The two rules for hosts look back, because a host's series pause when it turns to another control node.
   - alert: MusterDisksNearlyFull

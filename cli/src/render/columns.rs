@@ -301,7 +301,7 @@ fn detail_or_last_failure(job: &Value) -> String {
     }
     let times = match number(&last["count"]) {
         0 | 1 => String::new(),
-        count => format!(", {count} times in {}", age(&last["since"])),
+        count => format!(", {count} times in a row"),
     };
     let (reason, text) = (word(&last["reason"]), word(&last["text"]));
     format!("last failure: {reason}: {text} ({} ago{times})", age(&last["time"]))
@@ -377,10 +377,9 @@ mod tests {
     #[test]
     fn list_shows_the_last_failure_of_a_job_that_has_recovered() {
         let time = "9999-01-01T00:00:00Z";
-        let last =
-            json!({"reason": "OOM", "text": "killed", "count": 4, "time": time, "since": time});
+        let last = json!({"reason": "OOM", "text": "killed", "count": 4, "time": time});
         let text = detail_or_last_failure(&json!({"last_failure": last}));
-        assert_eq!(text, "last failure: OOM: killed (0s ago, 4 times in 0s)");
+        assert_eq!(text, "last failure: OOM: killed (0s ago, 4 times in a row)");
     }
 
     #[test]

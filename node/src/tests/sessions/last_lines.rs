@@ -75,12 +75,12 @@ async fn failed_update_keeps_its_own_lines_while_the_version_before_writes() {
     script(&machine, "starting\nFATAL unsupported firmware", Some(10));
     update(&fixture, &key, "2").await;
     until("the update has crashed twice", 30_000, || machine.host.starts() > 3).await;
+    sleep(Duration::from_millis(100)).await;
     let held = failures(&fixture, true).await;
     assert_eq!(texts(&held), ["starting", "FATAL unsupported firmware"]);
     let v1::LastLines { host, package, generation, reason, .. } = &held[0];
     assert_eq!(format!("{host} {package} {generation} {reason}"), "edge shop@2 2 CRASHED");
 
-    sleep(Duration::from_millis(100)).await;
     script(&machine, &healthy, None);
     update(&fixture, &key, "1").await;
     sleep(Duration::from_secs(20)).await;
@@ -90,7 +90,7 @@ async fn failed_update_keeps_its_own_lines_while_the_version_before_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn crash_without_contact_arrives_after_a_restart_of_the_agent_and_only_once() {
+async fn newest_crash_without_contact_arrives_after_a_restart_of_the_agent() {
     let (fixture, machine) = start().await;
     script(&machine, "first attempt\n", Some(8_000));
     let agent = fixture.agent(&machine).await;
@@ -108,7 +108,7 @@ async fn crash_without_contact_arrives_after_a_restart_of_the_agent_and_only_onc
     sleep(Duration::from_secs(30)).await;
     agent.stop().await;
     until("the host is lost", 20_000, || !fixture.is_connected()).await;
-    assert_eq!(texts(&failures(&fixture, false).await), ["first attempt"]);
+    assert_eq!(texts(&failures(&fixture, false).await), ["later attempt"]);
 }
 
 #[tokio::test(start_paused = true)]

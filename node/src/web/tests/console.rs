@@ -209,6 +209,8 @@ async fn the_series_of_a_cluster_go_with_it() {
             "muster_cluster_health{tenant=\"acme\",cluster=\"north\",health=\"idle\"} 1\n"
         )
     );
+    let problem = "muster_problem_cases{tenant=\"acme\",kind=\"new\",health=\"idle\"} 1\n";
+    assert!(series().await.contains(problem));
     node.decide(Command::DeleteCluster {
         tenant: name("acme"),
         cluster: name("north"),
