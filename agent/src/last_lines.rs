@@ -6,6 +6,7 @@
 
 pub(crate) mod attempt;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use api::json::Message;
@@ -22,6 +23,8 @@ use crate::driver::Driver;
 const FOLDER: &str = "last-lines";
 /// A sent failure is remembered for this time, in ms.
 const KEPT_MS: u64 = 24 * 60 * 60 * 1_000;
+/// A metered host sends the lines of one job and spec at most once in this time, in ms.
+const METERED_PAUSE_MS: u64 = 3_600_000;
 /// Most failures that wait for control. The oldest are dropped first.
 const UNSENT_MAX: usize = 128;
 /// Most failures that are remembered, sent or not.
@@ -80,6 +83,10 @@ pub(crate) struct LastLinesOutbox<D: Disk> {
     /// Whether the node of this session waits for a failure.
     is_requested: bool,
     in_flight: Option<JobVersion>,
+    /// Whether the session is metered.
+    pub(crate) is_metered: bool,
+    /// When the lines of each job and spec were last sent, in ms since the boot. Only recent ones.
+    sent_at: BTreeMap<JobVersion, u64>,
 }
 
 impl<D: Disk> LastLinesOutbox<D> {
@@ -88,7 +95,15 @@ impl<D: Disk> LastLinesOutbox<D> {
         let bytes = disk.read_file(&failures_path(data), FILE_BYTES_MAX).await;
         let failures = bytes.and_then(|bytes| codec::decode(&bytes)).unwrap_or_default();
         let (disk, data) = (disk.clone(), data.to_owned());
-        Self { disk, data, failures, is_requested: false, in_flight: None }
+        Self {
+            disk,
+            data,
+            failures,
+            is_requested: false,
+            in_flight: None,
+            is_metered: false,
+            sent_at: BTreeMap::new(),
+        }
     }
 
     /// Whether it has the failure of the attempt that began at this time of the present boot, or else in an earlier one.
@@ -127,13 +142,20 @@ impl<D: Disk> LastLinesOutbox<D> {
 
     /// Begins a session. Its node may not know the message, and did not get the one in flight.
     pub(crate) fn reset(&mut self) {
-        (self.is_requested, self.in_flight) = (false, None);
+        self.is_requested = false;
+        if let Some(lost) = self.in_flight.take() {
+            self.sent_at.remove(&lost);
+        }
     }
 
     /// Takes the node's request for the next failure.
     pub(crate) async fn on_request(&mut self, request: v1::LastLinesRequest) {
         self.is_requested = true;
-        let Some(sent) = self.in_flight.take().filter(|_| request.taken) else { return };
+        let Some(sent) = self.in_flight.take() else { return };
+        if !request.taken {
+            self.sent_at.remove(&sent);
+            return;
+        }
         if let Some(known) = self.failures.iter_mut().find(|known| known.of == sent) {
             known.unsent = None;
             self.save().await;
@@ -145,7 +167,10 @@ impl<D: Disk> LastLinesOutbox<D> {
         if !self.is_requested {
             return;
         }
-        let next = self.failures.iter().find_map(|known| {
+        let now_ms = driver.boottime_ms();
+        self.sent_at.retain(|_, at_ms| self.is_metered && now_ms < *at_ms + METERED_PAUSE_MS);
+        let mut due = self.failures.iter().filter(|known| !self.sent_at.contains_key(&known.of));
+        let next = due.find_map(|known| {
             let report: v1::LastLinesReport = decode(known.unsent.as_deref()?)?;
             Some((known, report))
         });
@@ -154,6 +179,7 @@ impl<D: Disk> LastLinesOutbox<D> {
         let report = agent_message::Message::LastLines(v1::LastLinesReport { age_ms, ..report });
         if out.bulk.try_send(message(report)).is_ok() {
             (self.is_requested, self.in_flight) = (false, Some(known.of.clone()));
+            self.sent_at.insert(known.of.clone(), now_ms);
         }
     }
 
@@ -252,6 +278,13 @@ mod tests {
         assert!(outbox.has(&failure(2).0, started_at, &now()));
         outbox.on_request(request(true)).await;
         assert_eq!(sent(&mut outbox, &host), Some((2, 0)));
+
+        outbox.is_metered = true;
+        outbox.on_request(request(true)).await;
+        outbox.add(vec![failure(2)], &now()).await;
+        assert_eq!(sent(&mut outbox, &host), None);
+        tokio::time::advance(Duration::from_millis(METERED_PAUSE_MS)).await;
+        assert_eq!(sent(&mut outbox, &host), Some((2, METERED_PAUSE_MS)));
     }
 
     #[tokio::test(start_paused = true)]
