@@ -142,7 +142,7 @@ impl<D: Disk> LastLinesOutbox<D> {
 
     /// Begins a session. Its node may not know the message, and did not get the one in flight.
     pub(crate) fn reset(&mut self) {
-        self.is_requested = false;
+        (self.is_requested, self.is_metered) = (false, false);
         if let Some(lost) = self.in_flight.take() {
             self.sent_at.remove(&lost);
         }

@@ -73,6 +73,8 @@ pub(crate) enum SessionEvent {
     Opened(OutboundQueues, v1::Peers),
     /// The fleet of this session has many hosts.
     ManyHosts,
+    /// This session is metered.
+    Metered,
     /// A renewal is about to be sent.
     Renewing { sequence: u64, at_boot_ms: u64 },
     /// The lease was renewed between two sessions, by a request that was sent at `at_boot_ms`.
@@ -268,6 +270,9 @@ impl Connections<'_> {
         client.events.send(opened).await.ok()?;
         if self.crowd.has_many_hosts() {
             client.events.send(SessionEvent::ManyHosts).await.ok()?;
+        }
+        if welcome.metered {
+            client.events.send(SessionEvent::Metered).await.ok()?;
         }
         let own = welcome.peers.iter().find(|peer| peer.id == welcome.node_id);
         let addr = own.map_or(&dialled, |peer| &peer.client_addr).clone();

@@ -32,6 +32,7 @@ impl<D: Disk> AgentLoop<D> {
                 self.logs.interrupt();
             }
             SessionEvent::ManyHosts => self.reporter.note_many_hosts(),
+            SessionEvent::Metered => self.last_lines.is_metered = true,
             SessionEvent::Renewing { sequence, at_boot_ms } => {
                 self.lease.sent(sequence, at_boot_ms)
             }
