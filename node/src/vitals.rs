@@ -76,7 +76,7 @@ fn space_apart(folder: &Path, other: &Path) -> Option<Space> {
 }
 
 /// Judges this node, and asks the others.
-async fn look(context: &NodeContext) {
+pub(crate) async fn look(context: &NodeContext) {
     let (now, own) = (context.clock.now(), context.node_id);
     let problems = judge::problems(context, now);
     context.vitals.lock().reports.insert(own, problems);

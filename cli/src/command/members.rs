@@ -174,7 +174,12 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             }
             session.printer.text(&format!("{}\n", summary(&document).join("\n")))?;
             session.printer.table(member_columns(), &members)?;
-            for member in &members {
+            // Nodes of earlier releases report no problems.
+            let is_listed = |member: &Value| {
+                let id = format!("control/node-{}/backups", number(&member["id"]));
+                document["problems"].as_array().into_iter().flatten().any(|own| own["id"] == id)
+            };
+            for member in members.iter().filter(|member| !is_listed(member)) {
                 if let Some(problem) =
                     member["backup_problem"].as_str().filter(|problem| !problem.is_empty())
                 {

@@ -105,7 +105,7 @@ impl NodeContext {
         let patience = Duration::from_millis(self.config.raft.duty_ms) * MISSED_PROBES;
         let is_followed = leadership.quorum_at.is_some_and(|at| at.elapsed() <= patience);
         let is_alone = || leadership.is_leader && self.ledger.read(|state| state.nodes.len() <= 1);
-        leadership.leader.is_some() && (is_followed || is_alone())
+        is_followed || is_alone()
     }
 
     /// The problems of all control nodes.

@@ -23,6 +23,8 @@ use tokio::{
 };
 
 const KEY: &str = "heartbeat";
+/// A notifier is stuck if an alert waits this much longer than the pause between two messages, in ms.
+const STUCK_MS: u64 = 10 * 60_000;
 
 /// A heartbeat that is due.
 struct Beat {
@@ -59,21 +61,16 @@ pub(super) async fn run(
 
 fn due(context: &NodeContext, tenant: &Name) -> Vec<Beat> {
     let (state, now) = context.fork();
+    if !is_owner(&state, context.node_id, tenant) {
+        return Vec::new();
+    }
+    let view = FleetView::new(&state, tenant, now);
+    let stuck_ms = STUCK_MS.saturating_add(context.config.alerts.send_every_ms);
     let beats = state.objects_of(tenant, ObjectKind::Notifier).filter_map(|row| {
         let ObjectSpec::Notifier(notifier) = &row.spec else { return None };
         let (name, secret) = (&row.meta.name, Some(notifier.heartbeat.0.clone()?));
-        let delivery = state.delivery(tenant, name);
-        // A mail that has reached only some recipients is a failure too, but somebody has got it.
-        let is_partial = delivery.is_some_and(|own| {
-            own.batch.is_none()
-                && own
-                    .failure
-                    .as_ref()
-                    .is_some_and(|failure| own.succeeded_at >= Some(failure.since))
-        });
-        let is_failing = FleetView::new(&state, tenant, now).failure_of_notifier(name).is_some();
-        let failure = delivery.and_then(|own| own.heartbeat_failure.as_ref());
-        (is_owner(&state, context.node_id, tenant) && (is_partial || !is_failing)).then(|| Beat {
+        let failure = state.delivery(tenant, name).and_then(|own| own.heartbeat_failure.as_ref());
+        can_send(view, (name, notifier), stuck_ms).then(|| Beat {
             name: name.clone(),
             uid: row.meta.uid,
             switch: Notifier { kind: NotifierType::Webhook, secret, ..notifier.clone() },
@@ -81,6 +78,23 @@ fn due(context: &NodeContext, tenant: &Name) -> Vec<Beat> {
         })
     });
     beats.collect()
+}
+
+fn can_send(view: FleetView<'_>, (name, notifier): (&Name, &Notifier), stuck_ms: u64) -> bool {
+    let delivery = view.state.delivery(view.tenant, name);
+    // A mail that has reached only some recipients is a failure too, but somebody has got it.
+    let is_partial = notifier.kind == NotifierType::Mail
+        && delivery.is_some_and(|own| {
+            own.batch.is_none()
+                && own.failure.as_ref().is_some_and(|failure| !failure.is_of_setup())
+        });
+    // A courier that keeps crashing records no failure.
+    let succeeded_at = delivery.and_then(|own| own.succeeded_at).unwrap_or_default();
+    let is_stuck = view.state.alerts_of(view.tenant, name).any(|row| {
+        let since = row.last.resolved_at.unwrap_or(row.announced_at).max(succeeded_at);
+        !row.is_delivered() && view.now.since_ms(since) >= stuck_ms
+    });
+    !is_stuck && (is_partial || view.failure_of_notifier(name).is_none())
 }
 
 async fn send(context: &NodeContext, sender: &dyn Sender, tenant: &Name, beat: Beat) {

@@ -16,7 +16,7 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-/// Time between two looks at the folder. The first backup waits as long, so that a new cluster has something to keep.
+/// Time between two looks at the folder. The very first backup waits as long, so that a new cluster has something to keep.
 const LOOK_EVERY: Duration = Duration::from_secs(600);
 const TIME_FORMAT: &str = "%Y-%m-%dT%H%M%SZ";
 
@@ -118,7 +118,12 @@ async fn run(context: NodeContext) {
         let (own, now) = (folder.clone(), context.clock.now());
         let mut last = aside(move || Ok(own.newest(now))).await.unwrap_or_default();
         let mut problem = String::new();
-        if round > 0 && last.is_none_or(|at| at.plus_ms(every_ms) <= now) {
+        if last.map_or(round > 0, |at| at.plus_ms(every_ms) <= now) {
+            context.backups.lock().0 = last;
+            while round == 0 && !context.has_leader() {
+                sleep(Duration::from_secs(1)).await;
+            }
+            let now = if round == 0 { context.clock.now() } else { now };
             match make(&context, folder.clone(), now).await {
                 Ok(()) => last = Some(now),
                 Err(error) => problem = error.to_string(),

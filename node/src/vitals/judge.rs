@@ -91,7 +91,7 @@ fn backups(context: &NodeContext, now: Timestamp) -> Option<Finding> {
         |at| format!("Its newest backup is from {}.", date(at)),
     );
     Some(if problem.is_empty() {
-        let step = "It tries within ten minutes of its start; after that, check the disk of backups.folder.";
+        let step = "Check that it has a majority, and that the disk of backups.folder responds.";
         (health, "is late with its backup".to_owned(), format!("{newest} {step}"))
     } else {
         let text = format!("{newest} The last attempt failed: {problem}");

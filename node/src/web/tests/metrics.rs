@@ -71,3 +71,36 @@ async fn dashboard_needs_only_the_metrics_of_a_tenant() {
         assert!(described.contains(&format!("# TYPE {metric} gauge\n")), "{metric}");
     }
 }
+
+#[tokio::test]
+async fn node_without_a_majority_says_so_beside_its_problems() {
+    let node = start().await;
+    let ann = client(&node, "ann", Role::Viewer).await;
+    node.bind("ann", Scope::Cluster, Role::Viewer).await;
+    for id in [1, 2].map(model::NodeId) {
+        let (peer_addr, client_addr) = (format!("10.0.0.{id}:1"), format!("10.0.0.{id}:2"));
+        let feature_level_max = model::FEATURE_LEVEL_MAX;
+        let command = Command::ApplyNode { id, peer_addr, client_addr, feature_level_max };
+        node.decide_as(model::Caller::Node(id), command).await;
+    }
+    *node.context.backups.lock() = (Some(node.context.clock.now()), "no space".to_owned());
+    crate::vitals::look(&node.context).await;
+    let ledger = node.context.memory_ledger();
+    let led = *ledger.leadership().borrow();
+    for (quorum_at, status, value) in [(led.quorum_at, 200, 1), (None, 503, 0)] {
+        ledger.set_leadership(consensus::Leadership { quorum_at, ..led });
+        assert_eq!(ann.get("/readyz").await.status, status);
+        let mut health = tonic_health::pb::health_client::HealthClient::new(node.client(None));
+        let answer = health.check(tonic_health::pb::HealthCheckRequest::default()).await.unwrap();
+        assert_eq!(answer.get_ref().status().as_str_name() == "SERVING", status == 200);
+        let all = series(&ann, "/metrics").await;
+        for wanted in [
+            &format!("muster_has_leader {value}"),
+            &format!("muster_leader {value}"),
+            "muster_backup_failing 1",
+            r#"muster_node_problem{node="1",kind="backups",health="degraded"} 1"#,
+        ] {
+            assert!(all.iter().any(|line| line == wanted), "{wanted} in {all:?}");
+        }
+    }
+}

@@ -116,3 +116,27 @@ async fn heartbeat_needs_a_majority_and_a_notifier_that_works() {
     minutes(1).await;
     assert_eq!(plane.beats_within(5).await, 0);
 }
+
+/// Accepts heartbeats, and panics at any other message.
+struct Crashing(Arc<Receiver>);
+
+impl Sender for Crashing {
+    fn send<'a>(
+        &'a self,
+        notifier: &'a Notifier,
+        message: &'a Message,
+    ) -> BoxFuture<'a, Result<(), SendError>> {
+        assert_eq!(message.alerts[0].key, "heartbeat", "planted panic");
+        self.0.send(notifier, message)
+    }
+}
+
+#[tokio::test]
+async fn heartbeat_stops_when_the_courier_keeps_crashing() {
+    let plane = Plane::new(&[]).await;
+    let notifier = Notifier { heartbeat: Some(name("switch")).into(), for_ms: 0, ..mail() };
+    plane.must(apply("ops", ObjectSpec::Notifier(notifier))).await;
+    start(&plane.context, Arc::new(Crashing(plane.receiver.clone())));
+    assert!(plane.beats_within(13).await > 0);
+    assert_eq!(plane.beats_within(2).await, 0);
+}
