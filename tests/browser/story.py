@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from compose import upload_project
 from console import Tab, answer, chromium, expect, muster
-from views import check_colours, check_map, check_menu, check_overview, search_logs
+from views import check_colours, check_map, check_menu, check_overview, check_trouble, search_logs
 
 HOSTILE = "<script>alert(1)</script> \"'><img src=x onerror=alert(1)> `$(id)`"
 PAGES = [
@@ -375,6 +375,7 @@ def add_route(tab):
     tab.sees("till.example.com/api")
     tab.sees("there is no deployment till")
     tab.check("route")
+    check_trouble(tab)
     silence_alert(tab)
     tab.open("acme/routes")
     tab.press("Delete route till")

@@ -1,5 +1,7 @@
 """Steps of the console's story for logs, the overview, the menu and the map."""
 
+import re
+from datetime import UTC, datetime
 from pathlib import Path
 
 from console import expect, muster
@@ -78,7 +80,38 @@ def check_overview(tab):
     expect(causes.get_by_role("link", name="shop").first).to_be_visible()
     tab.page.locator(".problems").get_by_role("link", name="Nodes", exact=True).first.click()
     expect(tab.page.locator(".problems")).to_contain_text("node-")
-    expect(tab.page.get_by_role("columnheader", name="Last backup")).to_be_visible()
+    tab.sees("automatic backup")
+
+
+def check_trouble(tab):
+    """A fallback with recurring crashes, and two incidents, would take minutes. So they are added to real answers."""
+    now = datetime.now(UTC).isoformat()
+
+    def extend(method, change):
+        def answer(route):
+            found = route.fetch().json()
+            change(found)
+            route.fulfill(json=found)
+
+        tab.page.route(f"**/{method}", answer)
+
+    trouble = {"running": {"0.9": 1}, "restarts": 12, "last_failure": {"reason": "OOM", "text": "killed", "time": now}}
+    extend("Fleet/List", lambda found: found["rows"][0].update(trouble))
+    tab.open("acme/jobs")
+    expect(tab.page.locator("tbody tr").first).to_contain_text(re.compile(r"0\.9not 1\.0.*12OOM, \d+ s ago"))
+
+    incident = {"state": "firing", "severity": "critical", "since": now, "cases": 1}
+    incidents = [{**incident, "id": name, "title": f"{name} is out of contact", "names": [name]} for name in ["aalen", "bonn"]]
+    extend("Alerts/List", lambda found: found["alerts"][0].update(incidents=incidents))
+    tab.open("acme/alerts?key=routes&incident=bonn")
+    tab.page.locator(".incidents [aria-current]").get_by_role("button", name="Silence").click()
+    tab.sees("This silences only bonn.")
+    with tab.page.expect_request("**/Alerts/Silence") as asked:
+        tab.fill("Reason", "known")
+    assert asked.value.post_data_json["incident"] == "bonn"
+    tab.press("Close")
+    tab.page.get_by_role("button", name="Discard: Silence an incident").click()
+    tab.page.unroute_all(behavior="ignoreErrors")
 
 
 def check_map(tab):

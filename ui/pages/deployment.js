@@ -23,7 +23,7 @@ import { CELLS_MAX, sharedLabels } from "./overview.js";
 
 const TABS = ["rollout", "clusters", "jobs", "logs", "manifest", "activity"];
 
-/** This many problems of a deployment show last lines. */
+/** This many problems of jobs show last lines, beside a halted update. */
 const PROBLEMS_WITH_LINES = 3;
 
 /** @param {v1.Problem} problem */
@@ -42,7 +42,7 @@ export function deployments() {
 /** @param {string} name */
 export function deployment(name) {
   const parts = sections("deployment", name);
-  const lastLines = Array.from({ length: PROBLEMS_WITH_LINES }, () => new LastLines());
+  const lastLines = Array.from({ length: PROBLEMS_WITH_LINES + 1 }, () => new LastLines());
   const migrations = targetParts(resource(`deployments/${name}`));
   const usage = new UsageHistory(resource(`deployments/${name}`), "limit");
   const managed = managedNotice();
@@ -115,25 +115,34 @@ function header(found, report, row) {
  * @param {v1.Problem[]} problems
  * @param {import("../parts/log.js").Log} log
  * @param {LastLines[]} lastLines
- * @returns {Child[]}
  */
-function outputs({ meta, rollout: update }, problems, log, lastLines) {
+function outputs({ meta, rollout: update }, problems, log, [ofUpdate, ...ofJobs]) {
+  /** @type {Map<v1.Problem, Child>} */
+  const views = new Map();
+  /** @type {Parameters<typeof log.show>[0]} */
+  let live = null;
+  /** @type {(problem: v1.Problem, scope: {job: string} | {cluster: string}) => void} */
+  const standIn = (problem, scope) => {
+    if (live) return;
+    live = { deployment: meta.name, ...scope, copies: 3, tail_lines: 40 };
+    views.set(problem, () => [h("p.pad.note", null, "No last lines of this failure have arrived. This is the present log:"), log.view({ isShort: true })]);
+  };
+  const withJobs = problems.filter((problem) => problem.examples.at(0)?.resource.split("/")[2] === "jobs");
+  let showsUpdate = false;
+  for (const [at, own] of ofJobs.entries()) {
+    const [problem, job] = [withJobs[at], withJobs.at(at)?.examples[0]];
+    own.show(job && { jobs: job.name, limit: 1 });
+    if (!job || own.isLoading()) continue;
+    const newest = own.failures().find(({ reason, version }) => reason === problem.reason && version === job.version);
+    if (newest) views.set(problem, own.view());
+    else standIn(problem, { job: job.name });
+    showsUpdate ||= newest?.generation === meta.generation;
+  }
+  const halt = showsUpdate ? undefined : problems.find(isHalt);
   const cluster = /^cluster ([a-z0-9-]+):/.exec(update?.reason ?? "")?.[1];
-  let [live, showsUpdate] = [/** @type {Parameters<typeof log.show>[0]} */ (null), false];
-  const views = lastLines.map((own, at) => {
-    const problem = problems.at(at);
-    const job = problem?.examples.find((row) => row.resource.split("/")[2] === "jobs")?.name;
-    const isUpdate = problem && isHalt(problem) && !showsUpdate;
-    own.show(isUpdate ? { jobs: meta.name, newest_spec: true } : job ? { jobs: job, limit: 1 } : null);
-    const [newest] = own.failures();
-    if (newest && (isUpdate || newest.reason === problem?.reason)) {
-      showsUpdate ||= newest.generation === meta.generation;
-      return own.view();
-    }
-    if (live || own.isLoading() || !(job || (isUpdate && cluster))) return null;
-    live = { deployment: meta.name, ...(job ? { job } : { cluster }), copies: 3, tail_lines: 40 };
-    return () => [h("p.pad.note", null, "Its present log, because no last lines of this failure have arrived:"), log.view({ isShort: true })];
-  });
+  ofUpdate.show(halt && { jobs: meta.name, newest_spec: true });
+  if (halt) views.set(halt, ofUpdate.view());
+  if (halt && cluster && !ofUpdate.isLoading() && !ofUpdate.failures().length) standIn(halt, { cluster });
   log.show(live);
   return views;
 }
@@ -186,7 +195,7 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
       h(
         "div.stack",
         null,
-        problems.map((problem, at) => failure(found, problem, logs[at])),
+        problems.map((problem) => failure(found, problem, logs.get(problem))),
         card(
           "Status",
           null,
@@ -287,7 +296,10 @@ function failure(found, problem, log) {
         "div.row.end",
         null,
         h("a.button.small", { href: link(`deployments/${found.meta.name}`, { tab: "logs" }) }, "All logs"),
-        rollBackButton(problem) || (problem.reason && action("Retry now…", "Deployments/Retry", () => retry(found), { class: "small" })),
+        rollBackButton(problem),
+        problem.reason &&
+          problem.examples.some((row) => row.state !== "running") &&
+          action("Retry now…", "Deployments/Retry", () => retry(found), { class: "small" }),
       ),
     ),
     facts([

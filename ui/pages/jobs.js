@@ -1,6 +1,6 @@
 // The jobs, one job, and the volumes.
 
-import { call } from "../api.js";
+import { call, now } from "../api.js";
 import { app, definePage, link, reloadSoon, resource } from "../app.js";
 import { h } from "../dom.js";
 import { action, card, empty, facts, head, pill } from "../parts/basics.js";
@@ -68,8 +68,8 @@ export function job(name) {
       const [other] = row ? otherVersions(row) : [];
       const running = copy?.current?.image || image;
       const last = found.last_failure;
-      const hasTrouble = row?.health !== "healthy" || last || copy?.current?.restarts || Object.keys(log.status?.unread ?? {}).length > 0;
-      lastLines.show(hasTrouble ? { jobs: name, limit: 1 } : null);
+      lastLines.isSettled = row?.health === "healthy";
+      lastLines.show({ jobs: name, limit: 1 });
       /** @type {(kind: string, own?: string) => import("../dom.js").Child} */
       const reference = (kind, target) => target && h("a", { href: link(`${kind}/${target}`) }, target);
       return [
@@ -95,7 +95,7 @@ export function job(name) {
             ["Endpoints", pairs(copy?.endpoints ?? {}).join(", ")],
             ["Restarts", String(copy?.current?.restarts ?? 0)],
             ["Last reason", last && `${failureText(last)}: ${last.text}`],
-            ["Recurring", last?.recurring_until && last.since && `${count(last.count, "failure")} since ${clock(last.since)}`],
+            ["Recurring", last?.since && Date.parse(last.recurring_until ?? "") > now() && `${count(last.count, "failure")} since ${clock(last.since)}`],
           ]),
         ),
         lastLines.failures().length > 0 && card("Last failure", null, lastLines.view()),

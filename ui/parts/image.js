@@ -13,6 +13,18 @@ export const imageName = ({ application, digest }) => (application ? `${applicat
 
 /** @type {Map<string, string>} */
 const names = new Map();
+/** One call at a time leaves the browser's connections to the page. `Lazy` would forget names on a page with hundreds. */
+let queue = Promise.resolve();
+
+/** @param {string} own */
+async function load(own) {
+  try {
+    names.set(own, imageName(await call("Images/Get", { resource: own })));
+    app.draw();
+  } catch (error) {
+    if (details(error).code === "UNAVAILABLE") names.delete(own);
+  }
+}
 
 /**
  * `NAME:TAG` of a digest. It is empty until it has arrived, and for any other text.
@@ -22,7 +34,7 @@ export function tagOf(digest) {
   const own = resource(`images/${digest}`);
   if (/^sha256:[0-9a-f]{64}$/.test(digest) && !names.has(own)) {
     names.set(own, "");
-    call("Images/Get", { resource: own }).then((image) => names.set(own, imageName(image)) && app.draw(), details);
+    queue = queue.then(() => load(own)).catch(reportError);
   }
   return names.get(own) ?? "";
 }

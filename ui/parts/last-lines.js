@@ -17,6 +17,8 @@ const POLL_MS = 5_000;
 const scrolled = new WeakSet();
 
 export class LastLines {
+  /** Whether no further failure is expected, so that one answer is enough. */
+  isSettled = false;
   /** @type {v1.LastLinesList | null} */
   #found = null;
   /** @type {Failure | null} */
@@ -42,7 +44,7 @@ export class LastLines {
   async #poll(request, signal) {
     while (!signal.aborted) {
       try {
-        const found = document.hidden ? this.#found : await call("Logs/ListLastLines", request);
+        const found = document.hidden || (this.isSettled && this.#found) ? this.#found : await call("Logs/ListLastLines", request);
         if (!signal.aborted) [this.#found, this.#error] = [found, null];
       } catch (error) {
         if (!signal.aborted) this.#error = details(error);
