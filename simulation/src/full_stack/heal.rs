@@ -281,12 +281,12 @@ impl FullSimulation {
         let Some(ledger) = self.members().find_map(ControlMachine::ledger).cloned() else {
             return Revision(0);
         };
-        let before = ledger.read(State::clone);
+        let before = Box::new(ledger.read(State::clone));
         let since = before.globals.revision;
         self.go_on(QUIET).await;
         let mut rows = BTreeMap::new();
         let found = journals::read(&ledger, since, &mut rows);
-        ledger.read(|after| super::alerts::excuse_commands((&before, after), &mut rows));
+        ledger.read(|after| super::alerts::excuse_commands((&*before, after), &mut rows));
         let written = rows.values().map(|row| (&row.command, row.outcome.result.is_err()));
         self.recorder().judge("quiescence", found.and_then(|()| stays_quiet(written)));
         since
