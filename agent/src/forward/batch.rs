@@ -83,7 +83,8 @@ impl Batch {
     pub(super) fn push(&mut self, record: Record, bytes_max: usize) -> bool {
         let group = record.group();
         let earlier = self.records.iter().rev().map(Record::group);
-        let is_known = earlier.take_while(|other| other.0 == group.0).any(|other| other == group);
+        let is_known = self.records.last().is_some_and(|last| last.source == record.source)
+            || earlier.take_while(|other| other.0 == group.0).any(|other| other == group);
         let overhead = OVERHEAD_BYTES + if is_known { 0 } else { GROUP_BYTES };
         let bytes = self.bytes + record.text.len() + overhead;
         self.is_full |= bytes > bytes_max && !self.records.is_empty();

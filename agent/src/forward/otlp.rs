@@ -40,12 +40,12 @@ impl OtlpSender {
         (batch, origin): (&Batch, Origin<'_>),
         headers: &HeaderMap,
     ) -> Result<Delivery, SendError> {
-        let (logs, lines) = (ExportRequest::of(batch, origin, self.streams), batch.lines());
+        let logs = ExportRequest::of(batch, origin, self.streams);
         let mut is_protobuf = self.takes_protobuf.unwrap_or(false);
         let mut answer = self.post(&logs, is_protobuf, headers).await?;
         // Once an encoding has worked, only a rejected notice casts doubt on it.
         if answer == Delivery::Rejected
-            && (self.takes_protobuf.is_none() || lines == 0)
+            && (self.takes_protobuf.is_none() || batch.lines() == 0)
             && let Ok(other @ Delivery::Accepted { .. }) =
                 self.post(&logs, !is_protobuf, headers).await
         {
@@ -53,7 +53,7 @@ impl OtlpSender {
         }
         if let Delivery::Accepted { rejected } = answer {
             self.takes_protobuf = Some(is_protobuf);
-            if rejected >= lines.max(1) {
+            if rejected >= batch.records.len() as u64 {
                 return Ok(Delivery::Rejected);
             }
         }

@@ -13,15 +13,18 @@ const DROPPED_SHARE: usize = 8;
 pub(super) struct Rejections {
     /// The size of the next batch, if the search limits it.
     pub(super) bytes_max: Option<usize>,
-    /// Bytes that were dropped since the last accepted batch.
+    /// Stale bytes that were dropped since the last accepted batch.
     dropped_bytes: usize,
+}
+
+fn is_stale(batch: &Batch, now_ms: u64) -> bool {
+    batch.records.iter().all(|line| line.time_ms.abs_diff(now_ms) >= STALE_MS)
 }
 
 impl Rejections {
     /// Halves the next batch after a rejected one. Returns false if this one is small enough to be dropped.
     pub(super) fn narrow(&mut self, batch: &Batch, now_ms: u64) -> bool {
-        let is_stale = batch.records.iter().all(|line| line.time_ms.abs_diff(now_ms) >= STALE_MS);
-        let is_small = is_stale && batch.bytes <= self.dropped_bytes / DROPPED_SHARE;
+        let is_small = is_stale(batch, now_ms) && batch.bytes <= self.dropped_bytes / DROPPED_SHARE;
         let narrows = batch.records.len() > 1 && !is_small;
         if narrows {
             self.bytes_max = Some(batch.bytes / 2);
@@ -34,8 +37,9 @@ impl Rejections {
         self.dropped_bytes = 0;
     }
 
-    pub(super) fn note_dropped(&mut self, batch: &Batch) {
-        self.dropped_bytes = self.dropped_bytes.saturating_add(batch.bytes);
+    pub(super) fn note_dropped(&mut self, batch: &Batch, now_ms: u64) {
+        let sum = self.dropped_bytes.saturating_add(batch.bytes);
+        self.dropped_bytes = if is_stale(batch, now_ms) { sum } else { 0 };
         self.bytes_max = Some(self.dropped_bytes / DROPPED_SHARE);
     }
 }

@@ -156,7 +156,7 @@ impl SinkWorker {
                 // The line was to blame, not the size of the batches.
                 self.batch_bytes = BATCH_BYTES_MAX;
             }
-            self.rejections.note_dropped(&batch);
+            self.rejections.note_dropped(&batch, self.host.clock.now().0);
             self.fail(&SinkFailure::Rejected.because(format!("{} lines", batch.lines())));
             0
         };

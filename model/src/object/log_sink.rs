@@ -28,7 +28,8 @@ const RESERVED_HEADERS: [&str; 9] = [
     "upgrade-",
 ];
 /// A header with one of these in its name is taken for a login.
-const SECRET_WORDS: [&str; 6] = ["authorization", "cookie", "key", "password", "secret", "token"];
+const SECRET_WORDS: [&str; 8] =
+    ["auth", "cookie", "dsn", "honeycomb-team", "key", "password", "secret", "token"];
 
 /// The protocol of a log sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -54,9 +54,9 @@ pub struct SendError {
     pub retry_after: Option<Duration>,
     /// Whether some recipients got the message. Another attempt would only repeat it to them.
     pub is_partial: bool,
-    /// The other recipients that may take it later.
+    /// Recipients that may take it later.
     pub deferred: Vec<String>,
-    /// The other recipients that never will.
+    /// Recipients that never will.
     pub rejected: Vec<String>,
 }
 

@@ -99,13 +99,20 @@ fn as_text<S: Serializer>(number: &u64, serializer: S) -> Result<S::Ok, S::Error
 }
 
 impl ExportRequest {
-    /// A request with one resource for each group of records.
+    /// A request with one resource for each group of records, or for consecutive groups of one source.
     pub(super) fn of(batch: &Batch, origin: Origin<'_>, streams: LogSinkStreams) -> Self {
         let mut groups: BTreeMap<_, Vec<LogRecord>> = BTreeMap::new();
         for record in &batch.records {
             groups.entry(record.group()).or_default().push(log_record(record));
         }
-        let resources = groups.into_iter().map(|((_, source), log_records)| ResourceLogs {
+        let mut runs: Vec<(Option<&Source>, Vec<LogRecord>)> = Vec::new();
+        for ((_, source), records) in groups {
+            match runs.last_mut() {
+                Some((last, earlier)) if *last == source => earlier.extend(records),
+                _ => runs.push((source, records)),
+            }
+        }
+        let resources = runs.into_iter().map(|(source, log_records)| ResourceLogs {
             resource: Resource { attributes: attributes(source, origin, streams) },
             scope_logs: vec![ScopeLogs { scope: Scope { name: "muster".to_owned() }, log_records }],
         });

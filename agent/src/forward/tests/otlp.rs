@@ -78,8 +78,9 @@ async fn loki_gets_one_stream_of_a_host_in_the_order_of_time() {
         sink.folder.print("shop", "one\n", 1);
         sink.folder.print("sign", "two\n", DAY_MS);
         sink.folder.print("shop", "three\n", 2 * DAY_MS);
+        sink.folder.print("shop", "four\n", 3 * DAY_MS);
         let request = sink.answer("200 OK", "").await;
-        assert_eq!(request.lines(), ["one", "two", "three"]);
+        assert_eq!(request.lines(), ["one", "two", "three", "four"]);
         assert_eq!(streams(&request), [shop, sign, shop]);
     }
 }
@@ -114,11 +115,11 @@ async fn server_that_rejects_everything_loses_no_line_whenever_it_is_repaired() 
 }
 
 #[tokio::test]
-async fn only_bad_lines_are_dropped() {
+async fn only_bad_lines_are_dropped_each_in_about_one_round() {
     let mut sink = sink_with(|_| {}).await;
-    sink.folder.print("shop", &format!("a\n{}b\nc\nbad\n", "bad\n".repeat(20)), 1);
-    let lines = sink.serve(80, is_clean).await;
-    assert_eq!(lines, [&["a"][..], &[DROPPED; 20], &["b", "c", DROPPED]].concat());
+    sink.folder.print("shop", &format!("a\n{}b\nc\nbad\n", "bad\n".repeat(40)), 1);
+    let lines = sink.serve(55, is_clean).await;
+    assert_eq!(lines, [&["a"][..], &[DROPPED; 40], &["b", "c", DROPPED]].concat());
     assert_eq!(sink.problem(), Some(SinkFailure::Rejected));
 }
 

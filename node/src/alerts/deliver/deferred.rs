@@ -79,7 +79,8 @@ impl Courier {
             }
             return Ok(());
         }
-        if mail.missed_at.elapsed() < PATIENCE {
+        let is_rejected = matches!(&sent, Some(Err(error)) if !error.rejected.is_empty());
+        if mail.missed_at.elapsed() < PATIENCE && !is_rejected {
             (mail.tried_at, mail.failures) = (Instant::now(), mail.failures + 1);
             mails.by_recipient.insert(to.clone(), mail);
         } else {

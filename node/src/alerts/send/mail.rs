@@ -31,8 +31,6 @@ use std::{
 
 /// Most recipients that an error names.
 const NAMED_MAX: usize = 3;
-/// The enhanced status codes with which Microsoft 365 refuses every password.
-const NO_PASSWORDS: [&str; 2] = ["5.7.30", "5.7.139"];
 
 /// A recipient that did not get a mail, and the relay's answer; `None` if the node's settings forbid it.
 type Missed = (String, Option<Code>);
@@ -60,7 +58,10 @@ pub(super) async fn send(
     tokio::spawn(async move {
         let _closed = tokio::time::timeout(Duration::from_secs(1), session.abort()).await;
     });
-    let mut missed = sent.map_err(of_relay)?;
+    let is_final = matches!(&sent, Err(RelayError::Recipients(error)) if error.is_permanent());
+    let last = mail.envelope().to().last().filter(|_| is_final).map(ToString::to_string);
+    let rejected = last.into_iter().collect();
+    let mut missed = sent.map_err(|error| SendError { rejected, ..of_relay(error) })?;
     missed
         .extend(to.iter().filter(|to| recipient(config, to).is_err()).map(|to| (to.clone(), None)));
     if missed.is_empty() { Ok(()) } else { Err(of_missed(&missed, message)) }
@@ -198,7 +199,10 @@ fn of_relay(error: RelayError) -> SendError {
         }
         _ => (None, String::new()),
     };
-    if let Some(status) = words.split_whitespace().find(|word| NO_PASSWORDS.contains(word)) {
+    // 5.7.139 is also the answer to a wrong password.
+    let bans_passwords =
+        |word: &&str| *word == "5.7.30" || (*word == "5.7.139" && words.contains("disabled"));
+    if let Some(status) = words.split_whitespace().find(bans_passwords) {
         return SendError::new(
             format!(
                 "the mail relay answered {status}: Microsoft 365 does not accept a login with a password"

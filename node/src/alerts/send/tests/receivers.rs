@@ -30,6 +30,7 @@ async fn no_recipient_keeps_a_mail_from_the_others() {
     assert_eq!(error.deferred, to[..1]);
     assert_eq!(error.rejected, to[1..3]);
     assert!(error.text.contains("not busy@example.com (the relay answered 450)"), "{error}");
+    assert_eq!(mail_to(&config, &to[1..2]).await.rejected, to[1..2]);
     assert!(!mail_to(&config, &to[..3]).await.is_partial && relay.take().is_empty());
 }
 
