@@ -1,7 +1,7 @@
 //! Tells the agent the log sinks of its host.
 
 use api::v1;
-use model::{LogSink, Meta, Revision, State, Timestamp, Uid};
+use model::{LEVEL_FALLBACK, LogSink, LogSinkStreams, Meta, Revision, State, Timestamp, Uid};
 use node_core::rows::HostKey;
 
 /// Differs when a sink, or the set of its secret keys, has changed.
@@ -23,11 +23,51 @@ pub(super) fn since(
     let order = |(meta, sink): (&Meta, &LogSink)| v1::LogSinkOrder {
         name: meta.name.to_string(),
         uid: meta.uid.to_string(),
-        spec: Some(api::convert::log_sink::to_proto(sink)),
+        spec: Some(api::convert::log_sink::to_proto(&ordered(state, meta.uid, sink))),
         keys: state.login_keys_of(tenant, sink),
         age_ms: state.time_at(now).since_ms(meta.created_at),
     };
     let orders =
         has_news.then(|| v1::LogSinkOrders { sinks: sinks.into_iter().map(order).collect() });
     (marks, orders)
+}
+
+/// A sink as agents get it. One from before feature level 16 keeps a stream for each job, because queries depend on its labels.
+fn ordered(state: &State, uid: Uid, sink: &LogSink) -> LogSink {
+    let globals = &state.globals;
+    let is_earlier = globals.feature_level < LEVEL_FALLBACK || uid.revision < *globals.pinned_since;
+    let streams = sink.streams.0.or(is_earlier.then_some(LogSinkStreams::Job));
+    LogSink { streams: streams.into(), ..sink.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loki_sink_of_an_earlier_release_keeps_its_labels() {
+        let (credentials, ca, selector, metered, deployments) = Default::default();
+        let (headers, secret_headers, streams) = Default::default();
+        let (kind, address) = (model::LogSinkType::Otlp, "https://loki/otlp/v1/logs".to_owned());
+        let sink = LogSink {
+            kind,
+            address,
+            credentials,
+            ca,
+            selector,
+            metered,
+            deployments,
+            headers,
+            secret_headers,
+            streams,
+        };
+        let created_at = |state: &State, revision| {
+            ordered(state, Uid { revision: Revision(revision), ordinal: 0 }, &sink).chosen_streams()
+        };
+        let mut state = State::default();
+        assert_eq!(created_at(&state, 5), LogSinkStreams::Job);
+        (state.globals.feature_level, state.globals.pinned_since.0) = (LEVEL_FALLBACK, Revision(9));
+        assert_eq!(created_at(&state, 5), LogSinkStreams::Job);
+        assert_eq!(created_at(&state, 10), LogSinkStreams::Host);
+    }
 }
