@@ -173,6 +173,9 @@ export type Alert = {
   silenced_by: string[];
   deliveries: AlertDelivery[];
   note: string;
+  incidents: AlertIncident[];
+  open_incidents: number;
+  case_names: string[];
 };
 
 export type AlertDelivery = {
@@ -181,6 +184,18 @@ export type AlertDelivery = {
   delivered: boolean;
   announced_at?: string;
   cases: number;
+};
+
+export type AlertIncident = {
+  id: string;
+  state?: AlertState;
+  severity: string;
+  title: string;
+  since?: string;
+  resolved_at?: string;
+  cases: number;
+  names: string[];
+  notifiers: string[];
 };
 
 export type AlertState = "firing" | "pending" | "silenced" | "resolved";
@@ -537,6 +552,7 @@ export type ControlPlaneStatus = {
   leaving: number[];
   history_since?: string;
   history_revision: number;
+  problems: Problem[];
 };
 
 export type CordonHostRequest = {
@@ -1016,6 +1032,9 @@ export type FleetRow = {
   ready?: number;
   total?: number;
   usage?: UsageFigures;
+  restarts?: number;
+  last_failure?: JobFailure;
+  running: { [key: string]: number };
 };
 
 export type FleetSummary = {
@@ -1339,6 +1358,7 @@ export type Job = {
   phase?: JobPhase;
   held?: HeldUpdate;
   volumes_left_on: string[];
+  last_failure?: JobFailure;
 };
 
 export type JobChange = "start" | "stop" | "restart" | "move" | "stay";
@@ -1348,6 +1368,15 @@ export type JobError = {
   text: string;
   retryable: boolean;
   attempt: number;
+};
+
+export type JobFailure = {
+  reason: string;
+  text: string;
+  time?: string;
+  count: number;
+  since?: string;
+  recurring_until?: string;
 };
 
 export type JobForecast = {
@@ -1406,6 +1435,7 @@ export type ListAlertsRequest = {
   tenant: string;
   notifier: string;
   states: AlertState[];
+  key: string;
 };
 
 export type ListAlertsResponse = {
@@ -1758,7 +1788,12 @@ export type LogSinkSpec = {
   selector: { [key: string]: string };
   metered: boolean;
   deployments: string[];
+  headers: { [key: string]: string };
+  secret_headers: string[];
+  streams?: LogSinkStreams;
 };
+
+export type LogSinkStreams = "HOST" | "JOB";
 
 export type LogSinkType = "otlp" | "syslog";
 
@@ -1901,6 +1936,7 @@ export type NodeStatus = {
   last_backup_at?: string;
   backup_problem: string;
   provider_failures: { [key: string]: string };
+  problems: Problem[];
 };
 
 export type NodeToken = {
@@ -1922,9 +1958,12 @@ export type NotifierSpec = {
   selector: { [key: string]: string };
   health: Health[];
   for_ms?: number;
+  control_plane: boolean;
+  heartbeat?: string;
+  log_lines: number;
 };
 
-export type NotifierType = "webhook" | "slack" | "teams" | "alertmanager" | "mail";
+export type NotifierType = "webhook" | "slack" | "teams" | "alertmanager" | "mail" | "pagerduty";
 
 export type NpmPackage = {
   name: string;
@@ -2227,6 +2266,7 @@ export type Problem = {
   shared: SharedLabel[];
   compared: number;
   examples: FleetRow[];
+  rollback_to?: number;
 };
 
 export type Process = {
@@ -2802,6 +2842,8 @@ export type SilenceRequest = {
   duration: string;
   validate_only: boolean;
   request_id: string;
+  present: boolean;
+  incident: string;
 };
 
 export type SilenceSpec = {
@@ -2816,6 +2858,7 @@ export type SilenceSpec = {
   until: string;
   window?: string;
   reason: string;
+  cases: string[];
 };
 
 export type SilenceState = "active" | "waiting" | "expired";
