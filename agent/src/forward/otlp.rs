@@ -30,7 +30,8 @@ pub(super) struct OtlpSender {
 
 impl OtlpSender {
     pub(super) fn new(sink: &LogSink, tls: &Tls, timeout: Duration) -> Result<Self, SendError> {
-        let (url, streams) = (sink.address.clone(), sink.chosen_streams());
+        // Only the orders of earlier releases leave it open.
+        let (url, streams) = (sink.address.clone(), sink.streams.0.unwrap_or(LogSinkStreams::Job));
         let client = Client::new(tls, Limits::Bypass(timeout))?;
         Ok(Self { url, streams, client, takes_protobuf: None })
     }

@@ -64,13 +64,13 @@ async fn encoding_follows_the_server() {
 #[tokio::test]
 async fn loki_gets_one_stream_of_a_host_in_the_order_of_time() {
     let of_jobs = ["web shop shop/north/web/0@till-7", "web sign sign/north/web/0@till-7"];
-    for (path, choice, [shop, sign]) in [
-        ("/otlp/v1/logs", None, ["muster acme till-7"; 2]),
-        ("/otlp/v1/logs", Some(LogSinkStreams::Job), of_jobs),
-        ("/v1/logs", None, of_jobs),
+    for (choice, [shop, sign]) in [
+        (Some(LogSinkStreams::Host), ["muster acme till-7"; 2]),
+        (Some(LogSinkStreams::Job), of_jobs),
+        (None, of_jobs),
     ] {
         let mut sink = sink_with(|order| {
-            order.sink.address = order.sink.address.replace("/v1/logs", path);
+            order.sink.address = order.sink.address.replace("/v1/logs", "/otlp/v1/logs");
             order.sink.streams = choice.into();
         })
         .await;

@@ -36,8 +36,8 @@ pub(super) fn since(
 fn ordered(state: &State, uid: Uid, sink: &LogSink) -> LogSink {
     let globals = &state.globals;
     let is_earlier = globals.feature_level < LEVEL_FALLBACK || uid.revision < *globals.pinned_since;
-    let streams = sink.streams.0.or(is_earlier.then_some(LogSinkStreams::Job));
-    LogSink { streams: streams.into(), ..sink.clone() }
+    let default = if is_earlier { LogSinkStreams::Job } else { sink.chosen_streams() };
+    LogSink { streams: sink.streams.0.or(Some(default)).into(), ..sink.clone() }
 }
 
 #[cfg(test)]
@@ -62,7 +62,10 @@ mod tests {
             streams,
         };
         let created_at = |state: &State, revision| {
-            ordered(state, Uid { revision: Revision(revision), ordinal: 0 }, &sink).chosen_streams()
+            ordered(state, Uid { revision: Revision(revision), ordinal: 0 }, &sink)
+                .streams
+                .0
+                .unwrap()
         };
         let mut state = State::default();
         assert_eq!(created_at(&state, 5), LogSinkStreams::Job);
