@@ -118,6 +118,10 @@ impl Job {
         after: &CurrentState,
         now: Timestamp,
     ) {
+        // The version that a rollback replaces says nothing about the one before.
+        if after.spec_revision > self.workload.spec_revision {
+            return;
+        }
         let Some(error) = new_failure(before, after) else {
             if let Some(failures) = self.failures.as_deref_mut().filter(|_| is_well(after)) {
                 failures.is_down = false;
@@ -142,7 +146,7 @@ impl Job {
         }
         if counts && is_ordered {
             failures.since_update.add(now);
-        } else if counts && after.spec_revision < self.workload.spec_revision {
+        } else if counts {
             failures.before_update.add(now);
         }
         failures.is_down = true;

@@ -230,7 +230,7 @@ fn problem_names_the_finished_update_and_ends_with_its_rollback() {
     (0..4).for_each(|_| fleet.settle(|_| false));
     fleet.play(MINUTE_MS, CRASH);
     let problem = fleet.present_problems().remove(0);
-    let text = "it broke (4 times so far). This began after the update to shop@1 (generation 2); \
+    let text = "it broke (4 times so far). This began after the update to shop@1 (generation 3); \
         `muster rollback shop` takes it back.";
     assert_eq!((problem.text.as_str(), problem.rollback_to), (text, Some(1)));
     fleet.user(shop("one"));
