@@ -182,16 +182,11 @@ impl Watch {
             }
         }
         let due = self.advance(&firing, seen, moment);
-        let mut earlier = BTreeSet::<u64>::new();
         for open in &mut firing {
-            open.members.retain(|id| {
-                self.tracks.get(id).is_none_or(|track| {
-                    // A case that had got worse and has improved goes on in its first incident.
-                    let milder_ms = if earlier.contains(id) { track.milder_ms } else { 0 };
-                    track.clear_ms.max(milder_ms) < track.end_ms(moment.config)
-                })
-            });
-            earlier.extend(&open.members);
+            // A case that has improved leaves too. Otherwise its incident would hide the next outage.
+            let has_left =
+                |track: &Track| track.clear_ms.max(track.milder_ms) >= track.end_ms(moment.config);
+            open.members.retain(|id| !self.tracks.get(id).is_some_and(has_left));
         }
         let news = self.news(due, &firing, seen, moment);
         let joined = news.as_ref().and_then(|news| news.joins);
@@ -202,7 +197,7 @@ impl Watch {
             let change = match &folded {
                 _ if joined.is_some_and(|joined| std::ptr::eq(joined, row)) => None,
                 Some((moved, text)) if *moved == at => Some(AlertChange::ResolveWith(text.clone())),
-                _ if members.is_empty() => Some(AlertChange::Resolve),
+                _ if members.is_empty() => Some(self.resolution(row)),
                 _ if can_list && !members.iter().eq(row.members.iter()) => {
                     Some(AlertChange::SetMembers(members.iter().copied().collect()))
                 }
@@ -217,6 +212,17 @@ impl Watch {
             self.unlisted.insert(moment.now, news.members.clone());
         }
         (changes, news)
+    }
+
+    fn resolution(&self, row: &Alert) -> AlertChange {
+        let mut tracks = row.members.iter().filter_map(|id| self.tracks.get(id));
+        if tracks.any(|track| track.clear_ms == 0) {
+            AlertChange::ResolveWith(
+                "It is no longer critical, but goes on as a warning.".to_owned(),
+            )
+        } else {
+            AlertChange::Resolve
+        }
     }
 
     /// Counts the time for each case, and returns the unannounced ones if they are due.

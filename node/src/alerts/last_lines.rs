@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const LOOKUPS_MAX: usize = 50;
 /// The newest failures of an update, among which one that the notifier selects is looked for.
 const FAILURES_MAX: u32 = 20;
+/// Missing lines are looked up again for this time after the announcement, in ms.
+const LATE_MS: u64 = 10 * 60_000;
 /// Most text of the lines of one alert.
 pub(super) const BYTES_MAX: usize = 1_500;
 /// An agent may notice a failure this long before its report is in the log, in seconds.
@@ -48,11 +50,14 @@ impl SentLines {
                 let (state, tenant, own) = (&state, &message.tenant, at(alert));
                 lookups.push(Box::pin(async move {
                     let lines = lines_of(context, state, (tenant, notifier), alert).await;
-                    (own, lines.unwrap_or_default())
+                    // Lines may be late, or on a node that is away for a moment.
+                    let age_ms = context.clock.now().since_ms(alert.began_at);
+                    let is_late = age_ms > notifier.for_ms + LATE_MS;
+                    Some((own, lines.or_else(|| is_late.then(Vec::new))?))
                 }));
             }
         }
-        self.0.extend(join_all(lookups).await);
+        self.0.extend(join_all(lookups).await.into_iter().flatten());
         for alert in message.alerts.iter_mut().filter(|alert| alert.is_firing()) {
             let lines = self.0.get(&at(alert)).map(Vec::as_slice).unwrap_or_default();
             alert.log_lines =

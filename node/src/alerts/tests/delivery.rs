@@ -338,6 +338,7 @@ async fn last_lines_are_masked_and_withheld_once_their_secret_has_changed() {
     });
     fleet.state.jobs.put(key, job);
     let plane = Plane::new(&[]).await.with_state(fleet.state);
+    tokio::spawn(plane.context.last_seen.clone().run(plane.context.ledger.clone()));
     for (value, expected) in [("sesame", &["login with ***", "giving up"][..]), ("other", &[][..])]
     {
         let (at, values) = ((&tenant, &secret), [("password", value)]);

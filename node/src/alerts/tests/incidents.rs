@@ -47,8 +47,13 @@ impl Story {
             };
             let rows = rows_by_cause(self.fleet.view(), &ops).remove("lost").unwrap_or_default();
             let (mut changes, news) = watch.observe(&rows, &seen, moment);
-            let ended = changes.iter().filter(|(_, change)| *change == AlertChange::Resolve);
-            lines.extend(ended.map(|_| format!("{minute}: resolved")));
+            lines.extend(changes.iter().filter_map(|(_, change)| match change {
+                AlertChange::Resolve => Some(format!("{minute}: resolved")),
+                AlertChange::ResolveWith(text) if text.contains("warning") => {
+                    Some(format!("{minute}: improved"))
+                }
+                _ => None,
+            }));
             if let Some(news) = news {
                 lines.push(format!("{minute}: {}", news.fresh.len()));
                 let example =
@@ -151,7 +156,17 @@ fn a_case_that_gets_worse_is_a_second_incident_until_it_improves() {
         let severity = if is_worse { AlertSeverity::Critical } else { AlertSeverity::Warning };
         Vec::from_iter((minute < 50).then(|| Case { severity, ..case(1, 0) }))
     };
-    assert_eq!(story(&[]).run(70, down), ["5: 1", "35: 1", "49: resolved", "59: resolved"]);
+    assert_eq!(story(&[]).run(70, down), ["5: 1", "35: 1", "49: improved", "59: resolved"]);
+}
+
+#[test]
+fn a_critical_case_that_has_improved_is_a_warning_and_hides_no_relapse() {
+    let down = |minute: u64| {
+        let is_milder = (10..40).contains(&minute);
+        let severity = if is_milder { AlertSeverity::Warning } else { AlertSeverity::Critical };
+        vec![Case { severity, ..case(1, 0) }]
+    };
+    assert_eq!(story(&[]).run(50, down), ["5: 1", "19: improved", "25: 1", "45: 1"]);
 }
 
 #[test]
