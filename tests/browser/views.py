@@ -79,7 +79,7 @@ def check_overview(tab):
     causes.locator("> summary").click()
     expect(causes.get_by_role("link", name="shop").first).to_be_visible()
     tab.page.locator(".problems").get_by_role("link", name="Nodes", exact=True).first.click()
-    expect(tab.page.locator(".problems")).to_contain_text("node-")
+    expect(tab.page.locator(".problems")).to_contain_text(re.compile(r"Control node \d+ is down"))
     tab.sees("automatic backup")
 
 
@@ -95,10 +95,17 @@ def check_trouble(tab):
 
         tab.page.route(f"**/{method}", answer)
 
-    trouble = {"running": {"0.9": 1}, "restarts": 12, "last_failure": {"reason": "OOM", "text": "killed", "time": now}}
+    trouble = {"running": {"0.9": 1}, "restarts": 12, "detail": "", "last_failure": {"reason": "OOM", "text": "killed", "time": now}}
     extend("Fleet/List", lambda found: found["rows"][0].update(trouble))
     tab.open("acme/jobs")
-    expect(tab.page.locator("tbody tr").first).to_contain_text(re.compile(r"0\.9not 1\.0.*12OOM, \d+ s ago"))
+    expect(tab.page.locator("tbody tr").first).to_contain_text(re.compile(r"0\.9not 1\.012Last failure: OOM, \d+ s ago"))
+
+    problem = {"id": "jobs/shop", "health": "degraded", "title": "shop keeps crashing", "deployment": "shop", "shared": [], "examples": []}
+    extend("Fleet/GetRollout", lambda found: found["problems"].append({**problem, "rollback_to": 2}))
+    tab.open("acme/deployments/shop")
+    tab.press("Roll back shop")
+    tab.sees("muster -t acme rollback shop --to=2")
+    tab.press("Close")
 
     incident = {"state": "firing", "severity": "critical", "since": now, "cases": 1}
     incidents = [{**incident, "id": name, "title": f"{name} is out of contact", "names": [name]} for name in ["aalen", "bonn"]]

@@ -156,7 +156,7 @@ function outputs({ meta, rollout: update }, problems, log, [ofUpdate, ...ofJobs]
  */
 function rollout(found, { progress, waves, problems, generations }, log, lastLines, targets) {
   const [name, total] = [found.meta.name, sum(progress.clusters)];
-  const title = `${number(progress.clusters.healthy)} of ${count(total, "cluster")} ${found.rollout ? "updated" : "running"}`;
+  const title = `${number(progress.clusters.healthy)} of ${count(total, "cluster")} ${found.rollout ? "updated" : progress.clusters.degraded ? "healthy" : "running"}`;
   const isHeld = found.rollout?.phase === "HELD";
   /** @type {Record<string, string>} */
   const before = isHeld ? { idle: "on the version before", failing: "failed" } : { idle: waves.some((own) => own.result) ? "not reached" : "waiting" };

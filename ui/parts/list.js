@@ -51,19 +51,12 @@ function versions(row) {
 export const failureText = ({ reason, time }) => (time ? `${reason}, ${age(time)} ago` : reason);
 
 /** @type {Column<v1.FleetRow>} */
-export const RESTARTS = [
-  "Restarts",
-  ({ restarts, last_failure: last }) => [
-    h("span", { class: !restarts && "dim" }, number(restarts)),
-    last && h("p.note", { title: last.text }, failureText(last)),
-  ],
-  "num roomy",
-];
+export const RESTARTS = ["Restarts", ({ restarts }) => h("span", { class: !restarts && "dim" }, number(restarts)), "num roomy"];
 
 /** @type {Record<string, Column<v1.FleetRow>>} */
 const COMMON = {
   state: ["State", (row) => state(HEALTH[row.health].tone, row.state === "lost" ? HEALTH.lost.word : row.state)],
-  detail: ["Detail", (row) => row.detail, "dim text roomy"],
+  detail: ["Detail", ({ detail, last_failure: last }) => detail || (last && `Last failure: ${failureText(last)}`), "dim text roomy"],
   since: ["For", (row) => age(row.since), "dim num right roomy"],
   labels: ["Labels", (row) => labels(row.labels), "text roomy"],
   host: ["Host", (row) => reference("hosts", row.host), "roomy"],

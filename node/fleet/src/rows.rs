@@ -195,7 +195,7 @@ impl<'a> ListItem<'a> {
             Self::Deployment(own) => {
                 (row.ready, row.total, row.version) =
                     (Some(own.counts.running), Some(own.counts.total), package(&own.spec));
-                (own.shown_state().to_owned(), own.status.text.clone())
+                (own.shown_state().to_owned(), deployment_detail(view, own))
             }
             Self::Target(own, cluster, part) => {
                 (row.ready, row.total) = (Some(part.counts.running), Some(part.counts.total));
@@ -243,6 +243,15 @@ pub(crate) fn job_phase(key: &JobKey, job: &Job) -> &'static str {
     convert::job::phase_of(&convert::job::to_proto(key, job))
         .as_str_name()
         .trim_start_matches("JOB_PHASE_")
+}
+
+/// The status of a deployment does not know of failures between which its jobs run.
+fn deployment_detail(view: FleetView<'_>, row: &Deployment) -> String {
+    let mut jobs = view.state.recurring_jobs(view.tenant, &row.meta.name, None, view.now);
+    match jobs.find_map(|(key, job)| view.cause(key, job)) {
+        Some(cause) => format!("{}; keeps failing with {}", row.status.text, cause.reason),
+        None => row.status.text.clone(),
+    }
 }
 
 fn host_state(host: &Host) -> &'static str {

@@ -47,8 +47,11 @@ const silenceAlert = (key) =>
     (error) => toast(sentence(details(error).message)),
   );
 
-/** @param {v1.AlertIncident} incident */
-function incidentItem(incident) {
+/**
+ * @param {string} alert Its key.
+ * @param {v1.AlertIncident} incident
+ */
+function incidentItem(alert, incident) {
   const { id, state = "firing", severity, title, since, resolved_at, cases, names } = incident;
   const times = [since && `began ${clock(since)}`, resolved_at && `resolved ${clock(resolved_at)}`, state === "silenced" && "silenced"];
   return h(
@@ -64,7 +67,7 @@ function incidentItem(incident) {
     ),
     id &&
       state === "firing" &&
-      action("Silence…", "Alerts/Silence", () => silence({ incident }), { class: "small", "aria-label": `Silence the incident ${title}` }),
+      action("Silence…", "Alerts/Silence", () => silence({ alert, incident }), { class: "small", "aria-label": `Silence the incident ${title}` }),
   );
 }
 
@@ -77,7 +80,12 @@ function incidentsView({ key, incidents = [], open_incidents }) {
   const sorted = incidents.toSorted((one, other) => Number(other.id === asked("incident")) - Number(one.id === asked("incident")));
   const all =
     open_incidents > incidents.length && h("li", null, h("a.link.note", { href: link("alerts", { key }) }, `All ${count(open_incidents, "incident")}`));
-  return h("ul.incidents", { "aria-label": "Incidents" }, sorted.map(incidentItem), all);
+  return h(
+    "ul.incidents",
+    { "aria-label": "Incidents" },
+    sorted.map((own) => incidentItem(key, own)),
+    all,
+  );
 }
 
 /** @param {v1.Alert} alert */

@@ -18,10 +18,22 @@ import { searchable } from "../tasks.js";
 const METHOD = "Alerts/Silence";
 const SCOPES = /** @type {const} */ (["region", "site", "cluster", "host", "deployment"]);
 
-/** @param {{alert?: string, cases?: string[], incident?: v1.AlertIncident}} [clicked] The key of an alert with its cases, or an incident. */
+/** @param {{alert?: string, cases?: string[], incident?: v1.AlertIncident}} [clicked] An alert's key, with its cases or an incident. */
 export function silence({ alert = "", cases = [], incident } = {}) {
-  const values = { alert, cases: cases.join(", "), by: "", target: "", selector: "", all: false, later: false, duration: "2h", window: "", reason: "" };
+  const values = {
+    alert: incident ? "" : alert,
+    cases: cases.join(", "),
+    by: "",
+    target: "",
+    selector: "",
+    all: false,
+    later: false,
+    duration: "2h",
+    window: "",
+    reason: "",
+  };
   const isNarrowed = () => Boolean(incident || values.alert.trim() || values.by || values.selector.trim());
+  const isOfControl = () => /^control(\/|$)/.test(incident ? alert : values.alert.trim());
   const named = () => (values.alert.trim() ? list(values.cases) : []);
   /** A click on an alert must not silence its later cases unless the user asks for that. */
   const isWider = () => Boolean(alert && values.alert.trim() && !named().length && !values.by && !values.selector.trim());
@@ -53,7 +65,7 @@ export function silence({ alert = "", cases = [], incident } = {}) {
         !incident && scope(),
         field("Duration", values, "duration", { required: !values.window, note: "Such as 90m or 3d. With a window it may be empty." }),
         field("Only during the window", values, "window", { placeholder: "at any time" }),
-        field("Reason", values, "reason", { required: true, wide: true }),
+        field("Reason", values, "reason", { required: true, wide: true, note: isOfControl() && "The viewers of this tenant see the silence and its reason." }),
       ),
     ],
     async change() {

@@ -112,6 +112,9 @@ fn each_kind_of_failure_is_a_problem_until_it_has_stayed_away() {
         fleet.now = fleet.now.plus_ms(30 * MINUTE_MS);
         let [problem] = &fleet.present_problems()[..] else { panic!("{verb}") };
         assert_eq!(problem.title, format!("shop 1 {verb} on c01"));
+        let asked = v1::ListFleetRequest { kind: "deployments".into(), ..Default::default() };
+        let detail = fleet.view().list(&asked).unwrap().rows.remove(0).detail;
+        assert!(detail.ends_with(&format!("keeps failing with {}", problem.reason)), "{detail}");
         assert_eq!(problem.text, "it broke (3 times so far)");
         assert_eq!(
             (problem.health(), problem.since),
