@@ -1,7 +1,7 @@
 // The alerts, each with its state at the notifiers.
 
-import { call, details } from "../../api.js";
-import { app, asked, definePage, here, link, narrow, reloadSoon, toast } from "../../app.js";
+import { call } from "../../api.js";
+import { app, asked, definePage, here, link, narrow, reloadSoon } from "../../app.js";
 import { h } from "../../dom.js";
 import { action, empty, HEALTH, head, icon, mark, segments } from "../../parts/basics.js";
 import { age, capital, clock, count, number, sentence, some } from "../../text.js";
@@ -33,19 +33,6 @@ function silencer(name) {
   const [kind, own] = name.split("/");
   return [" ", h("a.link", { href: kind === "silences" ? link(kind, { search: own }) : link(name) }, name)];
 }
-
-/**
- * Opens a silence of the cases that an alert has now. The form names them, so one that begins while it is open stays audible.
- * @param {string} key
- */
-const silenceAlert = (key) =>
-  call("Alerts/List", { tenant: app.tenant, key }).then(
-    ({ alerts: found }) => {
-      const own = found.find((alert) => alert.key === key && alert.state !== "resolved");
-      return own ? silence({ alert: key, cases: own.case_names }) : toast("This alert has ended.");
-    },
-    (error) => toast(sentence(details(error).message)),
-  );
 
 /**
  * @param {string} alert Its key.
@@ -110,7 +97,7 @@ function item(alert) {
     ),
     h("div.since", null, h("span", null, capital(state)), h("p", null, time)),
     (state === "firing" || state === "pending") &&
-      action("Silence…", "Alerts/Silence", () => silenceAlert(key), { class: "small", "aria-label": `Silence ${title}` }),
+      action("Silence…", "Alerts/Silence", () => silence({ alert: key }), { class: "small", "aria-label": `Silence ${title}` }),
     incidentsView(alert),
   );
 }

@@ -1,13 +1,14 @@
 // The silences, and the form that creates one.
 
-import { app, definePage, link, reloadSoon } from "../../app.js";
+import { call, details } from "../../api.js";
+import { app, definePage, link, reloadSoon, toast } from "../../app.js";
 import { h } from "../../dom.js";
 import { action, empty, head, icon, labels, state } from "../../parts/basics.js";
 import { field, tick } from "../../parts/fields.js";
 import { listObjects } from "../../parts/objects.js";
 import { propose, step } from "../../parts/plan.js";
 import { parseSelector } from "../../parts/selector.js";
-import { clock, list, muster, pairs, some } from "../../text.js";
+import { clock, list, muster, pairs, sentence, some } from "../../text.js";
 import { searchable } from "../tasks.js";
 
 /** @import * as v1 from "../../v1.js" */
@@ -18,11 +19,11 @@ import { searchable } from "../tasks.js";
 const METHOD = "Alerts/Silence";
 const SCOPES = /** @type {const} */ (["region", "site", "cluster", "host", "deployment"]);
 
-/** @param {{alert?: string, cases?: string[], incident?: v1.AlertIncident}} [clicked] An alert's key, with its cases or an incident. */
-export function silence({ alert = "", cases = [], incident } = {}) {
+/** @param {{alert?: string, incident?: v1.AlertIncident}} [clicked] The key of an alert, perhaps with one of its incidents. */
+export function silence({ alert = "", incident } = {}) {
   const values = {
     alert: incident ? "" : alert,
-    cases: cases.join(", "),
+    cases: "",
     by: "",
     target: "",
     selector: "",
@@ -32,16 +33,33 @@ export function silence({ alert = "", cases = [], incident } = {}) {
     window: "",
     reason: "",
   };
+  let isLoading = Boolean(values.alert);
+  // The form names the cases that the alert has now, so one that begins while it is open is still announced.
+  const loaded =
+    isLoading &&
+    call("Alerts/List", { tenant: app.tenant, key: alert })
+      .then(({ alerts }) => alerts.find(({ key }) => key === alert)?.case_names)
+      .catch((error) => toast(sentence(details(error).message)))
+      .then((names) => {
+        [values.cases, isLoading] = [names?.join(", ") ?? "", false];
+        app.draw();
+      });
   const isNarrowed = () => Boolean(incident || values.alert.trim() || values.by || values.selector.trim());
   const isOfControl = () => /^control(\/|$)/.test(incident ? alert : values.alert.trim());
   const named = () => (values.alert.trim() ? list(values.cases) : []);
   /** A click on an alert must not silence its later cases unless the user asks for that. */
-  const isWider = () => Boolean(alert && values.alert.trim() && !named().length && !values.by && !values.selector.trim());
+  const isWider = () => Boolean(alert && !isLoading && values.alert.trim() && !named().length && !values.by && !values.selector.trim());
   const choices = { "": "Everything", ...Object.fromEntries(SCOPES.map((kind) => [kind, `A ${kind}`])) };
   const scope = () => [
     field("Alert", values, "alert", { wide: true, placeholder: "any alert", note: "Its key, such as lost, or the first parts, such as jobs/shop." }),
     values.alert.trim() &&
-      field("Only these cases", values, "cases", { wide: true, lines: true, placeholder: "all", note: "Names of jobs, hosts or clusters." }),
+      field("Only these cases", values, "cases", {
+        wide: true,
+        lines: true,
+        disabled: isLoading,
+        placeholder: "all",
+        note: "Names of jobs, hosts or clusters.",
+      }),
     field("Of", values, "by", { choices }),
     values.by && field(`Name of the ${values.by}`, values, "target", { required: true }),
     field("With all these labels", values, "selector", { wide: true, placeholder: "ring=pilot" }),
@@ -49,6 +67,7 @@ export function silence({ alert = "", cases = [], incident } = {}) {
     isWider() && h("div.wide", null, tick("Also silence the cases that begin later", values, "later")),
   ];
   function effect() {
+    if (isLoading) return "Reading the cases of this alert…";
     const names = incident ? some(incident.names, incident.cases, Math.min(incident.names.length, 5)) : some(named(), named().length);
     if (incident || names) return ["This silences only ", h("b", null, names), ". Notifiers still announce other cases of this alert."];
     return "Notifiers do not announce what matches all these fields, including failures that begin later.";
@@ -69,6 +88,7 @@ export function silence({ alert = "", cases = [], incident } = {}) {
       ),
     ],
     async change() {
+      await loaded;
       const [key, target, duration, window, reason] = [values.alert, values.target, values.duration, values.window, values.reason].map((text) => text.trim());
       const [selector, all] = [await parseSelector(values.selector), !isNarrowed()];
       if (!reason || (values.by && !target) || (all && !values.all) || (isWider() && !values.later) || !(duration || window)) return null;
