@@ -323,7 +323,7 @@ impl Watch {
         };
         fresh.sort_by_cached_key(|case| began(case));
         let began_at = began(fresh.first()?);
-        // The halt of an update is no second incident beside the failing jobs that brought it about.
+        // The halt of an update is no second incident beside the first failing jobs, which brought it about.
         let is_sequel = |open: &&Open<'a>| {
             // Unlike `cases`, `count` includes a halt that has joined already.
             open.row.count <= open.row.last.content.cases
@@ -331,7 +331,7 @@ impl Watch {
                 && open.row.last.cause.starts_with("update/")
                 && fresh.iter().all(|case| case.is_whole() && covers(open.row, case))
         };
-        let joins = firing.last().filter(|open| !moment.has_incidents || is_sequel(open));
+        let joins = firing.iter().find(|open| !moment.has_incidents || is_sequel(open));
         let mut members: BTreeSet<u64> = fresh.iter().map(|case| case_id(&case.name)).collect();
         let is_known = |case: &&Case| {
             let id = case_id(&case.name);

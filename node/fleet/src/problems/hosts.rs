@@ -75,7 +75,7 @@ impl<'a> FleetView<'a> {
         );
         all.push(single);
         all.iter_mut().for_each(|found| {
-            found.text = "Pending updates follow when the hosts return.".to_owned()
+            found.text = "Check power, network and agent at the site. Pending updates follow when the hosts return.".to_owned()
         });
         (new.title, new.text) = (
             format!("No host has connected in {}", new.places()),
