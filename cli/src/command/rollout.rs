@@ -162,7 +162,7 @@ pub(super) fn summary(deployment: &Value) -> String {
             format!("{update} has not reached all clusters")
         }
         None if deployment["progress"]["done"] == false => {
-            format!("{update} does not run on all clusters")
+            format!("{update} does not run on all clusters now; `muster status` says why")
         }
         None if status::absent(deployment).is_some() => {
             format!("{update} is on all clusters in contact")

@@ -209,6 +209,8 @@ fn repeated_crashes(
     let (_, jobs) = waves.into_values().find(|(clusters, jobs)| 10 * jobs.len() >= *clusters)?;
     let (JobKey { cluster, application, slot, .. }, failures) = *jobs.first()?;
     let (count, reason, text) = (failures.new_crashes()?, &failures.reason, &failures.text);
+    // The agent's note about its retry would outlast the halt.
+    let text = text.split("; next attempt in ").next().unwrap_or_default();
     let job = format!("cluster {cluster}: app {application} partition {slot}");
     Some((
         cluster.clone(),

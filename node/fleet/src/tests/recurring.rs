@@ -179,7 +179,7 @@ fn rollout_halts_for_new_crashes_in_an_earlier_wave_also_after_a_failed_correcti
         fleet.settle(|_| false);
         let [problem] = &fleet.present_problems()[..] else { panic!("{mode}") };
         assert!(
-            problem.text.contains("c01: app web partition 0 has failed 3 times"),
+            problem.text.ends_with("has failed 3 times since the update: CRASHED: it broke"),
             "{problem:?}"
         );
     }
