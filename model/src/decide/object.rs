@@ -121,6 +121,10 @@ impl Decision<'_> {
         {
             return Ok(());
         }
+        if matches!(spec, ObjectSpec::Silence(_)) {
+            let message = "the silence names alerts of the control plane";
+            return Err(Code::ControlAlerts.reject(message).at("spec.alert"));
+        }
         let message =
             format!("{} {name} affects the alerts of the control plane", spec.kind().word());
         Err(Code::ControlAlerts.reject(message).at("metadata.name"))

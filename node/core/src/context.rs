@@ -110,7 +110,12 @@ impl NodeContext {
 
     /// The problems of all control nodes.
     pub fn control_problems(&self) -> ControlProblems {
-        self.ledger.read(|state| self.vitals.problems(state, self.node_id, self.clock.now()))
+        let voters = match &self.ledger {
+            AnyLedger::Raft(ledger) => ledger.voter_sets().pop().unwrap_or_default(),
+            AnyLedger::Memory(_) => Default::default(),
+        };
+        self.ledger
+            .read(|state| self.vitals.problems(state, &voters, self.node_id, self.clock.now()))
     }
 
     /// The same for a view of a tenant; `None` unless its reader is an admin everywhere.

@@ -6,7 +6,7 @@ use api::{convert::time_to_proto, v1};
 use identity::{RotatingCertificate, WebCertificate};
 use model::{NodeId, State, Timestamp};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard},
 };
 use storage::lock;
@@ -89,8 +89,15 @@ impl Vitals {
     }
 
     /// The problems of the nodes in `state`, as the node `own` sees them.
-    pub fn problems(&self, state: &State, own: NodeId, now: Timestamp) -> ControlProblems {
+    pub fn problems(
+        &self,
+        state: &State,
+        voters: &BTreeSet<NodeId>,
+        own: NodeId,
+        now: Timestamp,
+    ) -> ControlProblems {
         let (readings, mut found) = (self.lock(), ControlProblems::default());
+        let up = voters.iter().filter(|id| state.is_alive(**id)).count();
         for (&id, node) in state.nodes.iter() {
             let silent =
                 readings.silent_since.get(&id).filter(|at| now.since_ms(**at) >= SILENT_MS);
@@ -101,14 +108,21 @@ impl Vitals {
             };
             match (down, readings.reports.get(&id)) {
                 (Some((words, since)), _) => {
+                    let is_needed =
+                        !node.alive && voters.contains(&id) && up <= voters.len() / 2 + 1;
+                    let (health, harm) = if is_needed {
+                        (v1::Health::Failing, "The control plane has no voter to spare. ")
+                    } else {
+                        (v1::Health::Lost, "")
+                    };
                     found.unknown.push((id, since));
                     found.all.push(v1::Problem {
                         id: key(id, "down"),
-                        health: v1::Health::Lost.into(),
+                        health: health.into(),
                         title: format!("Control node {id} {words}"),
                         text: format!(
-                            "Its peer port is {}. Run `muster doctor` on its machine, or `muster control remove {id}` \
-                             if that is lost for good.",
+                            "{harm}Its peer port is {}. Run `muster doctor` on its machine. If that is lost for good, \
+                             see docs/recovery.md.",
                             node.peer_addr
                         ),
                         since: time_to_proto(since),

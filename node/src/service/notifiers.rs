@@ -105,6 +105,12 @@ impl Service for Notifiers {
         context.linearize(call.deadline).await?;
         let notifier = context.ledger.read(|state| state.notifier(tenant, name).cloned());
         let notifier = notifier.ok_or_else(|| rejected(unknown(&key)))?;
+        if *notifier.control_plane && context.control_problems_for(&call.caller).is_none() {
+            let message = format!("notifier {name} sends the alerts of the control plane");
+            let remedy = "ask an admin of the whole control plane to test it".to_owned();
+            let denied = model::rejection::Code::ControlAlerts.reject(message).at("resource");
+            return Err(rejected(model::Rejection { remedy, ..denied }));
+        }
         if !self.recent.admits(tenant) {
             let text = format!("the tenant has had {TESTS_MAX} tests within a minute");
             let remedy = "wait a minute";

@@ -105,11 +105,18 @@ async fn another_node_learns_the_problems_and_only_admins_read_them() {
     let cut_off = NodeContext { peers: Peers::none(), ..other };
     look(&cut_off).await;
     let (state, now) = cut_off.fork();
-    let seen = |ms| cut_off.vitals.problems(&state, node_id, now.plus_ms(ms)).all.remove(0).id;
+    let seen =
+        |ms| cut_off.vitals.problems(&state, &[].into(), node_id, now.plus_ms(ms)).all.remove(0).id;
     assert_eq!([seen(0), seen(HOUR_MS)], ["control/node-1/backups", "control/node-1/down"]);
 
     register(&node, 2, "127.0.0.1:3").await;
     node.decide_as(Caller::System, Command::MarkNode { id: node_id, alive: false }).await;
+    let state = node.context.fork().0;
+    let of_voters = |ids: &[u64]| {
+        let voters = ids.iter().copied().map(NodeId).collect();
+        node.context.vitals.problems(&state, &voters, NodeId(1), now).all[0].health()
+    };
+    assert_eq!([of_voters(&[1]), of_voters(&[1, 2])], [Health::Lost, Health::Failing]);
     let acme = Scope::Tenant(node_core::testing::name("acme"));
     let all = vec![Health::Lost, Health::Degraded];
     for (who, scope, wanted) in [("ann", acme, Vec::new()), ("bob", Scope::Cluster, all)] {

@@ -34,6 +34,15 @@ impl ControlPlane {
         });
         let oldest =
             self.context.ledger.read(|state| Timeline::new(&self.context, state)).oldest().ok();
+        let minority = (quorum.up < quorum.needed).then(|| v1::Problem {
+            id: format!("{}/majority", model::CONTROL_KEY),
+            health: v1::Health::Failing.into(),
+            title: "The control nodes have no majority".to_owned(),
+            text: "Jobs run on, but nothing can be changed. Start the nodes that are down. If they are lost for good, \
+                   see \"A majority is lost\" in docs/recovery.md."
+                .to_owned(),
+            ..v1::Problem::default()
+        });
         v1::ControlPlaneStatus {
             cluster_id: self.context.cluster_id.to_string(),
             leader: leader.map(|id| id.0),
@@ -46,7 +55,7 @@ impl ControlPlane {
             leaving: self.losing_vote().into_iter().map(|id| id.0).collect(),
             history_since: oldest.and_then(|oldest| api::convert::time_to_proto(oldest.time)),
             history_revision: oldest.map_or(0, |oldest| oldest.revision.0),
-            problems: self.context.control_problems().all,
+            problems: minority.into_iter().chain(self.context.control_problems().all).collect(),
         }
     }
 
