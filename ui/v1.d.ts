@@ -1793,7 +1793,7 @@ export type LogSinkSpec = {
   streams?: LogSinkStreams;
 };
 
-export type LogSinkStreams = "HOST" | "JOB";
+export type LogSinkStreams = "host" | "job";
 
 export type LogSinkType = "otlp" | "syslog";
 
