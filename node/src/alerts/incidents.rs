@@ -4,7 +4,7 @@
 //! an earlier release or a very large incident: its owner remembers the cases, and a new one infers them.
 
 use model::{
-    Alert, AlertChange, INCIDENT_CASES_MAX, PlantedBug, Timestamp,
+    Alert, AlertChange, AlertSeverity, INCIDENT_CASES_MAX, PlantedBug, Timestamp,
     retry::{Backoff, stable_hash},
 };
 use node_core::config::AlertsConfig;
@@ -184,8 +184,12 @@ impl Watch {
         let due = self.advance(&firing, seen, moment);
         for open in &mut firing {
             // A case that has improved leaves too. Otherwise its incident would hide the next outage.
-            let has_left =
-                |track: &Track| track.clear_ms.max(track.milder_ms) >= track.end_ms(moment.config);
+            let incident = open.row.last.content.incident.0.as_ref();
+            let is_critical = incident.is_some_and(|own| own.severity == AlertSeverity::Critical);
+            let has_left = |track: &Track| {
+                let milder_ms = if is_critical { track.milder_ms } else { 0 };
+                track.clear_ms.max(milder_ms) >= track.end_ms(moment.config)
+            };
             open.members.retain(|id| !self.tracks.get(id).is_some_and(has_left));
         }
         let news = self.news(due, &firing, seen, moment);
