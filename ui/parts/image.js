@@ -23,6 +23,8 @@ async function load(own) {
     app.draw();
   } catch (error) {
     if (details(error).code === "UNAVAILABLE") names.delete(own);
+    // The image may be pushed again, so the next page asks anew.
+    else addEventListener("hashchange", () => names.delete(own), { once: true });
   }
 }
 
