@@ -58,6 +58,9 @@ async fn sink_and_its_login_follow_the_labels_of_the_cluster() {
     machine.agent.feature_level = FEATURE_LEVEL_MAX;
     let kind = Component::LOG_FORWARDER.to_owned();
     machine.facts.components.push(Component { kind, name: String::new(), detail: String::new() });
+    // Only at the first level does a host join by connecting.
+    let _first = RawSession::say_hello_as(&fixture, 0, &machine).await;
+    until("the host connects", 1_000, || fixture.is_connected()).await;
     let node = fixture.context.ledger.read(|state| state.nodes.get(&NodeId(1)).unwrap().clone());
     let (peer_addr, client_addr, level) = (node.peer_addr, node.client_addr, FEATURE_LEVEL_MAX);
     let id = NodeId(1);
@@ -66,7 +69,7 @@ async fn sink_and_its_login_follow_the_labels_of_the_cluster() {
         .await;
     fixture.decide(Caller::System, Command::RaiseFeatureLevel { level }).await;
     let mut session = RawSession::say_hello_as(&fixture, 0, &machine).await;
-    until("the host connects", 1_000, || fixture.is_connected()).await;
+    until("the host connects again", 1_000, || fixture.contact().session() == 2).await;
 
     set_token(&fixture, "first").await;
     let sink = LogSink {
