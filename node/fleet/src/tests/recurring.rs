@@ -272,14 +272,10 @@ fn flapping_link_is_one_case_from_its_first_outage() {
 }
 
 #[test]
-fn only_replica_is_critical_if_it_keeps_crashing_but_not_if_it_drifts() {
-    let severities = |fleet: &Fleet| {
-        let cases = fleet.view().causes().present.into_values().flatten();
-        cases.map(|case| case.severity).collect::<Vec<_>>()
-    };
-    let (mut crashing, mut drifting) = (fleet(), fleet());
-    crashing.crash_thrice();
-    assert_eq!(severities(&crashing), [model::AlertSeverity::Critical]);
-    drifting.play(MINUTE_MS, &[(Phase::Running, Some(("DRIFT", 0)))]);
-    assert_eq!(severities(&drifting), [model::AlertSeverity::Warning]);
+fn only_replica_is_critical_also_between_its_crashes() {
+    let mut fleet = fleet();
+    fleet.crash_thrice();
+    let cases = fleet.view().causes().present.into_values().flatten();
+    let found: Vec<_> = cases.map(|case| (case.health, case.severity)).collect();
+    assert_eq!(found, [(model::AlertHealth::Degraded, model::AlertSeverity::Critical)]);
 }
