@@ -222,7 +222,7 @@ impl Watch {
         let mut tracks = row.members.iter().filter_map(|id| self.tracks.get(id));
         if tracks.any(|track| track.clear_ms == 0) {
             AlertChange::ResolveWith(
-                "It is no longer critical, but goes on as a warning.".to_owned(),
+                "It is no longer critical, but continues as a warning.".to_owned(),
             )
         } else {
             AlertChange::Resolve
@@ -363,7 +363,7 @@ fn fold_oldest(firing: &mut [Open<'_>]) -> Option<(usize, String)> {
     let moved = std::mem::take(&mut firing[at + 1].members);
     firing[at].members.extend(moved);
     let text = format!(
-        "The problem has not ended. It goes on in incident {id}, because too many incidents are open."
+        "The problem has not ended. It continues in incident {id}, because too many incidents are open."
     );
     Some((at + 1, text))
 }

@@ -38,7 +38,7 @@ impl ControlPlane {
             id: format!("{}/majority", model::CONTROL_KEY),
             health: v1::Health::Failing.into(),
             title: "The control nodes have no majority".to_owned(),
-            text: "Jobs run on, but nothing can be changed. Start the nodes that are down. If they are lost for good, \
+            text: "Jobs keep running, but nothing can be changed. Start the nodes that are down. If they are permanently lost, \
                    see \"A majority is lost\" in docs/recovery.md."
                 .to_owned(),
             ..v1::Problem::default()
