@@ -24,7 +24,7 @@ const LARGE_BYTES: usize = 4 << 10;
 pub(crate) struct LeaseProgress {
     every: Duration,
     ttl: Duration,
-    /// The longest grant of this session. On a metered session it is shorter than `ttl`.
+    /// A full grant. On a metered session it is shorter than `ttl`, so the longest one stands for it.
     longest: Duration,
     /// The lease ends when it would after a full grant at this time.
     counts_from: Instant,
@@ -66,7 +66,8 @@ impl LeaseProgress {
     pub(super) fn begin_session(&mut self, welcome: &v1::Welcome) {
         self.every = Duration::from_millis(welcome.renew_every_ms.max(10));
         self.ttl = Duration::from_millis(welcome.lease_ttl_ms);
-        (self.longest, self.opened_at, self.is_granted) = (Duration::ZERO, Instant::now(), false);
+        self.longest = if welcome.metered { Duration::ZERO } else { self.ttl };
+        (self.opened_at, self.is_granted) = (Instant::now(), false);
     }
 
     /// Notes the grant for a renewal that was sent at `sent_at`.
@@ -160,6 +161,22 @@ mod tests {
         lease.note_grant(at(6_500), 14_500);
         assert_eq!(lease.next_renewal(at(6_500), true), at(7_000));
         assert_eq!((lease.overdue_at(), lease.give_up_at()), (at(7_500), at(16_000)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn short_first_grant_is_not_taken_for_a_full_one() {
+        let (mut lease, start) = (LeaseProgress::at_start(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        let pace =
+            v1::Welcome { lease_ttl_ms: 20_000, renew_every_ms: 5_000, ..Default::default() };
+        tokio::time::advance(Duration::from_secs(30)).await;
+        lease.begin_session(&pace);
+        lease.note_grant(at(30_000), 4_000);
+        assert_eq!(lease.ends_at(), at(34_000));
+        assert_eq!(
+            (lease.next_renewal(at(30_000), true), lease.overdue_at()),
+            (at(30_500), at(31_000))
+        );
     }
 
     #[tokio::test(start_paused = true)]
