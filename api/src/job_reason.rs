@@ -47,11 +47,4 @@ pub fn exit_message(code: i32) -> String {
     format!("exit code {code}")
 }
 
-/// Begins the note that an agent appends to an error. Deployed agents send it, so it cannot change.
-pub const NEXT_ATTEMPT: &str = "; next attempt in ";
-
-/// Removes the agent's note about the next attempt, which was true when the agent wrote it.
-pub fn without_retry_note(text: &str) -> &str {
-    let next = [NEXT_ATTEMPT, "; tried again at once", "; the previous workload starts again"];
-    next.into_iter().fold(text, |text, next| text.rsplit_once(next).map_or(text, |(what, _)| what))
-}
+pub use model::without_retry_note;

@@ -135,7 +135,7 @@ pub use fleet::tenant::Tenant;
 pub use infrastructure::*;
 pub use job::counts::LOOPBACK;
 pub use job::download::Download;
-pub use job::failures::JobFailures;
+pub use job::failures::{JobFailures, without_retry_note};
 pub use job::feasible::{Obstacle, feasible, waits_for};
 pub use job::group::{Group, Misfit};
 pub use job::resolve::interpolate;

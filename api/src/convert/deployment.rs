@@ -151,7 +151,7 @@ pub fn add_upcoming(status: &mut Option<v1::Status>, upcoming: &UpcomingChanges,
     // The reason comes first, since tables cut long texts.
     let trouble = upcoming.trouble.as_deref().unwrap_or_default();
     // `next_retry_at` says when the next attempt is; the agent's note about it is older.
-    let trouble = trouble.split(crate::job_reason::NEXT_ATTEMPT).next().unwrap_or_default();
+    let trouble = model::without_retry_note(trouble);
     if !status.text.contains(trouble) {
         status.text.insert_str(0, &format!("{trouble}; "));
     }

@@ -10,6 +10,14 @@ use serde::{Deserialize, Serialize};
 const CRASHES: [&str; 4] = ["CRASHED", "OOM", "UNHEALTHY", "COMPLETED"];
 const UNREADY: &str = "UNREADY";
 
+/// Removes the agent's note about the next attempt, which was true when the agent wrote it. Deployed agents send these
+/// phrases, so they cannot change.
+pub fn without_retry_note(text: &str) -> &str {
+    let next =
+        ["; next attempt in ", "; tried again at once", "; the previous workload starts again"];
+    next.into_iter().fold(text, |text, next| text.rsplit_once(next).map_or(text, |(what, _)| what))
+}
+
 /// The last failure of a job, and how often it has failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct JobFailures {

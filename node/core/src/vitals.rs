@@ -121,7 +121,7 @@ impl Vitals {
                         health: health.into(),
                         title: format!("Control node {id} {words}"),
                         text: format!(
-                            "{harm}Its peer port is {}. Run `muster doctor` on its machine. If that is lost for good, \
+                            "{harm}Its peer port is {}. Run `muster doctor` on its machine. If that cannot be repaired, \
                              see docs/recovery.md.",
                             node.peer_addr
                         ),

@@ -210,7 +210,7 @@ fn repeated_crashes(
     let (JobKey { cluster, application, slot, .. }, failures) = *jobs.first()?;
     let (count, reason, text) = (failures.new_crashes()?, &failures.reason, &failures.text);
     // The agent's note about its retry would outlast the halt.
-    let text = text.split("; next attempt in ").next().unwrap_or_default();
+    let text = crate::without_retry_note(text);
     let job = format!("cluster {cluster}: app {application} partition {slot}");
     Some((
         cluster.clone(),
