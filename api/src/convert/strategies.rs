@@ -147,6 +147,8 @@ fn process() -> BoxedStrategy<Process> {
                 privileged: user.is_empty(),
                 tmpfs: command.iter().map(|word| (word.clone(), word.len() as u64)).collect(),
                 shm_size_bytes: namespace.len() as u64,
+                tty: correct_drift.into(),
+                stdin_open: user.is_empty().into(),
                 ..Default::default()
             };
             let options =

@@ -1,5 +1,7 @@
 //! The package version and the deployment for a translated Compose project, and the choices that outlast a deploy.
 
+mod deferred;
+
 use super::{Source, invalid, name_in, stored};
 use crate::{
     Change, Kind, Present, Target,
@@ -270,7 +272,7 @@ pub fn version_of(content: &[u8]) -> String {
 }
 
 /// Names the version of a package, whose images are digests. Returns it with the change that stores it, which has the
-/// differences from the version that the deployment has; no change if that is the same.
+/// differences from the version that the deployment has; no change if that is the same. Warnings follow.
 ///
 /// # Errors
 /// If an application is invalid.
@@ -278,7 +280,7 @@ pub fn package(
     (schema, state): (&Schema, &State),
     (tenant, name): (&Name, &Name),
     (draft, choices, images): (v1::Document, &Choices, &[ServiceImage]),
-) -> Result<(String, Option<Change>), Rejection> {
+) -> Result<(String, Option<Change>, Vec<v1::Warning>), Rejection> {
     let Some(Draft::Package(mut draft)) = draft.draft else {
         return Err(Code::Empty.reject("the project has no package"));
     };
@@ -289,16 +291,14 @@ pub fn package(
         {
             probe.start_period_seconds = 0;
         }
-        if state.globals.feature_level < model::LEVEL_FALLBACK
-            && let Some(process) = &mut application.process
-        {
-            process.pids_limit = 0;
-        }
         // In the form of a stored one, with which it is compared. The log reports what is invalid.
         if let Ok(read) = convert::package::application_from_proto(application.clone()) {
             *application = convert::package::application_to_proto(&read);
         }
     }
+    let current = state.deployment(tenant, name).map(|row| row.spec.version.clone());
+    let deployed = current.as_ref().and_then(|own| stored(state, tenant, name.as_str(), own));
+    let warnings = deferred::defer(&mut draft, deployed.as_ref(), state.globals.feature_level);
     // Fields that a later release adds are left out of these bytes while they are unset, so the version stays.
     let mut content: Vec<u8> = draft.applications.iter().flat_map(encoded).collect();
     // Another tag of the same image is another version, so that the stored names are those of the last deploy.
@@ -313,14 +313,13 @@ pub fn package(
         }
     };
     let resource = |version: &str| format!("tenants/{tenant}/packages/{name}/versions/{version}");
-    let current = state.deployment(tenant, name).map(|row| row.spec.version.clone());
     if current.as_ref() == Some(&version) {
-        return Ok((version, None));
+        return Ok((version, None, warnings));
     }
     let meta = known.and_then(|package| package.meta).unwrap_or_default();
     (draft.resource, draft.if_revision) = (resource(&version), Some(meta.revision));
     draft.labels.extend(meta.labels);
-    draft.annotations.extend(meta.annotations);
+    draft.annotations = meta.annotations.into_iter().chain(draft.annotations).collect();
     draft.annotations.insert(ANNOTATION.to_owned(), choices.text());
     draft.annotations.insert(IMAGES_ANNOTATION.to_owned(), names);
     let before = current.and_then(|version| {
@@ -329,7 +328,7 @@ pub fn package(
     let document = v1::Document { draft: Some(Draft::Package(draft)) };
     let mut change = Change::new(schema, before.as_ref(), document);
     change.fields.retain(|change| change.field.starts_with("spec.applications"));
-    Ok((version, Some(change)))
+    Ok((version, Some(change), warnings))
 }
 
 fn encoded(application: &v1::Application) -> Vec<u8> {

@@ -101,6 +101,10 @@ pub struct ContainerOptions {
     pub device_paths: Added<1538, BTreeMap<String, String>>,
     /// Limit of its processes and threads; 0: the host's default; -1: none.
     pub pids_limit: Added<1660, i64>,
+    /// Whether its program runs in a terminal.
+    pub tty: Added<1675, bool>,
+    /// Whether its program's standard input never ends. That of a terminal never does.
+    pub stdin_open: Added<1676, bool>,
 }
 
 /// The name resolution of a container. An empty list keeps that of the host.

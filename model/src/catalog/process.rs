@@ -140,6 +140,8 @@ impl Process {
             ("tmpfs", !self.container.tmpfs.is_empty()),
             ("shm_size", self.container.shm_size_bytes > 0),
             ("pids_limit", *self.container.pids_limit != 0),
+            ("tty", *self.container.tty),
+            ("stdin_open", *self.container.stdin_open),
             ("read_only_root", self.container.read_only_root),
             ("network", self.network.is_some()),
             self.container.first_tuning().map_or(("", false), |part| (part, true)),

@@ -234,6 +234,8 @@ pub(crate) fn able(
         (needs_volumes, LEVEL_EXEC),
         (*workload.process.stop_after_ms > 0, crate::LEVEL_STOP_AFTER),
         (workload.process.needs_level_of_groups(), crate::LEVEL_GROUPS),
+        (*workload.process.container.tty, crate::LEVEL_FALLBACK),
+        (*workload.process.container.stdin_open, crate::LEVEL_FALLBACK),
         (known < crate::LEVEL_VALUES && has_typed_secret(workload), crate::LEVEL_VALUES),
         (image.is_some_and(|image| image.parts.containers.is_some()), crate::LEVEL_SIDECARS),
         (known < LEVEL_VOLUMES && needs_level_of_volumes(workload), LEVEL_VOLUMES),

@@ -371,6 +371,8 @@ fn migration_workload(application: &Workload, migration: &Migration) -> Workload
     }
     // Process 1 ignores the signal of a timeout.
     process.container.without_init = false;
+    // Nobody would answer a prompt or a pager.
+    (process.container.tty, process.container.stdin_open) = Default::default();
     process.container.pack_pids_limit();
     workload.image = migration.image.unwrap_or(application.image);
     workload.env.extend(migration.env.clone());

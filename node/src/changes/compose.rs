@@ -85,13 +85,14 @@ impl Stack {
         let mut draft = self.draft.clone();
         // Its warnings are about the defaults of earlier releases, which no such package had.
         self.document.fill_defaults(trial.state(), &self.images, &mut draft);
-        let (version, change) = stack::package(
+        let (version, change, warnings) = stack::package(
             (schema, trial.state()),
             (tenant, name),
             (draft, &self.after, &self.tags.images[..]),
         )
         .map_err(error)?;
         change.into_iter().try_for_each(|change| trial.add(change)).map_err(error)?;
+        trial.warnings.extend(warnings);
         self.secret.add_to(trial, &version)?;
         Ok(version)
     }

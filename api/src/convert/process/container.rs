@@ -25,6 +25,8 @@ pub(super) fn to_proto(options: ContainerOptions) -> v1::Process {
         dns,
         device_paths,
         pids_limit,
+        tty,
+        stdin_open,
     } = options;
     let ulimit = |(name, Ulimit { soft, hard })| (name, v1::Ulimit { soft, hard });
     let dns = Some(dns.0).filter(|dns| *dns != Dns::default());
@@ -49,6 +51,8 @@ pub(super) fn to_proto(options: ContainerOptions) -> v1::Process {
         dns: dns.map(|Dns { servers, search, options }| v1::Dns { servers, search, options }),
         device_paths: device_paths.0,
         pids_limit: pids_limit.0,
+        tty: tty.0,
+        stdin_open: stdin_open.0,
         ..Default::default()
     }
 }
@@ -79,6 +83,8 @@ pub(super) fn from_proto(process: &v1::Process) -> ContainerOptions {
         dns: Dns { servers, search, options }.into(),
         device_paths: process.device_paths.clone().into(),
         pids_limit: process.pids_limit.into(),
+        tty: process.tty.into(),
+        stdin_open: process.stdin_open.into(),
     }
 }
 

@@ -8,7 +8,7 @@ const WITHOUT_EFFECT: &str = "annotations attach cpu_count cpu_percent cpu_share
     deploy.resources.reservations.memory deploy.rollback_config deploy.update_config deploy.restart_policy.delay \
     deploy.restart_policy.max_attempts deploy.restart_policy.window develop device_cgroup_rules domainname expose \
     isolation labels logging mem_reservation mem_swappiness memswap_limit oom_kill_disable oom_score_adj \
-    platform pull_refresh_after security_opt stdin_open tty";
+    platform pull_refresh_after security_opt";
 
 const REMOVE: &str = "remove the key";
 const USE_DEVICES: &str = "name the device files in `devices`, such as /dev/dri";

@@ -50,7 +50,12 @@ fn add_program(application: &mut Application<'_>) {
     {
         application.put(field, service.get(key), service.get(key).text());
     }
-    for (field, key) in [("init", "init"), ("readOnlyRoot", "read_only")] {
+    for (field, key) in [
+        ("init", "init"),
+        ("readOnlyRoot", "read_only"),
+        ("tty", "tty"),
+        ("stdinOpen", "stdin_open"),
+    ] {
         application.put(field, service.get(key), service.get(key).is_on());
     }
     let (signal, grace) = (service.get("stop_signal"), service.get("stop_grace_period"));

@@ -92,11 +92,11 @@ fn settings_of_the_container_are_kept() {
         cap_add: [cap_net_admin, CHOWN], cap_drop: [all], group_add: [44], tmpfs: ['/run:size=1m,exec', /tmp/], \
         ulimits: {core: 0, nofile: {soft: 1, hard: 2}}, sysctls: [net.core.somaxconn=9], extra_hosts: ['h:host-gateway'], \
         dns: 10.0.0.1, devices: ['/dev/ttyUSB0:/dev/radio'], healthcheck: {disable: true}, cpu_quota: 50000, \
-        volumes: ['/etc/localtime:/etc/localtime', '/srv/media/:/media:ro']";
+        tty: true, stdin_open: true, volumes: ['/etc/localtime:/etc/localtime', '/srv/media/:/media:ro']";
     let translation = Files::web(keys).translation();
     let expected = json!({
         "user": "1:2", "init": true, "readOnlyRoot": true, "stopSignal": "SIGINT", "stopGrace": "60s", "shmSize": "1024000B",
-        "capAdd": ["CHOWN", "NET_ADMIN"], "capDrop": ["ALL"], "groups": ["44"], "limits": { "cpu": "500m" },
+        "tty": true, "stdinOpen": true, "capAdd": ["CHOWN", "NET_ADMIN"], "capDrop": ["ALL"], "groups": ["44"], "limits": { "cpu": "500m" },
         "tmpfs": [{ "path": "/run", "size": "1MiB", "options": ["exec"] }, { "path": "/tmp" }],
         "ulimits": { "core": { "soft": 0, "hard": 0 }, "nofile": { "soft": 1, "hard": 2 } },
         "sysctls": { "net.core.somaxconn": "9" }, "extraHosts": ["h:host-gateway"], "dns": { "servers": ["10.0.0.1"] },
