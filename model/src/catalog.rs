@@ -12,6 +12,7 @@ pub(crate) mod package;
 pub(crate) mod parameter;
 pub(crate) mod process;
 pub(crate) mod profile;
+pub(crate) mod reservations;
 pub(crate) mod serving;
 pub(crate) mod sidecar;
 pub(crate) mod tuning;

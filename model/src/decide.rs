@@ -29,6 +29,7 @@ mod node;
 mod object;
 mod owner;
 mod package;
+mod partitions;
 mod people;
 mod product;
 mod reason;

@@ -302,7 +302,8 @@ impl Violations {
         let frozen = part.and_then(|part| part.num_partitions.get(&key.application));
         let counted = match (job.workload.serving.copies, &key.slot) {
             (ReplicaMode::Partitions, Slot::Partition(n)) => {
-                frozen.is_some_and(|number| n < number)
+                // A Compose service may have grown since.
+                frozen.is_some() && *n < job.workload.num_partitions
             }
             (ReplicaMode::Stateless, Slot::Partition(_))
             | (ReplicaMode::EveryHost, Slot::Host(_)) => true,

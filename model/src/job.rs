@@ -214,6 +214,9 @@ pub struct Placement {
     pub restarted: Added<1520, Revision>,
     /// Whether an update has removed it from its group, and its host may run it until the new version is healthy.
     pub standby: Added<1601, bool>,
+    /// The number of partitions before its service was first scaled; 0 until then. Its orders keep this number, because
+    /// agents restart a job when it changes.
+    pub first_partitions: Added<1609, u32>,
 }
 
 impl Placement {

@@ -63,6 +63,7 @@ pub use catalog::package::{
 pub use catalog::parameter::{Parameter, ParameterType, ParameterValues, parse_boolean};
 pub use catalog::process::{FileOptions, Process};
 pub use catalog::profile::{CatalogEntry, Profile, Requirement};
+pub use catalog::reservations::Reservations;
 pub use catalog::serving::{
     PortNumbers, Probe, ProbeCheck, ProbePort, Probes, ReplicaMode, ServiceSpec,
 };
@@ -78,8 +79,9 @@ pub use common::feature_level::LEVEL_JOURNAL_STORE;
 pub use common::feature_level::{
     FEATURE_LEVEL_MAX, LEVEL_BOUNDS, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_DATA,
     LEVEL_EXEC, LEVEL_FALLBACK, LEVEL_FORWARD_BATCHES, LEVEL_GATE, LEVEL_GIT, LEVEL_GROUPS,
-    LEVEL_INFRASTRUCTURE, LEVEL_NPM, LEVEL_REQUEST_HASH, LEVEL_ROLLOUTS, LEVEL_ROUTES, LEVEL_SCALE,
-    LEVEL_SIDECARS, LEVEL_SIGN_ON, LEVEL_STOP_AFTER, LEVEL_TASKS, LEVEL_VALUES, LEVEL_VOLUMES,
+    LEVEL_INFRASTRUCTURE, LEVEL_NPM, LEVEL_REQUEST_HASH, LEVEL_RESERVATIONS, LEVEL_ROLLOUTS,
+    LEVEL_ROUTES, LEVEL_SCALE, LEVEL_SIDECARS, LEVEL_SIGN_ON, LEVEL_STOP_AFTER, LEVEL_TASKS,
+    LEVEL_VALUES, LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::json::{JsonCount, JsonTooLarge, check_json_size};

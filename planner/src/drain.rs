@@ -126,7 +126,7 @@ impl<'a> Moves<'a> {
             return false;
         };
         let reserved = self.reserved.entry(target).or_default();
-        *reserved = reserved.plus(group.map_or(workload.limits, |group| group.limits()));
+        *reserved = reserved.plus(group.map_or(workload.reserved(), |group| group.reserved()));
         true
     }
 }

@@ -284,7 +284,7 @@ fn trouble_of_restart(after: &State, key: &JobKey, host: &Name) -> Option<String
         return Some(format!("waits: {}", missing.reason()));
     }
     let usage =
-        after.usage(&key.tenant, host).minus(job.placements.last()?.scheduled.workload.limits);
+        after.usage(&key.tenant, host).minus(job.placements.last()?.scheduled.workload.reserved());
     let passing =
         [Obstacle::Waits, Obstacle::Cordoned, Obstacle::NotConnected, Obstacle::PortTaken];
     let obstacle = feasible(after, key, &workload, host, usage).err();

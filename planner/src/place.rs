@@ -95,7 +95,7 @@ impl<'a> Assignments<'a> {
             }
             match self.choose(candidates, &mut spread, key, job) {
                 Some(host) => {
-                    candidates.reserve(&mut spread, host, job.workload.limits);
+                    candidates.reserve(&mut spread, host, job.workload.reserved());
                     self.assign(key, job, candidates.name(host));
                     if let Some(group) = Group::of(self.state, key, &job.workload) {
                         self.follow(candidates, &mut spread, (key, &group), host);
@@ -133,7 +133,7 @@ impl<'a> Assignments<'a> {
             if job.placements.iter().all(|copy| copy.host != *name)
                 && own.is_some_and(|own| own.can_follow(name, candidates.usage(host)))
             {
-                candidates.reserve(spread, host, job.workload.limits);
+                candidates.reserve(spread, host, job.workload.reserved());
                 self.assign(key, job, name);
                 self.unplaced.retain(|(other, _)| *other != key);
             }

@@ -208,6 +208,7 @@ pub(crate) fn overrides_to_proto(
         namespace: change.process.namespace.clone(),
         values: change.process.values.clone(),
         set: change.process.set.clone(),
+        reservations: super::process::reservations_to_proto(*change.process.reservations),
         targets: change.targets.as_ref().map(targets_to_proto),
     };
     overrides.iter().map(|(name, found)| (name.to_string(), change(found))).collect()
@@ -219,9 +220,11 @@ pub(crate) fn overrides_from_proto(
     field::name_map("overrides", overrides, |change| {
         let v1::Override { files, args, devices, namespace, values, set, .. } = change;
         super::chart::check_values(&values, &set)?;
+        let reservations = super::process::reservations_from_proto(change.reservations).into();
+        let process =
+            ProcessOverride { files, args, devices, namespace, values, set, reservations };
         Ok(Override {
-            process: Box::new(ProcessOverride { files, args, devices, namespace, values, set })
-                .into(),
+            process: Box::new(process).into(),
             targets: change
                 .targets
                 .map(|targets| targets_from_proto(Some(targets)))

@@ -215,6 +215,7 @@ fn placement_to_proto(key: &JobKey, placement: &Placement) -> v1::Placement {
         unconfirmed: _,
         restarted: _,
         standby: _,
+        first_partitions: _,
     } = placement;
     v1::Placement {
         assignment: assignment.0,

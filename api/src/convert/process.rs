@@ -5,7 +5,7 @@ mod group;
 
 use super::field::{self, FieldContext, FieldResult};
 use crate::v1;
-use model::{FileOptions, Name, Process};
+use model::{FileOptions, Name, Process, Reservations};
 use std::collections::BTreeSet;
 
 /// The beginning of an entry of `after` that names a task.
@@ -38,6 +38,7 @@ pub(crate) fn to_proto(process: &Process) -> Option<v1::Process> {
         depends_on,
         restart,
         sidecar_of,
+        reservations,
     } = process.clone();
     let file = |(path, options): (&String, &FileOptions)| {
         let FileOptions { executable, template } = *options;
@@ -66,6 +67,7 @@ pub(crate) fn to_proto(process: &Process) -> Option<v1::Process> {
         depends_on: group::depends_on_to_proto(&depends_on),
         restart: group::restart_to_proto(*restart),
         sidecar_of: sidecar_of.as_ref().map(Name::to_string).unwrap_or_default(),
+        reservations: reservations_to_proto(*reservations),
         ..container::to_proto(container.0)
     })
 }
@@ -123,7 +125,18 @@ pub(crate) fn from_proto(process: Option<v1::Process>) -> FieldResult<Process> {
         depends_on: group::depends_on_from_proto(&process.depends_on)?.into(),
         restart: group::restart_from_proto(process.restart)?.into(),
         sidecar_of: field::optional_name("sidecar_of", sidecar_of)?.into(),
+        reservations: reservations_from_proto(process.reservations).into(),
     })
+}
+
+pub(super) fn reservations_to_proto(reservations: Reservations) -> Option<v1::Reservations> {
+    let Reservations { cpu_millis, memory_bytes } = reservations;
+    (!reservations.is_empty()).then_some(v1::Reservations { cpu_millis, memory_bytes })
+}
+
+pub(super) fn reservations_from_proto(reservations: Option<v1::Reservations>) -> Reservations {
+    let v1::Reservations { cpu_millis, memory_bytes } = reservations.unwrap_or_default();
+    Reservations { cpu_millis, memory_bytes }
 }
 
 /// Makes the contents of a container's volumes artifacts of its application, so that they are kept, certified and

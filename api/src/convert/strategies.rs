@@ -480,6 +480,11 @@ fn overrides() -> impl Strategy<Value = BTreeMap<Name, Override>> {
                 namespace,
                 values,
                 set,
+                reservations: model::Reservations {
+                    cpu_millis: number.checked_sub(128).map(u64::from),
+                    memory_bytes: number.is_multiple_of(2).then_some(0),
+                }
+                .into(),
             })
         },
     );

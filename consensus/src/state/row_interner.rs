@@ -159,6 +159,7 @@ impl RowInterner {
             unconfirmed,
             restarted,
             standby: reader.read()?,
+            first_partitions: reader.read()?,
         })
     }
 
@@ -253,6 +254,7 @@ pub(crate) mod tests {
             unconfirmed: Default::default(),
             restarted: Default::default(),
             standby: Default::default(),
+            first_partitions: Default::default(),
             current: (!number.is_multiple_of(4)).then_some(current),
         }
     }

@@ -288,6 +288,7 @@ fn with_free_version(
     let content = content.replace(", stop_after_ms: 0", "").replace(", sidecar_of: \"\"", "");
     let content = content.replace(", start_period_seconds: 0", "").replace(", pids_limit: 0", "");
     let content = content.replace(", tty: false", "").replace(", stdin_open: false", "");
+    let content = content.replace(", reservations: None", "");
     // Earlier releases of the CLI keep a given policy only if the version ends with it.
     let policy = if has_policy { policy_suffix(&application) } else { "" };
     let is_generated = meta.annotations.contains_key(GENERATED);

@@ -81,6 +81,9 @@ pub struct Process {
     /// The application that it accompanies, partition by partition. The workload of that one has its own name here.
     #[serde(default)]
     pub sidecar_of: Added<1558, Option<Name>>,
+    /// The resources by which it is placed, if they are not its limits.
+    #[serde(default)]
+    pub reservations: Added<1607, crate::Reservations>,
 }
 
 /// Settings of one of an application's files.
@@ -106,14 +109,15 @@ impl Process {
     pub(crate) fn runs_like(&self, other: &Self) -> bool {
         let is_placed_alike = (&self.group, &self.host_selector, &self.depends_on)
             == (&other.group, &other.host_selector, &other.depends_on)
-            && self.sidecar_of == other.sidecar_of;
+            && (&self.sidecar_of, self.reservations) == (&other.sidecar_of, other.reservations);
         if is_placed_alike {
             return self == other;
         }
         let group = if self.network.is_some() { &self.group } else { &other.group }.clone();
         let (host_selector, depends_on) = (other.host_selector.clone(), other.depends_on.clone());
-        let sidecar_of = other.sidecar_of.clone();
-        Self { group, host_selector, depends_on, sidecar_of, ..self.clone() } == *other
+        let (sidecar_of, reservations) = (other.sidecar_of.clone(), other.reservations);
+        Self { group, host_selector, depends_on, sidecar_of, reservations, ..self.clone() }
+            == *other
     }
 
     /// The first label of its `host_selector` that a host lacks.

@@ -136,5 +136,9 @@ pub const LEVEL_GIT: u32 = 15;
 /// databases and changed schedules follow the rules of a rollout.
 pub const LEVEL_FALLBACK: u32 = 16;
 
+/// From this level on applications state reservations beside their limits, and Compose services change their number of
+/// replicas.
+pub const LEVEL_RESERVATIONS: u32 = 16;
+
 /// From this level on a host with an expired certificate returns after an operator's approval.
 pub(crate) const LEVEL_READMISSION: u32 = 16;

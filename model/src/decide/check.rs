@@ -269,6 +269,7 @@ pub(super) fn application(application: &Application, field: &str, level: u32) ->
     version(&application.version, &at("version"))?;
     partitions(application.num_partitions, &at("num_partitions"))?;
     resources(application.limits, &at("limits"))?;
+    application.process.reservations.check(application.limits, &at(""))?;
     env(&application.env, &at("env"), level)?;
     if application.artifacts.len() > limits::ARTIFACTS_MAX {
         return Err(too_many(&at("artifacts"), application.artifacts.len(), limits::ARTIFACTS_MAX));

@@ -55,9 +55,7 @@ impl Decision<'_> {
         self.check_stopped_on(tenant, before.as_ref(), spec)?;
         check_strategy(&spec.strategy)?;
         let numbers = numbers(spec, &package);
-        let frozen = numbers.iter().filter(|(_, _, copies)| *copies == ReplicaMode::Partitions);
-        let frozen: Vec<_> = frozen.map(|(name, number, _)| (name.clone(), *number)).collect();
-        self.check_frozen(tenant, name, &frozen)?;
+        self.check_frozen(tenant, name, &self.fixed_numbers(tenant, before.as_ref(), spec))?;
         self.check_volumes_of_task(tenant, name)?;
         let resource = resource(tenant, name);
         let respecified = before.as_ref().is_some_and(|row| row.spec != *spec);
@@ -207,48 +205,6 @@ impl Decision<'_> {
         }
     }
 
-    /// Rejects a new number of partitions of an application. The number is frozen on the
-    /// deployment's clusters, and on former clusters that may return.
-    fn check_frozen(
-        &self,
-        tenant: &Name,
-        deployment: &Name,
-        numbers: &[(Name, u32)],
-    ) -> CheckResult {
-        for ((_, _, cluster), part) in self.state.deployment_clusters_of(tenant, deployment) {
-            for (application, now) in numbers {
-                let Some(was) = part.num_partitions.get(application).filter(|was| *was != now)
-                else {
-                    continue;
-                };
-                return Err(Code::PartitionsChanged
-                    .reject(format!(
-                        "application {application} has {was} partitions on cluster {cluster}, \
-                         which cannot become {now}"
-                    ))
-                    .at("spec.package")
-                    .with("application", application)
-                    .with("cluster", cluster)
-                    .with("was", was)
-                    .with("now", now));
-            }
-        }
-        let frozen = self.state.frozen.get(&(tenant.clone(), deployment.clone()));
-        for (application, now) in numbers {
-            let was = frozen.and_then(|row| row.num_partitions.get(application));
-            let Some(was) = was.filter(|was| *was != now) else { continue };
-            return Err(Code::PartitionsChanged
-                .reject(format!(
-                    "application {application} was deployed with {was} partitions, which cannot become {now}"
-                ))
-                .at("spec.package")
-                .with("application", application)
-                .with("was", was)
-                .with("now", now));
-        }
-        Ok(())
-    }
-
     fn check_size(
         &self,
         tenant: &Name,
@@ -345,6 +301,8 @@ pub(super) fn check_overrides(
         if let Some(limits) = changes.limits {
             check::resources(limits, &format!("{at}.limits"))?;
         }
+        let limits = changes.limits.unwrap_or_default();
+        changes.process.reservations.check(limits, &format!("{at}."))?;
     }
     let replicas = |application: &crate::Application| {
         let changed = overrides.get(application.lead()).and_then(|changes| changes.num_partitions);

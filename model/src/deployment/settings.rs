@@ -23,6 +23,9 @@ pub struct ProcessOverride {
     pub values: Vec<String>,
     /// Single values of a chart by path.
     pub set: BTreeMap<String, String>,
+    /// Amounts instead of the application's.
+    #[serde(default)]
+    pub reservations: crate::Added<1608, crate::Reservations>,
 }
 
 /// Whether a container's file is a template unless its manifest says otherwise.
@@ -56,6 +59,7 @@ impl ProcessOverride {
         }
         process.chart.values.extend(self.values.iter().cloned());
         process.chart.set.extend(self.set.clone());
+        process.reservations.0 = self.reservations.or(*process.reservations);
     }
 }
 

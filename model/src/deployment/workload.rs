@@ -9,8 +9,8 @@ pub(crate) use sync::{ReplicaEnd, SyncStep, has_stopped, keeps_place, step, supe
 pub use sync::{is_synced, is_update};
 
 use crate::{
-    Application, Deployment, DeploymentSpec, JobKey, Name, Package, ReplicaMode, Revision, Slot,
-    StartCondition, State, Value, Workload,
+    Application, COMPOSE_ANNOTATION, Deployment, DeploymentSpec, JobKey, Name, Package,
+    ReplicaMode, Revision, Slot, StartCondition, State, Value, Workload,
     catalog::sidecar::override_of,
     deployment::{settings::ProfileSelection, surge},
     state::index::in_contact,
@@ -84,6 +84,24 @@ fn workload(package: &Package, application: &Application, spec: &DeploymentSpec)
         zones: application.zones.clone(),
         serving,
         process,
+    }
+}
+
+impl State {
+    /// Whether a spec may change the numbers of partitions. The replicas of a Compose service divide no work by their
+    /// number, although each has data of its own.
+    pub(crate) fn is_scalable(&self, tenant: &Name, spec: &DeploymentSpec) -> bool {
+        let package = self.package_of(tenant, spec);
+        self.globals.feature_level >= crate::LEVEL_RESERVATIONS
+            && package.is_some_and(|row| row.meta.annotations.contains_key(COMPOSE_ANNOTATION))
+    }
+
+    /// Whether an update of a job changes the number of partitions of such a spec.
+    pub(crate) fn scales(&self, key: &JobKey, before: &Workload, next: &Workload) -> bool {
+        before.num_partitions != next.num_partitions
+            && self
+                .deployment(&key.tenant, &key.deployment)
+                .is_some_and(|row| self.is_scalable(&key.tenant, row.spec_at(next.spec_revision).1))
     }
 }
 

@@ -81,12 +81,14 @@ impl StateWriter<'_> {
             && self.state.releases_of(&key.tenant, None).next().is_some();
         let restart = restart::asked(self.state, key);
         let copies = self.state.jobs.get(key).map_or(&[][..], |job| &job.placements);
-        let changes: Vec<(PortNumbers, bool)> = copies
+        let changes: Vec<(PortNumbers, bool, bool)> = copies
             .iter()
             .map(|copy| {
                 let ports =
                     port_numbers(self.state, (key, &copy.host), &workload, &copy.scheduled.ports);
-                (ports, self.state.runs_on_with(key, &copy.scheduled.workload, &workload))
+                let before = &copy.scheduled.workload;
+                let scales = self.state.scales(key, before, &workload);
+                (ports, self.state.runs_on_with(key, before, &workload), scales)
             })
             .collect();
         let row = self.state.deployment(&key.tenant, &key.deployment);
@@ -94,14 +96,14 @@ impl StateWriter<'_> {
         self.change_job(key, |job| {
             if let Some(failures) = job.failures.as_deref_mut() {
                 let (from, to) = (job.workload.spec_revision, workload.spec_revision);
-                let goes_on = changes.last().is_some_and(|(_, goes_on)| *goes_on);
+                let goes_on = changes.last().is_some_and(|(_, goes_on, _)| *goes_on);
                 failures.note_update([from, to, stable.unwrap_or(to)], goes_on, now);
             }
             job.active = true;
             job.held.0 = None;
             job.trouble = None;
             job.progress_since = now;
-            for (placement, (ports, goes_on)) in job.placements.iter_mut().zip(changes) {
+            for (placement, (ports, goes_on, scales)) in job.placements.iter_mut().zip(changes) {
                 let scheduled = &mut placement.scheduled;
                 if scheduled.active || revived == Some(placement.assignment) {
                     if may_be_revoked
@@ -114,6 +116,9 @@ impl StateWriter<'_> {
                     let before = std::mem::replace(&mut scheduled.workload, workload.clone());
                     scheduled.revision = revision;
                     scheduled.ports.0 = ports;
+                    if scales && *placement.first_partitions == 0 {
+                        placement.first_partitions.0 = before.num_partitions;
+                    }
                     if let Some(id) = restart.filter(|_| !goes_on) {
                         placement.restarted.0 = id;
                     }
@@ -199,7 +204,8 @@ impl StateWriter<'_> {
                 if kept == Some(placement.assignment) {
                     placement.standby.0 = true;
                     // It never runs beside its successors, and its host knows its limits.
-                    Arc::make_mut(&mut placement.scheduled.workload).limits = Default::default();
+                    let workload = Arc::make_mut(&mut placement.scheduled.workload);
+                    (workload.limits, workload.process.0.reservations) = Default::default();
                 }
             }
         });
@@ -266,6 +272,7 @@ impl StateWriter<'_> {
                 unconfirmed: Added::default(),
                 restarted: Added::default(),
                 standby: Added::default(),
+                first_partitions: Added::default(),
             });
         });
     }

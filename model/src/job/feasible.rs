@@ -140,7 +140,7 @@ pub fn feasible(
     can_start(state, key, workload, host, false)?;
     let Some(row) = state.host(&key.tenant, host) else { return Err(Obstacle::UnknownHost) };
     let followers = binding::followers(state, key, workload, host)?;
-    fits(workload.limits.plus(followers), usage, row.capacity)
+    fits(state, workload.reserved().plus(followers), usage, row.capacity)
 }
 
 /// [`feasible`] for the job alone, and apart from free resources. `joins`: its group runs on the host.
@@ -339,6 +339,7 @@ pub(crate) fn belongs(state: &State, key: &JobKey, host: &Name) -> Result<(), Ob
 
 /// Whether `asked` fits beside `usage` into `capacity`.
 pub(crate) fn fits(
+    state: &State,
     asked: Resources,
     usage: Resources,
     capacity: Resources,
@@ -346,10 +347,15 @@ pub(crate) fn fits(
     if PlantedBug::OverCommit.is_planted() {
         return Ok(());
     }
-    if usage.cpu_millis.saturating_add(asked.cpu_millis) > capacity.cpu_millis {
+    // An overcommitted host still has room for a job that reserves nothing.
+    let is_short = |asked: u64, used: u64, capacity: u64| {
+        used.saturating_add(asked) > capacity
+            && (asked > 0 || state.globals.feature_level < crate::LEVEL_RESERVATIONS)
+    };
+    if is_short(asked.cpu_millis, usage.cpu_millis, capacity.cpu_millis) {
         return Err(Obstacle::CpuShort);
     }
-    if usage.memory_bytes.saturating_add(asked.memory_bytes) > capacity.memory_bytes {
+    if is_short(asked.memory_bytes, usage.memory_bytes, capacity.memory_bytes) {
         return Err(Obstacle::MemoryShort);
     }
     Ok(())

@@ -183,19 +183,19 @@ impl<'a> Group<'a> {
         if holders.is_empty() || holders.iter().any(|copy| copy.host != *host) {
             self.fits_whole(host, usage)
         } else {
-            self.fits(self.workload.limits, host, usage).map_err(own)
+            self.fits(self.workload.reserved(), host, usage).map_err(own)
         }
     }
 
     /// Whether the job can follow a member that the same command assigns to `host`.
     pub fn can_follow(&self, host: &Name, usage: Resources) -> bool {
         can_start(self.state, self.key, self.workload, host, self.runs_on(host)).is_ok()
-            && self.fits(self.workload.limits, host, usage).is_ok()
+            && self.fits(self.workload.reserved(), host, usage).is_ok()
     }
 
     fn fits(&self, asked: Resources, host: &Name, usage: Resources) -> Result<(), Obstacle> {
         let row = self.state.host(&self.key.tenant, host).ok_or(Obstacle::UnknownHost)?;
-        fits(asked, usage, row.capacity)
+        fits(self.state, asked, usage, row.capacity)
     }
 
     /// Whether `host` can take all members. `usage` leaves out the job's own reservation.
@@ -219,7 +219,7 @@ impl<'a> Group<'a> {
             }
             let mut copies = state.jobs.get(key).into_iter().flat_map(|job| &job.placements);
             if key == self.key || !copies.any(|copy| copy.host == *host) {
-                sum = sum.plus(workload.limits);
+                sum = sum.plus(workload.reserved());
             }
         }
         self.fits(sum, host, usage).map_err(|obstacle| Misfit {
@@ -269,9 +269,10 @@ impl<'a> Group<'a> {
             && self.fits_whole(to, usage).is_ok()
     }
 
-    /// The resources of all members.
-    pub fn limits(&self) -> Resources {
-        self.members().fold(Resources::default(), |sum, (_, workload)| sum.plus(workload.limits))
+    /// The resources that all members reserve.
+    pub fn reserved(&self) -> Resources {
+        self.members()
+            .fold(Resources::default(), |sum, (_, workload)| sum.plus(workload.reserved()))
     }
 
     /// The active copies of all members on a host.

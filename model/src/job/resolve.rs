@@ -40,6 +40,7 @@ pub(crate) fn resolved(
         && !has_templates
         && !is_chart
         && !has_tasks
+        && scheduled.workload.process.reservations.is_empty()
         && scheduled.workload.process.depends_on.is_empty()
     {
         return scheduled.clone();
@@ -47,6 +48,7 @@ pub(crate) fn resolved(
     let mut workload = scheduled.workload.as_ref().clone();
     // Only control reads them.
     (workload.process.0.migrations, workload.process.0.after_tasks) = Default::default();
+    workload.process.0.reservations = Default::default();
     // A job that stops needs them for the order of the stops.
     workload
         .process

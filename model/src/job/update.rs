@@ -28,13 +28,22 @@ pub(crate) fn fits_in_place(
     if ports::choose(state, (key, &copy.host), workload, ports).is_none() {
         return Err(Obstacle::PortTaken);
     }
-    let before = copy.scheduled.workload.limits;
-    let grew = workload.limits.cpu_millis > before.cpu_millis
-        || workload.limits.memory_bytes > before.memory_bytes;
-    match state.host(&key.tenant, &copy.host).filter(|_| grew) {
-        Some(host) => fits(workload.limits, usage_without(state, key, copy), host.capacity),
+    let before = &copy.scheduled.workload;
+    // Reservations that are new, or the only change, displace no job. They keep further jobs away.
+    let is_newly_counted = before.process.reservations != workload.process.reservations
+        && (before.process.reservations.is_empty() || state.runs_on_with(key, before, workload));
+    let needs_room = reserves_more(workload, before) && !is_newly_counted;
+    match state.host(&key.tenant, &copy.host).filter(|_| needs_room) {
+        Some(host) => {
+            fits(state, workload.reserved(), usage_without(state, key, copy), host.capacity)
+        }
         None => Ok(()),
     }
+}
+
+/// Whether a workload reserves more CPU or more memory than another.
+fn reserves_more(one: &Workload, other: &Workload) -> bool {
+    one.reserved().minus(other.reserved()) != Resources::default()
 }
 
 /// Whether a copy keeps its assignment under a new workload. A copy that becomes a `stop` job does not, nor one
@@ -48,7 +57,7 @@ pub(crate) fn stays(state: &State, key: &JobKey, copy: &Placement, workload: &Wo
 }
 
 fn usage_without(state: &State, key: &JobKey, copy: &Placement) -> Resources {
-    state.usage(&key.tenant, &copy.host).minus(copy.scheduled.workload.limits)
+    state.usage(&key.tenant, &copy.host).minus(copy.scheduled.workload.reserved())
 }
 
 /// The newest copy of an active job, if the new workload would end it.
@@ -155,9 +164,8 @@ pub(super) fn is_room_coming(state: &State, key: &JobKey, host: &Name) -> bool {
         match expected_workload(state, other).filter(|_| copy.scheduled.active) {
             None => !has_stopped(copy) && !*copy.standby,
             Some(next) => {
-                let frees = next.limits.cpu_millis < before.limits.cpu_millis
-                    || next.limits.memory_bytes < before.limits.memory_bytes
-                    || next.serving.ports != before.serving.ports;
+                let frees =
+                    reserves_more(before, &next) || next.serving.ports != before.serving.ports;
                 frees && stays(state, other, copy, &next)
             }
         }

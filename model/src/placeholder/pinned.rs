@@ -204,7 +204,9 @@ impl State {
 
     /// Whether a job can go from one workload to the next without a restart.
     pub fn runs_on_with(&self, key: &JobKey, before: &Workload, next: &Workload) -> bool {
-        next.runs_like(before) && !self.values_differ(key, before, next.spec_revision)
+        let unscaled = || Workload { num_partitions: before.num_partitions, ..next.clone() };
+        (next.runs_like(before) || self.scales(key, before, next) && unscaled().runs_like(before))
+            && !self.values_differ(key, before, next.spec_revision)
     }
 
     /// Whether a workload revision gives a job on a cluster other values of labels.

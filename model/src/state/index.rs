@@ -134,20 +134,21 @@ impl State {
     fn move_placements(&mut self, key: &Arc<JobKey>, before: Option<&Job>, after: Option<&Job>) {
         let old = before.map_or(&[][..], |job| &job.placements);
         let new = after.map_or(&[][..], |job| &job.placements);
-        let claim =
-            |placement: &Placement| (placement.host.clone(), placement.scheduled.workload.limits);
+        let claim = |placement: &Placement| {
+            (placement.host.clone(), placement.scheduled.workload.reserved())
+        };
         if old.iter().map(claim).eq(new.iter().map(claim)) {
             return;
         }
         let has = |list: &[Placement], host: &Name| list.iter().any(|p| p.host == *host);
         for placement in old {
             let on = (key.tenant.clone(), placement.host.clone());
-            let limits = placement.scheduled.workload.limits;
+            let reserved = placement.scheduled.workload.reserved();
             let usage = self.index.usage.entry(on.clone()).or_default();
             if !PlantedBug::KeepUsage.is_planted() {
-                usage.cpu_millis = usage.cpu_millis.saturating_sub(limits.cpu_millis);
+                usage.cpu_millis = usage.cpu_millis.saturating_sub(reserved.cpu_millis);
             }
-            usage.memory_bytes = usage.memory_bytes.saturating_sub(limits.memory_bytes);
+            usage.memory_bytes = usage.memory_bytes.saturating_sub(reserved.memory_bytes);
             if !has(new, &placement.host) {
                 let jobs = self.index.jobs_by_host.entry(on.clone()).or_default();
                 jobs.remove(key);
@@ -160,10 +161,9 @@ impl State {
         }
         for placement in new {
             let on = (key.tenant.clone(), placement.host.clone());
-            let limits = placement.scheduled.workload.limits;
+            let reserved = placement.scheduled.workload.reserved();
             let usage = self.index.usage.entry(on.clone()).or_default();
-            usage.cpu_millis = usage.cpu_millis.saturating_add(limits.cpu_millis);
-            usage.memory_bytes = usage.memory_bytes.saturating_add(limits.memory_bytes);
+            *usage = usage.plus(reserved);
             if !has(old, &placement.host) {
                 self.index.jobs_by_host.entry(on).or_default().insert(key.clone());
             }

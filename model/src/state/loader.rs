@@ -165,9 +165,7 @@ fn host_jobs<'a>(
 
 impl HostJobs {
     fn take(&mut self, key: &Arc<JobKey>, placement: &mut Placement) {
-        let limits = placement.scheduled.workload.limits;
-        self.usage.cpu_millis = self.usage.cpu_millis.saturating_add(limits.cpu_millis);
-        self.usage.memory_bytes = self.usage.memory_bytes.saturating_add(limits.memory_bytes);
+        self.usage = self.usage.plus(placement.scheduled.workload.reserved());
         self.jobs.insert(key.clone());
         placement.host = self.name.clone();
     }

@@ -244,6 +244,9 @@ impl State {
                     .container
                     .pack_pids_limit();
             }
+            if let number @ 1.. = *placement.first_partitions {
+                std::sync::Arc::make_mut(&mut scheduled.workload).num_partitions = number;
+            }
             Some(Order {
                 key: key.clone(),
                 assignment: placement.assignment,

@@ -106,7 +106,7 @@ fn is_able(state: &State, work: &TaskWork, host: &Name) -> Result<(), Obstacle> 
         return Err(Obstacle::VolumeDeleting);
     }
     // Tasks reserve nothing: a migration has to run beside the version that fills its host.
-    fits(work.workload.limits, Resources::default(), row.capacity)
+    fits(state, work.workload.reserved(), Resources::default(), row.capacity)
 }
 
 /// Whether a host may keep a schedule. Being out of contact does not matter.
@@ -144,7 +144,8 @@ pub(crate) fn choose(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Na
             return Err(Obstacle::Cordoned.as_str());
         }
         if let Some(application) = &application {
-            let room = || fits(application.limits, state.usage(tenant, host), row.capacity);
+            let room =
+                || fits(state, application.reserved(), state.usage(tenant, host), row.capacity);
             able(state, &work.job, application, host)
                 .and_then(|()| room())
                 .map_err(Obstacle::as_str)?;

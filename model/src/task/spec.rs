@@ -160,6 +160,7 @@ impl Task {
             ("group", process.group.is_some()),
             ("sidecarOf", process.sidecar_of.is_some()),
             ("hostSelector", !process.host_selector.is_empty()),
+            ("reservations", !process.reservations.is_empty()),
             ("network", process.network.is_some()),
             ("dependsOn", !process.depends_on.is_empty()),
             ("restart", *process.restart != crate::RestartPolicy::Always),

@@ -197,7 +197,7 @@ pub(crate) fn followers(
         able(state, &other, &its_workload, host)?;
         let job = state.jobs.get(&other);
         if !job.is_some_and(|job| job.placements.iter().any(|copy| copy.host == *host)) {
-            sum = sum.plus(its_workload.limits);
+            sum = sum.plus(its_workload.reserved());
         }
     }
     Ok(sum)

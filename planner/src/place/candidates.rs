@@ -210,12 +210,10 @@ impl<'a> CandidateHosts<'a> {
     }
 
     /// Reserves the resources of one more copy on a host.
-    pub(super) fn reserve(&mut self, spread: &mut Spread, host: usize, limits: Resources) {
+    pub(super) fn reserve(&mut self, spread: &mut Spread, host: usize, asked: Resources) {
         let class = self.hosts[host].class;
         let before = self.rank(host);
-        let usage = &mut self.hosts[host].usage;
-        usage.cpu_millis = usage.cpu_millis.saturating_add(limits.cpu_millis);
-        usage.memory_bytes = usage.memory_bytes.saturating_add(limits.memory_bytes);
+        self.hosts[host].usage = self.hosts[host].usage.plus(asked);
         self.hosts[host].jobs += 1;
         let after = self.rank(host);
         self.classes[class].1.remove(&before);

@@ -171,9 +171,9 @@ impl Decision<'_> {
     fn has_room(&self, key: &JobKey, workload: &Workload, host: &Name) -> bool {
         let (state, used) = (&self.state, self.state.usage(&key.tenant, host));
         ports::choose(state, (key, host), workload, (&PortNumbers::None, false)).is_some()
-            && state
-                .host(&key.tenant, host)
-                .is_some_and(|row| feasible::fits(workload.limits, used, row.capacity).is_ok())
+            && state.host(&key.tenant, host).is_some_and(|row| {
+                feasible::fits(state, workload.reserved(), used, row.capacity).is_ok()
+            })
     }
 
     fn drop_placements(&mut self, key: &JobKey, is_gone: impl Fn(&Placement) -> bool) {
