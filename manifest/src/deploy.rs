@@ -7,12 +7,14 @@ mod container;
 mod containers;
 mod package;
 mod profile;
+mod report;
 
 pub use chart::make_typed;
 pub(crate) use containers::completed;
 pub(crate) use package::GENERATED;
 pub use profile::check_not_a_package;
 pub(crate) use profile::with_profile_limits;
+pub use report::report;
 
 use crate::{Change, Kind, Present, Target};
 use api::{
@@ -179,7 +181,7 @@ fn is_sidecar(application: &v1::Application) -> bool {
     application.process.as_ref().is_some_and(|process| !process.sidecar_of.is_empty())
 }
 
-/// Overrides of applications that the package no longer has would be rejected.
+/// Overrides of applications that the package no longer has would be rejected. The [`report`] names them.
 fn drop_unknown_overrides(spec: &mut v1::DeploymentSpec, package: &v1::Package) {
     let of_clusters = spec.on_clusters.iter_mut().map(|entry| &mut entry.overrides);
     for overrides in of_clusters.chain([&mut spec.overrides]) {

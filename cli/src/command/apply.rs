@@ -371,12 +371,13 @@ pub(super) fn print_required(
     Ok(())
 }
 
-/// Prints the resolved images and the warnings to standard error.
+/// Prints the resolved images, the warnings and the report of a deploy to standard error.
 pub(super) fn print_notes(session: &Session, response: &v1::ApplyResponse) {
     for (name, full_name) in &response.images {
         session.printer.say(&format!("{name} is {full_name}"));
     }
     session.warn(&response.warnings);
+    session.say_reports(&response.reports);
 }
 
 pub(super) fn change_line(change: &v1::FieldChange) -> String {

@@ -1,19 +1,23 @@
-//! Changes: only tried with `--dry-run`, and confirmed on a terminal before they stop running jobs or cost data.
+//! Changes: only tried with `--dry-run`, and confirmed on a terminal before they stop running jobs, cost data or take something away.
+
+pub(super) mod report;
 
 use crate::{
     command::{Session, apply::change_line},
     failure::{Failure, exit},
-    render::{count, short},
+    render::{count, say, short},
 };
 use api::v1;
 use std::{
     collections::BTreeSet,
     io::{self, BufRead, IsTerminal, Write},
-    sync::Mutex,
+    sync::{Mutex, Once},
 };
 
 /// Jobs that are listed after a dry run.
 const JOBS_SHOWN: usize = 20;
+/// Most plans of a deploy that other changes may overtake.
+const PLANS_MAX: usize = 4;
 const LOSSES_UNKNOWN: &str = "the control node is of an earlier release, and does not name the data that jobs lose; a job that leaves its host starts elsewhere without its data";
 
 /// The answer to a change.
@@ -26,6 +30,11 @@ pub(super) trait ChangeResponse {
 
     /// The revision of the change, or the one at which it was tried.
     fn revision(&self) -> u64;
+
+    /// What a deploy reads and takes away.
+    fn reports(&self) -> &[v1::DeployReport] {
+        &[]
+    }
 }
 
 impl ChangeResponse for v1::Outcome {
@@ -53,6 +62,10 @@ impl ChangeResponse for v1::ApplyResponse {
 
     fn revision(&self) -> u64 {
         self.revision
+    }
+
+    fn reports(&self) -> &[v1::DeployReport] {
+        &self.reports
     }
 }
 
@@ -90,11 +103,21 @@ impl Session {
         tries_first: bool,
         send: impl AsyncFn(bool, u64) -> Result<A, Failure>,
     ) -> Result<A, Failure> {
-        let mut at_revision = 0;
-        if tries_first && !self.dry_run {
-            at_revision = self.review(&send(true, 0).await?)?;
+        let mut plans = 0;
+        loop {
+            let (mut at_revision, mut may_repeat) = (0, false);
+            if tries_first && !self.dry_run {
+                let tried = send(true, 0).await?;
+                (at_revision, plans) = (self.review(&tried)?, plans + 1);
+                // A deploy that needed no question must not remove what a colleague adds meanwhile.
+                may_repeat = at_revision == 0 && !tried.reports().is_empty() && plans < PLANS_MAX;
+                at_revision = if may_repeat { tried.revision() } else { at_revision };
+            }
+            match send(self.dry_run, at_revision).await {
+                Err(failure) if may_repeat && failure.reason == "CONFLICT" => {}
+                answer => return answer,
+            }
         }
-        send(self.dry_run, at_revision).await
     }
 
     fn may_ask(&self) -> bool {
@@ -116,25 +139,35 @@ impl Session {
         } else {
             has("VERSION_FAILED").then_some("this applies a version that has failed")
         };
-        let question = match (tried.forecast().and_then(question), of_warning) {
-            (Some(of_jobs), Some(of_warning)) => Some(format!("{of_warning}, and {of_jobs}")),
-            (of_jobs, of_warning) => of_jobs.or(of_warning.map(str::to_owned)),
-        };
-        let Some(question) = question.filter(|_| self.may_ask()) else {
+        let parts = [
+            report::question(tried.reports()),
+            of_warning.map(str::to_owned),
+            tried.forecast().and_then(question),
+        ];
+        let question = Vec::from_iter(parts.into_iter().flatten()).join(", and ");
+        if question.is_empty() || !self.may_ask() {
             self.say_losses(tried.forecast());
             return Ok(0);
-        };
+        }
         for version in tried.forecast().into_iter().flat_map(|all| &all.versions).take(JOBS_SHOWN) {
             self.printer.say(&version.text);
         }
         self.say_losses(tried.forecast());
         self.warn(tried.warnings());
+        say_reports(tried.reports(), "would be removed");
         confirm(&question)?;
         Ok(tried.revision())
     }
 
     fn say_losses(&self, forecast: Option<&v1::Forecast>) {
         forecast.into_iter().flat_map(data_lines).for_each(|line| self.printer.say(&line));
+    }
+
+    /// Prints what a deploy has read and takes away, unless the question has shown it.
+    pub(super) fn say_reports(&self, reports: &[v1::DeployReport]) {
+        if !self.printer.is_structured() {
+            say_reports(reports, &self.done("removed"));
+        }
     }
 
     /// Prints the warnings that were not printed before.
@@ -186,6 +219,15 @@ impl Session {
         self.printer.text(&effect(forecast, revision))?;
         self.say_losses(Some(forecast));
         Ok(())
+    }
+}
+
+fn say_reports(reports: &[v1::DeployReport], done: &str) {
+    static SAID: Once = Once::new();
+    if !reports.is_empty() {
+        SAID.call_once(|| {
+            reports.iter().flat_map(|own| report::lines(own, done)).for_each(|line| say(&line))
+        });
     }
 }
 

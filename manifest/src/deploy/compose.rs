@@ -2,6 +2,11 @@
 
 mod deferred;
 
+mod losses;
+
+pub use losses::record_inputs;
+pub(super) use losses::{Deployed, lost_values, replaced_project};
+
 use super::{Source, invalid, name_in, stored};
 use crate::{
     Change, Kind, Present, Target,
@@ -236,6 +241,12 @@ pub fn is_generated(package: &Package) -> bool {
     package.meta.annotations.contains_key(ANNOTATION)
 }
 
+/// Whether a package version was generated, or applied from the output of `muster convert`.
+fn is_of_compose(package: &Package) -> bool {
+    let hash = package.version.strip_prefix("compose-");
+    is_generated(package) || hash.is_some_and(|hash| hash.len() == 12 && hex::decode(hash).is_ok())
+}
+
 /// Rejects a name that a deployment or package of another origin has.
 ///
 /// # Errors
@@ -249,10 +260,10 @@ pub fn check_name(state: &State, tenant: &Name, name: &Name) -> Result<(), Rejec
         )
     };
     let foreign =
-        state.packages_of(tenant).find(|own| own.meta.name == *name && !is_generated(own));
+        state.packages_of(tenant).find(|own| own.meta.name == *name && !is_of_compose(own));
     if let Some(row) = state.deployment(tenant, name)
         && (row.spec.package != *name
-            || !state.package_of(tenant, &row.spec).is_some_and(is_generated))
+            || !state.package_of(tenant, &row.spec).is_some_and(is_of_compose))
     {
         let (package, version) = (&row.spec.package, &row.spec.version);
         let message = format!(

@@ -11,6 +11,7 @@ mod canonical;
 mod complete;
 mod config;
 mod files;
+mod inputs;
 mod keys;
 mod load;
 mod masked;
@@ -33,6 +34,7 @@ mod tree;
 mod variables;
 
 pub use files::looks_like_data;
+pub use inputs::Inputs;
 pub use load::load;
 pub use paths::normalise;
 pub use translate::translate;
@@ -191,6 +193,7 @@ pub struct Project {
     pub files: Vec<String>,
     tree: tree::Tree,
     options: Options,
+    inputs: Inputs,
     /// All Compose files that were read, with those of `include` and `extends`.
     compose_files: BTreeSet<String>,
     /// The files of variables and secrets.
@@ -278,6 +281,8 @@ pub struct Translation {
     pub name: String,
     /// Warnings of loading and translating. A message begins with `FILE:LINE: `, and `resource` is empty.
     pub warnings: Vec<v1::Warning>,
+    /// The files, profiles and variables that it was read with.
+    pub inputs: Inputs,
     /// The values to store as secrets.
     pub secrets: Vec<Secret>,
     /// The paths to upload.

@@ -25,7 +25,7 @@ use futures::{StreamExt, stream};
 use manifest::{
     Document, ImageDefaults,
     deploy::compose::{self as stack, Choices},
-    import::compose::{self, Bindings, Build, Shipped},
+    import::compose::{self, Bindings, Build, Inputs, Shipped},
 };
 use model::{Class, Command, Name, Rejection, Repository, State, rejection::Code};
 use node_core::{
@@ -57,6 +57,7 @@ struct Stack {
     tags: Tags,
     builds: Vec<Build>,
     secret: ProjectSecret,
+    inputs: Inputs,
 }
 
 /// The things that a project needs or shows beside its resources.
@@ -122,7 +123,9 @@ impl Plan for Option<Arc<Stack>> {
             .map_err(rejected)?
             .into_iter()
             .try_for_each(|change| trial.add(change))
-            .map_err(|rejection| own.status(rejection))
+            .map_err(|rejection| own.status(rejection))?;
+        trial.reports.extend(trial.report(Some(&own.inputs)));
+        Ok(())
     }
 
     fn error(&self, _position: usize, rejection: Rejection) -> Status {
@@ -213,7 +216,8 @@ impl ChangeApplier {
         };
         let document = translation.document(&after.manifest(&translation, bindings));
         let draft = document.draft(self.schema()?, tenant.as_str());
-        let draft = draft.map_err(|errors| manifest_errors::status(errors, None))?;
+        let mut draft = draft.map_err(|errors| manifest_errors::status(errors, None))?;
+        stack::record_inputs(&translation.inputs, &mut draft);
         let answer = &mut attachments.answer;
         answer.paths = before.outcomes(&translation);
         let variables = translation.secrets.iter();
@@ -236,6 +240,7 @@ impl ChangeApplier {
             tags,
             builds,
             secret,
+            inputs: translation.inputs,
         };
         Ok((own, attachments))
     }

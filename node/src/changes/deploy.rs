@@ -26,7 +26,9 @@ impl Plan for Deploy {
         changes
             .into_iter()
             .try_for_each(|change| trial.add(change))
-            .map_err(|rejection| self.error(0, rejection))
+            .map_err(|rejection| self.error(0, rejection))?;
+        trial.reports.extend(trial.report(None));
+        Ok(())
     }
 
     fn error(&self, _position: usize, rejection: Rejection) -> Status {

@@ -2,7 +2,7 @@
 
 use super::{deleted_releases, people, required, restart, secrets::missing_seeds, warnings};
 use api::{convert::schedule::DraftSchedule, json::Schema, v1};
-use manifest::{Change, Present, Target};
+use manifest::{Change, Present, Target, import::compose::Inputs};
 use model::{Caller, Command, Name, Outcome, Rejection, Revision, RowChange, State};
 use node_core::{NodeContext, grpc_status::rejected, validation_time::ValidationTime};
 use node_fleet::{forecast, labels};
@@ -18,6 +18,7 @@ pub(super) struct DryRunDetails {
     pub(super) warnings: Vec<v1::Warning>,
     pub(super) forecast: Option<v1::Forecast>,
     pub(super) required: Vec<v1::RequiredDeployment>,
+    reports: Vec<v1::DeployReport>,
 }
 
 impl DryRunDetails {
@@ -26,7 +27,7 @@ impl DryRunDetails {
             outcome.changes = fields;
         }
         (response.warnings, response.forecast) = (self.warnings, self.forecast);
-        response.required = self.required;
+        (response.required, response.reports) = (self.required, self.reports);
     }
 }
 
@@ -55,6 +56,7 @@ pub(super) struct DryRun {
     fields: Vec<Vec<v1::FieldChange>>,
     resources: BTreeSet<String>,
     pub(super) warnings: Vec<v1::Warning>,
+    pub(super) reports: Vec<v1::DeployReport>,
     time: ValidationTime,
     /// The caller stops waiting at this time.
     pub(super) deadline: Instant,
@@ -88,6 +90,7 @@ impl DryRun {
             fields,
             resources,
             warnings,
+            reports: Vec::new(),
             time,
             deadline,
         })
@@ -155,6 +158,12 @@ impl DryRun {
             self.warnings.truncate(warnings);
         }
         added
+    }
+
+    /// The report of the deployment that was added last. `inputs` are those of its Compose project.
+    pub(super) fn report(&self, inputs: Option<&Inputs>) -> Option<v1::DeployReport> {
+        let (tenant, name) = deployment_of(self.commands.last()?)?;
+        Some(manifest::deploy::report([&self.before, &self.after], tenant, name, inputs))
     }
 
     /// Whether these are the changes of a Git source.
@@ -242,6 +251,7 @@ impl DryRun {
                 .chain(commands().flat_map(|command| required::warnings(&self.after, command)))
                 .collect(),
             forecast: None,
+            reports: std::mem::take(&mut self.reports),
             required: required::changes(
                 &self.before,
                 &self.after,

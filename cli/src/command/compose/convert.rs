@@ -8,7 +8,7 @@ use crate::{
 };
 use api::v1::{self, targets::Targets};
 use manifest::{
-    deploy::compose::{Choices, version_of},
+    deploy::compose::{ANNOTATION, Choices, version_of},
     import::compose::{self, Bindings, Secret, Shipped, Translation},
 };
 use serde_json::{Value, json};
@@ -89,6 +89,8 @@ pub(super) fn convert(
     let digests: String = contents.iter().map(|content| content.digest.to_string()).collect();
     let version = version_of(format!("{}{digests}", package("0")).as_bytes());
     let mut deployment = translation.deployment(&version);
+    // With these a later `muster deploy` keeps the meaning of each path.
+    deployment["metadata"]["annotations"][ANNOTATION] = choices.text().into();
     match request.targets.as_ref().and_then(|targets| targets.targets.as_ref()) {
         Some(Targets::Selector(own)) => {
             deployment["spec"]["targets"] = json!({ "selector": own.labels })

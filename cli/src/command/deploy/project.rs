@@ -82,7 +82,7 @@ pub(super) async fn run(
             forecast: response.forecast,
             ..outcome
         })?;
-        for field in ["paths", "secret_variables"] {
+        for field in ["paths", "reports", "secret_variables"] {
             json[field] = all[field].clone();
         }
         return session.printer.document(&json).map(|()| ExitCode::SUCCESS);

@@ -5,7 +5,7 @@
 //! out the removals or the warnings.
 
 use super::{
-    plan::{changed, job_lines, losing, other_resources, removal_line, summary},
+    plan::{changed, job_lines, losing, other_resources, project_lines, removal_line, summary},
     status::{drift_line, error_line},
 };
 use crate::{
@@ -16,8 +16,8 @@ use api::v1;
 
 /// Most characters of one text.
 const TEXT_MAX: usize = 400;
-/// Most bytes of a section. Five of them and the fields stay below GitHub's 65,536 characters.
-const SECTION_BYTES: usize = 7_000;
+/// Most bytes of a section. Six of them and the fields stay below GitHub's 65,536 characters.
+const SECTION_BYTES: usize = 6_000;
 const FIELDS_BYTES: usize = 24_000;
 
 /// A text as one short line without control characters.
@@ -108,6 +108,7 @@ pub(super) fn of_plan(source: &str, plan: &v1::SourcePlan) -> String {
             if plan.waits { "To approve" } else { "Removals" },
             plan.removals.iter().map(removal_line),
         ),
+        block("Compose projects", "text", SECTION_BYTES, project_lines(plan)),
         block("Changed fields", "diff", FIELDS_BYTES, field_lines(plan)),
         list("Other resources", other_resources(plan)),
         list("Manual changes that are undone", plan.overwritten.iter().map(drift_line)),
@@ -152,6 +153,10 @@ mod tests {
         let version = v1::VersionChange { text: text(), ..Default::default() };
         let changes = v1::ApplyResponse {
             outcomes: vec![outcome; number],
+            reports: vec![
+                v1::DeployReport { profiles: vec![text()], ..Default::default() };
+                number
+            ],
             warnings: vec![v1::Warning { message: text(), ..Default::default() }; number],
             forecast: Some(v1::Forecast { versions: vec![version; number], ..Default::default() }),
             ..Default::default()
@@ -186,7 +191,7 @@ mod tests {
         for item in ["`".repeat(500), "語".repeat(500), "x".repeat(60)] {
             let text = of_plan("stores", &plan(&item, 200));
             assert!(text.len() <= 65_536, "{}", text.len());
-            assert_eq!(text.matches("\n#### ").count(), 6);
+            assert_eq!(text.matches("\n#### ").count(), 7);
             assert!(text.contains("Left out: "));
         }
     }

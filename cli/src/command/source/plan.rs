@@ -10,7 +10,7 @@ use crate::{
     command::{
         Session,
         apply::change_line,
-        change::{data_lines, effect},
+        change::{data_lines, effect, report},
         status::some_of,
     },
     failure::{Failure, exit},
@@ -166,6 +166,12 @@ pub(super) fn other_resources(plan: &v1::SourcePlan) -> Vec<String> {
     deleted.chain(released).chain(required).collect()
 }
 
+/// What each changed Compose project reads and takes away.
+pub(super) fn project_lines(plan: &v1::SourcePlan) -> Vec<String> {
+    let reports = plan.changes.iter().flat_map(|changes| &changes.reports);
+    reports.flat_map(|own| report::lines(own, "would be removed")).collect()
+}
+
 /// The effect on jobs and their data.
 pub(super) fn job_lines(plan: &v1::SourcePlan) -> Vec<String> {
     let Some(changes) = &plan.changes else { return Vec::new() };
@@ -201,6 +207,7 @@ fn text(plan: &v1::SourcePlan) -> String {
     lines.extend(other_resources(plan));
     lines.extend(plan.overwritten.iter().map(|own| format!("{}; this undoes it", drift_line(own))));
     lines.extend(job_lines(plan));
+    lines.extend(project_lines(plan));
     if !plan.removals.is_empty() {
         let title = if plan.waits { "the commit needs an approval for this:" } else { "removals:" };
         lines.push(title.to_owned());

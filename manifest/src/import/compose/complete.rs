@@ -8,6 +8,7 @@ use super::{
     tree::{Content, Map, Tree, word},
     variables::Filler,
 };
+use api::v1::FileRole;
 use std::collections::BTreeSet;
 
 /// Most services, with those of other profiles.
@@ -58,9 +59,13 @@ pub(super) fn complete(
             "split the project",
         );
     }
+    let is_chosen = |own: &str| profiles.iter().any(|profile| ["*", own].contains(profile));
+    let named = services.entries().flat_map(|(_, service)| service.get("profiles").items());
+    report.inputs.borrow_mut().profiles =
+        named.map(|profile| (profile.shown(), is_chosen(profile.text()))).collect();
     let is_enabled = |service: &Tree| {
         let own = service.get("profiles").texts();
-        own.is_empty() || profiles.iter().any(|profile| *profile == "*" || own.contains(profile))
+        own.is_empty() || own.into_iter().any(is_chosen)
     };
     services.map_mut().into_iter().for_each(|all| all.retain(|_, service| is_enabled(service)));
     services.each("*", &mut |service| {
@@ -178,13 +183,14 @@ fn read_files(service: &mut Tree, loader: &Loader<'_>, scope: &Scope) {
         }
         loader.read_variables(
             file.get("path"),
+            FileRole::EnvFile,
             (is_required, format == "raw"),
             &lookup,
             &mut variables,
         );
     }
     for file in service.get("label_file").items() {
-        loader.read_variables(file, (true, false), &|_| None, &mut labels);
+        loader.read_variables(file, FileRole::LabelFile, (true, false), &|_| None, &mut labels);
     }
     let label_files = service.get("label_file").with(Content::Null);
     for (key, mut all, at) in

@@ -13,6 +13,7 @@ use super::{
     variables::Filler,
 };
 use crate::{Errors, text};
+use api::v1::FileRole;
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -31,8 +32,6 @@ pub(super) struct Loader<'a> {
     pub(super) report: Report,
     /// The project's name, once it is known.
     name: Option<String>,
-    compose_files: RefCell<BTreeSet<String>>,
-    variable_files: RefCell<BTreeSet<String>>,
 }
 
 /// A project, or one that it includes.
@@ -53,19 +52,22 @@ pub(super) struct Scope {
 /// # Errors
 /// All errors of its files.
 pub fn load(files: &dyn ProjectFiles, options: &Options) -> Result<Project, Errors> {
-    let (compose_files, variable_files) = Default::default();
-    let report = Report::default();
-    let mut loader = Loader { files, options, report, name: None, compose_files, variable_files };
+    let mut loader = Loader { files, options, report: Report::default(), name: None };
     let (scope, names) = loader.find_files();
+    let roles = std::iter::once(FileRole::Compose).chain(std::iter::repeat(FileRole::Override));
     let documents: Vec<Tree> = names
         .iter()
-        .flat_map(|name| loader.documents(&Tree::at(name, 0).with(name.as_str())))
+        .zip(roles)
+        .flat_map(|(name, role)| loader.documents(&Tree::at(name, 0).with(name.as_str()), role))
         .collect();
     let name = loader.project_name(&scope, &documents);
     loader.name = Some(name.clone());
     let mut tree = loader.project(&scope, documents);
-    if !tree.is_set() {
+    if !tree.is_on() {
         tree = Tree::at(names.first().map_or(FILE_NAMES[0], String::as_str), 1);
+        if !loader.report.has_errors() {
+            loader.report.fail(&tree, "the Compose file is empty", "write its `services`");
+        }
     }
     let secrets = tree.get("secrets").entries().map(|(_, secret)| secret.get("file"));
     let mut private_files: BTreeSet<String> =
@@ -82,13 +84,20 @@ pub fn load(files: &dyn ProjectFiles, options: &Options) -> Result<Project, Erro
         };
         complete::complete(&mut tree, &name, &profiles, &loader, &scope);
     }
-    private_files.append(&mut loader.variable_files.take());
+    let inputs = loader.report.inputs.take();
+    private_files.extend(inputs.paths(&[
+        FileRole::Variables,
+        FileRole::EnvFile,
+        FileRole::LabelFile,
+    ]));
+    let of_compose = [FileRole::Compose, FileRole::Override, FileRole::Include, FileRole::Extends];
     Ok(Project {
         name,
         files: names,
         tree,
         options: options.clone(),
-        compose_files: loader.compose_files.take(),
+        compose_files: inputs.paths(&of_compose),
+        inputs,
         private_files,
         warnings: loader.report.finish()?,
     })
@@ -141,7 +150,7 @@ impl Loader<'_> {
         let mut variables = Map::new();
         let lookup = |name: &str| self.variable(scope, name);
         for path in named.iter().filter(|path| path.text() != "/dev/null") {
-            self.read_variables(path, (true, false), &lookup, &mut variables);
+            self.read_variables(path, FileRole::Variables, (true, false), &lookup, &mut variables);
         }
         let is_disabled = || {
             self.files
@@ -152,6 +161,7 @@ impl Loader<'_> {
             let path = paths::join(&scope.folder, ".env");
             self.read_variables(
                 &Tree::at(&path, 0).with(path.as_str()),
+                FileRole::Variables,
                 (false, false),
                 &lookup,
                 &mut variables,
@@ -163,6 +173,7 @@ impl Loader<'_> {
     pub(super) fn read_variables(
         &self,
         path: &Tree,
+        role: FileRole,
         (is_required, is_raw): (bool, bool),
         lookup: &dyn Fn(&str) -> Option<Tree>,
         variables: &mut Map,
@@ -178,7 +189,7 @@ impl Loader<'_> {
         } else {
             filler.read_file(&file, &text, variables);
         }
-        self.variable_files.borrow_mut().insert(file);
+        self.report.note_file(path, role);
     }
 
     fn filler<'a>(&'a self, lookup: &'a dyn Fn(&str) -> Option<Tree>) -> Filler<'a> {
@@ -205,6 +216,8 @@ impl Loader<'_> {
             name.trim_start_matches(['_', '-']).to_owned()
         };
         let names = [given, of_variable.text(), written.text(), paths::last_part(&folder)];
+        let is_unnamed = names[..3].iter().all(|name| simplified(name).is_empty());
+        self.report.inputs.borrow_mut().naming_folder = is_unnamed.then(|| folder.clone());
         names.into_iter().map(simplified).find(|name| !name.is_empty()).unwrap_or_else(|| {
             let at = Tree::at(scope.chain.first().map_or("", String::as_str), 1);
             self.report.fail(
@@ -217,10 +230,10 @@ impl Loader<'_> {
     }
 
     /// The documents of the file that a value names.
-    fn documents(&self, path: &Tree) -> Vec<Tree> {
+    fn documents(&self, path: &Tree, role: FileRole) -> Vec<Tree> {
         let file = normalise(path.text());
         let Some(bytes) = read(self.files, path, true, &self.report) else { return Vec::new() };
-        self.compose_files.borrow_mut().insert(file.clone());
+        self.report.note_file(path, role);
         match text::decode(&bytes) {
             Ok(text) => parse::documents(&file, &text, &self.report).unwrap_or_default(),
             Err(line) => {
@@ -329,8 +342,8 @@ impl Loader<'_> {
             extended: RefCell::default(),
         };
         self.add_variables(&mut scope, include.get("env_file").items());
-        let mut project =
-            self.project(&scope, files.iter().flat_map(|path| self.documents(path)).collect());
+        let documents = files.iter().flat_map(|path| self.documents(path, FileRole::Include));
+        let mut project = self.project(&scope, documents.collect());
         if let Some(keys) = project.map_mut() {
             keys.retain(|key, _| !key.starts_with("x-") && key != "name");
         }
@@ -372,7 +385,7 @@ impl Loader<'_> {
         let mut files = scope.extended.borrow_mut();
         let services = files.entry(file.text().to_owned()).or_insert_with(|| {
             let all = self
-                .documents(file)
+                .documents(file, FileRole::Extends)
                 .into_iter()
                 .filter_map(|mut document| document.take("services"));
             let entries =

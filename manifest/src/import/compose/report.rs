@@ -1,6 +1,6 @@
 //! Collects the errors and warnings of a project, and bounds the memory that it may take.
 
-use super::{Place, tree::Tree};
+use super::{Inputs, Place, tree::Tree};
 use crate::{Errors, document::Origin, yaml::Position};
 use api::{reason::INVALID_MANIFEST, v1};
 use std::cell::{Cell, RefCell};
@@ -26,6 +26,7 @@ pub(super) struct Report {
     errors: RefCell<Errors>,
     warnings: RefCell<Vec<v1::Warning>>,
     spent: Cell<usize>,
+    pub(super) inputs: RefCell<Inputs>,
 }
 
 impl Place {

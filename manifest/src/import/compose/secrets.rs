@@ -9,6 +9,7 @@ use super::{
     tree::{Tree, word},
 };
 use crate::path::child;
+use api::v1::FileRole;
 use model::limits::{ENV_MAX, VOLUMES_MAX};
 use serde_json::{Value, json};
 
@@ -152,6 +153,7 @@ impl Application<'_> {
     /// Gives the container a file of the project as a secret.
     pub(super) fn add_private_file(&mut self, path: &Tree, target: &str, at: &Tree) {
         if let Some(bytes) = read(self.context.files, path, true, self.report) {
+            self.report.note_file(path, FileRole::Secret);
             self.add_secret_file(bytes, target, at);
         }
     }

@@ -70,6 +70,7 @@ pub fn translate(
     let secret = variables.filter(|(name, value)| options.is_secret(name, value));
     let passwords = passwords::recognisable(secret.map(|(_, value)| value.text()));
     let context = Context { project, files, options, report, services, passwords, ignored, needs };
+    context.report.inputs.replace(project.inputs.clone());
     let mut translation = Translation {
         name: project.deployment_name(),
         place: all.place(),
@@ -88,6 +89,7 @@ pub fn translate(
             "split the project",
         ),
     }
+    translation.inputs = context.report.inputs.take();
     translation.warnings = [project.warnings.clone(), context.report.finish()?].concat();
     Ok(translation)
 }

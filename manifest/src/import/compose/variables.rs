@@ -81,9 +81,16 @@ impl Filler<'_> {
         Tree { content: (out + rest).into(), ..result }
     }
 
+    /// The value of a variable that is used at this place.
+    fn find(self, at: &Tree, name: &str) -> Option<Tree> {
+        let value = (self.lookup)(name);
+        self.report.note_variable(at, name, value.as_ref());
+        value
+    }
+
     /// The value of `$NAME`.
     fn plain(self, at: &Tree, name: &str, hides_name: bool) -> Tree {
-        let Some(value) = (self.lookup)(name) else {
+        let Some(value) = self.find(at, name) else {
             if hides_name {
                 let message =
                     format!("a `$` in line {} begins a variable that is not set", at.line);
@@ -132,7 +139,7 @@ impl Filler<'_> {
         }
         let needs_text = rest.starts_with(':');
         let (operator, other) = rest[usize::from(needs_text)..].split_at_checked(1)?;
-        let value = (self.lookup)(name).filter(|value| !needs_text || value.is_on());
+        let value = self.find(at, name).filter(|value| !needs_text || value.is_on());
         let is_private = is_private || passwords::is_name(name);
         let filled = || self.filled(at, other, is_private, depth + 1);
         Some(match (operator, value) {
@@ -194,7 +201,7 @@ impl Filler<'_> {
 
     /// The value for a name that stands alone.
     pub(super) fn inherited(self, at: &Tree, name: &str) -> Option<Tree> {
-        let value = (self.lookup)(name)?;
+        let value = self.find(at, name)?;
         self.report.afford(at, SEARCH_COST * value.text().len()).then_some(())?;
         let value = self.marked(name, value);
         Some(Tree { is_secret: value.is_secret, ..at.with(value.content) })

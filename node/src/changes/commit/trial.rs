@@ -193,7 +193,7 @@ impl Prepared {
                 if let Some(Draft::Deployment(draft)) = &mut change.document.draft {
                     draft.annotations.insert(ANNOTATION.to_owned(), project.choices());
                 }
-                trial.add(change).map_err(one)
+                trial.add(change).map(|()| project.add_report(trial)).map_err(one)
             }
         }
     }

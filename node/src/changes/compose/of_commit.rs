@@ -12,6 +12,8 @@ use tonic::Status;
 /// A translated project.
 pub(in crate::changes) struct Project {
     stack: Stack,
+    /// Its folder in the repository.
+    folder: String,
     /// The paths that it ships.
     pub(in crate::changes) packed: Vec<PackedContent>,
 }
@@ -40,13 +42,28 @@ impl Project {
     ) -> Result<String, Status> {
         self.stack.add_package(schema, trial)
     }
+
+    /// Adds the report of its deployment, which `trial` has just got.
+    pub(in crate::changes) fn add_report(&self, trial: &mut DryRun) {
+        let Some(mut report) = trial.report(Some(&self.stack.inputs)) else { return };
+        // The verdict on the whole commit names these.
+        let is_judged = |kind| matches!(kind, v1::LossKind::Services | v1::LossKind::Clusters);
+        report.losses.retain(|loss| !is_judged(loss.kind()));
+        for file in &mut report.files {
+            file.path = in_repository(&self.folder, &file.path);
+        }
+        trial.reports.push(report);
+    }
+}
+
+fn in_repository(folder: &str, file: &str) -> String {
+    normalise(&format!("{folder}/{file}")).trim_start_matches('/').to_owned()
 }
 
 /// Names the file at the start of a project's warning from the top of the repository.
 fn from_the_top(folder: &str, mut warning: v1::Warning) -> v1::Warning {
     if let Some((file, rest)) = warning.message.split_once(':') {
-        let path = normalise(&format!("{folder}/{file}"));
-        warning.message = format!("{}:{rest}", path.trim_start_matches('/'));
+        warning.message = format!("{}:{rest}", in_repository(folder, file));
     }
     warning
 }
@@ -71,7 +88,7 @@ impl ChangeApplier {
         if options.validate_only {
             options.registrations.extend(registrations);
         }
-        Ok(Project { stack, packed })
+        Ok(Project { stack, folder: folder.to_owned(), packed })
     }
 
     /// Replaces the other names of its images by their digests.

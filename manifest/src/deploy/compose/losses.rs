@@ -1,0 +1,168 @@
+//! The losses that only a Compose project has: values of variables, and the project itself.
+//!
+//! A translated package does not show where its values came from. So each version has a [`Record`] of its inputs, which
+//! the next deploy compares with its own. The record is not part of the version's content.
+
+use super::IMAGES_ANNOTATION;
+use crate::{
+    deploy::report::{listed, loss},
+    import::compose::Inputs,
+};
+use api::v1::{self, FileRole, LossKind};
+use model::{Application, DeploymentSpec, Name, Package, Value};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The annotation of a package with its [`Record`].
+const ANNOTATION: &str = "muster/compose-inputs";
+/// Most names in a list of a record, and most bytes of each, so that it fits into an annotation.
+const NAMES_MAX: usize = 500;
+const NAME_BYTES_MAX: usize = 128;
+/// Names of folders that say nothing about the project in them.
+const COMMON_FOLDERS: &str =
+    "app compose deploy deployment dev docker docker-compose infra prod production src stack";
+
+/// The inputs of a version. Earlier releases and `muster convert` have left none.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Record {
+    /// The variables that had a value.
+    variables: BTreeSet<String>,
+    /// The files of variables.
+    files: BTreeSet<String>,
+    /// The folder that gave the project its name, with its parent, as in `shop/docker`.
+    folder: Option<String>,
+}
+
+impl Record {
+    fn of(inputs: &Inputs) -> Self {
+        let fits = |name: &String| name.len() <= NAME_BYTES_MAX;
+        // An included project may have a value that the outer one lacks.
+        let variables = inputs.set.iter().filter(|name| !inputs.unset.contains_key(*name));
+        let files = inputs.paths(&[FileRole::Variables, FileRole::EnvFile]);
+        let folder = inputs.naming_folder.as_ref().and_then(|path| {
+            let mut parts = path.rsplit('/').filter(|part| !part.is_empty());
+            let (own, parent) = (parts.next()?, parts.next()?);
+            Some(format!("{parent}/{own}")).filter(fits)
+        });
+        Self {
+            variables: variables.filter(|name| fits(name)).take(NAMES_MAX).cloned().collect(),
+            files: files.into_iter().filter(fits).take(NAMES_MAX).collect(),
+            folder,
+        }
+    }
+}
+
+/// Adds the record of a project's inputs to the draft of its package.
+pub fn record_inputs(inputs: &Inputs, package: &mut v1::Document) {
+    if let Some((annotations, _)) = crate::change::metadata(package) {
+        let text = serde_json::to_string(&Record::of(inputs)).unwrap_or_default();
+        annotations.insert(ANNOTATION.to_owned(), text);
+    }
+}
+
+/// The spec of a deployment with its package.
+#[derive(Clone, Copy)]
+pub(in crate::deploy) struct Deployed<'a> {
+    pub(in crate::deploy) spec: &'a DeploymentSpec,
+    pub(in crate::deploy) package: &'a Package,
+}
+
+impl<'a> Deployed<'a> {
+    pub(in crate::deploy) fn names(self) -> impl Iterator<Item = &'a Name> {
+        self.package.applications.iter().map(|application| &application.name)
+    }
+
+    pub(in crate::deploy) fn application(self, name: &Name) -> Option<&'a Application> {
+        self.package.applications.iter().find(|application| application.name == *name)
+    }
+
+    fn annotation<T: Default + DeserializeOwned>(self, key: &str) -> T {
+        let text = self.package.meta.annotations.get(key);
+        text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+    }
+}
+
+/// The name of an image without its tag and digest.
+fn repository(image: &str) -> &str {
+    let name = image.split('@').next().unwrap_or(image);
+    name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name)
+}
+
+/// The loss of a project that only has its folder's name in common with the new one. Another path alone does not show
+/// that, because each colleague has a checkout of their own.
+pub(in crate::deploy) fn replaced_project(
+    was: Deployed<'_>,
+    is: Deployed<'_>,
+    inputs: &Inputs,
+) -> Option<v1::DeployLoss> {
+    inputs.naming_folder.as_ref().filter(|_| was.spec.version != is.spec.version)?;
+    let [old, new] =
+        [was, is].map(|own| own.annotation::<BTreeMap<String, String>>(IMAGES_ANNOTATION));
+    let stays = |name: &Name| {
+        let images = old.get(name.as_str()).zip(new.get(name.as_str()));
+        is.application(name).is_some()
+            && images.is_none_or(|(old, new)| repository(old) == repository(new))
+    };
+    let name = is.spec.package.as_str();
+    let earlier = was.annotation::<Record>(ANNOTATION).folder;
+    let is_other = match earlier.as_ref().zip(Record::of(inputs).folder.as_ref()) {
+        Some((earlier, present)) if earlier == present => false,
+        Some(_) => !was.names().all(stays) || COMMON_FOLDERS.split(' ').any(|own| own == name),
+        None => !was.names().any(stays),
+    };
+    let origin = earlier.map(|folder| format!(" from the folder {folder}")).unwrap_or_default();
+    loss(LossKind::Project, Vec::from_iter(is_other.then(|| name.to_owned())), |_| {
+        format!(
+            "the project {name}{origin}, which seems to be another one; to run both, deploy this one under another name"
+        )
+    })
+}
+
+/// The variables of the files, and those of the services, that had a value and now have none.
+pub(in crate::deploy) fn lost_values(
+    was: Deployed<'_>,
+    is: Deployed<'_>,
+    inputs: &Inputs,
+) -> Vec<v1::DeployLoss> {
+    if was.spec.version == is.spec.version {
+        return Vec::new();
+    }
+    let earlier: Record = was.annotation(ANNOTATION);
+    let unread = Vec::from_iter(&earlier.files - &Record::of(inputs).files);
+    let mut variables = Vec::from_iter(earlier.variables);
+    variables.retain(|name| inputs.unset.contains_key(name));
+    let has_value = |value: &Value| !matches!(value, Value::Literal(text) if text.is_empty());
+    let mut environment = Vec::new();
+    for old in &was.package.applications {
+        let Some(new) = is.application(&old.name) else { continue };
+        let overridden = is.spec.overrides.get(&old.name).map(|own| &own.env);
+        for (name, _) in old.env.iter().filter(|(_, value)| has_value(value)) {
+            // A line that was deleted from `environment` is an ordinary edit.
+            let is_lost = new.env.get(name).map_or_else(
+                || !unread.is_empty() || inputs.unset.contains_key(name),
+                |value| !has_value(value),
+            );
+            let is_replaced = overridden.is_some_and(|env| env.contains_key(name));
+            if is_lost && !is_replaced && !variables.contains(name) {
+                environment.push(format!("{}.{name}", old.name));
+            }
+        }
+    }
+    let cause = match &unread[..] {
+        [] => String::new(),
+        [file] => format!(", because {file} is not read"),
+        files => format!(", because {} are not read", listed(files)),
+    };
+    let text = |names: &[String]| {
+        format!("the value{} of {}{cause}", if names.len() == 1 { "" } else { "s" }, listed(names))
+    };
+    let placed = |name: &String| match inputs.unset.get(name) {
+        Some(place) => format!("${name} ({}:{})", place.file, place.line),
+        None => format!("${name}"),
+    };
+    let of_files = loss(LossKind::Variables, variables, |names| {
+        text(&Vec::from_iter(names.iter().map(placed)))
+    });
+    of_files.into_iter().chain(loss(LossKind::Environment, environment, text)).collect()
+}

@@ -1,0 +1,115 @@
+//! What a deploy takes away, from the states before and after it.
+
+use super::compose::{self, Deployed};
+use crate::import::compose::Inputs;
+use api::v1::{self, LossKind};
+use model::{DeploymentSpec, Name, State, Targets};
+
+/// Most files that a report names.
+const FILES_MAX: usize = 200;
+/// Most names of a loss, and most of them in its text.
+const NAMES_MAX: usize = 100;
+const NAMES_SHOWN: usize = 20;
+
+/// The report of a deploy that has turned `before` into `after`. `inputs` are those of a Compose project.
+pub fn report(
+    [before, after]: [&State; 2],
+    tenant: &Name,
+    name: &Name,
+    inputs: Option<&Inputs>,
+) -> v1::DeployReport {
+    let resource = format!("tenants/{tenant}/deployments/{name}");
+    let mut report = v1::DeployReport { resource, ..Default::default() };
+    if let Some(inputs) = inputs {
+        report.files = inputs.files.iter().take(FILES_MAX).cloned().collect();
+        let profiles = |wanted: bool| {
+            let chosen = inputs.profiles.iter().filter(|(_, is_enabled)| **is_enabled == wanted);
+            chosen.map(|(name, _)| name.clone()).take(NAMES_MAX).collect()
+        };
+        (report.profiles, report.disabled_profiles) = (profiles(true), profiles(false));
+    }
+    let [Some(was), Some(is)] = [before, after].map(|state| {
+        let spec = &state.deployment(tenant, name)?.spec;
+        Some(Deployed { spec, package: state.package_of(tenant, spec)? })
+    }) else {
+        return report;
+    };
+    let removed: Vec<&Name> = was.names().filter(|name| is.application(name).is_none()).collect();
+    let is_renamed = is.names().any(|name| was.application(name).is_none());
+    let noun = if inputs.is_some() { "service" } else { "application" };
+    let losses = &mut report.losses;
+    losses.extend(inputs.and_then(|inputs| compose::replaced_project(was, is, inputs)));
+    let is_same_project = losses.is_empty();
+    let names = removed.iter().map(ToString::to_string).collect();
+    losses.extend(loss(LossKind::Services, names, |names| counted(noun, names)));
+    let clusters = lost_clusters(before, tenant, name, [was.spec, is.spec]);
+    losses.extend(loss(LossKind::Clusters, clusters, |names| counted("cluster", names)));
+    losses.extend(removed.into_iter().filter_map(|name| overrides(was.spec, name, is_renamed)));
+    if let Some(inputs) = inputs.filter(|_| is_same_project) {
+        losses.extend(compose::lost_values(was, is, inputs));
+    }
+    report
+}
+
+/// `None` without names.
+pub(super) fn loss(
+    kind: LossKind,
+    mut names: Vec<String>,
+    text: impl FnOnce(&[String]) -> String,
+) -> Option<v1::DeployLoss> {
+    let total = u32::try_from(names.len()).unwrap_or(u32::MAX);
+    let text = (total > 0).then(|| text(&names))?;
+    names.truncate(NAMES_MAX);
+    Some(v1::DeployLoss { kind: kind.into(), names, total, text })
+}
+
+/// The first names, and the number of the others.
+pub(super) fn listed(names: &[String]) -> String {
+    match names.split_at_checked(NAMES_SHOWN) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
+/// Such as `cluster north` or `clusters north, south`.
+fn counted(noun: &str, names: &[String]) -> String {
+    format!("{noun}{} {}", if names.len() == 1 { "" } else { "s" }, listed(names))
+}
+
+fn lost_clusters(
+    state: &State,
+    tenant: &Name,
+    deployment: &Name,
+    [was, is]: [&DeploymentSpec; 2],
+) -> Vec<String> {
+    if was.targets == is.targets {
+        return Vec::new();
+    }
+    let is_lost = |name: &&Name| {
+        state.cluster(tenant, name).is_some_and(|cluster| {
+            was.targets.includes(name, cluster) && !is.targets.includes(name, cluster)
+        })
+    };
+    let all = state.deployment_clusters_of(tenant, deployment).map(|((.., name), _)| name);
+    all.filter(is_lost).map(Name::to_string).collect()
+}
+
+/// The overrides that go with a removed application.
+fn overrides(spec: &DeploymentSpec, name: &Name, is_renamed: bool) -> Option<v1::DeployLoss> {
+    let entries = spec.on_clusters.iter().filter(|entry| entry.overrides.contains_key(name));
+    let of_clusters = entries.map(|entry| match &entry.clusters {
+        Targets::Clusters(names) => listed(&Vec::from_iter(names.iter().map(Name::to_string))),
+        Targets::Selector(labels) => {
+            Vec::from_iter(labels.iter().map(|(key, value)| format!("{key}={value}"))).join(",")
+        }
+        Targets::Expression(terms) => terms.to_string(),
+        Targets::Required => "required clusters".to_owned(),
+    });
+    let of_all = spec.overrides.contains_key(name).then(|| "all clusters".to_owned());
+    let places: Vec<String> = of_all.into_iter().chain(of_clusters).collect();
+    let names = Vec::from_iter((!places.is_empty()).then(|| name.to_string()));
+    let note = if is_renamed { "; they do not move to a new name" } else { "" };
+    loss(LossKind::Overrides, names, |_| {
+        format!("the overrides of {name} for {}{note}", listed(&places))
+    })
+}
