@@ -31,6 +31,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("PORT_TAKEN", "another program on the host is using a port of the job"),
     ("NO_ADDRESS", "the host does not have the address of a published port"),
     ("NOT_MOUNTED", "the disk of one of the job's folders is not mounted"),
+    ("NO_DEVICE", "a CDI device of the job is not ready on the host"),
     ("NO_SECRET", "a secret that the job names is not set"),
     ("UNSCHEDULABLE", "no host in the cluster can run the job now"),
     ("UPDATE_HELD", "the job keeps its version, because the new one cannot be placed"),

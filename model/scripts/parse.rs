@@ -198,6 +198,7 @@ fn agent(words: &mut ScriptWords) -> ParseResult<AgentCapabilities> {
             capabilities: words.take("capability").into_iter().collect(),
             groups: Default::default(),
             privileged: words.flag("privileged"),
+            cdi_devices: model::Added(words.take("allow-cdi").into_iter().collect()),
         }),
     })
 }
@@ -232,6 +233,9 @@ pub(crate) fn profile(words: &mut ScriptWords) -> ParseResult<HostProfile> {
     };
     let mut components: Vec<_> = words.take("interpreter").map(interpreter).into_iter().collect();
     components.extend(kubernetes(words));
+    let device =
+        |name| model::Component { kind: model::Component::CDI_DEVICE.into(), ..interpreter(name) };
+    components.extend(words.take("cdi").map(device));
     components.extend(words.flag("forwards").then(|| model::Component {
         kind: model::Component::LOG_FORWARDER.into(),
         name: String::new(),

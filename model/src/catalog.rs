@@ -4,6 +4,7 @@ pub(crate) mod chart;
 pub(crate) mod container;
 pub(crate) mod content;
 pub(crate) mod extension;
+pub(crate) mod grant;
 pub(crate) mod group;
 pub(crate) mod image_containers;
 pub(crate) mod network;

@@ -53,6 +53,7 @@ pub use catalog::container::{
 };
 pub use catalog::content::*;
 pub use catalog::extension::{CatalogCommand, EXTENSION_LABEL};
+pub use catalog::grant::{CDI_ALL, Grant, cdi_name};
 pub use catalog::group::{RestartPolicy, StartCondition};
 pub use catalog::image_containers::ImageContainers;
 pub use catalog::network::{Network, Protocol, PublishedPort, parse_subnet};

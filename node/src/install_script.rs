@@ -1,12 +1,14 @@
 //! The script that makes a host of a machine, and the line that runs it.
 
+use api::reason::bad_field;
 use consensus::Ledger;
-use node_core::blocking::aside;
+use model::{Grant, limits::HOST_PATHS_MAX};
+use node_core::{blocking::aside, grpc_status::rejected};
 use node_registry::{
     Artifacts,
     programs::{Program, Programs},
 };
-use std::{env::consts::ARCH, io, io::Read};
+use std::{collections::BTreeSet, env::consts::ARCH, io, io::Read};
 use tokio::sync::OnceCell;
 use tonic::Status;
 
@@ -63,12 +65,35 @@ pub(crate) async fn script_text(artifacts: &Artifacts) -> Result<String, Status>
     Ok(text)
 }
 
+/// Reads the field `allow` of a request for the line.
+pub(crate) fn grants(texts: &[String]) -> Result<BTreeSet<Grant>, Status> {
+    let wrong = |message: String, remedy| rejected(bad_field("allow", &message, remedy));
+    if texts.len() > HOST_PATHS_MAX {
+        let message = format!("a line has at most {HOST_PATHS_MAX} permissions");
+        return Err(wrong(message, "allow a folder in place of the paths below it"));
+    }
+    let read = |text: &String| {
+        // Clients would put the token there.
+        let grant = if text.contains("@TOKEN@") { Err("remove @TOKEN@") } else { text.parse() };
+        let shown: String = text.chars().take(80).collect();
+        grant.map_err(|rule| wrong(format!("{shown:?} is not a permission for containers"), rule))
+    };
+    texts.iter().map(read).collect()
+}
+
+/// The end of the line. The script is the same for all lines, so the machine's owner sees here all that it allows.
+fn allow_words(grants: &BTreeSet<Grant>) -> String {
+    let flag = (!grants.is_empty()).then(|| " --allow".to_owned());
+    flag.into_iter().chain(grants.iter().map(Grant::shell_word)).collect::<Vec<_>>().join(" ")
+}
+
 /// The command that runs the script, with `@TOKEN@` in the place of a join token; empty if the web port is not open. The
 /// caller can verify this node, and the new machine cannot, so the line has the hash of the script. It
 /// therefore works with any certificate: the node's own, a public one, or that of a proxy that inspects TLS.
 pub(crate) async fn install_line(
     artifacts: &Artifacts,
     tenant: &model::Name,
+    grants: &BTreeSet<Grant>,
 ) -> Result<String, Status> {
     let context = artifacts.context();
     let Some(url) = context.web_url().filter(|_| !context.web_addr().is_empty()) else {
@@ -93,7 +118,8 @@ pub(crate) async fn install_line(
         "f=$(mktemp) && for try in 1 2 3; do curl -fsSgk --connect-timeout 30 -y 30 -o \"$f\" {script} \
          || {WGET_PROXY} wget -qO \"$f\" -t 1 -T 30 --no-check-certificate {script} && break; done \
          && echo \"{sha256}  $f\" | {{ sha256sum -c --status || {{ echo '{CHANGED}' >&2; false; }}; }} \
-         && MUSTER_TENANT={tenant} MUSTER_TOKEN=@TOKEN@ sh \"$f\" {url} {servers}"
+         && MUSTER_TENANT={tenant} MUSTER_TOKEN=@TOKEN@ sh \"$f\" {url} {servers}{}",
+        allow_words(grants)
     ))
 }
 

@@ -2,6 +2,7 @@
 
 use model::{DEFAULT_CAPABILITIES, FURTHER_CAPABILITIES, Privileges, capability_name, limits};
 use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
 
 /// Parts of this host that containers may use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +16,10 @@ pub struct ContainersConfig {
     pub groups: Vec<String>,
     /// Whether containers may be privileged, which gives them the whole host.
     pub privileged: bool,
+    /// CDI devices that containers may have, such as `nvidia.com/gpu=all`. Their hooks run on this host.
+    pub cdi_devices: Vec<String>,
+    /// Folders with CDI specifications. A later one wins.
+    pub cdi_spec_dirs: Vec<PathBuf>,
     /// The subnet of private networks that name none. Their containers cannot reach the site's addresses in it.
     pub subnet: String,
 }
@@ -26,17 +31,21 @@ impl Default for ContainersConfig {
             capabilities: Vec::new(),
             groups: Vec::new(),
             privileged: false,
+            cdi_devices: Vec::new(),
+            cdi_spec_dirs: vec!["/etc/cdi".into(), "/var/run/cdi".into()],
             subnet: guard::network::DEFAULT_SUBNET.to_owned(),
         }
     }
 }
 
 impl ContainersConfig {
-    pub(crate) fn privileges(&self) -> Privileges {
+    /// The settings beside paths that control learns.
+    pub fn privileges(&self) -> Privileges {
         Privileges {
             capabilities: self.capabilities.iter().map(|name| capability_name(name)).collect(),
             groups: self.groups.iter().cloned().collect(),
             privileged: self.privileged,
+            cdi_devices: model::Added(self.cdi_devices.iter().cloned().collect()),
         }
     }
 
@@ -53,6 +62,11 @@ impl ContainersConfig {
         let is_long = |name: &String| name.len() > limits::FACT_MAX_BYTES;
         if self.groups.len() > limits::HOST_PATHS_MAX || self.groups.iter().any(is_long) {
             return Err(("containers.groups", "at most 64 groups are allowed"));
+        }
+        let is_cdi = |name: &String| model::cdi_name(name).is_some();
+        if self.cdi_devices.len() > limits::HOST_PATHS_MAX || !self.cdi_devices.iter().all(is_cdi) {
+            let rule = "expected at most 64 CDI names, such as nvidia.com/gpu=all";
+            return Err(("containers.cdi_devices", rule));
         }
         if model::parse_subnet(&self.subnet).is_none() {
             let rule =

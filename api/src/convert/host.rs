@@ -110,6 +110,7 @@ fn privileges_to_proto(privileges: &model::Privileges) -> Option<v1::Privileges>
         capabilities: privileges.capabilities.iter().cloned().collect(),
         groups: privileges.groups.iter().cloned().collect(),
         privileged: privileges.privileged,
+        cdi_devices: privileges.cdi_devices.iter().cloned().collect(),
     })
 }
 
@@ -120,9 +121,11 @@ fn offer(
     ports: Option<v1::PortRange>,
     privileges: Option<v1::Privileges>,
 ) -> FieldResult<AgentCapabilities> {
-    let v1::Privileges { capabilities, groups, privileged } = privileges.unwrap_or_default();
+    let v1::Privileges { capabilities, groups, privileged, cdi_devices } =
+        privileges.unwrap_or_default();
     let (capabilities, groups) = (capabilities.into_iter().collect(), groups.into_iter().collect());
-    let privileges = model::Privileges { capabilities, groups, privileged }.into();
+    let cdi_devices = model::Added(cdi_devices.into_iter().collect());
+    let privileges = model::Privileges { capabilities, groups, privileged, cdi_devices }.into();
     let v1::PortRange { from, to } = ports.unwrap_or_default();
     let port = |number: u32| u16::try_from(number).ok();
     match (port(from), port(to)) {

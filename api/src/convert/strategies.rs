@@ -87,6 +87,7 @@ fn offer() -> impl Strategy<Value = AgentCapabilities> {
                 capabilities: paths.iter().map(|path| model::capability_name(path)).collect(),
                 groups: paths.iter().cloned().collect(),
                 privileged: one > two,
+                cdi_devices: model::Added(paths.iter().cloned().collect()),
             }),
             paths: paths.into(),
         },

@@ -128,6 +128,9 @@ pub struct Privileges {
     pub groups: BTreeSet<String>,
     /// Whether containers may be privileged. That includes all capabilities and groups.
     pub privileged: bool,
+    /// CDI names for `devices`. `KIND=all` includes every device of that kind.
+    #[serde(default)]
+    pub cdi_devices: Added<1661, BTreeSet<String>>,
 }
 
 impl Privileges {
@@ -144,9 +147,10 @@ impl Privileges {
 }
 
 impl AgentCapabilities {
-    /// Number of the allowed capabilities and groups, with the length of the longest.
+    /// Number of the allowed capabilities, groups and CDI devices, with the length of the longest.
     pub(crate) fn privileges_size(&self) -> (usize, usize) {
-        let names = || self.privileges.capabilities.iter().chain(&self.privileges.groups);
+        let Privileges { capabilities, groups, cdi_devices, .. } = &*self.privileges;
+        let names = || capabilities.iter().chain(groups).chain(cdi_devices.iter());
         (names().count(), names().map(String::len).max().unwrap_or(0))
     }
 }

@@ -140,7 +140,9 @@ fn check_names(process: &Process, at: &str) -> CheckResult {
     let options = &*process.container;
     let dns = &options.dns;
     let is_mapped = |(inside, device): (&String, &String)| {
-        is_plain(inside) && inside.starts_with("/dev/") && process.devices.contains(device)
+        is_plain(inside)
+            && inside.starts_with("/dev/")
+            && process.device_files().any(|own| own == device)
     };
     let hostname = Some(&*options.hostname).filter(|name| !name.is_empty());
     let wrong = [

@@ -4,6 +4,7 @@ use super::container::is_mount_point;
 use crate::{
     Added, AgentCapabilities, Application, Digest, LEVEL_GROUPS, Name, Process, Rejection,
     ReplicaMode,
+    common::feature_level::LEVEL_CDI,
     decide::check::{self, CheckResult},
     limits::{APPLICATIONS_MAX, PATH_MAX_BYTES, VOLUMES_MAX},
     rejection::Code,
@@ -93,15 +94,14 @@ impl Process {
     /// The paths of the host that it uses.
     pub fn host_paths(&self) -> impl Iterator<Item = &str> {
         let folders = self.volumes.iter().map(|volume| volume.host_path.as_str());
-        let devices = self.devices.iter().map(String::as_str);
-        folders.chain(devices).filter(|path| !path.is_empty())
+        folders.chain(self.device_files()).filter(|path| !path.is_empty())
     }
 
     /// The paths of the host that its operator has to offer.
     pub fn guarded_host_paths(&self) -> impl Iterator<Item = &str> {
         let folders = self.volumes.iter().filter(|volume| !volume.is_always_offered());
         let folders = folders.map(|volume| volume.host_path.as_str());
-        folders.chain(self.devices.iter().map(String::as_str)).filter(|path| !path.is_empty())
+        folders.chain(self.device_files()).filter(|path| !path.is_empty())
     }
 
     /// The stored archives that its volumes get their files from.
@@ -151,7 +151,14 @@ impl Process {
                 return Err(invalid("volumes", format!("two volumes have path {}", volume.path)));
             }
         }
-        match self.devices.iter().find(|path| !is_plain(path) || !path.starts_with("/dev/")) {
+        let is_wrong = |path: &&str| !is_plain(path) || !path.starts_with("/dev/");
+        if level >= LEVEL_CDI {
+            let rule = "is neither a path below /dev nor a CDI name such as nvidia.com/gpu=all";
+            let wrong = self.device_files().find(is_wrong);
+            return wrong
+                .map_or(Ok(()), |path| Err(invalid("devices", format!("{path:?} {rule}"))));
+        }
+        match self.devices.iter().map(String::as_str).find(is_wrong) {
             Some(path) => Err(invalid("devices", format!("{path:?} is no path below /dev"))),
             None => Ok(()),
         }

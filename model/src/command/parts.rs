@@ -124,6 +124,9 @@ impl HostProfile {
         if self.agent.paths.level() > level {
             self.agent.paths = Added::default();
         }
+        if self.agent.privileges.cdi_devices.level() > level {
+            self.agent.privileges.cdi_devices = Added::default();
+        }
         if self.agent.privileges.level() > level {
             self.agent.privileges = Added::default();
         }

@@ -142,3 +142,6 @@ pub const LEVEL_RESERVATIONS: u32 = 16;
 
 /// From this level on a host with an expired certificate returns after an operator's approval.
 pub(crate) const LEVEL_READMISSION: u32 = 16;
+
+/// From this level on containers get devices by the Container Device Interface.
+pub(crate) const LEVEL_CDI: u32 = 16;

@@ -4,7 +4,9 @@
 use crate::{
     Added, Component, Contact, Group, HostState, JobKey, Name, OnDisconnect, PlantedBug,
     PortNumbers, Process, Resources, ServiceSpec, Slot, State, Value, Workload,
-    common::feature_level::{LEVEL_EXEC, LEVEL_REPOSITORIES, LEVEL_SERVING, LEVEL_VOLUMES},
+    common::feature_level::{
+        LEVEL_CDI, LEVEL_EXEC, LEVEL_REPOSITORIES, LEVEL_SERVING, LEVEL_VOLUMES,
+    },
     job::ports,
     volume::binding,
 };
@@ -36,6 +38,10 @@ pub enum Obstacle {
     PathNotOffered,
     /// The host's operator does not allow a privilege that the container asks for.
     PrivilegeNotAllowed,
+    /// The host's operator does not allow a CDI device of the container.
+    DeviceNotAllowed,
+    /// The host has no specification of a CDI device of the container.
+    NoDevice,
     /// The job's policy is `stop` and the host cannot contain its jobs.
     NotFenced,
     /// The job is a `stop` job, and the host is metered.
@@ -84,6 +90,8 @@ impl Obstacle {
             Self::AgentTooOld => "agent too old",
             Self::PathNotOffered => "host path not offered",
             Self::PrivilegeNotAllowed => "capability, group or privileged mode not allowed",
+            Self::DeviceNotAllowed => "CDI device not allowed",
+            Self::NoDevice => "CDI device not found",
             Self::DataElsewhere => "its data is on another host",
             Self::DataInDoubt => "its data is in doubt since the restore",
             Self::VolumeDeleting => "volume being deleted",
@@ -232,6 +240,7 @@ pub(crate) fn able(
         (needs_new, LEVEL_SERVING),
         (needs_process, LEVEL_REPOSITORIES),
         (needs_volumes, LEVEL_EXEC),
+        (workload.process.cdi_devices().next().is_some(), LEVEL_CDI),
         (*workload.process.stop_after_ms > 0, crate::LEVEL_STOP_AFTER),
         (workload.process.needs_level_of_groups(), crate::LEVEL_GROUPS),
         (*workload.process.container.tty, crate::LEVEL_FALLBACK),
@@ -243,17 +252,7 @@ pub(crate) fn able(
     if needed.iter().any(|(needs, level)| *needs && known < *level) {
         return Err(Obstacle::AgentTooOld);
     }
-    let is_offered = if known.min(state.globals.feature_level) >= crate::LEVEL_GROUPS {
-        workload.process.guarded_host_paths().all(|path| row.agent.allows(path))
-    } else {
-        workload.process.host_paths().all(|path| row.agent.allows(path))
-    };
-    if !is_offered {
-        return Err(Obstacle::PathNotOffered);
-    }
-    if !row.agent.privileges.cover(&workload.process.container) {
-        return Err(Obstacle::PrivilegeNotAllowed);
-    }
+    offers(state, key, &workload.process, row)?;
     if workload.on_disconnect == OnDisconnect::Stop && !row.fenced {
         return Err(Obstacle::NotFenced);
     }
@@ -268,6 +267,40 @@ pub(crate) fn able(
         return Err(Obstacle::LabelMissing);
     }
     Ok(())
+}
+
+/// Whether a host allows what a container asks for, and has its CDI devices.
+fn offers(
+    state: &State,
+    key: &JobKey,
+    process: &Process,
+    row: &crate::Host,
+) -> Result<(), Obstacle> {
+    let is_offered =
+        if row.agent.feature_level.min(state.globals.feature_level) >= crate::LEVEL_GROUPS {
+            process.guarded_host_paths().all(|path| row.agent.allows(path))
+        } else {
+            process.host_paths().all(|path| row.agent.allows(path))
+        };
+    if !is_offered {
+        return Err(Obstacle::PathNotOffered);
+    }
+    if !row.agent.privileges.cover(&process.container) {
+        return Err(Obstacle::PrivilegeNotAllowed);
+    }
+    if !process.cdi_devices().all(|name| row.agent.privileges.allow_cdi(name)) {
+        return Err(Obstacle::DeviceNotAllowed);
+    }
+    // A specification is missing for a while after a boot or an update of the driver. That must not move a job.
+    let has_it_here = |name: &str| {
+        let mut copies = state.jobs.get(key).into_iter().flat_map(|job| &job.placements);
+        copies.any(|copy| {
+            copy.host == row.meta.name
+                && copy.scheduled.workload.process.cdi_devices().any(|own| own == name)
+        })
+    };
+    let has_all = process.cdi_devices().all(|name| row.has_cdi_device(name) || has_it_here(name));
+    has_all.then_some(()).ok_or(Obstacle::NoDevice)
 }
 
 /// Whether an earlier agent would give a chart text in the place of a number or a boolean.

@@ -225,7 +225,7 @@ impl State {
     }
 
     /// The workloads of a spec on one of its deployment's clusters.
-    pub(crate) fn workloads_on(
+    pub fn workloads_on(
         &self,
         at: &DeploymentClusterKey,
         row: &Deployment,

@@ -86,8 +86,11 @@ impl Service for Programs {
         let call = self.0.context.granted_in_tenant(request).await?;
         let tenant = name_in("tenant", &call.request.tenant)?;
         self.0.context.linearize(call.deadline).await?;
-        let line = crate::install_script::install_line(&self.1, &tenant).await?;
-        Ok(Response::new(v1::InstallLine { line }))
+        let grants = crate::install_script::grants(&call.request.allow)?;
+        let line = crate::install_script::install_line(&self.1, &tenant, &grants).await?;
+        let settings = model::Grant::settings(&grants).into_iter();
+        let settings = settings.map(|(key, value)| format!("containers.{key}={value}")).collect();
+        Ok(Response::new(v1::InstallLine { line, settings }))
     }
 
     async fn set(

@@ -1,6 +1,6 @@
 //! The hosts of a cluster, in the order in which jobs try them.
 //!
-//! Hosts form a class if `feasible` sees no difference between them except free capacity, labels and
+//! Hosts form a class if `feasible` sees no difference between them except free capacity, labels, CDI devices and
 //! installed programs. If one of them fails any other rule, the whole class fails. A class is sorted by load, so the
 //! first host that fits is the best one without copies of the application. Hosts with copies are
 //! sorted separately for each application. This order only says where to look first: `feasible`
@@ -43,7 +43,7 @@ impl HostClass {
             HostState::Untrusted => false,
         };
         let connected = matches!(host.contact, Contact::Connected { .. });
-        let Privileges { capabilities, groups, privileged } = host.agent.privileges.0.clone();
+        let Privileges { capabilities, groups, privileged, .. } = host.agent.privileges.0.clone();
         Self {
             zone: host.zone.clone(),
             drivers: host.drivers.clone(),
@@ -314,6 +314,8 @@ fn differs_within_class(obstacle: Obstacle) -> bool {
         | Obstacle::MemoryShort
         | Obstacle::PortTaken
         | Obstacle::NoInterpreter
+        | Obstacle::DeviceNotAllowed
+        | Obstacle::NoDevice
         | Obstacle::LabelMissing
         | Obstacle::ValueMissing
         | Obstacle::GroupElsewhere

@@ -13,7 +13,8 @@ use std::time::Duration;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster host add\n  \
-    muster host add --uses 500 --ttl 30d --approval\n\
+    muster host add --uses 500 --ttl 30d --approval\n  \
+    muster host add --allow host_paths=/srv/media --allow cdi_devices=nvidia.com/gpu=all\n\
     \n\
     Run the printed command as root. It contains a join token, and fails unless the\n\
     agent gets in contact or waits for approval.")]
@@ -24,28 +25,41 @@ pub struct Arguments {
     /// Lifetime of the join token [default: 24h]
     #[arg(long, value_name = "DURATION", value_parser = parse::span)]
     ttl: Option<Duration>,
+    /// Allow containers on the machine host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME
+    /// or privileged; repeat for more
+    #[arg(long, value_name = "PERMISSION", num_args = 1..)]
+    allow: Vec<String>,
     #[command(flatten)]
     rules: token::JoinRuleFlags,
 }
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
     let tenant = session.client.tenant().await?;
-    let request = v1::InstallLineRequest { tenant: tenant.clone() };
+    let request = v1::InstallLineRequest { tenant: tenant.clone(), allow: arguments.allow.clone() };
     // The node hashes its programs for the first line, which takes longer than the usual try.
     let asked = session.client.call_as(CallKind::Read, rpc::programs::GetInstallLine, request);
-    let line = match asked.await {
+    let v1::InstallLine { line, settings } = match asked.await {
         Err(failure) if failure.code == "UNIMPLEMENTED" => {
             let cause = "no install line, because the control nodes are of an earlier release";
             let remedy =
                 "upgrade one control node, or run `muster host add` with the CLI of their release";
             return Err(failure.with_context(cause).with_remedy(remedy));
         }
-        answer => answer?.line,
+        answer => answer?,
     };
     if line.is_empty() {
         let message = "the control node serves no install script".to_owned();
         let remedy = "open its web port: docs/registry.md";
         return Err(Failure::of(exit::ERROR, "NO_REGISTRY", message, remedy));
+    }
+    if settings.is_empty() && !arguments.allow.is_empty() {
+        let message = "the control node is of an earlier release, which has no --allow".to_owned();
+        return Err(Failure::of(
+            exit::ERROR,
+            "UNIMPLEMENTED",
+            message,
+            "upgrade the control nodes",
+        ));
     }
     let kind = arguments.rules.kind(tenant);
     let made = token::created(&session.client, kind, (arguments.ttl, arguments.uses)).await?;
