@@ -73,6 +73,12 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
                 route.tenant(tenant).clusters.extend(clusters.cloned());
                 route.tenant(tenant).rollouts = true;
             }
+            // Jobs may wait for the secret of their own site.
+            Key::Object(tenant, ObjectKind::Secret, secret) => {
+                for (_, cluster) in state.sites_with_secret(tenant, secret) {
+                    route.tenant(tenant).clusters.insert(cluster);
+                }
+            }
             // No plan for jobs reads them. They act through the rows of rollouts and hosts, which wake their clusters.
             Key::Object(tenant, ObjectKind::Window | ObjectKind::Operation, _) => {
                 route.tenant(tenant).rollouts = true;

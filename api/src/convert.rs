@@ -22,6 +22,7 @@ mod git_source;
 pub mod host;
 mod infrastructure;
 pub mod job;
+mod joined;
 pub mod log_sink;
 mod meta;
 pub mod notifier;

@@ -64,6 +64,7 @@ mod tests {
             Value::Literal(text) => format!("{key}={text}"),
             Value::SecretRef(secret) => format!("{key}@{}/{}", secret.name, secret.key),
             Value::DatabaseRef(database) => format!("{key}@{}", database.name),
+            Value::Join(_) => key,
         };
         let parameters = |text| parameters(&crate::tests::SCHEMA, text);
         let read: Vec<_> = parameters(text).unwrap().into_iter().map(shown).collect();

@@ -59,7 +59,7 @@ pub use catalog::image_containers::ImageContainers;
 pub use catalog::network::{Network, Protocol, PublishedPort, parse_subnet};
 pub use catalog::npm::{ContentReplacement, NPM_METADATA, npm_tag, npm_unpublished_tag};
 pub use catalog::package::{
-    Application, Image, ImageOrigin, ImageParts, OnDisconnect, Package, Value, Version,
+    Application, Image, ImageOrigin, ImageParts, OnDisconnect, Package, Value, ValuePart, Version,
 };
 pub use catalog::parameter::{Parameter, ParameterType, ParameterValues, parse_boolean};
 pub use catalog::process::{FileOptions, Process};
@@ -154,7 +154,8 @@ pub use people::{
     PersonUse, ProviderSpec, TokenCreator,
 };
 pub use placeholder::{
-    FailedValues, KeptLabels, LabelNote, MissingLabels, PinKey, PinnedValues, label_placeholders,
+    FailedValues, KeptLabels, LabelNote, MissingLabels, MissingSecret, PinKey, PinnedValues,
+    is_name_pattern, label_placeholders,
 };
 pub use planted::PlantedBug;
 pub use rejection::{Class, Outcome, Rejection, Reply};

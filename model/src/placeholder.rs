@@ -2,13 +2,16 @@
 //!
 //! A placeholder without a default needs its label, and a job or task waits for it (`missing`). One that has run
 //! goes on without the label: it keeps the last value, which is empty if it began before [`LEVEL_VALUES`].
-//! A changed label reaches jobs only with a rollout (`pinned`).
+//! A changed label reaches jobs only with a rollout (`pinned`). The name of a secret may have placeholders too (`secrets`).
 
 mod missing;
 mod pinned;
+mod secrets;
 
 pub use missing::{LabelNote, MissingLabels};
 pub use pinned::{FailedValues, PinKey, PinnedValues};
+pub(crate) use secrets::ROTATIONS;
+pub use secrets::{MissingSecret, is_name_pattern};
 
 use crate::{
     Cluster, DriverKind, Host, JobKey, LEVEL_VALUES, Labels, Name, State, TaskKey, TaskOwner,
@@ -187,11 +190,9 @@ impl State {
         }
         if workload.spec_revision >= *self.globals.filled_since {
             let of_migrations = process.migrations.iter().flat_map(|own| own.env.values());
-            for value in workload.env.values().chain(of_migrations) {
-                if let Value::Literal(text) = value {
-                    all.extend(Placeholder::all_in(text));
-                }
-            }
+            let texts = workload.env.values().chain(of_migrations).flat_map(Value::texts);
+            let names = secrets::site_secrets(workload.env.values()).map(|(pattern, _)| pattern);
+            all.extend(texts.chain(names).flat_map(Placeholder::all_in));
         }
         let is_chart = workload.driver == DriverKind::Helm;
         for (path, text) in &process.files {

@@ -6,7 +6,7 @@ use guard::network::HostPort;
 use guard::spec::{JobLimits, LogLimits};
 use model::{
     Assignment, CHART_PLACEHOLDER, CHART_SECRET_TYPE, JobKey, Name, Process, ReplicaMode, Value,
-    Workload, named_secrets,
+    ValuePart, Workload, named_secrets,
 };
 use sha2::{Digest, Sha256};
 use storage::Disk;
@@ -132,6 +132,9 @@ impl<D: Disk> Executor<D> {
     ) -> Result<Vec<SecretVariable>, DriverError> {
         let mut secrets = Vec::new();
         for (variable, value) in &workload.env {
+            if let Value::Joined(parts) = value {
+                secrets.push(self.joined(variable, parts, workload).await?);
+            }
             let Value::SecretRef { name, key, file, path } = value else { continue };
             let Some(value) = self.secrets.value(name, key, workload.spec_revision).await else {
                 return Err(missing(name, key));
@@ -171,6 +174,34 @@ impl<D: Disk> Executor<D> {
         }
         Ok(secrets)
     }
+
+    /// A variable that has values of secrets among its parts.
+    async fn joined(
+        &self,
+        variable: &str,
+        parts: &[ValuePart],
+        workload: &Workload,
+    ) -> Result<SecretVariable, DriverError> {
+        let unfit = |why: &str| DriverError::transient(Cause::Spec, format!("{variable} {why}"));
+        let mut value = Vec::new();
+        for part in parts {
+            match part {
+                ValuePart::Text(text) => value.extend(text.bytes()),
+                ValuePart::Secret { name, key } => {
+                    let found = self.secrets.value(name, key, workload.spec_revision).await;
+                    value.extend_from_slice(found.ok_or_else(|| missing(name, key))?.expose());
+                }
+                ValuePart::SiteSecret { .. } => return Err(unfit("names no secret of this site")),
+            }
+            if variable.len() + value.len() > VARIABLE_BYTES_MAX {
+                return Err(unfit("is too long with the values of its secrets"));
+            }
+        }
+        if !std::str::from_utf8(&value).is_ok_and(|text| !text.contains('\0')) {
+            return Err(unfit("has a value of a secret that is not text"));
+        }
+        Ok(SecretVariable { name: variable.to_owned(), value, file: false, path: String::new() })
+    }
 }
 
 /// The variables of a job that are no secrets.
@@ -179,7 +210,7 @@ fn environment(key: &JobKey, workload: &Workload) -> Vec<(String, String)> {
     let mut env: Vec<(String, String)> = own
         .filter_map(|(name, value)| match value {
             Value::Literal(text) => Some((name.clone(), text.clone())),
-            Value::SecretRef { .. } | Value::DatabaseRef { .. } => None,
+            Value::SecretRef { .. } | Value::DatabaseRef { .. } | Value::Joined(_) => None,
         })
         .collect();
     env.extend(naming::environment(key, workload.spec_revision));
@@ -194,7 +225,7 @@ fn environment(key: &JobKey, workload: &Workload) -> Vec<(String, String)> {
 fn literal<'a>(workload: &'a Workload, name: &str) -> Option<&'a str> {
     match workload.env.get(name)? {
         Value::Literal(text) => Some(text),
-        Value::SecretRef { .. } | Value::DatabaseRef { .. } => None,
+        Value::SecretRef { .. } | Value::DatabaseRef { .. } | Value::Joined(_) => None,
     }
 }
 

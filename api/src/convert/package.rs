@@ -165,6 +165,7 @@ pub(crate) fn env_to_proto(env: &BTreeMap<String, Value>) -> BTreeMap<String, v1
             file: **file,
             path: path.0.clone(),
         }),
+        Value::Joined(parts) => super::joined::to_proto(parts),
     };
     env.iter().map(|(key, found)| (key.clone(), v1::Value { value: Some(value(found)) })).collect()
 }
@@ -184,6 +185,10 @@ pub(crate) fn values_from_proto(
         v1::value::Value::Literal(text) => Ok(Value::Literal(text)),
         v1::value::Value::DatabaseRef(reference) => {
             super::database::reference_from_proto(&reference).within("database")
+        }
+        v1::value::Value::Join(joined) => super::joined::from_proto(joined).within("join"),
+        v1::value::Value::SecretRef(secret) if secret.name.contains('$') => {
+            Ok(Value::Joined(vec![super::joined::secret(secret).within("secret_ref")?]))
         }
         v1::value::Value::SecretRef(secret) => Ok(Value::SecretRef {
             name: field::name("name", &secret.name).within("secret_ref")?,

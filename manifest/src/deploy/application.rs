@@ -288,7 +288,7 @@ fn replace_set(
             Some(Value::DatabaseRef(v1::DatabaseRef { name, field })) => {
                 Hidden::Database { database: name, field }
             }
-            None => continue,
+            Some(Value::Join(_)) | None => continue,
         };
         given.hidden.insert(name, hidden);
     }

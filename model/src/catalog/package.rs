@@ -34,6 +34,73 @@ pub enum Value {
         /// The setting.
         field: crate::DatabaseField,
     },
+    /// Texts and values of secrets in a row, or one value of a secret whose name has placeholders.
+    Joined(
+        #[serde(serialize_with = "crate::common::added::added_value::<16, _, _>")] Vec<ValuePart>,
+    ),
+}
+
+/// A part of a [`Value::Joined`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum ValuePart {
+    /// A text, which may have placeholders.
+    Text(String),
+    /// A key of a secret, resolved on the host.
+    Secret {
+        /// Name of the secret.
+        name: Name,
+        /// Key within it.
+        key: String,
+    },
+    /// A key of the cluster's own secret. Control replaces it before a host gets the job.
+    SiteSecret {
+        /// Name of the secret, with placeholders.
+        pattern: String,
+        /// Key within it.
+        key: String,
+    },
+}
+
+impl Value {
+    /// Its parts, if it is joined.
+    pub fn parts(&self) -> &[ValuePart] {
+        if let Self::Joined(parts) = self { parts } else { &[] }
+    }
+
+    /// Its texts in which placeholders are filled.
+    pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
+        let whole = if let Self::Literal(text) = self { Some(text.as_str()) } else { None };
+        whole.into_iter().chain(self.parts().iter().filter_map(ValuePart::text))
+    }
+
+    /// Whether its host has to join it.
+    pub(crate) fn joins_secrets(&self) -> bool {
+        self.parts().len() > 1 && self.parts().iter().any(|part| part.text().is_none())
+    }
+}
+
+impl ValuePart {
+    pub(crate) fn text(&self) -> Option<&str> {
+        if let Self::Text(text) = self { Some(text) } else { None }
+    }
+
+    /// Its bytes, and at least a few, so that the limit of an environment bounds the number of parts.
+    pub(crate) fn size(&self) -> usize {
+        16 + match self {
+            Self::Text(text) => text.len(),
+            Self::Secret { name, key } => name.as_str().len() + key.len(),
+            Self::SiteSecret { pattern, key } => pattern.len() + key.len(),
+        }
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        use crate::decide::check::label_word;
+        match self {
+            Self::Text(text) => !text.contains('\0'),
+            Self::Secret { key, .. } => label_word(key),
+            Self::SiteSecret { pattern, key } => crate::is_name_pattern(pattern) && label_word(key),
+        }
+    }
 }
 
 /// Policy for a running copy when its host loses contact.

@@ -144,7 +144,7 @@ impl Parameter {
                 chart.secrets.insert(name, SecretKey { name: secret, key });
             }
             // `decide` rejects it as the value of a parameter.
-            Value::DatabaseRef { .. } => {}
+            Value::DatabaseRef { .. } | Value::Joined(_) => {}
             Value::Literal(text) => {
                 let is_string = self.kind == ParameterType::String;
                 chart.set.insert(name, if is_string { json_string(&text) } else { text });

@@ -196,6 +196,7 @@ pub(crate) fn env(env: &BTreeMap<String, Value>, field: &str, level: u32) -> Che
         Value::Literal(text) => text.len(),
         Value::SecretRef { name, key, .. } => name.as_str().len() + key.len(),
         Value::DatabaseRef { name, .. } => name.as_str().len(),
+        Value::Joined(parts) => parts.iter().map(crate::ValuePart::size).sum(),
     };
     let bytes: usize = env.iter().map(|(name, value)| name.len() + size(value)).sum();
     if bytes > ENV_MAX_BYTES {
@@ -210,6 +211,9 @@ pub(crate) fn env(env: &BTreeMap<String, Value>, field: &str, level: u32) -> Che
             Value::Literal(text) => !text.contains('\0'),
             Value::SecretRef { key, .. } => label_word(key),
             Value::DatabaseRef { .. } => true,
+            Value::Joined(parts) => {
+                !parts.is_empty() && parts.iter().all(crate::ValuePart::is_valid)
+            }
         };
         if digit || reserved || name.len() > 128 || !name.bytes().all(inner) || !literal {
             return Err(Code::EnvSyntax

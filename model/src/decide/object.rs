@@ -74,7 +74,7 @@ impl Decision<'_> {
         };
         self.check_control_alerts(tenant, name, &row.spec)?;
         if kind == ObjectKind::Secret
-            && let Some(users) = self.state.users_of_secrets(tenant).get(name)
+            && let Some(users) = self.state.users_with(tenant, Some(name)).get(name)
             && let Some(user) = users.first()
         {
             return Err(in_use(&format!("the secret {name}"), user).at("resource"));

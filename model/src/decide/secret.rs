@@ -79,7 +79,12 @@ impl Decision<'_> {
                 let own = used.iter().filter(|value| {
                     value.0 == *name && self.state.needs_restart((tenant, row), revision, value)
                 });
-                for (_, key) in own {
+                let of_sites = all.iter().filter(|previous| {
+                    let value = (name.clone(), previous.key.clone());
+                    revision < previous.until
+                        && self.state.has_site_secret((tenant, row), revision, &value)
+                });
+                for key in own.map(|(_, key)| key).chain(of_sites.map(|previous| &previous.key)) {
                     needed
                         .extend(all.iter().position(|previous| {
                             previous.key == *key && revision < previous.until
@@ -112,7 +117,10 @@ impl Decision<'_> {
             self.state.previous_values(tenant, name).iter().any(|previous| {
                 let value = (name.clone(), previous.key.clone());
                 let mut earlier = row.specs().filter(|(at, ..)| *at < previous.until);
-                earlier.any(|(at, ..)| self.state.secrets_at(tenant, row, at).contains(&value))
+                earlier.any(|(at, ..)| {
+                    self.state.secrets_at(tenant, row, at).contains(&value)
+                        || self.state.has_site_secret((tenant, row), at, &value)
+                })
             })
         };
         let users = self.state.deployments_of(tenant).filter(has_previous);
@@ -124,7 +132,12 @@ impl Decision<'_> {
         let (secret, _) = values.first()?;
         let in_deployment = self.state.deployments_of(tenant).find_map(|row| {
             let used = self.state.secrets_of(tenant, row);
-            let (_, key) = values.intersection(&used).next()?;
+            let (_, key) = values.iter().find(|value| {
+                used.contains(*value)
+                    || row
+                        .specs()
+                        .any(|(at, ..)| self.state.has_site_secret((tenant, row), at, value))
+            })?;
             Some((key.clone(), format!("deployments/{}", row.meta.name)))
         });
         let mut of_tasks = self.state.secrets_of_tasks(tenant).into_iter();
@@ -151,7 +164,7 @@ impl Decision<'_> {
         in_deployment.or_else(in_task).or_else(in_notifier).or_else(in_source).or_else(|| {
             let logs_in = |key: &&String| matches!(key.as_str(), "username" | "password");
             let key = values.iter().map(|(_, key)| key).find(logs_in)?;
-            let users = self.state.users_of_secrets(tenant).remove(secret)?;
+            let users = self.state.users_with(tenant, Some(secret)).remove(secret)?;
             let user = users.into_iter().find(|user| user.starts_with("registries/"))?;
             Some((key.clone(), user))
         })
@@ -166,7 +179,8 @@ impl Decision<'_> {
         for (row, (revision, mut spec)) in due.collect::<Vec<_>>() {
             if self.context.feature_level >= crate::LEVEL_FALLBACK {
                 let restart = SecretRestart { state: &self.state, tenant, row: &row, revision };
-                if !restart.count_in(&mut spec, &(&new.changed | &new.added)) {
+                let of_sites = restart.count_rotation(&mut spec, &new.changed);
+                if !restart.count_in(&mut spec, &(&new.changed | &new.added)) && !of_sites {
                     continue;
                 }
             } else {
@@ -241,14 +255,19 @@ impl Decision<'_> {
             let mut used = used.intersection(values);
             used.any(|value| self.state.needs_restart((tenant, row), revision, value))
         };
+        // A site waits for a value of its own secret, so no update has failed for the lack of one.
+        let has_changed = |revision: Revision| {
+            let is_of_site = |value| self.state.has_site_secret((tenant, row), revision, value);
+            has(revision, &new.changed) || new.changed.iter().any(is_of_site)
+        };
         let held = row.rollout.as_deref().filter(|rollout| rollout.phase == RolloutPhase::Held);
         let Some(rollout) = held else {
             let mut specs = row.specs();
             return specs
-                .any(|(at, ..)| has(at, &new.changed))
+                .any(|(at, ..)| has_changed(at))
                 .then(|| (row.workload_revision, row.spec.clone()));
         };
-        if has(rollout.stable, &new.changed) {
+        if has_changed(rollout.stable) {
             let DeploymentSpec { targets, strategy, stopped, follows_certified, .. } =
                 row.spec.clone();
             let serving = row.spec_at(rollout.stable).1.clone();
@@ -267,6 +286,6 @@ impl Decision<'_> {
             ));
         }
         let newest = row.workload_revision;
-        (has(newest, &new.changed) || has(newest, &new.added)).then(|| (newest, row.spec.clone()))
+        (has_changed(newest) || has(newest, &new.added)).then(|| (newest, row.spec.clone()))
     }
 }

@@ -43,5 +43,11 @@ impl StateWriter<'_> {
             before.filter(|_| !is_new).map(|row| row.calendars.clone()).unwrap_or_default();
         let row = Object { meta, spec: spec.clone(), previous, control, calendars };
         self.state.put_object(at, Some(Arc::new(row)));
+        if spec.kind() == ObjectKind::Secret {
+            // Their notes may say that they wait for it.
+            for (deployment, cluster) in self.state.sites_with_secret(tenant, &written.name) {
+                self.state.dirty.deployment_clusters.insert((tenant.clone(), deployment, cluster));
+            }
+        }
     }
 }

@@ -246,6 +246,10 @@ pub(crate) fn able(
         (*workload.process.container.tty, crate::LEVEL_FALLBACK),
         (*workload.process.container.stdin_open, crate::LEVEL_FALLBACK),
         (known < crate::LEVEL_VALUES && has_typed_secret(workload), crate::LEVEL_VALUES),
+        (
+            known < crate::LEVEL_FALLBACK && workload.env.values().any(Value::joins_secrets),
+            crate::LEVEL_FALLBACK,
+        ),
         (image.is_some_and(|image| image.parts.containers.is_some()), crate::LEVEL_SIDECARS),
         (known < LEVEL_VOLUMES && needs_level_of_volumes(workload), LEVEL_VOLUMES),
     ];

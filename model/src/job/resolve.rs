@@ -2,7 +2,7 @@
 
 use crate::{
     CHART_PLACEHOLDER, Cluster, DriverKind, Host, JobKey, KeptLabels, LEVEL_CHARTS, LEVEL_FALLBACK,
-    Labels, Name, ScheduledState, Slot, State, TaskKey, Value, Workload,
+    Labels, Name, ScheduledState, Slot, State, TaskKey, Value, ValuePart, Workload,
     common::feature_level::LEVEL_WAVES,
     expected_workload,
     placeholder::{LabelSources, Placeholder},
@@ -19,7 +19,8 @@ pub(crate) fn resolved(
     let globals = &state.globals;
     let fills = globals.feature_level >= LEVEL_WAVES
         && scheduled.workload.spec_revision >= *globals.filled_since;
-    let names = |value: &Value| matches!(value, Value::Literal(text) if text.contains("${"));
+    let names =
+        |value: &Value| !value.parts().is_empty() || value.texts().any(|text| text.contains("${"));
     let fills = fills && scheduled.workload.env.values().any(names);
     let ports = scheduled.ports.as_deref();
     let has_templates = scheduled.workload.process.file_options.values().any(|file| file.template);
@@ -70,6 +71,7 @@ pub(crate) fn resolved(
         values.extend(value.map(|value| (placeholder.name, value)));
     }
     fill_texts(state, (key, host), &values, (fills, is_chart), &mut workload);
+    sources.name_secrets(state, key, &mut workload);
     if let Some(numbers) = ports {
         fill_ports(&mut workload, numbers);
     }
@@ -104,8 +106,14 @@ fn fill_texts(
         _ => None,
     };
     for value in workload.env.values_mut().filter(|_| fills_env) {
-        if let Value::Literal(text) = value {
-            *text = interpolate(text, value_of);
+        match value {
+            Value::Literal(text) => *text = interpolate(text, value_of),
+            Value::Joined(parts) => parts.iter_mut().for_each(|part| {
+                if let ValuePart::Text(text) = part {
+                    *text = interpolate(text, value_of);
+                }
+            }),
+            Value::SecretRef { .. } | Value::DatabaseRef { .. } => {}
         }
     }
     let process = &mut workload.process.0;

@@ -2,7 +2,7 @@
 
 use crate::{
     Deployment, Digest, Key, Name, Object, ObjectKind, ObjectSpec, Rejection, Revision, State,
-    Task, TaskOwner, Value,
+    Task, TaskOwner, Value, ValuePart,
     decide::check,
     limits::{SECRET_KEYS_MAX, SECRET_MAX_BYTES},
     rejection::Code,
@@ -74,13 +74,19 @@ impl Secret {
     }
 }
 
-/// The keys that an environment names, by secret.
+/// The keys that an environment names, by secret. Names with placeholders are left out.
 pub fn named_secrets<'a>(
     env: impl IntoIterator<Item = &'a Value>,
 ) -> impl Iterator<Item = (&'a Name, &'a str)> {
-    env.into_iter().filter_map(|value| match value {
-        Value::SecretRef { name, key, .. } => Some((name, key.as_str())),
-        Value::Literal(_) | Value::DatabaseRef { .. } => None,
+    env.into_iter().flat_map(|value| {
+        let whole = match value {
+            Value::SecretRef { name, key, .. } => Some((name, key.as_str())),
+            Value::Literal(_) | Value::DatabaseRef { .. } | Value::Joined(_) => None,
+        };
+        whole.into_iter().chain(value.parts().iter().filter_map(|part| match part {
+            ValuePart::Secret { name, key } => Some((name, key.as_str())),
+            ValuePart::Text(_) | ValuePart::SiteSecret { .. } => None,
+        }))
     })
 }
 
@@ -219,20 +225,31 @@ impl State {
         all
     }
 
-    /// [`users_of_secrets`](Self::users_of_secrets), if the key is that of a secret.
+    /// The users of a secret and perhaps of others, if the key is that of a secret.
     pub fn users_of_secrets_at(&self, key: &Key) -> SecretUsers {
         match key {
-            Key::Object(tenant, ObjectKind::Secret, _) => self.users_of_secrets(tenant),
+            Key::Object(tenant, ObjectKind::Secret, name) => self.users_with(tenant, Some(name)),
             _ => SecretUsers::new(),
         }
     }
 
     /// The users of a tenant's secrets.
     pub fn users_of_secrets(&self, tenant: &Name) -> SecretUsers {
+        self.users_with(tenant, None)
+    }
+
+    /// `only`: the one secret for which the names with placeholders are filled.
+    pub(crate) fn users_with(&self, tenant: &Name, only: Option<&Name>) -> SecretUsers {
         let mut users = SecretUsers::new();
         let deployments = self.deployments.range((tenant.clone(), Name::first())..);
         for ((_, name), row) in deployments.take_while(|((of, _), _)| of == tenant) {
-            for (secret, _) in self.secrets_of(tenant, row) {
+            let of_sites = row
+                .specs()
+                .flat_map(|(revision, ..)| {
+                    self.site_secrets_at((tenant, row), revision, (only, None))
+                })
+                .map(|(_, value)| value);
+            for (secret, _) in self.secrets_of(tenant, row).into_iter().chain(of_sites) {
                 users.entry(secret).or_default().insert(format!("deployments/{name}"));
             }
         }

@@ -1,6 +1,8 @@
 //! Finds the labels that placeholders need, and that a cluster or host lacks.
 
-use super::{KeptLabels, LabelOrigin, LabelSources, Placeholder};
+use super::{
+    KeptLabels, LabelOrigin, LabelSources, MissingSecret, Placeholder, secrets::site_secrets,
+};
 use crate::{
     Cluster, DatabaseServer, Deployment, DeploymentState, Host, Job, JobKey, LEVEL_VALUES, Name,
     ReplicaMode, Revision, Slot, State, Summary, TaskKey, TaskOwner, TaskPart, TaskState,
@@ -27,16 +29,24 @@ pub struct MissingLabels {
     pub keys: Vec<String>,
     /// Whether earlier values stand for them, so that nothing waits.
     pub is_kept: bool,
+    /// The cluster's own secret, if they are not labels but its values.
+    pub secret: Option<MissingSecret>,
 }
 
 impl MissingLabels {
-    /// `the label KEY`, or `the labels` with a list.
+    /// `the label KEY`, `the value KEY of secret PATTERN`, or the plural with a list.
     pub fn labels(&self) -> String {
-        let shown = self.keys[..self.keys.len().min(KEYS_SHOWN)].join(", ");
+        self.listed(self.secret.as_ref().map(|secret| secret.pattern.as_str()))
+    }
+
+    fn listed(&self, secret: Option<&str>) -> String {
+        let keys = self.keys[..self.keys.len().min(KEYS_SHOWN)].join(", ");
+        let kind = if secret.is_some() { "value" } else { "label" };
+        let of = secret.map(|name| format!(" of secret {}", shown(name))).unwrap_or_default();
         match self.keys.len() {
-            1 => format!("the label {shown}"),
-            ..=KEYS_SHOWN => format!("the labels {shown}"),
-            all => format!("the labels {shown} and {} more", all - KEYS_SHOWN),
+            1 => format!("the {kind} {keys}{of}"),
+            ..=KEYS_SHOWN => format!("the {kind}s {keys}{of}"),
+            all => format!("the {kind}s {keys} and {} more{of}", all - KEYS_SHOWN),
         }
     }
 
@@ -51,9 +61,12 @@ impl MissingLabels {
 
 impl fmt::Display for MissingLabels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let secret = self.secret.as_ref().map(|secret| secret.name.as_str());
+        let is_invalid = secret.is_some_and(|name| Name::new(name).is_err());
+        let remark = if is_invalid { ", which is not a valid name" } else { "" };
         match &self.host {
             Some(host) => write!(f, "host {host} lacks {}", self.labels()),
-            None => write!(f, "cluster {} lacks {}", self.cluster, self.labels()),
+            None => write!(f, "cluster {} lacks {}{remark}", self.cluster, self.listed(secret)),
         }
     }
 }
@@ -65,6 +78,8 @@ pub struct LabelNote {
     pub is_kept: bool,
     /// The sentence.
     pub text: String,
+    /// Whether it is about the cluster's own secret.
+    pub is_of_secret: crate::Added<1623, bool>,
 }
 
 impl Summary {
@@ -108,7 +123,7 @@ struct LabelCheck<'a> {
 }
 
 impl<'a> LabelCheck<'a> {
-    /// `None` if the workload needs no label.
+    /// `None` if the workload needs no label and no secret of its cluster.
     fn new(
         state: &'a State,
         (tenant, cluster): (&'a Name, &Name),
@@ -117,7 +132,9 @@ impl<'a> LabelCheck<'a> {
     ) -> Option<Self> {
         let mut needed = state.placeholders(tenant, workload);
         needed.retain(|placeholder| placeholder.default.is_none());
-        needed.first()?;
+        if needed.is_empty() {
+            site_secrets(workload.env.values()).next()?;
+        }
         let cluster = state.cluster(tenant, cluster)?;
         Some(Self { state, tenant, cluster, workload, kept: kept(), needed })
     }
@@ -144,7 +161,15 @@ impl<'a> LabelCheck<'a> {
         let keys: Vec<String> = lacking.map(|placeholder| shown(placeholder.key)).collect();
         keys.first()?;
         let (cluster, host) = (self.cluster.meta.name.clone(), host.cloned());
-        Some(MissingLabels { cluster, host, keys, is_kept })
+        Some(MissingLabels { cluster, host, keys, is_kept, secret: None })
+    }
+
+    fn lacking_secret(&self) -> Option<MissingLabels> {
+        let sources = LabelSources { cluster: Some(self.cluster), host: None, kept: self.kept };
+        let (secret, keys) = sources.missing_secret((self.state, self.tenant), self.workload)?;
+        let (cluster, keys) =
+            (self.cluster.meta.name.clone(), keys.into_iter().map(shown).collect());
+        Some(MissingLabels { cluster, host: None, keys, is_kept: false, secret: Some(secret) })
     }
 
     /// The hosts of the cluster that the workload's zones and selector allow.
@@ -173,10 +198,11 @@ impl<'a> LabelCheck<'a> {
         hosts
     }
 
-    /// The labels of the cluster, or else those of the first of `hosts` that lacks some. Without such hosts any
+    /// The labels or the secret of the cluster, or else the labels of the first of `hosts` that lacks some. Without such hosts any
     /// will do, so all have to lack some.
     fn first(&self, hosts: impl FnOnce() -> Vec<&'a Name>, is_kept: bool) -> Option<MissingLabels> {
-        self.lacking(None, is_kept).or_else(|| {
+        let secret = || self.lacking_secret().filter(|_| !is_kept);
+        self.lacking(None, is_kept).or_else(secret).or_else(|| {
             self.needed.iter().find(|placeholder| placeholder.is_of_host)?;
             let hosts = hosts();
             if !hosts.is_empty() {
@@ -316,7 +342,7 @@ impl State {
         let keys: BTreeSet<String> = lacking.map(|placeholder| shown(placeholder.key)).collect();
         keys.first()?;
         let (cluster, keys) = (key.cluster.clone(), keys.into_iter().collect());
-        Some(MissingLabels { cluster, host: None, keys, is_kept: false })
+        Some(MissingLabels { cluster, host: None, keys, is_kept: false, secret: None })
     }
 
     /// The note that a deployment needs on a cluster. An application that waits comes first.
@@ -332,7 +358,7 @@ impl State {
             let text = format!(
                 "the value of label {label} failed and is not in use on cluster {cluster}: change it, or try it again with `muster rollout resume {deployment}`"
             );
-            return Some(LabelNote { is_kept: true, text });
+            return Some(LabelNote { is_kept: true, text, is_of_secret: false.into() });
         }
         let (application, missing) = first?;
         let text = if missing.is_kept {
@@ -340,7 +366,11 @@ impl State {
         } else {
             format!("app {application} waits, because {missing}")
         };
-        Some(LabelNote { is_kept: missing.is_kept, text })
+        Some(LabelNote {
+            is_kept: missing.is_kept,
+            text,
+            is_of_secret: missing.secret.is_some().into(),
+        })
     }
 
     /// The clusters of a deployment that have a note about labels, first those on which something waits.

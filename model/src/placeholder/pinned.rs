@@ -3,7 +3,7 @@
 //! A workload revision has the same values on a cluster for as long as a job may run it. New values come with a new
 //! revision, so a rollout brings them, and its rollback takes them back.
 
-use super::{KeptLabels, LabelSources, OF_CLUSTER, OF_HOST, Placeholder};
+use super::{KeptLabels, LabelSources, OF_CLUSTER, OF_HOST, Placeholder, secrets::site_secrets};
 use crate::{
     Cluster, Deployment, DeploymentCluster, Host, JobKey, LEVEL_FALLBACK, Name, Revision,
     RolloutPhase, State, Workload, state::index::DeploymentClusterKey,
@@ -190,14 +190,17 @@ impl State {
     /// Whether the placeholders of a job's workload have other values under another workload revision.
     fn values_differ(&self, key: &JobKey, workload: &Workload, other: Revision) -> bool {
         let tenant = &key.tenant;
-        if !self.may_pin(tenant, workload) {
+        if !self.may_pin(tenant, workload) && !has_site_secrets(workload) {
             return false;
         }
         let (cluster, kept) = (self.cluster(tenant, &key.cluster), self.kept_for_job(key));
         let copies = self.jobs.get(key).into_iter().flat_map(|job| &job.placements);
         copies.map(|copy| self.host(tenant, &copy.host)).chain([None]).any(|host| {
             let sources = LabelSources { cluster, host, kept };
-            let values = |revision| self.values_at(tenant, (workload, revision), sources);
+            let values = |revision| {
+                let mark = self.mark_of_secrets(tenant, (workload, revision), sources);
+                (self.values_at(tenant, (workload, revision), sources), mark)
+            };
             values(workload.spec_revision) != values(other)
         })
     }
@@ -209,15 +212,19 @@ impl State {
             && !self.values_differ(key, before, next.spec_revision)
     }
 
-    /// Whether a workload revision gives a job on a cluster other values of labels.
+    /// Whether a workload revision gives a job on a cluster other values of labels or of the cluster's secrets.
     pub(crate) fn brings_values(
         &self,
         (at, part): (&DeploymentClusterKey, &DeploymentCluster),
         revision: Revision,
     ) -> bool {
-        !part.kept_labels.pinned.is_empty()
-            && self
-                .jobs_of_deployment_cluster(&at.0, &at.1, &at.2)
-                .any(|(key, job)| self.values_differ(key, &job.workload, revision))
+        self.jobs_of_deployment_cluster(&at.0, &at.1, &at.2).any(|(key, job)| {
+            (!part.kept_labels.pinned.is_empty() || has_site_secrets(&job.workload))
+                && self.values_differ(key, &job.workload, revision)
+        })
     }
+}
+
+fn has_site_secrets(workload: &Workload) -> bool {
+    site_secrets(workload.env.values()).next().is_some()
 }

@@ -295,7 +295,7 @@ pub(crate) fn named_databases<'a>(
 ) -> impl Iterator<Item = &'a Name> {
     env.into_iter().filter_map(|value| match value {
         Value::DatabaseRef { name, .. } => Some(name),
-        Value::Literal(_) | Value::SecretRef { .. } => None,
+        Value::Literal(_) | Value::SecretRef { .. } | Value::Joined(_) => None,
     })
 }
 

@@ -144,7 +144,7 @@ impl Task {
         if self.hosts.len() > TARGETS_MAX {
             return Err(check::too_many("spec.hosts", self.hosts.len(), TARGETS_MAX));
         }
-        check::env(&self.env, "spec.env", level)?;
+        check_env(&self.env, "spec.env", level)?;
         check::resources(self.limits.unwrap_or_default(), "spec.limits")?;
         self.rules.check("spec")?;
         check::range(self.deadline_ms, 0, TASK_TIME_MAX_MS, "spec.deadline")?;
@@ -236,8 +236,17 @@ pub(crate) fn check_migrations(application: &Application, at: &str, level: u32) 
             &format!("{at}."),
             level,
         )?;
-        check::env(&migration.env, &format!("{at}.env"), level)?;
+        check_env(&migration.env, &format!("{at}.env"), level)?;
         migration.rules.check(&at)?;
     }
     Ok(())
+}
+
+/// The variables of a task or migration. Only the rollouts of jobs know joined values.
+fn check_env(env: &BTreeMap<String, Value>, field: &str, level: u32) -> CheckResult {
+    check::env(env, field, level)?;
+    env.iter().find(|(_, value)| !value.parts().is_empty()).map_or(Ok(()), |(name, _)| {
+        let message = "only the variables of an application take `join`, or placeholders in the name of a secret";
+        Err(Code::EnvSyntax.reject(message).at(format!("{field}[{name}]")))
+    })
 }

@@ -16,14 +16,14 @@ struct Finding {
     places: BTreeSet<Name>,
 }
 
-/// Findings by their user, their labels, whether those are of hosts, and whether values are kept.
+/// Findings by their user, their labels or values, whether those are of hosts, and whether values are kept.
 #[derive(Default)]
-struct Findings(BTreeMap<(String, Vec<String>, bool, bool), Finding>);
+struct Findings(BTreeMap<(String, String, bool, bool), Finding>);
 
 impl Findings {
     fn add(&mut self, (resource, user): (String, String), missing: MissingLabels) {
         let place = missing.host.clone().unwrap_or_else(|| missing.cluster.clone());
-        let key = (user, missing.keys.clone(), missing.host.is_some(), missing.is_kept);
+        let key = (user, missing.labels(), missing.host.is_some(), missing.is_kept);
         let new = || Finding { resource, first: missing, places: BTreeSet::new() };
         self.0.entry(key).or_insert_with(new).places.insert(place);
     }
@@ -65,6 +65,13 @@ impl Finding {
         };
         let effect = if first.is_kept { "keeps what it had" } else { "waits" };
         let key = first.keys.first().map_or("KEY", String::as_str);
+        if let Some(secret) = &first.secret {
+            let message = format!(
+                "{subject} {labels}, so {user} waits there; set it, as with `muster secret set {} {key}`",
+                secret.name
+            );
+            return v1::Warning { resource, code: "SECRET_MISSING".to_owned(), message };
+        }
         let message = format!(
             "{subject} {labels}, so {user} {effect} there; add the label, or write a default as in \
              ${{{kind}.labels.{key}:-DEFAULT}}"

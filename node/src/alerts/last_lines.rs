@@ -107,11 +107,13 @@ fn mask_of(
 ) -> Option<Mask> {
     let key = FailureKey::of(failure).job_in(tenant)?;
     let (row, job) = (state.deployment(tenant, &key.deployment)?, state.jobs.get(&key)?);
-    row.specs().find(|(revision, ..)| revision.0 == failure.spec_revision)?;
+    let (revision, ..) = row.specs().find(|(revision, ..)| revision.0 == failure.spec_revision)?;
     let failed_ms =
         failure.time.map(|time| time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000);
     let failed_ms = u64::try_from(failed_ms?).ok()?;
     let mut named = state.secrets_of(tenant, row);
+    let of_site = state.site_secrets_at((tenant, row), revision, (None, Some(&key.cluster)));
+    named.extend(of_site.into_iter().map(|(_, value)| value));
     // The logins of databases are only in the job.
     let own = named_secrets(job.workload.env.values());
     named.extend(own.map(|(name, key)| (name.clone(), key.to_owned())));

@@ -191,6 +191,9 @@ fn objection(
     let rule = match value {
         Value::Literal(text) => return work.objection(parameter, text, FIELD),
         Value::DatabaseRef { .. } => "cannot refer to a database: set a variable in `overrides`",
+        Value::Joined(_) => {
+            "cannot be joined, or name a secret with placeholders: set a variable in `overrides`"
+        }
         _ if !parameter.secret
             && (parameter.kind != ParameterType::String || !parameter.validator.is_empty()) =>
         {

@@ -3,7 +3,7 @@
 use super::Values;
 use crate::{
     ClusterOverride, Deployment, DeploymentSpec, Name, Revision, RolloutPhase, State, Value,
-    Workload, deployment::workload::overridden, named_secrets,
+    Workload, deployment::workload::overridden, named_secrets, placeholder::ROTATIONS,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,6 +50,19 @@ impl<'a> SecretRestart<'a> {
         let mut migrations = workload.process.migrations.iter();
         names_any(&workload.env, values)
             || is_held(self.row, self.revision) && migrations.any(|own| names_any(&own.env, values))
+    }
+
+    /// Makes `spec` a new one, if a site's own secret has one of the `changed` values. Returns whether it has.
+    pub(super) fn count_rotation(&self, spec: &mut DeploymentSpec, changed: &Values) -> bool {
+        let Self { state, tenant, row, revision } = *self;
+        let is_due =
+            changed.iter().any(|value| state.has_site_secret((tenant, row), revision, value));
+        if is_due {
+            let counts = row.specs().filter_map(|(.., own)| own.restarts_of.get(ROTATIONS));
+            let count = counts.max().map_or(1, |highest| highest.wrapping_add(1));
+            spec.restarts_of.insert(ROTATIONS.to_owned(), count);
+        }
+        is_due
     }
 
     /// Counts the restart in `spec`. Returns false if the spec has none of the `new` values.

@@ -302,7 +302,7 @@ fn work(
     }
     let values = env.values().map(|value| match value {
         Value::Literal(text) | Value::SecretRef { key: text, .. } => text.as_str(),
-        Value::DatabaseRef { .. } => "",
+        Value::DatabaseRef { .. } | Value::Joined(_) => "",
     });
     // A server that was deployed again may be empty.
     let (admin, server) = (admin_value.digest.to_string(), uid.map(|uid| uid.to_string()));

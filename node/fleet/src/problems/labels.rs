@@ -6,18 +6,20 @@ use api::v1::Health;
 use model::{Deployment, Object, ObjectKind, TaskOwner, TaskTarget};
 
 impl<'a> FleetView<'a> {
-    /// The clusters on which a deployment waits for labels, and those on which it runs without them.
+    /// The clusters on which a deployment waits for labels or for their own secrets, and those on which it runs without labels.
     pub(super) fn of_labels(self, row: &'a Deployment) -> Vec<ProblemGroup<'a>> {
-        let (name, mut groups) = (&row.meta.name, [None, None]);
+        let (name, mut groups) = (&row.meta.name, [None, None, None]);
         for (cluster, note) in self.state.label_notes(self.tenant, name) {
             let at = (self.tenant.clone(), name.clone(), cluster.clone());
             let Some(part) = self.state.deployment_clusters.get(&at) else { continue };
-            let (id, health) = match (note.is_kept, row.counts.running) {
-                (true, _) => ("kept-labels", Health::Idle),
-                (false, 0) if row.rollout.is_none() => ("labels", Health::Failing),
-                (false, _) => ("labels", Health::Degraded),
+            let health = match (note.is_kept, row.counts.running) {
+                (true, _) => Health::Idle,
+                (false, 0) if row.rollout.is_none() => Health::Failing,
+                (false, _) => Health::Degraded,
             };
-            let found = groups[usize::from(note.is_kept)].get_or_insert_with(|| ProblemGroup {
+            let kind = if *note.is_of_secret { 2 } else { usize::from(note.is_kept) };
+            let id = ["labels", "kept-labels", "site-secrets"][kind];
+            let found = groups[kind].get_or_insert_with(|| ProblemGroup {
                 of: Some((row, row.revision_on(part))),
                 ..ProblemGroup::new(format!("{id}/{name}"), health, self.now)
             });
@@ -28,10 +30,11 @@ impl<'a> FleetView<'a> {
         }
         let titled = |(found, verb): (Option<ProblemGroup<'a>>, &str)| {
             let found = found?;
-            let title = format!("{name} {verb} a label on {}", found.places());
+            let title = format!("{name} {verb} on {}", found.places());
             Some(ProblemGroup { title, ..found })
         };
-        groups.into_iter().zip(["waits for", "runs without"]).filter_map(titled).collect()
+        let verbs = ["waits for a label", "runs without a label", "waits for a secret"];
+        groups.into_iter().zip(verbs).filter_map(titled).collect()
     }
 
     /// Tasks and databases that wait for labels.
