@@ -224,6 +224,18 @@ pub fn scale(
     }
     for (name, replicas) in wanted {
         if !package.applications[position_of(&package, &name, "replicas")?].stateless {
+            if package
+                .meta
+                .as_ref()
+                .is_some_and(|own| own.annotations.contains_key(compose::ANNOTATION))
+            {
+                let message = format!("the Compose file sets the number of replicas of {name}");
+                return Err(invalid(
+                    "replicas",
+                    message,
+                    "change its `scale`, and deploy it again",
+                ));
+            }
             let message =
                 format!("application {name} is not stateless, so its number of replicas is fixed");
             let remedy = "mark it as `stateless` in a new version, if its replicas need no data of their own";

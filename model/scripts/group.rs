@@ -68,6 +68,20 @@ pub(crate) fn needs(state: &State, words: &mut ScriptWords) -> ParseResult<Strin
     Ok(out)
 }
 
+/// `show sizes acme/h1`: the parts of a host's orders that reservations and scaling must not change.
+pub(crate) fn sizes(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
+    let (tenant, host) = words.pair()?;
+    let mut out = String::new();
+    for model::Order { key, assignment, scheduled, .. } in state.orders(&tenant, &host) {
+        let model::Workload { num_partitions, limits, process, .. } = &*scheduled.workload;
+        assert!(process.reservations.is_empty());
+        let (verb, memory) =
+            (if scheduled.active { "run" } else { "stop" }, limits.memory_bytes >> 20);
+        writeln!(out, "{verb} {key} of {num_partitions} under {assignment}, at most {memory}M")?;
+    }
+    Ok(out)
+}
+
 /// `show updates acme/h1`: the orders of a host with their rules for updates.
 pub(crate) fn update_rules(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
     let (tenant, host) = words.pair()?;

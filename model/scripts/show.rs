@@ -19,6 +19,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
         | "loss" | "download-rate") => out = crate::infrastructure::show(state, what, words)?,
         "urls" => out = crate::group::urls(state, words)?,
         "updates" => out = crate::group::update_rules(state, words)?,
+        "sizes" => out = crate::group::sizes(state, words)?,
         "needs" => out = crate::group::needs(state, words)?,
         "variables" => out = crate::catalog::variables(state, words)?,
         "summary" => out = crate::catalog::summary(state, words)?,

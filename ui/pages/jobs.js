@@ -68,6 +68,8 @@ export function job(name) {
       const [other] = row ? otherVersions(row) : [];
       const running = copy?.current?.image || image;
       const last = found.last_failure;
+      /** @type {(own: typeof limits) => string} */
+      const amounts = (own) => [own.cpu_millis && `${own.cpu_millis / 1_000} CPUs`, own.memory_bytes && bytes(own.memory_bytes)].filter(Boolean).join(", ") || "none";
       lastLines.isSettled = row?.health === "healthy";
       lastLines.show({ jobs: name, limit: 1 });
       /** @type {(kind: string, own?: string) => import("../dom.js").Child} */
@@ -87,11 +89,8 @@ export function job(name) {
             ["Host", reference("hosts", copy?.host)],
             ["Version", [`${other ?? version} (${driver})`, other && h("span.warn", null, `, not ${version}`)]],
             ["Image", h("span", { title: running }, withImageNames(running))],
-            [
-              "Limits",
-              [limits.cpu_millis && `${limits.cpu_millis / 1_000} CPUs`, limits.memory_bytes && bytes(limits.memory_bytes)].filter(Boolean).join(", ") ||
-                "none",
-            ],
+            ["Limits", amounts(limits)],
+            ["Reserved", amounts(found.reserved ?? limits)],
             ["Endpoints", pairs(copy?.endpoints ?? {}).join(", ")],
             ["Restarts", String(copy?.current?.restarts ?? 0)],
             ["Last reason", last && `${failureText(last)}: ${last.text}`],

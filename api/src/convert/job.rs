@@ -53,6 +53,7 @@ pub fn to_proto(key: &JobKey, job: &Job) -> v1::Job {
         }),
         volumes_left_on: Vec::new(),
         last_failure: last_failure(job),
+        reserved: Some(resources_to_proto(workload.reserved())),
     };
     message.set_phase(phase_of(&message));
     message

@@ -156,8 +156,8 @@ const JOB: &[Column] = &[
     column("DETAIL", detail_or_last_failure),
 ];
 const JOB_WIDE: &[Column] = &[
-    JOB_CPU,
-    JOB_MEMORY,
+    column("CPU", |job| format!("{}m", number(&job["workload"]["limits"]["cpu_millis"]))),
+    column("MEMORY", |job| bytes(number(&job["workload"]["limits"]["memory_bytes"]))),
     column("ASSIGNMENT", |job| word(&placement(job)["assignment"])),
     column("POLICY", |job| word(&job["workload"]["on_disconnect"])),
     column("IMAGE", |job| match &placement(job)["current"]["image"] {
@@ -166,17 +166,18 @@ const JOB_WIDE: &[Column] = &[
         runs => short_digest(runs),
     }),
 ];
-const JOB_CPU: Column =
-    column("CPU", |job| format!("{}m", number(&job["workload"]["limits"]["cpu_millis"])));
-const JOB_MEMORY: Column =
-    column("MEMORY", |job| bytes(number(&job["workload"]["limits"]["memory_bytes"])));
+
+/// An amount that a job reserves. Under earlier control nodes that is its limit.
+fn reserved(job: &Value, field: &str) -> u64 {
+    number(job["reserved"].get(field).unwrap_or(&job["workload"]["limits"][field]))
+}
 
 /// Columns for the jobs of one host.
 pub(crate) const JOB_ON_HOST: &[Column] = &[
     column("JOB", job_name),
     column("PHASE", phase),
-    JOB_CPU,
-    JOB_MEMORY,
+    column("CPU RESERVED", |job| format!("{}m", reserved(job, "cpu_millis"))),
+    column("MEMORY RESERVED", |job| bytes(reserved(job, "memory_bytes"))),
     column("SINCE", |job| age(&placement(job)["current"]["since"])),
     column("DETAIL", detail_or_last_failure),
 ];

@@ -232,7 +232,8 @@ pub(crate) fn able(
     let in_file = |value: &Value| matches!(value, Value::SecretRef { file: Added(true), .. });
     let needs_new =
         *workload.serving != ServiceSpec::default() || workload.env.values().any(in_file);
-    let needs_process = *workload.process != Process::default();
+    let reservations = workload.process.reservations;
+    let needs_process = *workload.process != Process { reservations, ..Process::default() };
     let needs_volumes =
         !workload.process.volumes.is_empty() || !workload.process.devices.is_empty();
     let known = row.agent.feature_level;

@@ -131,6 +131,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_lost_clusters());
             all.extend(self.of_hosts());
             all.extend(self.of_flapping_hosts());
+            all.extend(self.of_overcommitted_hosts());
             all.extend(self.of_unapproved_hosts());
             all.extend(self.of_expired_hosts());
             all.extend(self.of_notifiers());

@@ -2,6 +2,7 @@
 
 mod plans;
 mod recurring;
+mod reservations;
 mod rollback;
 mod usage;
 mod versions;

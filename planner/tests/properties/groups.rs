@@ -28,13 +28,20 @@ fn add_package(test: &mut TestState, package: u8, version: u8) {
         if own == "web" && version == 3 {
             process.host_selector.insert("camera".into(), "true".into());
         }
+        let mut limits =
+            Resources { cpu_millis: if version == 2 { 200 } else { 100 }, memory_bytes: 0 };
+        // Two of the packages have limits that no host could reserve.
+        if package != FIRST + 1 {
+            process.reservations.cpu_millis =
+                Some(std::mem::replace(&mut limits.cpu_millis, 64_000));
+        }
         Application {
             name: name(own),
             version: format!("{version}.0.0"),
             driver: DriverKind::Exec,
             num_partitions: if own == "web" { 2 } else { 1 },
             artifacts: [(name("main"), Digest([16 + version.min(3); 32]))].into(),
-            limits: Resources { cpu_millis: if version == 2 { 200 } else { 100 }, memory_bytes: 0 },
+            limits,
             on_disconnect: policies[usize::from(package) % 3],
             stop_grace_ms: 1_000,
             env: BTreeMap::new(),

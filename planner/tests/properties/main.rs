@@ -5,6 +5,7 @@
 mod fixture;
 mod groups;
 mod placing;
+mod reservations;
 mod sidecars;
 
 use std::collections::BTreeMap;

@@ -169,6 +169,12 @@ async fn job(session: &Session, one: Value) -> Result<(), Failure> {
         ("Devices", words(&process["devices"])),
         ("Namespace", word(&process["namespace"])),
         ("Limits", resources(&workload["limits"])),
+        (
+            "Reserved",
+            resources(
+                one.get("reserved").filter(|own| own.is_object()).unwrap_or(&workload["limits"]),
+            ),
+        ),
         ("Policy", policy(workload)),
         ("Environment", pairs(&workload["env"])),
         ("Zones", words(&workload["zones"])),
@@ -352,6 +358,14 @@ fn host_spec(host: &Value) -> Vec<Fact> {
 fn resources(limits: &Value) -> String {
     let memory = bytes(number(&limits["memory_bytes"]));
     format!("{}m CPU, {memory} memory", number(&limits["cpu_millis"]))
+}
+
+/// The amounts that an application or an override states.
+fn reservations(stated: &Value) -> String {
+    let amount = |field: &str| Some(&stated[field]).filter(|own| !own.is_null()).map(number);
+    let cpu = amount("cpu_millis").map(|millis| format!("{millis}m CPU"));
+    let memory = amount("memory_bytes").map(|own| format!("{} memory", bytes(own)));
+    cpu.into_iter().chain(memory).collect::<Vec<_>>().join(", ")
 }
 
 fn since_text(state: &str, since: &Value) -> String {

@@ -237,6 +237,7 @@ fn check_service(name: &str, service: &Tree, report: &Report) {
     for (key, other) in [
         ("scale", "deploy.replicas"),
         ("mem_limit", "deploy.resources.limits.memory"),
+        ("mem_reservation", "deploy.resources.reservations.memory"),
         ("cpus", "deploy.resources.limits.cpus"),
     ] {
         let [one, two] = [key, other].map(|keys| super::scalars::text(service.dig(keys)));

@@ -4,10 +4,9 @@ use super::translate::Application;
 
 /// Keys that describe, or tune what the host decides here, or only matter to Docker's own commands.
 const WITHOUT_EFFECT: &str = "annotations attach cpu_count cpu_percent cpu_shares deploy.endpoint_mode deploy.labels \
-    deploy.placement deploy.resources.reservations.cpus \
-    deploy.resources.reservations.memory deploy.rollback_config deploy.update_config deploy.restart_policy.delay \
+    deploy.placement deploy.rollback_config deploy.update_config deploy.restart_policy.delay \
     deploy.restart_policy.max_attempts deploy.restart_policy.window develop device_cgroup_rules domainname expose \
-    isolation labels logging mem_reservation mem_swappiness memswap_limit oom_kill_disable oom_score_adj \
+    isolation labels logging mem_swappiness memswap_limit oom_kill_disable oom_score_adj \
     platform pull_refresh_after security_opt";
 
 const REMOVE: &str = "remove the key";

@@ -24,6 +24,7 @@ pub(super) fn add(application: &mut Application<'_>) {
     add_order(application);
     add_restart(application);
     add_probe(application);
+    add_resources(application);
     add_limits(application);
     add_privileges(application);
 }
@@ -198,26 +199,48 @@ fn add_probe(application: &mut Application<'_>) {
     application.put("readinessProbe", check.get("test"), probe);
 }
 
-fn add_limits(application: &mut Application<'_>) {
+/// CPU and memory. A limit alone would reserve its amount in a manifest, so it gets a reservation of 0.
+fn add_resources(application: &mut Application<'_>) {
     let service = application.service;
-    let memory = service.get("mem_limit").or(service.dig("deploy.resources.limits.memory"));
-    for (field, at) in [("limits.memory", memory), ("shmSize", service.get("shm_size"))] {
-        application.put(field, at, at.int().filter(|bytes| *bytes > 0).map(size_text));
-    }
-    let cpus = service
-        .get("cpus")
-        .or(service.dig("deploy.resources.limits.cpus"))
-        .or(service.get("cpu_quota"));
-    let millis = match cpus.content {
-        Content::Float(cpus) if cpus > 0.0 => Some(format!("{:.0}m", (cpus * 1_000.0).max(1.0))),
+    let of = |keys: &str| service.dig("deploy.resources").dig(keys);
+    let period_us = service.get("cpu_period").int().filter(|period| *period > 0).unwrap_or(100_000);
+    let millis = |at: &Tree| match at.content {
+        Content::Float(cpus) if cpus > 0.0 => {
+            format!("{:.0}", (cpus * 1_000.0).max(1.0)).parse().ok().or(Some(i64::MAX))
+        }
         Content::Int(quota_us) if quota_us > 0 => {
-            let period_us =
-                service.get("cpu_period").int().filter(|period| *period > 0).unwrap_or(100_000);
-            Some(format!("{}m", (quota_us * 1_000 / i128::from(period_us)).max(1)))
+            let millis = (quota_us * 1_000 / i128::from(period_us)).max(1);
+            Some(i64::try_from(millis).unwrap_or(i64::MAX))
         }
         _ => None,
     };
-    application.put("limits.cpu", cpus, millis);
+    let mut add =
+        |name: &str, at: [&Tree; 2], amounts: [Option<i64>; 2], text: fn(i64) -> String| {
+            let [limit, mut reserved] = amounts;
+            if limit.is_some() && reserved > limit {
+                let message =
+                    format!("{} is above the limit, so the limit is reserved", at[1].field);
+                application.report.warn(DIFFERS, at[1], &message);
+                reserved = limit;
+            }
+            application.put(&format!("limits.{name}"), at[0], limit.map(text));
+            let reserved = reserved.or(limit.map(|_| 0)).map(text);
+            application.put(&format!("reservations.{name}"), at[1].or(at[0]), reserved);
+        };
+    let cpus = service.get("cpus").or(of("limits.cpus")).or(service.get("cpu_quota"));
+    let cpu = [cpus, of("reservations.cpus")];
+    add("cpu", cpu, cpu.map(millis), |millis| format!("{millis}m"));
+    let memory = [
+        service.get("mem_limit").or(of("limits.memory")),
+        service.get("mem_reservation").or(of("reservations.memory")),
+    ];
+    add("memory", memory, memory.map(|at| at.int().filter(|bytes| *bytes > 0)), size_text);
+}
+
+fn add_limits(application: &mut Application<'_>) {
+    let service = application.service;
+    let shared = service.get("shm_size");
+    application.put("shmSize", shared, shared.int().filter(|bytes| *bytes > 0).map(size_text));
     let pids = service.get("pids_limit").or(service.dig("deploy.resources.limits.pids"));
     let number = pids.int().map(|number| number.clamp(-1, model::ContainerOptions::PIDS_MAX));
     application.put("pidsLimit", pids, number.filter(|number| *number != 0));

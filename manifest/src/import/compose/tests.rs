@@ -3,6 +3,7 @@
 mod corpus;
 mod loading;
 mod paths;
+mod resources;
 mod services;
 
 use super::*;

@@ -157,6 +157,26 @@ impl<'a> FleetView<'a> {
         Some(found)
     }
 
+    /// The hosts whose jobs reserve more than their capacity. All these jobs keep running.
+    pub(super) fn of_overcommitted_hosts(self) -> Option<ProblemGroup<'a>> {
+        let mut found = ProblemGroup::new("hosts/overcommitted".to_owned(), Health::Idle, self.now);
+        for host in self.hosts() {
+            let excess = self.state.usage(self.tenant, &host.meta.name).minus(host.capacity);
+            if excess != model::Resources::default() {
+                found.add(self, ListItem::Host(host), self.now);
+            }
+        }
+        let first = found.cases.first()?.name();
+        let title = match found.cases.len() {
+            1 => format!("Jobs reserve more than host {first} has"),
+            number => format!("Jobs reserve more than {number} hosts have"),
+        };
+        let text = format!(
+            "They keep running, but further jobs may not fit. Lower the reservations that `muster describe host {first}` lists."
+        );
+        Some(ProblemGroup { title, text, is_dated: false, ..found })
+    }
+
     /// The hosts that have returned with an expired certificate.
     pub(super) fn of_expired_hosts(self) -> Option<ProblemGroup<'a>> {
         let mut found =

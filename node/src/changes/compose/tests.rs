@@ -153,6 +153,19 @@ async fn changed_password_changes_one_service_and_rollbacks_bring_back_the_earli
 }
 
 #[tokio::test]
+async fn scale_changes_in_the_file_and_limits_reserve_nothing() {
+    let node = start().await;
+    for scale in [1, 3, 0, 2] {
+        let services =
+            format!("  db: {{image: IMAGE, cpus: 2}}\n  web: {{image: IMAGE, scale: {scale}}}\n");
+        deploy(&node, project(&services, &[])).await;
+        let all = applications(&node);
+        assert_eq!(all.get("web").map_or(0, |web| web.num_partitions), scale);
+        assert_eq!(all["db"].process.reservations.cpu_millis, Some(0));
+    }
+}
+
+#[tokio::test]
 async fn values_go_with_their_last_package_and_a_full_secret_loses_only_versions_beyond_the_history()
  {
     let node = start().await;

@@ -176,12 +176,16 @@ impl ModelSimulation {
         if self.rng.permille(300) {
             let cpu_millis = 50 * self.rng.range(1, 9);
             let limits = Resources { cpu_millis, memory_bytes: 64 << 20 };
-            let round = self.rng.below(3).to_string();
+            let round = self.rng.below(3);
+            let mut process = model::ProcessOverride::default();
+            process.reservations.cpu_millis = (round > 0).then(|| cpu_millis / 2 * round);
+            let round = round.to_string();
             overrides.insert(
                 name("web"),
                 Override {
                     env: BTreeMap::from([("ROUND".to_owned(), Value::Literal(round))]),
                     limits: self.rng.permille(500).then_some(limits),
+                    process: Box::new(process).into(),
                     ..Override::default()
                 },
             );

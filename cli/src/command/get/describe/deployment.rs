@@ -64,6 +64,9 @@ pub(super) fn deployment_spec(deployment: &Value) -> Vec<Fact> {
         let partitions =
             change["num_partitions"].as_u64().map(|count| crate::render::count(count, "replica"));
         let limits = change["limits"].is_object().then(|| resources(&change["limits"]));
+        let stated = &change["reservations"];
+        let reserved =
+            stated.is_object().then(|| format!("reserves {}", super::reservations(stated)));
         let env = Some(pairs(&change["env"])).filter(|env| env != "-");
         let targets = change["targets"]
             .is_object()
@@ -77,8 +80,11 @@ pub(super) fn deployment_spec(deployment: &Value) -> Vec<Fact> {
             .into_iter()
             .filter(is_set)
             .map(str::to_owned);
-        let parts: Vec<_> =
-            [partitions, limits, env, targets].into_iter().flatten().chain(others).collect();
+        let parts: Vec<_> = [partitions, limits, reserved, env, targets]
+            .into_iter()
+            .flatten()
+            .chain(others)
+            .collect();
         facts.push(("Override", format!("{application}: {}", parts.join(", "))));
     }
     facts

@@ -127,6 +127,7 @@ fn application(own: &Value) -> String {
         line("Image", short_digest(&own["artifacts"]["main"])),
         line("Replicas", replicas),
         line("Limits", if has_limits { resources(limits) } else { String::new() }),
+        line("Reservations", super::reservations(&process["reservations"])),
         line("Ports", ports.join(",")),
         line("Command", arguments(&process["command"])),
         line("Arguments", arguments(&process["args"])),

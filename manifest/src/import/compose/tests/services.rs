@@ -46,6 +46,7 @@ fn services_become_applications_of_one_group() {
     let db = json!({
         "name": "db", "version": "1", "driver": "container", "image": "db:1", "numPartitions": 1, "group": "default",
         "restart": "always", "ports": {}, "network": { "aliases": ["sql"] }, "limits": { "cpu": "250m", "memory": "1024MiB" },
+        "reservations": { "cpu": "0m", "memory": "0MiB" },
         "volumes": [{ "path": "/scratch" }, { "path": "/var/lib/db", "name": "db-data" }],
         "readinessProbe": {
             "startPeriodSeconds": 60,
