@@ -1,7 +1,7 @@
 //! Sites on a slow link that breaks, and behind a proxy that inspects TLS. The scripts are in `tests/links`.
 
 use super::{Steps, browser};
-use std::{path::Path, process::Command};
+use std::{env, path::Path, process::Command};
 
 /// Runs a script in namespaces of its own. All processes that it starts end with it.
 fn run(story: &'static str, file: &str, programs: &[&str]) {
@@ -19,6 +19,18 @@ fn run(story: &'static str, file: &str, programs: &[&str]) {
         .current_dir(folder.path())
         .env("MUSTER", crate::BINARY);
     browser::run(script, &mut Steps::begin(story));
+}
+
+/// Runs a script that starts a Docker daemon of its own.
+pub(super) fn run_beside_docker(story: &'static str, file: &str) {
+    let images = env::var_os("MUSTER_COMPOSE_IMAGES").unwrap_or_default();
+    // Debian's is version 1, which names containers differently.
+    let version = Command::new("docker-compose").args(["version", "--short"]).output();
+    let has_parts = Path::new(&images).join("postgres").is_dir()
+        && version.is_ok_and(|version| !version.stdout.starts_with(b"1."));
+    if prerequisites::require(has_parts, "run `tests/parts/install --long`, for Docker Compose") {
+        run(story, file, &["dockerd", "docker", "skopeo"]);
+    }
 }
 
 #[test]
