@@ -302,6 +302,11 @@ pub fn package(
         {
             probe.start_period_seconds = 0;
         }
+        if state.globals.feature_level < model::LEVEL_RESERVATIONS
+            && let Some(process) = &mut application.process
+        {
+            process.reservations = None;
+        }
         // In the form of a stored one, with which it is compared. The log reports what is invalid.
         if let Ok(read) = convert::package::application_from_proto(application.clone()) {
             *application = convert::package::application_to_proto(&read);
