@@ -43,6 +43,11 @@ pub(crate) fn named_beside(data_dir: &Path) -> PathBuf {
     data_dir.ancestors().nth(2).unwrap_or(data_dir).join(NAMED)
 }
 
+/// The attribute of a volume's folder with the digest of its content. Unlike the record, it is part of an export.
+pub fn content_attribute(is_root: bool) -> &'static str {
+    if is_root { "trusted.muster.content" } else { "user.muster.content" }
+}
+
 /// The folder beside a named volume with the record of its shipped files. No volume can have its name.
 pub fn notes_beside(volume: &Path) -> PathBuf {
     volume.with_extension("shipped")

@@ -181,7 +181,11 @@ pub(crate) fn targets_to_proto(targets: &Targets) -> v1::Targets {
     v1::Targets { targets: Some(targets) }
 }
 
-pub(crate) fn targets_from_proto(targets: Option<v1::Targets>) -> FieldResult<Targets> {
+/// The stored form of targets.
+///
+/// # Errors
+/// If they are missing, or have an invalid name or selector.
+pub fn targets_from_proto(targets: Option<v1::Targets>) -> FieldResult<Targets> {
     let targets = field::required("targets", targets.and_then(|targets| targets.targets))?;
     Ok(match targets {
         v1::targets::Targets::Clusters(clusters) => {

@@ -54,7 +54,7 @@ impl Cluster {
 
 impl State {
     /// The clusters of a tenant, in order.
-    pub(crate) fn clusters_of(&self, tenant: &Name) -> impl Iterator<Item = &Cluster> + use<'_> {
+    pub fn clusters_of(&self, tenant: &Name) -> impl Iterator<Item = &Cluster> + use<'_> {
         let (all, tenant) =
             (self.clusters.range((tenant.clone(), Name::first())..), tenant.clone());
         all.take_while(move |((of, _), _)| *of == tenant).map(|(_, row)| row)

@@ -108,9 +108,8 @@ impl ContentSync<'_> {
         Notes::of(self.volume)
     }
 
-    /// The attribute of a volume's folder with the digest of its content. Unlike the record, it is part of an export.
     fn attribute(&self) -> &'static str {
-        if self.owner == NewOwner::Agent { "user.muster.content" } else { "trusted.muster.content" }
+        crate::layout::content_attribute(self.owner != NewOwner::Agent)
     }
 
     /// An imported volume that had this content keeps the changes of its containers.
