@@ -169,6 +169,7 @@ fn pull_secrets(
 fn guards(config: &AgentConfig) -> GuardedConfig {
     let mut guards = GuardedConfig::new(config.data.clone()).bounded_by(&config.guards);
     guards.host_paths.clone_from(&config.containers.host_paths);
+    guards.docker_paths.clone_from(&config.containers.docker_paths);
     guards.subnet.clone_from(&config.containers.subnet);
     guards.privileges = config.containers.privileges();
     guards

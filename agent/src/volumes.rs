@@ -1,9 +1,10 @@
 //! The volumes on this host: listed for control, measured, exported, imported, and deleted when control orders it.
 //!
 //! `layout` says where they are, `inventory` lists them, `marks` keeps their history, and `archive` reads and writes tar
-//! files. `tasks` serves the requests of operators. Nothing here deletes data by its own decision.
+//! files. `tasks` serves the requests of operators, and `docker` imports Docker's data. Nothing here deletes data by its own decision.
 
 mod archive;
+mod docker;
 mod inventory;
 pub(crate) mod layout;
 mod marks;
@@ -51,6 +52,8 @@ pub(crate) enum VolumeError {
 #[derive(Debug)]
 pub struct VolumeStore {
     root: PathBuf,
+    /// The paths from which Docker's data may be imported.
+    docker_paths: Vec<String>,
     /// Held for reading while a job starts, and for writing while a volume is replaced or removed.
     pub(crate) starts: RwLock<()>,
     temporaries: AtomicU64,
@@ -70,9 +73,10 @@ impl Drop for Temporary {
 
 impl VolumeStore {
     /// The volumes of the agent with this folder.
-    pub(crate) fn new(root: PathBuf) -> Self {
+    pub(crate) fn new(root: PathBuf, docker_paths: Vec<String>) -> Self {
         Self {
             root,
+            docker_paths,
             starts: RwLock::default(),
             temporaries: AtomicU64::default(),
             marking: Mutex::default(),
@@ -143,7 +147,7 @@ impl VolumeStore {
     pub(crate) fn export(&self, key: &VolumeKey, to: impl Write) -> Result<Digest, VolumeError> {
         self.check_disk_of(key)?;
         let folder = layout::folder_of(&self.root, key).filter(|folder| folder.exists());
-        Ok(archive::pack(&folder.ok_or(VolumeError::Missing)?, to)?)
+        Ok(archive::pack(&[(".".into(), folder.ok_or(VolumeError::Missing)?)], to)?)
     }
 
     /// Unpacks an archive beside a volume, and exchanges the two when it is complete. Returns the digest of the plain
@@ -155,34 +159,59 @@ impl VolumeStore {
         replace: bool,
         from: impl Read,
     ) -> Result<Digest, VolumeError> {
-        let check = || {
-            self.check_disk_of(key)?;
-            self.check_unused(key)?;
-            if !replace && inventory::has_files(&self.root, key) {
-                Err(VolumeError::NotEmpty)
-            } else {
-                Ok(())
-            }
-        };
-        check()?;
+        self.check_can_fill(key, replace)?;
+        let (new, digest) = self.unpack(key, from)?;
+        self.exchange(&[(key, new)], (revision, driver), replace)?;
+        Ok(digest)
+    }
+
+    fn check_can_fill(&self, key: &VolumeKey, replace: bool) -> Result<(), VolumeError> {
+        self.check_disk_of(key)?;
+        self.check_unused(key)?;
+        if !replace && inventory::has_files(&self.root, key) {
+            return Err(VolumeError::NotEmpty);
+        }
+        Ok(())
+    }
+
+    /// Unpacks an archive for a volume into a temporary folder.
+    fn unpack(&self, key: &VolumeKey, from: impl Read) -> Result<(Temporary, Digest), VolumeError> {
         let new = self.temporary()?;
         let like = layout::folder_of(&self.root, key);
         let digest =
             archive::unpack(from, &new.0, like.as_deref()).map_err(VolumeError::Archive)?;
-        nix::unistd::syncfs(File::open(&new.0)?).map_err(io::Error::from)?;
-        let _no_starts = self.starts.blocking_write();
-        check()?;
-        let folder = self.place_for(key, driver)?;
-        self.remove_notes(key)?;
-        if folder.exists() {
-            renameat_with(CWD, &new.0, CWD, &folder, RenameFlags::EXCHANGE)
-                .map_err(io::Error::from)?
-        } else {
-            fs::rename(&new.0, &folder)?
+        Ok((new, digest))
+    }
+
+    /// Puts complete folders in place of volumes, while no job starts. The temporary folders get the earlier files.
+    fn exchange(
+        &self,
+        all: &[(&VolumeKey, Temporary)],
+        (revision, driver): (Revision, Option<DriverKind>),
+        replace: bool,
+    ) -> Result<(), VolumeError> {
+        for (_, new) in all {
+            nix::unistd::syncfs(File::open(&new.0)?).map_err(io::Error::from)?;
         }
-        sync_above(&folder, &self.root)?;
-        self.change_mark(key, |_| Some(DataMark { revision, ..DataMark::default() }))?;
-        Ok(digest)
+        let _no_starts = self.starts.blocking_write();
+        all.iter().try_for_each(|(key, _)| self.check_can_fill(key, replace))?;
+        // The steps that need room on the disk come before the first exchange.
+        let folders = all.iter().map(|(key, _)| self.place_for(key, driver));
+        let folders = folders.collect::<Result<Vec<_>, _>>()?;
+        for ((key, new), folder) in all.iter().zip(&folders) {
+            self.remove_notes(key)?;
+            if folder.exists() {
+                renameat_with(CWD, &new.0, CWD, folder, RenameFlags::EXCHANGE)
+                    .map_err(io::Error::from)?
+            } else {
+                fs::rename(&new.0, folder)?
+            }
+        }
+        for ((key, _), folder) in all.iter().zip(&folders) {
+            sync_above(folder, &self.root)?;
+            self.change_mark(key, |_| Some(DataMark { revision, ..DataMark::default() }))?;
+        }
+        Ok(())
     }
 
     /// The folder of a volume, with those above it created.

@@ -10,6 +10,8 @@ use std::path::PathBuf;
 pub struct ContainersConfig {
     /// Paths of this host that containers may name as volumes and devices, with everything below them.
     pub host_paths: Vec<String>,
+    /// Docker's data folder and the folders of Compose projects, from which volumes may be imported.
+    pub docker_paths: Vec<String>,
     /// Capabilities that containers may add, such as `NET_ADMIN`.
     pub capabilities: Vec<String>,
     /// Further groups that containers may have, such as `dialout`.
@@ -28,6 +30,7 @@ impl Default for ContainersConfig {
     fn default() -> Self {
         Self {
             host_paths: Vec::new(),
+            docker_paths: Vec::new(),
             capabilities: Vec::new(),
             groups: Vec::new(),
             privileged: false,
@@ -67,6 +70,12 @@ impl ContainersConfig {
         if self.cdi_devices.len() > limits::HOST_PATHS_MAX || !self.cdi_devices.iter().all(is_cdi) {
             let rule = "expected at most 64 CDI names, such as nvidia.com/gpu=all";
             return Err(("containers.cdi_devices", rule));
+        }
+        if !self.docker_paths.iter().all(|path| path.starts_with('/')) {
+            return Err((
+                "containers.docker_paths",
+                "expected absolute paths, such as /var/lib/docker",
+            ));
         }
         if model::parse_subnet(&self.subnet).is_none() {
             let rule =

@@ -106,7 +106,7 @@ impl GuardedDriver {
             lease: Arc::default(),
             reapers: Mutex::default(),
             silent: Default::default(),
-            volumes: Arc::new(VolumeStore::new(config.root.clone())),
+            volumes: Arc::new(VolumeStore::new(config.root.clone(), config.docker_paths.clone())),
             reserve,
             config,
         })

@@ -7,6 +7,7 @@
 
 mod compression;
 mod folders;
+mod sparse;
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
@@ -258,7 +259,12 @@ impl<'a> Layer<'a> {
                 self.folders.add(path, self.folder_mode(mode), time);
             }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                io::copy(entry, &mut File::create_new(&at)?)?;
+                let mut file = File::create_new(&at)?;
+                if self.is_volume {
+                    sparse::copy(entry, &file)?;
+                } else {
+                    io::copy(entry, &mut file)?;
+                }
             }
             EntryType::Symlink => symlink(target(entry)?, &at)?,
             // It has the owner, mode and time of its target.

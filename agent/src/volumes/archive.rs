@@ -74,11 +74,14 @@ pub(super) fn disk_usage(folder: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Writes a folder as an archive. After an error the archive lacks its end, so that no reader takes it for complete.
-pub(super) fn pack(folder: &Path, to: impl Write) -> io::Result<Digest> {
+/// Writes files or folders as an archive; each part is a path in the archive and one on the disk. After an error the
+/// archive lacks its end, so that no reader takes it for complete.
+pub(super) fn pack(parts: &[(PathBuf, PathBuf)], to: impl Write) -> io::Result<Digest> {
     let mut archive = Builder::new(Closable(Some(to), Hasher::new()));
     let mut linked = BTreeMap::new();
-    let packed = walk(Path::new("."), folder, &mut |entry| add(&mut archive, &mut linked, entry));
+    let packed = parts.iter().try_for_each(|(path, at)| {
+        walk(path, at, &mut |entry| add(&mut archive, &mut linked, entry))
+    });
     if packed.is_err() {
         archive.get_mut().0 = None;
     }

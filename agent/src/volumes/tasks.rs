@@ -9,7 +9,7 @@ use model::{Class, DriverKind, Name, Rejection, Revision, VolumeKey, rejection::
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
-use super::{VolumeError, VolumeStore};
+use super::{VolumeError, VolumeStore, docker};
 use crate::images::stored::blocking;
 
 /// Most bytes of an archive in one message.
@@ -31,7 +31,12 @@ pub(crate) async fn run(
     let (parts, received) = mpsc::channel(2);
     let output = output.clone();
     let work = blocking(move || {
-        Ok(carry_out(&store, &task, &keys, Received(received, Bytes::new()), output))
+        if let (Some(docker), Some(tenant)) = (&task.docker, &tenant) {
+            let asked = (tenant, docker, Revision(task.revision));
+            return Ok(import_docker(&store, asked, &received, &output));
+        }
+        let done = carry_out(&store, &task, &keys, Received(received, Bytes::new()), output);
+        Ok(done.map_err(|error| rejection_of(&error)))
     });
     let feed = async move {
         while let Ok(Some(message)) = input.message().await {
@@ -47,7 +52,23 @@ pub(crate) async fn run(
         done = work => done,
         never = feed => never,
     };
-    done.unwrap_or_else(|error| Err(error.into())).map_err(|error| rejection_of(&error))
+    done.unwrap_or_else(|error| Err(rejection_of(&error.into())))
+}
+
+/// `input` brings nothing, and is closed when the operator has gone.
+fn import_docker(
+    store: &VolumeStore,
+    asked: (&Name, &v1::DockerTask, Revision),
+    input: &mpsc::Receiver<Bytes>,
+    output: &Output,
+) -> Result<(), Rejection> {
+    let message = |state| v1::ExecOutput { docker_import: Some(state), ..Default::default() };
+    let result = docker::import(store, asked, &|copied_bytes| {
+        // A stalled link must not hold up the copy.
+        drop(output.try_send(message(v1::DockerImport { copied_bytes, ..Default::default() })));
+        !input.is_closed() && !output.is_closed()
+    })?;
+    send(output, message(result)).map_err(|error| rejection_of(&error.into()))
 }
 
 fn carry_out(
@@ -73,7 +94,7 @@ fn carry_out(
             task.action() == Action::Replace,
             archive,
         )?,
-        Action::Measure | Action::Unspecified => {
+        Action::Measure | Action::ImportDocker | Action::Unspecified => {
             for key in keys {
                 // One at a time, because control waits only briefly.
                 let volume_sizes =
@@ -120,7 +141,7 @@ impl Write for Sent {
     }
 }
 
-fn rejection_of(error: &VolumeError) -> Rejection {
+pub(super) fn rejection_of(error: &VolumeError) -> Rejection {
     let (code, remedy) = match error {
         VolumeError::InUse(_) => {
             (Code::InUse, "stop the deployment with `muster stop`, and wait until it has stopped")

@@ -28,7 +28,7 @@ impl Host {
                 fs::write(root.path().join(path), path).unwrap();
             }
         }
-        Self { store: VolumeStore::new(root.path().to_owned()), root }
+        Self { store: VolumeStore::new(root.path().to_owned(), Vec::new()), root }
     }
 
     fn with_database() -> Self {

@@ -1,5 +1,6 @@
-//! Volumes: `muster get volumes`, `muster delete volume`, and `muster volume export` and `import`.
+//! Volumes: `muster get volumes`, `muster delete volume`, and the verbs of `muster volume`.
 
+mod docker;
 mod transfer;
 
 use crate::{
@@ -42,6 +43,8 @@ pub enum Verb {
     Export(transfer::ExportArguments),
     /// Fill a volume from a tar archive
     Import(transfer::ImportArguments),
+    /// Fill a deployment's volumes from a stopped Docker Compose project on the same host
+    ImportDocker(docker::Arguments),
     /// Choose the copy of a volume that its job starts on
     #[command(after_help = "Examples:\n  \
         muster volume use shop/north/data --host edge-2\n\
@@ -74,6 +77,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::List => print(session, ListFilter::default(), None).await,
         Verb::Export(arguments) => transfer::export(session, &arguments).await,
         Verb::Import(arguments) => transfer::import(session, &arguments).await,
+        Verb::ImportDocker(arguments) => docker::import(session, arguments).await,
         Verb::Use { name, host } => choose(session, &name, &host).await,
         Verb::Delete { name, host } => delete(session, &name, host).await,
     }

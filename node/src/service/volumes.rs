@@ -1,5 +1,6 @@
 //! Lists and deletes volumes, and streams their files between operators and agents.
 
+mod docker;
 mod transfer;
 
 use super::{ResourceApi, Rows, WriteOptions, exec::work_on, tenant_of};
@@ -40,6 +41,7 @@ pub(crate) struct Volumes(pub(crate) ResourceApi, pub(crate) Sessions);
 #[tonic::async_trait]
 impl Service for Volumes {
     type DownloadStream = BoxStream<'static, Result<v1::VolumeChunk, Status>>;
+    type ImportDockerStream = docker::Progress;
 
     async fn list(
         &self,
@@ -122,6 +124,14 @@ impl Service for Volumes {
     ) -> Result<Response<v1::Outcome>, Status> {
         let (call, further) = self.0.context.granted_by_first(request).await?;
         self.import(call, further).await.map(Response::new)
+    }
+
+    async fn import_docker(
+        &self,
+        request: Request<v1::ImportDockerRequest>,
+    ) -> Result<Response<Self::ImportDockerStream>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        self.import_from_docker(call).await.map(Response::new)
     }
 }
 

@@ -28,6 +28,8 @@ pub struct GuardedConfig {
     pub log_bytes_max: usize,
     /// Paths of this host that containers may use, with everything below them.
     pub host_paths: Vec<String>,
+    /// Paths of this host from which Docker's data may be imported.
+    pub docker_paths: Vec<String>,
     /// The privileges that containers may have.
     pub privileges: model::Privileges,
     /// The subnet of private networks that name none.
@@ -47,6 +49,7 @@ impl GuardedConfig {
             compile_ms_max: bounds.compile_ms_max,
             log_bytes_max: bounds.log_bytes_max,
             host_paths: Vec::new(),
+            docker_paths: Vec::new(),
             privileges: model::Privileges::default(),
             subnet: guard::network::DEFAULT_SUBNET.to_owned(),
         }

@@ -19,7 +19,7 @@ pub(crate) fn target_of(request: &dyn Any) -> Option<String> {
         ApproveCommitRequest, ApproveHostRequest, CordonHostRequest, DecideReleaseRequest, DeclareHostLostRequest,
         DeleteRequest, DeleteVolumeRequest, DistrustHostRequest, DownloadArtifactRequest,
         DownloadVolumeRequest, FleetResourceRequest, GetRequest, GetRunRequest,
-        IssueTokenRequest, ListDeploymentClustersRequest, ListTaskResultsRequest, ListTaskTargetsRequest,
+        ImportDockerRequest, IssueTokenRequest, ListDeploymentClustersRequest, ListTaskResultsRequest, ListTaskTargetsRequest,
         PauseRolloutRequest, PlanFilesRequest, ReadFailuresRequest, ReadRunFileRequest,
         ReadTaskOutputRequest, RepeatMigrationsRequest, ReportRunRequest, RestartJobRequest,
         RetryDeploymentRequest, RetryJobRequest, RetryOperationRequest, RetryValidationRequest,

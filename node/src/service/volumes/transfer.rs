@@ -11,8 +11,8 @@ use api::{
 use consensus::Ledger;
 use futures::{StreamExt, TryStreamExt, future, stream};
 use model::{
-    Class, Command, DriverKind, JobKey, Key, Name, Rejection, State, VolumeCommand, VolumeId,
-    VolumeKey, rejection::Code,
+    Caller, Class, Command, DriverKind, JobKey, Key, Name, Rejection, State, VolumeCommand,
+    VolumeId, VolumeKey, rejection::Code,
 };
 use node_core::{
     NodeContext,
@@ -28,6 +28,7 @@ use std::{
 use tokio::time::Instant;
 use tonic::Status;
 
+type Output = BoxStream<'static, Result<v1::ExecOutput, Status>>;
 type Chunks = BoxStream<'static, Result<v1::VolumeChunk, Status>>;
 
 impl Volumes {
@@ -61,7 +62,9 @@ impl Volumes {
                 Ok(None)
             }
         });
-        Ok(context.while_granted(&call, until_done(Box::pin(output))))
+        let chunks =
+            until_done(Box::pin(output)).map_ok(|part| v1::VolumeChunk { data: part.data });
+        Ok(context.while_granted(&call, Box::pin(chunks)))
     }
 
     pub(super) async fn import(
@@ -75,18 +78,7 @@ impl Volumes {
         context.linearize(call.deadline).await?;
         let (key, driver) =
             context.ledger.read(|state| target(state, &asked.resource, host)).map_err(rejected)?;
-        if let Some(job) = context.ledger.read(|state| state.users_of_volume(&key).next().cloned())
-        {
-            let rejection = Code::InUse
-                .reject(format!("volume {key} on host {} is in use by job {job}", key.host));
-            let remedy = format!(
-                "stop it with `muster stop {} --cluster {} --wait`",
-                key.deployment, key.cluster
-            );
-            return Err(rejected(Rejection { remedy, ..rejection.at("resource") }));
-        }
-        let mut command = Command::Volume(Box::new(VolumeCommand::Imported(key.clone())));
-        context.dry_run(call.caller.clone(), &command).result.map_err(rejected)?;
+        check_can_import(context, &call.caller, &key).map_err(rejected)?;
 
         let entry = audit::of_volume("volume.import.begin", &key).with("replace", asked.replace);
         Box::pin(audit::record(context, &call.caller, entry)).await;
@@ -96,6 +88,7 @@ impl Volumes {
             volumes: vec![key.to_string()],
             driver: driver.into(),
             revision: context.ledger.read(|state| state.globals.revision.0) + 1,
+            docker: None,
         };
         let parts = stream::once(future::ready(Ok(asked.clone()))).chain(further);
         let parts = parts.map_ok(|part| v1::ExecInput { data: part.data, ..Default::default() });
@@ -112,9 +105,11 @@ impl Volumes {
             .try_for_each(|_| future::ready(Ok(())))
             .await?;
 
-        if let Some(digest) = digest.get().filter(|_| has_level(context)) {
-            command = Command::Volume(Box::new(VolumeCommand::ImportedArchive(key, *digest)));
-        }
+        let command =
+            Command::Volume(Box::new(match digest.get().filter(|_| has_level(context)) {
+                Some(digest) => VolumeCommand::ImportedArchive(key, *digest),
+                None => VolumeCommand::Imported(key),
+            }));
         let outcome =
             context.propose(call.caller.clone(), None, command, deadline(context)).await?;
         api::convert::outcome::outcome(&outcome)
@@ -122,7 +117,25 @@ impl Volumes {
     }
 }
 
-fn deadline(context: &NodeContext) -> Instant {
+/// Rejects an import before its work, if a job uses the volume or the log would not record it.
+pub(super) fn check_can_import(
+    context: &NodeContext,
+    caller: &Caller,
+    key: &VolumeKey,
+) -> Result<(), Rejection> {
+    if let Some(job) = context.ledger.read(|state| state.users_of_volume(key).next().cloned()) {
+        let message = format!("volume {key} on host {} is in use by job {job}", key.host);
+        let remedy = format!(
+            "stop it with `muster stop {} --cluster {} --wait`",
+            key.deployment, key.cluster
+        );
+        return Err(Rejection { remedy, ..Code::InUse.reject(message).at("resource") });
+    }
+    let command = Command::Volume(Box::new(VolumeCommand::Imported(key.clone())));
+    context.dry_run(caller.clone(), &command).result.map(drop)
+}
+
+pub(super) fn deadline(context: &NodeContext) -> Instant {
     Instant::now() + Duration::from_millis(context.config.server.call_timeout_ms)
 }
 
@@ -131,8 +144,8 @@ fn has_level(context: &NodeContext) -> bool {
     context.ledger.read(|state| state.globals.feature_level) >= model::LEVEL_DATA
 }
 
-/// The data of a task. It ends with an error unless the agent said that the task succeeded.
-fn until_done(output: BoxStream<'static, Result<v1::ExecOutput, Status>>) -> Chunks {
+/// The messages of a task. It ends with an error unless the agent said that the task succeeded.
+pub(super) fn until_done(output: Output) -> Output {
     Box::pin(stream::try_unfold(output, async |mut output: BoxStream<'static, _>| {
         let next = match output.try_next().await {
             // Without a reason it is an error of the connection.
@@ -141,9 +154,7 @@ fn until_done(output: BoxStream<'static, Result<v1::ExecOutput, Status>>) -> Chu
         };
         match next {
             Some(v1::ExecOutput { exit_code: Some(0), .. }) => Ok(None),
-            Some(v1::ExecOutput { exit_code: None, data, .. }) => {
-                Ok(Some((v1::VolumeChunk { data }, output)))
-            }
+            Some(message) if message.exit_code.is_none() => Ok(Some((message, output))),
             Some(_) | None => {
                 let (message, remedy) = (
                     "the connection to the agent ended before the transfer",
@@ -180,7 +191,7 @@ pub(super) fn target(
         bad_field("host", format!("no host has volume {volume} yet"), "name one with --host")
     })?;
     let key = VolumeKey { host, ..volume };
-    check_host(state, &key)?;
+    check_host(state, (&key.tenant, &key.cluster, &key.host))?;
     let driver = match driver {
         None => v1::DriverKind::Unspecified,
         Some(DriverKind::Container) => v1::DriverKind::Container,
@@ -190,8 +201,10 @@ pub(super) fn target(
 }
 
 /// Rejects a host on which the volume's job would not run.
-fn check_host(state: &State, key: &VolumeKey) -> Result<(), Rejection> {
-    let VolumeKey { tenant, cluster, host, .. } = key;
+pub(super) fn check_host(
+    state: &State,
+    (tenant, cluster, host): (&Name, &Name, &Name),
+) -> Result<(), Rejection> {
     let row = state
         .host(tenant, host)
         .ok_or_else(|| unknown(&Key::Host(tenant.clone(), host.clone())).at("host"))?;

@@ -211,6 +211,11 @@ pub(super) async fn volumes(path: &str, channel: Channel) -> Result<(), Status> 
                 v1::UseVolumeRequest { resource, host: "h1".to_owned(), ..Default::default() };
             ask!(channel, volumes_client::VolumesClient.r#use(asked))
         }
+        "/muster.v1.Volumes/ImportDocker" => {
+            let (resource, cluster) = ("tenants/acme/deployments/missing".into(), "c1".into());
+            let asked = v1::ImportDockerRequest { resource, cluster, ..Default::default() };
+            ask!(channel, volumes_client::VolumesClient.import_docker(asked))
+        }
         "/muster.v1.Volumes/Download" => {
             let asked = v1::DownloadVolumeRequest { resource, ..Default::default() };
             ask!(channel, volumes_client::VolumesClient.download(asked))

@@ -1,0 +1,231 @@
+//! Imports the data of a Docker Compose project. The agent copies it, and no byte of it leaves the host.
+
+use super::{
+    Volumes,
+    transfer::{check_can_import, check_host, deadline, until_done},
+};
+use api::{
+    BoxStream,
+    reason::bad_field,
+    v1::{self, docker_mount::Fate, docker_task::Mount, volume_task::Action},
+};
+use consensus::Ledger;
+use futures::{TryStreamExt, stream};
+use model::{
+    Caller, Command, JobKey, Key, LEVEL_FALLBACK, Name, Rejection, ReplicaMode, Slot, State,
+    VolumeCommand, VolumeId, VolumeKey, Workload, rejection::Code,
+};
+use node_core::{
+    NodeContext,
+    access::AuthorizedCall,
+    audit,
+    grpc_status::rejected,
+    rows::{name_in, unknown},
+};
+use std::{collections::BTreeSet, sync::Arc};
+use tonic::Status;
+
+/// Most bytes of a project's name.
+const PROJECT_BYTES_MAX: usize = 255;
+/// Most replicas of a service whose data is imported.
+const REPLICAS_MAX: u32 = 100;
+
+pub(super) type Progress = BoxStream<'static, Result<v1::DockerImport, Status>>;
+
+/// A deployment on one host.
+struct Site {
+    tenant: Name,
+    host: Name,
+    volumes: BTreeSet<VolumeKey>,
+    mounts: Vec<Mount>,
+}
+
+impl Volumes {
+    pub(super) async fn import_from_docker(
+        &self,
+        call: AuthorizedCall<v1::ImportDockerRequest>,
+    ) -> Result<Progress, Status> {
+        let (context, asked) = (&self.0.context, &call.request);
+        let key = api::resource::parse("resource", &asked.resource).map_err(rejected)?;
+        let Key::Deployment(tenant, deployment) = key else {
+            return Err(rejected(api::resource::other_kind("resource", v1::Kind::Deployment)));
+        };
+        if asked.project.len() > PROJECT_BYTES_MAX {
+            let remedy = "write the name that `docker compose ls --all` shows";
+            return Err(rejected(bad_field("project", "the project's name is too long", remedy)));
+        }
+        let project = Some(asked.project.clone()).filter(|name| !name.is_empty());
+        let project = project.unwrap_or_else(|| deployment.to_string());
+        let cluster = name_in("cluster", &asked.cluster)?;
+        let host = Some(asked.host.as_str()).filter(|host| !host.is_empty());
+        let host = host.map(|host| name_in("host", host)).transpose()?;
+        context.linearize(call.deadline).await?;
+        let at = (tenant, deployment, cluster);
+        let site = context.ledger.read(|state| Site::of(state, &at, host, asked.replace));
+        let site = Arc::new(site.map_err(rejected)?);
+        for key in &site.volumes {
+            check_can_import(context, &call.caller, key).map_err(rejected)?;
+        }
+        if !asked.validate_only {
+            let entry = audit::Entry::new("volume.import-docker.begin", asked.resource.clone());
+            let entry = entry.with("host", &site.host).with("project", &project);
+            Box::pin(audit::record(context, &call.caller, entry.with("replace", asked.replace)))
+                .await;
+        }
+        let (replace, validate_only) = (asked.replace, asked.validate_only);
+        let task = v1::VolumeTask {
+            action: Action::ImportDocker.into(),
+            revision: context.ledger.read(|state| state.globals.revision.0) + 1,
+            docker: Some(v1::DockerTask {
+                project,
+                replace,
+                validate_only,
+                mounts: site.mounts.clone(),
+            }),
+            ..Default::default()
+        };
+        let output = self.task((&site.tenant, &site.host), task, Box::pin(stream::empty())).await?;
+        let (own, caller) = (context.clone(), call.caller.clone());
+        let progress = until_done(output).try_filter_map(move |message| {
+            let (context, caller, site) = (own.clone(), caller.clone(), site.clone());
+            async move {
+                let Some(mut state) = message.docker_import else { return Ok(None) };
+                if state.done {
+                    state.host = site.host.to_string();
+                }
+                if state.done && !validate_only {
+                    Box::pin(site.make_current(&context, &caller, &state.mounts)).await?;
+                }
+                Ok(Some(state))
+            }
+        });
+        Ok(context.while_granted(&call, Box::pin(progress)))
+    }
+}
+
+impl Site {
+    fn of(
+        state: &State,
+        at: &(Name, Name, Name),
+        host: Option<Name>,
+        replace: bool,
+    ) -> Result<Self, Rejection> {
+        let (tenant, deployment, cluster) = at;
+        let row = state.deployment(tenant, deployment).ok_or_else(|| {
+            unknown(&Key::Deployment(tenant.clone(), deployment.clone())).at("resource")
+        })?;
+        let Some(part) = state.deployment_clusters.get(at).filter(|part| part.targeted) else {
+            let message = format!("deployment {deployment} does not go to cluster {cluster}");
+            return Err(bad_field(
+                "cluster",
+                message,
+                "first add the cluster with `muster deploy --stopped`",
+            ));
+        };
+        if !row.spec.is_stopped_on(cluster) {
+            let message = format!("deployment {deployment} is not stopped on cluster {cluster}");
+            let remedy =
+                format!("stop it with `muster stop {deployment} --cluster {cluster} --wait`");
+            return Err(Rejection { remedy, ..Code::InUse.reject(message).at("cluster") });
+        }
+        let host = chosen_host(state, (tenant, cluster), host)?;
+        let (volumes, mounts) = Default::default();
+        let mut site = Self { tenant: tenant.clone(), host, volumes, mounts };
+        for ((.., application), workload) in
+            state.workloads_of(tenant, deployment, row.revision_on(part))
+        {
+            let slots = match workload.serving.copies {
+                ReplicaMode::EveryHost => vec![Slot::Host(site.host.clone())],
+                _ => (0..workload.num_partitions.min(REPLICAS_MAX)).map(Slot::Partition).collect(),
+            };
+            for (replica, slot) in (0..).zip(slots) {
+                let (tenant, deployment, cluster) = at.clone();
+                let job =
+                    JobKey { tenant, deployment, cluster, application: application.clone(), slot };
+                site.add(state, (&job, replica), workload);
+            }
+        }
+        for key in site.volumes.iter().filter(|_| !replace) {
+            if let Some((other, _)) =
+                state.current_copy(key.clone()).filter(|(other, _)| *other != key)
+            {
+                let message = format!("volume {key} already has data on host {}", other.host);
+                let remedy = "add --replace to leave that data behind".to_owned();
+                return Err(Rejection { remedy, ..Code::Exists.reject(message).at("host") });
+            }
+        }
+        Ok(site)
+    }
+
+    /// Adds the mounts of a job, with those of its image.
+    fn add(&mut self, state: &State, (job, replica): (&JobKey, u32), workload: &Workload) {
+        let declared = state.declared_volumes(job, workload);
+        let of_image = declared.iter().filter_map(|id| match id {
+            VolumeId::OfJob { path, .. }
+                if workload.process.volumes.iter().all(|own| own.path != *path) =>
+            {
+                Some(model::Volume { path: path.clone(), ..Default::default() })
+            }
+            _ => None,
+        });
+        for volume in workload.process.volumes.iter().cloned().chain(of_image) {
+            let id =
+                volume.name.0.map_or_else(|| VolumeId::of_job(job, &volume.path), VolumeId::Named);
+            let key = declared.contains(&id).then(|| VolumeKey::of(job, id, &self.host));
+            self.mounts.push(Mount {
+                application: job.application.to_string(),
+                replica,
+                path: volume.path,
+                volume: key.as_ref().map(ToString::to_string).unwrap_or_default(),
+                sub_path: volume.sub_path.0,
+                content: volume.content.0.map(|digest| digest.to_string()).unwrap_or_default(),
+                host_path: volume.host_path,
+            });
+            self.volumes.extend(key);
+        }
+    }
+
+    /// Records each volume that the agent has filled as an import, which binds its jobs to this host.
+    async fn make_current(
+        &self,
+        context: &NodeContext,
+        caller: &Caller,
+        mounts: &[v1::DockerMount],
+    ) -> Result<(), Status> {
+        let copied = mounts.iter().filter(|mount| mount.fate() == Fate::Copied);
+        let copied: BTreeSet<&str> = copied.map(|mount| mount.volume.as_str()).collect();
+        for key in self.volumes.iter().filter(|key| copied.contains(key.to_string().as_str())) {
+            // No export has this digest, so the import does not count as a move, and migrations run again.
+            let command = VolumeCommand::ImportedArchive(key.clone(), model::Digest([0; 32]));
+            let command = Command::Volume(Box::new(command));
+            context.decided(caller.clone(), None, command, deadline(context)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The named host, or else the only one of the cluster.
+fn chosen_host(
+    state: &State,
+    (tenant, cluster): (&Name, &Name),
+    host: Option<Name>,
+) -> Result<Name, Rejection> {
+    let members = state.cluster(tenant, cluster).into_iter().flat_map(|row| &row.spec.members);
+    let host = match (host, &members.collect::<Vec<_>>()[..]) {
+        (Some(host), _) => host,
+        (None, [only]) => (*only).clone(),
+        (None, all) => {
+            let message = format!("cluster {cluster} has {} hosts", all.len());
+            return Err(bad_field("host", message, "name the one with Docker's data with --host"));
+        }
+    };
+    check_host(state, (tenant, cluster, &host))?;
+    // It would take the task for another one, and report success.
+    if state.host(tenant, &host).is_some_and(|row| row.agent.feature_level < LEVEL_FALLBACK) {
+        let message = format!(
+            "the agent of host {host} is too old to import from Docker, or has never connected"
+        );
+        return Err(bad_field("host", message, "upgrade the agent"));
+    }
+    Ok(host)
+}
