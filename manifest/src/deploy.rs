@@ -8,6 +8,7 @@ mod containers;
 mod package;
 mod profile;
 mod report;
+mod stopped;
 
 pub use chart::make_typed;
 pub(crate) use containers::completed;
@@ -169,11 +170,11 @@ pub fn deploy(
     for key in request.unset.iter().filter_map(|field| field.strip_prefix("label.")) {
         draft.labels.remove(key);
     }
-    changes.push(deployment_change(
-        schema,
-        state,
-        v1::DeploymentDraft { spec: Some(spec), ..draft },
-    ));
+    let stop =
+        request.stopped.then(|| stopped::stop_new_targets(state, (&tenant, &name), &mut spec));
+    let warnings = Vec::from_iter(stop.transpose()?.flatten());
+    draft.spec = Some(spec);
+    changes.push(Change { warnings, ..deployment_change(schema, state, draft) });
     Ok(changes)
 }
 

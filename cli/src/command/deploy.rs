@@ -71,6 +71,9 @@ pub struct Arguments {
     /// Deploy only to the clusters on which other deployments require it
     #[arg(long, conflicts_with_all = ["clusters", "selector"])]
     where_required: bool,
+    /// Leave the clusters that this deploy adds stopped, until `muster start --cluster`
+    #[arg(long, conflicts_with_all = ["where_required", "wait"])]
+    stopped: bool,
     /// Number of replicas per cluster; only stateless applications can change it later
     #[arg(long, value_name = "NUMBER", value_parser = parse::whole)]
     partitions: Option<u32>,
@@ -162,6 +165,7 @@ impl Arguments {
             at_revision: self.at_revision,
             reason: self.reason.clone().unwrap_or_default(),
             now: self.now,
+            stopped: self.stopped,
             ..Default::default()
         }
     }

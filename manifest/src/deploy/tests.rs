@@ -1,6 +1,7 @@
 //! A deploy replaces the image, and loses no setting.
 
 mod sidecars;
+mod stopped;
 
 use super::*;
 use crate::tests::{SCHEMA, parse};

@@ -12,12 +12,13 @@ use api::v1;
 use std::{path::PathBuf, process::ExitCode};
 
 /// The arguments that a project takes, by their long names.
-const ALLOWED: [&str; 20] = [
+const ALLOWED: [&str; 21] = [
     "what",
     "values",
     "name",
     "cluster",
     "selector",
+    "stopped",
     "profile",
     "volume",
     "max-unavailable",
