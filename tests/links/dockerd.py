@@ -47,11 +47,11 @@ def dockerd():
                 folder.rmdir()
 
 
-def add_image(name):
-    """Gives Docker and muster an image of `examples/compose/images.sh`, as NAME:debian."""
+def add_image(name, source=None):
+    """Gives Docker and muster an image of `examples/compose/images.sh`, or from a `source` of skopeo, as NAME:debian."""
     muster("role", "bind", "ci", "operator", "--tenant", "acme")
     login = "ci:" + muster("token", "create", "--kind", "api", "--name", "ci").strip()
-    copy = ["skopeo", "copy", "--insecure-policy", f"oci:{os.path.join(IMAGES, name)}"]
+    copy = ["skopeo", "copy", "--insecure-policy", source or f"oci:{os.path.join(IMAGES, name)}"]
     run(*copy, f"docker://{REGISTRY}/acme/{name}:debian", "--dest-tls-verify=false", "--dest-creds", login)
     Path("image.tar").unlink(missing_ok=True)
     run(*copy, f"docker-archive:image.tar:{name}:debian")

@@ -52,3 +52,8 @@ fn a_site_is_maintained_on_a_slow_link() {
 fn a_stop_job_survives_a_link_that_becomes_slow_during_a_download() {
     run("falling link", "falling.py", &["pgrep"]);
 }
+
+#[test]
+fn a_site_moves_from_docker_and_back() {
+    run_beside_docker("move", "move.py");
+}
