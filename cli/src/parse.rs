@@ -23,8 +23,10 @@ pub fn pair(text: &str) -> Result<(String, String), String> {
 /// The expected format.
 pub fn env_secret(text: &str) -> Result<(String, (String, String)), String> {
     let parts = pair(text).ok().and_then(|(variable, at)| {
-        let (secret, key) = at.split_once('/')?;
-        Some((variable, (secret.to_owned(), key.to_owned())))
+        // The key of a label in a placeholder may have a slash too.
+        let (start, rest) = at.split_at(at.rfind('}').filter(|_| at.contains("${")).unwrap_or(0));
+        let (end, key) = rest.split_once('/')?;
+        Some((variable, (format!("{start}{end}"), key.to_owned())))
     });
     parts.ok_or_else(|| "write it as VARIABLE=SECRET/KEY".into())
 }

@@ -48,19 +48,26 @@ pub(super) async fn deploy(
     let (files, project) = selection.open()?;
     check(&request, &project)?;
     let options = Choices::default().options(&request.name, &project);
-    let loaded = compose::load(&files, &options).map_err(invalid)?;
+    let name = compose::deployment_name(&files, &options).map_err(invalid)?;
     request.tenant = session.client.tenant().await?;
-    let choices = stored_choices(session, &request.tenant, &loaded.deployment_name()).await?;
-    let options = choices.options(&request.name, &project);
+    let choices = stored_choices(session, &request.tenant, &name).await?;
+    let options = choices.without(&request.unset, false).options(&request.name, &project);
+    let loaded = compose::load(&files, &options).map_err(invalid)?;
     let translation = compose::translate(&loaded, &files, &options).map_err(invalid)?;
     let (contents, warnings) = files.pack(&translation, &options)?;
     request.source = Some(Source::Compose(files.into_project(project)));
     let contents = RefCell::new(contents);
     let sent = session.guarded_change(async |validate_only, confirmed| {
         let request = super::deploy::guarded(&request, confirmed);
-        if !validate_only && !contents.borrow().is_empty() {
+        if !validate_only && (!contents.borrow().is_empty() || !options.values.is_empty()) {
             // A project that is rejected uploads nothing.
-            send(session, &request, true).await?;
+            let plan = send(session, &request, true).await?;
+            // An earlier release would ignore the variables. Its answer has no report.
+            if !options.values.is_empty() && plan.reports.is_empty() {
+                let message =
+                    "the control node is of an earlier release, which does not know --var";
+                return Err(Failure::usage(message, "upgrade the control nodes first").at("var"));
+            }
             for content in contents.take() {
                 image::push_content(session, &request.tenant, content).await?;
             }
@@ -131,7 +138,7 @@ pub(super) async fn plan(
     apply::print(session, &response)
 }
 
-/// Prints the meaning of each relative path, and the variables that are secrets.
+/// Prints the meaning of each relative path, the values for each site, and the variables that are secrets.
 pub(super) fn print_choices(
     session: &Session,
     response: &v1::ApplyResponse,
@@ -141,6 +148,15 @@ pub(super) fn print_choices(
     }
     let mut text: String =
         response.paths.iter().map(|path| format!("{}\n", path_line(path))).collect();
+    for (name, value) in &response.site_values {
+        text += &match compose::Variable::from_proto(value) {
+            Some(compose::Variable::Text(value)) => format!("{name} is {value}\n"),
+            Some(compose::Variable::Secret { name: secret, key }) => {
+                format!("{name} is the value {key} of secret {secret}\n")
+            }
+            None => continue,
+        };
+    }
     if !response.secret_variables.is_empty() {
         text += &format!("secrets: {}\n", response.secret_variables.join(", "));
     }

@@ -3,15 +3,18 @@
 mod deferred;
 
 mod losses;
+mod values;
 
 pub use losses::record_inputs;
 pub(super) use losses::{Deployed, lost_values, replaced_project};
+pub(super) use values::lost_site_values;
 
 use super::{Source, invalid, name_in, stored};
 use crate::{
     Change, Kind, Present, Target,
     import::compose::{
-        Bindings, Choice, Options, PathKind, ServiceImage, Shipped, Translation, normalise,
+        Bindings, Choice, Options, PathKind, ServiceImage, Shipped, Translation, Variable,
+        normalise,
     },
 };
 use api::{
@@ -44,6 +47,9 @@ pub struct Choices {
     secret: BTreeMap<String, bool>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     host_selector: BTreeMap<String, String>,
+    /// The variables that come from labels or secrets.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    values: BTreeMap<String, Variable>,
 }
 
 impl Choices {
@@ -107,6 +113,7 @@ impl Choices {
             volume: paths(&project.volume).into_iter().collect(),
             secret: named(true),
             plain: named(false),
+            values: self.values.clone().into_iter().chain(values::given(project)).collect(),
             is_of_source: false,
         }
     }
@@ -119,6 +126,7 @@ impl Choices {
         translation: &Translation,
     ) -> Self {
         let mut after = Self { secret: self.variables_after(project), ..self.clone() };
+        after.values.clone_from(&translation.site_values);
         let choices = translation.stored.iter();
         after.shipped.extend(choices.map(|(path, choice)| (path.clone(), *choice == Choice::Ship)));
         if !project.host_selector.is_empty() || unset.iter().any(|field| field == HOST_SELECTOR) {
@@ -217,15 +225,15 @@ pub fn check(request: &v1::DeployRequest, project: &v1::ComposeProject) -> Resul
     }
     let is_known = |field: &&String| {
         [HOST_SELECTOR, "cpu", "memory", "max-unavailable"].contains(&field.as_str())
-            || field.starts_with("env.")
-            || field.starts_with("label.")
+            || ["env.", "label.", values::UNSET].iter().any(|start| field.starts_with(start))
     };
     if let Some(field) = request.unset.iter().find(|field| !is_known(field)) {
         let message =
             format!("{} cannot be removed from a Compose project", crate::path::quoted(field));
-        let remedy = "write host-selector, max-unavailable, label.KEY, or for overrides env.NAME, cpu or memory";
+        let remedy = "write var.NAME, host-selector, max-unavailable, label.KEY, or for overrides env.NAME, cpu or memory";
         return Err(invalid("unset", message, remedy));
     }
+    values::check(project)?;
     let plain: BTreeSet<_> = project.plain_variables.iter().collect();
     match project.secret_variables.iter().find(|name| plain.contains(name)) {
         Some(name) => {

@@ -48,6 +48,7 @@ pub fn report(
     if let Some(inputs) = inputs.filter(|_| is_same_project) {
         losses.extend(compose::lost_values(was, is, inputs));
     }
+    losses.extend(inputs.and_then(|_| compose::lost_site_values([before, after], tenant, name)));
     report
 }
 

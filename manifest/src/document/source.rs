@@ -3,12 +3,13 @@
 use super::{Document, Errors};
 use crate::{
     Kind,
-    field::Object,
+    field::{Field, Object},
+    import::compose::Variable,
     path::locate,
     yaml::{Content, Node},
 };
 use api::{reason::INVALID_MANIFEST, v1};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Most Compose files of one deployment.
 const COMPOSE_FILES_MAX: usize = 16;
@@ -35,10 +36,28 @@ pub struct ComposeField {
     pub options: v1::ComposeProject,
 }
 
+fn variable(value: Field<'_>) -> Variable {
+    if !value.is_object() {
+        return Variable::Text(value.text());
+    }
+    let secret = value.object(&["secret"]).require("secret").object(&["name", "key"]);
+    Variable::Secret { name: secret.require("name").text(), key: secret.require("key").text() }
+}
+
 fn compose_options(object: &Object<'_>) -> v1::ComposeProject {
+    let (mut variables, mut values) = (BTreeMap::new(), BTreeMap::new());
+    for (name, value) in object.get("variables").map(variable) {
+        match value {
+            Variable::Text(text) if !Variable::is_template(&text) => {
+                _ = variables.insert(name, text)
+            }
+            value => _ = values.insert(name, value.into_proto()),
+        }
+    }
     v1::ComposeProject {
         env_files: object.get("envFiles").texts(),
-        variables: object.get("variables").map(|value| value.text()),
+        variables,
+        values,
         profiles: object.get("profiles").texts(),
         ship: object.get("ship").texts(),
         volume: object.get("volume").texts(),

@@ -5,7 +5,7 @@
 //!
 //! Loading: `parse` (YAML to a `tree`), `variables`, `canonical` with `schema`, `short` and `scalars` (one form for each
 //! key), `merge`, `complete`. Translating: `keys`, `process`, `network`, `secrets` with `passwords`, `mounts` with
-//! `relative`.
+//! `relative`. Both use `site` for the values that differ by site.
 
 mod canonical;
 mod complete;
@@ -28,6 +28,7 @@ mod scalars;
 mod schema;
 mod secrets;
 mod short;
+mod site;
 mod translate;
 mod translation;
 mod tree;
@@ -35,8 +36,9 @@ mod variables;
 
 pub use files::looks_like_data;
 pub use inputs::Inputs;
-pub use load::load;
+pub use load::{deployment_name, load};
 pub use paths::normalise;
+pub use site::Variable;
 pub use translate::translate;
 
 use api::v1;
@@ -148,6 +150,8 @@ pub struct Options {
     pub secret: BTreeSet<String>,
     /// Variables that are no secrets, whatever their names and values.
     pub plain: BTreeSet<String>,
+    /// The variables of `--var`, with those that the deployment keeps. They win over the shell.
+    pub values: BTreeMap<String, Variable>,
     /// Whether a Git source reads it. No person sees a warning first, so a variable without a value is an error.
     pub is_of_source: bool,
 }
@@ -208,6 +212,8 @@ pub struct Secret {
     pub application: String,
     /// The variable in that application which refers to it.
     pub variable: String,
+    /// Its position in the variable's `join`, if it is the text between values for each site.
+    pub part: Option<usize>,
     /// A valid key of a secret, which is unique in the project and depends on no other service: `APPLICATION.VARIABLE`.
     pub key: String,
     /// The value.
@@ -285,6 +291,8 @@ pub struct Translation {
     pub inputs: Inputs,
     /// The values to store as secrets.
     pub secrets: Vec<Secret>,
+    /// The variables that come from labels or secrets, which the deployment keeps.
+    pub site_values: BTreeMap<String, Variable>,
     /// The paths to upload.
     pub shipped: Vec<Shipped>,
     /// The meaning of each relative path, to show in the plan.

@@ -176,9 +176,9 @@ impl ChangeApplier {
             }
         }
         options.warnings.extend(answer.warnings);
-        let v1::ApplyResponse { paths, secret_variables, .. } = answer;
+        let v1::ApplyResponse { paths, secret_variables, site_values, .. } = answer;
         let response = self.commit(call, options, Some(own)).await?;
-        Ok(v1::ApplyResponse { images, paths, secret_variables, ..response })
+        Ok(v1::ApplyResponse { images, paths, secret_variables, site_values, ..response })
     }
 
     /// With `hides_passwords` the result does not depend on secret values: see [`ProjectSecret::stand_in`].
@@ -193,11 +193,12 @@ impl ChangeApplier {
         let tenant = name_in("tenant", &request.tenant)?;
         let files = SentFiles::take(&mut project, &std::mem::take(&mut request.data))?;
         let options = Choices::default().options(&request.name, &project);
-        let loaded = files.outcome(compose::load(&files, &options))?;
-        let name = name_in("name", &loaded.deployment_name())?;
-        stack::check_name(state, &tenant, &name).map_err(rejected)?;
+        let name = name_in("name", &files.outcome(compose::deployment_name(&files, &options))?)?;
         let before = Choices::of(state, &tenant, &name);
-        let options = compose::Options { is_of_source, ..before.options(&request.name, &project) };
+        let options = before.without(&request.unset, is_of_source).options(&request.name, &project);
+        let options = compose::Options { is_of_source, ..options };
+        let loaded = files.outcome(compose::load(&files, &options))?;
+        stack::check_name(state, &tenant, &name).map_err(rejected)?;
         let translation = files.outcome(compose::translate(&loaded, &files, &options))?;
         files.check_links(&translation, &options)?;
         let after = before.after((&project, &request.unset), &translation);
@@ -223,6 +224,8 @@ impl ChangeApplier {
         let variables = translation.secrets.iter();
         answer.secret_variables =
             variables.map(|secret| format!("{}.{}", secret.application, secret.variable)).collect();
+        answer.secret_variables.dedup();
+        answer.site_values = after.site_values(state).map_err(rejected)?;
         for warning in &mut answer.warnings {
             warning.resource = format!("tenants/{tenant}/deployments/{name}");
         }

@@ -40,7 +40,9 @@ pub(super) fn question(reports: &[v1::DeployReport]) -> Option<String> {
             LossKind::Services => ("a service", "services"),
             LossKind::Clusters => ("a cluster", "clusters"),
             LossKind::Overrides => ("overrides", "overrides"),
-            LossKind::Variables | LossKind::Environment => ("values", "values"),
+            LossKind::Variables | LossKind::Environment | LossKind::SiteValues => {
+                ("values", "values")
+            }
             LossKind::Unspecified => ("settings", "settings"),
         };
         things.push(if loss.total == 1 { one } else { several });

@@ -144,6 +144,12 @@ fn comments(translation: &Translation) -> Vec<String> {
             .iter()
             .map(|secret| format!("  muster secret set {name} {}", secret.key)),
     );
+    if translation.secrets.iter().any(|secret| secret.part.is_some()) {
+        lines.push(
+            "A key that ends in .partN has the text before or after a value for each site."
+                .to_owned(),
+        );
+    }
     for build in &translation.builds {
         lines.push(format!("Build and push the image of {} first:", build.application));
         lines.extend(build.commands("REGISTRY/TENANT").map(|command| format!("  {command}")));

@@ -7,7 +7,7 @@ use crate::{
     parse,
 };
 use api::v1::{self, targets::Targets};
-use manifest::import::compose::{FILE_NAMES, OVERRIDE_NAMES, is_compose, normalise};
+use manifest::import::compose::{FILE_NAMES, OVERRIDE_NAMES, Variable, is_compose, normalise};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -22,6 +22,12 @@ pub(in crate::command) struct ProjectFlags {
     /// File with variables for the Compose file; repeat for more [default: .env]
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
+    /// Variable for the Compose file; one with ${cluster.labels.KEY} or ${cluster.name} differs by site, and is kept; repeat for more
+    #[arg(long, value_name = "K=V", value_parser = parse::pair)]
+    var: Vec<(String, String)>,
+    /// Variable for the Compose file that comes from a secret from now on, such as URL=shop-${cluster.name}/url; repeat for more
+    #[arg(long, value_name = "K=SECRET/KEY", value_parser = parse::env_secret)]
+    var_secret: Vec<(String, (String, String))>,
     /// Folder at which relative paths begin [default: that of the first Compose file]
     #[arg(long, value_name = "DIR")]
     project_directory: Option<PathBuf>,
@@ -182,7 +188,12 @@ impl Selection {
             Ok(relative(&folder, &absolute(file)?))
         };
         let flags = self.flags.clone();
+        let texts = flags.var.into_iter().map(|(variable, text)| (variable, Variable::Text(text)));
+        let secrets = flags.var_secret.into_iter();
+        let secrets =
+            secrets.map(|(variable, (name, key))| (variable, Variable::Secret { name, key }));
         let project = v1::ComposeProject {
+            values: texts.chain(secrets).map(|(name, value)| (name, value.into_proto())).collect(),
             compose_files: files.iter().map(inner).collect::<Result<_, _>>()?,
             env_files: flags.env_file.iter().map(inner).collect::<Result<_, _>>()?,
             folder: folder.clone(),

@@ -11,6 +11,7 @@ impl Project {
     /// The output of `docker compose config --format json`, with all passwords.
     pub fn config(&self) -> Value {
         let mut tree = self.tree.clone();
+        self.options.show_site_values(&mut tree);
         paths::each(&mut tree, &mut |path| {
             path.content = paths::join(&self.options.folder, path.text()).into()
         });

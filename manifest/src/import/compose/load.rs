@@ -49,19 +49,25 @@ pub(super) struct Scope {
     extended: RefCell<BTreeMap<String, Tree>>,
 }
 
+/// The name of a project's deployment, whose stored choices [`load`] needs.
+///
+/// # Errors
+/// If none of its Compose files can be read. Other errors may depend on those choices.
+pub fn deployment_name(files: &dyn ProjectFiles, options: &Options) -> Result<String, Errors> {
+    let loader = Loader { files, options, report: Report::default(), name: None };
+    let (scope, _, documents) = loader.open();
+    let name = super::translate::valid_name(&loader.project_name(&scope, &documents));
+    if documents.is_empty() { loader.report.finish().map(|_| name) } else { Ok(name) }
+}
+
 /// Reads a project.
 ///
 /// # Errors
 /// All errors of its files.
 pub fn load(files: &dyn ProjectFiles, options: &Options) -> Result<Project, Errors> {
     let mut loader = Loader { files, options, report: Report::default(), name: None };
-    let (scope, names) = loader.find_files();
-    let roles = std::iter::once(FileRole::Compose).chain(std::iter::repeat(FileRole::Override));
-    let documents: Vec<Tree> = names
-        .iter()
-        .zip(roles)
-        .flat_map(|(name, role)| loader.documents(&Tree::at(name, 0).with(name.as_str()), role))
-        .collect();
+    let (scope, names, documents) = loader.open();
+    loader.check_values(&scope);
     let name = loader.project_name(&scope, &documents);
     loader.name = Some(name.clone());
     let mut tree = loader.project(&scope, documents);
@@ -106,6 +112,32 @@ pub fn load(files: &dyn ProjectFiles, options: &Options) -> Result<Project, Erro
 }
 
 impl Loader<'_> {
+    /// The scope of the project, its Compose files, and their documents.
+    fn open(&self) -> (Scope, Vec<String>, Vec<Tree>) {
+        let (scope, names) = self.find_files();
+        let roles = std::iter::once(FileRole::Compose).chain(std::iter::repeat(FileRole::Override));
+        let read = |(name, role): (&String, _)| {
+            self.documents(&Tree::at(name, 0).with(name.as_str()), role)
+        };
+        let documents = names.iter().zip(roles).flat_map(read).collect();
+        (scope, names, documents)
+    }
+
+    /// Checks the variables of the deploy, and that the project is the same at all sites.
+    fn check_values(&self, scope: &Scope) {
+        let filler = self.filler(&|_| None);
+        let at = Tree::at(scope.chain.first().map_or("", String::as_str), 0);
+        filler.check_values(&at);
+        for name in ["COMPOSE_FILE", "COMPOSE_PROFILES", PROJECT_NAME] {
+            let value = self.variable(scope, name).unwrap_or_default();
+            filler.reject_site_values(&mut if value.line == 0 {
+                at.with(value.content)
+            } else {
+                value
+            });
+        }
+    }
+
     /// The scope of the project, and its Compose files.
     fn find_files(&self) -> (Scope, Vec<String>) {
         let mut names: Vec<String> =
@@ -200,6 +232,7 @@ impl Loader<'_> {
 
     pub(super) fn variable(&self, scope: &Scope, name: &str) -> Option<Tree> {
         let own = self.name.clone().filter(|_| name == PROJECT_NAME);
+        let own = own.or_else(|| Some(self.options.values.get(name)?.marked(name)));
         let of_shell =
             own.or_else(|| self.files.variable(name)).map(|text| Tree::default().with(text));
         of_shell.or_else(|| scope.variables.iter().find_map(|file| file.get(name).cloned()))
@@ -252,6 +285,7 @@ impl Loader<'_> {
         let mut project = Tree::default();
         for mut document in documents {
             self.filler(&lookup).fill("", &mut document);
+            self.filler(&lookup).check_document(&mut document);
             let is_extension = |key: &String, _: &mut Tree| key.starts_with("x-");
             let extensions: Map = document
                 .map_mut()

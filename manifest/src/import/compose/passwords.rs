@@ -22,7 +22,7 @@ const SWITCHES: [&str; 10] = ["true", "false", "yes", "no", "on", "off", "0", "1
 impl Options {
     /// Whether the value of a variable has to stay out of manifests and messages.
     pub(super) fn is_secret(&self, name: &str, value: &Tree) -> bool {
-        let text = value.text();
+        let text = &*self.shared_text(value.text());
         let is_named = || {
             (is_name(name) || name.ends_with("_AUTH"))
                 && !is_switch(text)

@@ -42,10 +42,9 @@ fn add_program(application: &mut Application<'_>) {
             let message = "an empty `entrypoint` needs a `command`";
             application.report.fail(entrypoint, message, "write the image's CMD as `command`");
         }
-        application.put("command", command, command.texts());
+        application.put_program(command, &Tree::default());
     } else {
-        application.put("command", entrypoint, entrypoint.texts());
-        application.put("args", command, command.texts());
+        application.put_program(entrypoint, command);
     }
     for (field, key) in [("user", "user"), ("workingDir", "working_dir"), ("hostname", "hostname")]
     {

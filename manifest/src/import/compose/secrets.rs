@@ -69,7 +69,10 @@ pub(super) fn add(application: &mut Application<'_>) {
 fn add_variables(application: &mut Application<'_>) {
     let Application { context, service, report, .. } = *application;
     let (all, options) = (service.get("environment"), context.options);
-    let variables: Vec<(&str, &Tree)> = all.entries().filter(|(_, value)| value.is_set()).collect();
+    let variables: Vec<(&str, &Tree)> = all
+        .entries()
+        .filter(|(name, value)| !application.rejects_site_value(name, value) && value.is_set())
+        .collect();
     if variables.len() > ENV_MAX {
         return report.fail(
             all,
@@ -88,7 +91,10 @@ fn add_variables(application: &mut Application<'_>) {
             continue;
         }
         let repeats_one = !options.plain.contains(name) && context.has_password(value);
-        if repeats_one || options.is_secret(name, value) {
+        let is_secret = repeats_one || options.is_secret(name, value);
+        if options.site_variable(value.text()).is_some() {
+            application.add_site_variable(name, value, is_secret);
+        } else if is_secret {
             application.add_secret(name, value.text().into(), json!({}), value);
         } else {
             application.manifest["env"][name] = escaped(value.text()).into();
@@ -98,7 +104,7 @@ fn add_variables(application: &mut Application<'_>) {
 }
 
 /// Keeps muster from filling `${cluster.name}` and the like into a value.
-fn escaped(text: &str) -> String {
+pub(super) fn escaped(text: &str) -> String {
     let forms = ["cluster.name}", "host.name}", "cluster.labels.", "host.labels."];
     let (mut out, mut done, last_brace) = (String::new(), 0, text.rfind('}'));
     for (at, _) in text.match_indices("${").filter(|(at, _)| Some(*at) < last_brace) {
@@ -120,18 +126,31 @@ impl Context<'_> {
 impl Application<'_> {
     /// `reference` gets the name and the key of the secret later.
     fn add_secret(&mut self, variable: &str, value: Vec<u8>, reference: Value, at: &Tree) {
-        if !self.report.afford(at, value.len()) {
+        self.manifest["env"][variable]["secret"] = reference;
+        self.origins.push((child(".env", variable), at.place()));
+        self.keep_secret(variable, None, value, at);
+    }
+
+    /// Adds the value of a variable, or of one of its parts, to the project's secret.
+    pub(super) fn keep_secret(
+        &mut self,
+        variable: &str,
+        part: Option<usize>,
+        value: Vec<u8>,
+        at: &Tree,
+    ) {
+        if !self.report.afford(at, value.len() + size_of::<Tree>()) {
             return;
         }
-        let mut key = format!("{}.{variable}", self.name);
+        let number = part.map(|position| format!(".part{}", position + 1)).unwrap_or_default();
+        let mut key = format!("{}.{variable}{number}", self.name);
         if key.len() > KEY_MAX_BYTES || !key.ends_with(|c: char| c.is_ascii_alphanumeric()) {
             key = format!("{}.{}", &key[..key.len().min(50)], fingerprint(&key));
         }
-        self.manifest["env"][variable]["secret"] = reference;
-        self.origins.push((child(".env", variable), at.place()));
         self.secrets.push(Secret {
             application: self.name.clone(),
             variable: variable.to_owned(),
+            part,
             key,
             value,
         });

@@ -5,6 +5,7 @@ mod loading;
 mod paths;
 mod resources;
 mod services;
+mod site;
 
 use super::*;
 use crate::{

@@ -1,8 +1,8 @@
 //! Translates a project: the steps for each service, and the things that all of them share.
 
 use super::{
-    Build, Options, Place, Project, ProjectFiles, Secret, ServiceImage, Translation, keys, load,
-    mounts, network, passwords, process,
+    Build, Options, Place, Project, ProjectFiles, Secret, ServiceImage, Translation, keys, mounts,
+    network, passwords, process,
     relative::Layout,
     report::{HOST_SETTINGS, IGNORED, PASSWORD_VISIBLE, Report},
     secrets,
@@ -50,7 +50,7 @@ pub(super) struct Application<'a> {
     pub(super) secrets: Vec<Secret>,
 }
 
-/// Translates a project.
+/// Translates a project, with the variables that it was loaded with.
 ///
 /// # Errors
 /// All keys and paths that muster cannot honour.
@@ -59,10 +59,6 @@ pub fn translate(
     files: &dyn ProjectFiles,
     options: &Options,
 ) -> Result<Translation, Errors> {
-    // A caller learns the stored options only from the project's name, and they decide which values are passwords.
-    if (&project.options.secret, &project.options.plain) != (&options.secret, &options.plain) {
-        return translate(&load(files, options)?, files, options);
-    }
     let all = project.tree.get("services");
     let services = all.entries().filter(|(_, service)| replicas(service) != 0).collect();
     let (report, ignored, needs) = Default::default();
@@ -74,6 +70,7 @@ pub fn translate(
     let mut translation = Translation {
         name: project.deployment_name(),
         place: all.place(),
+        site_values: options.site_values(),
         ..Translation::default()
     };
     match context.services.len() {
@@ -153,7 +150,9 @@ impl Context<'_> {
             translation.secrets.append(&mut application.secrets);
             translation.applications.push((application.manifest, application.origins));
         }
-        let values = translation.secrets.iter().map(|secret| std::str::from_utf8(&secret.value));
+        // A part may be no more than the rest of a URL.
+        let whole = translation.secrets.iter().filter(|secret| secret.part.is_none());
+        let values = whole.map(|secret| std::str::from_utf8(&secret.value));
         translation.recognisable = passwords::recognisable(values.flatten());
         layout.finish(translation);
         let passwords = translation.passwords();
@@ -208,8 +207,20 @@ impl Context<'_> {
         self.report.warn(PASSWORD_VISIBLE, at, &message);
     }
 
-    /// Gives the two warnings that are about the whole project.
+    /// Gives the warnings that are about the whole project.
     fn summarise(&self) {
+        let inputs = &self.project.inputs;
+        let is_used = |name: &&String| {
+            inputs.set.contains(*name)
+                || inputs.unset.contains_key(*name)
+                || name.starts_with("COMPOSE_")
+        };
+        for name in self.options.values.keys().filter(|name| !is_used(name)) {
+            let message = format!(
+                "the project does not use the variable {name}; a service gets it only if its `environment` names it"
+            );
+            self.report.warn(super::report::DIFFERS, self.project.tree.get("services"), &message);
+        }
         let (ignored, needs) = (self.ignored.borrow(), self.needs.borrow());
         let order = |at: &&Tree| (at.file.clone(), at.line);
         if let Some(first) = ignored.values().min_by_key(order) {

@@ -20,7 +20,11 @@ impl Translation {
             let name = manifest["name"].clone();
             for secret in self.secrets.iter().filter(|secret| name == secret.application) {
                 let (name, key) = (bindings.secret)(secret);
-                let reference = &mut manifest["env"][&secret.variable]["secret"];
+                let value = &mut manifest["env"][&secret.variable];
+                let reference = match secret.part {
+                    Some(position) => &mut value["join"]["parts"][position]["secret"],
+                    None => &mut value["secret"],
+                };
                 (reference["name"], reference["key"]) = (name.into(), key.into());
             }
             for volume in

@@ -173,6 +173,10 @@ impl Recorder<'_, '_> {
                 hasher.update(format!("\0{list}\0{}\0{name}", name.len()).as_bytes());
             }
         }
+        // That text shows a placeholder as it shows the same letters in a file.
+        for name in options.values.keys() {
+            hasher.update(format!("\0values\0{name}").as_bytes());
+        }
         for (path, entry) in self.entries.borrow().iter() {
             let (mode, bytes) = match entry {
                 _ if parsed.contains(path) && !asked.contains(path) => continue,

@@ -53,7 +53,9 @@ impl Loader<'_> {
             file.with(Content::Map(all.flat_map(entries).collect()))
         });
         let mut service = services.find(name)?.clone();
-        self.filler(&|name| self.variable(scope, name)).fill("", &mut service);
+        let lookup = |name: &str| self.variable(scope, name);
+        self.filler(&lookup).fill("", &mut service);
+        self.filler(&lookup).check_service(&mut service);
         let mut service = canonical(service, &SERVICE, &self.report);
         paths::each_of_service(&mut service, &mut |path| {
             self.resolve(&paths::parent(file.text()), path)

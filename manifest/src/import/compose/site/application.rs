@@ -1,0 +1,115 @@
+//! The variables and arguments of an application that have values for each site.
+
+use super::Piece;
+use crate::{
+    import::compose::{
+        passwords,
+        report::PASSWORD_VISIBLE,
+        secrets::escaped,
+        translate::{Application, fingerprint},
+        tree::{Tree, word},
+    },
+    path::child,
+};
+use serde_json::{Value, json};
+
+/// Adds a text to the last part. A text that ends like the beginning of a placeholder, or of its escape, ends its part.
+fn add_text(parts: &mut Vec<Value>, text: &str) {
+    let is_open = |last: &str| last.ends_with('$') || last.rfind("${") > last.rfind('}');
+    match parts.last_mut().and_then(|last| last.get_mut("text")) {
+        Some(Value::String(last)) if !is_open(last) => last.push_str(text),
+        _ => parts.push(json!({ "text": text })),
+    }
+}
+
+impl Application<'_> {
+    /// Rejects a text that has a value for each site. Returns whether it has.
+    pub(in crate::import::compose) fn rejects_site_value(&self, text: &str, at: &Tree) -> bool {
+        let options = self.context.options;
+        let variable = options.site_variable(text);
+        variable.inspect(|variable| options.reject_site_value(self.report, at, variable)).is_some()
+    }
+
+    /// With `is_secret`, the texts around the values go into the project's secret.
+    pub(in crate::import::compose) fn add_site_variable(
+        &mut self,
+        name: &str,
+        at: &Tree,
+        is_secret: bool,
+    ) {
+        let (options, mut parts) = (self.context.options, Vec::new());
+        for piece in options.pieces(at.text()) {
+            match piece {
+                Piece::Text(text) if is_secret => {
+                    self.keep_secret(name, Some(parts.len()), text.into(), at);
+                    parts.push(json!({ "secret": {} }));
+                }
+                Piece::Text(text) => add_text(&mut parts, &escaped(&text)),
+                Piece::Label { variable, placeholder } => {
+                    if passwords::is_name(variable) && !options.plain.contains(variable) {
+                        let message = format!(
+                            "{} comes from a label, which everyone can see; take a password from a secret",
+                            word(variable)
+                        );
+                        self.report.warn(PASSWORD_VISIBLE, at, &message);
+                    }
+                    add_text(&mut parts, &format!("${{{placeholder}}}"));
+                }
+                Piece::Secret { name, key, .. } => {
+                    parts.push(json!({ "secret": { "name": name, "key": key } }));
+                }
+            }
+        }
+        self.manifest["env"][name] = match &parts[..] {
+            [only] => only.get("text").unwrap_or(only).clone(),
+            _ => json!({ "join": { "parts": parts } }),
+        };
+        self.origins.push((child(".env", name), at.place()));
+    }
+
+    /// Sets the program and its arguments. A host fills only arguments, so these begin at the first value for each site.
+    pub(in crate::import::compose) fn put_program(&mut self, program: &Tree, arguments: &Tree) {
+        let (options, words) = (self.context.options, program.items());
+        let first = words.iter().position(|own| options.site_variable(own.text()).is_some());
+        let (fixed, moved) = words.split_at(first.unwrap_or(words.len()).max(1).min(words.len()));
+        if let Some(name) = fixed.first() {
+            self.rejects_site_value(name.text(), name);
+        }
+        self.put("command", program, Vec::from_iter(fixed.iter().map(Tree::text)));
+        let all = moved.iter().chain(arguments.items());
+        let all: Vec<String> = all.map(|argument| self.argument(argument)).collect();
+        self.put("args", arguments.or(program), all);
+    }
+
+    /// An argument gets a label through a variable.
+    fn argument(&mut self, at: &Tree) -> String {
+        let (options, mut out) = (self.context.options, String::new());
+        for piece in options.pieces(at.text()) {
+            match piece {
+                Piece::Text(text) => out.push_str(&text),
+                Piece::Secret { variable, .. } => {
+                    options.reject_site_value(self.report, at, variable)
+                }
+                Piece::Label { variable, .. } if out.ends_with('$') => {
+                    let message = format!(
+                        "in a command, the variable {variable} cannot follow a dollar sign"
+                    );
+                    self.report.fail(at, message, "put both into a variable of `environment`");
+                }
+                Piece::Label { variable, placeholder } => {
+                    let (mut name, value) =
+                        (format!("COMPOSE_VAR_{variable}"), format!("${{{placeholder}}}"));
+                    let taken = self.manifest.get("env").and_then(|all| all.get(&name));
+                    if taken.is_some_and(|other| *other != value)
+                        || self.service.get("environment").find(&name).is_some()
+                    {
+                        name = format!("{name}_{}", fingerprint(&value).to_ascii_uppercase());
+                    }
+                    out = format!("{out}${{env.{name}}}");
+                    self.manifest["env"][&name] = value.into();
+                }
+            }
+        }
+        out
+    }
+}
