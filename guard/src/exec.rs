@@ -310,6 +310,10 @@ impl RunningJob for ExecJob {
         self.network.as_ref().map(AsFd::as_fd)
     }
 
+    fn read_network_notes(&mut self) -> Option<Vec<u8>> {
+        self.network.as_mut()?.read_notes()
+    }
+
     fn dies_with_guard(&self) -> bool {
         false
     }

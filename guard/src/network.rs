@@ -14,7 +14,7 @@
 //! connection tells each of the other's death. The network guard ends after its last container, and stores nothing.
 //!
 //! Read `server` (the process), then `session` (one container), `addresses`, `wiring` with `netlink` and `firewall`, the
-//! relays `tcp` and `udp`, and `resolver` with [`dns`].
+//! relays `tcp`, `udp` and `ping` with `raw` and `packet`, and `resolver` with [`dns`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -36,10 +36,14 @@ pub mod dns;
 mod firewall;
 mod link;
 mod netlink;
+mod packet;
+mod ping;
 mod ports;
+mod raw;
 mod resolver;
 mod server;
 mod session;
+mod shortfalls;
 mod tcp;
 mod udp;
 mod wiring;
@@ -47,6 +51,8 @@ mod wiring;
 pub(crate) use link::{NetworkLink, Unavailable, set_sysctl};
 pub use ports::HostPort;
 pub(crate) use server::main;
+pub use shortfalls::outdated;
+pub(crate) use shortfalls::try_host;
 
 /// Argument of the network guard.
 pub const NETWORK: &str = "--network";
@@ -59,6 +65,11 @@ const NETWORKS: &str = "networks";
 const MEMBERS: &str = "network-members.json";
 /// The address at which containers find their name server, as under Docker.
 pub(crate) const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+
+/// Raised when containers gain something from a new network guard. A running one is never replaced.
+const REVISION: u32 = 1;
+/// The name of the host's network among the [`OrderedMembers`]. Its one member has the ports of all jobs.
+pub const HOST: &str = "host";
 
 const LOCK_ATTEMPTS_MAX: u32 = 2_500;
 const LOCK_RETRY_MS: u64 = 2;
@@ -78,6 +89,9 @@ pub struct Member {
     subnet: String,
     /// Its static addresses.
     addresses: BTreeSet<String>,
+    /// Ports of the host that no container may take as the source of its datagrams.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    host_ports: BTreeSet<u16>,
 }
 
 impl Member {
@@ -96,8 +110,14 @@ impl Member {
             names: names.filter(|name| !name.is_empty()).collect(),
             subnet: network.subnet.clone(),
             addresses: network.addresses.clone(),
+            host_ports: BTreeSet::new(),
         };
         Some((format!("{tenant}+{deployment}+{group}"), member))
+    }
+
+    /// The member of the network [`HOST`].
+    pub fn of_host(host_ports: BTreeSet<u16>) -> Self {
+        Self { host_ports, ..Self::default() }
     }
 
     /// The member for a migration, which runs beside its application and must not take its names and addresses.
@@ -122,6 +142,9 @@ struct Greeting {
     pid: u32,
     /// Whether it has a user namespace, which must become the parent of the container's.
     is_rootless: bool,
+    /// Its [`REVISION`].
+    #[serde(default)]
+    revision: u32,
 }
 
 /// The line from a container's guard, which has made its network namespace.
@@ -136,6 +159,8 @@ struct JoinRequest {
     is_internal: bool,
     name_servers: Vec<String>,
     ports: Vec<HostPort>,
+    /// Whether it reads lines for the job's log. Earlier releases take any data for the network guard's death.
+    takes_notes: bool,
 }
 
 /// The network guard's line in place of a [`Greeting`] or an [`Attachment`].

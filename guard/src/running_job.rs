@@ -39,8 +39,12 @@ pub(crate) trait RunningJob {
     fn follow_host(&mut self, _now_ms: u64) -> Result<u64, String> {
         Ok(u64::MAX)
     }
-    /// A descriptor that becomes readable when the job's private network has ended.
+    /// A descriptor that becomes readable when the job's private network has a line for its log, or has ended.
     fn network(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+    /// Reads from that descriptor. `None` at its end.
+    fn read_network_notes(&mut self) -> Option<Vec<u8>> {
         None
     }
     /// Starts the command of a health probe in the job. Its end comes as an event.

@@ -233,8 +233,7 @@ impl Supervisor {
         let ready = readable(&fds.collect::<Vec<_>>(), PollTimeout::NONE)?;
         let is_ready = |number: usize| ready.get(number).copied().unwrap_or(false);
         if network.is_some() && is_ready(5) {
-            let exit = JobExit::because(ExitReason::GuardLost, "the guard of its network died");
-            self.stop(launched, exit, self.spec.stop_grace_ms);
+            self.hear_network(launched);
         }
         if is_ready(1) {
             copy(&mut launched.stdout, &mut self.stdout);
@@ -274,6 +273,14 @@ impl Supervisor {
             }
         }
         if is_ready(0) { self.hear(launched) } else { Ok(false) }
+    }
+
+    fn hear_network(&mut self, launched: &mut LaunchedJob) {
+        if let Some(notes) = launched.job.read_network_notes() {
+            return self.stderr.append(&notes, files::wall_ms());
+        }
+        let exit = JobExit::because(ExitReason::GuardLost, "the guard of its network died");
+        self.stop(launched, exit, self.spec.stop_grace_ms);
     }
 
     /// Reads events of the job. Returns `true` when all processes have ended.

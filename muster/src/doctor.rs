@@ -13,6 +13,7 @@ mod fleet;
 mod host;
 mod machine;
 mod members;
+mod networks;
 mod operator;
 mod ports;
 mod processes;

@@ -1,6 +1,9 @@
 //! Tells the private networks of this host which containers are ordered, so that their names exist before they run.
 
-use guard::network::{Member, OrderedMembers};
+use std::collections::BTreeSet;
+
+use guard::network::{HOST, HostPort, Member, OrderedMembers};
+use model::Protocol;
 use storage::Disk;
 
 use super::AgentLoop;
@@ -8,7 +11,7 @@ use super::AgentLoop;
 impl<D: Disk> AgentLoop<D> {
     /// Writes the members if they have changed. Call it before jobs start.
     pub(super) async fn publish_network_members(&mut self) {
-        let mut members = OrderedMembers::new();
+        let (mut members, mut udp_ports) = (OrderedMembers::new(), BTreeSet::new());
         for (key, job) in self.log.state().jobs() {
             let Some(workload) = job.present_workload() else { continue };
             let found = Member::of(
@@ -18,7 +21,16 @@ impl<D: Disk> AgentLoop<D> {
             );
             if let Some((network, member)) = found {
                 members.entry(network).or_default().push(member);
+                let published = HostPort::all_of(&workload.serving, &workload.process).into_iter();
+                let published = published.filter(|port| port.protocol == Protocol::Udp);
+                udp_ports.extend(published.map(|port| port.number));
+            } else {
+                // In the host's network, a port has no stated protocol.
+                udp_ports.extend(workload.serving.ports.values().copied().flatten());
             }
+        }
+        if !members.is_empty() && !udp_ports.is_empty() {
+            members.insert(HOST.to_owned(), vec![Member::of_host(udp_ports)]);
         }
         if self.network_members.as_ref() == Some(&members) {
             return;

@@ -35,6 +35,7 @@ pub(crate) fn try_host(folder: &Path) -> io::Result<Vec<String>> {
 
 fn trial(folder: &Path) -> io::Result<Vec<String>> {
     let identity = ImageUser { uid: 0, gid: 0, groups: vec![0], home: "/".into() };
+    let of_networks = crate::network::try_host();
     let rootless = contain(&identity, false, &mut Isolation::default())?;
     if !caps::has_cap(None, CapSet::Effective, Capability::CAP_SYS_ADMIN).unwrap_or(false) {
         return Err(io::Error::other("the agent is not permitted to mount file systems"));
@@ -64,5 +65,5 @@ fn trial(folder: &Path) -> io::Result<Vec<String>> {
     if !has_message_queues() {
         shortfalls.push("the kernel has no POSIX message queues".to_owned());
     }
-    Ok(shortfalls)
+    Ok([shortfalls, of_networks].concat())
 }

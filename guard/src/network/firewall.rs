@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use nix::libc::{self, IPPROTO_ICMP, IPPROTO_TCP, IPPROTO_UDP};
 use nix::sys::socket::SockProtocol;
 
-use super::netlink::{ACK, Attributes, IPV4, Netlink, needs};
+use super::netlink::{ACK, Attributes, IPV4, LOOPBACK, Netlink, needs};
 use super::{RESOLVER, dns};
 
 const TABLE: &str = "muster";
@@ -18,23 +18,26 @@ const FIRST: i32 = libc::NFT_REG_1;
 const SECOND: i32 = libc::NFT_REG_2;
 
 /// Hands all TCP and UDP that arrives at the gateway's link to the transparent sockets at `relay`, in the namespace of
-/// this thread. Replaces earlier rules in one step.
+/// this thread. Replaces earlier rules in one step. `pinged` are the gateways, if the kernel has to answer their pings.
 pub(super) fn divert_to_relay(
     link: u32,
-    gateways: impl Iterator<Item = Ipv4Addr>,
+    pinged: Option<impl Iterator<Item = Ipv4Addr>>,
     relay: SocketAddrV4,
 ) -> io::Result<()> {
-    let from_link = || Rule::default().meta(libc::NFT_META_IIF).equals(&link.to_ne_bytes());
+    let from = |link: u32| Rule::default().meta(libc::NFT_META_IIF).equals(&link.to_ne_bytes());
     let mut rules = Vec::new();
-    for protocol in [IPPROTO_TCP, IPPROTO_UDP] {
+    // A SYN that the relay has held comes again over loopback.
+    for (link, protocol) in [(link, IPPROTO_TCP), (link, IPPROTO_UDP), (LOOPBACK, IPPROTO_TCP)] {
         let tproxy = numbers(&[(1, libc::NFPROTO_IPV4), (2, FIRST), (3, SECOND)]);
-        let rule = from_link().protocol(protocol).target(relay).then("tproxy", tproxy);
+        let rule = from(link).protocol(protocol).target(relay).then("tproxy", tproxy);
         rules.push(rule.verdict(libc::NF_ACCEPT));
     }
-    // Every address is local here, so the kernel would answer a ping to any host in the world.
-    let icmp = || from_link().protocol(IPPROTO_ICMP);
-    rules.extend(gateways.map(|gateway| icmp().destination(gateway).verdict(libc::NF_ACCEPT)));
-    rules.push(icmp().verdict(libc::NF_DROP));
+    if let Some(gateways) = pinged {
+        // Every address is local here, so the kernel would answer a ping to any host in the world.
+        let icmp = || from(link).protocol(IPPROTO_ICMP);
+        rules.extend(gateways.map(|gateway| icmp().destination(gateway).verdict(libc::NF_ACCEPT)));
+        rules.push(icmp().verdict(libc::NF_DROP));
+    }
     install(("filter", libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_MANGLE), rules)
         .map_err(needs("NF_TABLES NF_TABLES_IPV4 NFT_TPROXY"))
 }

@@ -15,17 +15,21 @@ use serde::de::DeserializeOwned;
 
 use super::netlink::needs;
 use super::{
-    Attachment, Greeting, JoinRequest, Member, NETWORK, NETWORKS, Refusal, connect, line_of, lock,
+    Attachment, Greeting, JoinRequest, Member, NETWORK, NETWORKS, REVISION, Refusal, connect,
+    line_of, lock,
 };
 use crate::GUARD;
 use crate::control::short_path;
 use crate::files::removed;
+use crate::running_job::pause;
 use crate::spec::JobSpec;
 
 /// Timeout for an answer of the network guard.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 /// Time for the network guard to close the published ports of a container that has ended.
 const LEAVE_MAX: Duration = Duration::from_millis(250);
+/// Time for a network guard of an earlier release to end. It stays for half a second after its last container.
+const EARLIER_END_MS: u64 = 1_000;
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
 /// A failure to join a network that says nothing about the container, and may pass.
@@ -37,7 +41,7 @@ fn unavailable(why: impl ToString) -> io::Error {
     io::Error::other(Unavailable(why.to_string()))
 }
 
-/// Keeps a container in its network. It becomes readable when the network guard has died.
+/// Keeps a container in its network. It becomes readable with a line for the job's log, or when the network guard has died.
 pub(crate) struct NetworkLink {
     stream: UnixStream,
     request: JoinRequest,
@@ -52,10 +56,20 @@ impl NetworkLink {
         let found =
             Member::of((&spec.tenant, &spec.deployment), (&spec.app, &spec.slot), &spec.process);
         let (name, member) = found.ok_or_else(|| io::Error::other("a network needs a group"))?;
-        let stream = reach(&spec.lease.with_file_name(NETWORKS), &name).map_err(unavailable)?;
-        stream.set_read_timeout(Some(ANSWER_MAX))?;
-        stream.set_write_timeout(Some(ANSWER_MAX))?;
-        let Greeting { pid, is_rootless } = answer(&stream)?;
+        let greet = || {
+            let stream = reach(&spec.lease.with_file_name(NETWORKS), &name).map_err(unavailable)?;
+            stream.set_read_timeout(Some(ANSWER_MAX))?;
+            stream.set_write_timeout(Some(ANSWER_MAX))?;
+            answer::<Greeting>(&stream).map(|greeting| (stream, greeting))
+        };
+        let mut greeted = greet()?;
+        if greeted.1.revision < REVISION {
+            // Otherwise a quick restart would keep it alive.
+            drop(greeted);
+            pause(EARLIER_END_MS);
+            greeted = greet()?;
+        }
+        let (stream, Greeting { pid, is_rootless, .. }) = greeted;
         if is_rootless {
             let namespace = File::open(format!("/proc/{pid}/ns/user")).map_err(unavailable)?;
             setns(namespace, CloneFlags::CLONE_NEWUSER).map_err(unavailable)?;
@@ -68,6 +82,7 @@ impl NetworkLink {
             is_internal: network.internal,
             name_servers: spec.process.container.dns.servers.clone(),
             ports: spec.published.clone(),
+            takes_notes: true,
         };
         Ok(Some(Self { stream, request, is_rootless }))
     }
@@ -84,6 +99,13 @@ impl NetworkLink {
         self.stream.write_all(&line_of(&self.request)?).map_err(unavailable)?;
         answer(&self.stream)
     }
+
+    /// Reads the lines for the job's log that are waiting. `None` if the network guard has died.
+    pub(crate) fn read_notes(&mut self) -> Option<Vec<u8>> {
+        let mut notes = [0; 2 << 10];
+        let length = self.stream.read(&mut notes).ok().filter(|length| *length > 0)?;
+        Some(notes[..length].to_vec())
+    }
 }
 
 impl AsFd for NetworkLink {
@@ -98,7 +120,7 @@ impl Drop for NetworkLink {
         let asked = self.stream.set_read_timeout(Some(LEAVE_MAX));
         if asked.and_then(|()| self.stream.shutdown(Shutdown::Write)).is_ok() {
             // A network guard that is late closes them afterwards.
-            drop(self.stream.read(&mut [0]));
+            while self.read_notes().is_some() {}
         }
     }
 }
@@ -122,10 +144,10 @@ fn reach(networks: &Path, name: &str) -> io::Result<UnixStream> {
     command.stdin(OwnedFd::from(listener)).stdout(Stdio::null()).spawn().map(|_| stream)
 }
 
-/// Reads the next line. The network guard sends no second one unasked.
-fn answer<T: DeserializeOwned>(stream: &UnixStream) -> io::Result<T> {
+/// Reads the next line, and nothing of a note after it.
+pub(super) fn answer<T: DeserializeOwned>(stream: &UnixStream) -> io::Result<T> {
     let mut line = String::new();
-    let read = BufReader::new(stream.take(ANSWER_BYTES_MAX)).read_line(&mut line);
+    let read = BufReader::with_capacity(1, stream.take(ANSWER_BYTES_MAX)).read_line(&mut line);
     if !matches!(read, Ok(1..)) {
         return Err(unavailable("its guard does not answer"));
     }

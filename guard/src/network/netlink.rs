@@ -1,9 +1,10 @@
-//! The few requests of rtnetlink that links, addresses and routes need, and the message format of netlink.
+//! The few requests of rtnetlink that links, addresses and routes need, one of sock_diag, and the message format of netlink.
 
 use std::fs::File;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::libc::{
@@ -20,6 +21,8 @@ pub(super) const ACK: i32 = libc::NLM_F_ACK;
 const CREATE: i32 = ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;
 const HEADER_BYTES: usize = 16;
 const VETH_INFO_PEER: u16 = 1;
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const KEEPALIVE_TIMER: u8 = 2;
 pub(super) const IPV4: u8 = libc::AF_INET as u8;
 /// The index of the loopback interface in every namespace.
 pub(super) const LOOPBACK: u32 = 1;
@@ -177,6 +180,46 @@ impl Netlink {
 
     pub(super) fn remove_route(&self, to: Subnet, way: Way) -> io::Result<()> {
         self.change(&route(to, way).request(libc::RTM_DELROUTE, ACK), Errno::ESRCH)
+    }
+}
+
+/// What `ss -o` shows of a TCP socket.
+pub(super) struct TcpState {
+    /// The time until its next keepalive probe, unless it has none or waits for an acknowledgement.
+    pub(super) keepalive_in: Option<Duration>,
+    pub(super) unacknowledged_bytes: u32,
+    /// Retransmissions or probes since the peer's last answer.
+    pub(super) unanswered: u8,
+}
+
+impl TcpState {
+    /// Finds the socket of any process, in the network of this thread.
+    pub(super) fn of(own: SocketAddr, remote: SocketAddr) -> io::Result<Self> {
+        let (family, link) = match remote {
+            SocketAddr::V4(_) => (IPV4, 0),
+            SocketAddr::V6(remote) => (libc::AF_INET6 as u8, remote.scope_id()),
+        };
+        let address = |end: SocketAddr| match end.ip() {
+            IpAddr::V4(ip) => [&ip.octets()[..], &[0; 12]].concat(),
+            IpAddr::V6(ip) => ip.octets().to_vec(),
+        };
+        let ports = [own.port(), remote.port()].map(u16::to_be_bytes).concat();
+        // A `struct inet_diag_req_v2` for all states and any cookie.
+        let head = [family, libc::IPPROTO_TCP as u8, 0, 0, !0, !0, !0, !0];
+        let body =
+            [&head[..], &ports, &address(own), &address(remote), &link.to_ne_bytes(), &[!0; 8]];
+        let request = Attributes::after(&body.concat()).request(SOCK_DIAG_BY_FAMILY, 0);
+        let found = Netlink::open(SockProtocol::NetlinkSockDiag)?.exchange(&request)?;
+        // Without such a connection, the kernel answers with its listener.
+        if found.get(4..8) != Some(&ports[..]) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let expires_in = Duration::from_millis(word(&found, 52)?.into());
+        Ok(Self {
+            keepalive_in: (found[2] == KEEPALIVE_TIMER).then_some(expires_in),
+            unacknowledged_bytes: word(&found, 60)?,
+            unanswered: found[3],
+        })
     }
 }
 

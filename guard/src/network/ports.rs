@@ -1,7 +1,7 @@
 //! Published ports, and the sockets of the host that stand for them.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use model::{Process, Protocol, ServiceSpec};
@@ -96,13 +96,16 @@ pub(super) fn bound(socket: OwnedFd, at: SocketAddr, protocol: Protocol) -> nix:
     Ok(socket)
 }
 
-/// A socket that acts for a foreign address, in the network of this thread.
-pub(super) fn transparent(at: SocketAddr, protocol: Protocol) -> nix::Result<OwnedFd> {
-    let socket = new_socket(at.ip(), protocol)?;
+/// A socket that is bound to a foreign address, in the network of this thread. Port 0 is chosen when it connects.
+pub(super) fn transparent(at: SocketAddrV4, protocol: Protocol) -> nix::Result<OwnedFd> {
+    let socket = new_socket((*at.ip()).into(), protocol)?;
     setsockopt(&socket, sockopt::IpTransparent, &true)?;
-    setsockopt(&socket, sockopt::ReuseAddr, &true)?;
-    if protocol == Protocol::Udp {
-        setsockopt(&socket, sockopt::Ipv4OrigDstAddr, &true)?;
+    if at.port() == 0 {
+        setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
     }
-    bound(socket, at, protocol)
+    // With this, UDP could choose a port that another flow has.
+    if at.port() != 0 || protocol == Protocol::Tcp {
+        setsockopt(&socket, sockopt::ReuseAddr, &true)?;
+    }
+    bind(socket.as_raw_fd(), &SockaddrStorage::from(at)).map(|()| socket)
 }

@@ -4,7 +4,7 @@
 //! made, so other threads make those of the private side. This works without root too, where no way leads back to the
 //! host's namespace.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -25,10 +25,12 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::addresses::AddressBook;
+use super::packet::{IcmpError, Packet};
+use super::raw::RawSockets;
 use super::session::{self, Peer};
 use super::tcp::{self, Pipes};
 use super::wiring::Wiring;
-use super::{MEMBERS, OrderedMembers, Refusal, lock, udp};
+use super::{MEMBERS, OrderedMembers, Refusal, lock, ping, udp};
 use crate::control::short_path;
 use crate::exec::OriginalIds;
 
@@ -54,7 +56,11 @@ pub(super) struct Network {
     members: (PathBuf, Mutex<Option<File>>),
     /// The containers by address, also those that have just ended.
     pub(super) peers: Mutex<BTreeMap<Ipv4Addr, Arc<Peer>>>,
+    /// The ports of this host that jobs need, from the same file as the members.
+    job_ports: Mutex<BTreeSet<u16>>,
     pub(super) pipes: Pipes,
+    /// `None` without the capability `NET_RAW`.
+    pub(super) raw: Option<Arc<RawSockets>>,
 }
 
 /// Runs the network of a folder until its last container has gone. Standard input is its listening socket.
@@ -136,7 +142,7 @@ fn accept_or_end((path, folder): (&Path, &File), listener: &UnixListener) -> Opt
 
 impl Network {
     async fn create(folder: &Path, is_rootless: bool) -> io::Result<Arc<Self>> {
-        let (wiring, namespace, sockets) = on_thread(Wiring::create).await?;
+        let (wiring, namespace, sockets, raw) = on_thread(Wiring::create).await?;
         let root = folder.ancestors().nth(2).ok_or(io::ErrorKind::InvalidInput)?;
         let network = Arc::new(Self {
             name: folder.file_name().unwrap_or_default().to_string_lossy().into_owned(),
@@ -146,8 +152,13 @@ impl Network {
             book: Mutex::default(),
             members: (root.join(MEMBERS), Mutex::default()),
             peers: Mutex::default(),
+            job_ports: Mutex::default(),
             pipes: Pipes::default(),
+            raw: raw.map(Arc::new),
         });
+        if let Some(raw) = &network.raw {
+            tokio::spawn(ping::relay_outwards(network.clone(), raw.clone()));
+        }
         tokio::spawn(tcp::relay_outwards(network.clone(), tcp::listener(sockets.tcp)?));
         tokio::spawn(udp::relay_outwards(network.clone(), udp::socket(sockets.udp)?));
         Ok(network)
@@ -162,6 +173,8 @@ impl Network {
                 if let Ok(mut all) =
                     serde_json::from_reader::<_, OrderedMembers>(BufReader::new(&file))
                 {
+                    let ports = all.values().flatten().flat_map(|member| &member.host_ports);
+                    *storage::lock(&self.job_ports) = ports.copied().collect();
                     book.set_ordered(all.remove(&self.name).unwrap_or_default());
                 }
                 *known = Some(file);
@@ -174,42 +187,91 @@ impl Network {
         book
     }
 
-    /// The container that sends outwards, and the addresses that the host should try for it in turn. `None` if it may
-    /// not reach this destination.
+    /// Whether a job of this host needs a port, though it may not run at the moment.
+    pub(super) fn is_port_of_job(&self, number: u16) -> bool {
+        drop(self.current_book());
+        storage::lock(&self.job_ports).contains(&number)
+    }
+
+    /// The container that sends outwards, and the addresses that the host should try for it in turn. If it may not reach
+    /// this destination, the error that it should get, if any.
     pub(super) fn way_out(
         &self,
-        from: SocketAddr,
-        to: SocketAddr,
-    ) -> Option<(Arc<Peer>, Vec<SocketAddr>)> {
-        let (SocketAddr::V4(from), SocketAddr::V4(to)) = (from, to) else { return None };
-        let peer =
-            storage::lock(&self.peers).get(from.ip()).filter(|peer| !peer.is_internal)?.clone();
-        let (book, ip) = (storage::lock(&self.book), *to.ip());
-        if book.is_gateway(ip) {
-            return Some((
-                peer,
-                host_addresses().into_iter().map(|ip| (ip, to.port()).into()).collect(),
-            ));
+        from: SocketAddrV4,
+        to: SocketAddrV4,
+    ) -> Result<(Arc<Peer>, Vec<SocketAddr>), Option<IcmpError>> {
+        let peer = storage::lock(&self.peers).get(from.ip()).ok_or(None)?.clone();
+        let is_gateway = storage::lock(&self.book).is_gateway(*to.ip());
+        if !is_gateway && !self.is_outside(*to.ip()) {
+            return Err(None);
         }
+        if peer.is_internal {
+            return Err(Some(IcmpError::NETWORK_PROHIBITED));
+        }
+        let addresses = if is_gateway { host_addresses() } else { vec![*to.ip()] };
+        Ok((peer, addresses.into_iter().map(|ip| (ip, to.port()).into()).collect()))
+    }
+
+    /// Whether an address means the same single machine to the host and to the containers.
+    fn is_outside(&self, ip: Ipv4Addr) -> bool {
         // For the host, 0.0.0.0 is one more name of its loopback address.
         let is_of_host = ip.is_loopback() || ip.octets()[0] == 0;
         let is_unicast = !(ip.is_multicast() || ip.is_broadcast());
-        (is_unicast && !is_of_host && !book.covers(ip)).then(|| (peer, vec![to.into()]))
+        is_unicast && !is_of_host && !storage::lock(&self.book).covers(ip)
+    }
+
+    /// The address under which a container sees the client of a published port. The gateway stands for one that it could
+    /// not answer, and the job's log says so unless that is the host itself.
+    pub(super) fn appearance(&self, peer: &Peer, client: SocketAddr) -> SocketAddrV4 {
+        let reason = match client {
+            SocketAddr::V4(client) if self.is_outside(*client.ip()) => return client,
+            _ if client.ip().is_loopback() || client.ip().is_unspecified() => None,
+            SocketAddr::V4(_) => {
+                Some("clients whose address lies in a subnet of the private network")
+            }
+            SocketAddr::V6(_) => Some("IPv6 clients"),
+        };
+        if let Some(clients) = reason {
+            let (example, gateway) = (client.ip(), peer.gateway);
+            peer.note(clients, || {
+                format!("{clients}, such as {example}, appear as the gateway {gateway}")
+            });
+        }
+        SocketAddrV4::new(peer.gateway, client.port())
+    }
+
+    /// Tells a container that its packet was not delivered, if there is an error for that.
+    pub(super) fn report(
+        &self,
+        packet: &Packet,
+        error: Option<IcmpError>,
+        router: Option<Ipv4Addr>,
+    ) {
+        if let Some((raw, error)) = self.raw.as_ref().zip(error) {
+            raw.report(packet, error, router.filter(|router| self.is_outside(*router)));
+        }
     }
 }
 
 /// The addresses at which a container reaches the host's programs, but not those that listen on loopback only.
-fn host_addresses() -> Vec<Ipv4Addr> {
+pub(super) fn host_addresses() -> Vec<Ipv4Addr> {
     let links = nix::ifaddrs::getifaddrs().into_iter().flatten();
     let all = links.filter_map(|link| Some(link.address?.as_sockaddr_in()?.ip()));
     let all: Vec<_> = all.filter(|ip| !ip.is_loopback()).collect();
     if all.is_empty() { vec![WILDCARD_ONLY] } else { all }
 }
 
-/// Keeps a container from looking like a client on 127.0.0.1, which servers tend to trust.
+/// The host's address for a destination; unspecified: that of the route. It keeps a container from looking like a client on
+/// 127.0.0.1, which servers tend to trust.
+pub(super) fn source_for(to: SocketAddr) -> Ipv4Addr {
+    if to.ip() == WILDCARD_ONLY { WILDCARD_ONLY } else { Ipv4Addr::UNSPECIFIED }
+}
+
+/// Binds a socket to the address of [`source_for`].
 pub(super) fn choose_source(socket: &impl AsRawFd, to: SocketAddr) -> io::Result<()> {
-    if to.ip() == WILDCARD_ONLY {
-        bind(socket.as_raw_fd(), &SockaddrIn::from(SocketAddrV4::new(WILDCARD_ONLY, 0)))?;
+    let source = source_for(to);
+    if !source.is_unspecified() {
+        bind(socket.as_raw_fd(), &SockaddrIn::from(SocketAddrV4::new(source, 0)))?;
     }
     Ok(())
 }

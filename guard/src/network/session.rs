@@ -1,19 +1,20 @@
 //! The network guard's side of one container: from its admission until its last connection has ended.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use model::Protocol;
 use serde::Serialize;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::UnixStream;
-use tokio::sync::{Semaphore, watch};
+use tokio::net::{UdpSocket, UnixStream};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -21,10 +22,16 @@ use super::addresses::Address;
 use super::server::{Network, RETRY, on_thread};
 use super::udp::Flows;
 use super::wiring::Newcomer;
-use super::{Attachment, Greeting, HostPort, JoinRequest, Refusal, line_of, resolver, tcp, udp};
+use super::{
+    Attachment, Greeting, HostPort, JoinRequest, REVISION, Refusal, line_of, resolver, tcp, udp,
+};
 
 /// Relayed TCP connections of one container, in each direction.
 const CONNECTIONS_MAX: u32 = 16_384;
+/// Echo requests of one container that wait for a reply.
+const PINGS_MAX: usize = 1_024;
+/// More than there are topics of notes.
+const NOTES_MAX: usize = 8;
 const REQUEST_BYTES_MAX: u64 = 1 << 20;
 const REQUEST_MAX: Duration = Duration::from_secs(60);
 /// Attempts to take over the name and the ports of a container whose end has not been seen yet.
@@ -40,6 +47,7 @@ pub(super) struct Peer {
     pub(super) addresses: Vec<Address>,
     /// The address to which its published ports lead.
     pub(super) address: Ipv4Addr,
+    pub(super) gateway: Ipv4Addr,
     pub(super) namespace: Arc<File>,
     pub(super) is_internal: bool,
     /// Its `dns.servers`.
@@ -47,6 +55,11 @@ pub(super) struct Peer {
     /// Separate bounds, so that clients of a published port cannot keep it from connecting outwards.
     pub(super) inward: Traffic,
     pub(super) outward: Traffic,
+    pub(super) pings: Arc<Semaphore>,
+    /// The UDP ports that it publishes on all IPv4 addresses, by their number in the container.
+    pub(super) udp_ports: Mutex<BTreeMap<u16, Weak<UdpSocket>>>,
+    /// The way to its log, and the topics that it has there.
+    notes: (mpsc::Sender<String>, Mutex<BTreeSet<&'static str>>),
     /// Becomes true when its remaining connections have to end.
     pub(super) is_gone: watch::Sender<bool>,
     /// Set whenever one of its connections has passed data on.
@@ -54,6 +67,14 @@ pub(super) struct Peer {
 }
 
 impl Peer {
+    /// Writes a line into its log, unless that has one on this topic.
+    pub(super) fn note(&self, topic: &'static str, text: impl FnOnce() -> String) {
+        if storage::lock(&self.notes.1).insert(topic) {
+            // Fails after its end.
+            drop(self.notes.0.try_send(format!("muster: {}\n", text())));
+        }
+    }
+
     /// Waits until its connections have ended or stand still. On a slow link they may hold minutes of data.
     async fn drain(&self) {
         let ended = || async { tokio::join!(self.inward.drained(), self.outward.drained()) };
@@ -84,7 +105,7 @@ impl Traffic {
 /// A container that has been admitted.
 struct Admitted {
     peer: Arc<Peer>,
-    gateway: Ipv4Addr,
+    notes: mpsc::Receiver<String>,
     /// The tasks of its published ports and its resolver.
     listeners: JoinSet<()>,
 }
@@ -100,17 +121,24 @@ pub(super) async fn run(
     let greeting = |network: &Arc<Network>| Greeting {
         pid: std::process::id(),
         is_rootless: network.is_rootless,
+        revision: REVISION,
     };
     answer(&mut stream, network.as_ref().map(greeting)).await?;
     let Ok(network) = network else { return Ok(()) };
     let request = timeout(REQUEST_MAX, read_request(&mut stream)).await??;
-    let Admitted { peer, gateway, mut listeners } = match admit(&network, &request, number).await {
+    let Admitted { peer, mut notes, mut listeners } = match admit(&network, &request, number).await
+    {
         Ok(admitted) => admitted,
         Err(error) => return answer::<Attachment>(&mut stream, Err(&error.into())).await,
     };
-    if answer(&mut stream, Ok(Attachment { address: peer.address, gateway })).await.is_ok() {
-        // Nothing more is sent, so this returns at the container's end.
-        drop(stream.read(&mut [0]).await);
+    let attachment = Attachment { address: peer.address, gateway: peer.gateway };
+    let mut is_alive = answer(&mut stream, Ok(attachment)).await.is_ok();
+    while is_alive {
+        is_alive = tokio::select! {
+            // Nothing more is sent, so this returns at the container's end.
+            _ = stream.read_u8() => false,
+            Some(note) = notes.recv(), if request.takes_notes => stream.write_all(note.as_bytes()).await.is_ok(),
+        };
     }
     listeners.shutdown().await;
     peer.inward.flows.clear();
@@ -118,6 +146,8 @@ pub(super) async fn run(
     drop(stream);
 
     sleep(LINGER).await;
+    // They hold ports of the host.
+    peer.outward.flows.clear();
     let _ = timeout(DRAIN_MAX, peer.drain()).await;
     storage::lock(&network.peers).retain(|_, other| !Arc::ptr_eq(other, &peer));
     peer.is_gone.send_replace(true);
@@ -151,21 +181,27 @@ async fn admit(network: &Arc<Network>, request: &JoinRequest, number: u64) -> io
     let placed = network.current_book().admit(&request.member);
     let (addresses, gateway) = placed.map_err(io::Error::other)?;
     let gateways = storage::lock(&network.book).gateways();
+    let (to_log, notes) = mpsc::channel(NOTES_MAX);
     let peer = Arc::new(Peer {
         address: addresses.first().map_or(gateway, |first| first.ip),
+        gateway,
         addresses,
         namespace,
         is_internal: request.is_internal,
         name_servers: request.name_servers.clone(),
         inward: Traffic::new(),
         outward: Traffic::new(),
+        pings: Arc::new(Semaphore::new(PINGS_MAX)),
+        udp_ports: Mutex::default(),
+        notes: (to_log, Mutex::default()),
         is_gone: watch::Sender::new(false),
         has_moved: AtomicBool::new(false),
     });
+    // An internal container needs a route to the clients of its ports. The relay rejects whatever else it sends there.
+    let gateway = Some(gateway).filter(|_| !request.is_internal || !ports.is_empty());
     let wired = peer.clone();
     let connect = move || {
         wiring.set_gateways(gateways)?;
-        let gateway = Some(gateway).filter(|_| !wired.is_internal);
         let (namespace, addresses) = (&*wired.namespace, &wired.addresses[..]);
         wiring.connect(&Newcomer { number, namespace, addresses, gateway })
     };
@@ -176,9 +212,12 @@ async fn admit(network: &Arc<Network>, request: &JoinRequest, number: u64) -> io
     });
     match listening {
         Ok(listeners) => {
-            storage::lock(&network.peers)
-                .extend(peer.addresses.iter().map(|own| (own.ip, peer.clone())));
-            Ok(Admitted { peer, gateway, listeners })
+            for own in &peer.addresses {
+                let earlier = storage::lock(&network.peers).insert(own.ip, peer.clone());
+                // It may send from the same ports.
+                earlier.inspect(|earlier| earlier.outward.flows.clear());
+            }
+            Ok(Admitted { peer, notes, listeners })
         }
         Err(error) => {
             storage::lock(&network.book).release(&request.member.id);
@@ -196,6 +235,10 @@ async fn open_ports(
     let open = || {
         let mut all = Vec::new();
         for port in &request.ports {
+            if port.protocol == Protocol::Udp {
+                let peers = storage::lock(&network.peers);
+                peers.values().for_each(|peer| peer.outward.flows.leave_port(port.number));
+            }
             all.extend(port.open()?.into_iter().map(|socket| (*port, socket)));
         }
         Ok::<_, io::Error>(all)

@@ -4,7 +4,7 @@
 //! idle one costs two sockets. The end of each direction is passed on by itself, and so is a reset.
 
 use std::io::{self, PipeReader, PipeWriter, Write};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{SocketAddr, SocketAddrV4};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::ptr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,12 +17,17 @@ use nix::libc;
 use nix::sys::socket::{MsgFlags, Shutdown, recv, setsockopt, shutdown, sockopt};
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{sleep, timeout};
 
-use super::ports::new_socket;
+use super::ports::transparent;
 use super::server::{Network, RETRY, choose_source, inside};
 use super::session::Peer;
+
+mod liveness;
+mod outwards;
+
+pub(super) use outwards::relay_outwards;
 
 /// The size of a pipe: the most that an ordinary user may ask for.
 const PIPE_BYTES: i32 = 1 << 20;
@@ -32,10 +37,28 @@ const TURN_BYTES: usize = 64 << 10;
 const CONNECT_MAX: Duration = Duration::from_secs(60);
 /// Time to deliver the data that came before a reset.
 const LAST_WORDS: Duration = Duration::from_millis(500);
-/// A silent peer is asked after this time, and given up after so many further questions at this interval.
-const KEEPALIVE_SECONDS: u32 = 300;
-const KEEPALIVE_PROBES: u32 = 6;
-const KEEPALIVE_INTERVAL_SECONDS: u32 = 20;
+
+/// Whether the container is the server or the client of a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Inward,
+    Outward,
+}
+
+/// A connection's share of its container's bound.
+struct Owner {
+    peer: Arc<Peer>,
+    direction: Direction,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Owner {
+    fn new(peer: Arc<Peer>, direction: Direction) -> Option<Self> {
+        let traffic = if direction == Direction::Inward { &peer.inward } else { &peer.outward };
+        let permit = traffic.connections.clone().try_acquire_owned().ok()?;
+        Some(Self { peer, direction, _permit: permit })
+    }
+}
 
 pub(super) fn listener(socket: OwnedFd) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
@@ -50,7 +73,7 @@ pub(super) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     }
 }
 
-/// Connects a socket from [`new_socket`].
+/// Connects a socket that does not block.
 pub(super) async fn connect(socket: OwnedFd, to: SocketAddr) -> io::Result<TcpStream> {
     choose_source(&socket, to)?;
     timeout(CONNECT_MAX, TcpSocket::from_std_stream(socket.into()).connect(to)).await?
@@ -63,67 +86,54 @@ pub(super) async fn relay_inwards(
     listener: TcpListener,
     target: u16,
 ) {
-    let address = IpAddr::from(peer.address);
-    loop {
-        let (client, _) = accept(&listener).await;
-        let Ok(permit) = peer.inward.connections.clone().try_acquire_owned() else {
-            reset_on_close(&client, true);
-            continue;
-        };
-        let namespace = network.namespace.clone();
-        let server = async move {
-            let socket = inside(&namespace, move || new_socket(address, Protocol::Tcp)).await?;
-            connect(socket, SocketAddr::new(address, target)).await
-        };
-        tokio::spawn(relay(network.clone(), (peer.clone(), permit), client, server));
-    }
-}
-
-/// Relays the connections that containers make to addresses outside their network.
-pub(super) async fn relay_outwards(network: Arc<Network>, listener: TcpListener) {
+    let to = SocketAddr::from((peer.address, target));
     loop {
         let (client, from) = accept(&listener).await;
-        // The socket is transparent, so its own address is the one that the container asked for.
-        let way = client.local_addr().ok().and_then(|to| network.way_out(from, to));
-        let way = way.and_then(|(peer, targets)| {
-            let permit = peer.outward.connections.clone().try_acquire_owned().ok()?;
-            Some(((peer, permit), targets))
-        });
-        match way {
-            Some((owner, targets)) => {
-                tokio::spawn(relay(network.clone(), owner, client, connect_any(targets)));
-            }
-            None => reset_on_close(&client, true),
+        reset_on_close(&client, true);
+        if let Some(owner) = Owner::new(peer.clone(), Direction::Inward) {
+            let server = connect_as(network.clone(), network.appearance(&peer, from), to);
+            tokio::spawn(relay(network.clone(), owner, client, server));
         }
     }
 }
 
-async fn connect_any(targets: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    for target in targets {
-        if let Ok(stream) = connect(new_socket(target.ip(), Protocol::Tcp)?, target).await {
-            return Ok(stream);
+/// Connects to a container from an address, and from another port if that one is in use.
+async fn connect_as(
+    network: Arc<Network>,
+    from: SocketAddrV4,
+    to: SocketAddr,
+) -> io::Result<TcpStream> {
+    use io::ErrorKind::{AddrInUse, AddrNotAvailable};
+    let namespace = &network.namespace;
+    let attempt = |from| async move {
+        connect(inside(namespace, move || transparent(from, Protocol::Tcp)).await?, to).await
+    };
+    match attempt(from).await {
+        Err(error) if matches!(error.kind(), AddrInUse | AddrNotAvailable) => {
+            attempt(SocketAddrV4::new(*from.ip(), 0)).await
         }
+        connected => connected,
     }
-    Err(io::ErrorKind::ConnectionRefused.into())
 }
 
 /// Runs one connection to its end. Every failure reaches both sides as a reset, never as the end of the data. So does
-/// the death of this process.
+/// the death of this process. The client has [`reset_on_close`] already.
 async fn relay(
     network: Arc<Network>,
-    (peer, _permit): (Arc<Peer>, OwnedSemaphorePermit),
+    owner: Owner,
     client: TcpStream,
     server: impl Future<Output = io::Result<TcpStream>>,
 ) {
     let relayed = async {
-        reset_on_close(&client, true);
         let Ok(server) = server.await else { return };
         reset_on_close(&server, true);
-        let is_complete = exchange((&network.pipes, &peer), &client, &server).await.is_ok();
+        let is_inward = owner.direction == Direction::Inward;
+        let (inner, outer) = if is_inward { (&server, &client) } else { (&client, &server) };
+        let is_complete = exchange((&network.pipes, &owner.peer), inner, outer).await.is_ok();
         reset_on_close(&client, !is_complete);
         reset_on_close(&server, !is_complete);
     };
-    let mut is_gone = peer.is_gone.subscribe();
+    let mut is_gone = owner.peer.is_gone.subscribe();
     tokio::select! {
         () = relayed => {}
         _ = is_gone.wait_for(|is_gone| *is_gone) => {}
@@ -136,30 +146,25 @@ fn reset_on_close(stream: &TcpStream, resets: bool) {
         setsockopt(stream, sockopt::Linger, &libc::linger { l_onoff: resets.into(), l_linger: 0 });
 }
 
-async fn exchange(
-    shared: (&Pipes, &Peer),
-    client: &TcpStream,
-    server: &TcpStream,
-) -> io::Result<()> {
-    for stream in [client, server] {
+/// `inner` is connected to the container, and `outer` to its peer.
+async fn exchange(shared: (&Pipes, &Peer), inner: &TcpStream, outer: &TcpStream) -> io::Result<()> {
+    for stream in [inner, outer] {
         // The sender has chosen its packets, and a second delay would add to its own.
         stream.set_nodelay(true)?;
         setsockopt(stream, sockopt::OobInline, &true)?;
-        setsockopt(stream, sockopt::KeepAlive, &true)?;
-        setsockopt(stream, sockopt::TcpKeepIdle, &KEEPALIVE_SECONDS)?;
-        setsockopt(stream, sockopt::TcpKeepCount, &KEEPALIVE_PROBES)?;
-        setsockopt(stream, sockopt::TcpKeepInterval, &KEEPALIVE_INTERVAL_SECONDS)?;
+        liveness::keep_alive(stream, liveness::IDLE_SECONDS_MAX)?;
     }
-    let is_broken = AtomicBool::new(false);
+    let (is_broken, has_sent) = (AtomicBool::new(false), Notify::new());
     let both = async {
-        let there = pump(shared, (client, server), &is_broken);
-        tokio::try_join!(there, pump(shared, (server, client), &is_broken)).map(drop)
+        let outwards = pump(shared, (inner, outer), &is_broken, Some(&has_sent));
+        tokio::try_join!(outwards, pump(shared, (outer, inner), &is_broken, None)).map(drop)
     };
     // A socket that has sent its end is no longer read, so its failure would go unnoticed.
     let failed = async {
         tokio::select! {
-            _ = client.ready(Interest::ERROR) => {}
-            _ = server.ready(Interest::ERROR) => {}
+            _ = inner.ready(Interest::ERROR) => {}
+            _ = outer.ready(Interest::ERROR) => {}
+            () = liveness::watch(shared.1, (inner, outer), &has_sent) => {}
         }
         sleep(LAST_WORDS).await;
     };
@@ -174,6 +179,7 @@ async fn pump(
     (pipes, peer): (&Pipes, &Peer),
     (from, to): (&TcpStream, &TcpStream),
     is_broken: &AtomicBool,
+    has_sent: Option<&Notify>,
 ) -> io::Result<()> {
     while let Some((pipe, bytes)) = from.async_io(Interest::READABLE, || pipes.fill(from)).await? {
         let mut left = bytes;
@@ -188,6 +194,7 @@ async fn pump(
                 }
             }
             peer.has_moved.store(true, Ordering::Relaxed);
+            has_sent.inspect(|sent| sent.notify_one());
         }
         pipes.give_back(pipe);
         if bytes >= TURN_BYTES {
@@ -200,6 +207,7 @@ async fn pump(
     }
     // Fails after a reset, which the other direction or `exchange` notices.
     let _ = shutdown(to.as_raw_fd(), Shutdown::Write);
+    has_sent.inspect(|sent| sent.notify_one());
     Ok(())
 }
 

@@ -12,11 +12,12 @@ use std::os::fd::OwnedFd;
 
 use model::Protocol;
 use nix::sched::{CloneFlags, setns, unshare};
-use nix::sys::socket::SockProtocol;
+use nix::sys::socket::{Backlog, SockProtocol, listen, setsockopt, sockopt};
 
 use super::addresses::{Address, Subnet};
 use super::netlink::{InnerEnd, LOOPBACK, Netlink, Way, needs};
 use super::ports::{bound, new_socket, transparent};
+use super::raw::RawSockets;
 use super::{RESOLVER, firewall, set_sysctl};
 use crate::running_job::pause;
 
@@ -42,6 +43,7 @@ pub(super) struct Wiring {
     netlink: Netlink,
     bridge: u32,
     gateway_link: u32,
+    has_raw_sockets: bool,
     gateways: BTreeSet<Address>,
     /// The netlink socket of each container and the index of its link, by its number. The socket keeps the namespace.
     containers: BTreeMap<u64, (Netlink, u32)>,
@@ -55,13 +57,13 @@ pub(super) struct Newcomer<'a> {
     pub(super) number: u64,
     pub(super) namespace: &'a File,
     pub(super) addresses: &'a [Address],
-    /// The way outwards, if it has one.
+    /// Its default route, if it has one.
     pub(super) gateway: Option<Ipv4Addr>,
 }
 
 impl Wiring {
     /// Makes the namespace. Returns it too, and the sockets that get everything that containers send outwards.
-    pub(super) fn create() -> io::Result<(Self, File, SocketPair)> {
+    pub(super) fn create() -> io::Result<(Self, File, SocketPair, Option<RawSockets>)> {
         unshare(CloneFlags::CLONE_NEWNET).map_err(io::Error::from).map_err(needs("NET_NS"))?;
         let namespace = File::open("/proc/thread-self/ns/net")?;
         let netlink = Netlink::open(SockProtocol::NetlinkRoute)?;
@@ -75,14 +77,26 @@ impl Wiring {
         netlink.set_up(gateway_link)?;
         netlink.add_route(Subnet::ALL, Way::Local)?;
         let sockets = SocketPair {
-            tcp: transparent(RELAY.into(), Protocol::Tcp)?,
-            udp: transparent(RELAY.into(), Protocol::Udp)?,
+            tcp: transparent(RELAY, Protocol::Tcp)?,
+            udp: transparent(RELAY, Protocol::Udp)?,
         };
+        listen(&sockets.tcp, Backlog::MAXCONN)?;
+        setsockopt(&sockets.udp, sockopt::Ipv4OrigDstAddr, &true)?;
+        // `try_host` reports a host that has none.
+        let raw = RawSockets::open(&sockets.tcp).ok();
         let (gateways, containers, holders) = Default::default();
-        let copy = namespace.try_clone()?;
-        let wiring =
-            Self { namespace, netlink, bridge, gateway_link, gateways, containers, holders };
-        Ok((wiring, copy, sockets))
+        let (copy, has_raw_sockets) = (namespace.try_clone()?, raw.is_some());
+        let wiring = Self {
+            namespace,
+            netlink,
+            bridge,
+            gateway_link,
+            has_raw_sockets,
+            gateways,
+            containers,
+            holders,
+        };
+        Ok((wiring, copy, sockets, raw))
     }
 
     /// Gives the network these subnets, each with its gateway, and no others.
@@ -91,8 +105,8 @@ impl Wiring {
             return Ok(());
         }
         setns(&self.namespace, CloneFlags::CLONE_NEWNET)?;
-        let addresses = wanted.iter().map(|gateway| gateway.ip);
-        firewall::divert_to_relay(self.gateway_link, addresses, RELAY)?;
+        let pinged = (!self.has_raw_sockets).then(|| wanted.iter().map(|gateway| gateway.ip));
+        firewall::divert_to_relay(self.gateway_link, pinged, RELAY)?;
         // Failures in a container are ignored: one with `NET_ADMIN` may have changed its link.
         for gateway in self.gateways.difference(&wanted) {
             self.netlink.remove_address(self.gateway_link, *gateway)?;
@@ -179,7 +193,7 @@ fn tune() {
         ("net.ipv4.ip_forward", "0"),
         ("net.ipv4.conf.all.arp_ignore", "0"),
         ("net.ipv4.conf.default.arp_ignore", "0"),
-        // All clients of a published port come from one address, whose ports would run out at 500 connections a second.
+        // The clients that appear as the gateway share its ports, which would run out at 500 connections a second.
         ("net.ipv4.tcp_tw_reuse", "1"),
         // ARP requests name the gateway, not the outside address that the relay acts for.
         ("net.ipv4.conf.all.arp_announce", "2"),

@@ -80,6 +80,7 @@ pub(super) async fn check(subjects: &Subjects, limit: Duration) -> Section {
             check_job_limits(&mut section, &host.data);
         }
         super::firewall::check(&mut section, &host.data);
+        super::networks::check(&mut section, &host.data);
     }
     if unused.is_some() {
         check_node_ports(&mut section);

@@ -1,0 +1,19 @@
+//! Finds private networks that an earlier release has started.
+
+use super::report::Section;
+use agent::guard::network::outdated;
+use std::path::Path;
+
+pub(super) fn check(section: &mut Section, data: &Path) {
+    for name in outdated(data) {
+        let [tenant, deployment, group] = name.split('+').collect::<Vec<_>>()[..] else { continue };
+        section.warning(
+            "networks",
+            &format!(
+                "the group {group} of {tenant}/{deployment} has the relay of an earlier release, which hides \
+                 the addresses of clients and the errors of connections"
+            ),
+            "stop and start the deployment on this cluster, or reboot the host",
+        );
+    }
+}
