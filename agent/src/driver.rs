@@ -89,6 +89,8 @@ pub enum Cause {
     Address,
     /// The disk of one of the job's folders is not mounted.
     Mount,
+    /// A CDI device of the job is not ready on the host.
+    Device,
     /// The job names a secret that is not there.
     Secret,
 }
@@ -109,6 +111,7 @@ impl Cause {
             Self::Port => "PORT_TAKEN",
             Self::Address => "NO_ADDRESS",
             Self::Mount => "NOT_MOUNTED",
+            Self::Device => "NO_DEVICE",
             Self::Secret => "NO_SECRET",
         }
     }

@@ -1,6 +1,7 @@
 //! The machine that the agent runs on: its hardware, addresses and data folders.
 
 pub(crate) mod addresses;
+pub(crate) mod cdi;
 pub(crate) mod data_gc;
 pub mod discover;
 pub(crate) mod interpreters;

@@ -171,6 +171,7 @@ fn guards(config: &AgentConfig) -> GuardedConfig {
     guards.host_paths.clone_from(&config.containers.host_paths);
     guards.docker_paths.clone_from(&config.containers.docker_paths);
     guards.subnet.clone_from(&config.containers.subnet);
+    guards.cdi_spec_dirs.clone_from(&config.containers.cdi_spec_dirs);
     guards.privileges = config.containers.privileges();
     guards
 }
@@ -265,6 +266,8 @@ fn profile_reader(
             paths: containers.host_paths.clone().into(),
             privileges: containers.privileges().into(),
         };
+        let devices = crate::host::cdi::CdiDevices::read(&containers.cdi_spec_dirs);
+        devices.report(&profile.agent.privileges, &mut profile.facts);
         for interpreter in Interpreter::ALL {
             let Some(path) = crate::host::interpreters::find(interpreter) else { continue };
             add_component(

@@ -23,11 +23,13 @@ use model::{ContainerOptions, FileOptions};
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
+use super::cdi::Edits;
 use super::init::Program;
 use super::layout::{ContainerImage, LAYERS};
 use super::secrets::SecretVariable;
 use super::spec::{JobSpec, ModuleSpec};
 
+mod cdi;
 mod content;
 pub(crate) mod enter;
 mod files;
@@ -52,7 +54,7 @@ mod ulimits;
 mod volumes;
 
 pub use folder::ContainerFolder;
-use folder::FOLDER;
+pub(crate) use folder::FOLDER;
 pub(crate) use host_files::HostFiles;
 pub(crate) use identity::{ImageUser, contain, keep_rights};
 pub(crate) use restrict::restrict;
@@ -91,6 +93,9 @@ pub(crate) struct Container {
     /// Further folders, and devices of the host.
     pub(crate) volumes: Vec<model::Volume>,
     pub(crate) devices: Vec<String>,
+    /// The changes that its CDI devices make.
+    #[serde(default)]
+    pub(crate) cdi: Edits,
     #[serde(default)]
     pub(crate) file_options: BTreeMap<String, FileOptions>,
     /// Secrets that it gets as files.
@@ -142,9 +147,15 @@ impl Container {
         let mut image: ContainerImage = serde_json::from_slice(&fs::read(&module.path)?)?;
         image.process = changed(image.process, &spec.process);
         let store = spec.lease.parent().unwrap_or(Path::new("")).join(LAYERS);
-        let identity = ImageUser::find(&store, &image, &spec.process.container.groups)?;
+        let has_cdi = spec.process.cdi_devices().next().is_some();
+        let cdi = if has_cdi { Edits::load(dir)? } else { Edits::default() };
+        let mut options = spec.process.container.0.clone();
+        options
+            .groups
+            .extend(cdi.additional_gids.iter().filter(|gid| **gid != 0).map(u32::to_string));
+        let identity = ImageUser::find(&store, &image, &options.groups)?;
         let command = command(&image.process, module)?;
-        let env = environment(spec, module, &image.process, &identity);
+        let env = environment(spec, module, &image.process, &identity, &cdi);
         Ok(Self {
             store,
             folder: dir.join(FOLDER),
@@ -157,10 +168,11 @@ impl Container {
             env,
             files: spec.process.files.clone(),
             volumes: spec.process.volumes.0.clone(),
-            devices: spec.process.devices.0.clone(),
+            devices: spec.process.device_files().map(str::to_owned).collect(),
+            cdi,
             file_options: spec.process.file_options.0.clone(),
             secrets: spec.secret_files.clone(),
-            options: spec.process.container.0.clone(),
+            options,
             routes: spec.routes_dir(),
             input: spec.input.clone(),
             is_task: spec.is_task(),
@@ -170,10 +182,11 @@ impl Container {
         })
     }
 
-    /// Leaves out the files and secrets, which are written once.
+    /// Leaves out the files, secrets and mounts of devices, which are needed once.
     pub(crate) fn drop_files(&mut self) {
         self.files.clear();
         self.secrets.clear();
+        self.cdi.mounts.clear();
     }
 
     /// Changes the user, for a command that runs beside the program.
@@ -245,12 +258,13 @@ fn command(process: &ImageProcess, module: &ModuleSpec) -> io::Result<Vec<String
     }
 }
 
-/// Later values win: those of the system, the image, the job, muster.
+/// Later values win: those of the system, the image, the job, its CDI devices, muster.
 fn environment(
     spec: &JobSpec,
     module: &ModuleSpec,
     process: &ImageProcess,
     identity: &ImageUser,
+    cdi: &Edits,
 ) -> Vec<(String, String)> {
     let usual = [
         ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
@@ -258,9 +272,12 @@ fn environment(
         ("HOSTNAME", &namespaces::hostname(spec)),
     ];
     let usual = usual.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let own = process.env.iter().flatten().filter_map(|pair| pair.split_once('='));
-    let own = own.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let split = |pair: &String| {
+        pair.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))
+    };
+    let own = process.env.iter().flatten().filter_map(split);
     let all = usual.into_iter().chain(own).chain(module.env.iter().cloned());
+    let all = all.chain(cdi.env.iter().filter_map(split));
     let mut env: Vec<(String, String)> = Vec::new();
     for (name, value) in all.chain(spec.environment(DATA)).chain([spec.routes_variable()]) {
         env.retain(|(known, _)| *known != name);

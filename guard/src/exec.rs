@@ -17,6 +17,7 @@ use nix::unistd::{getgid, getuid};
 use serde::{Deserialize, Serialize};
 
 use crate::GUARD;
+use crate::cdi::hooks::HookServer;
 use crate::cgroup::{Cgroups, JobCgroup, LimitHits};
 use crate::container::{Container, ContainerFolder, HostFiles};
 use crate::fs_sandbox::FsAccess;
@@ -36,6 +37,7 @@ pub(crate) struct ExecJob {
     hits: LimitHits,
     container: Option<(ContainerFolder, HostFiles)>,
     network: Option<NetworkLink>,
+    hooks: Option<HookServer>,
     /// The plan of the init process as JSON.
     plan: String,
 }
@@ -44,8 +46,8 @@ pub(crate) struct ExecJob {
 pub(crate) enum InitTarget {
     /// The job's modules, as the user with these ids.
     Modules(Option<OriginalIds>),
-    /// The program of a container image, with the link to its private network.
-    Container(Box<(Container, Option<NetworkLink>)>),
+    /// The program of a container image, with the link to its private network and the process for its hooks.
+    Container(Box<(Container, Option<NetworkLink>, Option<HookServer>)>),
 }
 
 /// User and group of a process before it became root of its own user namespace.
@@ -154,12 +156,18 @@ pub(crate) fn launch_container(
     isolation: &mut Isolation,
 ) -> io::Result<LaunchedJob> {
     let mut container = Container::of(dir, spec)?;
+    let hooks = HookServer::start(dir, &container.cdi)?;
     let mut network = NetworkLink::open(spec)?;
     let is_nested = network.as_ref().is_some_and(NetworkLink::is_rootless);
     container.rootless = super::container::contain(&container.identity, is_nested, isolation)?;
     container.enter_namespaces(network.as_mut())?;
     ContainerFolder::of(dir).open_for(&spec.workload_id)?;
-    ExecJob::launch(dir, spec, InitTarget::Container(Box::new((container, network))), isolation)
+    ExecJob::launch(
+        dir,
+        spec,
+        InitTarget::Container(Box::new((container, network, hooks))),
+        isolation,
+    )
 }
 
 impl ExecJob {
@@ -185,12 +193,12 @@ impl ExecJob {
             .spawn()?;
         // Recorded before the init process gets its plan and starts anything.
         InitProcess::note(dir, init.id())?;
-        let (own_ids, container, network) = match start {
-            InitTarget::Modules(own_ids) => (own_ids, None, None),
+        let (own_ids, container, network, hooks) = match start {
+            InitTarget::Modules(own_ids) => (own_ids, None, None, None),
             InitTarget::Container(target) => {
-                let ((container, network), join) = (*target, cgroup.procs_files());
+                let ((container, network, hooks), join) = (*target, cgroup.procs_files());
                 let measured = cgroup.measured_files();
-                (None, Some(Container { join, measured, ..container }), network)
+                (None, Some(Container { join, measured, ..container }), network, hooks)
             }
         };
         let mut plan = InitPlan {
@@ -222,6 +230,7 @@ impl ExecJob {
             hits: LimitHits::default(),
             container,
             network,
+            hooks,
             plan,
         };
         job.orders.write_all(line.as_bytes())?;
@@ -296,6 +305,9 @@ impl RunningJob for ExecJob {
         // Returns when the kernel has removed the namespace, so no process of the job is left.
         drop(self.init.wait());
         self.network = None;
+        if let Some(hooks) = self.hooks.take() {
+            hooks.finish();
+        }
         self.cgroup.remove();
         if let Some((folder, _)) = &self.container {
             folder.release_volumes();

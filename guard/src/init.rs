@@ -147,7 +147,7 @@ fn run() -> io::Result<()> {
     };
     if let Some(container) = &plan.container {
         return match container.prepare().and_then(|points| Ok((container.start()?, points))) {
-            Ok((ContainerProcess { pid, namespace }, _mount_points)) => {
+            Ok((ContainerProcess { pid, hooks: _hooks, namespace }, _mount_points)) => {
                 tree.modules.insert(pid, 0);
                 tree.run(orders, events, Some((container.options.clone(), namespace)))
             }

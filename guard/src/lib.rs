@@ -36,6 +36,7 @@ use std::process::ExitCode;
 use nix::fcntl::{Flock, FlockArg};
 use storage::with_causes;
 
+pub mod cdi;
 pub mod cgroup;
 pub mod control;
 pub mod files;
@@ -81,7 +82,7 @@ pub const GUARD: &str = "guard";
 /// Runs the process that the arguments ask for (without the program's name): `guard --dir DIR`, `guard --init`,
 /// `guard --enter`, `guard --join DIR COMMAND`, `guard --joined DIR COMMAND`, `guard --isolation CGROUP_PARENT
 /// AGENT_FOLDER`, `guard --containers FOLDER`, `guard --network FOLDER`, `guard --socket DIR FAMILY`,
-/// `guard --user-namespace` or `guard --compile WASM MACHINE_CODE`. Returns `None` for other arguments.
+/// `guard --hooks DIR`, `guard --user-namespace` or `guard --compile WASM MACHINE_CODE`. Returns `None` for other arguments.
 ///
 /// Call this first in `main`, before any thread or runtime starts: namespaces need a process
 /// without threads.
@@ -94,6 +95,7 @@ pub fn dispatch(arguments: impl IntoIterator<Item = OsString>) -> Option<ExitCod
     match (verb.to_str()?, arguments.next(), arguments.next()) {
         ("--dir", Some(dir), None) => Some(main(Path::new(&dir))),
         (network::NETWORK, Some(folder), None) => Some(network::main(Path::new(&folder))),
+        (cdi::hooks::HOOKS, Some(dir), None) => Some(cdi::hooks::main(Path::new(&dir))),
         ("--init", None, None) => Some(init::main()),
         (container::enter::ENTER, None, None) => Some(container::enter::main()),
         (join::JOIN, Some(dir), Some(command)) => {

@@ -120,6 +120,7 @@ fn hits_both(failure: &Failure, good: &Workload, ordered: &Workload) -> bool {
     let ports = |own: &Workload| HostPort::all_of(&own.serving, &own.process);
     is(Cause::NoDriver) && good.driver == ordered.driver
         || is(Cause::Address) && ports(good) == ports(ordered)
+        || is(Cause::Device) && good.process.cdi_devices().eq(ordered.process.cdi_devices())
         || is(Cause::Mount)
             && good.process.guarded_host_paths().eq(ordered.process.guarded_host_paths())
 }

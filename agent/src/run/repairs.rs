@@ -111,7 +111,7 @@ impl Pace {
 
 /// Whether a damaged image could explain a failure with this reason.
 fn may_be_damage(code: &str) -> bool {
-    let of_host = [Cause::Mount, Cause::Address, Cause::NoDriver, Cause::Secret];
+    let of_host = [Cause::Mount, Cause::Device, Cause::Address, Cause::NoDriver, Cause::Secret];
     !of_host.iter().any(|cause| code == cause.code())
         && code != reason(ExitReason::GuardLost)
         && code != reason(ExitReason::Oom)

@@ -12,6 +12,7 @@
     reason = "it is a test, its own harness, and a job that leaves its descendants behind"
 )]
 
+mod cdi;
 mod container;
 mod disk;
 mod exec;
@@ -41,6 +42,8 @@ macro_rules! tests {
 }
 
 const TESTS: &[Test] = &tests![
+    cdi::container_gets_nodes_mounts_variables_groups_and_hooks,
+    cdi::container_starts_only_with_an_allowed_and_working_device,
     container::container_driver_passes_conformance,
     container::container_sees_its_image_and_its_own_data_only,
     container::container_gets_its_secrets,

@@ -34,6 +34,7 @@ pub(crate) fn attempt(step: &str) -> String {
         "become" => nix::unistd::setuid(path.parse::<u32>().unwrap().into())
             .map(done)
             .map_err(io::Error::from),
+        "variable" => Ok(std::env::var(path).unwrap_or_default()),
         "nofile" => Ok(format!("{:?}", getrlimit(Resource::RLIMIT_NOFILE).unwrap())),
         "status" => fs::read_to_string("/proc/self/status")
             .map(|all| all.lines().find_map(|line| line.strip_prefix(path)).unwrap().to_owned()),
@@ -53,7 +54,7 @@ fn is_writable(path: &str) -> bool {
 }
 
 /// A job that runs until it is stopped. Named volumes lie in `data/+named`.
-fn job(fixture: &GuardedFixture, user: &str, volumes: Vec<Volume>) -> JobSpec {
+pub(crate) fn job(fixture: &GuardedFixture, user: &str, volumes: Vec<Volume>) -> JobSpec {
     let mut spec = container::job(fixture, &[], json!({}));
     spec.modules[0].args = vec!["run".into()];
     spec.data_dir = fixture.path("data/app/0");
@@ -62,7 +63,7 @@ fn job(fixture: &GuardedFixture, user: &str, volumes: Vec<Volume>) -> JobSpec {
 }
 
 /// Runs steps, each with its expected result.
-async fn check(fixture: &GuardedFixture, mut spec: JobSpec, steps: &[(&str, &str)]) {
+pub(crate) async fn check(fixture: &GuardedFixture, mut spec: JobSpec, steps: &[(&str, &str)]) {
     let words = std::iter::once("try-files").chain(steps.iter().map(|(step, _)| *step));
     spec.modules[0].args = words.map(str::to_owned).collect();
     let said = container::said(fixture, spec, &[]).await;

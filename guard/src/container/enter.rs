@@ -12,7 +12,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
-use nix::mount::{MntFlags, umount2};
+use nix::mount::{MntFlags, MsFlags, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::prctl;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -20,9 +20,10 @@ use nix::sys::signal::SigSet;
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Gid, Uid, pivot_root, setgid, setgroups, setsid, setuid};
 
-use super::mounts::log;
+use super::mounts::{log, remount};
 use super::{Container, SelfExecutable, limits, restrict, set_ulimits};
 use crate::GUARD;
+use crate::cdi::{Stage, hooks::HostHooks};
 
 /// Argument of this process.
 pub(crate) const ENTER: &str = "--enter";
@@ -53,11 +54,21 @@ fn enter(socket: &UnixStream) -> io::Error {
         if !container.has_groups_of_host() {
             limits::show(&container.root());
         }
-        change_root(&container.root())?;
         SigSet::all().thread_unblock()?;
+        // They need the container's `/proc`, and write into its root.
+        container.run_hooks(Stage::CreateContainer)?;
+        if container.options.read_only_root {
+            remount(&container.root(), MsFlags::MS_RDONLY)?;
+        }
+        change_root(&container.root())?;
         setsid()?;
         set_ulimits(&container.options).iter().for_each(|note| log(note));
         become_user(&container)?;
+        if container.cdi.hooks.iter().any(|hook| hook.stage == Stage::StartContainer) {
+            // These are programs of the image.
+            restrict::filter_calls(&container.options)?;
+            container.run_hooks(Stage::StartContainer)?;
+        }
         self::run(&container, input.map_or_else(Stdio::null, Stdio::from))
     };
     run().unwrap_or_else(|error| error)
@@ -142,6 +153,8 @@ pub(crate) struct ContainerProcess {
     pub(crate) pid: i32,
     /// Its PID namespace, if it is process 1 of one.
     pub(crate) namespace: Option<File>,
+    /// Has to live as long as the container.
+    pub(crate) hooks: HostHooks,
 }
 
 impl Container {
@@ -164,6 +177,7 @@ impl Container {
             // A process whose children get another namespace cannot have threads.
             setns(outer, CloneFlags::CLONE_NEWPID)?;
         }
+        let mut hooks = self.begin_host_hooks()?;
         // Root in the container could otherwise write into this process, which keeps its rights.
         prctl::set_dumpable(false)?;
         let mut plan = self.clone();
@@ -175,7 +189,9 @@ impl Container {
         if !failure.is_empty() {
             return Err(io::Error::other(failure));
         }
+        hooks.started()?;
         Ok(ContainerProcess {
+            hooks,
             pid: i32::try_from(child.id()).map_err(io::Error::other)?,
             namespace,
         })

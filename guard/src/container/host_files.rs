@@ -20,7 +20,9 @@ pub(crate) struct HostFiles {
 impl HostFiles {
     /// Notes the host's files before the container starts.
     pub(crate) fn of(container: &Container) -> Self {
-        let devices = container.devices.iter().map(|path| (path.clone(), device_number(path)));
+        let nodes = container.cdi.device_nodes.iter().map(crate::cdi::DeviceNode::on_host);
+        let paths = container.devices.iter().map(String::as_str).chain(nodes);
+        let devices = paths.map(|path| (path.to_owned(), device_number(path)));
         Self { names: NameFiles::of(container), devices: devices.collect(), due_ms: 0 }
     }
 

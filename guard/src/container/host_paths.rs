@@ -40,7 +40,7 @@ impl Container {
         if volume.path == "/dev" { self.mount_below_dev(root, true) } else { Ok(()) }
     }
 
-    fn mount_of_host(
+    pub(super) fn mount_of_host(
         &self,
         root: &Mounts,
         points: &mut MountPoints,
@@ -82,14 +82,27 @@ impl Container {
             if number == 0 {
                 mount_memory(&nodes, MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC)?;
             }
-            let (path, node) = (Path::new(path), nodes.join(number.to_string()));
-            if !self.rootless && self.copy_node(device, &node).is_ok() {
-                points.bind(root, &node, path, (None, &self.folder))?;
-            } else {
-                self.mount_of_host(root, points, (Path::new(device), path), false)?;
-            }
+            let node = nodes.join(number.to_string());
+            self.mount_device(root, points, (device, Path::new(path)), &node)?;
         }
         Ok(())
+    }
+
+    /// Returns whether the container got `node`, and not the host's own file.
+    pub(super) fn mount_device(
+        &self,
+        root: &Mounts,
+        points: &mut MountPoints,
+        (device, path): (&str, &Path),
+        node: &Path,
+    ) -> io::Result<bool> {
+        let is_own = !self.rootless && self.copy_node(device, node).is_ok();
+        if is_own {
+            points.bind(root, node, path, (None, &self.folder))?;
+        } else {
+            self.mount_of_host(root, points, (Path::new(device), path), false)?;
+        }
+        Ok(is_own)
     }
 
     fn copy_node(&self, device: &str, node: &Path) -> io::Result<()> {
@@ -108,7 +121,8 @@ impl Container {
     /// the host's present entries.
     pub(super) fn mount_dev_of_host(&self, root: &Mounts) -> io::Result<()> {
         let volumes = self.volumes.iter().map(|volume| &volume.path);
-        let mut paths = volumes.chain(self.options.device_paths.keys()).map(Path::new);
+        let nodes = self.cdi.device_nodes.iter().map(|node| &node.path);
+        let mut paths = volumes.chain(self.options.device_paths.keys()).chain(nodes).map(Path::new);
         if !paths.any(|path| path.starts_with("/dev") && !path.exists()) {
             return root.bind_host(Path::new("/dev"), "dev");
         }

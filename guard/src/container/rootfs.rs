@@ -55,6 +55,7 @@ impl Container {
         self.mount_name_resolution(&root)?;
         let mut mount_points = self.mount_data(&root)?;
         self.mount_devices(&root, &mut mount_points)?;
+        self.mount_cdi(&root, &mut mount_points)?;
         // An agent of an earlier release may have prepared the job.
         if self.routes.is_dir() {
             root.bind_host(&self.routes, ROUTES)?;
@@ -63,9 +64,6 @@ impl Container {
         self.mount_files(&root, &mut mount_points)?;
         root.0.folder(Path::new("proc"))?;
         root.0.folder(self.directory())?;
-        if self.options.read_only_root {
-            remount(&self.root(), MsFlags::MS_RDONLY)?;
-        }
         self.give_logs()?;
         Ok(mount_points)
     }

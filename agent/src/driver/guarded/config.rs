@@ -32,6 +32,8 @@ pub struct GuardedConfig {
     pub docker_paths: Vec<String>,
     /// The privileges that containers may have.
     pub privileges: model::Privileges,
+    /// Folders with CDI specifications.
+    pub cdi_spec_dirs: Vec<PathBuf>,
     /// The subnet of private networks that name none.
     pub subnet: String,
 }
@@ -51,6 +53,7 @@ impl GuardedConfig {
             host_paths: Vec::new(),
             docker_paths: Vec::new(),
             privileges: model::Privileges::default(),
+            cdi_spec_dirs: Vec::new(),
             subnet: guard::network::DEFAULT_SUBNET.to_owned(),
         }
     }

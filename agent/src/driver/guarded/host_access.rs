@@ -4,17 +4,16 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use guard::files::ImageRoot;
+use guard::{cdi::Edits, files::ImageRoot};
 use model::{Privileges, Process};
 
 use crate::driver::{Cause, DriverError};
+use crate::host::cdi::CdiDevices;
 
 /// The folder with the marks of [`check_host_paths`], in the agent's folder.
 pub(super) const SEEN: &str = "host-paths";
 /// Folders of the kernel, in which nothing is created.
 pub(super) const OF_KERNEL: [&str; 3] = ["/dev", "/proc", "/sys"];
-/// The highest `nice` limit that allows no priority above the usual one.
-const NICE_USUAL: u64 = 20;
 
 /// Fails if a path of this host leads out of those that containers may use: a container may have put a link there. A
 /// member of a group gets a missing folder, as under Docker Compose. `seen` has a mark for each path that has existed:
@@ -69,19 +68,30 @@ fn create(offered: &[PathBuf], path: &Path) -> io::Result<()> {
     place.map_or(Ok(()), |(top, below)| ImageRoot::open(top)?.folder(below).map(drop))
 }
 
-/// Fails if a container could take a priority above that of the agent and the guards, unless the host allows `SYS_NICE`.
-pub(super) fn check_ulimits(allowed: &Privileges, process: &Process) -> Result<(), DriverError> {
-    if allowed.privileged || allowed.capabilities.contains("SYS_NICE") {
+/// Fails if the host does not allow the privileges or the CDI devices of a container.
+pub(super) fn check_privileges(allowed: &Privileges, process: &Process) -> Result<(), DriverError> {
+    let may_raise = allowed.privileged || allowed.capabilities.contains("SYS_NICE");
+    let message = if let Some((name, usual)) =
+        process.container.raised_priority().filter(|_| !may_raise)
+    {
+        format!("ulimit {name} above {usual} needs SYS_NICE in the agent's containers.capabilities")
+    } else if let Some(name) = process.cdi_devices().find(|name| !allowed.allow_cdi(name)) {
+        format!("the CDI device {name} is not in the agent's containers.cdi_devices")
+    } else if !allowed.cover(&process.container) {
+        "this host does not allow the container's capabilities, groups or privileged mode"
+            .to_owned()
+    } else {
         return Ok(());
-    }
-    for (name, usual) in [("rtprio", 0), ("nice", NICE_USUAL)] {
-        let limit = process.container.ulimits.get(name);
-        if limit.is_some_and(|limit| limit.hard.cast_unsigned() > usual) {
-            let message = format!(
-                "ulimit {name} above {usual} needs SYS_NICE in the agent's containers.capabilities"
-            );
-            return Err(DriverError::transient(Cause::Spec, message));
-        }
-    }
-    Ok(())
+    };
+    Err(DriverError::transient(Cause::Spec, message))
+}
+
+/// The changes that a container's CDI devices make, by the host's present specifications; `None` without such devices.
+pub(super) fn cdi_edits(
+    folders: &[PathBuf],
+    process: &Process,
+) -> Result<Option<Edits>, DriverError> {
+    let resolve = |_| CdiDevices::read(folders).resolve(process.cdi_devices());
+    let edits = process.cdi_devices().next().map(resolve).transpose();
+    edits.map_err(|message| DriverError::transient(Cause::Device, message))
 }

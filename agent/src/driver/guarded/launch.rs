@@ -9,6 +9,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use guard::GUARD;
+use guard::cdi::{Edits, Hook};
 use guard::files::{self, ImageRoot, LeaseFile, removed};
 use guard::logs::{self, LogStream};
 use guard::network::HostPort;
@@ -20,7 +21,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-use super::host_access::{SEEN, check_host_paths, check_ulimits};
+use super::host_access::{SEEN, cdi_edits, check_host_paths, check_privileges};
 use super::{GuardedDriver, POLL_MS, blocking, guard_error, private_dir, running};
 use crate::driver::{
     Cause, Driver, DriverError, DriverKind, ExitReason, GuardPhase, JobId, JobSpec, JobState,
@@ -141,14 +142,17 @@ impl GuardedDriver {
         Ok(())
     }
 
-    /// Fails if the host lacks a port, an address or a path of the job.
-    pub(super) async fn check_host(&self, spec: &JobSpec) -> Result<(), DriverError> {
+    /// Fails if the host lacks a port, an address, a path or a device of the job. Returns the edits of its CDI devices.
+    pub(super) async fn check_host(&self, spec: &JobSpec) -> Result<Option<Edits>, DriverError> {
         let (offered, seen) = (self.config.host_paths.clone(), self.config.root.join(SEEN));
-        let process = Box::new(spec.process.clone());
-        blocking("check the host paths", move || Ok(check_host_paths(&offered, &process, &seen)))
-            .await??;
+        let (process, folders) =
+            (Box::new(spec.process.clone()), self.config.cdi_spec_dirs.clone());
+        let check = move || {
+            check_host_paths(&offered, &process, &seen).and_then(|()| cdi_edits(&folders, &process))
+        };
+        let edits = blocking("check the host paths", move || Ok(check())).await??;
         check_ports(&spec.ports)?;
-        check_published(&spec.published).await
+        check_published(&spec.published).await.map(|()| edits)
     }
 
     #[cfg(not(feature = "driver-wasm"))]
@@ -221,24 +225,26 @@ impl GuardedDriver {
         }
         self.share_lease(job, &spec).await;
         self.check_lease(job, &spec)?;
-        self.check_host(&spec).await.inspect_err(|_| self.note_rejected(job))?;
-        check_ulimits(&self.config.privileges, &spec.process)?;
-        if !self.config.privileges.cover(&spec.process.container) {
-            let message = format!(
-                "this host does not allow the capabilities, groups or privileged mode of {job}"
-            );
-            return Err(DriverError::transient(Cause::Spec, message));
+        check_privileges(&self.config.privileges, &spec.process)?;
+        let edits = self.check_host(&spec).await.inspect_err(|_| self.note_rejected(job))?;
+        let hooks_s: u64 = edits.iter().flat_map(|edits| &edits.hooks).map(Hook::seconds_max).sum();
+        if let Some((edits, dir)) = edits.map(|edits| (edits, self.dir(job))) {
+            blocking(format!("write the devices of {job}"), move || edits.store(&dir)).await?;
         }
         let volumes_stay = self.volumes.starts.read().await;
         if spec.driver != DriverKind::Container && !spec.process.files.is_empty() {
             blocking(format!("write the files of {job}"), move || write_files(&spec)).await?;
         }
-        self.spawn(job, secrets).await?;
+        self.spawn(job, secrets, Duration::from_secs(hooks_s)).await?;
         drop(volumes_stay);
         let state = self.state(job).await?;
         let Some(exit) = &state.exit else { return Ok(state) };
         let message = format!("{job}: {}", exit.message);
         match exit.reason {
+            // A hook fails while its driver is not ready.
+            ExitReason::StartFailed if hooks_s > 0 => {
+                Err(DriverError::transient(Cause::Program, message))
+            }
             ExitReason::StartFailed => Err(start_error(message)),
             ExitReason::LeaseExpired => Err(DriverError::transient(Cause::Lease, message)),
             ExitReason::GuardLost => {
@@ -257,7 +263,12 @@ impl GuardedDriver {
     }
 
     /// Starts the guard and waits until all modules have started, or the guard ends.
-    async fn spawn(&self, job: &JobId, secrets: &[SecretVariable]) -> Result<(), DriverError> {
+    async fn spawn(
+        &self,
+        job: &JobId,
+        secrets: &[SecretVariable],
+        for_hooks: Duration,
+    ) -> Result<(), DriverError> {
         let dir = self.dir(job);
         let failed = |error| guard_error(format!("cannot start a guard for {job}"), error);
         let complaints = File::create(dir.join(files::GUARD_LOG)).map_err(failed)?;
@@ -287,7 +298,7 @@ impl GuardedDriver {
             }
             announcement.read(&mut [0; 1]).await
         };
-        let patience = Duration::from_millis(self.config.start_ms_max);
+        let patience = Duration::from_millis(self.config.start_ms_max) + for_hooks;
         match timeout(patience, started).await {
             Ok(_) => Ok(()),
             Err(_) => {
