@@ -11,6 +11,7 @@ mod canonical;
 mod complete;
 mod config;
 mod files;
+mod gpus;
 mod inputs;
 mod keys;
 mod load;

@@ -10,10 +10,9 @@ const WITHOUT_EFFECT: &str = "annotations attach cpu_count cpu_percent cpu_share
     platform pull_refresh_after security_opt";
 
 const REMOVE: &str = "remove the key";
-const USE_DEVICES: &str = "name the device files in `devices`, such as /dev/dri";
 
 /// Keys, the values of theirs that change nothing, the reason why others are errors, and a remedy.
-const REJECTED: [(&str, &str, &str, &str); 15] = [
+const REJECTED: [(&str, &str, &str, &str); 14] = [
     ("pid uts cgroup", "private", "a container has its own namespaces", REMOVE),
     (
         "ipc",
@@ -23,16 +22,10 @@ const REJECTED: [(&str, &str, &str, &str); 15] = [
     ),
     ("userns_mode", "host", "the agent decides about user namespaces", REMOVE),
     (
-        "runtime",
-        "runc",
-        "muster has its own runtime",
-        "remove the key, and name a GPU's device files in `devices`",
-    ),
-    (
-        "gpus deploy.resources.reservations.devices deploy.resources.limits.devices",
+        "deploy.resources.limits.devices",
         "",
-        "muster has no drivers that hand out devices",
-        USE_DEVICES,
+        "devices are not limits",
+        "move the key to `reservations`",
     ),
     (
         "deploy.resources.reservations.generic_resources",

@@ -1,7 +1,7 @@
 //! The volumes, host paths, file systems in memory and devices of a service.
 
 use super::{
-    normalise, paths,
+    gpus, normalise, paths,
     process::size_text,
     relative::Layout,
     report::DIFFERS,
@@ -9,7 +9,7 @@ use super::{
     translate::{Application, Context, valid_name},
     tree::{Tree, word},
 };
-use model::{ALWAYS_OFFERED, is_tmpfs_option, limits::VOLUMES_MAX};
+use model::{ALWAYS_OFFERED, cdi_name, is_tmpfs_option, limits::VOLUMES_MAX};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -276,7 +276,6 @@ fn host_path(application: &Application<'_>, mount: &Mount) -> Option<Value> {
         if mount.dig("bind.propagation").text().ends_with("slave") {
             context.ignore(mount, "bind.propagation");
         }
-        context.need("host_paths", &path, source);
         return Some(json!({ "hostPath": path }));
     };
     application.report.fail(mount, message, remedy);
@@ -329,12 +328,16 @@ fn in_memory(
 
 fn add_devices(application: &mut Application<'_>, volumes: &mut BTreeMap<String, Value>) {
     let Application { context, service, report, .. } = *application;
-    let (mut devices, mut other_paths) = (BTreeSet::new(), Map::new());
+    let (mut devices, mut other_paths) = (gpus::names(application), Map::new());
     for device in service.get("devices").items() {
         let source = normalise(device.get("source").text());
         let target = normalise(device.get("target").or(device.get("source")).text());
+        if source == target && cdi_name(&source).is_some() {
+            devices.insert(source);
+            continue;
+        }
         if paths::below(&source, "/dev").is_none() || paths::below(&target, "/dev").is_none() {
-            let message = "a device needs a path below /dev, on the host and in the container";
+            let message = "a device needs a path below /dev, on the host and in the container, or a CDI name alone";
             report.fail(
                 device,
                 message,
@@ -345,7 +348,6 @@ fn add_devices(application: &mut Application<'_>, volumes: &mut BTreeMap<String,
         if device.get("permissions").is_on() && !device.get("permissions").text().contains('w') {
             context.ignore_as("devices.permissions", device);
         }
-        context.need("host_paths", &source, device);
         if source == "/dev" {
             volumes.entry(target.clone()).or_insert(json!({ "path": target, "hostPath": source }));
             continue;

@@ -260,7 +260,7 @@ fn add_limits(application: &mut Application<'_>) {
 }
 
 fn add_privileges(application: &mut Application<'_>) {
-    let Application { context, service, .. } = *application;
+    let service = application.service;
     let [privileged, added, dropped, groups] =
         ["privileged", "cap_add", "cap_drop", "group_add"].map(|key| service.get(key));
     let names = |list: &Tree| {
@@ -274,20 +274,6 @@ fn add_privileges(application: &mut Application<'_>) {
         let all =
             DEFAULT_CAPABILITIES.iter().chain(&FURTHER_CAPABILITIES).map(|name| (*name).to_owned());
         capabilities = all.filter(|name| !without.contains(name)).collect();
-    }
-    if privileged.is_on() {
-        context.need("privileged", "", privileged);
-    } else {
-        for name in
-            capabilities.iter().filter(|name| !DEFAULT_CAPABILITIES.contains(&name.as_str()))
-        {
-            context.need("capabilities", name, added);
-        }
-        groups
-            .items()
-            .iter()
-            .filter(|group| group.is_on())
-            .for_each(|group| context.need("groups", group.text(), group));
     }
     application.put("privileged", privileged, privileged.is_on());
     application.put("capAdd", added, capabilities);

@@ -19,7 +19,6 @@ pub(super) const VARIABLE_UNSET: &str = "VARIABLE_UNSET";
 /// The code of a warning about a password that cannot become a secret.
 pub(super) const PASSWORD_VISIBLE: &str = "PASSWORD_VISIBLE";
 /// The code of the one warning that lists the paths and privileges which hosts have to allow.
-pub(super) const HOST_SETTINGS: &str = "HOST_SETTINGS";
 
 #[derive(Default)]
 pub(super) struct Report {

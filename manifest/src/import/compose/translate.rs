@@ -4,7 +4,7 @@ use super::{
     Build, Options, Place, Project, ProjectFiles, Secret, ServiceImage, Translation, keys, mounts,
     network, passwords, process,
     relative::Layout,
-    report::{HOST_SETTINGS, IGNORED, PASSWORD_VISIBLE, Report},
+    report::{IGNORED, PASSWORD_VISIBLE, Report},
     secrets,
     tree::{Tree, word},
 };
@@ -33,8 +33,6 @@ pub(super) struct Context<'a> {
     pub(super) passwords: Vec<String>,
     /// The keys without effect, each with its first use.
     ignored: RefCell<BTreeMap<String, Tree>>,
-    /// The values that settings of the agents need, by setting, each with its first use.
-    needs: RefCell<BTreeMap<&'static str, BTreeMap<String, Tree>>>,
 }
 
 /// A service on its way to an application.
@@ -61,11 +59,11 @@ pub fn translate(
 ) -> Result<Translation, Errors> {
     let all = project.tree.get("services");
     let services = all.entries().filter(|(_, service)| replicas(service) != 0).collect();
-    let (report, ignored, needs) = Default::default();
+    let (report, ignored) = Default::default();
     let variables = all.entries().flat_map(|(_, service)| service.get("environment").entries());
     let secret = variables.filter(|(name, value)| options.is_secret(name, value));
     let passwords = passwords::recognisable(secret.map(|(_, value)| value.text()));
-    let context = Context { project, files, options, report, services, passwords, ignored, needs };
+    let context = Context { project, files, options, report, services, passwords, ignored };
     context.report.inputs.replace(project.inputs.clone());
     let mut translation = Translation {
         name: project.deployment_name(),
@@ -193,12 +191,6 @@ impl Context<'_> {
         self.ignored.borrow_mut().entry(name.to_owned()).or_insert_with(|| at.with(""));
     }
 
-    /// Notes a value that a setting of the agents has to have.
-    pub(super) fn need(&self, setting: &'static str, value: &str, at: &Tree) {
-        let value = at.with(value);
-        self.needs.borrow_mut().entry(setting).or_default().entry(value.shown()).or_insert(value);
-    }
-
     pub(super) fn warn_of_password(&self, at: &Tree) {
         let message = format!(
             "{} has a password, which everyone can see who may read the package; pass it in a variable or a secret",
@@ -221,7 +213,7 @@ impl Context<'_> {
             );
             self.report.warn(super::report::DIFFERS, self.project.tree.get("services"), &message);
         }
-        let (ignored, needs) = (self.ignored.borrow(), self.needs.borrow());
+        let ignored = self.ignored.borrow();
         let order = |at: &&Tree| (at.file.clone(), at.line);
         if let Some(first) = ignored.values().min_by_key(order) {
             let key = |(key, at): (&String, &Tree)| match &at.file {
@@ -234,18 +226,6 @@ impl Context<'_> {
                 first,
                 &format!("these keys have no effect in muster: {}", keys.join(", ")),
             );
-        }
-        if let Some(first) = needs.values().flat_map(BTreeMap::values).min_by_key(order) {
-            let setting = |(name, values): (&&str, &BTreeMap<String, Tree>)| match *name {
-                "privileged" => "containers.privileged = true".to_owned(),
-                name => format!("containers.{name} = {:?}", values.keys().collect::<Vec<_>>()),
-            };
-            let settings: Vec<String> = needs.iter().map(setting).collect();
-            let message = format!(
-                "the project runs only on hosts whose agents allow {}",
-                settings.join(", ")
-            );
-            self.report.warn(HOST_SETTINGS, first, &message);
         }
     }
 }

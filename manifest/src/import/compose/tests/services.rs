@@ -111,12 +111,6 @@ fn settings_of_the_container_are_kept() {
     for (key, value) in expected.as_object().unwrap() {
         assert_eq!(web.get(key), Some(value), "{key}");
     }
-    let settings = r#"containers.capabilities = ["NET_ADMIN"], containers.groups = ["44"], containers.host_paths = ["/dev/ttyUSB0", "/srv/media"]"#;
-    assert!(
-        warnings(&translation).ends_with(&format!("{settings}\n")),
-        "{}",
-        warnings(&translation)
-    );
 }
 
 #[test]
@@ -154,7 +148,7 @@ fn keys_that_cannot_be_honoured_are_errors_all_at_once() {
   a_b:
     image: a
     pid: host
-    gpus: all
+    runtime: runsc
     network_mode: service:c
     volumes:
       - /var/run/docker.sock:/var/run/docker.sock
