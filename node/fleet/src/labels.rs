@@ -166,7 +166,11 @@ pub fn waits(state: &State, commands: &[Command]) -> Vec<v1::Warning> {
 }
 
 /// A deployment and all that it requires.
-fn with_providers<'a>(state: &'a State, tenant: &Name, name: &'a Name) -> Vec<&'a Deployment> {
+pub(crate) fn with_providers<'a>(
+    state: &'a State,
+    tenant: &Name,
+    name: &'a Name,
+) -> Vec<&'a Deployment> {
     let (mut found, mut open) = (BTreeMap::new(), vec![name]);
     while let Some(name) = open.pop() {
         if let Some(row) = state.deployment(tenant, name)

@@ -2,13 +2,14 @@
 //!
 //! Reading order: `health` (of jobs, hosts and clusters), `rows` and `list` (short lists), `problems` (grouped by cause),
 //! `summary`, `places`, `rollout`, and `events` (changes in words). `history` explains past changes, and `forecast`,
-//! `labels` and `rollback` show the effect of a change before it is made.
+//! `grants`, `labels` and `rollback` show the effect of a change before it is made.
 
 #![expect(missing_docs, reason = "items are public only for the other layers of the node")]
 
 pub mod events;
 mod facts;
 pub mod forecast;
+pub mod grants;
 mod health;
 pub mod history;
 pub mod labels;

@@ -235,6 +235,7 @@ impl DryRun {
                 .into_iter()
                 .chain(warnings)
                 .chain(labels::warnings(&self.after, &self.commands))
+                .chain(node_fleet::grants::warnings(&self.after, &self.commands))
                 .chain(labels::waits(&self.after, &self.commands))
                 .chain(of_clusters)
                 .chain(of_charts)

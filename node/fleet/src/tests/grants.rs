@@ -1,0 +1,106 @@
+//! The settings that a plan asks of hosts.
+
+use super::plans::newest;
+use crate::{grants, testing::Fleet};
+use model::{
+    AgentCapabilities, Application, Caller, ClusterSpec, Command, DeploymentSpec, DriverKind,
+    FEATURE_LEVEL_MAX, HostProfile, NodeId, Targets, Volume,
+};
+use node_core::testing::{application, deployment, digest, draft, name, spec};
+
+/// Connects a host that allows these paths.
+fn allow(fleet: &mut Fleet, number: u8, paths: &[&str]) {
+    let paths = Vec::from_iter(paths.iter().map(|path| (*path).to_owned())).into();
+    let agent = AgentCapabilities { feature_level: FEATURE_LEVEL_MAX, paths, ..Default::default() };
+    let drivers = [DriverKind::Container].into();
+    let profile = Box::new(HostProfile { drivers, agent: agent.into(), ..Default::default() });
+    let (tenant, host) = (name("acme"), name(&format!("h{number:02}")));
+    let connect =
+        Command::ConnectHost { tenant, host, node: NodeId(1), agent_key: digest(number), profile };
+    fleet.must(Caller::Node(NodeId(1)), connect);
+}
+
+/// A fleet with the package `cam`, which mounts these paths.
+fn needing(paths: &[&str]) -> Fleet {
+    let mut fleet = newest();
+    let mut one = Application { driver: DriverKind::Container, ..application(digest(2)) };
+    let image = Command::RegisterImage {
+        tenant: name("acme"),
+        digest: digest(2),
+        size_bytes: 1,
+        application: Box::new(one.clone()),
+        parts: Default::default(),
+    };
+    fleet.must(Caller::Node(NodeId(1)), image);
+    let volume = |path: &&str| Volume {
+        path: (*path).into(),
+        host_path: (*path).into(),
+        ..Volume::default()
+    };
+    one.process.volumes.extend(paths.iter().map(volume));
+    fleet.user(Command::ApplyPackage {
+        catalog: Default::default(),
+        tenant: name("acme"),
+        draft: draft("cam"),
+        version: "1".to_owned(),
+        applications: vec![one],
+    });
+    fleet
+}
+
+fn plan(fleet: &mut Fleet, label: (&str, &str)) -> Vec<String> {
+    let targets = Targets::Selector([(label.0.to_owned(), label.1.to_owned())].into());
+    let command = deployment("acme", "cam", DeploymentSpec { targets, ..spec("cam", "c01") });
+    fleet.user(command.clone());
+    grants::warnings(&fleet.state, &[command]).into_iter().map(|own| own.message).collect()
+}
+
+#[test]
+fn hosts_are_told_exactly_what_they_lack() {
+    let mut fleet = needing(&["/srv/it's", "/srv/it's/inner", "/dev/dri"]);
+    allow(&mut fleet, 1, &["/srv", "/dev"]);
+    allow(&mut fleet, 2, &["/srv"]);
+    let words = r"host_paths=/dev/dri 'host_paths=/srv/it'\''s'";
+    let all = format!(
+        "for deployment cam, hosts h03, h04, h05 and 1 more lack containers.host_paths = [\"/dev/dri\", \"/srv/it's\"]
+  # As root on the host:
+  muster agent allow {words} && systemctl restart muster-agent
+  # For a new host:
+  muster host add --allow {words}"
+    );
+    let part = "for deployment cam, host h02 lacks containers.host_paths = [\"/dev/dri\"]
+  # As root on the host:
+  muster agent allow host_paths=/dev/dri && systemctl restart muster-agent";
+    assert_eq!(plan(&mut fleet, ("region", "north")), [all.as_str(), part]);
+
+    (2..=6).for_each(|number| allow(&mut fleet, number, &["/"]));
+    assert_eq!(plan(&mut fleet, ("region", "north")), [""; 0]);
+    assert!(plan(&mut fleet, ("region", "west"))[0].ends_with(&format!("add --allow {words}")));
+}
+
+#[test]
+fn one_fitting_host_is_enough_for_a_cluster() {
+    let mut fleet = needing(&["/srv"]);
+    for (cluster, members) in [("c02", &[][..]), ("c01", &["h01", "h02"])] {
+        let spec = ClusterSpec {
+            environment: None,
+            members: members.iter().map(|own| name(own)).collect(),
+        };
+        let mut draft = draft(cluster);
+        draft.labels.insert("own".to_owned(), cluster.to_owned());
+        fleet.user(Command::ApplyCluster { tenant: name("acme"), draft, spec });
+    }
+    assert!(plan(&mut fleet, ("own", "c01"))[0].contains("hosts h01, h02 lack"));
+    allow(&mut fleet, 2, &["/srv"]);
+    assert_eq!(plan(&mut fleet, ("own", "c01")), [""; 0]);
+}
+
+#[test]
+fn output_is_bounded_and_a_path_cannot_forge_a_line() {
+    let paths = ["/a", "/b", "/c", "/d", "/e", "/f", "/g\n  reboot"];
+    let mut fleet = needing(&paths);
+    (1..=6).for_each(|number| allow(&mut fleet, number, &paths[..usize::from(number)]));
+    let all = plan(&mut fleet, ("kind", "shop"));
+    assert!(all.len() == 5 && all[4].contains("lack some of"), "{all:#?}");
+    assert!(all.iter().all(|message| message.ends_with(r#""/g\u000A  reboot"]"#)), "{all:#?}");
+}
