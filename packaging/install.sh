@@ -1,5 +1,6 @@
 #!/bin/sh
-# Makes a host of this machine: MUSTER_TOKEN=TOKEN sh install.sh URL SERVERS. `muster host add` prints that line.
+# Makes a host of this machine: MUSTER_TOKEN=TOKEN sh install.sh URL SERVERS [--allow PERMISSION...].
+# `muster host add` prints that line.
 # A control node fills in the words between @ signs when it serves this file.
 set -eu
 
@@ -8,7 +9,10 @@ fail() {
     exit 1
 }
 
-[ "$#${MUSTER_TOKEN:+ token}" = '2 token' ] || fail 'use the line that "muster host add" prints'
+case $#:${MUSTER_TOKEN:+token}:${3-} in
+2:token: | *:token:--allow) ;;
+*) fail 'use the line that "muster host add" prints' ;;
+esac
 
 # Percent-encodes a user and a password, so that curl, wget, systemd and the agent all read the same.
 encoded() {
@@ -43,12 +47,21 @@ if [ "$(id -u)" != 0 ]; then
     exit
 fi
 umask 022
+url=$1 servers=$2
+# From here on, the arguments are the permissions for containers.
+shift $(($# > 2 ? 3 : 2))
 data=/var/lib/muster-agent
 units=/etc/systemd/system
 
 # Finds a damaged token or wrong settings before they replace those of a running agent.
 check() {
-    set -- "$1" agent run --data "$data" --host host --print-config
+    checked=$1
+    shift
+    if [ $# != 0 ]; then
+        "$checked" agent allow --help >/dev/null 2>&1 || fail "$("$checked" version) is too old for --allow: upgrade it, or use a line without"
+        "$checked" agent allow --check -- "$@"
+    fi
+    set -- "$checked" agent run --data "$data" --host host --print-config
     [ ! -e /etc/muster/agent.toml ] || set -- "$@" --config /etc/muster/agent.toml
     "$@" >/dev/null
 }
@@ -124,12 +137,12 @@ install_program() {
         [ "$other" = "$part" ] || rm -f "$other"
     done
     : >>"$part"
-    download "$1"
+    download "$url"
     mv "$part" "$new"
     chmod 755 "$new"
     "$new" version >/dev/null || fail 'the program does not run on this machine'
     check_version "$new"
-    check "$new"
+    check "$new" "$@"
     sync "$new"
     mv "$new" "$program"
 }
@@ -144,7 +157,7 @@ if [ -n "$unit" ]; then
     program=/usr/bin/muster
     removal='apt purge muster'
     "$program" agent wait --help >/dev/null 2>&1 || fail 'the package muster of this machine is too old for this line: upgrade it, and run the line again'
-    check "$program"
+    check "$program" "$@"
     [ ! -f $units/muster-agent.service ] || unit=$units/muster-agent.service
     echo "Using the installed package: $("$program" version)"
 else
@@ -152,7 +165,7 @@ else
     removal='muster agent uninstall'
     unit=$units/muster-agent.service
     [ "$(readlink $unit)" != /dev/null ] || fail 'the unit is masked: run "systemctl unmask muster-agent" first'
-    install_program "$1"
+    install_program "$@"
     cat >$unit <<'END'
 @UNIT@
 END
@@ -162,7 +175,8 @@ mkdir -p /etc/muster
 [ -e /etc/muster/agent.toml ] || cat >/etc/muster/agent.toml <<'END'
 @SETTINGS@
 END
-servers=$2
+# It only adds, so the permissions of an earlier installation stay.
+[ $# = 0 ] || "$program" agent allow -- "$@"
 # An agent before 0.16 has no tunnel, and ends at a URL.
 case $("$program" version | cut -d ' ' -f 2) in 0.[0-9].* | 0.1[0-5].*) servers=${servers%%,https://*} ;; esac
 # A variable that this shell lacks keeps its value from the last installation.

@@ -1,6 +1,7 @@
 //! `muster agent`: runs the agent of an edge host, and works on its jobs without any
 //! connection.
 
+mod allow;
 pub(crate) mod on_site;
 pub(crate) mod settings;
 mod status;
@@ -83,6 +84,14 @@ enum Verb {
     #[command(after_help = "Examples:\n  \
         muster agent volumes --data /var/lib/muster-agent")]
     Volumes(AgentFolder),
+    /// Allow containers paths, privileges or devices of this host, from the agent's next start
+    #[command(after_help = "Examples:\n  \
+        muster agent allow host_paths=/srv/media capabilities=NET_ADMIN\n  \
+        muster agent allow cdi_devices=nvidia.com/gpu=all\n\
+        \n\
+        It adds to the section [containers] of the settings, and creates missing folders.\n\
+        To take a permission back, edit the file.")]
+    Allow(allow::Arguments),
     /// Wait until the agent of this host is in contact or waits for approval, or say why it is not
     #[command(after_help = "Examples:\n  \
         muster agent wait --data /var/lib/muster-agent\n  \
@@ -185,6 +194,7 @@ pub(crate) fn run(arguments: Arguments, global: &cli::GlobalFlags) -> ExitCode {
         Verb::Inspect(job) => inspect(&job, global),
         Verb::Stop(stop) => stop_jobs(&stop, global),
         Verb::Volumes(folder) => list_volumes(&folder.data, global),
+        Verb::Allow(allow) => allow::run(&allow, global),
         Verb::Wait(wait) => wait::run(&wait, global),
         Verb::Uninstall(uninstall) => uninstall::run(&uninstall, global),
     };

@@ -17,6 +17,9 @@ const CURL: &str = r#"for url; do [ "${last-}" != -o ] || out=$url; last=$url; d
     if [ -s rest ]; then gzip <rest; fi >whole
     head -c 60000 whole >"$out"
     cmp -s whole "$out" || exit 56"#;
+/// It notes the arguments of `agent allow`, unless it is of an earlier release.
+const PROGRAM: &str = r#"echo muster 0.15.0
+    [ "${2-}" != allow ] || { [ ! -e earlier ] && printf '[%s]' "$@" >>allowed; }"#;
 const SUDO: &str = r#"echo "$@" >>sudo.log; exec env -i PATH="$PATH" USER_ID=0 "$@""#;
 
 struct Machine(tempfile::TempDir);
@@ -27,7 +30,7 @@ impl Machine {
         let root = machine.0.path();
         let noise =
             (0..4_000_u32).map(|number| artifact::Digest::of(&number.to_be_bytes()).to_hex());
-        let program = format!("#!/bin/sh\necho muster 0.15.0\n# {}\n", noise.collect::<String>());
+        let program = format!("#!/bin/sh\n{PROGRAM}\n# {}\n", noise.collect::<String>());
         let sha256 = artifact::Digest::of(program.as_bytes()).to_hex();
         fs::write(root.join("served"), program).unwrap();
         let mut script = include_str!("../../../packaging/install.sh")
@@ -47,12 +50,14 @@ impl Machine {
     }
 
     fn install(&self, variables: &[(&str, &str)]) -> Output {
+        self.install_with("", variables)
+    }
+
+    fn install_with(&self, end: &str, variables: &[(&str, &str)]) -> Output {
         let mut shell = Command::new("sh");
-        shell.args([
-            "install.sh",
-            "https://muster.invalid",
-            "muster.invalid:7400,https://muster.invalid",
-        ]);
+        let line =
+            "sh install.sh https://muster.invalid muster.invalid:7400,https://muster.invalid";
+        shell.args(["-c", &format!("{line}{end}")]);
         shell.current_dir(self.0.path()).env_clear().env("PATH", "bin:/usr/bin:/bin");
         shell.envs([("MUSTER_TOKEN", "secret-token"), ("USER_ID", "0")]);
         shell.envs(variables.iter().copied()).output().unwrap()
@@ -115,4 +120,23 @@ fn proxy_of_the_shell_reaches_the_agent_through_sudo_and_stays_at_a_reinstall() 
         changed.ends_with("token\nHTTPS_PROXY=other:8080\nNO_PROXY=a.test,10.0.0.0/8\n"),
         "{changed}"
     );
+}
+
+#[test]
+fn permissions_of_the_line_reach_the_program_as_they_are() {
+    let machine = Machine::new();
+    let path = r#"host_paths=/a b'"$(touch ran)`touch ran`\*!"#;
+    let end = super::allow_words(&super::grants(&["privileged".into(), path.into()]).unwrap());
+    fs::write(machine.0.path().join("earlier"), "").unwrap();
+    let output = machine.install_with(&end, &[]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("too old for --allow"), "{output:?}");
+    assert!(machine.read("usr/local/bin/muster").is_empty() && !output.status.success());
+
+    fs::remove_file(machine.0.path().join("earlier")).unwrap();
+    succeeds(&machine.install_with(&end, &[("USER_ID", "1000")]));
+    let allowed = machine.read("allowed");
+    assert!(allowed.ends_with(&format!("[agent][allow][--][{path}][privileged]")), "{allowed}");
+    succeeds(&machine.install(&[]));
+    assert!(machine.read("allowed") == allowed && !machine.0.path().join("ran").exists());
+    assert!(super::grants(&["host_paths=/@TOKEN@".into()]).is_err());
 }

@@ -1,0 +1,184 @@
+//! `muster agent allow`: adds permissions for containers to the agent's settings, and keeps the rest of the file as it is.
+
+use super::{print, settings::AgentSettings};
+use anyhow::{Context, Result};
+use cli::{Failure, GlobalFlags};
+use model::{AgentCapabilities, Grant, limits::HOST_PATHS_MAX};
+use std::{
+    fs, io,
+    os::unix::fs::{MetadataExt, fchown},
+    path::{Path, PathBuf},
+};
+use toml::de::DeTable;
+
+/// Folders whose entries the system makes.
+const OF_SYSTEM: [&str; 5] = ["/dev", "/proc", "/sys", "/run", "/var/run"];
+
+/// Flags of `muster agent allow`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME or privileged
+    #[arg(required = true, value_name = "PERMISSION")]
+    grants: Vec<Grant>,
+    /// Settings file of the agent
+    #[arg(long, value_name = "FILE", default_value = "/etc/muster/agent.toml")]
+    config: PathBuf,
+    /// Only check that they can be added
+    #[arg(long)]
+    check: bool,
+}
+
+pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
+    let path = fs::canonicalize(&arguments.config).unwrap_or_else(|_| arguments.config.clone());
+    let shown = path.display();
+    let before = match fs::read_to_string(&path) {
+        // The install script checks before it has written the file.
+        Err(error) if error.kind() == io::ErrorKind::NotFound && arguments.check => String::new(),
+        read => {
+            let text = read.with_context(|| format!("read {shown}"))?;
+            AgentSettings::load(Some(&path), [], [])?;
+            text
+        }
+    };
+    check_variables(&arguments.config.with_file_name("agent.env"), &arguments.grants)?;
+    let (after, added) = with_grants(before, &arguments.grants).map_err(|why| {
+        Failure::usage(format!("{why}: nothing changed"), &format!("edit {shown}"))
+    })?;
+    if arguments.check {
+        return Ok(());
+    }
+    if !added.is_empty() {
+        replace(&path, &after).with_context(|| format!("write {shown}"))?;
+    }
+    let notes = Vec::from_iter(arguments.grants.iter().filter_map(provide));
+    let added = Vec::from_iter(added.iter().map(Grant::shell_word));
+    if global.output().is_structured() {
+        return Ok(cli::print(&serde_json::json!({ "added": added, "notes": notes }), global)?);
+    }
+    let result = if added.is_empty() {
+        format!("{shown} allows this already.")
+    } else {
+        format!("Added to {shown}, for the agent's next start: {}", added.join(" "))
+    };
+    print(&[vec![result], notes].concat().join("\n"))
+}
+
+/// Fails if a variable of the service replaces one of the settings, so that the file would have no effect.
+fn check_variables(file: &Path, grants: &[Grant]) -> Result<(), Failure> {
+    let text = fs::read_to_string(file).unwrap_or_default();
+    for grant in grants {
+        let name = format!("MUSTER_AGENT_CONTAINERS__{}", grant.parts().0.to_uppercase());
+        if text.lines().any(|line| line.trim_start().starts_with(&name)) {
+            let message = format!("{name} in {} overrides the settings file", file.display());
+            return Err(Failure::usage(message, "move its value into the settings file"));
+        }
+    }
+    Ok(())
+}
+
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let found = fs::metadata(path)?;
+    let new = storage::Replacement::new(path, found.mode() & 0o777)?;
+    fchown(&new.file, Some(found.uid()), Some(found.gid()))?;
+    new.file.set_permissions(found.permissions())?;
+    new.with(text)?.commit()
+}
+
+/// Creates a missing folder, as Docker would. The agent does not: to it, that may be a disk which is not mounted yet.
+fn provide(grant: &Grant) -> Option<String> {
+    let Grant::HostPath(text) = grant else { return None };
+    let path = Some(Path::new(text)).filter(|path| !path.exists())?;
+    let is_folder =
+        path.extension().is_none() && !OF_SYSTEM.iter().any(|top| path.starts_with(top));
+    Some(if is_folder && fs::create_dir_all(path).is_ok() {
+        format!("Created the folder {text}.")
+    } else {
+        format!("{text} does not exist. Containers that use it wait until it does.")
+    })
+}
+
+fn allowed(text: &str) -> Option<AgentCapabilities> {
+    let own = toml::from_str::<AgentSettings>(text).ok()?.into_config(PathBuf::new(), Vec::new());
+    own.validate().ok()?;
+    let (privileges, paths) =
+        (own.containers.privileges().into(), own.containers.host_paths.into());
+    Some(AgentCapabilities { paths, privileges, ..AgentCapabilities::default() })
+}
+
+/// The text of valid settings with these grants, and those of them that it lacked.
+fn with_grants(mut text: String, grants: &[Grant]) -> Result<(String, Vec<Grant>), String> {
+    let mut added = Vec::new();
+    for grant in grants {
+        if allowed(&text).is_some_and(|own| own.has(grant)) {
+            continue;
+        }
+        let works = |text: &String| {
+            allowed(text).is_some_and(|own| own.has(grant) && own.paths.len() <= HOST_PATHS_MAX)
+        };
+        text = inserted(&text, grant).filter(works).ok_or_else(|| {
+            format!(
+                "{grant} cannot be added, because its list is full or [containers] is not a section"
+            )
+        })?;
+        added.push(grant.clone());
+    }
+    Ok((text, added))
+}
+
+fn inserted(text: &str, grant: &Grant) -> Option<String> {
+    let (key, value) = Grant::settings([grant]).pop_first()?;
+    let all = DeTable::parse(text).ok()?.into_inner();
+    let Some((name, section)) = all.iter().find(|(name, _)| name.get_ref() == "containers") else {
+        return Some(format!("{text}\n[containers]\n{key} = {value}\n"));
+    };
+    let mut settings = section.get_ref().as_table()?.iter();
+    let mut text = text.to_owned();
+    match settings.find(|(name, _)| name.get_ref() == key).map(|(_, present)| present) {
+        Some(present) => match present.get_ref().as_array().and_then(|items| items.last()) {
+            Some(last) => {
+                text.insert_str(last.span().end, &format!(", {}", &value[1..value.len() - 1]))
+            }
+            None => text.replace_range(present.span(), &value),
+        },
+        None => {
+            text.extend((!text.ends_with('\n')).then_some('\n'));
+            let below = name.span().end + text[name.span().end..].find('\n')? + 1;
+            text.insert_str(below, &format!("{key} = {value}\n"));
+        }
+    }
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add(text: &str, grants: &str) -> Result<String, String> {
+        let grants = Vec::from_iter(grants.split(' ').map(|grant| grant.parse().unwrap()));
+        with_grants(text.to_owned(), &grants).map(|(text, _)| text)
+    }
+
+    #[test]
+    fn grants_are_added_once_and_the_rest_of_the_file_stays() {
+        let before = "[containers] # ours\nhost_paths = [\n  '/srv', # films\n]\ngroups = []\nprivileged = false\n[host]\n";
+        let grants =
+            r#"host_paths=/srv/a host_paths=/"b groups=44 cdi_devices=a.b/c=all privileged"#;
+        let after = "[containers] # ours\ncdi_devices = [\"a.b/c=all\"]\nhost_paths = [\n  '/srv', \"/\\\"b\", # films\n]\n\
+            groups = [\"44\"]\nprivileged = true\n[host]\n";
+        assert_eq!(add(before, grants).unwrap(), after);
+        assert_eq!(add(after, grants).unwrap(), after);
+        let shipped = include_str!("../../../packaging/agent.toml");
+        for text in ["", "[containers]", "containers.groups = ['1']", shipped] {
+            let after = add(text, "groups=2 groups=3").unwrap();
+            assert!(after.contains("\"2\", \"3\"]"), "{after}");
+        }
+    }
+
+    #[test]
+    fn grant_that_would_break_the_settings_is_an_error() {
+        let paths =
+            Vec::from_iter((0..=HOST_PATHS_MAX).map(|number| format!("host_paths=/{number}")));
+        assert!(add("", &paths[1..].join(" ")).is_ok() && add("", &paths.join(" ")).is_err());
+        assert!(add("containers = { groups = [] }", "privileged").is_err());
+    }
+}
