@@ -396,6 +396,11 @@ fn application(name: Name, image: &str, words: &mut ScriptWords) -> ParseResult<
     let env = words.take("env").map(|name| (name, Value::Literal(value)));
     let secret = words.take("secret").map(|text| -> ParseResult<_> {
         let (name, key) = text.split_once('/').ok_or("wants secret=NAME/KEY")?;
+        if name.contains('$') {
+            let own = model::ValuePart::SiteSecret { pattern: name.into(), key: key.into() };
+            let before = words.take("before-secret").map(model::ValuePart::Text);
+            return Ok(("SECRET".into(), Value::Joined(before.into_iter().chain([own]).collect())));
+        }
         let (name, key) = (parse::name(name)?, key.to_owned());
         let variable = words.take("secret-file");
         let (file, path) = (variable.is_some().into(), Default::default());

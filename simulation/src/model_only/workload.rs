@@ -23,6 +23,7 @@ mod releases;
 mod restarts;
 mod restores;
 mod routes;
+mod site_secrets;
 mod steps;
 mod stop_after;
 mod task_runs;

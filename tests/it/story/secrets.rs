@@ -38,6 +38,7 @@ fn set(cluster: &Cluster, value: &str) -> CommandOutput {
 fn manifests(digest: &Value) -> String {
     let secret = json!({ "name": "shop", "key": "greeting" });
     let in_file = json!({ "name": "shop", "key": "greeting", "file": true });
+    let joined = json!({ "parts": [{ "secret": secret }, { "text": " at ${cluster.name}" }] });
     let application = |name: &str, env: Value| {
         json!({
             "name": name, "version": "1.0.0", "driver": "exec", "numPartitions": 1, "stateless": true,
@@ -48,7 +49,7 @@ fn manifests(digest: &Value) -> String {
     let package = json!({
         "apiVersion": "muster/v1", "kind": "Package", "metadata": { "name": "shop" },
         "spec": { "version": "1", "applications": [
-            application("web", json!({ "ADDRESS": "127.0.0.1", "GREETING": { "secret": secret } })),
+            application("web", json!({ "ADDRESS": "127.0.0.1", "GREETING": { "join": joined } })),
             application("file", json!({ "ADDRESS": "127.0.0.1", "GREETING_FILE": { "secret": in_file } })),
         ] },
     });
@@ -62,6 +63,7 @@ fn manifests(digest: &Value) -> String {
 fn all_answer(cluster: &Cluster, value: &str) -> bool {
     let answers = answers(cluster);
     answers.len() == 4
+        && answers.iter().filter(|answer| answer.contains(" at store-")).count() == 2
         && answers.iter().all(|answer| answer.starts_with(&format!("{MARKER}-{value} ")))
 }
 

@@ -119,7 +119,7 @@ impl Filler<'_> {
         } else {
             format!(
                 "{set}; for an empty value write ${{{name}:-}}; for a password that is not in Git, \
-                 write that too, and name a secret in spec.overrides: docs/compose.md#deploy-from-git"
+                 name a secret in `variables`: docs/compose.md#deploy-from-git"
             )
         };
         self.report.fail(at, format!("the variable {name} is not set"), remedy);

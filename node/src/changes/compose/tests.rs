@@ -498,3 +498,33 @@ async fn project_at_the_limit_is_deployed_and_a_larger_one_is_rejected() {
     let error = refusal(&node, request(services(1_000))).await;
     assert!(error.reason == "INVALID_MANIFEST" && error.message.contains("services"), "{error:?}");
 }
+
+#[tokio::test]
+async fn values_for_each_site_are_kept_until_a_request_removes_them() {
+    let node = start().await;
+    let number = "${cluster.labels.number}";
+    let shop = |env: &str| {
+        project("  web: {image: IMAGE, environment: {N: '${SHOP:?}'}}\n", &[(".env", env)])
+    };
+    let given = manifest::import::compose::Variable::Text(number.to_owned()).into_proto();
+    let values = BTreeMap::from([("SHOP".to_owned(), given)]);
+    let first = deploy(&node, v1::ComposeProject { values: values.clone(), ..shop("") }).await;
+    assert!(first.warnings.iter().any(|warning| warning.code == "LABEL_MISSING"));
+    let of_shell = [("SHOP".to_owned(), "2".to_owned())].into();
+    for project in
+        [shop(""), shop("SHOP=1"), v1::ComposeProject { variables: of_shell, ..shop("") }]
+    {
+        let again = deploy(&node, project).await;
+        assert!(again.outcomes.iter().all(|outcome| !outcome.changed));
+        // The command line knows by the report that the node has read its variables.
+        assert_eq!((&again.site_values, again.reports.len()), (&values, 1));
+    }
+    assert_eq!(applications(&node)["web"].env["N"], Value::Literal(number.to_owned()));
+    let unset = v1::DeployRequest {
+        unset: vec!["var.SHOP".into()],
+        ..request(shop(&format!("SHOP='{number}'")))
+    };
+    let last = send(&node, unset).await.unwrap();
+    assert_eq!(last.reports[0].losses[0].kind(), v1::LossKind::SiteValues);
+    assert_eq!(applications(&node)["web"].env["N"], Value::Literal(format!("${number}")));
+}

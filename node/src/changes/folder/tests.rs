@@ -198,6 +198,8 @@ fn options_of_a_compose_project_reach_its_request_and_its_fingerprint() {
         "profiles: [more]",
         "envFiles: [../north.env]",
         "variables: {TAG: 3}",
+        "variables: {A: '${cluster.name}'}",
+        "variables: {B: {secret: {name: 'till-${cluster.name}', key: url}}}",
         "secretVariables: [A]",
         "plainVariables: [A]",
     ];

@@ -19,7 +19,7 @@ const DATABASE: &str = "orders";
 /// The secret from which the passwords of the database are derived.
 const PASSWORDS: &str = "orders-passwords";
 
-fn secret(secret: &str, key: &str, byte: u8) -> Command {
+pub(super) fn secret(secret: &str, key: &str, byte: u8) -> Command {
     let value = SealedValue { key: 1, digest: Digest([byte; 32]), sealed: vec![byte; 32] };
     let values = [(key.to_owned(), value)].into();
     apply_object(secret, ObjectSpec::Secret(Secret { values, ..Secret::default() }))

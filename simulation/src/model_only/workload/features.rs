@@ -42,6 +42,7 @@ const LATER_FEATURES: &[(Feature, u64)] = &[
     (super::forwards::FEATURE, 1),
     (super::git_sources::FEATURE, 2),
     (super::steps::FEATURE, 1),
+    (super::site_secrets::FEATURE, 2),
 ];
 
 /// The random stream that chooses the seeds.

@@ -47,6 +47,9 @@ const SIGNS: &[Sign] = &[
                 && state.hosts_of_log_sink(&tenant, sink).next().is_some()
         })
     }),
+    ("site secrets", "one is rotated for a deployment", |_, state| {
+        state.deployments.iter().any(|(_, row)| row.spec.restarts_of.contains_key("*/*"))
+    }),
     ("Git sources", "a commit is applied", |_, state| {
         state.syncs.iter().any(|(_, row)| row.applied.is_some())
     }),
