@@ -9,7 +9,7 @@ import { field, tick } from "../parts/fields.js";
 import { listView, loadList, loadRow } from "../parts/list.js";
 import { offer, patch, perform, propose, step } from "../parts/plan.js";
 import { UsageHistory } from "../parts/usage/history.js";
-import { bytes, clock, count, labelsOf, list, muster } from "../text.js";
+import { bytes, clock, count, labelsOf, list, muster, shell } from "../text.js";
 import { operate, removeKubernetes } from "./infrastructure.js";
 
 /** @import * as v1 from "../v1.js" */
@@ -22,6 +22,12 @@ const inherited = (host) =>
     .filter(([key]) => !(key in host.meta.labels))
     .map(([key, { value, from }]) => `${key}=${value} (${from})`)
     .join(", ");
+
+/** @param {v1.Host} host */
+const allowed = ({ paths, privileges: own }) => [
+  ...paths,
+  ...(own ? [...own.capabilities, ...own.groups.map((name) => `group ${name}`), ...(own.cdi_devices ?? []), ...(own.privileged ? ["privileged mode"] : [])] : []),
+];
 
 /** @param {string} name */
 function approve(name) {
@@ -48,7 +54,7 @@ function readmit(name) {
 }
 
 export function addHosts() {
-  const values = { uses: "1", hours: "24", approval: false, cluster_per_host: false };
+  const values = { uses: "1", hours: "24", permissions: "", approval: false, cluster_per_host: false };
   perform({
     title: "Add hosts",
     label: "Create the line",
@@ -56,12 +62,21 @@ export function addHosts() {
       h("p.dim", null, "One line installs the agent on a Linux machine, and makes it a host of this tenant."),
       field("Number of hosts", values, "uses", { inputmode: "numeric" }),
       field("Valid for hours", values, "hours", { inputmode: "numeric" }),
+      field("Containers may use", values, "permissions", {
+        rows: 3,
+        wide: true,
+        placeholder: "host_paths=/srv/media\ncdi_devices=nvidia.com/gpu=all",
+        note: "One on each line: host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME or privileged.",
+      }),
       tick("Create a cluster for each host", values, "cluster_per_host"),
       tick("Unregistered machines wait for approval", values, "approval"),
     ],
     async run() {
-      const { uses, hours, ...rules } = values;
-      const [{ line }, { nodes }] = await Promise.all([call("Programs/GetInstallLine", { tenant: app.tenant }), call("Nodes/List")]);
+      const { uses, hours, permissions, ...rules } = values;
+      const allow = permissions.split("\n").flatMap((text) => text.trim() || []);
+      const asked = { tenant: app.tenant, ...(allow.length > 0 && { allow }) };
+      const [{ line, settings = [] }, { nodes }] = await Promise.all([call("Programs/GetInstallLine", asked), call("Nodes/List")]);
+      const flags = settings.map((setting) => ` --set ${shell([setting])}`).join("");
       const made = await call("Tokens/Create", {
         kind: { agent: { tenant: app.tenant, ...rules } },
         uses,
@@ -72,11 +87,12 @@ export function addHosts() {
       return [
         h("p", null, "Run this as root on each machine. The host is named after the machine."),
         command(line.replace("@TOKEN@", made.token)),
+        settings.length > 0 && h("p", null, `The line allows containers on the machine: ${allow.join(", ")}.`),
         h(
           "details",
           null,
           h("summary.note", null, "On a machine that has muster already, or has no systemd"),
-          command(`muster agent run --data /var/lib/muster-agent --host "$(hostname -s | tr A-Z a-z)" --join ${made.token} --server ${server}`),
+          command(`muster agent run --data /var/lib/muster-agent --host "$(hostname -s | tr A-Z a-z)" --join ${made.token} --server ${server}${flags}`),
         ),
         !rules.cluster_per_host &&
           h("p", null, "A host gets jobs once it is in a cluster: add it on the page ", h("a", { href: link("clusters") }, h("b", null, "Clusters")), "."),
@@ -248,6 +264,8 @@ export function host(name) {
             ["Updates", known.components.find((part) => part.kind === "updates")?.name],
             ["Way to control", partsOf(known, "way")[0]?.name],
             ["Kubernetes", partsOf(known, "kubernetes")[0]?.name],
+            ["Containers may use", allowed(found).join(", ")],
+            ["CDI devices", partsOf(known, "cdi-device").map((part) => part.name).join(", ")],
             ["Volume claims", claims.join(", ")],
             ["Place", [found.site, found.zone].filter(Boolean).join(", ")],
             [

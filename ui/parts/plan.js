@@ -268,7 +268,7 @@ export class Plan {
           "ul.pad.checks",
           null,
           this.#losses.map(lossView),
-          checks.map(([tone, title, text]) => h("li", null, mark(tone), h("div", null, h("b", null, title), h("p.note", null, text)))),
+          checks.map(([tone, title, text]) => h("li", null, mark(tone), h("div", null, h("b", null, title), Array.isArray(text) ? text : h("p.note", null, text)))),
         ),
       outcomes.slice(0, 5).map(changed),
       outcomes.length > 5 && h("p.pad.note", null, `and ${count(outcomes.length - 5, "more resource")}`),
@@ -278,7 +278,7 @@ export class Plan {
 
   /**
    * @param {Answer[]} answers
-   * @returns {[string, string, string?][]}
+   * @returns {[string, string, Child?][]}
    */
   #checks(answers) {
     const forecasts = answers.flatMap((answer) => answer.forecast ?? []);
@@ -310,9 +310,9 @@ export class Plan {
       ...answers
         .flatMap((answer) => ("required" in answer ? answer.required : []))
         .map((required) => ["busy", `${required.package} is ${required.change}`, `Required by ${required.required_by.join(", ") || "no other deployment"}.`]),
-      ...answers.flatMap((answer) => answer.warnings).map((warning) => ["warn", sentence(warning.message)]),
+      ...answers.flatMap((answer) => answer.warnings).map(warningCheck),
     ];
-    return /** @type {[string, string, string?][]} */ (all.filter(Boolean));
+    return /** @type {[string, string, Child?][]} */ (all.filter(Boolean));
   }
 
   /**
@@ -462,4 +462,13 @@ export function offer(title, actions) {
       h("button", { type: "button", disabled: Boolean(obstacle(action[1])), title: obstacle(action[1]) || undefined, onclick: action[2] }, action[0]),
     );
   openDialog(title, () => h("ul.menu-list", null, actions.map(entry)));
+}
+
+/**
+ * Below the sentence of a warning there may be commands, each after a comment.
+ * @param {v1.Warning} warning
+ */
+function warningCheck({ code, message }) {
+  const [first, ...lines] = code === "HOST_SETTINGS" ? message.split("\n  ") : [message];
+  return ["warn", sentence(first), lines.map((line) => (line.startsWith("# ") ? h("p.note", null, line.slice(2)) : command(line)))];
 }

@@ -15,7 +15,7 @@ pub(super) struct SettingsFlags {
     /// on; repeat for more
     #[arg(short = 'v', long = "volume", value_name = "[NAME:|HOST_PATH:]PATH[:OPTIONS]")]
     pub(super) volumes: Vec<String>,
-    /// Device of the host for a container, such as /dev/ttyUSB0; repeat for more
+    /// Device of the host for a container, such as /dev/ttyUSB0 or nvidia.com/gpu=all; repeat for more
     #[arg(long = "device", value_name = "PATH")]
     devices: Vec<String>,
     /// Program to run in a container instead of the image's

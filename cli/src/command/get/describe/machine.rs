@@ -38,6 +38,14 @@ pub(super) fn facts(host: &Value) -> Vec<Fact> {
     if host["meta"]["annotations"]["muster/mac"].is_string() {
         facts.push(("MAC", annotation("muster/mac")));
     }
+    let own = &host["privileges"];
+    let lists = ["capabilities", "groups", "cdi_devices"].map(|key| (key, own[key].as_array()));
+    for (key, items) in lists {
+        facts.extend(
+            items.into_iter().flatten().map(|item| ("Allows", format!("{key}={}", word(item)))),
+        );
+    }
+    facts.extend((own["privileged"] == true).then(|| ("Allows", "privileged".to_owned())));
     for part in host["facts"]["components"].as_array().into_iter().flatten() {
         match part["kind"].as_str() {
             Some("updates") => facts
@@ -46,6 +54,7 @@ pub(super) fn facts(host: &Value) -> Vec<Fact> {
                 "Kubernetes",
                 format!("{}, installation {}", word(&part["name"]), word(&part["detail"])),
             )),
+            Some("cdi-device") => facts.push(("CDI device", word(&part["name"]))),
             Some("way") => facts.push(("Way", word(&part["name"]))),
             Some("volume-claim") => facts.push(("Claim", word(&part["name"]))),
             Some("program") => facts.push(("Program", word(&part["name"]))),
