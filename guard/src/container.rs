@@ -48,6 +48,7 @@ mod own_volumes;
 mod restrict;
 mod rootfs;
 mod self_executable;
+mod terminal;
 mod tree;
 mod trial;
 mod ulimits;
@@ -59,6 +60,7 @@ pub(crate) use host_files::HostFiles;
 pub(crate) use identity::{ImageUser, contain, keep_rights};
 pub(crate) use restrict::restrict;
 pub(crate) use self_executable::SelfExecutable;
+pub(crate) use terminal::TerminalLog;
 pub(crate) use trial::try_host;
 pub(crate) use ulimits::set_ulimits;
 

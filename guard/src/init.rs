@@ -30,7 +30,7 @@ use rustix::process::{WaitOptions, wait};
 use serde::{Deserialize, Serialize};
 
 use super::checks::ExecProbes;
-use super::container::{self, Container, enter::ContainerProcess};
+use super::container::{self, Container, TerminalLog, enter::ContainerProcess};
 use super::exec::OriginalIds;
 use super::fs_sandbox::FsAccess;
 
@@ -147,15 +147,15 @@ fn run() -> io::Result<()> {
     };
     if let Some(container) = &plan.container {
         return match container.prepare().and_then(|points| Ok((container.start()?, points))) {
-            Ok((ContainerProcess { pid, hooks: _hooks, namespace }, _mount_points)) => {
+            Ok((ContainerProcess { pid, hooks: _hooks, namespace, terminal }, _mount_points)) => {
                 tree.modules.insert(pid, 0);
-                tree.run(orders, events, Some((container.options.clone(), namespace)))
+                tree.run(orders, events, Some((container.options.clone(), namespace)), terminal)
             }
             Err(error) => {
                 let message = error.to_string();
                 tell(&mut events, &InitEvent::StartFailed { module: String::new(), message })?;
                 tree.kill();
-                tree.reap(&mut events)
+                tree.reap(&mut events, None)
             }
         };
     }
@@ -178,7 +178,7 @@ fn run() -> io::Result<()> {
                 let message = format!("cannot run {}: {error}", program.path.display());
                 tell(&mut events, &InitEvent::StartFailed { module: program.module, message })?;
                 tree.kill();
-                return tree.reap(&mut events);
+                return tree.reap(&mut events, None);
             }
         };
     }
@@ -186,7 +186,7 @@ fn run() -> io::Result<()> {
         // If this fails, the job's memory limit is about 1 MB tighter.
         drop(fs::write(file, "0"));
     }
-    tree.run(orders, events, None)
+    tree.run(orders, events, None, None)
 }
 
 const BUSY_ATTEMPTS_MAX: u32 = 50;
@@ -248,10 +248,11 @@ impl ProcessTree {
         orders: BufReader<UnixStream>,
         mut events: UnixStream,
         confinement: Option<Confinement>,
+        terminal: Option<TerminalLog>,
     ) -> io::Result<()> {
         tell(&mut events, &InitEvent::Started)?;
         self.follow_orders(orders, events.try_clone()?, confinement);
-        self.reap(&mut events)
+        self.reap(&mut events, terminal)
     }
 
     /// Follows the guard's orders on a separate thread. Kills everything when the guard has gone.
@@ -319,7 +320,7 @@ impl ProcessTree {
 
     /// Waits for all descendants. When a process dies, its children move to this process. So
     /// killing again after each reaped process reaches all of them. Continues without a guard.
-    fn reap(&self, events: &mut UnixStream) -> io::Result<()> {
+    fn reap(&self, events: &mut UnixStream, terminal: Option<TerminalLog>) -> io::Result<()> {
         loop {
             // Not the `waitpid` of nix, which fails for a process that a real-time signal killed.
             let (pid, code, signal) = match wait(WaitOptions::empty()) {
@@ -327,7 +328,10 @@ impl ProcessTree {
                     (pid.as_raw_nonzero().get(), status.exit_status(), status.terminating_signal())
                 }
                 Ok(None) | Err(Errno::INTR) => continue,
-                Err(Errno::CHILD) => return tell(events, &InitEvent::Empty),
+                Err(Errno::CHILD) => {
+                    terminal.into_iter().for_each(TerminalLog::finish);
+                    return tell(events, &InitEvent::Empty);
+                }
                 Err(error) => return Err(error.into()),
             };
             if let Some(module) = self.modules.get(&pid) {

@@ -48,6 +48,7 @@ mod tcp;
 mod udp;
 mod wiring;
 
+pub(crate) use addresses::replica_name;
 pub(crate) use link::{NetworkLink, Unavailable, set_sysctl};
 pub use ports::HostPort;
 pub(crate) use server::main;
@@ -83,7 +84,8 @@ pub type OrderedMembers = BTreeMap<String, Vec<Member>>;
 pub struct Member {
     /// Its application and slot.
     id: String,
-    /// Its names, in lower case. That of its application is the first.
+    deployment: String,
+    /// Its names, in lower case. That of its application is the first, and its [`replica_name`] the last.
     names: Vec<String>,
     /// The subnet of its dynamic address; empty: the default, unless it has a static address.
     subnet: String,
@@ -103,10 +105,12 @@ impl Member {
     ) -> Option<(String, Self)> {
         let (group, network) = (process.group.as_ref()?, process.network.as_ref()?);
         let further = network.aliases.iter().chain([&*process.container.hostname]);
-        let names = [application].into_iter().chain(further.map(String::as_str));
+        let replica = replica_name(deployment, application, slot);
+        let names = [application].into_iter().chain(further.chain(&replica).map(String::as_str));
         let names = names.map(|name| name.trim_end_matches('.').to_ascii_lowercase());
         let member = Self {
             id: format!("{application}/{slot}"),
+            deployment: deployment.to_owned(),
             names: names.filter(|name| !name.is_empty()).collect(),
             subnet: network.subnet.clone(),
             addresses: network.addresses.clone(),

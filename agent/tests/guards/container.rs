@@ -92,7 +92,7 @@ pub(crate) async fn container_sees_its_image_and_its_own_data_only() {
         "HOME=/www",
         "MUSTER_DATA_DIR=/muster",
         "cwd=/www",
-        "/: data dev etc job lib lib64 muster muster-routes proc sys www",
+        "/: .dockerenv data dev etc job lib lib64 muster muster-routes proc sys www",
         "/data: first",
         "capabilities=0000000000000400",
         "mount: EPERM",
@@ -101,6 +101,23 @@ pub(crate) async fn container_sees_its_image_and_its_own_data_only() {
     }
     assert!(said.contains(user), "{said}");
     assert!(fixture.path("data/volumes/data/first").is_file());
+}
+
+pub(crate) async fn container_has_a_terminal_or_an_open_input() {
+    let Some(fixture) = open().await else { return };
+    for (tty, stdin_open, expected) in [
+        (true, false, "/dev/pts/0 open"),
+        (false, true, "pipe open"),
+        (false, false, "/dev/null ended"),
+    ] {
+        let mut spec = job(&fixture, &["streams"], json!({"User": "web"}));
+        let options = &mut spec.process.container.0;
+        (options.tty.0, options.stdin_open.0, options.without_init) = (tty, stdin_open, true);
+        let said = said(&fixture, spec, &[]).await;
+        // More than a terminal buffers, up to the last byte.
+        let whole = format!("{expected}\n{}end", "line\n".repeat(5_000));
+        assert!(said.ends_with(&whole), "{expected}: {} bytes, {said:.99}", said.len());
+    }
 }
 
 pub(crate) async fn container_gets_its_secrets() {

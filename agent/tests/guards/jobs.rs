@@ -1,9 +1,11 @@
 //! The programs of the test jobs. The first word after `job` selects one.
 
 use std::io::Write;
+use std::os::fd::AsFd;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
+use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{SigSet, Signal};
 
 pub(crate) fn main(words: &[String]) -> ExitCode {
@@ -22,6 +24,7 @@ pub(crate) fn main(words: &[String]) -> ExitCode {
         "try" => words[1..].iter().for_each(|step| crate::network_jobs::attempt(step)),
         "try-files" => words[1..].iter().for_each(|step| say(&crate::mounts::attempt(step))),
         "terminal" => terminal(),
+        "streams" => streams(),
         "spam" => spam(),
         "hog" => hog(),
         "family" => family(&words[1]),
@@ -112,6 +115,17 @@ fn terminal() {
     say(&format!("{} {}x{}\n", name.display(), size.ws_row, size.ws_col));
     // Opens only in the session of the terminal.
     std::fs::File::open("/dev/tty").unwrap();
+}
+
+/// Prints the standard input and whether it has ended, and then many lines to `/dev/stdout`.
+fn streams() {
+    let (input, name) = (std::io::stdin(), std::fs::read_link("/dev/fd/0").unwrap());
+    let name = name.to_str().unwrap().split(':').next().unwrap();
+    let mut waiting = [PollFd::new(input.as_fd(), PollFlags::POLLIN)];
+    let state = if poll(&mut waiting, 0_u8).unwrap() == 0 { "open" } else { "ended" };
+    assert_eq!(std::fs::File::open("/dev/tty").is_ok(), name == "/dev/pts/0");
+    let text = format!("{name} {state}\n{}end", "line\n".repeat(5_000));
+    std::fs::write("/dev/stdout", text).unwrap();
 }
 
 /// Prints the variable with this name, or after `@` the file that it names.

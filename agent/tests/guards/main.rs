@@ -46,6 +46,7 @@ const TESTS: &[Test] = &tests![
     cdi::container_starts_only_with_an_allowed_and_working_device,
     container::container_driver_passes_conformance,
     container::container_sees_its_image_and_its_own_data_only,
+    container::container_has_a_terminal_or_an_open_input,
     container::container_gets_its_secrets,
     container::container_dies_with_its_guard,
     container::container_gets_its_volumes,

@@ -21,7 +21,8 @@ use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Gid, Uid, pivot_root, setgid, setgroups, setsid, setuid};
 
 use super::mounts::{log, remount};
-use super::{Container, SelfExecutable, limits, restrict, set_ulimits};
+use super::terminal::Terminal;
+use super::{Container, SelfExecutable, TerminalLog, limits, restrict, set_ulimits};
 use crate::GUARD;
 use crate::cdi::{Stage, hooks::HostHooks};
 
@@ -44,7 +45,7 @@ fn enter(socket: &UnixStream) -> io::Error {
     let run = || -> io::Result<io::Error> {
         let mut line = String::new();
         BufReader::new(socket.try_clone()?).read_line(&mut line)?;
-        let container: Container = serde_json::from_str(&line)?;
+        let mut container: Container = serde_json::from_str(&line)?;
         crate::cgroup::join_measured(&container.measured);
         for file in &container.join {
             fs::write(file, "0")?;
@@ -62,6 +63,10 @@ fn enter(socket: &UnixStream) -> io::Error {
         }
         change_root(&container.root())?;
         setsid()?;
+        let input = input.map_or_else(|| container.standard_input(), |file| Ok(file.into()))?;
+        if *container.options.tty {
+            container.env.insert(0, ("TERM".to_owned(), "xterm".to_owned()));
+        }
         set_ulimits(&container.options).iter().for_each(|note| log(note));
         become_user(&container)?;
         if container.cdi.hooks.iter().any(|hook| hook.stage == Stage::StartContainer) {
@@ -69,7 +74,7 @@ fn enter(socket: &UnixStream) -> io::Error {
             restrict::filter_calls(&container.options)?;
             container.run_hooks(Stage::StartContainer)?;
         }
-        self::run(&container, input.map_or_else(Stdio::null, Stdio::from))
+        self::run(&container, input)
     };
     run().unwrap_or_else(|error| error)
 }
@@ -153,6 +158,7 @@ pub(crate) struct ContainerProcess {
     pub(crate) pid: i32,
     /// Its PID namespace, if it is process 1 of one.
     pub(crate) namespace: Option<File>,
+    pub(crate) terminal: Option<TerminalLog>,
     /// Has to live as long as the container.
     pub(crate) hooks: HostHooks,
 }
@@ -161,6 +167,7 @@ impl Container {
     /// Starts the program from the init process, whose root changes with it.
     pub(crate) fn start(&self) -> io::Result<ContainerProcess> {
         let program = SelfExecutable::protected(&self.folder)?;
+        let terminal = self.options.tty.then(|| self.open_terminal()).transpose()?;
         let outer = File::open("/proc/self/ns/pid")?;
         if self.options.without_init {
             unshare(CloneFlags::CLONE_NEWPID)?;
@@ -168,6 +175,9 @@ impl Container {
         let (mut here, there) = UnixStream::pair()?;
         let mut command = Command::new(&program.path);
         let command = command.args([GUARD, ENTER]).env_clear();
+        if let Some(Terminal { peer, .. }) = &terminal {
+            command.stdout(peer.try_clone()?).stderr(peer.try_clone()?);
+        }
         let child = command.stdin(Stdio::from(std::os::fd::OwnedFd::from(there))).spawn()?;
         // `Command` keeps the other end of the socket until it is dropped.
         let _ = command.stdin(Stdio::null());
@@ -194,6 +204,7 @@ impl Container {
             hooks,
             pid: i32::try_from(child.id()).map_err(io::Error::other)?,
             namespace,
+            terminal: terminal.map(Terminal::log).transpose()?,
         })
     }
 }

@@ -9,13 +9,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use model::{Dns, HOST_GATEWAY, extra_host};
+use nix::mount::MsFlags;
 
 use super::Container;
 use super::mounts::Mounts;
 use crate::network::{Attachment, RESOLVER};
 
 const NAME_FILES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
-const LOCALHOST: &str = "127.0.0.1 localhost\n::1 localhost\n";
+const LOCALHOST: &str = "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n";
 
 /// The settings of a container that its files depend on.
 #[derive(Default)]
@@ -115,6 +116,9 @@ impl Container {
                 fs::set_permissions(&copy, PermissionsExt::from_mode(0o644))?;
                 root.write(&path, "", 0o644)?;
                 root.bind(&copy, Path::new(&path))?;
+                if self.options.read_only_root {
+                    root.restrict(Path::new(&path), MsFlags::MS_RDONLY)?;
+                }
             }
         }
         Ok(())

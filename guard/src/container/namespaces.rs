@@ -7,7 +7,7 @@ use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{gethostname, sethostname};
 
 use super::Container;
-use crate::network::{NetworkLink, set_sysctl};
+use crate::network::{NetworkLink, replica_name, set_sysctl};
 use crate::spec::JobSpec;
 
 /// Parameters that are the host's in every network namespace. Kernels before 5.12 let root change them from any.
@@ -25,7 +25,11 @@ pub(super) fn own_hostname(spec: &JobSpec) -> Option<String> {
         return Some(format!("task-{number}"));
     }
     let given = Some(&*spec.process.container.hostname).filter(|name| !name.is_empty());
-    given.or(spec.process.network.as_ref().map(|_| &spec.app)).cloned()
+    // A single replica keeps the shorter name, which programs such as RabbitMQ have put into their data.
+    let is_single = spec.num_partitions <= 1 && spec.partition.unwrap_or(0) == 0;
+    let replica = replica_name(&spec.deployment, &spec.app, &spec.slot).filter(|_| !is_single);
+    let own = spec.process.network.as_ref().map(|_| replica.unwrap_or_else(|| spec.app.clone()));
+    given.cloned().or(own)
 }
 
 /// The host name that a job's container sees.

@@ -53,6 +53,8 @@ impl Container {
         self.mount_dev(&root)?;
         self.mount_sys(&root)?;
         self.mount_name_resolution(&root)?;
+        // Many programs look for it, and then choose the paths and addresses of their image. A full disk stops no start.
+        drop(root.write("/.dockerenv", "", 0o755));
         let mut mount_points = self.mount_data(&root)?;
         self.mount_devices(&root, &mut mount_points)?;
         self.mount_cdi(&root, &mut mount_points)?;
@@ -97,6 +99,9 @@ impl Container {
                 ("ptmx", "pts/ptmx"),
             ] {
                 symlink(target, dev.path().join(name))?;
+            }
+            if *self.options.tty {
+                symlink("pts/0", dev.path().join("console"))?;
             }
         }
         self.mount_below_dev(root, is_of_host)

@@ -6,7 +6,36 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use model::Slot;
+
 use super::{DEFAULT_SUBNET, Member};
+
+/// The name of one replica, as Docker Compose names its containers: `shop-web-1` for partition 0.
+pub(crate) fn replica_name(deployment: &str, application: &str, slot: &str) -> Option<String> {
+    let Slot::Partition(partition) = Slot::parse(slot)? else { return None };
+    let number = u64::from(partition) + 1;
+    let name = format!("{deployment}-{application}-{number}");
+    // DNS allows no longer label.
+    Some(if name.len() <= 63 { name } else { format!("{application:.52}-{number}") })
+}
+
+impl Member {
+    /// As under Docker, the name of a project's network may follow. Deployments and applications have `-` where their
+    /// Compose file has `_`.
+    fn has_name(&self, name: &str) -> bool {
+        let dashed = |text: &str| text.replace('_', "-");
+        let short = name.strip_suffix("_default").and_then(|rest| rest.rsplit_once('.'));
+        let short = short.filter(|(_, project)| dashed(project) == self.deployment);
+        let name = short.map_or(name, |(name, _)| name);
+        self.names.iter().any(|own| own == name) || self.names.last() == Some(&dashed(name))
+    }
+
+    /// Whether it may be an earlier member under another application's name.
+    fn succeeds(&self, earlier: &Self) -> bool {
+        self.id.rsplit('/').next() == earlier.id.rsplit('/').next()
+            && self.names.iter().any(|name| earlier.names.contains(name))
+    }
+}
 
 /// A range of IPv4 addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +96,8 @@ pub(super) struct AddressBook {
     running: BTreeMap<String, Placed>,
     /// Dynamic addresses by member. They outlast its runs.
     leases: BTreeMap<String, Address>,
+    /// The members that have run and ended, as long as they have a lease.
+    ended: BTreeMap<String, Member>,
     gateways: BTreeMap<Subnet, Ipv4Addr>,
 }
 
@@ -93,7 +124,8 @@ impl AddressBook {
             return Err(format!("an earlier container of {} is still connected", member.id));
         }
         self.place_ordered();
-        let addresses = self.place(member)?;
+        let mut addresses = self.place(member)?;
+        addresses.extend(self.inherited(member, &addresses));
         for Address { ip, subnet } in &addresses {
             let has_it = |other: &&Placed| other.addresses.iter().any(|own| own.ip == *ip);
             if let Some(other) = self.running.values().find(has_it) {
@@ -117,10 +149,35 @@ impl AddressBook {
 
     /// Notes that a member has ended.
     pub(super) fn release(&mut self, id: &str) {
+        let Some(Placed { member, .. }) = self.running.remove(id) else { return };
         // A member without a name is a task, and does not come back.
-        if self.running.remove(id).is_some_and(|placed| placed.member.names.is_empty()) {
+        if member.names.is_empty() {
             self.leases.remove(id);
         }
+        self.ended.insert(id.to_owned(), member);
+        self.ended.retain(|id, _| self.leases.contains_key(id));
+    }
+
+    /// The addresses of removed members whose name this one has taken over, as after a rename that keeps an alias.
+    /// Programs such as nginx look a name up only once.
+    fn inherited(&self, member: &Member, own: &[Address]) -> Vec<Address> {
+        let is_removed =
+            |id: &str| id != member.id && self.members().all(|placed| placed.member.id != id);
+        let removed = self
+            .ended
+            .values()
+            .filter(|earlier| member.succeeds(earlier) && is_removed(&earlier.id));
+        let reserved = self.reserved();
+        let is_usable = |lease: &Address| {
+            own.iter().any(|address| address.subnet == lease.subnet)
+                && own.iter().all(|address| address.ip != lease.ip)
+                && !reserved.contains(&lease.ip)
+                && !self.is_gateway(lease.ip)
+        };
+        removed
+            .filter_map(|earlier| self.leases.get(&earlier.id).copied())
+            .filter(is_usable)
+            .collect()
     }
 
     pub(super) fn gateways(&self) -> BTreeSet<Address> {
@@ -140,7 +197,7 @@ impl AddressBook {
     /// only while none does.
     pub(super) fn resolve(&self, name: &str, asker: &[Address]) -> Vec<Ipv4Addr> {
         let address = |placed: &Placed| {
-            placed.member.names.iter().find(|own| *own == name)?;
+            placed.member.has_name(name).then_some(())?;
             let is_near = |own: &&Address| asker.iter().any(|other| other.subnet == own.subnet);
             Some(placed.addresses.iter().find(is_near).or(placed.addresses.first())?.ip)
         };

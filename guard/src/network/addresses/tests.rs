@@ -10,6 +10,7 @@ const SMALL: &str = "10.9.0.0/29";
 fn member(id: &str, subnet: &str, addresses: &[&str]) -> Member {
     Member {
         id: id.to_owned(),
+        deployment: "my-shop".to_owned(),
         names: id.split('/').take(1).map(str::to_owned).collect(),
         subnet: subnet.to_owned(),
         addresses: addresses.iter().map(|text| (*text).to_owned()).collect(),
@@ -106,17 +107,56 @@ fn full_subnet_takes_back_the_addresses_of_removed_members_only() {
     assert_eq!(admit(&mut book, &members[5]), "10.9.0.6 via 10.9.0.1");
 }
 
+#[test]
+fn replica_has_the_names_of_docker_compose() {
+    let mut web = member("web/1", SMALL, &[]);
+    web.names.extend(replica_name("my-shop", "web", "1"));
+    let mut book = AddressBook::default();
+    book.set_ordered(vec![web]);
+    for name in ["my-shop-web-2", "my_shop-web-2", "web.my_shop_default"] {
+        assert_eq!(resolve(&book, name), ["10.9.0.6"], "{name}");
+    }
+    for name in ["my-shop-web-1", "web.other_default", "web.my-shop"] {
+        assert!(resolve(&book, name).is_empty(), "{name}");
+    }
+    let long = "a".repeat(63);
+    assert_eq!(replica_name(&long, &long, "4294967295").unwrap().len(), 63);
+}
+
+#[test]
+fn renamed_member_also_has_the_address_that_its_alias_had() {
+    let [old, new, twin] = ["old/0", "new/0", "twin/0"].map(|id| {
+        let mut member = member(id, SMALL, &[]);
+        member.names.push("api".into());
+        member
+    });
+    let mut book = AddressBook::default();
+    book.set_ordered(vec![old.clone(), twin.clone()]);
+    assert_eq!(admit(&mut book, &old), "10.9.0.6 via 10.9.0.1");
+    book.release("old/0");
+    assert_eq!(admit(&mut book, &twin), "10.9.0.5 via 10.9.0.1", "the other only restarts");
+    book.set_ordered(vec![new.clone(), twin.clone()]);
+    assert_eq!(resolve(&book, "new"), ["10.9.0.4"]);
+    for _ in 0..2 {
+        assert_eq!(admit(&mut book, &new), "10.9.0.4 10.9.0.6 via 10.9.0.1");
+        book.release("new/0");
+    }
+    book.set_ordered(vec![old.clone(), twin]);
+    assert_eq!(admit(&mut book, &old), "10.9.0.6 10.9.0.4 via 10.9.0.1", "after a rollback");
+}
+
 proptest! {
     #[test]
     fn no_address_is_in_use_twice(steps in prop::collection::vec((0..4_u8, 0..8_u8, 0..16_u8), 0..60)) {
         let (mut book, mut ordered) = (AddressBook::default(), BTreeMap::new());
         for (verb, number, choice) in steps {
             let id = format!("app{number}/0");
-            let one = match choice {
+            let mut one = match choice {
                 0..8 => member(&id, "", &[&format!("10.9.0.{choice}/29")]),
                 8..14 => member(&id, SMALL, &[]),
                 _ => member(&id, "10.9.0.0/28", &[]),
             };
+            one.names.push(format!("alias{}", number % 2));
             match verb {
                 0 => drop(book.admit(&one)),
                 1 => book.release(&id),
