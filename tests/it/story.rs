@@ -17,6 +17,7 @@ mod forms;
 mod gitops;
 mod infrastructure;
 mod kubernetes;
+mod like_docker;
 mod links;
 mod machine;
 mod migrations;

@@ -35,7 +35,11 @@ def dockerd():
     # No namespace removes control groups.
     group = f"muster-story-{os.urandom(4).hex()}"
     with open("dockerd.log", "w") as log:
-        daemon = subprocess.Popen(["dockerd", "--data-root", os.path.abspath("docker"), "--cgroup-parent", f"/{group}", "--exec-opt", "native.cgroupdriver=cgroupfs"], stdout=log, stderr=log)
+        daemon = subprocess.Popen(
+            ["dockerd", "--data-root", os.path.abspath("docker"), "--cgroup-parent", f"/{group}", "--exec-opt", "native.cgroupdriver=cgroupfs"],
+            stdout=log,
+            stderr=log,
+        )
     try:
         until("Docker answers", 120, lambda: subprocess.run(["docker", "info"], capture_output=True, check=False).returncode == 0)
         yield
