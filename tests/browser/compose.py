@@ -1,4 +1,4 @@
-"""The upload of a Compose project in the console. It needs the cluster `south` of the tenant `acme`, without hosts."""
+"""Compose projects in the console, chosen and pasted. It needs the cluster `south` of the tenant `acme`, without hosts."""
 
 import hashlib
 import json
@@ -14,6 +14,15 @@ PROJECT = """services:
     environment: [ADMIN_PASSWORD]
     volumes: ["./site:/site:ro", "./data:/data"]
     labels: {team: web}
+"""
+PASTED = """name: kiosk
+services:
+  db:
+    image: page:1
+    environment: {DB_PASSWORD: "${DB_PASSWORD:-changeme}"}
+  till:
+    image: page:1
+    env_file: till.env
 """
 
 
@@ -36,8 +45,56 @@ def push_image(tab):
     assert tab.context.request.put(f"{registry}/manifests/1", data=manifest, headers={**login, "Content-Type": kind}).ok
 
 
+def paste_project(tab):
+    tab.open("acme/deploy")
+    tab.press("Deploy a Compose file")
+    tab.fill("compose.yaml", PASTED.replace("image:", "imagge:", 1))
+    tab.press("Go to compose.yaml, line 4")
+    editor = tab.page.get_by_label("compose.yaml", exact=True)
+    expect(editor).to_be_focused()
+    assert editor.evaluate("it => it.value.slice(it.selectionStart, it.selectionEnd)") == "    imagge: page:1"
+    tab.check("compose-error")
+    tab.fill("compose.yaml", PASTED)
+    tab.press(".env", exact=True)
+    tab.fill(".env", "DB_PASSWORD=hunter5")
+    tab.fill("Another file", "till.env")
+    tab.page.keyboard.press("Enter")
+    tab.fill("till.env", "PRINTER=front")
+    tab.press("By name")
+    tab.fill("Cluster names", "south")
+    tab.sees("till.env env_file")
+
+    tab.open("acme/deployments")
+    tab.press("Continue: Deploy a Compose file")
+    expect(tab.page.get_by_label("till.env", exact=True)).to_have_value("PRINTER=front")
+    stored = tab.page.evaluate("JSON.stringify([{...localStorage}, {...sessionStorage}, history.state, location.href])")
+    assert "hunter5" not in stored + json.dumps(tab.context.storage_state())
+    tab.page.locator(".plan footer button").click()
+    expect(tab.page.locator("main h1")).to_contain_text("kiosk")
+
+    # A chosen file is corrected in place. It comes without its .env, and has lost a service.
+    tab.press("Edit")
+    tab.press("Deploy a Compose file")
+    broken = {"name": "compose.yaml", "mimeType": "text/yaml", "buffer": PASTED.encode()}
+    tab.page.get_by_label("Files or an archive").set_input_files(broken)
+    tab.sees("till.env does not exist")
+    expect(editor).to_have_value(PASTED)
+    tab.fill("compose.yaml", PASTED.split("  till:")[0])
+    tab.sees("service till")
+    tab.sees("the value of $DB_PASSWORD (compose.yaml:5), because .env, till.env are not read")
+    expect(tab.page.locator(".plan footer button")).to_be_disabled()
+    tab.check("compose-losses")
+    tab.fill("Type kiosk to confirm", "kiosk")
+    tab.page.locator(".plan footer button").click()
+    expect(tab.page.locator("main h1")).to_contain_text("kiosk")
+    assert answer("-t", "acme", "get", "deployment", "kiosk")["meta"]["generation"] in (2, "2")
+    muster("-t", "acme", "delete", "deployment", "kiosk", "--yes")
+    print("a Compose project is pasted and corrected, and its plan names what it reads and removes", flush=True)
+
+
 def upload_project(tab):
     push_image(tab)
+    paste_project(tab)
     sent = []
     tab.page.on("request", lambda request: request.url.endswith("/Deploy") and sent.append(request.post_data))
     with tempfile.TemporaryDirectory() as root:
@@ -70,6 +127,7 @@ def upload_project(tab):
         (folder / ".env").write_text("ADMIN_PASSWORD=hunter4\nTAG=1")
         tab.page.get_by_label("Files or an archive").set_input_files(shutil.make_archive(f"{root}/any", "zip", root, "blog"))
         tab.sees("./data is the volume")
+        tab.sees("Read for blog")
         tab.press("Make it a volume: site")
         tab.sees("./site is now the volume")
     muster("-t", "acme", "delete", "deployment", "blog", "--yes")

@@ -7,9 +7,11 @@ import { finishDraft } from "../drafts.js";
 import { action, head, mark, segments } from "../parts/basics.js";
 import { field, picker, section, tick } from "../parts/fields.js";
 import { outcomesOf, Plan, step } from "../parts/plan.js";
+import { reportsOf } from "../parts/report.js";
 import { parseSelector, selectorText } from "../parts/selector.js";
 import { variableFields, variablesOf } from "../parts/variables.js";
 import { count, list, muster, pairs } from "../text.js";
+import { filesEditor, Upload } from "./compose-files.js";
 import { targetsOf } from "./deploy-request.js";
 
 /** @import * as v1 from "../v1.js" */
@@ -32,56 +34,8 @@ const pathsOf = (text) =>
     .map((path) => path.trim())
     .filter(Boolean);
 
-/** The chosen files. The control node gets their sizes, and the content only of those that it asks for. */
-class Upload {
-  /** @type {Map<string, File>} */
-  files = new Map();
-  /** @type {Map<string, Uint8Array>} */
-  sent = new Map();
-  folder = "";
-  /** @type {File | undefined} */
-  archive;
-
-  /** @param {File[]} files */
-  constructor(files) {
-    if (files.length === 1 && /\.(tar|tar\.gz|tgz|zip)$/i.test(files[0].name)) this.archive = files[0];
-    for (const file of this.archive ? [] : files) {
-      const [folder, ...inner] = file.webkitRelativePath.split("/");
-      this.folder = folder;
-      this.files.set(inner.join("/") || file.name, file);
-    }
-  }
-
-  /**
-   * Adds files and folders to the next request. Returns whether any was new.
-   * @param {string[]} paths
-   */
-  async send(paths) {
-    /** @param {string} path */
-    const isNeeded = (path) => paths.some((own) => own === "." || own === path || path.startsWith(`${own}/`));
-    const more = [...this.files].filter(([path]) => isNeeded(path) && !this.sent.has(path));
-    for (const [path, file] of more) this.sent.set(path, new Uint8Array(await file.arrayBuffer()));
-    return more.length > 0;
-  }
-
-  /** The fields of a request that have the files. */
-  fields() {
-    /** @type {[Record<string, string>, Record<string, string>]} */
-    const [files, binary_files] = [Object.create(null), Object.create(null)];
-    for (const [path, bytes] of this.sent) {
-      try {
-        files[path] = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
-      } catch {
-        binary_files[path] = hex(bytes);
-      }
-    }
-    const withheld = [...this.files].filter(([path]) => !this.sent.has(path));
-    return { folder: this.folder, files, binary_files, withheld_files: Object.fromEntries(withheld.map(([path, file]) => [path, file.size])) };
-  }
-}
-
 class ProjectPlan extends Plan {
-  upload = new Upload([]);
+  upload = new Upload();
 
   /**
    * @override
@@ -89,6 +43,8 @@ class ProjectPlan extends Plan {
    */
   async renew(delay) {
     await super.renew(delay);
+    const read = reportsOf(this.answers ?? []).flatMap((report) => report.files);
+    for (const { path, role } of read) if (role !== "secret") this.upload.editor.paths.add(path);
     const needed = this.error?.metadata?.needed;
     if (!needed) return;
     const error = this.error;
@@ -106,7 +62,7 @@ class ProjectPlan extends Plan {
  */
 async function changeOf(upload, values) {
   const { archive } = upload;
-  if (archive ? archive.size > ARCHIVE_BYTES_MAX : !upload.files.size) return null;
+  if (upload.isEmpty || (archive && archive.size > ARCHIVE_BYTES_MAX)) return null;
   const { name, reason, pull } = values;
   const [compose_files, ship, volume] = [values.files, values.ship, values.volume].map(pathsOf);
   const profiles = list(values.profiles);
@@ -166,12 +122,7 @@ function fields(values, plan, clusters) {
   const choose = async (event) => {
     event.stopPropagation();
     plan.discard();
-    const upload = new Upload([.../** @type {FileList} */ (/** @type {HTMLInputElement} */ (event.target).files)]);
-    const yaml = [...upload.files].filter(([path, file]) => /^[^/]*\.ya?ml$/i.test(path) && file.size <= 1 << 20).map(([path]) => path);
-    const usual = yaml.filter((path) => /^(docker-)?compose\.ya?ml$/.test(path));
-    // Without a usual name, the node finds the Compose file among the others.
-    await upload.send(usual.length ? usual : yaml);
-    plan.upload = upload;
+    plan.upload = await Upload.of([.../** @type {FileList} */ (/** @type {HTMLInputElement} */ (event.target).files)], plan.upload);
     plan.renew(0);
   };
   const chosen = plan.upload.archive?.name ?? (plan.upload.files.size > 0 && count(plan.upload.files.size, "file"));
@@ -183,12 +134,13 @@ function fields(values, plan, clusters) {
   return [
     section(
       "Project",
-      "Choose the folder if services mount files from it.",
+      "Paste a Compose file, or choose files. Choose the folder if services mount files from it.",
       picker("Files or an archive", choose, { multiple: true }),
       picker("Or a folder", choose, { webkitdirectory: true }),
       chosen && h("p.note.wide", null, `Chosen: ${chosen}`),
       (plan.upload.archive?.size ?? 0) > ARCHIVE_BYTES_MAX &&
         h("p.fail.wide", { role: "alert" }, "The archive has more than 2.5 MB. Choose its folder instead."),
+      !plan.upload.archive && filesEditor(plan.upload, plan.error?.errors ?? []),
       field("Name", values, "name", { placeholder: "That of the project" }),
       field("Profiles", values, "profiles"),
       field("Compose files", values, "files", { wide: true, placeholder: "compose.yaml, compose.override.yaml", note: "Later files win." }),
@@ -256,7 +208,7 @@ export function compose() {
     load: async () => (await call("Fleet/List", { tenant: app.tenant, kind: "clusters" })).rows.map((row) => row.name),
     view(clusters) {
       const answer = plan.answers?.[0];
-      const status = answer ? "Nothing is applied yet." : plan.error ? "Correct the project or the form." : "Waiting for the files.";
+      const status = answer ? "Nothing is applied yet." : plan.error ? "Correct the project or the form." : "Waiting for a Compose file.";
       return [
         head("Deploy a Compose file", { actions: action("Deploy an image", "Deployments/Deploy", link("deploy")) }),
         h(

@@ -200,7 +200,7 @@ export function deploy(source) {
           : plan.error
             ? "Correct the form."
             : "Waiting for the form.";
-      const manifest = section("Manifest", "Every field of a deployment.", field("YAML", form, "manifest", { rows: 24, wide: true }));
+      const manifest = section("Manifest", "Every field of a deployment.", field("YAML", form, "manifest", { rows: 24, wide: true, numbered: [] }));
       const isOtherEdited = mode === "form" ? form.manifest !== form.generated : form.copied !== formText();
       const warnings = [
         isOtherEdited && `Your edits in the ${mode === "form" ? "manifest" : "form"} are not part of this plan.`,

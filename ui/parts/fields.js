@@ -16,6 +16,7 @@ import { asShown, edited, invisibles, spliced } from "./paste.js";
  * @property {string[]} [suggestions]
  * @property {Record<string, string>} [titles] Shown beside the suggestions.
  * @property {number} [rows] Makes it a text area.
+ * @property {number[]} [numbered] Numbers the lines of a text area, and marks these.
  * @property {boolean} [lines] Makes it a text area once it gets a line break. Other inputs reject such a paste.
  * @property {boolean} [exact] Like `lines`, for a value in which every character counts. Its note names the invisible ones.
  */
@@ -84,6 +85,23 @@ function editing(values, key, { isArea, grows, exact }) {
   };
 }
 
+/** The attributes of a text area whose lines stay beside their numbers. */
+const UNWRAPPED = {
+  wrap: "off",
+  /** @param {{target: HTMLElement}} event */
+  onscroll: ({ target }) => target.previousElementSibling?.scrollTo(0, target.scrollTop),
+};
+
+/**
+ * @param {string} text
+ * @param {number[]} marked
+ */
+function gutter(text, marked) {
+  const { length } = text.split("\n");
+  const numbers = () => Array.from({ length }, (_, at) => (marked.includes(at + 1) ? h("b", null, `${at + 1}\n`) : `${at + 1}\n`));
+  return h("span.gutter", { "aria-hidden": "true", memo: `${length} ${marked}` }, numbers);
+}
+
 /**
  * @template {object} Values
  * @param {string} label
@@ -91,7 +109,12 @@ function editing(values, key, { isArea, grows, exact }) {
  * @param {keyof Values} key
  * @param {Options & Attributes} [options]
  */
-export function field(label, values, key, { note: given, error: rejected, wide, choices, suggestions, titles, lines, exact = false, ...attributes } = {}) {
+export function field(
+  label,
+  values,
+  key,
+  { note: given, error: rejected, wide, choices, suggestions, titles, lines, numbered, exact = false, ...attributes } = {},
+) {
   /** @param {Event} event */
   const oninput = ({ target }) => {
     Reflect.set(values, key, /** @type {HTMLSelectElement} */ (target).value);
@@ -106,12 +129,18 @@ export function field(label, values, key, { note: given, error: rejected, wide, 
   const common = { value: asShown(text), oninput, "aria-label": label, "aria-invalid": error && "true", ...attributes };
   const area = isArea && { rows: attributes.rows ?? 4, type: undefined, class: attributes.type === "password" && "masked" };
   const plain = { autocomplete: "off", autocapitalize: "off", spellcheck: "false", list: id };
-  const typed = h(isArea ? "textarea" : "input", { ...plain, ...common, ...editing(values, key, { isArea, grows, exact }), ...area });
+  const typed = h(isArea ? "textarea" : "input", {
+    ...plain,
+    ...common,
+    ...editing(values, key, { isArea, grows, exact }),
+    ...area,
+    ...(numbered && UNWRAPPED),
+  });
   return h(
     "label.field",
     { key: label, class: wide && "wide" },
     h("span", null, label, attributes.required && h("span.note", null, "required")),
-    h("span.input", null, choices ? [h("select", common, options(choices)), icon("down")] : typed),
+    h("span.input", null, choices ? [h("select", common, options(choices)), icon("down")] : [numbered && gutter(asShown(text), numbered), typed]),
     id &&
       h(
         "datalist",

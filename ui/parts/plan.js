@@ -7,6 +7,7 @@ import { finishDraft } from "../drafts.js";
 import { count, number, sentence, some } from "../text.js";
 import { command, diff, mark, problem } from "./basics.js";
 import { field } from "./fields.js";
+import { reportsOf, reportView } from "./report.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Failure, Method, MethodWith, RequestOf} from "../api.js" */
@@ -77,6 +78,7 @@ const subjectOf = ({ calls }) => JSON.stringify(calls, (key, value) => (key === 
 const stakesOf = (answers, preview) =>
   JSON.stringify([
     answers.map((answer) => [outcomesOf(answer).map((outcome) => outcome.changes), answer.forecast?.versions, answer.forecast?.losses]),
+    reportsOf(answers).map((report) => report.losses),
     preview?.stakes,
   ]);
 
@@ -261,6 +263,7 @@ export class Plan {
       this.note && h("div.pad", { key: "note" }, h("p.alert", { role: "alert" }, mark("warn"), this.note)),
       this.error && h("div.pad", { key: "error" }, problem(this.error)),
       this.answers && this.change?.preview?.view,
+      reportsOf(answers).map(reportView),
       this.total("clusters_total") > 0 &&
         h("dl.pad.figures", null, figure("starts", "jobs start"), figure("restarts", "restart"), figure("moves", "move"), figure("stops", "stop")),
       checks.length + this.#losses.length > 0 &&
@@ -268,7 +271,9 @@ export class Plan {
           "ul.pad.checks",
           null,
           this.#losses.map(lossView),
-          checks.map(([tone, title, text]) => h("li", null, mark(tone), h("div", null, h("b", null, title), Array.isArray(text) ? text : h("p.note", null, text)))),
+          checks.map(([tone, title, text]) =>
+            h("li", null, mark(tone), h("div", null, h("b", null, title), Array.isArray(text) ? text : h("p.note", null, text))),
+          ),
         ),
       outcomes.slice(0, 5).map(changed),
       outcomes.length > 5 && h("p.pad.note", null, `and ${count(outcomes.length - 5, "more resource")}`),
@@ -316,11 +321,12 @@ export class Plan {
   }
 
   /**
-   * The command and the button. Stopping jobs in production, and data that is deleted or out of sight, ask for `name`.
+   * The command and the button. Stopping jobs in production, removals, and data that is deleted or out of sight ask for `name`.
    * @param {{label: string, method: Method, name: string, destroys?: boolean}} button
    */
   footer({ label, method, name, destroys }) {
-    const isGrave = destroys || this.change?.preview?.isGrave || this.#losses.length > 0 || this.#isBlind;
+    const removes = reportsOf(this.answers ?? []).some((report) => report.losses.length > 0);
+    const isGrave = destroys || removes || this.change?.preview?.isGrave || this.#losses.length > 0 || this.#isBlind;
     const asks = this.answers && (isGrave || (this.total("stops") > 0 && this.total("production") > 0));
     const clusters = this.total("clusters_total");
     const disabled = !this.answers || this.isBusy || this.#isNew || Boolean(obstacle(method)) || Boolean(asks && this.confirmation.name !== name);
