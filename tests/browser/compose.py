@@ -1,8 +1,11 @@
-"""Compose projects in the console, chosen and pasted. It needs the cluster `south` of the tenant `acme`, without hosts."""
+"""Compose projects in the console, chosen and pasted, and on a terminal. It needs the cluster `south` of the tenant `acme`, without hosts."""
 
 import hashlib
 import json
+import os
+import pty
 import shutil
+import subprocess
 import tempfile
 from pathlib import Path
 
@@ -92,6 +95,41 @@ def paste_project(tab):
     print("a Compose project is pasted and corrected, and its plan names what it reads and removes", flush=True)
 
 
+def answer_prompt(words, reply, meanwhile=lambda: None):
+    """Runs a command on a terminal. Returns the text up to its question, and its exit code."""
+    screen, terminal = pty.openpty()
+    with subprocess.Popen([os.environ["MUSTER"], *words], stdin=terminal, stdout=terminal, stderr=terminal) as command:
+        os.close(terminal)
+        shown = b""
+        while not shown.endswith(b"[y/N] "):
+            shown += os.read(screen, 4096)
+        meanwhile()
+        os.write(screen, reply)
+    os.close(screen)
+    return shown.decode(), command.returncode
+
+
+def ask_on_terminal(folder):
+    def deploy(*services):
+        (folder / "compose.yaml").write_text(json.dumps({"services": {name: {"image": "page:1"} for name in services}}))
+        return ["-t", "acme", "deploy", str(folder / "compose.yaml"), "--name", "stall", "--cluster", "south"]
+
+    def version():
+        return answer("-t", "acme", "get", "deployment", "stall")["spec"]["version"]
+
+    manifests = muster("convert", *deploy("db", "till")[3:])
+    muster("-t", "acme", "apply", "-f", "-", text=manifests)
+    first = version()
+    shown, code = answer_prompt(deploy("db"), b"n\n")
+    assert "files: compose.yaml" in shown and "  service till" in shown and (code, version()) == (1, first), shown
+    _, code = answer_prompt(deploy("db"), b"y\n", lambda: muster(*deploy("db", "till", "scale"), text=""))
+    assert code != 0 and answer(*deploy("db"), "--dry-run")["reports"][0]["losses"][0]["names"] == ["scale", "till"]
+    assert answer_prompt(deploy("db", "till"), b"y\n")[1] == 0
+    script = subprocess.run([os.environ["MUSTER"], *deploy("db")], input="", capture_output=True, text=True, check=True)
+    assert "removed from deployment/stall:\n  service till\n" in script.stderr, script
+    muster("-t", "acme", "delete", "deployment", "stall", "--yes")
+
+
 def upload_project(tab):
     push_image(tab)
     paste_project(tab)
@@ -130,5 +168,6 @@ def upload_project(tab):
         tab.sees("Read for blog")
         tab.press("Make it a volume: site")
         tab.sees("./site is now the volume")
+        ask_on_terminal(Path(root))
     muster("-t", "acme", "delete", "deployment", "blog", "--yes")
     print("a Compose project is deployed from its folder, without its local data, and planned again from an archive", flush=True)

@@ -1,5 +1,7 @@
 //! Compose projects: versions, secrets, paths, names, tags, and their crossings with rollbacks, other people and other tenants.
 
+mod reports;
+
 use crate::{
     tests::node::{TestNode, deployment_of},
     web::tests::push_container,

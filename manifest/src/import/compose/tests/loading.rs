@@ -4,6 +4,38 @@ use super::*;
 use proptest::prelude::*;
 
 #[test]
+fn inputs_name_each_file_with_its_role_and_the_profiles() {
+    let text = "include: [db/compose.yaml]\nsecrets: {key: {file: key.pem}}\nservices:\n  \
+                web: {extends: {file: base.yaml, service: base}, env_file: web.env, secrets: [key]}\n  \
+                debug: {image: a, profiles: [debug], env_file: debug.env}\n  mail: {image: a, profiles: [mail]}\n";
+    let files = Files::of(text)
+        .and(".env", "COMPOSE_PROFILES=mail")
+        .and("compose.override.yaml", "services: {web: {user: ann}}")
+        .and("db/compose.yaml", "services: {db: {image: db}}")
+        .and("base.yaml", "services: {base: {image: web}}");
+    let files =
+        ["web.env", "debug.env", "key.pem"].iter().fold(files, |all, path| all.and(path, "A=1"));
+    let Inputs { files, profiles, .. } = files.translation().inputs;
+    let files: Vec<_> =
+        files.iter().map(|file| format!("{} {:?}", file.path, file.role())).collect();
+    let expected = ".env Variables, compose.yaml Compose, compose.override.yaml Override, \
+                    db/compose.yaml Include, base.yaml Extends, web.env EnvFile, key.pem Secret";
+    assert_eq!(files.join(", "), expected);
+    assert_eq!(profiles, [("debug".to_owned(), false), ("mail".to_owned(), true)].into());
+}
+
+#[test]
+fn empty_file_is_not_loaded() {
+    for text in ["", "# services\n", "{}"] {
+        let errors = load(&Files::of(text), &options()).err().unwrap();
+        assert_eq!(
+            line(&errors[0]),
+            "compose.yaml:1: the Compose file is empty; write its `services`"
+        );
+    }
+}
+
+#[test]
 fn variables_are_filled_into_values() {
     let cases = [
         ("$SET ${SET}x $$SET $1 5$", "a ax $$SET $$1 5$$"),
