@@ -14,7 +14,7 @@ from console import answer, expect, muster
 PROJECT = """services:
   web:
     image: page:${TAG:?}
-    environment: [ADMIN_PASSWORD]
+    environment: [ADMIN_PASSWORD, "URL=${BACKEND:-}/shop"]
     volumes: ["./site:/site:ro", "./data:/data"]
     labels: {team: web}
 """
@@ -154,6 +154,11 @@ def upload_project(tab):
         tab.fill("Paths that are volumes", "./data")
         tab.sees("./site is shipped with the package")
         tab.sees("web.ADMIN_PASSWORD")
+        tab.press("Add value from a secret")
+        tab.fill("Secret variable", "BACKEND")
+        tab.fill("Secret", "blog-${cluster.name}")
+        tab.fill("Key", "url")
+        tab.sees("muster secret set blog-south url")
         tab.check("compose")
         assert "hunter3" not in tab.page.content()
         tab.page.locator(".plan footer button").click()
@@ -166,6 +171,9 @@ def upload_project(tab):
         tab.page.get_by_label("Files or an archive").set_input_files(shutil.make_archive(f"{root}/any", "zip", root, "blog"))
         tab.sees("./data is the volume")
         tab.sees("Read for blog")
+        tab.sees("BACKEND comes from the secret blog-${cluster.name}/url")
+        tab.press("Remove: BACKEND")
+        tab.sees("the label or secret of BACKEND")
         tab.press("Make it a volume: site")
         tab.sees("./site is now the volume")
         ask_on_terminal(Path(root))

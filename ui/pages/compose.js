@@ -5,12 +5,12 @@ import { app, asked, definePage, link, resource, toast } from "../app.js";
 import { h } from "../dom.js";
 import { finishDraft } from "../drafts.js";
 import { action, head, mark, segments } from "../parts/basics.js";
-import { field, picker, section, tick } from "../parts/fields.js";
+import { editor, field, picker, section, tick } from "../parts/fields.js";
 import { outcomesOf, Plan, step } from "../parts/plan.js";
 import { reportsOf } from "../parts/report.js";
 import { parseSelector, selectorText } from "../parts/selector.js";
 import { variableFields, variablesOf } from "../parts/variables.js";
-import { count, list, muster, pairs } from "../text.js";
+import { count, invalid, list, muster, pairs, unique } from "../text.js";
 import { filesEditor, Upload } from "./compose-files.js";
 import { targetsOf } from "./deploy-request.js";
 
@@ -18,8 +18,9 @@ import { targetsOf } from "./deploy-request.js";
 /** @import {VariableForm} from "../parts/variables.js" */
 /** @import {TargetsForm} from "./deploy-request.js" */
 
-/** @typedef {Record<"name" | "files" | "profiles" | "ship" | "volume" | "hostSelector" | "reason", string>} TextFields */
-/** @typedef {TextFields & TargetsForm & {variables: VariableForm[], pull: boolean}} Values */
+/** @typedef {Record<"name" | "files" | "profiles" | "ship" | "volume" | "hostSelector" | "unset" | "reason", string>} TextFields */
+/** @typedef {{name?: string, secret?: string, key?: string}} SiteSecretForm */
+/** @typedef {TextFields & TargetsForm & {variables: VariableForm[], secrets: SiteSecretForm[], pull: boolean}} Values */
 
 /** A request has 5 MiB, and two digits for each byte. */
 const ARCHIVE_BYTES_MAX = 2_500_000;
@@ -33,6 +34,26 @@ const pathsOf = (text) =>
     .split(",")
     .map((path) => path.trim())
     .filter(Boolean);
+
+/**
+ * The variables of the form, as `--var` and `--var-secret` give them.
+ * @param {Values} values
+ * @returns {Record<string, v1.Value>}
+ */
+function givenValues(values) {
+  const filled = values.secrets.filter(({ name, secret, key }) => name || secret || key);
+  const secrets = filled.map(({ name, secret, key }) => {
+    if (!name || !secret || !key) throw invalid("a variable from a secret is incomplete", "give its name, its secret and its key, or remove its row");
+    return /** @type {[string, v1.Value]} */ ([name, { secret_ref: { name: secret, key, file: false, path: "" } }]);
+  });
+  return unique("variable", [...Object.entries(variablesOf(values)), ...secrets]);
+}
+
+/**
+ * The name and key of a value's secret, as `--var-secret` takes them.
+ * @param {v1.Value} value
+ */
+const secretOf = (value) => typeof value === "object" && value.secret_ref && `${value.secret_ref.name}/${value.secret_ref.key}`;
 
 class ProjectPlan extends Plan {
   upload = new Upload();
@@ -67,30 +88,50 @@ async function changeOf(upload, values) {
   const [compose_files, ship, volume] = [values.files, values.ship, values.volume].map(pathsOf);
   const profiles = list(values.profiles);
   const [targets, host_selector] = [(await targetsOf(values)) ?? undefined, await parseSelector(values.hostSelector)];
-  const compose = { ...upload.fields(), compose_files, profiles, ship, volume, host_selector, pull, variables: variablesOf(values) };
+  const [given, unset] = [givenValues(values), list(values.unset).map((variable) => `var.${variable}`)];
+  const compose = { ...upload.fields(), compose_files, profiles, ship, volume, host_selector, pull, variables: variablesOf(values), values: given };
+  // Plain values may be passwords.
+  const ofSites = Object.entries(given).map(([variable, value]) =>
+    typeof value === "string" ? /^[\w.-]*\$\{(cluster|host)\.[\w./-]+\}$/.test(value) && `--var=${variable}=${value}` : `--var-secret=${variable}=${secretOf(value)}`,
+  );
   // Not as the body: the variables would then be in the address, which proxies log.
   const data = archive && hex(new Uint8Array(await archive.arrayBuffer()));
   const only = upload.files.size === 1 && [...upload.files.keys()][0];
   const words = [
     compose_files.length ? "" : only || ".",
-    ...Object.entries({ file: compose_files, profile: profiles, ship, volume, cluster: targets?.clusters ?? [] }).flatMap(([flag, all]) =>
+    ...Object.entries({ file: compose_files, profile: profiles, ship, volume, unset, cluster: targets?.clusters ?? [] }).flatMap(([flag, all]) =>
       all.map((word) => `--${flag}=${word}`),
     ),
     name && `--name=${name}`,
     targets?.selector && `--selector=${selectorText(targets.selector)}`,
     pairs(host_selector).length > 0 && `--host-selector=${pairs(host_selector).join(",")}`,
+    ...ofSites,
     pull && "--pull",
     reason && `--reason=${reason}`,
   ];
-  return { calls: [step("Deployments/Deploy", { tenant: app.tenant, name, targets, reason, compose, data })], command: muster("deploy", ...words) };
+  return { calls: [step("Deployments/Deploy", { tenant: app.tenant, name, targets, reason, unset, compose, data })], command: muster("deploy", ...words) };
 }
 
 /**
- * The meaning of each relative path, with a button for the other one, and the secrets.
+ * The meaning of each relative path, with a button for the other one, the values for each site, and the secrets.
  * @param {v1.ApplyResponse} answer
  * @param {(path: v1.PathOutcome) => void} change
+ * @param {(variable: string) => void} remove
  */
-function choices({ paths, secret_variables: secrets }, change) {
+function choices({ paths, secret_variables: secrets, site_values }, change, remove) {
+  const ofSites = Object.entries(site_values).map(([variable, value]) =>
+    h(
+      "li",
+      { key: `$${variable}` },
+      mark("ok"),
+      h(
+        "div.row",
+        null,
+        h("span", null, h("b", null, variable), typeof value === "string" ? ` is ${value}` : ` comes from the secret ${secretOf(value)}`),
+        h("button.button.small.end", { type: "button", "aria-label": `Remove: ${variable}`, onclick: () => remove(variable) }, "Remove"),
+      ),
+    ),
+  );
   /** @param {v1.PathOutcome} own */
   const line = (own) => {
     const [label, meaning] = own.shipped ? ["Make it a volume", "shipped with the package"] : ["Ship it", `the volume ${own.volume}`];
@@ -109,7 +150,9 @@ function choices({ paths, secret_variables: secrets }, change) {
   const hidden =
     secrets.length > 0 &&
     h("li", null, mark("ok"), h("div", null, h("b", null, `${count(secrets.length, "value")} in a secret`), h("p.note", null, secrets.join(", "))));
-  return (paths.length > 0 || hidden) && h("ul.pad.checks", { key: "paths", "aria-label": "Paths and secrets" }, paths.map(line), hidden);
+  return (
+    (paths.length > 0 || ofSites.length > 0 || hidden) && h("ul.pad.checks", { key: "paths", "aria-label": "Paths and secrets" }, paths.map(line), ofSites, hidden)
+  );
 }
 
 /**
@@ -146,7 +189,17 @@ function fields(values, plan, clusters) {
       field("Compose files", values, "files", { wide: true, placeholder: "compose.yaml, compose.override.yaml", note: "Later files win." }),
       tick("Update images whose tags have moved", values, "pull"),
     ),
-    section("Variables", "They win over .env. Passwords become secrets.", variableFields(values.variables)),
+    section(
+      "Variables",
+      `They win over .env. Passwords become secrets. With \${cluster.labels.KEY} or a secret, each site gets its own value, and the deployment keeps that choice.`,
+      variableFields(values.variables),
+      editor("value from a secret", values.secrets, (own) => [
+        field("Secret variable", own, "name"),
+        field("Secret", own, "secret", { placeholder: `shop-\${cluster.name}` }),
+        field("Key", own, "key"),
+      ]),
+      field("Kept variables to remove", values, "unset"),
+    ),
     section(
       "Relative paths",
       "A deployment keeps these choices.",
@@ -167,9 +220,9 @@ function fields(values, plan, clusters) {
 }
 
 export function compose() {
-  const texts = { files: "", profiles: "", ship: "", volume: "", hostSelector: "", reason: "", selector: "", clusters: "" };
+  const texts = { files: "", profiles: "", ship: "", volume: "", hostSelector: "", unset: "", reason: "", selector: "", clusters: "" };
   /** @type {Values} */
-  const values = { ...texts, name: asked("name"), by: "selector", variables: [], pull: false };
+  const values = { ...texts, name: asked("name"), by: "selector", variables: [], secrets: [], pull: false };
   /** @type {ProjectPlan} */
   const plan = new ProjectPlan(() => changeOf(plan.upload, values));
   const planned = () => plan.answers?.flatMap(outcomesOf).at(-1)?.resource.slice(resource("").length);
@@ -190,6 +243,14 @@ export function compose() {
     const others = (text) => pathsOf(text).filter((word) => word.replace(/^\.\/|\/$/g, "") !== path);
     values.ship = [...others(values.ship), ...(shipped ? [] : [path])].join(", ");
     values.volume = [...others(values.volume), ...(shipped ? [path] : [])].join(", ");
+    plan.renew(0);
+  }
+
+  /** @param {string} variable */
+  function removeValue(variable) {
+    values.variables = values.variables.filter((own) => own.name !== variable);
+    values.secrets = values.secrets.filter((own) => own.name !== variable);
+    values.unset = [...new Set([...list(values.unset), variable])].join(", ");
     plan.renew(0);
   }
 
@@ -221,7 +282,7 @@ export function compose() {
             null,
             h("header", null, h("h2", null, "Plan"), h("span.end.note", null, status)),
             replaced() && h("div.pad", null, h("p.alert", null, mark("warn"), `The deployment ${replaced()} exists. This replaces its services.`)),
-            answer && "paths" in answer && choices(answer, changeChoice),
+            answer && "paths" in answer && choices(answer, changeChoice, removeValue),
             plan.view(),
             plan.footer({ label: "Deploy", method: "Deployments/Deploy", name: planned()?.split("/").at(-1) ?? app.tenant, destroys: Boolean(replaced()) }),
           ),
