@@ -25,6 +25,7 @@ mod limits;
 mod mounts;
 mod network;
 mod network_jobs;
+mod relay;
 mod wasm;
 mod watch;
 
@@ -98,6 +99,11 @@ const TESTS: &[Test] = &tests![
     network::network_outlives_the_agent_and_ends_with_its_containers,
     network::network_works_without_root,
     network::settings_of_a_container_leave_the_host_alone,
+    relay::outward_connection_fails_as_the_real_one,
+    relay::server_sees_its_client,
+    relay::datagrams_keep_their_port_and_outlive_an_address,
+    relay::dead_peer_is_noticed_and_a_busy_one_is_not,
+    relay::relay_without_raw_sockets_works_as_before_and_says_so,
     wasm::wasm_driver_passes_conformance,
     wasm::module_gets_its_environment,
     wasm::computing_and_sleeping_modules_end_at_once,

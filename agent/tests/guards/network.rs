@@ -64,7 +64,7 @@ pub(crate) fn server(fixture: &GuardedFixture, app: &str, network: Network) -> J
     spec
 }
 
-fn publishing(mut spec: JobSpec, number: u16) -> JobSpec {
+pub(crate) fn publishing(mut spec: JobSpec, number: u16) -> JobSpec {
     let port = |protocol| HostPort { address: None, number, target: 80, protocol };
     spec.published = vec![port(Protocol::Tcp), port(Protocol::Udp)];
     spec
@@ -289,7 +289,7 @@ pub(crate) async fn containers_reach_the_outside_but_not_the_hosts_loopback() {
         ("tcp 192.0.2.2:7000", "192.0.2.2:7000"),
         ("udp 192.0.2.2:7000", "192.0.2.2:7000"),
         ("tcp edge:7000", "192.0.2.2:7000"),
-        ("tcp edge:7001", "ConnectionReset"),
+        ("tcp edge:7001", "ConnectionRefused"),
         ("tcp edge:7002", "0.0.0.0:7002"),
         ("udp edge:7002", "0.0.0.0:7002"),
         ("tcp 127.0.0.1:7001", "ConnectionRefused"),
@@ -297,7 +297,6 @@ pub(crate) async fn containers_reach_the_outside_but_not_the_hosts_loopback() {
         ("udp 192.0.2.1:8080", "web"),
         ("tcp [2001:db8::1]:80", "NetworkUnreachable"),
         ("ping edge", "pong"),
-        ("ping 192.0.2.9", "WouldBlock"),
         ("lookup example.test", "198.51.100.1"),
         ("lookup-tcp example.test", "198.51.100.1"),
     ];
@@ -307,7 +306,7 @@ pub(crate) async fn containers_reach_the_outside_but_not_the_hosts_loopback() {
     let steps = [
         ("tcp web:80", "web"),
         ("tcp 192.0.2.2:7000", "NetworkUnreachable"),
-        ("tcp 10.237.84.1:7002", "ConnectionReset"),
+        ("tcp 10.237.84.1:7002", "NetworkUnreachable"),
         ("lookup example.test", "unknown"),
     ];
     expect(&fixture, "db", &steps).await;
@@ -354,7 +353,9 @@ pub(crate) async fn network_outlives_the_agent_and_ends_with_its_containers() {
 
 pub(crate) async fn network_works_without_root() {
     let nobody = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
-    let Some(fixture) = open(&nobody).await else { return };
+    let allow =
+        ["sh", "-ec", "echo 65534 65534 >/proc/sys/net/ipv4/ping_group_range; exec \"$@\"", "-"];
+    let Some(fixture) = open(&[allow, nobody].concat()).await else { return };
     serve_on_host("192.0.2.2:7000");
     let mut web = publishing(server(&fixture, "web", Network::default()), 8080);
     web.process.container.0.sysctls.0 = [("net.core.somaxconn".into(), "77".into())].into();
@@ -364,6 +365,8 @@ pub(crate) async fn network_works_without_root() {
     let steps = [
         ("tcp db:80", "db"),
         ("ping db", "pong"),
+        ("ping 192.0.2.2", "pong"),
+        ("tcp 192.0.2.2:9", "ConnectionRefused"),
         ("tcp 192.0.2.2:7000", "192.0.2.2:7000"),
         ("udp 192.0.2.2:7000", "192.0.2.2:7000"),
         ("read /proc/sys/net/core/somaxconn", "77"),

@@ -126,11 +126,12 @@ pub(crate) fn read_message(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     stream.read_exact(&mut message).map(|()| message)
 }
 
-/// Pings without a raw socket. Waits briefly for an address of the documentation range, which must not answer.
+/// Pings without a raw socket. Waits briefly for 192.0.2.9, which must not answer.
 fn ping(name: &str) -> io::Result<String> {
     let (kind, flags) = (SockType::Datagram, SockFlag::empty());
     let socket = UdpSocket::from(socket(AddressFamily::Inet, kind, flags, SockProtocol::Icmp)?);
-    let brief = name.starts_with("192.0.2.").then_some(Duration::from_millis(50));
+    setsockopt(&socket, sockopt::Ipv4RecvErr, &true)?;
+    let brief = (name == "192.0.2.9").then_some(Duration::from_millis(50));
     socket.set_read_timeout(brief.or(Some(PATIENCE)))?;
     socket.send_to(&[8, 0, 0, 0, 0, 0, 0, 1], (name, 0))?;
     socket.recv(&mut [0; 64]).map(|_| "pong".to_owned())
