@@ -26,7 +26,9 @@ const inherited = (host) =>
 /** @param {v1.Host} host */
 const allowed = ({ paths, privileges: own }) => [
   ...paths,
-  ...(own ? [...own.capabilities, ...own.groups.map((name) => `group ${name}`), ...(own.cdi_devices ?? []), ...(own.privileged ? ["privileged mode"] : [])] : []),
+  ...(own
+    ? [...own.capabilities, ...own.groups.map((name) => `group ${name}`), ...(own.cdi_devices ?? []), ...(own.privileged ? ["privileged mode"] : [])]
+    : []),
 ];
 
 /** @param {string} name */
@@ -265,7 +267,12 @@ export function host(name) {
             ["Way to control", partsOf(known, "way")[0]?.name],
             ["Kubernetes", partsOf(known, "kubernetes")[0]?.name],
             ["Containers may use", allowed(found).join(", ")],
-            ["CDI devices", partsOf(known, "cdi-device").map((part) => part.name).join(", ")],
+            [
+              "CDI devices",
+              partsOf(known, "cdi-device")
+                .map((part) => part.name)
+                .join(", "),
+            ],
             ["Volume claims", claims.join(", ")],
             ["Place", [found.site, found.zone].filter(Boolean).join(", ")],
             [
