@@ -1,4 +1,4 @@
-#!/usr/bin/env -S unshare --net --pid --mount-proc --kill-child python3 -B
+#!/usr/bin/env python3
 """Runs examples/compose with muster and with Docker Compose, and compares them: docs/performance.md.
 
 Usage: compose.py MUSTER [EARLIER_MUSTER..], as root. The first program is also the control node. It needs the parts of
@@ -11,14 +11,20 @@ import re
 import shutil
 import socket
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
-from contextlib import chdir, suppress
+from contextlib import suppress
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 PROGRAMS = [os.path.realpath(program) for program in sys.argv[1:]] or sys.exit(__doc__)
+if os.getpid() != 1:
+    # All processes, links and mounts end with the namespaces.
+    with tempfile.TemporaryDirectory() as folder:
+        command = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child", sys.executable, "-B", ROOT / "bench/compose.py", *PROGRAMS]
+        sys.exit(subprocess.call(command, cwd=folder))
 os.environ["MUSTER"] = PROGRAMS[0]
 sys.path.insert(0, str(ROOT / "tests/links"))
 
@@ -117,11 +123,11 @@ def prepare():
         add_image(name)
 
 
-with tempfile.TemporaryDirectory() as folder, chdir(folder), world(), dockerd():
+with world(), dockerd():
     prepare()
     # In a first round, which does not count, the hosts download and unpack the images.
     _, *rounds = ([*map(under_muster, range(len(PROGRAMS))), under_docker()] for _ in range(1 + ROUNDS))
-    print("| median (lowest to highest)", *sys.argv[1:], "Docker Compose |", sep=" | ")
+    print("| median (lowest to highest)", *map(os.path.basename, PROGRAMS), "Docker Compose |", sep=" | ")
     for figure in rounds[0][0]:
         digits = 0 if figure.startswith(("connections", "MiB")) else 1
         columns = [[own[figure] for own in column] for column in zip(*rounds, strict=True)]
