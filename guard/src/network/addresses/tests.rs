@@ -14,6 +14,7 @@ fn member(id: &str, subnet: &str, addresses: &[&str]) -> Member {
         names: id.split('/').take(1).map(str::to_owned).collect(),
         subnet: subnet.to_owned(),
         addresses: addresses.iter().map(|text| (*text).to_owned()).collect(),
+        ..Member::default()
     }
 }
 
