@@ -92,7 +92,9 @@ async function changeOf(upload, values) {
   const compose = { ...upload.fields(), compose_files, profiles, ship, volume, host_selector, pull, variables: variablesOf(values), values: given };
   // Plain values may be passwords.
   const ofSites = Object.entries(given).map(([variable, value]) =>
-    typeof value === "string" ? /^[\w.-]*\$\{(cluster|host)\.[\w./-]+\}$/.test(value) && `--var=${variable}=${value}` : `--var-secret=${variable}=${secretOf(value)}`,
+    typeof value === "string"
+      ? /^[\w.-]*\$\{(cluster|host)\.[\w./-]+\}$/.test(value) && `--var=${variable}=${value}`
+      : `--var-secret=${variable}=${secretOf(value)}`,
   );
   // Not as the body: the variables would then be in the address, which proxies log.
   const data = archive && hex(new Uint8Array(await archive.arrayBuffer()));
@@ -151,7 +153,8 @@ function choices({ paths, secret_variables: secrets, site_values }, change, remo
     secrets.length > 0 &&
     h("li", null, mark("ok"), h("div", null, h("b", null, `${count(secrets.length, "value")} in a secret`), h("p.note", null, secrets.join(", "))));
   return (
-    (paths.length > 0 || ofSites.length > 0 || hidden) && h("ul.pad.checks", { key: "paths", "aria-label": "Paths and secrets" }, paths.map(line), ofSites, hidden)
+    (paths.length > 0 || ofSites.length > 0 || hidden) &&
+    h("ul.pad.checks", { key: "paths", "aria-label": "Paths and secrets" }, paths.map(line), ofSites, hidden)
   );
 }
 

@@ -66,7 +66,9 @@ pub(super) async fn deploy(
             if !options.values.is_empty() && plan.reports.is_empty() {
                 let message =
                     "the control node is of an earlier release, which does not know --var";
-                return Err(Failure::usage(message, "upgrade the control nodes first").at("var"));
+                return Err(
+                    Failure::usage(message.to_owned(), "upgrade the control nodes first").at("var")
+                );
             }
             for content in contents.take() {
                 image::push_content(session, &request.tenant, content).await?;
