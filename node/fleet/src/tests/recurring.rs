@@ -71,7 +71,7 @@ impl Fleet {
         );
     }
 
-    fn present_problems(&self) -> Vec<v1::Problem> {
+    pub(super) fn present_problems(&self) -> Vec<v1::Problem> {
         self.view().summary(None).problems
     }
 
