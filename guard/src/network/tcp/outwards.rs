@@ -23,12 +23,12 @@ use crate::network::server::Network;
 /// Time for a client to retransmit its first SYN, and to complete the handshake.
 const CLIENT_MAX: Duration = Duration::from_secs(3);
 
-/// A SYN whose connection has not been accepted yet.
+/// The SYN of an attempt or a connection. It stays known, because a retransmission may be read after the handshake.
 struct Held {
     sequence: u32,
     retransmitted: Arc<Notify>,
-    /// Dropping it ends the attempt.
-    accepted: oneshot::Sender<TcpStream>,
+    /// `None` after the handshake. Dropping it ends the attempt.
+    accepted: Option<oneshot::Sender<TcpStream>>,
 }
 
 /// The held SYNs by source and destination. Each counts as a connection of its container.
@@ -52,9 +52,10 @@ pub(crate) async fn relay_outwards(network: Arc<Network>, listener: TcpListener)
         let (SocketAddr::V4(from), Ok(SocketAddr::V4(to))) = (from, client.local_addr()) else {
             continue;
         };
-        let found = storage::lock(&held.0).remove(&(from, to));
-        if let Some(found) = found {
-            drop(found.accepted.send(client));
+        let attempt =
+            storage::lock(&held.0).get_mut(&(from, to)).and_then(|syn| syn.accepted.take());
+        if let Some(attempt) = attempt {
+            drop(attempt.send(client));
         } else if let Ok((peer, targets)) = network.way_out(from, to)
             && let Some(owner) = Owner::new(peer, Direction::Outward)
         {
@@ -78,22 +79,20 @@ impl HeldSyns {
         // Beyond the bound the SYN is lost, as in a full queue. A reset would say that the port is closed.
         let Some(owner) = Owner::new(peer, Direction::Outward) else { return };
         let (retransmitted, (accepted, client)) = (Arc::new(Notify::new()), oneshot::channel());
+        let accepted = Some(accepted);
         table.insert(ends, Held { sequence, retransmitted: retransmitted.clone(), accepted });
         let (all, network, raw) = (self.clone(), network.clone(), raw.clone());
         tokio::spawn(async move {
-            match establish(&raw, (syn, targets), &retransmitted, client).await {
-                Some((client, server)) => relay(network, owner, client, async { Ok(server) }).await,
-                None => all.forget(ends),
+            let established = establish(&raw, (syn, targets), &retransmitted, client).await;
+            if let Some((client, server)) = established {
+                relay(network, owner, client, async { Ok(server) }).await;
+            }
+            let mut table = storage::lock(&all.0);
+            // A later connection may have the same ports.
+            if table.get(&ends).is_some_and(|held| held.sequence == sequence) {
+                table.remove(&ends);
             }
         });
-    }
-
-    /// Removes the SYN of an attempt that has ended, but not a later one with the same ports.
-    fn forget(&self, ends: (SocketAddrV4, SocketAddrV4)) {
-        let mut table = storage::lock(&self.0);
-        if table.get(&ends).is_some_and(|held| held.accepted.is_closed()) {
-            table.remove(&ends);
-        }
     }
 }
 
