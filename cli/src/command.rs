@@ -270,7 +270,7 @@ pub(crate) async fn run(verb: Verb, global: &GlobalFlags) -> Result<ExitCode, Fa
                 dry_run: global.dry_run || matches!(verb, Verb::Plan(_)),
                 ..global.clone()
             };
-            Session::with(global, async |session| carry_out(session, verb).await).await
+            Box::pin(Session::with(global, async |session| carry_out(session, verb).await)).await
         }
     }
 }
