@@ -27,6 +27,8 @@ pub enum Grant {
     Group(String),
     /// A device of the Container Device Interface.
     CdiDevice(String),
+    /// A path from which Docker's data may be imported. No container needs it, and control does not learn of it.
+    DockerPath(String),
     /// Privileged mode, which includes all capabilities and groups.
     Privileged,
 }
@@ -59,6 +61,7 @@ impl Grant {
             Self::Capability(name) => ("capabilities", Some(name)),
             Self::Group(name) => ("groups", Some(name)),
             Self::CdiDevice(name) => ("cdi_devices", Some(name)),
+            Self::DockerPath(path) => ("docker_paths", Some(path)),
             Self::Privileged => ("privileged", None),
         }
     }
@@ -129,7 +132,10 @@ impl FromStr for Grant {
         match key {
             "host_paths" if value == "/" => Ok(Self::HostPath(value.to_owned())),
             "host_paths" if is_plain(path) => Ok(Self::HostPath(path.to_owned())),
-            "host_paths" => Err("expected a path that begins with / and has no .."),
+            "docker_paths" if is_plain(path) => Ok(Self::DockerPath(path.to_owned())),
+            "host_paths" | "docker_paths" => {
+                Err("expected a path that begins with / and has no ..")
+            }
             "capabilities" if capabilities.any(|known| *known == capability) => {
                 Ok(Self::Capability(capability))
             }
@@ -140,7 +146,7 @@ impl FromStr for Grant {
             "cdi_devices" => Err("expected a CDI name, such as nvidia.com/gpu=all"),
             "privileged" if text == key || value == "true" => Ok(Self::Privileged),
             _ => Err(
-                "expected host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME or privileged",
+                "expected host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME, docker_paths=PATH or privileged",
             ),
         }
     }
@@ -199,6 +205,7 @@ impl AgentCapabilities {
             Grant::Capability(name) => own.privileged || own.capabilities.contains(name),
             Grant::Group(name) => own.privileged || own.groups.contains(name),
             Grant::CdiDevice(name) => own.allow_cdi(name),
+            Grant::DockerPath(_) => false,
             Grant::Privileged => own.privileged,
         }
     }

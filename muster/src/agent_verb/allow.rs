@@ -17,7 +17,7 @@ const OF_SYSTEM: [&str; 5] = ["/dev", "/proc", "/sys", "/run", "/var/run"];
 /// Flags of `muster agent allow`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
-    /// host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME or privileged
+    /// host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME, docker_paths=PATH or privileged
     #[arg(required = true, value_name = "PERMISSION")]
     grants: Vec<Grant>,
     /// Settings file of the agent
@@ -97,25 +97,27 @@ fn provide(grant: &Grant) -> Option<String> {
     })
 }
 
-fn allowed(text: &str) -> Option<AgentCapabilities> {
-    let own = toml::from_str::<AgentSettings>(text).ok()?.into_config(PathBuf::new(), Vec::new());
-    own.validate().ok()?;
-    let (privileges, paths) =
-        (own.containers.privileges().into(), own.containers.host_paths.into());
-    Some(AgentCapabilities { paths, privileges, ..AgentCapabilities::default() })
+/// Whether these settings are valid, and include a grant.
+fn has(text: &str, grant: &Grant) -> bool {
+    let Ok(settings) = toml::from_str::<AgentSettings>(text) else { return false };
+    let config = settings.into_config(PathBuf::new(), Vec::new());
+    let own = &config.containers;
+    let (paths, privileges) = (own.host_paths.clone().into(), own.privileges().into());
+    let is_included = match grant {
+        Grant::DockerPath(path) => own.docker_paths.contains(path),
+        _ => AgentCapabilities { paths, privileges, ..AgentCapabilities::default() }.has(grant),
+    };
+    is_included && config.validate().is_ok() && own.host_paths.len() <= HOST_PATHS_MAX
 }
 
 /// The text of valid settings with these grants, and those of them that it lacked.
 fn with_grants(mut text: String, grants: &[Grant]) -> Result<(String, Vec<Grant>), String> {
     let mut added = Vec::new();
     for grant in grants {
-        if allowed(&text).is_some_and(|own| own.has(grant)) {
+        if has(&text, grant) {
             continue;
         }
-        let works = |text: &String| {
-            allowed(text).is_some_and(|own| own.has(grant) && own.paths.len() <= HOST_PATHS_MAX)
-        };
-        text = inserted(&text, grant).filter(works).ok_or_else(|| {
+        text = inserted(&text, grant).filter(|text| has(text, grant)).ok_or_else(|| {
             format!(
                 "{grant} cannot be added, because its list is full or [containers] is not a section"
             )
@@ -167,6 +169,7 @@ mod tests {
             groups = [\"44\"]\nprivileged = true\n[host]\n";
         assert_eq!(add(before, grants).unwrap(), after);
         assert_eq!(add(after, grants).unwrap(), after);
+        assert!(add("", "docker_paths=/opt/").unwrap().ends_with("docker_paths = [\"/opt\"]\n"));
         let shipped = include_str!("../../../packaging/agent.toml");
         for text in ["", "[containers]", "containers.groups = ['1']", shipped] {
             let after = add(text, "groups=2 groups=3").unwrap();
