@@ -29,15 +29,28 @@ pub(crate) fn fits_in_place(
         return Err(Obstacle::PortTaken);
     }
     let before = &copy.scheduled.workload;
-    // Reservations that are new, or the only change, displace no job. They keep further jobs away.
-    let is_newly_counted = before.process.reservations != workload.process.reservations
-        && (before.process.reservations.is_empty() || state.runs_on_with(key, before, workload));
-    let needs_room = reserves_more(workload, before) && !is_newly_counted;
+    let needs_room = reserves_more(workload, before) && !is_recounted(state, key, before, workload);
     match state.host(&key.tenant, &copy.host).filter(|_| needs_room) {
         Some(host) => {
             fits(state, workload.reserved(), usage_without(state, key, copy), host.capacity)
         }
         None => Ok(()),
+    }
+}
+
+/// Whether an update only counts a job's resources in another way. That displaces no job, but keeps further ones away.
+fn is_recounted(state: &State, key: &JobKey, before: &Workload, next: &Workload) -> bool {
+    let (more, limits) = (next.reserved().minus(before.reserved()), before.limits);
+    match (before.process.reservations.is_empty(), next.process.reservations.is_empty()) {
+        (true, true) => false,
+        // Its first reservation of something that it has used without a limit.
+        (true, false) => {
+            (more.cpu_millis == 0 || limits.cpu_millis == 0)
+                && (more.memory_bytes == 0 || limits.memory_bytes == 0)
+        }
+        // As in a rollback to a version whose limits count.
+        (false, true) => next.limits.minus(limits) == Resources::default(),
+        (false, false) => state.runs_on_with(key, before, next),
     }
 }
 

@@ -20,7 +20,8 @@ pub(super) fn kept(state: &State, changes: &[RowChange]) -> OracleResult {
             let was = was.map(|own| &own.scheduled.workload);
             if was.is_some_and(|was| {
                 was.process.reservations != now.process.reservations
-                    && (was.process.reservations.is_empty() || was.runs_like(now))
+                    && ([was, now].iter().any(|own| own.process.reservations.is_empty())
+                        || was.runs_like(now))
             }) {
                 recounted.insert(on);
             }
