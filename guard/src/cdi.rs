@@ -9,12 +9,14 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::files::{read_json, write_whole};
+use crate::files::{read_json, removed, write_whole};
 
 pub(crate) mod hooks;
 
 /// The file with the edits, in a job's directory.
 const EDITS: &str = "cdi.json";
+/// The mark of a start that a hook on the host has failed. A new reason of exit would be unreadable for an earlier agent.
+const HOOK_FAILED: &str = "hook-failed";
 /// The time for a hook that has no `timeout`, and the longest one that counts.
 const HOOK_SECONDS: u64 = 30;
 const HOOK_SECONDS_MAX: u64 = 600;
@@ -131,12 +133,18 @@ impl Edits {
 
     /// Stores them for the next start of the job in `dir`.
     pub fn store(&self, dir: &Path) -> io::Result<()> {
+        removed(fs::remove_file(dir.join(HOOK_FAILED)))?;
         write_if_changed(&dir.join(EDITS), self)
     }
 
     pub(crate) fn load(dir: &Path) -> io::Result<Self> {
         read_json(&dir.join(EDITS))
     }
+}
+
+/// Whether a hook has failed since the edits of the job in `dir` were stored.
+pub fn has_failed_hook(dir: &Path) -> bool {
+    dir.join(HOOK_FAILED).exists()
 }
 
 /// A restart with the same devices needs no room on the disk.

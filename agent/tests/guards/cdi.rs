@@ -133,4 +133,11 @@ pub(crate) async fn container_starts_only_with_an_allowed_and_working_device() {
         assert!(error.contains(said), "{error}");
         assert_eq!(fixture.stdout(&name("gpu")).await, "");
     }
+
+    // A fault of the program stays permanent.
+    install(&fixture, "550", &[hook(&fixture, "createContainer", "true", "")]);
+    let mut spec = with_gpu(&fixture, "nvidia.com/gpu=all");
+    spec.process.command = vec!["missing".into()];
+    must(fixture.driver.prepare(&name("gpu"), spec).await, "prepare");
+    assert!(!fixture.driver.start(&name("gpu"), &[]).await.unwrap_err().is_transient());
 }

@@ -46,6 +46,9 @@ pub(crate) fn run(edits: &Edits, stage: Stage, bundle: &Path, pid: u32) -> io::R
     let folder = if stage == Stage::StartContainer { Path::new("/") } else { bundle };
     edits.hooks.iter().filter(|hook| hook.stage == stage).try_for_each(|hook| {
         run_one(hook, &state.to_string(), folder).map_err(|error| {
+            if !matches!(stage, Stage::StartContainer | Stage::Poststop) {
+                drop(File::create(bundle.with_file_name(super::HOOK_FAILED)));
+            }
             let verb = hook.args.get(1).map(|word| format!(" {word}")).unwrap_or_default();
             io::Error::other(format!(
                 "the CDI hook `{}{verb}` failed: {error}",

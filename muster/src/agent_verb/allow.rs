@@ -11,8 +11,9 @@ use std::{
 };
 use toml::de::DeTable;
 
-/// Folders whose entries the system makes.
-const OF_SYSTEM: [&str; 5] = ["/dev", "/proc", "/sys", "/run", "/var/run"];
+/// Below these a missing path is a file, a socket or a disk that comes later, and no folder may take its place.
+const OF_SYSTEM: [&str; 8] =
+    ["/dev", "/etc", "/media", "/mnt", "/proc", "/run", "/sys", "/var/run"];
 
 /// Flags of `muster agent allow`.
 #[derive(Debug, clap::Args)]
@@ -50,7 +51,7 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
     if !added.is_empty() {
         replace(&path, &after).with_context(|| format!("write {shown}"))?;
     }
-    let notes = Vec::from_iter(arguments.grants.iter().filter_map(provide));
+    let notes = Vec::from_iter(added.iter().filter_map(provide));
     let added = Vec::from_iter(added.iter().map(Grant::shell_word));
     if global.output().is_structured() {
         return Ok(cli::print(&serde_json::json!({ "added": added, "notes": notes }), global)?);

@@ -3,8 +3,8 @@
 use crate::labels::with_providers;
 use api::v1;
 use model::{
-    Command, Deployment, DriverKind, Grant, Host, Name, ReplicaMode, State, Workload,
-    limits::HOST_PATHS_MAX,
+    Command, Deployment, DriverKind, Grant, Host, LEVEL_FALLBACK, Name, ReplicaMode, State,
+    Workload, limits::HOST_PATHS_MAX,
 };
 use std::{
     cmp::Reverse,
@@ -54,7 +54,11 @@ fn messages(state: &State, tenant: &Name, row: &Deployment) -> Vec<String> {
     }
     needed = fewest(&needed);
     if !has_hosts && !needed.is_empty() {
-        return vec![message(&format!("the hosts of deployment {name} will need"), &needed, true)];
+        return vec![message(
+            &format!("the hosts of deployment {name} will need"),
+            &needed,
+            Commands { for_new: true, for_old: false },
+        )];
     }
     let mut by_grants = BTreeMap::<Grants, Vec<&Name>>::new();
     by_host
@@ -64,13 +68,17 @@ fn messages(state: &State, tenant: &Name, row: &Deployment) -> Vec<String> {
     all.sort_by_key(|(_, hosts)| Reverse(hosts.len()));
     // The last warning then serves all remaining hosts, and may have more than one of them lacks.
     let rest = all.split_off(if all.len() > WARNINGS_MAX { WARNINGS_MAX - 1 } else { all.len() });
+    let is_old =
+        |host: &Host| !host.drivers.is_empty() && host.agent.feature_level < LEVEL_FALLBACK;
+    let has_old =
+        |hosts: &[&Name]| hosts.iter().any(|host| state.host(tenant, host).is_some_and(is_old));
     let exact = all.iter().map(|(missing, hosts)| {
         let verb = if hosts.len() == 1 { "lacks" } else { "lack" };
         let missing = fewest(missing);
         message(
             &format!("for deployment {name}, {} {verb}", named(hosts)),
             &missing,
-            missing == needed,
+            Commands { for_new: missing == needed, for_old: has_old(hosts) },
         )
     });
     let others = (!rest.is_empty()).then(|| {
@@ -79,7 +87,7 @@ fn messages(state: &State, tenant: &Name, row: &Deployment) -> Vec<String> {
         message(
             &format!("for deployment {name}, {} lack some of", named(&hosts)),
             &fewest(&missing),
-            false,
+            Commands { for_new: false, for_old: has_old(&hosts) },
         )
     });
     exact.chain(others).collect()
@@ -164,8 +172,17 @@ fn named(hosts: &[&Name]) -> String {
     }
 }
 
-/// A sentence with the settings, and below it the commands that add them. `is_all`: a new host needs no others.
-fn message(subject: &str, grants: &Grants, is_all: bool) -> String {
+/// The hosts that need advice of their own.
+#[derive(Clone, Copy)]
+struct Commands {
+    /// Whether a new host needs exactly these grants.
+    for_new: bool,
+    /// Whether an agent lacks `muster agent allow`.
+    for_old: bool,
+}
+
+/// A sentence with the settings, and below it the commands that add them.
+fn message(subject: &str, grants: &Grants, Commands { for_new, for_old }: Commands) -> String {
     let settings = Grant::settings(grants).into_iter();
     let settings =
         Vec::from_iter(settings.map(|(key, value)| format!("containers.{key} = {value}")));
@@ -180,9 +197,11 @@ fn message(subject: &str, grants: &Grants, is_all: bool) -> String {
     }
     let words = Vec::from_iter(grants.iter().map(Grant::shell_word)).join(" ");
     let for_new =
-        is_all.then(|| format!("\n  # For a new host:\n  muster host add --allow {words}"));
+        for_new.then(|| format!("\n  # For a new host:\n  muster host add --allow {words}"));
+    let old =
+        if for_old { " (with an agent before 0.16, edit agent.toml or upgrade first)" } else { "" };
     format!(
-        "{sentence}\n  # As root on the host:\n  muster agent allow {words} && systemctl restart muster-agent{}",
+        "{sentence}\n  # As root on the host{old}:\n  muster agent allow {words} && systemctl restart muster-agent{}",
         for_new.unwrap_or_default()
     )
 }

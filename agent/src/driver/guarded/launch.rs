@@ -9,7 +9,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use guard::GUARD;
-use guard::cdi::{Edits, Hook};
+use guard::cdi::{Edits, Hook, has_failed_hook};
 use guard::files::{self, ImageRoot, LeaseFile, removed};
 use guard::logs::{self, LogStream};
 use guard::network::HostPort;
@@ -241,8 +241,8 @@ impl GuardedDriver {
         let Some(exit) = &state.exit else { return Ok(state) };
         let message = format!("{job}: {}", exit.message);
         match exit.reason {
-            // A hook fails while its driver is not ready.
-            ExitReason::StartFailed if hooks_s > 0 => {
+            // Its driver may not be ready. An update can be the cause too, so this must allow a fallback.
+            ExitReason::StartFailed if hooks_s > 0 && has_failed_hook(&self.dir(job)) => {
                 Err(DriverError::transient(Cause::Program, message))
             }
             ExitReason::StartFailed => Err(start_error(message)),
