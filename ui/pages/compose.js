@@ -98,7 +98,7 @@ async function changeOf(upload, values) {
   );
   // Not as the body: the variables would then be in the address, which proxies log.
   const data = archive && hex(new Uint8Array(await archive.arrayBuffer()));
-  const only = upload.files.size === 1 && [...upload.files.keys()][0];
+  const only = !archive && upload.files.size <= 1 && [...upload.files.keys(), "compose.yaml"].find((path) => /\.ya?ml$/i.test(path));
   const words = [
     compose_files.length ? "" : only || ".",
     ...Object.entries({ file: compose_files, profile: profiles, ship, volume, unset, cluster: targets?.clusters ?? [] }).flatMap(([flag, all]) =>

@@ -110,8 +110,9 @@ impl Session {
                 let tried = send(true, 0).await?;
                 (at_revision, plans) = (self.review(&tried)?, plans + 1);
                 // A deploy that needed no question must not remove what a colleague adds meanwhile.
-                may_repeat = at_revision == 0 && !tried.reports().is_empty() && plans < PLANS_MAX;
-                at_revision = if may_repeat { tried.revision() } else { at_revision };
+                if at_revision == 0 && !tried.reports().is_empty() {
+                    (at_revision, may_repeat) = (tried.revision(), plans < PLANS_MAX);
+                }
             }
             match send(self.dry_run, at_revision).await {
                 Err(failure) if may_repeat && failure.reason == "CONFLICT" => {}

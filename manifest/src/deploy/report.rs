@@ -39,15 +39,12 @@ pub fn report(
     let noun = if inputs.is_some() { "service" } else { "application" };
     let losses = &mut report.losses;
     losses.extend(inputs.and_then(|inputs| compose::replaced_project(was, is, inputs)));
-    let is_same_project = losses.is_empty();
     let names = removed.iter().map(ToString::to_string).collect();
     losses.extend(loss(LossKind::Services, names, |names| counted(noun, names)));
     let clusters = lost_clusters(before, tenant, name, [was.spec, is.spec]);
     losses.extend(loss(LossKind::Clusters, clusters, |names| counted("cluster", names)));
     losses.extend(removed.into_iter().filter_map(|name| overrides(was.spec, name, is_renamed)));
-    if let Some(inputs) = inputs.filter(|_| is_same_project) {
-        losses.extend(compose::lost_values(was, is, inputs));
-    }
+    losses.extend(inputs.into_iter().flat_map(|inputs| compose::lost_values(was, is, inputs)));
     losses.extend(inputs.and_then(|_| compose::lost_site_values([before, after], tenant, name)));
     report
 }

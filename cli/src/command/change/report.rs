@@ -43,7 +43,7 @@ pub(super) fn question(reports: &[v1::DeployReport]) -> Option<String> {
             LossKind::Variables | LossKind::Environment | LossKind::SiteValues => {
                 ("values", "values")
             }
-            LossKind::Unspecified => ("settings", "settings"),
+            LossKind::Files | LossKind::Unspecified => ("settings", "settings"),
         };
         things.push(if loss.total == 1 { one } else { several });
     }

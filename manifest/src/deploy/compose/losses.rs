@@ -6,7 +6,7 @@
 use super::IMAGES_ANNOTATION;
 use crate::{
     deploy::report::{listed, loss},
-    import::compose::Inputs,
+    import::compose::{Inputs, Place},
 };
 use api::v1::{self, FileRole, LossKind};
 use model::{Application, DeploymentSpec, Name, Package, Value};
@@ -30,6 +30,8 @@ struct Record {
     variables: BTreeSet<String>,
     /// The files of variables.
     files: BTreeSet<String>,
+    /// The Compose files that were merged over the first one.
+    overrides: BTreeSet<String>,
     /// The folder that gave the project its name, with its parent, as in `shop/docker`.
     folder: Option<String>,
 }
@@ -39,7 +41,16 @@ impl Record {
         let fits = |name: &String| name.len() <= NAME_BYTES_MAX;
         // An included project may have a value that the outer one lacks.
         let variables = inputs.set.iter().filter(|name| !inputs.unset.contains_key(*name));
-        let files = inputs.paths(&[FileRole::Variables, FileRole::EnvFile]);
+        let files = |roles: &[FileRole]| {
+            // The place of a file outside the project differs from one machine to the next.
+            let own = |path: String| match path.rsplit_once('/') {
+                Some((_, name)) if path.starts_with("../") || path.starts_with('/') => {
+                    name.to_owned()
+                }
+                _ => path,
+            };
+            inputs.paths(roles).into_iter().map(own).filter(fits).take(NAMES_MAX).collect()
+        };
         let folder = inputs.naming_folder.as_ref().and_then(|path| {
             let mut parts = path.rsplit('/').filter(|part| !part.is_empty());
             let (own, parent) = (parts.next()?, parts.next()?);
@@ -47,7 +58,8 @@ impl Record {
         });
         Self {
             variables: variables.filter(|name| fits(name)).take(NAMES_MAX).cloned().collect(),
-            files: files.into_iter().filter(fits).take(NAMES_MAX).collect(),
+            files: files(&[FileRole::Variables, FileRole::EnvFile]),
+            overrides: files(&[FileRole::Override]),
             folder,
         }
     }
@@ -99,17 +111,20 @@ pub(in crate::deploy) fn replaced_project(
     inputs.naming_folder.as_ref().filter(|_| was.spec.version != is.spec.version)?;
     let [old, new] =
         [was, is].map(|own| own.annotation::<BTreeMap<String, String>>(IMAGES_ANNOTATION));
-    let stays = |name: &Name| {
+    let is_other_program = |name: &&Name| {
         let images = old.get(name.as_str()).zip(new.get(name.as_str()));
-        is.application(name).is_some()
-            && images.is_none_or(|(old, new)| repository(old) == repository(new))
+        images.is_some_and(|(old, new)| repository(old) != repository(new))
     };
+    let (all, replaced) = (was.names().count(), was.names().filter(is_other_program).count());
+    let removed = was.names().filter(|name| is.application(name).is_none()).count();
     let name = is.spec.package.as_str();
     let earlier = was.annotation::<Record>(ANNOTATION).folder;
     let is_other = match earlier.as_ref().zip(Record::of(inputs).folder.as_ref()) {
         Some((earlier, present)) if earlier == present => false,
-        Some(_) => !was.names().all(stays) || COMMON_FOLDERS.split(' ').any(|own| own == name),
-        None => !was.names().any(stays),
+        Some(_) => {
+            replaced > 0 || 2 * removed > all || COMMON_FOLDERS.split(' ').any(|own| own == name)
+        }
+        None => removed + replaced == all,
     };
     let origin = earlier.map(|folder| format!(" from the folder {folder}")).unwrap_or_default();
     loss(LossKind::Project, Vec::from_iter(is_other.then(|| name.to_owned())), |_| {
@@ -119,7 +134,7 @@ pub(in crate::deploy) fn replaced_project(
     })
 }
 
-/// The variables of the files, and those of the services, that had a value and now have none.
+/// The override files that are no longer read, and the variables that had a value and now have none.
 pub(in crate::deploy) fn lost_values(
     was: Deployed<'_>,
     is: Deployed<'_>,
@@ -129,7 +144,16 @@ pub(in crate::deploy) fn lost_values(
         return Vec::new();
     }
     let earlier: Record = was.annotation(ANNOTATION);
-    let unread = Vec::from_iter(&earlier.files - &Record::of(inputs).files);
+    let present = Record::of(inputs);
+    let unread = Vec::from_iter(&earlier.files - &present.files);
+    let has_fewer_files = present.files.len() < earlier.files.len();
+    // Without a record, a password that changes while its variable is not set has returned to its default.
+    let may_be_default = |name: &str| {
+        let is_for_it = |(variable, place): (&String, &Place)| {
+            variable == name || place.field.rsplit('.').next() == Some(name)
+        };
+        !was.package.meta.annotations.contains_key(ANNOTATION) && inputs.unset.iter().any(is_for_it)
+    };
     let mut variables = Vec::from_iter(earlier.variables);
     variables.retain(|name| inputs.unset.contains_key(name));
     let has_value = |value: &Value| !matches!(value, Value::Literal(text) if text.is_empty());
@@ -137,11 +161,14 @@ pub(in crate::deploy) fn lost_values(
     for old in &was.package.applications {
         let Some(new) = is.application(&old.name) else { continue };
         let overridden = is.spec.overrides.get(&old.name).map(|own| &own.env);
-        for (name, _) in old.env.iter().filter(|(_, value)| has_value(value)) {
+        for (name, before) in old.env.iter().filter(|(_, value)| has_value(value)) {
             // A line that was deleted from `environment` is an ordinary edit.
             let is_lost = new.env.get(name).map_or_else(
-                || !unread.is_empty() || inputs.unset.contains_key(name),
-                |value| !has_value(value),
+                || has_fewer_files || inputs.unset.contains_key(name),
+                |value| {
+                    let is_password = matches!(value, Value::SecretRef { .. });
+                    !has_value(value) || is_password && value != before && may_be_default(name)
+                },
             );
             let is_replaced = overridden.is_some_and(|env| env.contains_key(name));
             if is_lost && !is_replaced && !variables.contains(name) {
@@ -164,5 +191,11 @@ pub(in crate::deploy) fn lost_values(
     let of_files = loss(LossKind::Variables, variables, |names| {
         text(&Vec::from_iter(names.iter().map(placed)))
     });
-    of_files.into_iter().chain(loss(LossKind::Environment, environment, text)).collect()
+    let overrides = Vec::from_iter(&earlier.overrides - &present.overrides);
+    let overrides =
+        loss(LossKind::Files, overrides, |names| format!("the settings of {}", listed(names)));
+    [overrides, of_files, loss(LossKind::Environment, environment, text)]
+        .into_iter()
+        .flatten()
+        .collect()
 }

@@ -77,8 +77,25 @@ async fn missing_files_of_variables_name_the_lost_values_and_an_edit_does_not() 
 
     remove_annotations(&node).await;
     assert_eq!(losses(&node, project(&edited, &files)).await, [""; 0]);
-    let compared = "Environment: the values of db.SHOP, db.ZONE";
+    let compared = "Environment: the values of db.PASSWORD, db.SHOP, db.ZONE";
     assert_eq!(losses(&node, project(services, &files[1..])).await, [compared]);
+}
+
+#[tokio::test]
+async fn colleague_without_the_other_files_is_told_what_goes_with_them() {
+    let node = start().await;
+    let services =
+        "  db: {image: IMAGE, environment: [A=$A]}\n  mail: {image: IMAGE, profiles: [mail]}\n";
+    let more = "services: {db: {user: ann}}";
+    let files = [(".env", "A=1\nCOMPOSE_PROFILES=mail"), ("compose.override.yaml", more)];
+    let within = |folder: &str, project| v1::ComposeProject { folder: folder.into(), ..project };
+    deploy(&node, within("/home/ann/shop", project(services, &files))).await;
+    let expected = [
+        "Services: service mail",
+        "Files: the settings of compose.override.yaml",
+        "Variables: the value of $A (compose.yaml:2), because .env is not read",
+    ];
+    assert_eq!(losses(&node, within("/home/bob/shop", project(services, &[]))).await, expected);
 }
 
 #[tokio::test]
