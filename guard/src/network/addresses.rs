@@ -97,7 +97,7 @@ pub(super) struct AddressBook {
     /// Dynamic addresses by member. They outlast its runs.
     leases: BTreeMap<String, Address>,
     /// The members that have run and ended, as long as they have a lease.
-    ended: BTreeMap<String, Member>,
+    ended: BTreeMap<String, Placed>,
     gateways: BTreeMap<Subnet, Ipv4Addr>,
 }
 
@@ -149,35 +149,33 @@ impl AddressBook {
 
     /// Notes that a member has ended.
     pub(super) fn release(&mut self, id: &str) {
-        let Some(Placed { member, .. }) = self.running.remove(id) else { return };
+        let Some(placed) = self.running.remove(id) else { return };
         // A member without a name is a task, and does not come back.
-        if member.names.is_empty() {
+        if placed.member.names.is_empty() {
             self.leases.remove(id);
         }
-        self.ended.insert(id.to_owned(), member);
+        self.ended.insert(id.to_owned(), placed);
         self.ended.retain(|id, _| self.leases.contains_key(id));
     }
 
     /// The addresses of removed members whose name this one has taken over, as after a rename that keeps an alias.
     /// Programs such as nginx look a name up only once.
-    fn inherited(&self, member: &Member, own: &[Address]) -> Vec<Address> {
+    fn inherited(&self, member: &Member, own: &[Address]) -> BTreeSet<Address> {
         let is_removed =
             |id: &str| id != member.id && self.members().all(|placed| placed.member.id != id);
         let removed = self
             .ended
             .values()
-            .filter(|earlier| member.succeeds(earlier) && is_removed(&earlier.id));
-        let reserved = self.reserved();
-        let is_usable = |lease: &Address| {
-            own.iter().any(|address| address.subnet == lease.subnet)
-                && own.iter().all(|address| address.ip != lease.ip)
-                && !reserved.contains(&lease.ip)
-                && !self.is_gateway(lease.ip)
+            .filter(|earlier| member.succeeds(&earlier.member) && is_removed(&earlier.member.id));
+        let mut taken = self.reserved();
+        let leases = self.leases.iter().filter(|(id, _)| !is_removed(id));
+        taken.extend(leases.map(|(_, lease)| lease).chain(own).map(|address| address.ip));
+        let is_usable = |address: &Address| {
+            own.iter().any(|other| other.subnet == address.subnet)
+                && !taken.contains(&address.ip)
+                && !self.is_gateway(address.ip)
         };
-        removed
-            .filter_map(|earlier| self.leases.get(&earlier.id).copied())
-            .filter(is_usable)
-            .collect()
+        removed.flat_map(|earlier| earlier.addresses.iter().copied()).filter(is_usable).collect()
     }
 
     pub(super) fn gateways(&self) -> BTreeSet<Address> {

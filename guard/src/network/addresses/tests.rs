@@ -139,11 +139,13 @@ fn renamed_member_also_has_the_address_that_its_alias_had() {
     book.set_ordered(vec![new.clone(), twin.clone()]);
     assert_eq!(resolve(&book, "new"), ["10.9.0.4"]);
     for _ in 0..2 {
-        assert_eq!(admit(&mut book, &new), "10.9.0.4 10.9.0.6 via 10.9.0.1");
         book.release("new/0");
+        assert_eq!(admit(&mut book, &new), "10.9.0.4 10.9.0.6 via 10.9.0.1");
     }
+    // A rollback is ordered while the new one still runs.
     book.set_ordered(vec![old.clone(), twin]);
-    assert_eq!(admit(&mut book, &old), "10.9.0.6 10.9.0.4 via 10.9.0.1", "after a rollback");
+    book.release("new/0");
+    assert_eq!(admit(&mut book, &old), "10.9.0.3 10.9.0.4 10.9.0.6 via 10.9.0.1");
 }
 
 proptest! {

@@ -21,7 +21,7 @@ pub(super) fn defer(
         let name = application.name.clone();
         let mut before = current.iter().flat_map(|package| &package.applications);
         let runs_without = noted.as_ref().is_none_or(|names| names.contains(&name))
-            && before.any(|own| is_same_program(own, application));
+            && before.any(|own| own.name == name && plain(own) == plain(application));
         // The file has to stay valid until all control nodes are upgraded.
         let waits = runs_without || feature_level < model::LEVEL_FALLBACK;
         let Some(process) = application.process.as_mut().filter(|_| waits) else { continue };
@@ -33,7 +33,7 @@ pub(super) fn defer(
         let keys: Vec<_> = keys.into_iter().filter(|key| key.1).map(|key| key.0).collect();
         if !keys.is_empty() {
             let message = format!(
-                "service {name} runs without {}, as under the earlier release, until its image, command or environment changes after the upgrade",
+                "service {name} runs without {}, as under the earlier release; after the upgrade, change another of its settings, such as a variable",
                 keys.join(" and ")
             );
             let code = "COMPOSE_DIFFERS".to_owned();
@@ -45,11 +45,15 @@ pub(super) fn defer(
     warnings
 }
 
-fn is_same_program(one: &v1::Application, other: &v1::Application) -> bool {
-    let [own, theirs] = [one, other]
-        .map(|own| own.process.as_ref().map(|process| (&process.command, &process.args)));
-    (&one.name, &one.artifacts, &one.env, own)
-        == (&other.name, &other.artifacts, &other.env, theirs)
+/// An application without the keys, and without the settings that change without a restart.
+fn plain(application: &v1::Application) -> v1::Application {
+    let mut plain = v1::Application { num_partitions: 0, ..application.clone() };
+    plain.readiness_probe.iter_mut().for_each(|probe| probe.start_period_seconds = 0);
+    if let Some(process) = &mut plain.process {
+        (process.tty, process.stdin_open, process.pids_limit) = Default::default();
+        (process.reservations, process.depends_on, process.host_selector) = Default::default();
+    }
+    plain
 }
 
 #[cfg(test)]
