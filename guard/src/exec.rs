@@ -298,7 +298,8 @@ impl RunningJob for ExecJob {
     }
 
     fn limit_hit(&mut self, now_ms: u64) -> Option<String> {
-        self.hits.look(&self.cgroup, now_ms)
+        let outdated = self.network.as_mut().and_then(NetworkLink::take_outdated_note);
+        outdated.or_else(|| self.hits.look(&self.cgroup, now_ms))
     }
 
     fn finish(&mut self) {

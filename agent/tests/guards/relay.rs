@@ -216,6 +216,10 @@ pub(crate) async fn datagrams_keep_their_port_and_outlive_an_address() {
     })
     .await;
 
+    exchange(&uplink.udp("0.0.0.0:6003"), "198.51.100.2:1700", &first);
+    let ordered = [(HOST.to_owned(), vec![Member::of_host([6003].into())])].into();
+    must(fixture.driver.write_network_members(ordered).await, "write the members");
+    wait("the port of a new job", || UdpSocket::bind("0.0.0.0:6003").is_ok()).await;
     // A container that publishes the port takes it over.
     up(&fixture, "late", publishing(server(&fixture, "late", Network::default()), 6000)).await;
     assert_eq!(site.run(|| outcome("udp 198.51.100.50:6000")), "late");

@@ -46,6 +46,8 @@ pub(crate) struct NetworkLink {
     stream: UnixStream,
     request: JoinRequest,
     is_rootless: bool,
+    /// Whether the job's log has yet to say that the network guard is of an earlier release.
+    is_outdated: bool,
 }
 
 impl NetworkLink {
@@ -69,7 +71,7 @@ impl NetworkLink {
             pause(EARLIER_END_MS);
             greeted = greet()?;
         }
-        let (stream, Greeting { pid, is_rootless, .. }) = greeted;
+        let (stream, Greeting { pid, is_rootless, revision }) = greeted;
         if is_rootless {
             let namespace = File::open(format!("/proc/{pid}/ns/user")).map_err(unavailable)?;
             setns(namespace, CloneFlags::CLONE_NEWUSER).map_err(unavailable)?;
@@ -84,7 +86,7 @@ impl NetworkLink {
             ports: spec.published.clone(),
             takes_notes: true,
         };
-        Ok(Some(Self { stream, request, is_rootless }))
+        Ok(Some(Self { stream, request, is_rootless, is_outdated: revision < REVISION }))
     }
 
     /// Whether this process has entered a user namespace.
@@ -98,6 +100,13 @@ impl NetworkLink {
         self.request.namespace = fs::metadata("/proc/self/ns/net")?.ino();
         self.stream.write_all(&line_of(&self.request)?).map_err(unavailable)?;
         answer(&self.stream)
+    }
+
+    /// Once, the line for the job's log if the network guard is of an earlier release.
+    pub(crate) fn take_outdated_note(&mut self) -> Option<String> {
+        let note = "muster: the private network hides the addresses of clients and the errors of connections, \
+            as in the earlier release, until the deployment is stopped and started\n";
+        std::mem::take(&mut self.is_outdated).then(|| note.to_owned())
     }
 
     /// Reads the lines for the job's log that are waiting. `None` if the network guard has died.

@@ -187,7 +187,6 @@ impl Netlink {
 pub(super) struct TcpState {
     /// The time until its next keepalive probe, unless it has none or waits for an acknowledgement.
     pub(super) keepalive_in: Option<Duration>,
-    pub(super) unacknowledged_bytes: u32,
     /// Retransmissions or probes since the peer's last answer.
     pub(super) unanswered: u8,
 }
@@ -217,7 +216,6 @@ impl TcpState {
         let expires_in = Duration::from_millis(word(&found, 52)?.into());
         Ok(Self {
             keepalive_in: (found[2] == KEEPALIVE_TIMER).then_some(expires_in),
-            unacknowledged_bytes: word(&found, 60)?,
             unanswered: found[3],
         })
     }

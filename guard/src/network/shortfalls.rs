@@ -30,7 +30,7 @@ pub(crate) fn try_host() -> Vec<String> {
         && TcpState::of(own, (Ipv4Addr::UNSPECIFIED, 0).into()).is_err()
     {
         shortfalls.push(
-            "private networks notice a dead peer only after 7 to 15 minutes: the kernel needs CONFIG_INET_DIAG",
+            "private networks notice a dead peer only after 8 to 15 minutes: the kernel needs CONFIG_INET_DIAG",
         );
     }
     shortfalls.into_iter().map(str::to_owned).collect()

@@ -6,8 +6,10 @@
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::AsRawFd;
 use std::time::Duration;
 
+use nix::libc;
 use nix::sys::socket::{setsockopt, sockopt};
 use socket2::SockRef;
 use tokio::net::TcpStream;
@@ -19,19 +21,20 @@ use crate::network::raw;
 use crate::network::server::inside;
 use crate::network::session::Peer;
 
-/// A silent peer is asked after this time at the latest, and given up after so many questions.
+/// A silent peer is asked after this time at the latest, and given up after so many questions. The kernel does not
+/// tell the program's count and interval, so these are generous: a short break of the link must not end the connection.
 pub(super) const IDLE_SECONDS_MAX: u32 = 300;
-const PROBES: u32 = 6;
+const PROBES: u32 = 9;
 const PROBE_INTERVAL_SECONDS_MAX: u32 = 20;
 /// Pauses before the looks at the container's socket. Programs set keepalive at the start, but traffic can hide its timer.
-const LOOKS_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(9)];
+const LOOKS_AFTER: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(9)];
 /// The interval of looks at the outer socket, while it has data to deliver.
 const DELIVERY_INTERVAL: Duration = Duration::from_secs(1);
 /// A peer is silent after so many retransmissions in a row. Their pauses grow with the link's delay.
 const UNANSWERED_MIN: u8 = 3;
 
 pub(super) fn keep_alive(stream: &TcpStream, idle_seconds: u32) -> io::Result<()> {
-    let interval = (idle_seconds / 2).clamp(1, PROBE_INTERVAL_SECONDS_MAX);
+    let interval = idle_seconds.min(PROBE_INTERVAL_SECONDS_MAX);
     setsockopt(stream, sockopt::TcpKeepIdle, &idle_seconds)?;
     setsockopt(stream, sockopt::TcpKeepInterval, &interval)?;
     setsockopt(stream, sockopt::TcpKeepCount, &PROBES)?;
@@ -63,8 +66,8 @@ async fn copy_keepalive(peer: &Peer, inner: &TcpStream, outer: &TcpStream) -> io
         let state = inside(&peer.namespace, move || Ok(TcpState::of(own, remote))).await??;
         if let Some(left) = state.keepalive_in {
             // The timer was started with the connection or later, so this is never much too short.
-            let idle_seconds = (began.elapsed() + left).as_secs().clamp(1, IDLE_SECONDS_MAX.into());
-            return keep_alive(outer, idle_seconds as u32);
+            let idle_seconds = (began.elapsed() + left).as_secs_f32().round() as u32;
+            return keep_alive(outer, idle_seconds.clamp(1, IDLE_SECONDS_MAX));
         }
     }
     Ok(())
@@ -77,12 +80,11 @@ async fn pass_on_silence(inner: &TcpStream, outer: &TcpStream, has_sent: &Notify
         let mut muted = None;
         loop {
             sleep(DELIVERY_INTERVAL).await;
-            let (Ok(own), Ok(remote)) = (outer.local_addr(), outer.peer_addr()) else { break };
-            let Ok(TcpState { unacknowledged_bytes: 1.., unanswered, .. }) =
-                TcpState::of(own, remote)
-            else {
+            if !has_undelivered_data(outer) {
                 break;
-            };
+            }
+            let (Ok(own), Ok(remote)) = (outer.local_addr(), outer.peer_addr()) else { break };
+            let Ok(TcpState { unanswered, .. }) = TcpState::of(own, remote) else { break };
             if unanswered < UNANSWERED_MIN {
                 muted = None;
             } else if has_moved(own, remote) {
@@ -92,6 +94,15 @@ async fn pass_on_silence(inner: &TcpStream, outer: &TcpStream, has_sent: &Notify
             }
         }
     }
+}
+
+/// Much cheaper than [`TcpState`], and the only question for most connections.
+#[expect(unsafe_code, reason = "no library has this ioctl")]
+fn has_undelivered_data(stream: &TcpStream) -> bool {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: the descriptor is open, and the call writes one `int`.
+    unsafe { libc::ioctl(stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+    bytes > 0
 }
 
 /// Whether the host has lost an address, and reaches the peer from another. Without any, it may get the same again.

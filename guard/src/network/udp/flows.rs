@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
+use std::ops::RangeInclusive;
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -32,6 +33,9 @@ const DNS_IDLE_MS_MAX: u64 = 15_000;
 const ADDRESS_CHECK_MS: u64 = 1_000;
 /// Lower source ports are not kept. A service of the host could not start while a flow has its port.
 const KEPT_PORT_MIN: u16 = 1_024;
+/// A flow asks this often whether a job needs its port, unless that is one which any program may get by chance.
+const JOB_CHECK: Duration = Duration::from_secs(2);
+const EPHEMERAL_PORTS: RangeInclusive<u16> = 32_768..=60_999;
 const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// Relays the clients of a published port to a port of a container.
@@ -111,7 +115,6 @@ async fn send_first(
     }
     let inner = inner_socket(network, to, from).await?;
     let shared = flows.find(ends.client, |flow| flow.outlet.clone());
-    let shared = shared.filter(|outlet| !outlet.has_to_yield(network));
     let outlet = shared.map_or_else(|| Outlet::open(network, flows, from), Ok)?;
     let path = Path::new(inner, (to, from), &outlet.socket, (source_for(remote).into(), remote));
     flows.open(Arc::downgrade(network), ends, path, Some(outlet)).send_outwards(data)
@@ -145,9 +148,7 @@ impl Drop for Task {
 struct Outlet {
     socket: Arc<UdpSocket>,
     number: u16,
-    /// Whether it has the container's number.
-    is_kept: bool,
-    _answers: Task,
+    _task: Task,
 }
 
 impl Outlet {
@@ -158,14 +159,26 @@ impl Outlet {
         setsockopt(&own, sockopt::Ipv4RecvErr, &true)?;
         let socket = Arc::new(socket(own)?);
         let number = socket.local_addr()?.port();
-        let answers =
-            Task::spawn(answer(network.clone(), flows.clone(), socket.clone(), from.into()));
-        Ok(Arc::new(Self { socket, number, is_kept: number == from.port(), _answers: answers }))
+        let answers = answer(network.clone(), flows.clone(), socket.clone(), from.into());
+        let given_up = give_up_port(network.clone(), flows.clone(), number);
+        let task = Task::spawn(async move {
+            tokio::select! {
+                () = answers => {}
+                () = given_up, if number == from.port() => {}
+            }
+        });
+        Ok(Arc::new(Self { socket, number, _task: task }))
     }
+}
 
-    /// Whether a job that needs its number has come to this host.
-    fn has_to_yield(&self, network: &Network) -> bool {
-        self.is_kept && network.is_port_of_job(self.number)
+/// Ends the flows of a kept port when a job that needs it has come to this host.
+async fn give_up_port(network: Arc<Network>, flows: Flows, number: u16) {
+    let is_ephemeral = EPHEMERAL_PORTS.contains(&number);
+    loop {
+        sleep(if is_ephemeral { Duration::from_millis(IDLE_MS_MAX) } else { JOB_CHECK }).await;
+        if network.is_port_of_job(number) {
+            return flows.leave_port(number);
+        }
     }
 }
 
@@ -257,14 +270,11 @@ impl Path {
         }
     }
 
-    /// Returns when the flow has been silent for this time, or has to end, which is asked as often.
-    async fn silence(&self, ms: u64, has_to_end: impl Fn() -> bool) {
+    /// Returns when the flow has been silent for this time.
+    async fn silence(&self, ms: u64) {
         let ends_at = || self.used_at_ms.load(Ordering::Relaxed).saturating_add(ms);
         while let left @ 1.. = ends_at().saturating_sub(boottime_ms()) {
             sleep(Duration::from_millis(left)).await;
-            if has_to_end() {
-                return;
-            }
         }
     }
 }
@@ -319,16 +329,13 @@ impl Flows {
             }
         }
         let path = Arc::new(path);
-        let (own, own_outlet, flows) = (path.clone(), outlet.clone(), self.clone());
+        let (own, flows) = (path.clone(), self.clone());
+        let is_for_host = outlet.is_some() && path.remote != ends.asked;
         let idle_ms = if ends.asked.port() == dns::PORT { DNS_IDLE_MS_MAX } else { IDLE_MS_MAX };
         let task = Task::spawn(async move {
-            let has_to_yield = || {
-                let both = own_outlet.as_ref().zip(network.upgrade());
-                both.is_some_and(|(outlet, network)| outlet.has_to_yield(&network))
-            };
             tokio::select! {
-                () = own.follow(&network, own_outlet.is_some() && own.remote != ends.asked) => {}
-                () = own.silence(idle_ms, has_to_yield) => {}
+                () = own.follow(&network, is_for_host) => {}
+                () = own.silence(idle_ms) => {}
             }
             storage::lock(&flows.0).remove(&ends);
         });
