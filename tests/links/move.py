@@ -88,7 +88,7 @@ def prepare():
     muster("cluster", "remove-host", "a-spare", "a-spare")
     muster("cluster", "create", "north", "--members", "a-spare,till")
     muster("deploy", "desk", "--cluster", "north", "--stopped")
-    refused("containers.docker_paths", *IMPORT, "--dry-run")
+    refused("muster agent allow docker_paths=", *IMPORT, "--dry-run")
     kill(agent)
     settings = f"containers.docker_paths = {json.dumps([os.path.abspath('docker'), os.path.abspath('shop')])}"
     agent = start_agent(settings)

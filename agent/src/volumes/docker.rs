@@ -22,8 +22,6 @@ use self::plan::{Filling, Plan};
 use super::{Temporary, VolumeError, VolumeStore, archive, tasks::rejection_of};
 use crate::driver::guarded::mounts::check_folder;
 
-/// The setting that allows paths.
-const SETTING: &str = "containers.docker_paths";
 /// Bytes between two reports of progress.
 const PROGRESS_BYTES: u64 = 16 << 20;
 
@@ -41,6 +39,22 @@ fn unreadable(path: &Path, error: &io::Error) -> Rejection {
         _ => "check this path on the host",
     };
     failed(format!("cannot read {}: {error}", path.display()), remedy)
+}
+
+/// The remedy for paths that the host does not allow.
+fn allow(paths: &[String]) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
+    let words = paths.iter().map(|path| {
+        if path.chars().all(is_plain) {
+            format!("docker_paths={path}")
+        } else {
+            format!("'docker_paths={}'", path.replace('\'', r"'\''"))
+        }
+    });
+    format!(
+        "on the host, run `muster agent allow {}`, and restart the agent",
+        Vec::from_iter(words).join(" ")
+    )
 }
 
 fn of_volume(key: &VolumeKey, error: &VolumeError) -> Rejection {
@@ -142,11 +156,13 @@ fn measure(store: &VolumeStore, plan: &mut Plan, replace: bool) -> Result<(), Re
     let disk = rustix::fs::statvfs(store.root.join("data"))
         .or_else(|_| rustix::fs::statvfs(&store.root))
         .map_err(|error| unreadable(&store.root, &error.into()))?;
-    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    // Other jobs and Docker have to write too.
+    let margin = (disk.f_blocks.saturating_mul(disk.f_frsize) / 20).min(1 << 30);
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(margin);
     if needed > free {
         let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
         let message =
-            format!("the copy needs {needed} MiB, but the agent's disk has {free} MiB free");
+            format!("the copy needs {needed} MiB, but the agent's disk can spare {free} MiB");
         return Err(failed(message, "make room on that disk"));
     }
     Ok(())

@@ -59,17 +59,12 @@ pub(super) async fn deploy(
     let contents = RefCell::new(contents);
     let sent = session.guarded_change(async |validate_only, confirmed| {
         let request = super::deploy::guarded(&request, confirmed);
-        if !validate_only && (!contents.borrow().is_empty() || !options.values.is_empty()) {
+        let flags = [("var", !options.values.is_empty()), ("stopped", request.stopped)];
+        let new_flag = flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag));
+        if !validate_only && (!contents.borrow().is_empty() || new_flag.is_some()) {
             // A project that is rejected uploads nothing.
             let plan = send(session, &request, true).await?;
-            // An earlier release would ignore the variables. Its answer has no report.
-            if !options.values.is_empty() && plan.reports.is_empty() {
-                let message =
-                    "the control node is of an earlier release, which does not know --var";
-                return Err(
-                    Failure::usage(message.to_owned(), "upgrade the control nodes first").at("var")
-                );
-            }
+            new_flag.map_or(Ok(()), |flag| check_knows(&plan, flag))?;
             for content in contents.take() {
                 image::push_content(session, &request.tenant, content).await?;
             }
@@ -79,6 +74,16 @@ pub(super) async fn deploy(
         Ok(response)
     });
     Box::pin(sent).await
+}
+
+/// Fails if a plan is from an earlier release, which would ignore a flag. Its answer has no report.
+pub(super) fn check_knows(plan: &v1::ApplyResponse, flag: &str) -> Result<(), Failure> {
+    if !plan.reports.is_empty() {
+        return Ok(());
+    }
+    let message =
+        format!("the control node is of an earlier release, which does not know --{flag}");
+    Err(Failure::usage(message, "upgrade the control nodes first").at(flag))
 }
 
 async fn stored_choices(session: &Session, tenant: &str, name: &str) -> Result<Choices, Failure> {

@@ -254,6 +254,9 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
     }
     let sent = async {
         parameters::ask_for_missing(session, &mut request).await?;
+        if request.stopped {
+            compose::check_knows(&send(session, &request, true).await?, "stopped")?;
+        }
         let sent = session.guarded_change(async |validate_only, confirmed| {
             send(session, &guarded(&request, confirmed), validate_only).await
         });

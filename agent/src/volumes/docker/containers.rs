@@ -11,14 +11,16 @@ use model::Rejection;
 use nix::fcntl::OFlag;
 use serde_json::Value;
 
-use super::{Allowed, SETTING, failed, unreadable};
+use super::{Allowed, allow, failed, unreadable};
 
 const DEFAULT_ROOT: &str = "/var/lib/docker";
 const FILE_BYTES_MAX: u64 = 8 << 20;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Container {
     pub(super) name: String,
+    /// Whether nothing is known about it, as after a power cut. Docker ignores it then.
+    pub(super) is_damaged: bool,
     /// Empty unless Compose has made it.
     pub(super) project: String,
     /// Empty for a container of `docker compose run`.
@@ -67,9 +69,8 @@ pub(super) fn read(allowed: &Allowed) -> Result<Vec<Container>, Rejection> {
         all.extend(found.into_iter().flatten());
     }
     if !has_root {
-        let remedy = format!(
-            "add it, by default {DEFAULT_ROOT}, and the project's folder to the agent's {SETTING}, and restart the agent"
-        );
+        let remedy = allow(&[DEFAULT_ROOT.to_owned()])
+            + "; `docker info` shows whether it is another folder";
         return Err(failed("the host does not allow reading Docker's data folder".into(), &remedy));
     }
     all.sort_by(|one, other| one.name.cmp(&other.name));
@@ -89,17 +90,30 @@ fn unless_missing<T>(found: io::Result<T>) -> io::Result<Option<T>> {
 fn read_root(path: &Path) -> io::Result<Option<Vec<Container>>> {
     // No link leads out of it.
     let Some(root) = unless_missing(ImageRoot::open(path))? else { return Ok(None) };
-    let Some(folder) = unless_missing(root.find(Path::new("containers")))? else { return Ok(None) };
-    let Some(entries) = unless_missing(fs::read_dir(folder.path()))? else { return Ok(None) };
-    let owner = fs::metadata(folder.path())?;
+    if unless_missing(root.find(Path::new("volumes/metadata.db")))?.is_none() {
+        return Ok(None);
+    }
+    let folder = root.find(Path::new("containers"))?;
+    let (entries, owner) = (fs::read_dir(folder.path())?, fs::metadata(folder.path())?);
     // An agent without root gives all files to its one user anyway.
     let has_shifted_owners =
         nix::unistd::geteuid().is_root() && (owner.uid(), owner.gid()) != (0, 0);
     let mut all = Vec::new();
     for entry in entries {
         let folder = Path::new("containers").join(entry?.file_name());
-        let Some(config) = json(&root, &folder.join("config.v2.json"))? else { continue };
-        let host = json(&root, &folder.join("hostconfig.json"))?.unwrap_or_default();
+        let config = match json(&root, &folder.join("config.v2.json")) {
+            Ok(Some(config)) => config,
+            Ok(None) => continue,
+            Err(error)
+                if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) =>
+            {
+                let name = path.join(folder).display().to_string();
+                all.push(Container { name, is_damaged: true, ..Container::default() });
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        let host = json(&root, &folder.join("hostconfig.json")).ok().flatten().unwrap_or_default();
         let mut mounts = BTreeMap::new();
         for (target, point) in config["MountPoints"].as_object().into_iter().flatten() {
             mounts.extend(mount((&root, path), point)?.map(|mount| (target.clone(), mount)));
@@ -138,8 +152,7 @@ fn container(config: &Value, host: &Value) -> Container {
         started_at: started_at.map(str::to_owned),
         returns: policy == "always"
             || policy == "unless-stopped" && config["HasBeenManuallyStopped"] != true,
-        has_shifted_owners: false,
-        mounts: BTreeMap::new(),
+        ..Container::default()
     }
 }
 

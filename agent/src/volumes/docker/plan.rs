@@ -10,7 +10,7 @@ use artifact::content::PackedContent;
 use model::{Name, Rejection, VolumeKey};
 
 use super::containers::{Container, Mount};
-use super::{Allowed, SETTING, archive, failed, unreadable};
+use super::{Allowed, allow, archive, failed, unreadable};
 
 /// Most bytes of shipped files that are compared with those of the site, which takes as much memory.
 const COMPARED_BYTES_MAX: u64 = 32 << 20;
@@ -36,6 +36,8 @@ pub(super) struct Plan {
     pub(super) warnings: Vec<String>,
     /// The copied paths, as Docker names them.
     sources: BTreeSet<PathBuf>,
+    /// The services and paths at which a container writes to a folder that no job gets.
+    stranded: Vec<(String, String)>,
 }
 
 /// The name that muster gives to a project or service.
@@ -81,6 +83,10 @@ impl Plan {
                     (&job.application, job.replica as usize, &job.path)
                         == (&application, replica, path)
                 });
+                let is_folder = mount.source.as_ref().is_none_or(|source| source.is_dir());
+                if wanted.is_none() && mount.is_written && is_folder {
+                    plan.stranded.push((container.service.clone(), path.clone()));
+                }
                 let row = match wanted {
                     Some(job) if !job.volume.is_empty() => {
                         plan.add(tenant, (container, mount), job)?
@@ -97,7 +103,8 @@ impl Plan {
             }
         }
         plan.check_paths(allowed)?;
-        plan.add_missing(task)?;
+        plan.add_missing(task, all)?;
+        plan.warn_of_outer_mounts(all);
         let returning = own.iter().filter(|own| own.returns).map(|own| own.name.as_str());
         let returning = returning.collect::<Vec<_>>().join(" ");
         if !returning.is_empty() {
@@ -172,10 +179,12 @@ impl Plan {
             filling.content.clone_from(&job.content);
         }
         if mount.is_anonymous && container.started_at.is_none() {
-            self.warnings.push(format!(
-                "container {} has never run; if `docker compose down` removed an earlier one, its data at {} is in a volume that is not copied",
+            let message = format!(
+                "container {} has never run, so its anonymous volume at {} is new",
                 container.name, job.path
-            ));
+            );
+            let remedy = "after `docker compose down` its data is in a dangling volume: copy that back, then start and stop the project";
+            return Err(failed(message, remedy));
         }
         self.sources.insert(source);
         Ok(v1::DockerMount {
@@ -206,30 +215,46 @@ impl Plan {
             return Ok(());
         }
         let paths: Vec<String> = denied.iter().map(|real| real.display().to_string()).collect();
-        let remedy = format!(
-            "add these paths, or a folder above them, to the agent's {SETTING}, and restart the agent"
-        );
+        let remedy = allow(&paths);
         Err(failed(format!("the host does not allow reading {}", paths.join(", ")), &remedy))
     }
 
-    /// Lists the volumes without data. Fails if that is probably under another name of its service.
-    fn add_missing(&mut self, task: &v1::DockerTask) -> Result<(), Rejection> {
+    /// Agents for monitoring and backups often mount a folder above all data, and rarely write there.
+    fn warn_of_outer_mounts(&mut self, all: &[Container]) {
+        for other in all.iter().filter(|other| other.is_running && other.project != self.project) {
+            let written = other.mounts.values().filter(|mount| mount.is_written);
+            let is_outer = |path: &&PathBuf| self.sources.iter().any(|own| own.starts_with(path));
+            if let Some(path) = written.filter_map(|mount| mount.source.as_ref()).find(is_outer) {
+                let (name, path) = (&other.name, path.display());
+                self.warnings
+                    .push(format!("container {name} runs, and can change the data through {path}"));
+            }
+        }
+    }
+
+    /// Lists the volumes without data. Fails if a job would probably start without data that Docker has.
+    fn add_missing(&mut self, task: &v1::DockerTask, all: &[Container]) -> Result<(), Rejection> {
         for job in task.mounts.iter().filter(|job| !job.volume.is_empty()) {
             if self.mounts.iter().any(|row| row.volume == job.volume) {
                 continue;
             }
-            let is_unknown =
-                |service: &str| task.mounts.iter().all(|own| own.application != as_name(service));
-            let renamed = self.mounts.iter().find(|row| {
-                row.fate() == Fate::LeftOut && row.path == job.path && is_unknown(&row.service)
-            });
-            if let Some(v1::DockerMount { service, path, .. }) = renamed {
-                let message = format!(
-                    "Docker has data at {path} for service {service}, but none for {}",
-                    job.application
-                );
-                let remedy = "deploy the service under the name that it has in Docker, or remove its container if the data is not needed";
-                return Err(failed(message, remedy));
+            let message = format!("Docker has no data for {} at {}", job.application, job.path);
+            let remedy =
+                "deploy the services and mounts as Docker has them, and change them after the move";
+            let is_moved = |(service, path): &&(String, String)| {
+                as_name(service) == job.application || *path == job.path
+            };
+            if let Some((service, path)) = self.stranded.iter().find(is_moved) {
+                return Err(failed(
+                    format!("{message}, and that of {service} at {path} has no volume"),
+                    remedy,
+                ));
+            } else if let Some(damaged) = all.iter().find(|container| container.is_damaged) {
+                let message =
+                    format!("{message}, and the container in {} is damaged", damaged.name);
+                return Err(failed(message, "repair or remove that folder"));
+            } else if self.volumes.is_empty() {
+                return Err(failed(format!("{message}, nor for any other volume"), remedy));
             }
             self.mounts.push(v1::DockerMount {
                 service: job.application.clone(),

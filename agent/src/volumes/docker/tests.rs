@@ -31,6 +31,7 @@ impl Host {
         host.write("docker/volumes/my_shop_db/_data/rows", "named");
         host.write(&format!("docker/volumes/{ANONYMOUS}/_data/rows"), "anonymous");
         host.write("shop/data/rows", "relative");
+        host.write("docker/volumes/metadata.db", "");
         host.container(
             "db",
             "Db_1",
@@ -166,13 +167,16 @@ fn data_that_docker_may_change_is_not_copied() {
         (config["State"]["Running"], config["Config"]["Labels"]) = (true.into(), Value::Null);
     });
     host.refuses("container backup still runs");
-    host.change("backup", |config| config["MountPoints"]["/x"]["RW"] = false.into());
+    let outer = json!({ "Type": "bind", "Source": host.top, "RW": true });
+    host.change("backup", |config| config["MountPoints"]["/x"] = outer);
     host.change("db", |config| config["State"]["Running"] = true.into());
     host.refuses("container db still runs");
     host.task.validate_only = true;
     host.write("docker/containers/db/hostconfig.json", r#"{"RestartPolicy": {"Name": "always"}}"#);
     let warnings = host.import().warnings.join("\n");
-    assert!(warnings.contains("--restart=no db`") && warnings.contains("db still"), "{warnings}");
+    for words in ["--restart=no db`", "db still runs", "backup runs, and can change"] {
+        assert!(warnings.contains(words), "{warnings}");
+    }
 }
 
 #[test]
@@ -208,11 +212,20 @@ fn import_that_would_miss_data_is_refused() {
 
     host.container("old", "Db_1", &[("/r", "./shop/db")]);
     host.refuses("would fill volume shop/north/data");
+    host.container("old", "cache", &[("/c", "./shop/db")]);
+    for (application, path) in [("redis", "/c"), ("cache", "/other")] {
+        host.mount(application, path, "cache");
+        host.refuses("that of cache at /c has no volume");
+        host.task.mounts.pop();
+    }
+    host.mount("cache", "/c", "cache");
     host.container("old", "cache", &[("/c", "./shop/db/rows")]);
-    host.mount("redis", "/c", "cache");
-    host.refuses("for service cache, but none for redis");
-    host.task.mounts.last_mut().unwrap().application = "cache".to_owned();
     host.refuses("rows is not a folder");
+    host.container("old", "cache", &[("/c", ANONYMOUS)]);
+    host.change("old", |config| config["State"]["StartedAt"] = "0001-01-01T00:00:00Z".into());
+    host.refuses("has never run");
+    host.write("docker/containers/old/config.v2.json", "");
+    host.refuses("containers/old is damaged");
     host.task.mounts.pop();
     host.task.project = "till".to_owned();
     host.refuses("no containers of project till; it has those of my_shop");
@@ -271,9 +284,9 @@ fn result_names_what_is_not_copied() {
         host.mount("web", shipped, "").content = content.to_string();
         host.mount("web", of_host, "").host_path.clone_from(&media);
     }
-    host.mount("web", "/6", "new");
+    host.mount("new", "/6", "new");
     let result = host.import();
-    let of_web = result.mounts.iter().filter(|row| row.service == "web");
+    let of_web = result.mounts.iter().filter(|row| row.service != "Db_1");
     let fates: Vec<Fate> = of_web.map(v1::DockerMount::fate).collect();
     let left_out = Fate::LeftOut;
     assert_eq!(fates, [Fate::Shipped, left_out, Fate::InPlace, left_out, left_out, Fate::Missing]);

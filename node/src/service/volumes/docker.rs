@@ -38,6 +38,7 @@ struct Site {
     host: Name,
     volumes: BTreeSet<VolumeKey>,
     mounts: Vec<Mount>,
+    warnings: Vec<String>,
 }
 
 impl Volumes {
@@ -92,6 +93,7 @@ impl Volumes {
                 let Some(mut state) = message.docker_import else { return Ok(None) };
                 if state.done {
                     state.host = site.host.to_string();
+                    state.warnings.extend_from_slice(&site.warnings);
                 }
                 if state.done && !validate_only {
                     Box::pin(site.make_current(&context, &caller, &state.mounts)).await?;
@@ -129,11 +131,10 @@ impl Site {
             return Err(Rejection { remedy, ..Code::InUse.reject(message).at("cluster") });
         }
         let host = chosen_host(state, (tenant, cluster), host)?;
-        let (volumes, mounts) = Default::default();
-        let mut site = Self { tenant: tenant.clone(), host, volumes, mounts };
-        for ((.., application), workload) in
-            state.workloads_of(tenant, deployment, row.revision_on(part))
-        {
+        let (volumes, mounts, warnings) = Default::default();
+        let mut site = Self { tenant: tenant.clone(), host, volumes, mounts, warnings };
+        for (application, workload) in state.workloads_on(at, row, row.revision_on(part)) {
+            site.check_host(state, &application, &workload);
             let slots = match workload.serving.copies {
                 ReplicaMode::EveryHost => vec![Slot::Host(site.host.clone())],
                 _ => (0..workload.num_partitions.min(REPLICAS_MAX)).map(Slot::Partition).collect(),
@@ -142,7 +143,7 @@ impl Site {
                 let (tenant, deployment, cluster) = at.clone();
                 let job =
                     JobKey { tenant, deployment, cluster, application: application.clone(), slot };
-                site.add(state, (&job, replica), workload);
+                site.add(state, (&job, replica), &workload);
             }
         }
         for key in site.volumes.iter().filter(|_| !replace) {
@@ -155,6 +156,21 @@ impl Site {
             }
         }
         Ok(site)
+    }
+
+    /// Warns if an application could not start on the host, which the operator has to know before Docker is stopped.
+    fn check_host(&mut self, state: &State, application: &Name, workload: &Workload) {
+        let Some(row) = state.host(&self.tenant, &self.host) else { return };
+        let grants = workload.process.grants().into_iter().filter(|grant| !row.agent.has(grant));
+        let label = workload.process.missing_label(row);
+        let label = label.map(|(key, value)| format!("the label {key}={value}"));
+        let missing =
+            Vec::from_iter(grants.map(|grant| format!("the permission {grant}")).chain(label));
+        if !missing.is_empty() {
+            let (host, missing) = (&self.host, missing.join(", "));
+            self.warnings
+                .push(format!("{application} cannot start on host {host} without {missing}"));
+        }
     }
 
     /// Adds the mounts of a job, with those of its image.
