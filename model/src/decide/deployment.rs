@@ -118,10 +118,8 @@ impl Decision<'_> {
         for (scope, count) in spec.restarts_of.iter() {
             let (cluster, application) = scope.split_once('/').unwrap_or((scope, ""));
             let is_name = |text: &str| text == "*" || Name::new(text).is_ok();
-            // Only a changed secret begins this count.
-            let mut specs = before.into_iter().flat_map(|row| row.specs());
             let is_reserved = scope == crate::placeholder::ROTATIONS
-                && !specs.any(|(.., own)| own.restarts_of.contains_key(scope));
+                && self.context.feature_level < crate::LEVEL_FALLBACK;
             if !is_name(cluster) || !is_name(application) || is_reserved {
                 let message = format!("{} is not CLUSTER/APPLICATION", check::shown(scope));
                 return Err(Code::Range.reject(message).at(field));

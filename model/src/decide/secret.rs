@@ -1,5 +1,6 @@
 //! A changed secret restarts the jobs that have its values by a rollout, and a value in use stays.
 
+mod failed;
 mod restarts;
 
 use super::{Decision, package::in_use};
@@ -183,6 +184,7 @@ impl Decision<'_> {
                 if !restart.count_in(&mut spec, &(&new.changed | &new.added)) && !of_sites {
                     continue;
                 }
+                self.keep_out_failed_values((tenant, &row), revision, &new.changed);
             } else {
                 let earlier = row.revisions.iter().map(|revision| *revision.spec.restarts);
                 let known = row.specs().map(|(.., spec)| *spec.restarts).chain(earlier);

@@ -360,7 +360,9 @@ impl State {
             );
             return Some(LabelNote { is_kept: true, text, is_of_secret: false.into() });
         }
-        let (application, missing) = first?;
+        let Some((application, missing)) = first else {
+            return self.failed_secret_note((tenant, row), cluster);
+        };
         let text = if missing.is_kept {
             format!("{missing}, so app {application} keeps what it had")
         } else {

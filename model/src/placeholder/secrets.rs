@@ -8,14 +8,15 @@ use crate::{
     Deployment, JobKey, Name, Revision, State, Value, ValuePart, Workload, interpolate,
     retry::stable_hash,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The key in [`DeploymentSpec::restarts_of`](crate::DeploymentSpec::restarts_of) that counts these rollouts.
 pub(crate) const ROTATIONS: &str = "*/*";
 /// The variable with the mark. Agents do not pass it on.
 const MARK: &str = "MUSTER_SITE_SECRETS";
-/// No secret has this key, so a host reports it as missing.
+/// No secret has these keys, so a host reports them as missing.
 const NO_KEY: &str = "(its name lacks a label)";
+const OLD_AGENT: &str = "(joined values need a newer agent)";
 const PATTERN_MAX_BYTES: usize = 300;
 
 /// The name of a secret with its placeholders, and a key.
@@ -104,6 +105,11 @@ impl<'a> LabelSources<'a> {
             } else if let [ValuePart::Secret { name, key }] = &parts[..] {
                 let (file, path) = Default::default();
                 *value = Value::SecretRef { name: name.clone(), key: key.clone(), file, path };
+            } else if self.host.is_some_and(|host| host.agent.feature_level < crate::LEVEL_FALLBACK)
+            {
+                // It has returned to an earlier release, and has to be able to read its other orders.
+                let ((file, path), key) = (Default::default(), OLD_AGENT.to_owned());
+                *value = Value::SecretRef { name: job.cluster.clone(), key, file, path };
             }
         }
     }
@@ -135,9 +141,12 @@ impl State {
         revision: Revision,
         (only, on): (Option<&Name>, Option<&Name>),
     ) -> Vec<(Name, (Name, String))> {
-        let all: BTreeSet<_> = site_secrets(self.variables_at(tenant, row, revision)).collect();
+        let mut all: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for (pattern, key) in site_secrets(self.variables_at(tenant, row, revision)) {
+            all.entry(pattern).or_default().insert(key);
+        }
         let mut found = Vec::new();
-        for (pattern, key) in all {
+        for (pattern, keys) in all {
             let (Some(start), Some(end)) = (pattern.find("${"), pattern.rfind('}')) else {
                 continue;
             };
@@ -157,8 +166,11 @@ impl State {
                 let (here, kept) = (self.cluster(tenant, cluster), Some(&part.kept_labels.0));
                 let name =
                     LabelSources { cluster: here, host: None, kept }.secret(revision, pattern);
-                let name = name.filter(|name| only.is_none_or(|only| only == name));
-                found.extend(name.map(|name| (cluster.clone(), (name, key.to_owned()))));
+                if let Some(name) = name.filter(|name| only.is_none_or(|only| only == name)) {
+                    found.extend(
+                        keys.iter().map(|key| (cluster.clone(), (name.clone(), (*key).to_owned()))),
+                    );
+                }
             };
             if let Some(cluster) = on {
                 let at = (tenant.clone(), row.meta.name.clone(), cluster);
@@ -180,6 +192,24 @@ impl State {
     ) -> bool {
         let all = self.site_secrets_at(of, revision, (Some(&value.0), None));
         all.iter().any(|(_, own)| own == value)
+    }
+
+    /// The note for a cluster on which the newest spec has the working value of its secret in the place of a failed one.
+    pub(super) fn failed_secret_note(
+        &self,
+        (tenant, row): (&Name, &Deployment),
+        cluster: &Name,
+    ) -> Option<super::LabelNote> {
+        row.spec.restarts_of.get(ROTATIONS)?;
+        let all = self.site_secrets_at((tenant, row), row.workload_revision, (None, Some(cluster)));
+        let (_, (name, key)) = all.iter().find(|(_, (name, key))| {
+            let mut previous = self.previous_values(tenant, name).iter();
+            previous.any(|old| old.key == *key && row.workload_revision < old.until)
+        })?;
+        let text = format!(
+            "the value {key} of secret {name} failed and is not in use on cluster {cluster}: set another one"
+        );
+        Some(super::LabelNote { is_kept: true, text, is_of_secret: true.into() })
     }
 
     /// The deployments and clusters on which such a name means this secret.

@@ -244,27 +244,27 @@ impl Filler<'_> {
 
     /// Rejects the values for each site that a Compose file has in other keys than those which take them.
     pub(super) fn check_document(self, document: &mut Tree) {
-        let mut services = document.take("services");
-        self.reject_site_values(document);
-        if let Some(services) = &mut services {
-            services.each("*", &mut |service| self.check_service(service));
-        }
-        services.into_iter().for_each(|services| document.insert("services", services));
+        self.check_keys(document, &["services"]);
+        document.each("services.*", &mut |service| self.check_service(service));
     }
 
     pub(super) fn check_service(self, service: &mut Tree) {
-        let allowed = SERVICE_KEYS.map(|key| (key, service.take(key)));
-        self.reject_site_values(service);
-        for (key, value) in allowed {
-            value.into_iter().for_each(|value| service.insert(key, value));
-        }
+        self.check_keys(service, &SERVICE_KEYS);
+    }
+
+    fn check_keys(self, tree: &mut Tree, allowed: &[&str]) {
+        let Some(entries) = tree.map_mut() else { return };
+        entries.retain(|key, value| {
+            key.starts_with("x-")
+                || allowed.contains(&key.as_str())
+                || !self.reject_site_values(value)
+        });
     }
 
     /// Rejects each value for each site, and removes it, so that no further error follows. Returns whether the tree is one.
     pub(super) fn reject_site_values(self, tree: &mut Tree) -> bool {
         match &mut tree.content {
-            Content::Map(entries) => entries
-                .retain(|key, value| key.starts_with("x-") || !self.reject_site_values(value)),
+            Content::Map(entries) => entries.retain(|_, value| !self.reject_site_values(value)),
             Content::List(items) => items.retain_mut(|item| !self.reject_site_values(item)),
             _ => {}
         }

@@ -8,7 +8,7 @@ use model::{Deployment, Object, ObjectKind, TaskOwner, TaskTarget};
 impl<'a> FleetView<'a> {
     /// The clusters on which a deployment waits for labels or for their own secrets, and those on which it runs without labels.
     pub(super) fn of_labels(self, row: &'a Deployment) -> Vec<ProblemGroup<'a>> {
-        let (name, mut groups) = (&row.meta.name, [None, None, None]);
+        let (name, mut groups) = (&row.meta.name, [None, None, None, None]);
         for (cluster, note) in self.state.label_notes(self.tenant, name) {
             let at = (self.tenant.clone(), name.clone(), cluster.clone());
             let Some(part) = self.state.deployment_clusters.get(&at) else { continue };
@@ -17,8 +17,8 @@ impl<'a> FleetView<'a> {
                 (false, 0) if row.rollout.is_none() => Health::Failing,
                 (false, _) => Health::Degraded,
             };
-            let kind = if *note.is_of_secret { 2 } else { usize::from(note.is_kept) };
-            let id = ["labels", "kept-labels", "site-secrets"][kind];
+            let kind = 2 * usize::from(*note.is_of_secret) + usize::from(note.is_kept);
+            let id = ["labels", "kept-labels", "site-secrets", "failed-secrets"][kind];
             let found = groups[kind].get_or_insert_with(|| ProblemGroup {
                 of: Some((row, row.revision_on(part))),
                 ..ProblemGroup::new(format!("{id}/{name}"), health, self.now)
@@ -33,7 +33,12 @@ impl<'a> FleetView<'a> {
             let title = format!("{name} {verb} on {}", found.places());
             Some(ProblemGroup { title, ..found })
         };
-        let verbs = ["waits for a label", "runs without a label", "waits for a secret"];
+        let verbs = [
+            "waits for a label",
+            "runs without a label",
+            "waits for a secret",
+            "runs with an earlier secret",
+        ];
         groups.into_iter().zip(verbs).filter_map(titled).collect()
     }
 

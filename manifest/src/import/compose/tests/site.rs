@@ -80,6 +80,7 @@ fn other_keys_reject_a_value_for_each_site_with_one_error_at_its_line() {
     for (keys, rest) in [
         ("ports: ['$SHOP:80']", ""),
         ("hostname: till-$SHOP", ""),
+        ("extra_hosts: {x-db: $SHOP}", ""),
         ("volumes: ['./$SHOP:/data']", ""),
         ("env_file: [{path: $SHOP.env, required: false}]", ""),
         ("healthcheck: {test: check $SHOP}", ""),
