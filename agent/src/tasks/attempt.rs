@@ -151,7 +151,14 @@ impl<D: Disk> TaskAttempt<D> {
 
     async fn start(&self, id: &JobId) -> Result<(), DriverError> {
         let secrets = self.executor.secrets(&self.order.workload).await?;
-        let values = secrets.iter().map(|secret| Secret::new(secret.value.clone())).collect();
+        let mut values: Vec<_> =
+            secrets.iter().map(|secret| Secret::new(secret.value.clone())).collect();
+        // A program may print one part of a joined value by itself.
+        let (workload, known) = (&self.order.workload, &self.executor.secrets);
+        let joined = workload.env.values().filter(|value| !value.parts().is_empty());
+        for (name, key) in named_secrets(joined).collect::<Vec<_>>() {
+            values.extend(known.value(name, key, workload.spec_revision).await);
+        }
         self.executor.secrets.keep_for_attempt(id, &self.order.workload, values).await;
         self.executor.driver.start(id, &secrets).await.map(drop)
     }

@@ -91,7 +91,12 @@ async fn stored_choices(session: &Session, tenant: &str, name: &str) -> Result<C
     match ResourceKind::Deployment.get(&session.client, &resource).await {
         Ok(found) => {
             let annotations = serde_json::from_value(found["meta"]["annotations"].clone());
-            Ok(Choices::read(&annotations.unwrap_or_default()))
+            let [package, version] =
+                ["package", "version"].map(|key| found["spec"][key].as_str().unwrap_or_default());
+            let resource = format!("tenants/{tenant}/packages/{package}/versions/{version}");
+            let package = ResourceKind::Package.get(&session.client, &resource).await?;
+            let package = serde_json::from_value(package["meta"]["annotations"].clone()).ok();
+            Ok(Choices::read(&annotations.unwrap_or_default()).with_values_of(package.as_ref()))
         }
         Err(failure) if failure.code == "NOT_FOUND" => {
             let filter = ListFilter { tenant: tenant.to_owned(), ..ListFilter::default() };

@@ -71,7 +71,8 @@ impl Choices {
     /// Those of a deployment, or of a deleted one with its name.
     pub fn of(state: &State, tenant: &Name, name: &Name) -> Self {
         if let Some(row) = state.deployment(tenant, name) {
-            return Self::read(&row.meta.annotations);
+            let package = state.package_of(tenant, &row.spec).map(|own| &own.meta.annotations);
+            return Self::read(&row.meta.annotations).with_values_of(package);
         }
         let own = state.packages_of(tenant).filter(|package| package.meta.name == *name);
         Self::left_in(own.map(|package| (package.meta.revision.0, &package.meta.annotations)))
@@ -328,7 +329,7 @@ pub fn package(
     // Another tag of the same image is another version, so that the stored names are those of the last deploy.
     let names = images.iter().map(|image| (image.application.as_str(), image.name.as_str()));
     let names = Value::from_iter(names).to_string();
-    content.extend_from_slice(names.as_bytes());
+    content.extend(names.bytes().chain(choices.values_text().bytes()));
     let (version, known) = loop {
         let version = version_of(&content);
         match stored(state, tenant, name.as_str(), &version) {

@@ -79,7 +79,7 @@ impl Decision<'_> {
             return;
         }
         let rollout = row.rollout.as_deref();
-        let waits = rollout.is_some() && !row.is_relabelling();
+        let waits = rollout.is_some() && !row.brings_only_values();
         let is_pinned = |part: &crate::DeploymentCluster| {
             if waits {
                 return row.is_corrected_on(part);
@@ -96,6 +96,11 @@ impl Decision<'_> {
         let is_paused = rollout
             .is_some_and(|rollout| rollout.phase == RolloutPhase::Paused && !rollout.has_failed());
         let pins = self.working_values(tenant, name);
+        if row.spec.restarts_of.contains_key(crate::placeholder::ROTATIONS) && !waits {
+            let held = rollout.filter(|rollout| rollout.phase == RolloutPhase::Held);
+            let (base, row) = (held.map_or(row.workload_revision, |held| held.stable), row.clone());
+            self.keep_out_failed_values((tenant, &row), base, &Default::default());
+        }
         self.relabel(tenant, name, pins, is_paused);
     }
 

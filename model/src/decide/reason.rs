@@ -138,6 +138,11 @@ impl Decision<'_> {
         draft: &Draft,
         spec: &ObjectSpec,
     ) -> Decided {
+        if matches!(spec, ObjectSpec::Secret(_))
+            && self.without_now(draft, LEVEL_ROLLOUTS).is_some()
+        {
+            self.check_only_own_secret(tenant, &draft.name)?;
+        }
         // Only the labels on all clusters tell which updates are urgent, and whether they may be.
         if matches!(spec, ObjectSpec::Region(_) | ObjectSpec::Site(_))
             && self.without_now(draft, LEVEL_ROLLOUTS).is_some()

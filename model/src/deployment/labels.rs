@@ -25,6 +25,16 @@ impl Deployment {
             && workload_fields(self.stable_spec(), &[]) == workload_fields(&self.spec, &[])
     }
 
+    /// The same, or beside them the changed values of its sites' own secrets.
+    pub(crate) fn brings_only_values(&self) -> bool {
+        let fields = |spec| {
+            let mut fields = workload_fields(spec, &[]);
+            fields.restarts_of.remove(crate::placeholder::ROTATIONS);
+            fields
+        };
+        self.rollout.is_some() && fields(self.stable_spec()) == fields(&self.spec)
+    }
+
     /// The pins of a cluster after a change of its labels in the command of revision `now`.
     pub(crate) fn pins_after(
         &self,

@@ -277,7 +277,7 @@ impl State {
             .collect()
     }
 
-    /// The labels that the applications of a spec miss on one of the deployment's targets.
+    /// The labels that the applications of a spec miss on one of the deployment's targets, also on a stopped one.
     pub fn missing_labels(
         &self,
         (tenant, row): (&Name, &Deployment),
@@ -285,9 +285,7 @@ impl State {
         revision: Revision,
     ) -> Vec<(Name, MissingLabels)> {
         let (name, mut all) = (&row.meta.name, Vec::new());
-        let applies = self.globals.feature_level >= LEVEL_VALUES
-            && row.meta.deletion.is_none()
-            && !row.spec.is_stopped_on(cluster);
+        let applies = self.globals.feature_level >= LEVEL_VALUES && row.meta.deletion.is_none();
         let Some(part) = self.target(tenant, row, cluster).filter(|_| applies) else { return all };
         let at = (tenant.clone(), name.clone(), cluster.clone());
         for (application, workload) in self.workloads_on(&at, row, revision) {
@@ -350,7 +348,8 @@ impl State {
         let (tenant, deployment, cluster) = at;
         let (row, part) = (self.deployment(tenant, deployment)?, self.deployment_clusters.get(at)?);
         let all = self.missing_labels((tenant, row), cluster, row.revision_on(part));
-        let first = all.into_iter().min_by_key(|(_, missing)| missing.is_kept);
+        let all = all.into_iter().filter(|_| !row.spec.is_stopped_on(cluster));
+        let first = all.min_by_key(|(_, missing)| missing.is_kept);
         if first.as_ref().is_none_or(|(_, missing)| missing.is_kept)
             && let Some((key, _)) = self.working_values(row, (at, part)).pop_first()
         {

@@ -40,6 +40,21 @@ pub(super) fn check(project: &v1::ComposeProject) -> Result<(), Rejection> {
 }
 
 impl Choices {
+    /// These choices with the values for each site in the annotations of the deployed package, which a rollback brings back.
+    #[must_use]
+    pub fn with_values_of(self, package: Option<&BTreeMap<String, String>>) -> Self {
+        match package.filter(|annotations| annotations.contains_key(super::ANNOTATION)) {
+            Some(annotations) => Self { values: Self::read(annotations).values, ..self },
+            None => self,
+        }
+    }
+
+    /// Their share in the version of a package, so that its annotation has those of the last deploy.
+    pub(super) fn values_text(&self) -> String {
+        let text = serde_json::to_string(&self.values).ok();
+        text.filter(|_| !self.values.is_empty()).unwrap_or_default()
+    }
+
     /// These choices without the variables that `unset` names. The manifest of a Git source has all its variables itself.
     #[must_use]
     pub fn without(&self, unset: &[String], is_of_source: bool) -> Self {

@@ -70,6 +70,21 @@ impl Decision<'_> {
         Ok(())
     }
 
+    /// The same for an urgent secret of some sites, before it is applied.
+    pub(in crate::decide) fn check_only_own_secret(
+        &self,
+        tenant: &Name,
+        secret: &Name,
+    ) -> CheckResult {
+        let (sites, urgent) =
+            (self.state.sites_with_secret(tenant, secret), self.urgent_rollouts(tenant));
+        let users: BTreeSet<&Name> = sites.iter().map(|(deployment, _)| deployment).collect();
+        users.into_iter().filter(|name| !urgent.contains(*name)).try_for_each(|name| {
+            let meant = sites.iter().filter(|site| site.0 == *name).map(|(_, cluster)| cluster);
+            self.check_no_other_values(tenant, name, &meant.collect(), false)
+        })
+    }
+
     fn check_no_other_values(
         &self,
         tenant: &Name,
@@ -81,11 +96,13 @@ impl Decision<'_> {
         let other = row
             .and_then(|row| kept_from_values(&self.state, (tenant, row), meant, with_entries, now));
         let Some(cluster) = other else { return Ok(()) };
+        let rotates = row.is_some_and(|row| row.brings_only_values() && !row.is_relabelling());
+        let values = if rotates { "values" } else { "labels" };
         let message = format!(
-            "deployment {deployment} would also get the waiting labels of cluster {cluster}, despite a freeze or window"
+            "deployment {deployment} would also get the waiting {values} of cluster {cluster}, despite a freeze or window"
         );
         let remedy = format!(
-            "change those labels back, or release them with `muster rollout resume {deployment} --now`; or leave out --now"
+            "change those {values} back, or release them with `muster rollout resume {deployment} --now`; or leave out --now"
         );
         Err(Rejection { remedy, ..Code::UpdateUnfinished.reject(message).at("now") })
     }

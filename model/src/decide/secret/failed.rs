@@ -1,4 +1,4 @@
-//! Keeps a failed value of one site's secret out of the rollouts of other secrets, which it would fail too.
+//! Keeps a failed value of one site's secret out of the rollouts of other secrets and of labels, which it would fail too.
 
 use super::Values;
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
 
 impl Decision<'_> {
     /// Gives this command's revision the working values that the revision `base` has in the place of failed ones.
-    pub(super) fn keep_out_failed_values(
+    pub(in crate::decide) fn keep_out_failed_values(
         &mut self,
         (tenant, row): (&Name, &Deployment),
         base: Revision,

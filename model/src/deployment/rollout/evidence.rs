@@ -167,9 +167,9 @@ pub(crate) fn awaited(
     wave.iter().filter(|part| counts(**part)).map(|(at, _)| at.2.clone()).collect()
 }
 
-/// Whether only clusters whose labels have changed should prove an update, even if they do not run now.
+/// Whether only clusters whose labels or secrets have changed should prove an update, even if they do not run now.
 pub(super) fn is_for_labels(state: &State, row: &Deployment) -> bool {
-    state.globals.feature_level >= LEVEL_FALLBACK && row.is_relabelling()
+    state.globals.feature_level >= LEVEL_FALLBACK && row.brings_only_values()
 }
 
 /// Whether a cluster is out of contact, and such an update has new values for its jobs.
