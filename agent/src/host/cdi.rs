@@ -7,9 +7,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use guard::cdi::{Edits, Stage};
-use model::{CDI_ALL, Component, Facts, Privileges, cdi_name};
+use model::{CDI_ALL, Component, Facts, Privileges, Process, cdi_name};
 use serde::Deserialize;
 
+use crate::driver::{Cause, DriverError};
 use crate::host_agent::add_component;
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -156,7 +157,7 @@ impl CdiDevices {
         message
     }
 
-    /// Tells control of the devices, the allowed ones first. A broken file is a problem only where devices are allowed.
+    /// Tells control of the working devices, the allowed ones first. A fault is a problem only where devices are allowed.
     pub(crate) fn report(&self, allowed: &Privileges, facts: &mut Facts) {
         let mut names = BTreeMap::new();
         for (name, entry) in &self.by_name {
@@ -164,15 +165,32 @@ impl CdiDevices {
             names.insert(name.clone(), path);
             names.entry(format!("{}={CDI_ALL}", read.kind)).or_insert(path);
         }
-        let mut names = Vec::from_iter(names);
+        let (mut names, mut fault) = (Vec::from_iter(names), None);
         names.sort_by_key(|(name, _)| (!allowed.allow_cdi(name), name.len()));
         for (name, path) in names.iter().take(REPORTED_MAX).rev() {
-            add_component(facts, Component::CDI_DEVICE, name, &path.to_string_lossy());
+            match self.resolve([name.as_str()].into_iter()) {
+                Ok(_) => add_component(facts, Component::CDI_DEVICE, name, &path.to_string_lossy()),
+                Err(error) if allowed.allow_cdi(name) => fault = Some(error),
+                Err(_) => {}
+            }
+        }
+        if let Some(error) = fault {
+            add_component(facts, Component::PROBLEM, "a CDI device is not ready", &error);
         }
         if let Some(broken) = self.broken.first().filter(|_| !allowed.cdi_devices.is_empty()) {
             add_component(facts, Component::PROBLEM, "a CDI specification is invalid", broken);
         }
     }
+}
+
+/// The changes that a container's CDI devices make, by the host's present specifications; `None` without such devices.
+pub(crate) fn cdi_edits(
+    folders: &[PathBuf],
+    process: &Process,
+) -> Result<Option<Edits>, DriverError> {
+    let resolve = |_| CdiDevices::read(folders).resolve(process.cdi_devices());
+    let edits = process.cdi_devices().next().map(resolve).transpose();
+    edits.map_err(|message| DriverError::transient(Cause::Device, message))
 }
 
 /// Fails if a container could not get these edits as they are written.
@@ -308,8 +326,10 @@ containerEdits:
     }
 
     #[test]
-    fn broken_file_is_a_problem_where_devices_are_allowed() {
-        let host = host(&[("etc/a.yaml", "kind"), ("etc/intel.json", INTEL)]);
+    fn faults_are_problems_where_devices_are_allowed() {
+        let stale = NVIDIA.replace("/etc/passwd", "/usr/lib/gone.so.550");
+        let host =
+            host(&[("etc/a.yaml", "kind"), ("etc/b.yaml", &stale), ("etc/intel.json", INTEL)]);
         let names = |allowed: &[&str]| {
             let cdi_devices = model::Added(allowed.iter().map(|name| (*name).to_owned()).collect());
             let mut facts = Facts::default();
@@ -319,5 +339,6 @@ containerEdits:
         assert_eq!(names(&[]), ["intel.com/gpu=all", "intel.com/gpu=card0", "intel.com/gpu=card1"]);
         let with = names(&["intel.com/gpu=card1"]);
         assert_eq!(with[..2], ["a CDI specification is invalid", "intel.com/gpu=card1"]);
+        assert_eq!(names(&["nvidia.com/gpu=0"])[1], "a CDI device is not ready");
     }
 }

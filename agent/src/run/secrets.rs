@@ -10,6 +10,7 @@ use super::{AgentLoop, RunError};
 use crate::agent_state::{SavedJob, StateRecord};
 use crate::driver::Cause;
 use crate::executor::failure_of_driver;
+use crate::host::cdi::cdi_edits;
 use crate::reconcile::FailureStage;
 
 impl<D: Disk> AgentLoop<D> {
@@ -28,7 +29,7 @@ impl<D: Disk> AgentLoop<D> {
         self.retry_without_secret().await
     }
 
-    /// Notes the updates that could not start, so that nothing is stopped for them.
+    /// Notes the updates that could not start for lack of a secret or a CDI device, so that nothing is stopped for them.
     pub(super) async fn check_secrets(&mut self) {
         self.unusable_secrets.clear();
         for (key, job) in self.log.state().jobs() {
@@ -46,6 +47,16 @@ impl<D: Disk> AgentLoop<D> {
             {
                 let failure = failure_of_driver(FailureStage::Fetch, &error);
                 self.unusable_secrets.insert(key.clone(), failure);
+            }
+            // A running container still has the libraries of a driver that an update of the host has removed.
+            if ordered.process.cdi_devices().next().is_some()
+                && self.found.get(key).is_some_and(|found| found.is_up())
+                && is_update()
+                && let Err(error) =
+                    cdi_edits(&self.config.containers.cdi_spec_dirs, &ordered.process)
+            {
+                self.unusable_secrets
+                    .insert(key.clone(), failure_of_driver(FailureStage::Fetch, &error));
             }
         }
     }

@@ -172,6 +172,15 @@ fn named(hosts: &[&Name]) -> String {
     }
 }
 
+/// Whether it is a well-known way to become root on the host.
+fn gives_host(grant: &Grant) -> bool {
+    let paths =
+        ["/etc", "/root", "/run", "/var/run", "/var/lib", "/usr", "/home", "/proc", "/sys", "/dev"];
+    let capabilities = ["SYS_ADMIN", "SYS_MODULE"].map(|name| Grant::Capability(name.to_owned()));
+    let paths = paths.map(|path| Grant::HostPath(path.to_owned()));
+    paths.iter().chain(&capabilities).any(|risky| grant.includes(risky))
+}
+
 /// The hosts that need advice of their own.
 #[derive(Clone, Copy)]
 struct Commands {
@@ -200,8 +209,13 @@ fn message(subject: &str, grants: &Grants, Commands { for_new, for_old }: Comman
         for_new.then(|| format!("\n  # For a new host:\n  muster host add --allow {words}"));
     let old =
         if for_old { " (with an agent before 0.16, edit agent.toml or upgrade first)" } else { "" };
+    let risk = if grants.iter().any(gives_host) {
+        "\n  # Caution: every deployment on the host can then take it over, because no permission is read-only."
+    } else {
+        ""
+    };
     format!(
-        "{sentence}\n  # As root on the host{old}:\n  muster agent allow {words} && systemctl restart muster-agent{}",
+        "{sentence}{risk}\n  # As root on the host{old}:\n  muster agent allow {words} && systemctl restart muster-agent{}",
         for_new.unwrap_or_default()
     )
 }

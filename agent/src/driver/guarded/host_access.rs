@@ -4,11 +4,10 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use guard::{cdi::Edits, files::ImageRoot};
+use guard::files::ImageRoot;
 use model::{Privileges, Process};
 
 use crate::driver::{Cause, DriverError};
-use crate::host::cdi::CdiDevices;
 
 /// The folder with the marks of [`check_host_paths`], in the agent's folder.
 pub(super) const SEEN: &str = "host-paths";
@@ -84,14 +83,4 @@ pub(super) fn check_privileges(allowed: &Privileges, process: &Process) -> Resul
         return Ok(());
     };
     Err(DriverError::transient(Cause::Spec, message))
-}
-
-/// The changes that a container's CDI devices make, by the host's present specifications; `None` without such devices.
-pub(super) fn cdi_edits(
-    folders: &[PathBuf],
-    process: &Process,
-) -> Result<Option<Edits>, DriverError> {
-    let resolve = |_| CdiDevices::read(folders).resolve(process.cdi_devices());
-    let edits = process.cdi_devices().next().map(resolve).transpose();
-    edits.map_err(|message| DriverError::transient(Cause::Device, message))
 }

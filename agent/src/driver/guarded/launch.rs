@@ -21,14 +21,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-use super::host_access::{SEEN, cdi_edits, check_host_paths, check_privileges};
+use super::host_access::{SEEN, check_host_paths, check_privileges};
 use super::{GuardedDriver, POLL_MS, blocking, guard_error, private_dir, running};
 use crate::driver::{
     Cause, Driver, DriverError, DriverKind, ExitReason, GuardPhase, JobId, JobSpec, JobState,
     SecretVariable,
 };
-use crate::host::naming::DataFolder;
 use crate::host::reserve::Need;
+use crate::host::{cdi::cdi_edits, naming::DataFolder};
 use crate::volumes::layout::JobFolders;
 
 /// Number of further checks of a published port that is taken.

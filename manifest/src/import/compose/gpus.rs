@@ -39,6 +39,7 @@ pub(super) fn names(application: &Application<'_>) -> BTreeSet<String> {
                 visible,
                 "without a GPU the service gets no libraries of the driver",
             ),
+            ids if application.rejects_site_value(ids, visible) => {}
             ids => all.extend(ids.split(',').map(|id| (name_of(NVIDIA, id), visible))),
         },
         _ => report.fail(

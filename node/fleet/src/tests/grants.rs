@@ -111,3 +111,8 @@ fn output_is_bounded_and_a_path_cannot_forge_a_line() {
     assert!(all.len() == 5 && all[4].contains("lack some of"), "{all:#?}");
     assert!(all.iter().all(|message| message.ends_with(r#""/g\u000A  reboot"]"#)), "{all:#?}");
 }
+
+#[test]
+fn permission_that_gives_the_host_away_has_a_caution() {
+    assert!(plan(&mut needing(&["/"]), ("kind", "shop"))[0].contains("# Caution"));
+}
