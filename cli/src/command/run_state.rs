@@ -138,7 +138,17 @@ pub(super) async fn stop(
         (None, true) => patch.set("stopped", Some(true)),
         (cluster, false) => {
             let spec = get::read(session, ResourceKind::Deployment, name).await?["spec"].take();
-            let has_some = spec["stopped_on"].as_object().is_some_and(|all| !all.is_empty());
+            let on = spec["stopped_on"].as_object().filter(|all| !all.is_empty());
+            let has_some = on.is_some();
+            // They may still wait for their data from Docker.
+            if let Some(on) =
+                on.filter(|_| cluster.is_none() && session.may_ask() && !session.dry_run)
+            {
+                let names = status::some_of(on.len() as u64, on.keys().cloned());
+                super::change::confirm(&format!(
+                    "this starts {name} on all stopped clusters: {names}"
+                ))?;
+            }
             match cluster {
                 Some(_) if spec["stopped"] == true => {
                     let remedy = format!("start it everywhere with `muster start {name}`");

@@ -91,7 +91,7 @@ impl Plan {
                     Some(job) if !job.volume.is_empty() => {
                         plan.add(tenant, (container, mount), job)?
                     }
-                    job => without_volume(mount, job, allowed),
+                    job => without_volume(mount, job, allowed)?,
                 };
                 let (service, path) = (container.service.clone(), path.clone());
                 plan.mounts.push(v1::DockerMount {
@@ -269,24 +269,39 @@ impl Plan {
 }
 
 /// The fate of a mount at whose path the job has no volume.
-fn without_volume(mount: &Mount, job: Option<&JobMount>, allowed: &Allowed) -> v1::DockerMount {
+fn without_volume(
+    mount: &Mount,
+    job: Option<&JobMount>,
+    allowed: &Allowed,
+) -> Result<v1::DockerMount, Rejection> {
     let source = mount.source.as_ref().map(|source| source.join(&mount.sub_path));
+    let real = |path: &Path| fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let left_out = |note: &str| (Fate::LeftOut, note.to_owned());
     let (fate, note) = match job {
         None => left_out("the deployment has no volume there"),
-        Some(job) if source.as_deref() == Some(Path::new(&job.host_path)) => {
-            (Fate::InPlace, String::new())
-        }
-        Some(job) if !job.host_path.is_empty() => {
-            left_out(&format!("the job mounts {} instead", job.host_path))
-        }
+        Some(JobMount { application, host_path, .. }) if !host_path.is_empty() => match source {
+            Some(source) if real(&source) == real(Path::new(host_path)) => {
+                (Fate::InPlace, String::new())
+            }
+            Some(source) if mount.is_written && source.is_dir() => {
+                let message = format!(
+                    "{application} writes to {} under Docker, but would get {host_path}",
+                    mount.name
+                );
+                return Err(failed(
+                    message,
+                    "deploy it with Docker's path or with a volume, or make its path a link to Docker's",
+                ));
+            }
+            _ => left_out(&format!("the job mounts {host_path} instead")),
+        },
         Some(job) => match source.and_then(|source| digest_of(&source, allowed)) {
             Some(digest) if digest == job.content => (Fate::Shipped, String::new()),
             Some(_) => left_out("the job gets the shipped files, which differ in content or mode"),
             None => left_out("the job gets the shipped files, which could not be compared"),
         },
     };
-    v1::DockerMount { fate: fate.into(), note, ..Default::default() }
+    Ok(v1::DockerMount { fate: fate.into(), note, ..Default::default() })
 }
 
 /// The digest that the files at a path would have if they were shipped.

@@ -285,6 +285,9 @@ fn result_names_what_is_not_copied() {
         host.mount("web", of_host, "").host_path.clone_from(&media);
     }
     host.mount("new", "/6", "new");
+    host.write("other-media/film", "");
+    host.refuses("other-media under Docker, but would get");
+    host.change("web", |config| config["MountPoints"]["/4"]["RW"] = false.into());
     let result = host.import();
     let of_web = result.mounts.iter().filter(|row| row.service != "Db_1");
     let fates: Vec<Fate> = of_web.map(v1::DockerMount::fate).collect();

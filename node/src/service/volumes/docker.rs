@@ -143,8 +143,18 @@ impl Site {
                 let (tenant, deployment, cluster) = at.clone();
                 let job =
                     JobKey { tenant, deployment, cluster, application: application.clone(), slot };
+                if let Some(missing) =
+                    state.label_obstacle(&job, &workload).filter(|_| replica == 0)
+                {
+                    site.warnings.push(format!("{application} cannot start: {missing}"));
+                }
                 site.add(state, (&job, replica), &workload);
             }
+        }
+        let hosts = state.cluster(tenant, cluster).map_or(0, |row| row.spec.members.len());
+        if hosts > 1 && site.volumes.is_empty() {
+            let warning = "no volume binds the jobs to this host; if they need its paths, deploy with --host-selector";
+            site.warnings.push(warning.to_owned());
         }
         for key in site.volumes.iter().filter(|_| !replace) {
             if let Some((other, _)) =
