@@ -530,7 +530,7 @@ async fn values_for_each_site_are_kept_until_a_request_removes_them() {
     assert_eq!(last.reports[0].losses[0].kind(), v1::LossKind::SiteValues);
     assert_eq!(applications(&node)["web"].env["N"], Value::Literal(format!("${number}")));
     let resource = "tenants/acme/deployments/shop".to_owned();
-    let back = v1::RollbackRequest { resource, generation: 1, ..Default::default() };
+    let back = v1::RollbackDeploymentRequest { resource, generation: 1, ..Default::default() };
     deployments(&node, "ann").rollback(back).await.unwrap();
     assert_eq!(deploy(&node, shop("SHOP=1")).await.site_values, values);
 }
