@@ -275,8 +275,10 @@ impl<'a> Unit<'a> {
                 Some("waits for free space on the disk".to_owned())
             } else if lacks_image {
                 Some(format!("waits for the download of application {name}"))
-            } else if self.input.unusable_secrets.contains_key(member.key) {
-                Some(format!("waits for a secret of application {name}"))
+            } else if let Some(failure) = self.input.unusable_secrets.get(member.key) {
+                let is_device = failure.reason == crate::driver::Cause::Device.code();
+                let what = if is_device { "CDI device" } else { "secret" };
+                Some(format!("waits for a {what} of application {name}"))
             } else {
                 late.any(|image| is_missing(*image))
                     .then(|| "waits for the downloads of its group".to_owned())
