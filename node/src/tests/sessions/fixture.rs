@@ -355,7 +355,7 @@ impl SessionFixture {
         let until = async move { drop(stopped.await) };
         let task = tokio::spawn(async move {
             let config = agent::AgentConfig { forward, ..agent::AgentConfig::new(data) };
-            agent::run(config, parts, until).await.unwrap();
+            Box::pin(agent::run(config, parts, until)).await.unwrap();
         });
         RunningAgent { stop, task }
     }
