@@ -135,7 +135,7 @@ def move(agent, settings):
 
 def go_back():
     muster("volume", "export", "readings/north/data", "data.tar")
-    unpack = "cd /var/lib/postgresql && busybox find . -mindepth 1 -delete && busybox tar x"
+    unpack = "cd /var/lib/postgresql && busybox rm -rf ./* ./.[!.]* && busybox tar x"
     with open("data.tar") as archive:
         subprocess.run(["docker", "run", "--rm", "-i", "--volumes-from", "readings-db-1", "nginx:debian", "sh", "-c", unpack], stdin=archive, check=True)
     compose("shop", "up", "--detach", "--force-recreate")
