@@ -50,6 +50,10 @@ impl Decision<'_> {
         let spec = Box::new(spec.clone());
         self.emit(Event::ObjectApplied { tenant: tenant.clone(), written, spec });
         if let Some(new_values) = new_values {
+            // The first wave is the sites whose values differ, which only the previous ones tell.
+            if !self.state.sites_with_secret(tenant, &draft.name).is_empty() {
+                self.keep_previous_values(tenant, &draft.name, &new_values);
+            }
             self.restart_users(tenant, &new_values);
             self.keep_previous_values(tenant, &draft.name, &new_values);
         }

@@ -12,7 +12,7 @@ use api::v1;
 use std::{path::PathBuf, process::ExitCode};
 
 /// The arguments that a project takes, by their long names.
-const ALLOWED: [&str; 21] = [
+const ALLOWED: &[&str] = &[
     "what",
     "values",
     "name",
@@ -28,6 +28,8 @@ const ALLOWED: [&str; 21] = [
     "now",
     "wait",
     "env-file",
+    "var",
+    "var-secret",
     "project-directory",
     "pull",
     "ship",
@@ -50,9 +52,7 @@ pub(super) fn named_by(arguments: &Arguments) -> Result<Option<Selection>, Failu
     }
     let remedy =
         "write the setting into the Compose file, or into another one that you add with -f";
-    arguments
-        .given
-        .reject::<Arguments>(&ALLOWED, ("cannot be used with a Compose file", remedy))?;
+    arguments.given.reject::<Arguments>(ALLOWED, ("cannot be used with a Compose file", remedy))?;
     Ok(Some(Selection {
         what,
         files,
