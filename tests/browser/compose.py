@@ -58,6 +58,9 @@ def paste_project(tab):
     assert editor.evaluate("it => it.value.slice(it.selectionStart, it.selectionEnd)") == "    imagge: page:1"
     tab.check("compose-error")
     tab.fill("compose.yaml", PASTED)
+    tab.page.get_by_label("Files or an archive").set_input_files({"name": "mounted.yml", "mimeType": "text/yaml", "buffer": b"a: 1"})
+    tab.sees("Chosen: 1 file")
+    expect(editor).to_have_value(PASTED)
     tab.press(".env", exact=True)
     tab.fill(".env", "DB_PASSWORD=hunter5")
     tab.fill("Another file", "till.env")
@@ -68,7 +71,7 @@ def paste_project(tab):
     tab.sees("till.env env_file")
 
     tab.open("acme/deployments")
-    tab.press("Continue: Deploy a Compose file")
+    tab.page.get_by_role("button", name="Continue: Deploy a Compose file").click()
     expect(tab.page.get_by_label("till.env", exact=True)).to_have_value("PRINTER=front")
     stored = tab.page.evaluate("JSON.stringify([{...localStorage}, {...sessionStorage}, history.state, location.href])")
     assert "hunter5" not in stored + json.dumps(tab.context.storage_state())

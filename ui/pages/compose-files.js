@@ -14,6 +14,9 @@ const ERRORS_SHOWN = 5;
 /** @param {string} path */
 const isYaml = (path) => /^[^/]*\.ya?ml$/i.test(path);
 
+/** @param {string} path */
+const isUsual = (path) => /^(docker-)?compose\.ya?ml$/.test(path);
+
 /** The control node gets the sizes of the chosen files, and the content only of those that it asks for. */
 export class Upload {
   /** @type {Map<string, File>} The chosen files. */
@@ -30,7 +33,7 @@ export class Upload {
 
   /**
    * @param {File[]} files
-   * @param {Upload} earlier Its pasted files stay, unless these replace them.
+   * @param {Upload} earlier Its pasted files stay, and its chosen ones unless these are another project.
    */
   static async of(files, earlier) {
     const own = new Upload();
@@ -41,13 +44,17 @@ export class Upload {
       own.files.set(inner.join("/") || file.name, file);
     }
     const yaml = [...own.files].filter(([path, file]) => isYaml(path) && file.size <= FILE_BYTES_MAX).map(([path]) => path);
-    const usual = yaml.filter((path) => /^(docker-)?compose\.ya?ml$/.test(path));
+    const usual = yaml.filter(isUsual);
     // Without a usual name, the node finds the Compose file among the others.
     await own.send(usual.length ? usual : yaml);
-    const pasted = Object.keys(earlier.texts).filter((path) => !earlier.files.has(path) && !own.files.has(path) && !(yaml.length && isYaml(path)));
-    for (const path of pasted) own.texts[path] = earlier.texts[path];
-    const paths = Object.keys(own.texts);
-    own.editor.path = paths.find(isYaml) ?? own.editor.path;
+    const isProject = own.folder || usual.length || yaml.some((path) => !path.includes(".override.") && /^services:/m.test(own.texts[path]));
+    /** @param {string} path */
+    const stays = (path) => !own.files.has(path) && !(isProject && earlier.files.has(path)) && !(usual.length && isUsual(path));
+    for (const path of Object.keys(earlier.texts).filter(stays)) own.texts[path] = earlier.texts[path];
+    own.files = new Map([...[...earlier.files].filter(([path]) => stays(path)), ...own.files]);
+    if (!isProject) own.folder = earlier.folder;
+    const paths = Object.keys(own.texts).filter((path) => yaml.includes(path) || earlier.editor.paths.has(path));
+    own.editor.path = paths.find(isUsual) ?? paths.find(isYaml) ?? own.editor.path;
     own.editor.paths = new Set([own.editor.path, ...paths, ".env"]);
     return own;
   }

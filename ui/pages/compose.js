@@ -273,6 +273,9 @@ export function compose() {
     view(clusters) {
       const answer = plan.answers?.[0];
       const status = answer ? "Nothing is applied yet." : plan.error ? "Correct the project or the form." : "Waiting for a Compose file.";
+      // A control node of an earlier release sends no report, and would ignore the values of sites.
+      const hasSiteValues = values.secrets.length > 0 || values.variables.some(({ value }) => /\$\{(cluster|host)\./.test(value ?? ""));
+      if (answer && hasSiteValues && !reportsOf([answer]).length) [plan.answers, plan.note] = [null, "Values for each site need upgraded control nodes."];
       return [
         head("Deploy a Compose file", { actions: action("Deploy an image", "Deployments/Deploy", link("deploy")) }),
         h(

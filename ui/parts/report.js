@@ -39,5 +39,5 @@ export function reportView({ resource, files, profiles, disabled_profiles: disab
   ];
   const lost = losses.map((loss) => loss.text);
   const items = [item("warn", `This removes from ${name}`, lost), item("ok", `Read for ${name}`, read)];
-  return items.some(Boolean) && h("ul.pad.checks", { key: `report ${resource}` }, items);
+  return items.some(Boolean) && h("ul.pad.checks.report", { key: `report ${resource}` }, items);
 }

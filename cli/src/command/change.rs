@@ -164,9 +164,10 @@ impl Session {
         forecast.into_iter().flat_map(data_lines).for_each(|line| self.printer.say(&line));
     }
 
-    /// Prints what a deploy has read and takes away, unless the question has shown it.
+    /// Prints what a deploy has read and takes away, unless the question has shown it. Output for programs
+    /// gets it only for a loss.
     pub(super) fn say_reports(&self, reports: &[v1::DeployReport]) {
-        if !self.printer.is_structured() {
+        if !self.printer.is_structured() || reports.iter().any(|own| !own.losses.is_empty()) {
             say_reports(reports, &self.done("removed"));
         }
     }

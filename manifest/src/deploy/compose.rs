@@ -338,10 +338,12 @@ pub fn package(
         }
     };
     let resource = |version: &str| format!("tenants/{tenant}/packages/{name}/versions/{version}");
-    if current.as_ref() == Some(&version) {
+    let meta = known.and_then(|package| package.meta).unwrap_or_default();
+    if current.as_ref() == Some(&version)
+        && !losses::has_new_inputs(&draft.annotations, &meta.annotations)
+    {
         return Ok((version, None, warnings));
     }
-    let meta = known.and_then(|package| package.meta).unwrap_or_default();
     (draft.resource, draft.if_revision) = (resource(&version), Some(meta.revision));
     draft.labels.extend(meta.labels);
     draft.annotations = meta.annotations.into_iter().chain(draft.annotations).collect();

@@ -177,7 +177,13 @@ impl ChangeApplier {
         }
         options.warnings.extend(answer.warnings);
         let v1::ApplyResponse { paths, secret_variables, site_values, .. } = answer;
-        let response = self.commit(call, options, Some(own)).await?;
+        let mut response = self.commit(call, options, Some(own)).await?;
+        if response.outcomes.last().is_some_and(|deployment| !deployment.changed) {
+            // Its package has at most got a new record of its inputs.
+            response
+                .outcomes
+                .retain(|outcome| outcome.resource.split('/').nth(2) != Some("packages"));
+        }
         Ok(v1::ApplyResponse { images, paths, secret_variables, site_values, ..response })
     }
 

@@ -6,7 +6,7 @@
 use super::IMAGES_ANNOTATION;
 use crate::{
     deploy::report::{listed, loss},
-    import::compose::{Inputs, Place},
+    import::compose::{FILE_NAMES, Inputs, Place},
 };
 use api::v1::{self, FileRole, LossKind};
 use model::{Application, DeploymentSpec, Name, Package, Value};
@@ -18,9 +18,13 @@ const ANNOTATION: &str = "muster/compose-inputs";
 /// Most names in a list of a record, and most bytes of each, so that it fits into an annotation.
 const NAMES_MAX: usize = 500;
 const NAME_BYTES_MAX: usize = 128;
+/// In a record, the folder of every file outside the project. Its real place differs from one machine to the next.
+const OUTSIDE: &str = "../";
 /// Names of folders that say nothing about the project in them.
 const COMMON_FOLDERS: &str =
     "app compose deploy deployment dev docker docker-compose infra prod production src stack";
+
+type Annotations = BTreeMap<String, String>;
 
 /// The inputs of a version. Earlier releases and `muster convert` have left none.
 #[derive(Default, Serialize, Deserialize)]
@@ -28,41 +32,73 @@ const COMMON_FOLDERS: &str =
 struct Record {
     /// The variables that had a value.
     variables: BTreeSet<String>,
+    /// The variables of services that came from an `env_file`.
+    of_env_files: BTreeSet<String>,
     /// The files of variables.
     files: BTreeSet<String>,
-    /// The Compose files that were merged over the first one.
-    overrides: BTreeSet<String>,
-    /// The folder that gave the project its name, with its parent, as in `shop/docker`.
+    /// The files that another deploy may lack without an error: overrides, and those that flags have named.
+    optional_files: BTreeSet<String>,
+    /// The folder that gave the project its name, with the parents that tell it from others, as in `shop/docker`.
     folder: Option<String>,
+}
+
+fn bounded(names: impl Iterator<Item = String>) -> BTreeSet<String> {
+    names.filter(|name| name.len() <= NAME_BYTES_MAX).take(NAMES_MAX).collect()
+}
+
+fn is_common(folder: &str) -> bool {
+    COMMON_FOLDERS.split(' ').any(|own| own == folder)
 }
 
 impl Record {
     fn of(inputs: &Inputs) -> Self {
-        let fits = |name: &String| name.len() <= NAME_BYTES_MAX;
         // An included project may have a value that the outer one lacks.
         let variables = inputs.set.iter().filter(|name| !inputs.unset.contains_key(*name));
         let files = |roles: &[FileRole]| {
-            // The place of a file outside the project differs from one machine to the next.
-            let own = |path: String| match path.rsplit_once('/') {
-                Some((_, name)) if path.starts_with("../") || path.starts_with('/') => {
-                    name.to_owned()
+            inputs.paths(roles).into_iter().map(|path| match path.rsplit_once('/') {
+                Some((_, name)) if path.starts_with(OUTSIDE) || path.starts_with('/') => {
+                    format!("{OUTSIDE}{name}")
                 }
                 _ => path,
-            };
-            inputs.paths(roles).into_iter().map(own).filter(fits).take(NAMES_MAX).collect()
+            })
         };
+        let optional =
+            files(&[FileRole::Compose, FileRole::Override, FileRole::Variables]).filter(|path| {
+                !FILE_NAMES.contains(&path.as_str()) && path.rsplit('/').next() != Some(".env")
+            });
         let folder = inputs.naming_folder.as_ref().and_then(|path| {
-            let mut parts = path.rsplit('/').filter(|part| !part.is_empty());
-            let (own, parent) = (parts.next()?, parts.next()?);
-            Some(format!("{parent}/{own}")).filter(fits)
+            let parts = Vec::from_iter(path.split('/').filter(|part| !part.is_empty()));
+            let first = parts.split_last()?.1.iter().rposition(|part| !is_common(part))?;
+            Some(parts[first..].join("/")).filter(|path| path.len() <= NAME_BYTES_MAX)
         });
         Self {
-            variables: variables.filter(|name| fits(name)).take(NAMES_MAX).cloned().collect(),
-            files: files(&[FileRole::Variables, FileRole::EnvFile]),
-            overrides: files(&[FileRole::Override]),
+            variables: bounded(variables.cloned()),
+            of_env_files: bounded(inputs.of_env_files.iter().cloned()),
+            files: bounded(files(&[FileRole::Variables, FileRole::EnvFile])),
+            optional_files: bounded(optional),
             folder,
         }
     }
+}
+
+/// The files that are no longer read. One outside the project may have another name each time, as a pipe has.
+fn unread(earlier: &BTreeSet<String>, present: &BTreeSet<String>) -> Vec<String> {
+    let is_outside = |path: &String| path.starts_with(OUTSIDE);
+    let has_outside = present.iter().any(is_outside);
+    earlier.difference(present).filter(|path| !(has_outside && is_outside(path))).cloned().collect()
+}
+
+/// Whether the annotations of a draft record an input that those of its stored version lack. A value that moves into
+/// `.env` changes no application.
+pub(super) fn has_new_inputs(draft: &Annotations, stored: &Annotations) -> bool {
+    let [new, old] = [draft, stored].map(|own| annotation::<Record>(own, ANNOTATION));
+    !new.variables.is_subset(&old.variables)
+        || !new.of_env_files.is_subset(&old.of_env_files)
+        || !unread(&new.optional_files, &old.optional_files).is_empty()
+}
+
+fn annotation<T: Default + DeserializeOwned>(all: &Annotations, key: &str) -> T {
+    all.get(key).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
 /// Adds the record of a project's inputs to the draft of its package.
@@ -88,11 +124,6 @@ impl<'a> Deployed<'a> {
     pub(in crate::deploy) fn application(self, name: &Name) -> Option<&'a Application> {
         self.package.applications.iter().find(|application| application.name == *name)
     }
-
-    fn annotation<T: Default + DeserializeOwned>(self, key: &str) -> T {
-        let text = self.package.meta.annotations.get(key);
-        text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
-    }
 }
 
 /// The name of an image without its tag and digest.
@@ -109,8 +140,8 @@ pub(in crate::deploy) fn replaced_project(
     inputs: &Inputs,
 ) -> Option<v1::DeployLoss> {
     inputs.naming_folder.as_ref().filter(|_| was.spec.version != is.spec.version)?;
-    let [old, new] =
-        [was, is].map(|own| own.annotation::<BTreeMap<String, String>>(IMAGES_ANNOTATION));
+    let [old, new] = [was, is]
+        .map(|own| annotation::<Annotations>(&own.package.meta.annotations, IMAGES_ANNOTATION));
     let is_other_program = |name: &&Name| {
         let images = old.get(name.as_str()).zip(new.get(name.as_str()));
         images.is_some_and(|(old, new)| repository(old) != repository(new))
@@ -118,13 +149,11 @@ pub(in crate::deploy) fn replaced_project(
     let (all, replaced) = (was.names().count(), was.names().filter(is_other_program).count());
     let removed = was.names().filter(|name| is.application(name).is_none()).count();
     let name = is.spec.package.as_str();
-    let earlier = was.annotation::<Record>(ANNOTATION).folder;
+    let earlier = annotation::<Record>(&was.package.meta.annotations, ANNOTATION).folder;
     let is_other = match earlier.as_ref().zip(Record::of(inputs).folder.as_ref()) {
         Some((earlier, present)) if earlier == present => false,
-        Some(_) => {
-            replaced > 0 || 2 * removed > all || COMMON_FOLDERS.split(' ').any(|own| own == name)
-        }
-        None => removed + replaced == all,
+        Some(_) => replaced > 0 || 2 * removed > all || is_common(name),
+        None => removed + replaced == all || replaced > 0 && is_common(name),
     };
     let origin = earlier.map(|folder| format!(" from the folder {folder}")).unwrap_or_default();
     loss(LossKind::Project, Vec::from_iter(is_other.then(|| name.to_owned())), |_| {
@@ -134,7 +163,7 @@ pub(in crate::deploy) fn replaced_project(
     })
 }
 
-/// The override files that are no longer read, and the variables that had a value and now have none.
+/// The optional files that are no longer read, and the variables that had a value and now have none.
 pub(in crate::deploy) fn lost_values(
     was: Deployed<'_>,
     is: Deployed<'_>,
@@ -143,16 +172,15 @@ pub(in crate::deploy) fn lost_values(
     if was.spec.version == is.spec.version {
         return Vec::new();
     }
-    let earlier: Record = was.annotation(ANNOTATION);
-    let present = Record::of(inputs);
-    let unread = Vec::from_iter(&earlier.files - &present.files);
-    let has_fewer_files = present.files.len() < earlier.files.len();
+    let earlier: Record = annotation(&was.package.meta.annotations, ANNOTATION);
+    let (present, has_record) =
+        (Record::of(inputs), was.package.meta.annotations.contains_key(ANNOTATION));
     // Without a record, a password that changes while its variable is not set has returned to its default.
     let may_be_default = |name: &str| {
         let is_for_it = |(variable, place): (&String, &Place)| {
             variable == name || place.field.rsplit('.').next() == Some(name)
         };
-        !was.package.meta.annotations.contains_key(ANNOTATION) && inputs.unset.iter().any(is_for_it)
+        inputs.unset.iter().any(is_for_it)
     };
     let mut variables = Vec::from_iter(earlier.variables);
     variables.retain(|name| inputs.unset.contains_key(name));
@@ -163,12 +191,14 @@ pub(in crate::deploy) fn lost_values(
         let overridden = is.spec.overrides.get(&old.name).map(|own| &own.env);
         for (name, before) in old.env.iter().filter(|(_, value)| has_value(value)) {
             // A line that was deleted from `environment` is an ordinary edit.
+            let is_guessed = !has_record && matches!(before, Value::SecretRef { .. });
             let is_lost = new.env.get(name).map_or_else(
-                || has_fewer_files || inputs.unset.contains_key(name),
-                |value| {
-                    let is_password = matches!(value, Value::SecretRef { .. });
-                    !has_value(value) || is_password && value != before && may_be_default(name)
+                || {
+                    is_guessed
+                        || earlier.of_env_files.contains(name)
+                        || inputs.unset.contains_key(name)
                 },
+                |value| !has_value(value) || is_guessed && value != before && may_be_default(name),
             );
             let is_replaced = overridden.is_some_and(|env| env.contains_key(name));
             if is_lost && !is_replaced && !variables.contains(name) {
@@ -176,7 +206,7 @@ pub(in crate::deploy) fn lost_values(
             }
         }
     }
-    let cause = match &unread[..] {
+    let cause = match &unread(&earlier.files, &present.files)[..] {
         [] => String::new(),
         [file] => format!(", because {file} is not read"),
         files => format!(", because {} are not read", listed(files)),
@@ -191,10 +221,9 @@ pub(in crate::deploy) fn lost_values(
     let of_files = loss(LossKind::Variables, variables, |names| {
         text(&Vec::from_iter(names.iter().map(placed)))
     });
-    let overrides = Vec::from_iter(&earlier.overrides - &present.overrides);
-    let overrides =
-        loss(LossKind::Files, overrides, |names| format!("the settings of {}", listed(names)));
-    [overrides, of_files, loss(LossKind::Environment, environment, text)]
+    let files = unread(&earlier.optional_files, &present.optional_files);
+    let files = loss(LossKind::Files, files, |names| format!("the settings of {}", listed(names)));
+    [files, of_files, loss(LossKind::Environment, environment, text)]
         .into_iter()
         .flatten()
         .collect()

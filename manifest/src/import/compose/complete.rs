@@ -192,6 +192,7 @@ fn read_files(service: &mut Tree, loader: &Loader<'_>, scope: &Scope) {
             &mut variables,
         );
     }
+    loader.report.inputs.borrow_mut().of_env_files.extend(variables.keys().cloned());
     for file in service.get("label_file").items() {
         loader.read_variables(file, FileRole::LabelFile, (true, false), &|_| None, &mut labels);
     }

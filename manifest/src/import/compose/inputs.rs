@@ -15,6 +15,8 @@ pub struct Inputs {
     pub set: BTreeSet<String>,
     /// Those that are empty or not set, each with its first use. A name may be part of a password with a `$`.
     pub unset: BTreeMap<String, Place>,
+    /// The variables that its services get from an `env_file`.
+    pub of_env_files: BTreeSet<String>,
     /// The path of its folder, if that gives the project its name.
     pub naming_folder: Option<String>,
 }

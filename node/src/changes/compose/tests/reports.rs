@@ -75,6 +75,9 @@ async fn missing_files_of_variables_name_the_lost_values_and_an_edit_does_not() 
     let of_service = "Environment: the value of db.POOL, because db.env is not read";
     assert_eq!(losses(&node, project(services, &files[..1])).await, [of_service]);
 
+    let emptied = project(services, &[files[0], ("db.env", "")]);
+    assert_eq!(losses(&node, emptied).await, ["Environment: the value of db.POOL"]);
+
     remove_annotations(&node).await;
     assert_eq!(losses(&node, project(&edited, &files)).await, [""; 0]);
     let compared = "Environment: the values of db.PASSWORD, db.SHOP, db.ZONE";
@@ -99,6 +102,20 @@ async fn colleague_without_the_other_files_is_told_what_goes_with_them() {
 }
 
 #[tokio::test]
+async fn value_that_has_moved_into_a_file_is_missed_with_that_file() {
+    let node = start().await;
+    let services = "  db: {image: IMAGE, user: '${WHO:-root}'}\n";
+    deploy(&node, project("  db: {image: IMAGE, user: ann}\n", &[])).await;
+    let moved = project(services, &[("live.env", "WHO=ann")]);
+    let moved =
+        deploy(&node, v1::ComposeProject { env_files: vec!["live.env".into()], ..moved }).await;
+    assert!(moved.outcomes.iter().all(|outcome| !outcome.changed), "{moved:?}");
+    let swapped = losses(&node, project(services, &[(".env", "WHO=bob")])).await;
+    assert_eq!(swapped, ["Files: the settings of live.env"]);
+    assert!(losses(&node, project(services, &[])).await[1].contains("$WHO"));
+}
+
+#[tokio::test]
 async fn other_project_in_a_folder_of_the_same_name_is_told_from_another_checkout() {
     let node = start().await;
     let within = |folder: &str, services: &str| v1::ComposeProject {
@@ -108,7 +125,7 @@ async fn other_project_in_a_folder_of_the_same_name_is_told_from_another_checkou
     let [first, edited, other] =
         ["app: {image: IMAGE}", "app: {image: IMAGE, command: x}", "blog: {image: IMAGE}"]
             .map(|service| format!("  {service}\n"));
-    for folder in ["/home/ann/shop", "/home/ann/shop/docker"] {
+    for folder in ["/home/ann/shop", "/home/ann/shop/deploy/docker"] {
         deploy(&node, within(folder, &first)).await;
     }
     for (folder, services, is_other) in [
@@ -116,9 +133,9 @@ async fn other_project_in_a_folder_of_the_same_name_is_told_from_another_checkou
         ("/home/bob/shop", &other, true),
         ("shop", &edited, false),
         ("shop", &other, true),
-        ("/home/bob/shop/docker", &other, false),
+        ("/home/bob/shop/deploy/docker", &other, false),
         ("/home/ann/blog/docker", &first, false),
-        ("/home/ann/blog/docker", &edited, true),
+        ("/home/ann/blog/deploy/docker", &edited, true),
     ] {
         let found = losses(&node, within(folder, services)).await;
         let has_project = found.iter().any(|loss| loss.starts_with("Project: "));
