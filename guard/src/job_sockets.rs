@@ -48,7 +48,7 @@ pub fn sockets_of_job(dir: &Path, mut inodes: BTreeSet<u64>) -> io::Result<BTree
     Ok(own)
 }
 
-fn open_sockets(pid: u32) -> io::Result<Vec<u64>> {
+pub(crate) fn open_sockets(pid: u32) -> io::Result<Vec<u64>> {
     let inode = |link: &Path| -> Option<u64> {
         link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
     };

@@ -198,18 +198,22 @@ pub(crate) async fn datagrams_keep_their_port_and_outlive_an_address() {
     assert_eq!(exchange(&sender, "198.51.100.2:1700", &first), "198.51.100.1:6000");
     assert_eq!(exchange(&sender, "198.51.100.2:1701", &second), "198.51.100.1:6000");
     let _of_host = UdpSocket::bind("0.0.0.0:6002").unwrap();
-    for port in [123, 6001, 6002] {
+    fs::write("/proc/sys/net/ipv4/ip_local_reserved_ports", "5000,6004-6005").unwrap();
+    for port in [123, 6001, 6002, 6005] {
         let seen = exchange(&uplink.udp(&format!("0.0.0.0:{port}")), "198.51.100.2:1700", &first);
         assert_ne!(seen, format!("198.51.100.1:{port}"));
     }
     assert_eq!(uplink.run(|| outcome("udp 198.51.100.2:9")), "ConnectionRefused");
 
+    let published = uplink.udp("0.0.0.0:81");
+    assert_eq!(exchange(&published, "198.51.100.2:1701", &second), "198.51.100.1:8081");
     let collector = UdpSocket::bind("0.0.0.0:514").unwrap();
     collector.set_read_timeout(Some(PATIENCE)).unwrap();
     exchange(&sender, &format!("{GATEWAY}:514"), &collector);
     sh("ip address del 198.51.100.1/24 dev site; ip address add 198.51.100.50/24 dev site
         ip address del 192.0.2.1/32 dev lo");
     assert_eq!(exchange(&sender, "198.51.100.2:1700", &first), "198.51.100.50:6000");
+    assert_eq!(exchange(&published, "198.51.100.2:1701", &second), "198.51.100.50:8081");
     collector.set_nonblocking(true).unwrap();
     wait("a datagram for the host", || {
         sender.send_to(b"?", (GATEWAY, 514)).is_ok() && collector.recv(&mut [0]).is_ok()

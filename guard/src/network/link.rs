@@ -21,6 +21,7 @@ use super::{
 use crate::GUARD;
 use crate::control::short_path;
 use crate::files::removed;
+use crate::job_sockets::open_sockets;
 use crate::running_job::pause;
 use crate::spec::JobSpec;
 
@@ -28,8 +29,9 @@ use crate::spec::JobSpec;
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 /// Time for the network guard to close the published ports of a container that has ended.
 const LEAVE_MAX: Duration = Duration::from_millis(250);
-/// Time for a network guard of an earlier release to end. It stays for half a second after its last container.
-const EARLIER_END_MS: u64 = 1_000;
+/// Looks at a network guard of an earlier release, until the guards that start with this one have closed their connections.
+const LOOKS_MAX: u32 = 5;
+const LOOK_PAUSE_MS: u64 = 20;
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
 /// A failure to join a network that says nothing about the container, and may pass.
@@ -58,20 +60,8 @@ impl NetworkLink {
         let found =
             Member::of((&spec.tenant, &spec.deployment), (&spec.app, &spec.slot), &spec.process);
         let (name, member) = found.ok_or_else(|| io::Error::other("a network needs a group"))?;
-        let greet = || {
-            let stream = reach(&spec.lease.with_file_name(NETWORKS), &name).map_err(unavailable)?;
-            stream.set_read_timeout(Some(ANSWER_MAX))?;
-            stream.set_write_timeout(Some(ANSWER_MAX))?;
-            answer::<Greeting>(&stream).map(|greeting| (stream, greeting))
-        };
-        let mut greeted = greet()?;
-        if greeted.1.revision < REVISION {
-            // Otherwise a quick restart would keep it alive.
-            drop(greeted);
-            pause(EARLIER_END_MS);
-            greeted = greet()?;
-        }
-        let (stream, Greeting { pid, is_rootless, revision }) = greeted;
+        let (stream, Greeting { pid, is_rootless, revision }) =
+            greet_newest(&spec.lease.with_file_name(NETWORKS), &name)?;
         if is_rootless {
             let namespace = File::open(format!("/proc/{pid}/ns/user")).map_err(unavailable)?;
             setns(namespace, CloneFlags::CLONE_NEWUSER).map_err(unavailable)?;
@@ -134,15 +124,63 @@ impl Drop for NetworkLink {
     }
 }
 
+/// Connects to the guard of a network. One of an earlier release is replaced if it has no container. It would otherwise
+/// outlast a restart, because it stays until the connections of its last container have ended.
+fn greet_newest(networks: &Path, name: &str) -> io::Result<(UnixStream, Greeting)> {
+    let mut has_looked = false;
+    loop {
+        let (folder, stream) = reach(networks, name).map_err(unavailable)?;
+        stream.set_read_timeout(Some(ANSWER_MAX))?;
+        stream.set_write_timeout(Some(ANSWER_MAX))?;
+        let greeting: Greeting = answer(&stream)?;
+        if greeting.revision >= REVISION {
+            return Ok((stream, greeting));
+        }
+        // A guard that keeps its connection joins, and others count it. So it is closed before the first wait for the lock.
+        let kept = std::mem::replace(&mut has_looked, true).then_some(stream);
+        let _lock = lock(networks).map_err(unavailable)?;
+        if !short_path(&folder).exists() {
+            // It has ended, or another guard has replaced it.
+            continue;
+        }
+        if let Some(stream) = kept {
+            return Ok((stream, greeting));
+        }
+        if is_deserted(greeting.pid) {
+            // It has the folder open, so at its end it does not touch the new one.
+            fs::remove_dir_all(networks.join(name)).map_err(unavailable)?;
+        }
+    }
+}
+
+/// Whether a network guard has no connection from a container's guard.
+fn is_deserted(pid: u32) -> bool {
+    let has_none = || {
+        let (own, table) = (open_sockets(pid).ok()?, fs::read("/proc/net/unix").ok()?);
+        // Accepted sockets are connected, and have the path of their listener.
+        let is_accepted = |row: &str| match row.split_whitespace().collect::<Vec<_>>()[..] {
+            [_, _, _, _, _, "03", inode, _path] => {
+                inode.parse().is_ok_and(|inode| own.contains(&inode))
+            }
+            _ => false,
+        };
+        Some(!String::from_utf8_lossy(&table).lines().any(is_accepted))
+    };
+    (0..LOOKS_MAX).any(|_| {
+        pause(LOOK_PAUSE_MS);
+        has_none() == Some(true)
+    })
+}
+
 /// Connects to the guard of a network. A new one gets its socket as standard input, with this connection waiting.
-fn reach(networks: &Path, name: &str) -> io::Result<UnixStream> {
+fn reach(networks: &Path, name: &str) -> io::Result<(File, UnixStream)> {
     DirBuilder::new().recursive(true).mode(0o700).create(networks)?;
     let _lock = lock(networks)?;
     let path = networks.join(name);
     fs::create_dir_all(&path)?;
     let folder = File::open(&path)?;
     if let Some(stream) = connect(&folder)? {
-        return Ok(stream);
+        return Ok((folder, stream));
     }
     removed(fs::remove_file(short_path(&folder)))?;
     let listener = UnixListener::bind(short_path(&folder))?;
@@ -150,7 +188,7 @@ fn reach(networks: &Path, name: &str) -> io::Result<UnixStream> {
     let mut command = Command::new("/proc/self/exe");
     command.args([GUARD, NETWORK]).arg(&path).env_clear();
     // Not waited for: it outlives this process, or this process ends soon after it.
-    command.stdin(OwnedFd::from(listener)).stdout(Stdio::null()).spawn().map(|_| stream)
+    command.stdin(OwnedFd::from(listener)).stdout(Stdio::null()).spawn().map(|_| (folder, stream))
 }
 
 /// Reads the next line, and nothing of a note after it.

@@ -59,8 +59,8 @@ pub(super) struct Network {
     /// The ports of this host that jobs need, from the same file as the members.
     job_ports: Mutex<BTreeSet<u16>>,
     pub(super) pipes: Pipes,
-    /// `None` without the capability `NET_RAW`.
-    pub(super) raw: Option<Arc<RawSockets>>,
+    /// An error without the capability `NET_RAW`, or if a security module denies them.
+    pub(super) raw: io::Result<Arc<RawSockets>>,
 }
 
 /// Runs the network of a folder until its last container has gone. Standard input is its listening socket.
@@ -156,7 +156,7 @@ impl Network {
             pipes: Pipes::default(),
             raw: raw.map(Arc::new),
         });
-        if let Some(raw) = &network.raw {
+        if let Ok(raw) = &network.raw {
             tokio::spawn(ping::relay_outwards(network.clone(), raw.clone()));
         }
         tokio::spawn(tcp::relay_outwards(network.clone(), tcp::listener(sockets.tcp)?));
@@ -187,10 +187,17 @@ impl Network {
         book
     }
 
-    /// Whether a job of this host needs a port, though it may not run at the moment.
-    pub(super) fn is_port_of_job(&self, number: u16) -> bool {
+    /// Whether a job or a program of this host needs a port, though it may not run at the moment.
+    pub(super) fn is_reserved(&self, number: u16) -> bool {
         drop(self.current_book());
+        let of_host =
+            fs::read_to_string("/proc/sys/net/ipv4/ip_local_reserved_ports").unwrap_or_default();
+        let has_it = |range: &str| {
+            let (first, last) = range.split_once('-').unwrap_or((range, range));
+            Some((first.parse::<u16>().ok()?..=last.parse().ok()?).contains(&number))
+        };
         storage::lock(&self.job_ports).contains(&number)
+            || of_host.trim().split(',').any(|range| has_it(range) == Some(true))
     }
 
     /// The container that sends outwards, and the addresses that the host should try for it in turn. If it may not reach
@@ -247,7 +254,7 @@ impl Network {
         error: Option<IcmpError>,
         router: Option<Ipv4Addr>,
     ) {
-        if let Some((raw, error)) = self.raw.as_ref().zip(error) {
+        if let Some((raw, error)) = self.raw.as_ref().ok().zip(error) {
             raw.report(packet, error, router.filter(|router| self.is_outside(*router)));
         }
     }

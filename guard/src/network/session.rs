@@ -197,6 +197,11 @@ async fn admit(network: &Arc<Network>, request: &JoinRequest, number: u64) -> io
         is_gone: watch::Sender::new(false),
         has_moved: AtomicBool::new(false),
     });
+    if let Err(error) = &network.raw {
+        let text =
+            "connections to unreachable ports open, and ping does not leave the private network";
+        peer.note("raw", || format!("{text}: the relay has no raw sockets: {error}"));
+    }
     // An internal container needs a route to the clients of its ports. The relay rejects whatever else it sends there.
     let gateway = Some(gateway).filter(|_| !request.is_internal || !ports.is_empty());
     let wired = peer.clone();

@@ -63,7 +63,7 @@ pub(super) struct Newcomer<'a> {
 
 impl Wiring {
     /// Makes the namespace. Returns it too, and the sockets that get everything that containers send outwards.
-    pub(super) fn create() -> io::Result<(Self, File, SocketPair, Option<RawSockets>)> {
+    pub(super) fn create() -> io::Result<(Self, File, SocketPair, io::Result<RawSockets>)> {
         unshare(CloneFlags::CLONE_NEWNET).map_err(io::Error::from).map_err(needs("NET_NS"))?;
         let namespace = File::open("/proc/thread-self/ns/net")?;
         let netlink = Netlink::open(SockProtocol::NetlinkRoute)?;
@@ -82,10 +82,9 @@ impl Wiring {
         };
         listen(&sockets.tcp, Backlog::MAXCONN)?;
         setsockopt(&sockets.udp, sockopt::Ipv4OrigDstAddr, &true)?;
-        // `try_host` reports a host that has none.
-        let raw = RawSockets::open(&sockets.tcp).ok();
+        let raw = RawSockets::open(&sockets.tcp);
         let (gateways, containers, holders) = Default::default();
-        let (copy, has_raw_sockets) = (namespace.try_clone()?, raw.is_some());
+        let (copy, has_raw_sockets) = (namespace.try_clone()?, raw.is_ok());
         let wiring = Self {
             namespace,
             netlink,

@@ -37,8 +37,8 @@ struct HeldSyns(Arc<Mutex<BTreeMap<(SocketAddrV4, SocketAddrV4), Held>>>);
 
 pub(crate) async fn relay_outwards(network: Arc<Network>, listener: TcpListener) {
     let held = HeldSyns::default();
-    if let Some(raw) = network.raw.clone() {
-        let (network, held) = (network.clone(), held.clone());
+    if let Ok(raw) = &network.raw {
+        let (network, held, raw) = (network.clone(), held.clone(), raw.clone());
         tokio::spawn(async move {
             loop {
                 held.hold(&network, &raw, raw.next_syn().await);

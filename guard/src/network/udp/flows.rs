@@ -33,8 +33,9 @@ const DNS_IDLE_MS_MAX: u64 = 15_000;
 const ADDRESS_CHECK_MS: u64 = 1_000;
 /// Lower source ports are not kept. A service of the host could not start while a flow has its port.
 const KEPT_PORT_MIN: u16 = 1_024;
-/// A flow asks this often whether a job needs its port, unless that is one which any program may get by chance.
+/// A flow asks this often whether a job needs its port. It asks less often for one that most clients get by chance.
 const JOB_CHECK: Duration = Duration::from_secs(2);
+const EPHEMERAL_JOB_CHECK: Duration = Duration::from_secs(20);
 const EPHEMERAL_PORTS: RangeInclusive<u16> = 32_768..=60_999;
 const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
@@ -63,11 +64,17 @@ pub(crate) async fn relay_inwards(
         }
         let mut from = network.appearance(&peer, ends.client);
         // The container's answers have to find one flow, also if a client asks at two addresses of the host.
+        let other =
+            flows.find(ends.client, |ends, flow| (flow.path.container == to).then_some(ends));
+        let is_lost =
+            |other: &Ends| host_addresses().into_iter().all(|own| own != other.asked.ip());
         let is_taken = SocketAddr::V4(from) != ends.client
-            || flows
-                .find(ends.client, |flow| Some(()).filter(|()| flow.path.container == to))
-                .is_some()
-            || peer.outward.flows.path(Ends { client: to.into(), asked: ends.client }).is_some();
+            || peer.outward.flows.path(Ends { client: to.into(), asked: ends.client }).is_some()
+            || other.is_some_and(|other| !is_lost(&other));
+        if let Some(other) = other.filter(|_| !is_taken) {
+            // The host has another address now.
+            storage::lock(&flows.0).remove(&other);
+        }
         if is_taken {
             from.set_port(0);
         }
@@ -114,7 +121,7 @@ async fn send_first(
         return send_from(&port, data, ANY, remote);
     }
     let inner = inner_socket(network, to, from).await?;
-    let shared = flows.find(ends.client, |flow| flow.outlet.clone());
+    let shared = flows.find(ends.client, |_, flow| flow.outlet.clone());
     let outlet = shared.map_or_else(|| Outlet::open(network, flows, from), Ok)?;
     let path = Path::new(inner, (to, from), &outlet.socket, (source_for(remote).into(), remote));
     flows.open(Arc::downgrade(network), ends, path, Some(outlet)).send_outwards(data)
@@ -154,7 +161,7 @@ struct Outlet {
 impl Outlet {
     fn open(network: &Arc<Network>, flows: &Flows, from: SocketAddrV4) -> io::Result<Arc<Self>> {
         let at = |port| bound(new_socket(ANY, Protocol::Udp)?, (ANY, port).into(), Protocol::Udp);
-        let may_keep = from.port() >= KEPT_PORT_MIN && !network.is_port_of_job(from.port());
+        let may_keep = from.port() >= KEPT_PORT_MIN && !network.is_reserved(from.port());
         let own = may_keep.then(|| at(from.port()).ok()).flatten().map_or_else(|| at(0), Ok)?;
         setsockopt(&own, sockopt::Ipv4RecvErr, &true)?;
         let socket = Arc::new(socket(own)?);
@@ -175,8 +182,8 @@ impl Outlet {
 async fn give_up_port(network: Arc<Network>, flows: Flows, number: u16) {
     let is_ephemeral = EPHEMERAL_PORTS.contains(&number);
     loop {
-        sleep(if is_ephemeral { Duration::from_millis(IDLE_MS_MAX) } else { JOB_CHECK }).await;
-        if network.is_port_of_job(number) {
+        sleep(if is_ephemeral { EPHEMERAL_JOB_CHECK } else { JOB_CHECK }).await;
+        if network.is_reserved(number) {
             return flows.leave_port(number);
         }
     }
@@ -185,7 +192,7 @@ async fn give_up_port(network: Arc<Network>, flows: Flows, number: u16) {
 /// Passes on the answers and errors at an outlet. Only those whom the container has asked can answer.
 async fn answer(network: Arc<Network>, flows: Flows, outlet: Arc<UdpSocket>, client: SocketAddr) {
     let path_of = |remote| {
-        let by_gateway = |flow: &Flow| (flow.path.remote == remote).then(|| flow.path.clone());
+        let by_gateway = |_, flow: &Flow| (flow.path.remote == remote).then(|| flow.path.clone());
         flows.path(Ends { client, asked: remote }).or_else(|| flows.find(client, by_gateway))
     };
     loop {
@@ -306,10 +313,12 @@ impl Flows {
     }
 
     /// Searches the flows of one client.
-    fn find<T>(&self, client: SocketAddr, pick: impl Fn(&Flow) -> Option<T>) -> Option<T> {
+    fn find<T>(&self, client: SocketAddr, pick: impl Fn(Ends, &Flow) -> Option<T>) -> Option<T> {
         let table = storage::lock(&self.0);
         let later = table.range(Ends { client, asked: (ANY, 0).into() }..);
-        later.take_while(|(ends, _)| ends.client == client).find_map(|(_, flow)| pick(flow))
+        later
+            .take_while(|(ends, _)| ends.client == client)
+            .find_map(|(ends, flow)| pick(*ends, flow))
     }
 
     fn open(
