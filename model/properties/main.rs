@@ -49,6 +49,17 @@ fn context(before: &State, stamp: &Stamp) -> Context {
     }
 }
 
+/// Without reservations, placements exceed the capacity only if it shrank, and no job was placed since.
+fn within_capacity(state: &State) {
+    for ((of, host), row) in state.hosts.iter() {
+        let excess = state.usage(of, host).minus(row.capacity);
+        let mut copies = state.jobs_on(of, host).flat_map(|(_, job)| &job.placements);
+        let shrank =
+            copies.all(|copy| copy.host != *host || copy.assignment.0 < row.capacity_revision.0);
+        assert!(excess == model::Resources::default() || shrank, "{of}/{host} lacks {excess:?}");
+    }
+}
+
 /// The invariants of one step.
 fn check_step(
     before: &State,
@@ -59,6 +70,7 @@ fn check_step(
 ) {
     let violations = invariants::check(after);
     assert!(violations.is_empty(), "{command:?}\n{violations:#?}");
+    within_capacity(after);
     assert_eq!(after.globals.revision, before.globals.revision.next());
     let (was, is) = (rows(before), rows(after));
     if applied.outcome.result.is_err() {

@@ -75,7 +75,8 @@ pub(crate) fn draft(name: Name, words: &mut ScriptWords) -> ParseResult<Draft> {
     let if_revision = words.number("rev")?.map(Revision);
     let annotations = words.take("note").map(|note| ("note".to_owned(), note));
     let now = words.flag("now").then(|| (model::NOW_ANNOTATION.to_owned(), String::new()));
-    let compose = words.flag("compose").then(|| (model::COMPOSE_ANNOTATION.into(), String::new()));
+    let is_compose = words.flag("compose") || words.take("compose").is_some();
+    let compose = is_compose.then(|| (model::COMPOSE_ANNOTATION.into(), String::new()));
     let kept = ["by", "id"];
     let labels: BTreeMap<String, String> = words
         .pairs

@@ -30,7 +30,6 @@ pub fn check(state: &State) -> Vec<Violation> {
     found.requirements(state);
     found.deletions(state);
     found.steps(state);
-    found.capacity(state);
     for (key, job) in state.jobs.iter() {
         found.job(state, key, job);
     }
@@ -275,23 +274,6 @@ impl Violations {
         self.expect(is_exact, "steps", "the lists of clusters".to_owned());
     }
 
-    /// Placements never exceed the capacity. If the capacity shrank below them, no job was placed
-    /// since.
-    fn capacity(&mut self, state: &State) {
-        for ((of, host), usage) in &state.index.usage {
-            let Some(row) = state.host(of, host) else { continue };
-            let fits = usage.cpu_millis <= row.capacity.cpu_millis
-                && usage.memory_bytes <= row.capacity.memory_bytes;
-            let newest = state.jobs_on(of, host).flat_map(|(_, job)| &job.placements);
-            let newest = newest
-                .filter(|placement| placement.host == *host)
-                .map(|placement| placement.assignment.0)
-                .max();
-            let shrank = newest.is_none_or(|newest| newest < row.capacity_revision.0);
-            self.expect(fits || shrank, "capacity", format!("host {of}/{host} holds {usage:?}"));
-        }
-    }
-
     fn job(&mut self, state: &State, key: &JobKey, job: &Job) {
         let part = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
         let part = state.deployment_clusters.get(&part);
@@ -303,7 +285,12 @@ impl Violations {
         let counted = match (job.workload.serving.copies, &key.slot) {
             (ReplicaMode::Partitions, Slot::Partition(n)) => {
                 // A Compose service may have grown since.
-                frozen.is_some() && *n < job.workload.num_partitions
+                let is_compose = |package: &crate::Package| {
+                    package.meta.annotations.contains_key(crate::COMPOSE_ANNOTATION)
+                };
+                frozen.is_some_and(|number| {
+                    n < number || state.packages_of(&key.tenant).any(is_compose)
+                })
             }
             (ReplicaMode::Stateless, Slot::Partition(_))
             | (ReplicaMode::EveryHost, Slot::Host(_)) => true,
