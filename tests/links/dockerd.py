@@ -29,6 +29,8 @@ def dockerd():
     """Its data is in the folder `docker`. Its bridges, firewall rules and mounts end with the story's namespaces."""
     # dockerd and containerd write into these folders whatever their flags say. /run may have the machine's own daemon.
     shell("mount -t tmpfs none /run; for folder in /etc/docker /opt/containerd; do [ ! -d $folder ] || mount -t tmpfs none $folder; done")
+    # With systemd-resolved, that file is a link into /run.
+    shell('target=$(readlink -m /etc/resolv.conf); [ -e "$target" ] || [ "${target#/run/}" = "$target" ] || install -D /dev/null "$target"')
     for variable in [name for name in os.environ if name.startswith(("DOCKER_", "COMPOSE_"))]:
         del os.environ[variable]
     os.environ.update(DOCKER_HOST="unix:///run/docker.sock", DOCKER_CONFIG=os.path.abspath("docker-client"))

@@ -113,6 +113,7 @@ pub(crate) async fn container_has_a_terminal_or_an_open_input() {
         let mut spec = job(&fixture, &["streams"], json!({"User": "web"}));
         let options = &mut spec.process.container.0;
         (options.tty.0, options.stdin_open.0, options.without_init) = (tty, stdin_open, true);
+        options.pack_for_host();
         let said = said(&fixture, spec, &[]).await;
         // More than a terminal buffers, up to the last byte.
         let whole = format!("{expected}\n{}end", "line\n".repeat(5_000));

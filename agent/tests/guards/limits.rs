@@ -33,7 +33,7 @@ pub(crate) async fn job_survives_a_child_at_its_limits() {
         let (job, mut spec) = (name(job), shell(&fixture, &format!("{child} || echo limited")));
         spec.limits.memory_bytes = Some(32 << 20);
         spec.process.container.pids_limit.0 = pids_limit;
-        spec.process.container.pack_pids_limit();
+        spec.process.container.pack_for_host();
         assert!(fixture.up(&job, spec).await.isolation.pids_limited);
         fixture.until_stdout(&job, "limited").await;
         assert_eq!(must(fixture.driver.probe(&job).await, "probe").phase, GuardPhase::Running);

@@ -64,7 +64,7 @@ fn enter(socket: &UnixStream) -> io::Error {
         change_root(&container.root())?;
         setsid()?;
         let input = input.map_or_else(|| container.standard_input(), |file| Ok(file.into()))?;
-        if *container.options.tty {
+        if container.options.has_tty() {
             container.env.insert(0, ("TERM".to_owned(), "xterm".to_owned()));
         }
         set_ulimits(&container.options).iter().for_each(|note| log(note));
@@ -167,7 +167,7 @@ impl Container {
     /// Starts the program from the init process, whose root changes with it.
     pub(crate) fn start(&self) -> io::Result<ContainerProcess> {
         let program = SelfExecutable::protected(&self.folder)?;
-        let terminal = self.options.tty.then(|| self.open_terminal()).transpose()?;
+        let terminal = self.options.has_tty().then(|| self.open_terminal()).transpose()?;
         let outer = File::open("/proc/self/ns/pid")?;
         if self.options.without_init {
             unshare(CloneFlags::CLONE_NEWPID)?;

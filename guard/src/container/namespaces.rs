@@ -25,9 +25,9 @@ pub(super) fn own_hostname(spec: &JobSpec) -> Option<String> {
         return Some(format!("task-{number}"));
     }
     let given = Some(&*spec.process.container.hostname).filter(|name| !name.is_empty());
-    // A single replica keeps the shorter name, which programs such as RabbitMQ have put into their data.
-    let is_single = spec.num_partitions <= 1 && spec.partition.unwrap_or(0) == 0;
-    let replica = replica_name(&spec.deployment, &spec.app, &spec.slot).filter(|_| !is_single);
+    // The first replica keeps its name at any scale, because programs such as RabbitMQ put it into their data.
+    let is_first = spec.partition.unwrap_or(0) == 0;
+    let replica = replica_name(&spec.deployment, &spec.app, &spec.slot).filter(|_| !is_first);
     let own = spec.process.network.as_ref().map(|_| replica.unwrap_or_else(|| spec.app.clone()));
     given.cloned().or(own)
 }

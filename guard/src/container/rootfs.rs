@@ -100,7 +100,7 @@ impl Container {
             ] {
                 symlink(target, dev.path().join(name))?;
             }
-            if *self.options.tty {
+            if self.options.has_tty() {
                 symlink("pts/0", dev.path().join("console"))?;
             }
         }

@@ -68,11 +68,11 @@ impl Container {
 
     /// The program's standard input, unless that is a file. This process has its root, and leads a new session.
     pub(super) fn standard_input(&self) -> io::Result<Stdio> {
-        if *self.options.tty {
+        if self.options.has_tty() {
             rustix::process::ioctl_tiocsctty(io::stdout())?;
             return Ok(io::stdout().as_fd().try_clone_to_owned()?.into());
         }
-        if !*self.options.stdin_open {
+        if !self.options.has_open_stdin() {
             return Ok(Stdio::null());
         }
         // A pipe that is open for writing too never ends.

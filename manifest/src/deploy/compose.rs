@@ -323,7 +323,10 @@ pub fn package(
     }
     let current = state.deployment(tenant, name).map(|row| row.spec.version.clone());
     let deployed = current.as_ref().and_then(|own| stored(state, tenant, name.as_str(), own));
-    let warnings = deferred::defer(&mut draft, deployed.as_ref(), state.globals.feature_level);
+    let warnings =
+        deferred::defer(&mut draft, deployed.as_ref(), state.globals.feature_level, || {
+            deferred::has_old_agent(state, tenant, name)
+        });
     // Fields that a later release adds are left out of these bytes while they are unset, so the version stays.
     let mut content: Vec<u8> = draft.applications.iter().flat_map(encoded).collect();
     // Another tag of the same image is another version, so that the stored names are those of the last deploy.

@@ -8,7 +8,10 @@ use crate::{
     rejection::Code,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::take,
+};
 
 /// The capabilities that every container has, as under Docker.
 pub const DEFAULT_CAPABILITIES: [&str; 14] = [
@@ -155,20 +158,42 @@ impl AgentCapabilities {
     }
 }
 
-/// The entry of `ulimits` that carries `pids_limit` to a host. Users cannot set it.
+/// The entries of `ulimits` that carry settings of level 16 to a host. Users cannot set them.
 const PACKED_PIDS: &str = "pids";
+const PACKED_TTY: &str = "tty";
+const PACKED_STDIN: &str = "stdin_open";
 
 impl ContainerOptions {
     /// The highest limit of processes that Linux accepts.
     pub const PIDS_MAX: i64 = 1 << 22;
 
-    /// Moves `pids_limit` into `ulimits`, for a host. An agent of level 15 stores and ignores it there. So its upgrade
-    /// changes no workload, and it can still read the state that a newer agent wrote.
-    pub fn pack_pids_limit(&mut self) {
-        let limit = std::mem::take(&mut self.pids_limit.0);
-        if limit != 0 {
-            self.ulimits.insert(PACKED_PIDS.to_owned(), Ulimit { soft: limit, hard: limit });
+    /// Moves `pids_limit`, `tty` and `stdin_open` into `ulimits`. An agent of level 15 stores and ignores them there. So its
+    /// upgrade changes no workload, and it can still read the state that a newer agent wrote.
+    pub fn pack_for_host(&mut self) {
+        for (name, value) in [
+            (PACKED_PIDS, take(&mut self.pids_limit.0)),
+            (PACKED_TTY, take(&mut self.tty.0).into()),
+            (PACKED_STDIN, take(&mut self.stdin_open.0).into()),
+        ] {
+            if value != 0 {
+                self.ulimits.insert(name.to_owned(), Ulimit { soft: value, hard: value });
+            }
         }
+    }
+
+    /// Whether [`Self::pack_for_host`] would change it.
+    pub(crate) fn needs_packing(&self) -> bool {
+        *self.pids_limit != 0 || *self.tty || *self.stdin_open
+    }
+
+    /// `tty`, whether it is packed or not.
+    pub fn has_tty(&self) -> bool {
+        *self.tty || self.ulimits.contains_key(PACKED_TTY)
+    }
+
+    /// `stdin_open`, whether it is packed or not.
+    pub fn has_open_stdin(&self) -> bool {
+        *self.stdin_open || self.ulimits.contains_key(PACKED_STDIN)
     }
 
     /// `pids_limit`, whether it is packed or not.

@@ -244,8 +244,8 @@ pub(crate) fn able(
         (workload.process.cdi_devices().next().is_some(), LEVEL_CDI),
         (*workload.process.stop_after_ms > 0, crate::LEVEL_STOP_AFTER),
         (workload.process.needs_level_of_groups(), crate::LEVEL_GROUPS),
-        (*workload.process.container.tty, crate::LEVEL_FALLBACK),
-        (*workload.process.container.stdin_open, crate::LEVEL_FALLBACK),
+        (workload.process.container.has_tty(), crate::LEVEL_FALLBACK),
+        (workload.process.container.has_open_stdin(), crate::LEVEL_FALLBACK),
         (known < crate::LEVEL_VALUES && has_typed_secret(workload), crate::LEVEL_VALUES),
         (
             known < crate::LEVEL_FALLBACK && workload.env.values().any(Value::joins_secrets),

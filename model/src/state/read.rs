@@ -238,11 +238,8 @@ impl State {
             if let Some(plain) = scheduled.workload.serving.without_start_period() {
                 std::sync::Arc::make_mut(&mut scheduled.workload).serving.0 = plain;
             }
-            if *scheduled.workload.process.container.pids_limit != 0 {
-                std::sync::Arc::make_mut(&mut scheduled.workload)
-                    .process
-                    .container
-                    .pack_pids_limit();
+            if scheduled.workload.process.container.needs_packing() {
+                std::sync::Arc::make_mut(&mut scheduled.workload).process.container.pack_for_host();
             }
             if let number @ 1.. = *placement.first_partitions {
                 std::sync::Arc::make_mut(&mut scheduled.workload).num_partitions = number;

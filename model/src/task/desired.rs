@@ -249,7 +249,7 @@ fn task(state: &State, key: &TaskKey, task: &Task) -> Result<TaskWork, WaitReaso
         process: Added(Process::clone(&task.process)),
         ..plain_workload(defaults.driver, task.image, env)
     };
-    workload.process.container.pack_pids_limit();
+    workload.process.container.pack_for_host();
     let workload =
         state.with_databases((&key.tenant, key.owner.name(), &key.cluster), Arc::new(workload));
     let data_of = task.volumes_from.as_ref().unwrap_or(key.owner.name());
@@ -373,7 +373,7 @@ fn migration_workload(application: &Workload, migration: &Migration) -> Workload
     process.container.without_init = false;
     // Nobody would answer a prompt or a pager.
     (process.container.tty, process.container.stdin_open) = Default::default();
-    process.container.pack_pids_limit();
+    process.container.pack_for_host();
     workload.image = migration.image.unwrap_or(application.image);
     workload.env.extend(migration.env.clone());
     workload.serving.0 =
