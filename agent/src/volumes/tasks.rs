@@ -146,7 +146,9 @@ pub(super) fn rejection_of(error: &VolumeError) -> Rejection {
         VolumeError::InUse(_) => {
             (Code::InUse, "stop the deployment with `muster stop`, and wait until it has stopped")
         }
-        VolumeError::NotEmpty => (Code::Exists, "add --replace to delete them"),
+        VolumeError::NotEmpty => {
+            (Code::Exists, "add --replace to delete the files of each imported volume")
+        }
         VolumeError::Missing => {
             (Code::UnknownVolume, "its job has not started on this host: see `muster get jobs`")
         }

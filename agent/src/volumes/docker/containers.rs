@@ -57,6 +57,13 @@ pub(super) struct Mount {
     pub(super) is_anonymous: bool,
 }
 
+impl Mount {
+    /// The path of the mounted part, without the `/` that joining an empty path leaves.
+    pub(super) fn part(&self) -> Option<PathBuf> {
+        Some(self.source.as_ref()?.join(&self.sub_path).components().collect())
+    }
+}
+
 /// The containers in each of Docker's data folders that the host allows.
 pub(super) fn read(allowed: &Allowed) -> Result<Vec<Container>, Rejection> {
     let default = fs::canonicalize(DEFAULT_ROOT).ok();

@@ -94,12 +94,11 @@ impl Plan {
                     job => without_volume(mount, job, allowed)?,
                 };
                 let (service, path) = (container.service.clone(), path.clone());
-                plan.mounts.push(v1::DockerMount {
-                    service,
-                    path,
-                    source: mount.name.clone(),
-                    ..row
-                });
+                let row = v1::DockerMount { service, path, source: mount.name.clone(), ..row };
+                // Replicas share most mounts.
+                if !plan.mounts.contains(&row) {
+                    plan.mounts.push(row);
+                }
             }
         }
         plan.check_paths(allowed)?;
@@ -151,7 +150,7 @@ impl Plan {
         let (inner, source) = if mount.sub_path == job.sub_path {
             (PathBuf::new(), source.clone())
         } else {
-            (PathBuf::from(&job.sub_path), source.join(&mount.sub_path).components().collect())
+            (PathBuf::from(&job.sub_path), mount.part().unwrap_or_default())
         };
         let real = fs::canonicalize(&source).map_err(|error| unreadable(&source, &error))?;
         if !real.is_dir() && (!real.is_file() || inner.as_os_str().is_empty()) {
@@ -274,7 +273,7 @@ fn without_volume(
     job: Option<&JobMount>,
     allowed: &Allowed,
 ) -> Result<v1::DockerMount, Rejection> {
-    let source = mount.source.as_ref().map(|source| source.join(&mount.sub_path));
+    let source = mount.part();
     let real = |path: &Path| fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let left_out = |note: &str| (Fate::LeftOut, note.to_owned());
     let (fate, note) = match job {
@@ -306,8 +305,7 @@ fn without_volume(
 
 /// The digest that the files at a path would have if they were shipped.
 fn digest_of(source: &Path, allowed: &Allowed) -> Option<String> {
-    let source: PathBuf = source.components().collect();
-    let real = fs::canonicalize(&source).ok().filter(|real| allowed.has(real))?;
+    let real = fs::canonicalize(source).ok().filter(|real| allowed.has(real))?;
     archive::disk_usage(&real).ok().filter(|bytes| *bytes <= COMPARED_BYTES_MAX)?;
-    Some(PackedContent::of_path(&source).ok()?.digest.to_string())
+    Some(PackedContent::of_path(source).ok()?.digest.to_string())
 }

@@ -269,6 +269,7 @@ fn nested_paths_and_replicas_find_their_volumes() {
 fn result_names_what_is_not_copied() {
     let mut host = Host::new();
     host.write("shop/same.conf", "same");
+    host.write("media", "a file");
     host.write("shop/other.conf", "of the site");
     let content = PackedContent::of_path(&host.top.join("shop/same.conf")).unwrap().digest;
     let media = host.top.join("media").display().to_string();

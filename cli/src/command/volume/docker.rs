@@ -3,7 +3,7 @@
 use crate::{
     archive_file::progress,
     command::Session,
-    failure::{Failure, exit},
+    failure::Failure,
     render::{bytes, count},
     resource_kind::ResourceKind,
     retry::CallKind,
@@ -12,7 +12,11 @@ use api::{
     rpc::{self, Method},
     v1::{self, docker_mount::Fate},
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
+
+/// The command keeps waiting after this, because the connection survives a stalled link.
+const SILENCE: Duration = Duration::from_secs(30);
+const SILENT: &str = "no news from the host for 30 s; if its link is down, it may still complete the import, also after Ctrl-C";
 
 /// Flags of `muster volume import-docker`.
 #[derive(Debug, clap::Args)]
@@ -57,24 +61,23 @@ pub(super) async fn import(session: &Session, arguments: Arguments) -> Result<()
     };
     let mut states = client.retry(CallKind::Read, None, client.timeout, send).await?;
     let bar = progress("copying");
+    let mut is_silent = false;
     let result = loop {
-        match states.message().await {
+        let Ok(next) = tokio::time::timeout(SILENCE, states.message()).await else {
+            if !std::mem::replace(&mut is_silent, true) {
+                bar.suspend(|| session.printer.say(SILENT));
+            }
+            continue;
+        };
+        match next {
             Ok(Some(state)) if state.done => break Ok(state),
             Ok(Some(state)) => bar.set_position(state.copied_bytes),
-            Ok(None) => {
-                let (message, remedy) = ("the import ended without a result", "repeat it");
-                break Err(Failure::of(
-                    exit::ERROR,
-                    api::reason::VOLUME_FAILED,
-                    message.into(),
-                    remedy,
-                ));
-            }
-            Err(status) => break Err(Failure::from_stream(&status)),
+            Ok(None) => break Err(tonic::Status::unavailable("the import ended without a result")),
+            Err(status) => break Err(status),
         }
     };
     bar.finish_and_clear();
-    print(session, &result?)
+    print(session, &result.map_err(|status| Failure::from_stream(&status))?)
 }
 
 fn print(session: &Session, result: &v1::DockerImport) -> Result<(), Failure> {

@@ -157,7 +157,7 @@ pub(super) fn until_done(output: Output) -> Output {
             Some(message) if message.exit_code.is_none() => Ok(Some((message, output))),
             Some(_) | None => {
                 let (message, remedy) = (
-                    "the connection to the agent ended before the transfer",
+                    "the connection to the agent ended before the transfer was complete",
                     "repeat it once the host is in contact",
                 );
                 Err(rejected(grpc_status::rejection(
