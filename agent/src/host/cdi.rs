@@ -267,7 +267,7 @@ containerEdits:
 
     /// As Intel's tools write it: with typed nodes, and without `all`.
     const INTEL: &str = "{\n\t\"cdiVersion\": \"0.5.0\", \"kind\": \"intel.com\\/gpu\", \"containerEdits\": {}, \"devices\": [\n\t\
-        {\"name\": \"card0\", \"containerEdits\": {\"env\": null, \"deviceNodes\": [{\"path\": \"/dev/zero\", \"type\": \"c\"}]}},\n\t\
+        {\"name\": \"card0\", \"containerEdits\": {\"deviceNodes\": [{\"path\": \"/dev/zero\", \"type\": \"c\"}]}},\n\t\
         {\"name\": \"card1\", \"containerEdits\": {\"deviceNodes\": [{\"path\": \"/dev/full\", \"type\": \"c\"}]}}]}";
 
     fn host(files: &[(&str, &str)]) -> CdiDevices {

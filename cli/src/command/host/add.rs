@@ -25,8 +25,8 @@ pub struct Arguments {
     /// Lifetime of the join token [default: 24h]
     #[arg(long, value_name = "DURATION", value_parser = parse::span)]
     ttl: Option<Duration>,
-    /// Allow containers on the machine host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME
-    /// or privileged; repeat for more
+    /// Allow containers on the machine host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME,
+    /// docker_paths=PATH or privileged; repeat for more
     #[arg(long, value_name = "PERMISSION", num_args = 1..)]
     allow: Vec<String>,
     #[command(flatten)]

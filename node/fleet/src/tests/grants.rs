@@ -114,5 +114,5 @@ fn output_is_bounded_and_a_path_cannot_forge_a_line() {
 
 #[test]
 fn permission_that_gives_the_host_away_has_a_caution() {
-    assert!(plan(&mut needing(&["/"]), ("kind", "shop"))[0].contains("# Caution"));
+    assert!(plan(&mut needing(&["/etc"]), ("kind", "shop"))[0].contains("# Caution"));
 }
