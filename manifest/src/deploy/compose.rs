@@ -342,9 +342,8 @@ pub fn package(
     };
     let resource = |version: &str| format!("tenants/{tenant}/packages/{name}/versions/{version}");
     let meta = known.and_then(|package| package.meta).unwrap_or_default();
-    if current.as_ref() == Some(&version)
-        && !losses::has_new_inputs(&draft.annotations, &meta.annotations)
-    {
+    let has_new_inputs = losses::has_new_inputs(&draft.annotations, &meta.annotations);
+    if current.as_ref() == Some(&version) && !has_new_inputs {
         return Ok((version, None, warnings));
     }
     (draft.resource, draft.if_revision) = (resource(&version), Some(meta.revision));

@@ -6,7 +6,7 @@
 use super::IMAGES_ANNOTATION;
 use crate::{
     deploy::report::{listed, loss},
-    import::compose::{FILE_NAMES, Inputs, Place},
+    import::compose::{FILE_NAMES, Inputs},
 };
 use api::v1::{self, FileRole, LossKind};
 use model::{Application, DeploymentSpec, Name, Package, Value};
@@ -175,13 +175,13 @@ pub(in crate::deploy) fn lost_values(
     let earlier: Record = annotation(&was.package.meta.annotations, ANNOTATION);
     let (present, has_record) =
         (Record::of(inputs), was.package.meta.annotations.contains_key(ANNOTATION));
-    // Without a record, a password that changes while its variable is not set has returned to its default.
-    let may_be_default = |name: &str| {
-        let is_for_it = |(variable, place): (&String, &Place)| {
-            variable == name || place.field.rsplit('.').next() == Some(name)
-        };
-        inputs.unset.iter().any(is_for_it)
+    // Whether a variable that is not set is filled into the one of a service.
+    let fills = |variable: &String, name: &str| {
+        let key = inputs.unset.get(variable).and_then(|place| place.field.rsplit('.').next());
+        variable == name || key == Some(name)
     };
+    // Without a record, a password that changes while its variable is not set has returned to its default.
+    let may_be_default = |name: &str| inputs.unset.keys().any(|variable| fills(variable, name));
     let mut variables = Vec::from_iter(earlier.variables);
     variables.retain(|name| inputs.unset.contains_key(name));
     let has_value = |value: &Value| !matches!(value, Value::Literal(text) if text.is_empty());
@@ -201,7 +201,7 @@ pub(in crate::deploy) fn lost_values(
                 |value| !has_value(value) || is_guessed && value != before && may_be_default(name),
             );
             let is_replaced = overridden.is_some_and(|env| env.contains_key(name));
-            if is_lost && !is_replaced && !variables.contains(name) {
+            if is_lost && !is_replaced && !variables.iter().any(|variable| fills(variable, name)) {
                 environment.push(format!("{}.{name}", old.name));
             }
         }

@@ -88,7 +88,7 @@ async fn missing_files_of_variables_name_the_lost_values_and_an_edit_does_not() 
 async fn colleague_without_the_other_files_is_told_what_goes_with_them() {
     let node = start().await;
     let services =
-        "  db: {image: IMAGE, environment: [A=$A]}\n  mail: {image: IMAGE, profiles: [mail]}\n";
+        "  db: {image: IMAGE, environment: {B: $A}}\n  mail: {image: IMAGE, profiles: [mail]}\n";
     let more = "services: {db: {user: ann}}";
     let files = [(".env", "A=1\nCOMPOSE_PROFILES=mail"), ("compose.override.yaml", more)];
     let within = |folder: &str, project| v1::ComposeProject { folder: folder.into(), ..project };
