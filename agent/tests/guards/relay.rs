@@ -34,7 +34,7 @@ fn on_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 struct Place(File);
 
 impl Place {
-    /// The machine. Its link also gets the packets for .3 and .4, which it ignores, and nobody has .99.
+    /// The machine. Its link also gets the packets for .3 to .5, which it ignores, and nobody has .99.
     fn site() -> Self {
         let site = Self(on_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
@@ -47,7 +47,7 @@ impl Place {
             File::open("/proc/thread-self/ns/net").unwrap()
         }));
         sh("ip link set site up; ip address add 198.51.100.1/24 dev site
-            for last in 3 4; do ip neighbour add 198.51.100.$last lladdr 02:00:00:00:00:02 dev site; done
+            for last in 3 4 5; do ip neighbour add 198.51.100.$last lladdr 02:00:00:00:00:02 dev site; done
             echo 50 >/proc/sys/net/ipv4/neigh/site/retrans_time_ms
             echo 1 >/proc/sys/net/ipv4/conf/site/promote_secondaries");
         site
@@ -224,17 +224,12 @@ pub(crate) async fn datagrams_keep_their_port_and_outlive_an_address() {
     let ordered = [(HOST.to_owned(), vec![Member::of_host([6003].into())])].into();
     must(fixture.driver.write_network_members(ordered).await, "write the members");
     wait("the port of a new job", || UdpSocket::bind("0.0.0.0:6003").is_ok()).await;
-    // A container that publishes the port takes it over.
-    up(&fixture, "late", publishing(server(&fixture, "late", Network::default()), 6000)).await;
-    assert_eq!(site.run(|| outcome("udp 198.51.100.50:6000")), "late");
 }
 
 pub(crate) async fn dead_peer_is_noticed_and_a_busy_one_is_not() {
     let Some(fixture) = open(&[]).await else { return };
     let (site, till) = (Place::site(), Place::container(&fixture, "till", false, 8080).await);
-    site.run(|| {
-        sh("ip address add 198.51.100.3/24 dev eth0; ip address add 198.51.100.4/24 dev eth0")
-    });
+    site.run(|| sh("for last in 3 4 5; do ip address add 198.51.100.$last/24 dev eth0; done"));
     sh(
         "ip address add 198.51.100.10/24 dev site; ip route add 198.51.100.4 dev site src 198.51.100.10",
     );
@@ -244,13 +239,13 @@ pub(crate) async fn dead_peer_is_noticed_and_a_busy_one_is_not() {
         stream.set_read_timeout(Some(PATIENCE * 2)).unwrap();
         (stream, listener.accept().unwrap().0)
     };
-    let [busy, probing, writing, patient, moved] = [2, 3, 3, 3, 4].map(pair);
+    let [busy, probing, writing, patient, moved] = [2, 3, 3, 5, 4].map(pair);
     for stream in [&busy.0, &probing.0] {
         setsockopt(stream, sockopt::TcpKeepIdle, &1).unwrap();
         setsockopt(stream, sockopt::KeepAlive, &true).unwrap();
     }
     setsockopt(&writing.0, sockopt::TcpUserTimeout, &1_000).unwrap();
-    site.run(|| sh("ip address del 198.51.100.3/24 dev eth0"));
+    site.run(|| sh("for last in 3 5; do ip address del 198.51.100.$last/24 dev eth0; done"));
     sh("ip address del 198.51.100.10/24 dev site");
     let waiting = vec![7; 1 << 20];
     (&busy.0).write_all(&waiting).unwrap();
@@ -259,12 +254,12 @@ pub(crate) async fn dead_peer_is_noticed_and_a_busy_one_is_not() {
     }
 
     wait("a failed write", || (&writing.0).write(b"beat").is_err()).await;
+    // A program without a timeout of its own outlasts the outage.
+    site.run(|| sh("ip address add 198.51.100.5/24 dev eth0"));
     assert_eq!((&moved.0).read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
     assert_eq!((&probing.0).read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
     drop(busy.0);
     assert_eq!(io::copy(&mut &busy.1, &mut io::sink()).unwrap(), 1 << 20);
-    // A program without a timeout of its own outlasts the outage.
-    site.run(|| sh("ip address add 198.51.100.3/24 dev eth0"));
     (&patient.1).write_all(b"back").unwrap();
     (&patient.0).write_all(b"r").and_then(|()| (&patient.0).read_exact(&mut [0; 4])).unwrap();
     drop(patient.0);

@@ -240,10 +240,6 @@ async fn open_ports(
     let open = || {
         let mut all = Vec::new();
         for port in &request.ports {
-            if port.protocol == Protocol::Udp {
-                let peers = storage::lock(&network.peers);
-                peers.values().for_each(|peer| peer.outward.flows.leave_port(port.number));
-            }
             all.extend(port.open()?.into_iter().map(|socket| (*port, socket)));
         }
         Ok::<_, io::Error>(all)

@@ -302,7 +302,7 @@ impl Flows {
     }
 
     /// Ends the flows that have this port of the host. Their next datagrams get another.
-    pub(crate) fn leave_port(&self, number: u16) {
+    fn leave_port(&self, number: u16) {
         let has_it =
             |flow: &Flow| flow.outlet.as_ref().is_some_and(|outlet| outlet.number == number);
         storage::lock(&self.0).retain(|_, flow| !has_it(flow));
