@@ -371,7 +371,7 @@ fn migration_workload(application: &Workload, migration: &Migration) -> Workload
     }
     // Process 1 ignores the signal of a timeout.
     process.container.without_init = false;
-    // Nobody would answer a prompt or a pager.
+    // A prompt or a pager would wait until the timeout.
     (process.container.tty, process.container.stdin_open) = Default::default();
     process.container.pack_for_host();
     workload.image = migration.image.unwrap_or(application.image);
