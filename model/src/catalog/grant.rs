@@ -1,4 +1,4 @@
-//! What the owner of a host allows containers in the section `[containers]` of its agent's settings.
+//! The permissions that the owner of a host gives containers in the section `[containers]` of its agent's settings.
 
 use super::volume::is_plain;
 use crate::{

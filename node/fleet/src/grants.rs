@@ -207,16 +207,16 @@ fn message(subject: &str, grants: &Grants, Commands { for_new, for_old }: Comman
     let words = Vec::from_iter(grants.iter().map(Grant::shell_word)).join(" ");
     let for_new =
         for_new.then(|| format!("\n  # For a new host:\n  muster host add --allow {words}"));
-    let old = match for_old {
-        false => "",
+    let old = if !for_old {
+        ""
+    } else if grants.iter().any(|grant| matches!(grant, Grant::CdiDevice(_))) {
         // It would not start with that setting.
-        true if grants.iter().any(|grant| matches!(grant, Grant::CdiDevice(_))) => {
-            " (upgrade an agent before 0.16 first)"
-        }
-        true => " (with an agent before 0.16, edit agent.toml or upgrade first)",
+        " (upgrade an agent before 0.16 first)"
+    } else {
+        " (with an agent before 0.16, edit agent.toml or upgrade first)"
     };
     let risk = if grants.iter().any(gives_host) {
-        "\n  # Caution: every deployment on the host can then take it over, because no permission is read-only."
+        "\n  # Caution: with this, any deployment can take over the host, even if this one only reads."
     } else {
         ""
     };

@@ -54,12 +54,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     }
     if settings.is_empty() && !arguments.allow.is_empty() {
         let message = "the control node is of an earlier release, which has no --allow".to_owned();
-        return Err(Failure::of(
-            exit::ERROR,
-            "UNIMPLEMENTED",
-            message,
-            "upgrade the control nodes",
-        ));
+        return Err(Failure::usage(message, "upgrade the control nodes first").at("allow"));
     }
     let kind = arguments.rules.kind(tenant);
     let made = token::created(&session.client, kind, (arguments.ttl, arguments.uses)).await?;
