@@ -66,8 +66,10 @@ impl Finding {
         let effect = if first.is_kept { "keeps what it had" } else { "waits" };
         let key = first.keys.first().map_or("KEY", String::as_str);
         if let Some(secret) = &first.secret {
+            let lack =
+                if places.len() == 1 { first.to_string() } else { format!("{subject} {labels}") };
             let message = format!(
-                "{subject} {labels}, so {user} waits there; set it, as with `muster secret set {} {key}`",
+                "{lack}, so {user} waits there; set it, as with `muster secret set {} {key}`",
                 secret.name
             );
             return v1::Warning { resource, code: "SECRET_MISSING".to_owned(), message };

@@ -68,10 +68,11 @@ impl Story {
     /// Writes `.env`, and deploys the file.
     pub(super) fn deploy(&self, variables: [&str; 3], flags: &[&str]) -> CommandOutput {
         let [release, password, port] = variables;
-        let text = format!("RELEASE={release}\nDB_PASSWORD={password}\nHTTP_PORT={port}\n");
+        let text = format!("DB_PASSWORD={password}\nHTTP_PORT={port}\n");
         fs::write(self.project.join(".env"), text).unwrap();
         let file = self.project.join("compose.yaml");
-        run(&self.cluster, &[&["deploy", file.to_str().unwrap()], flags].concat())
+        let release = format!("--var=RELEASE={release}");
+        run(&self.cluster, &[&["deploy", file.to_str().unwrap(), &release], flags].concat())
     }
 
     /// The published port of the proxy on each site.

@@ -29,6 +29,12 @@ pub(super) fn check(project: &v1::ComposeProject) -> Result<(), Rejection> {
         let message = format!("a deploy gives at most {VALUES_MAX} variables");
         return Err(invalid("compose.values", message, "put plain values into .env"));
     }
+    for (name, value) in given(project) {
+        if let Some((rule, remedy)) = value.mistake(&name) {
+            let message = format!("the variable {} {rule}", crate::path::quoted(&name));
+            return Err(invalid("compose.values", message, remedy));
+        }
+    }
     let other = project.values.iter().find(|(_, value)| Variable::from_proto(value).is_none());
     other.map_or(Ok(()), |(name, _)| {
         let message = format!(

@@ -122,7 +122,15 @@ impl Variable {
         }
     }
 
-    /// The rule that it breaks, and the remedy.
+    /// The rule of syntax that it breaks, and the remedy.
+    pub fn mistake(&self, variable: &str) -> Option<(&'static str, &'static str)> {
+        self.problem(
+            variable,
+            &Options { plain: [variable.to_owned()].into(), ..Options::default() },
+        )
+    }
+
+    /// The same for all rules.
     fn problem(&self, variable: &str, options: &Options) -> Option<(&'static str, &'static str)> {
         let is_letter = |c: char| c.is_ascii_alphanumeric() || c == '_';
         if !(1..=100).contains(&variable.len()) || !variable.chars().all(is_letter) {

@@ -262,15 +262,14 @@ fn passwords_become_secrets() {
 }
 
 #[test]
-fn options_that_are_known_only_after_loading_decide_about_secrets() {
+fn options_decide_about_secrets() {
     let files = Files::web("environment: {A: 'x${PIN}', LAYOUT_KEY: de}").and(".env", "PIN=1234");
     let later = Options {
         secret: ["PIN".to_owned()].into(),
         plain: ["LAYOUT_KEY".to_owned()].into(),
         ..options()
     };
-    let project = load(&files, &options()).ok().unwrap();
-    let secrets = translate(&project, &files, &later).unwrap().secrets;
+    let secrets = files.with(&later).unwrap().secrets;
     assert_eq!(secrets.iter().map(|secret| secret.key.as_str()).collect::<Vec<_>>(), ["web.A"]);
 }
 
