@@ -106,6 +106,7 @@ fn valid(message: &str, mut json: Value) -> Value {
                 ["after", "namespace", "correct_drift", "chart", "migrations", "stop_after_ms"]
                     .into_iter()
                     .chain(of_groups)
+                    .chain(["reservations"])
             {
                 json["process"][key] = Value::Null;
             }
@@ -119,6 +120,7 @@ fn valid(message: &str, mut json: Value) -> Value {
             let paths = json["tmpfs"].as_object().into_iter().flat_map(|mounts| mounts.keys());
             json["tmpfs_options"] = paths.cloned().zip(["exec,mode=1777"]).collect();
         }
+        "Reservations" if json == json!({}) => json["cpu_millis"] = 0.into(),
         "Chart" => {
             for (_, secret) in json["secrets"].as_object_mut().into_iter().flatten() {
                 *secret = json!({ "name": secret["name"], "key": secret["key"] });
