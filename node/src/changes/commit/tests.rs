@@ -402,7 +402,7 @@ async fn compose_project_keeps_its_passwords_and_a_plan_confirms_no_guess() {
 async fn password_can_stay_out_of_git_and_warnings_name_files_from_the_top() {
     let fleet = Fleet::start().await;
     let project = |value: &str| -> Files {
-        let db = format!("image: '{}', tty: true, environment: {{PW: '{value}'}}", digest(1));
+        let db = format!("image: '{}', cpu_shares: 2, environment: {{PW: '{value}'}}", digest(1));
         let what = "compose: ./shop, overrides: {db: {env: {PW: {secret: {name: own, key: pw}}}}}";
         vec![
             ("shop.yaml", yaml(&[&deployment("shop", what, "store")])),
