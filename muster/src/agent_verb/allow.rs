@@ -35,6 +35,13 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
     let before = match fs::read_to_string(&path) {
         // The install script checks before it has written the file.
         Err(error) if error.kind() == io::ErrorKind::NotFound && arguments.check => String::new(),
+        // An agent would not read a new file.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let remedy = "name the agent's settings with --config; if it has none, create an empty file and start the agent with it";
+            return Err(Failure::usage(format!("{shown} does not exist"), remedy)
+                .at("config")
+                .into());
+        }
         read => {
             let text = read.with_context(|| format!("read {shown}"))?;
             AgentSettings::load(Some(&path), [], [])?;
