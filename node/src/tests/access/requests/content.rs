@@ -212,8 +212,8 @@ pub(super) async fn volumes(path: &str, channel: Channel) -> Result<(), Status> 
             ask!(channel, volumes_client::VolumesClient.r#use(asked))
         }
         "/muster.v1.Volumes/ImportDocker" => {
-            let (resource, cluster) = ("tenants/acme/deployments/missing".into(), "c1".into());
-            let asked = v1::ImportDockerRequest { resource, cluster, ..Default::default() };
+            let resource = "tenants/acme/deployments/d1".to_owned();
+            let asked = v1::ImportDockerRequest { resource, ..Default::default() };
             ask!(channel, volumes_client::VolumesClient.import_docker(asked))
         }
         "/muster.v1.Volumes/Download" => {
