@@ -366,8 +366,15 @@ fn choose_hosts(jobs: &mut [JobForecast], after: &State) {
     fork.apply(&stamp, &Command::SyncJobs { keys: waiting.keys().cloned().collect() });
     let clusters: BTreeSet<_> =
         waiting.keys().map(|key| (key.tenant.clone(), key.cluster.clone())).collect();
-    for (tenant, cluster) in clusters {
-        for command in crate::place(&fork, &tenant, &cluster).commands {
+    let mut planned = BTreeSet::new();
+    // A member that cannot follow its group gets its reason only in the second plan.
+    for (tenant, cluster) in clusters.iter().chain(&clusters) {
+        let is_open = |job: &&mut JobForecast| job.host.is_none() && job.trouble.is_none();
+        if !planned.insert((tenant, cluster)) && !waiting.values().any(is_open) {
+            continue;
+        }
+        for command in crate::place(&fork, tenant, cluster).commands {
+            fork.apply(&stamp, &command);
             match command {
                 Command::AssignJobs { items } => {
                     for item in items {

@@ -50,7 +50,10 @@ fn is_recounted(state: &State, key: &JobKey, before: &Workload, next: &Workload)
         }
         // As in a rollback to a version whose limits count.
         (false, true) => next.limits.minus(limits) == Resources::default(),
-        (false, false) => state.runs_on_with(key, before, next),
+        (false, false) => {
+            let is_taken_back = next.spec_revision < before.spec_revision && next.limits == limits;
+            is_taken_back || state.runs_on_with(key, before, next)
+        }
     }
 }
 

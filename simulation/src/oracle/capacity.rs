@@ -21,6 +21,7 @@ pub(super) fn kept(state: &State, changes: &[RowChange]) -> OracleResult {
             if was.is_some_and(|was| {
                 was.process.reservations != now.process.reservations
                     && ([was, now].iter().any(|own| own.process.reservations.is_empty())
+                        || was.limits == now.limits && now.spec_revision < was.spec_revision
                         || was.runs_like(now))
             }) {
                 recounted.insert(on);

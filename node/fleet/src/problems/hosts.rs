@@ -172,7 +172,7 @@ impl<'a> FleetView<'a> {
             number => format!("Jobs reserve more than {number} hosts have"),
         };
         let text = format!(
-            "They keep running, but further jobs may not fit. Lower the reservations that `muster describe host {first}` lists."
+            "They keep running, but may not fit again if they lose their place, nor may further jobs. Lower the reservations that `muster describe host {first}` lists."
         );
         Some(ProblemGroup { title, text, is_dated: false, ..found })
     }
