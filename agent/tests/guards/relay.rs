@@ -1,4 +1,4 @@
-//! What containers of a private network and the machines of the site see of each other.
+//! Traffic between the containers of a private network and the machines of the site.
 //!
 //! The host is that of `network`, with the address 198.51.100.1 on a link to one machine, 198.51.100.2. The tests make
 //! their sockets in that machine's namespace and in the containers'.

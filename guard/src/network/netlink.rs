@@ -183,7 +183,7 @@ impl Netlink {
     }
 }
 
-/// What `ss -o` shows of a TCP socket.
+/// The timers of a TCP socket, as `ss -o` shows them.
 pub(super) struct TcpState {
     /// The time until its next keepalive probe, unless it has none or waits for an acknowledgement.
     pub(super) keepalive_in: Option<Duration>,

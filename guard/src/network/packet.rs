@@ -30,7 +30,7 @@ impl IcmpError {
         Some(Self(kind, code)).filter(|error| is_failure && *error != Self::FRAGMENTATION_NEEDED)
     }
 
-    /// What a router sends for a failure. It drops the packet after any other, such as a lack of memory.
+    /// The error that a router sends for a failure. It drops the packet after any other, such as a lack of memory.
     pub(super) fn of(error: &io::Error) -> Option<Self> {
         let code = match Errno::from_raw(error.raw_os_error()?) {
             Errno::ENETUNREACH | Errno::ENETDOWN => 0,

@@ -1,4 +1,4 @@
-//! What the private networks of a host do without, for its facts and for `muster doctor`.
+//! The parts that the private networks of a host lack, for its facts and for `muster doctor`.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
