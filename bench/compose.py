@@ -34,6 +34,7 @@ from world import add_site, background, begin, inside, is_in_contact, muster, sh
 ROUNDS = 3
 HOST, SITE = "192.168.1.1", "192.168.1.2"
 OVERRIDE = """services:
+  api: {stop_grace_period: 1s}
   iperf: {image: "iperf3:debian", restart: always, ports: ["5201:5201"]}
   page: {image: "nginx:debian", ports: ["8081:8081"], volumes: ["./page.conf:/etc/nginx/nginx.conf:ro"]}
 """
@@ -48,12 +49,12 @@ def processes(is_wanted):
 
 
 def gigabits(place, address):
-    return json.loads(run(*place, "iperf3", "--client", address, "--time", "3", "--json"))["end"]["sum_received"]["bits_per_second"] / 1e9
+    return json.loads(run(*place, "iperf3", "--client", address, "--time", "2", "--json"))["end"]["sum_received"]["bits_per_second"] / 1e9
 
 
 def connections(place, address):
     """Eight clients, each with a new connection for each request."""
-    report = run(*place, "ab", "-q", "-c", "8", "-t", "3", "-n", "20000", f"http://{address}:8081/")
+    report = run(*place, "ab", "-q", "-c", "8", "-t", "2", "-n", "20000", f"http://{address}:8081/")
     assert re.search(r"Failed requests: +0\n", report), report
     return float(re.search(r"Requests per second: +(\S+)", report)[1])
 
