@@ -95,7 +95,7 @@ impl NetworkLink {
     /// Once, the line for the job's log if the network guard is of an earlier release.
     pub(crate) fn take_outdated_note(&mut self) -> Option<String> {
         let note = "muster: the private network hides the addresses of clients and the errors of connections, \
-            as in the earlier release, until the deployment is stopped and started\n";
+            as in the earlier release, until you run `muster stop DEPLOYMENT --wait` and `muster start DEPLOYMENT`\n";
         std::mem::take(&mut self.is_outdated).then(|| note.to_owned())
     }
 

@@ -13,7 +13,10 @@ pub(super) fn check(section: &mut Section, data: &Path) {
                 "the group {group} of {tenant}/{deployment} has the relay of an earlier release, which hides \
                  the addresses of clients and the errors of connections"
             ),
-            "stop and start the deployment on this cluster, or reboot the host",
+            &format!(
+                "reboot the host, or run `muster stop {deployment} --wait` and `muster start {deployment}`, both with \
+                 `--tenant {tenant} --cluster CLUSTER`"
+            ),
         );
     }
 }
