@@ -169,6 +169,7 @@ fn has_no_other_end(path: &str) -> bool {
         "Logins/",
         "Infrastructure/Retry",
         "Volumes/D",
+        "Volumes/I",
         "Volumes/U",
     ]
     .iter()
