@@ -26,7 +26,9 @@ pub(super) fn defer(
             continue;
         }
         let name = application.name.clone();
-        let mut before = current.iter().flat_map(|package| &package.applications);
+        // A package that was converted and applied has the keys, and no annotation.
+        let before = current.iter().flat_map(|package| &package.applications);
+        let mut before = before.filter(|own| !own.process.as_ref().is_some_and(has_keys));
         let runs_without = noted.as_ref().is_none_or(|names| names.contains(&name))
             && before.any(|own| {
                 own.name == name && (plain(own) == plain(application) || has_old_agent())
