@@ -4,13 +4,13 @@ use super::{Decision, check::CheckResult, deployment::numbers};
 use crate::{Deployment, DeploymentSpec, LEVEL_RESERVATIONS, Name, ReplicaMode, rejection::Code};
 
 impl Decision<'_> {
-    /// The numbers of a new spec that have to be the frozen ones.
+    /// The numbers of a new spec that have to be the frozen ones, each with the number that has taken their place, if any.
     pub(super) fn fixed_numbers(
         &self,
         tenant: &Name,
         before: Option<&Deployment>,
         spec: &DeploymentSpec,
-    ) -> Vec<(Name, u32)> {
+    ) -> Vec<(Name, u32, Option<u32>)> {
         if self.state.is_scalable(tenant, spec) {
             return Vec::new();
         }
@@ -21,9 +21,14 @@ impl Decision<'_> {
         // A project that was scaled and then converted to manifests keeps its present numbers.
         let before = before.filter(|_| self.context.feature_level >= LEVEL_RESERVATIONS);
         let present = before.map(|row| of(&row.spec)).unwrap_or_default();
+        let was_fixed = before.is_some_and(|row| !self.state.is_scalable(tenant, &row.spec));
+        let kept = |name: &Name| {
+            let own = present.iter().find(|own| own.0 == *name && own.2 == ReplicaMode::Partitions);
+            own.filter(|_| was_fixed).map(|own| own.1)
+        };
         let all = of(spec).into_iter();
         all.filter(|own| own.2 == ReplicaMode::Partitions && !present.contains(own))
-            .map(|(name, number, _)| (name, number))
+            .map(|(name, number, _)| (name.clone(), number, kept(&name)))
             .collect()
     }
 
@@ -33,14 +38,12 @@ impl Decision<'_> {
         &self,
         tenant: &Name,
         deployment: &Name,
-        numbers: &[(Name, u32)],
+        numbers: &[(Name, u32, Option<u32>)],
     ) -> CheckResult {
         for ((_, _, cluster), part) in self.state.deployment_clusters_of(tenant, deployment) {
-            for (application, now) in numbers {
-                let Some(was) = part.num_partitions.get(application).filter(|was| *was != now)
-                else {
-                    continue;
-                };
+            for (application, now, kept) in numbers {
+                let was = part.num_partitions.get(application).map(|was| kept.unwrap_or(*was));
+                let Some(was) = was.filter(|was| was != now) else { continue };
                 return Err(Code::PartitionsChanged
                     .reject(format!(
                         "application {application} has {was} partitions on cluster {cluster}, \
@@ -54,9 +57,10 @@ impl Decision<'_> {
             }
         }
         let frozen = self.state.frozen.get(&(tenant.clone(), deployment.clone()));
-        for (application, now) in numbers {
+        for (application, now, kept) in numbers {
             let was = frozen.and_then(|row| row.num_partitions.get(application));
-            let Some(was) = was.filter(|was| *was != now) else { continue };
+            let was = was.map(|was| kept.unwrap_or(*was));
+            let Some(was) = was.filter(|was| was != now) else { continue };
             return Err(Code::PartitionsChanged
                 .reject(format!(
                     "application {application} was deployed with {was} partitions, which cannot become {now}"
