@@ -152,6 +152,7 @@ export type Methods = {
   "Validations/Wait": { request: NextValidationRequest; stream: ValidationTask };
   "Volumes/Delete": { request: DeleteVolumeRequest; response: Outcome };
   "Volumes/Download": { request: DownloadVolumeRequest; stream: VolumeChunk };
+  "Volumes/ImportDocker": { request: ImportDockerRequest; stream: DockerImport };
   "Volumes/List": { request: ListVolumesRequest; response: ListVolumesResponse };
   "Volumes/Upload": { request: UploadVolumeRequest; response: Outcome };
   "Volumes/Use": { request: UseVolumeRequest; response: Outcome };
@@ -312,6 +313,8 @@ export type ApplyResponse = {
   paths: PathOutcome[];
   secret_variables: string[];
   sheet_parts: number;
+  reports: DeployReport[];
+  site_values: { [key: string]: Value };
 };
 
 export type ApplyRoleBindingRequest = {
@@ -512,6 +515,7 @@ export type ComposeProject = {
   host_selector: { [key: string]: string };
   project_directory: string;
   pull: boolean;
+  values: { [key: string]: Value };
 };
 
 export type Condition = {
@@ -687,6 +691,21 @@ export type Deletion = {
   keep_releases: boolean;
 };
 
+export type DeployLoss = {
+  kind?: LossKind;
+  names: string[];
+  total: number;
+  text: string;
+};
+
+export type DeployReport = {
+  resource: string;
+  files: ProjectFile[];
+  profiles: string[];
+  disabled_profiles: string[];
+  losses: DeployLoss[];
+};
+
 export type DeployRequest = {
   tenant: string;
   name: string;
@@ -712,6 +731,7 @@ export type DeployRequest = {
   now: boolean;
   compose?: ComposeProject;
   data: string;
+  stopped: boolean;
 };
 
 export type Deployment = {
@@ -826,6 +846,43 @@ export type Dns = {
   servers: string[];
   search: string[];
   options: string[];
+};
+
+export type DockerImport = {
+  copied_bytes: number;
+  done: boolean;
+  host: string;
+  mounts: DockerMount[];
+  warnings: string[];
+};
+
+export type DockerMount = {
+  service: string;
+  path: string;
+  source: string;
+  fate?: DockerMountFate;
+  volume: string;
+  size_bytes: number;
+  note: string;
+};
+
+export type DockerMountFate = "copied" | "in_place" | "shipped" | "left_out" | "missing";
+
+export type DockerTask = {
+  project: string;
+  replace: boolean;
+  validate_only: boolean;
+  mounts: DockerTaskMount[];
+};
+
+export type DockerTaskMount = {
+  application: string;
+  replica: number;
+  path: string;
+  volume: string;
+  sub_path: string;
+  content: string;
+  host_path: string;
 };
 
 export type Document = {
@@ -963,6 +1020,7 @@ export type ExecOutput = {
   opened: boolean;
   end: boolean;
   written: boolean;
+  docker_import?: DockerImport;
 };
 
 export type ExecRecord = {
@@ -1000,6 +1058,8 @@ export type FileOptions = {
   executable: boolean;
   template: boolean;
 };
+
+export type FileRole = "compose" | "override" | "include" | "extends" | "variables" | "env_file" | "label_file" | "secret";
 
 export type FinishUploadRequest = {
   tenant: string;
@@ -1300,6 +1360,15 @@ export type ImageWarning = {
   message: string;
 };
 
+export type ImportDockerRequest = {
+  resource: string;
+  cluster: string;
+  host: string;
+  project: string;
+  replace: boolean;
+  validate_only: boolean;
+};
+
 export type Indicator = "ERROR" | "IN_PROGRESS" | "IDLE";
 
 export type InheritedLabel = {
@@ -1321,10 +1390,12 @@ export type InspectTree = {
 
 export type InstallLine = {
   line: string;
+  settings: string[];
 };
 
 export type InstallLineRequest = {
   tenant: string;
+  allow: string[];
 };
 
 export type Installation = {
@@ -1359,6 +1430,7 @@ export type Job = {
   held?: HeldUpdate;
   volumes_left_on: string[];
   last_failure?: JobFailure;
+  reserved?: Resources;
 };
 
 export type JobChange = "start" | "stop" | "restart" | "move" | "stay";
@@ -1397,6 +1469,10 @@ export type JobKey = {
 };
 
 export type JobPhase = "PENDING" | "SCHEDULED" | "ACCEPTED" | "DOWNLOADING" | "STARTING" | "RUNNING" | "STOPPING" | "STOPPED" | "FAILING" | "FAILED" | "ROLLED_BACK" | "UNKNOWN" | "COMPLETED";
+
+export type JoinedValue = {
+  parts: ValuePart[];
+};
 
 export type Kind = "tenant" | "host" | "cluster" | "image" | "package" | "deployment" | "deployment_cluster" | "job" | "role_binding" | "token" | "control_node" | "object" | "release" | "run" | "identity_provider";
 
@@ -1811,6 +1887,8 @@ export type LogsChunk = {
   number: number;
 };
 
+export type LossKind = "project" | "services" | "clusters" | "overrides" | "variables" | "environment" | "site_values" | "files";
+
 export type LostData = {
   job?: string;
   host: string;
@@ -2065,6 +2143,7 @@ export type Override = {
   values: string[];
   set: { [key: string]: string };
   targets?: Targets;
+  reservations?: Reservations;
 };
 
 export type OwnerRef = {
@@ -2239,6 +2318,7 @@ export type Privileges = {
   capabilities: string[];
   groups: string[];
   privileged: boolean;
+  cdi_devices: string[];
 };
 
 export type Probe = {
@@ -2307,6 +2387,9 @@ export type Process = {
   device_paths: { [key: string]: string };
   sidecar_of: string;
   pids_limit: number;
+  reservations?: Reservations;
+  tty: boolean;
+  stdin_open: boolean;
 };
 
 export type ProductHistory = {
@@ -2329,6 +2412,11 @@ export type Profile = {
   overrides: { [key: string]: Override };
   parameters: Parameter[];
   requires: Requirement[];
+};
+
+export type ProjectFile = {
+  path: string;
+  role?: FileRole;
 };
 
 export type PromoteNodeRequest = {
@@ -2530,6 +2618,11 @@ export type Requirement = {
   version: string;
   profile?: string;
   application?: string;
+};
+
+export type Reservations = {
+  cpu_millis?: number;
+  memory_bytes?: number;
 };
 
 export type ResolveImageRequest = {
@@ -3328,6 +3421,12 @@ export type Value = string | {
   literal?: string;
   secret_ref?: SecretRef;
   database_ref?: DatabaseRef;
+  join?: JoinedValue;
+};
+
+export type ValuePart = {
+  text: string;
+  secret?: SecretRef;
 };
 
 export type VersionChange = {
@@ -3358,9 +3457,10 @@ export type VolumeTask = {
   volumes: string[];
   driver?: DriverKind;
   revision: number;
+  docker?: DockerTask;
 };
 
-export type VolumeTaskAction = "MEASURE" | "EXPORT" | "IMPORT" | "REPLACE";
+export type VolumeTaskAction = "MEASURE" | "EXPORT" | "IMPORT" | "REPLACE" | "IMPORT_DOCKER";
 
 export type Warning = {
   resource: string;
