@@ -69,7 +69,8 @@ export function job(name) {
       const running = copy?.current?.image || image;
       const last = found.last_failure;
       /** @type {(own: typeof limits) => string} */
-      const amounts = (own) => [own.cpu_millis && `${own.cpu_millis / 1_000} CPUs`, own.memory_bytes && bytes(own.memory_bytes)].filter(Boolean).join(", ") || "none";
+      const amounts = (own) =>
+        [own.cpu_millis && `${own.cpu_millis / 1_000} CPUs`, own.memory_bytes && bytes(own.memory_bytes)].filter(Boolean).join(", ") || "none";
       lastLines.isSettled = row?.health === "healthy";
       lastLines.show({ jobs: name, limit: 1 });
       /** @type {(kind: string, own?: string) => import("../dom.js").Child} */

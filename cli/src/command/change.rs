@@ -31,7 +31,7 @@ pub(super) trait ChangeResponse {
     /// The revision of the change, or the one at which it was tried.
     fn revision(&self) -> u64;
 
-    /// What a deploy reads and takes away.
+    /// The inputs and the losses of a deploy.
     fn reports(&self) -> &[v1::DeployReport] {
         &[]
     }

@@ -1,4 +1,4 @@
-//! What a deploy takes away, from the states before and after it.
+//! The losses of a deploy, from the states before and after it.
 
 use super::compose::{self, Deployed};
 use crate::import::compose::Inputs;

@@ -166,7 +166,7 @@ pub(super) fn other_resources(plan: &v1::SourcePlan) -> Vec<String> {
     deleted.chain(released).chain(required).collect()
 }
 
-/// What each changed Compose project reads and takes away.
+/// The inputs and the losses of each changed Compose project.
 pub(super) fn project_lines(plan: &v1::SourcePlan) -> Vec<String> {
     let reports = plan.changes.iter().flat_map(|changes| &changes.reports);
     reports.flat_map(|own| report::lines(own, "would be removed")).collect()

@@ -1,4 +1,4 @@
-//! What a deploy takes away: services, clusters, overrides, values, and other projects.
+//! The losses of a deploy: services, clusters, overrides, values, and other projects.
 
 use super::*;
 
