@@ -32,6 +32,13 @@ fn anywhere(key: &VolumeKey) -> VolumeKey {
     VolumeKey { host: key.tenant.clone(), ..key.clone() }
 }
 
+/// Whether the choice of a copy decides on this one. Jobs follow a shared volume with their own volumes.
+fn is_settled_by(key: &VolumeKey, chosen: &VolumeKey) -> bool {
+    let is_shared = matches!(chosen.id, model::VolumeId::Named(_));
+    let id = if is_shared { &chosen.id } else { &key.id };
+    *chosen == VolumeKey { id: id.clone(), ..anywhere(key) }
+}
+
 impl DataHistory {
     /// Notes the copies that jobs may leave in the state after an entry.
     pub(super) fn follow(&mut self, state: &State, command: &Command) {
@@ -61,7 +68,7 @@ impl DataHistory {
             };
             if is_given_up(state, &job, &host, policy.unwrap_or(OnDisconnect::KeepRunning))
                 || state.volumes.get(&key).is_some_and(|copy| copy.deleting)
-                || chosen == Some(anywhere(&key))
+                || chosen.as_ref().is_some_and(|chosen| is_settled_by(&key, chosen))
             {
                 self.released_at.insert(key.clone(), self.revision);
             }
