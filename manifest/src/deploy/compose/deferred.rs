@@ -109,5 +109,7 @@ mod tests {
             (true, 0),
             "the key alone is a change"
         );
+        package.meta = None;
+        assert_eq!(deploy(package, shell("c", true), (16, 15)), (true, 0), "it runs with the key");
     }
 }
