@@ -20,7 +20,7 @@ pub(crate) async fn command_runs_in_a_container_as_its_program_does() {
         "COLOUR=green",
         "HOME=/www",
         "cwd=/www",
-        "/: data dev etc job lib lib64 muster muster-routes proc sys www",
+        "/: .dockerenv data dev etc job lib lib64 muster muster-routes proc sys www",
         "capabilities=0000000000000400",
         "mount: EPERM",
     ] {
