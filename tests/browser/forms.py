@@ -184,6 +184,8 @@ def edit_together(tab):
         expect(submit(tab)).to_be_disabled()
     tab.page.get_by_label('Yours: the names "north, south"').check()
     tab.press("Continue from there")
+    tab.sees("cluster east")
+    tab.fill("Type shop to confirm", "shop")
     apply(tab)
     assert sorted(shop()["targets"]["clusters"]) == ["north", "south"]
     done("an edit shows another person's change, keeps both, and asks where they clash")
