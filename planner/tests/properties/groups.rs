@@ -30,10 +30,11 @@ fn add_package(test: &mut TestState, package: u8, version: u8) {
         }
         let mut limits =
             Resources { cpu_millis: if version == 2 { 200 } else { 100 }, memory_bytes: 0 };
-        // Two of the packages have limits that no host could reserve.
+        // Two of the packages have limits that no host could reserve. These grow with the reservation, because a job
+        // whose limits stay may overcommit its host.
         if package != FIRST + 1 {
-            process.reservations.cpu_millis =
-                Some(std::mem::replace(&mut limits.cpu_millis, 64_000));
+            process.reservations.cpu_millis = Some(limits.cpu_millis);
+            limits.cpu_millis += 64_000;
         }
         Application {
             name: name(own),
