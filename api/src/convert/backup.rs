@@ -1,0 +1,362 @@
+//! Converts backup policies, the orders of hosts, and their results.
+
+use super::{
+    field::{self, FieldContext, FieldResult},
+    task::{schedule_from_proto, schedule_to_proto},
+};
+use crate::{
+    reason::bad_field,
+    schedule::{CronSchedule, line},
+    v1::{self, backup_failure::Cause},
+};
+use model::{
+    BackedUpVolume, Backup, BackupCause, BackupDump, BackupFailure, BackupMethod, BackupMode,
+    BackupOrder, BackupPolicy, BackupReport, BackupVerification, DataMark, Name, Rejection,
+    Retention, Revision, Timestamp, VolumeId, VolumeKey,
+};
+use std::collections::BTreeMap;
+
+/// The schedule of a policy that names none.
+const NIGHTLY: &str = "0 3 * * *";
+
+const CAUSES: [(BackupCause, Cause); 25] = [
+    (BackupCause::Other, Cause::Other),
+    (BackupCause::NoRestic, Cause::NoRestic),
+    (BackupCause::Secret, Cause::Secret),
+    (BackupCause::NotAllowed, Cause::NotAllowed),
+    (BackupCause::Unreachable, Cause::Unreachable),
+    (BackupCause::Untrusted, Cause::Untrusted),
+    (BackupCause::Denied, Cause::Denied),
+    (BackupCause::WrongPassword, Cause::WrongPassword),
+    (BackupCause::NoRepository, Cause::NoRepository),
+    (BackupCause::RepositoryFull, Cause::RepositoryFull),
+    (BackupCause::Locked, Cause::Locked),
+    (BackupCause::Damaged, Cause::Damaged),
+    (BackupCause::NotFound, Cause::NotFound),
+    (BackupCause::NoSpace, Cause::NoSpace),
+    (BackupCause::PauseTooLong, Cause::PauseTooLong),
+    (BackupCause::CannotPause, Cause::CannotPause),
+    (BackupCause::Interrupted, Cause::Interrupted),
+    (BackupCause::NotRunning, Cause::NotRunning),
+    (BackupCause::Command, Cause::Command),
+    (BackupCause::InUse, Cause::InUse),
+    (BackupCause::NotEmpty, Cause::NotEmpty),
+    (BackupCause::NoVolumes, Cause::NoVolumes),
+    (BackupCause::VolumeMissing, Cause::VolumeMissing),
+    (BackupCause::Disk, Cause::Disk),
+    (BackupCause::Retention, Cause::Retention),
+];
+
+pub(super) fn policy_to_proto(policy: &BackupPolicy) -> v1::BackupPolicySpec {
+    let BackupPolicy { deployments, schedule, repository, password, credentials, retention, rate } =
+        policy.clone();
+    let live = deployments.iter().filter(|(_, method)| **method == BackupMethod::Live);
+    let dump = |(name, method): (&Name, _)| Some((name.to_string(), dump_to_proto(method)?));
+    v1::BackupPolicySpec {
+        deployments: deployments.keys().map(Name::to_string).collect(),
+        live: live.map(|(name, _)| name.to_string()).collect(),
+        dumps: deployments.iter().filter_map(dump).collect(),
+        schedule: line::to_written(&schedule.cron),
+        time_zone: schedule_to_proto(&schedule).time_zone,
+        repository,
+        password: password.to_string(),
+        credentials: credentials.as_ref().map(Name::to_string),
+        retention: retention_to_proto(retention),
+        rate,
+    }
+}
+
+pub(super) fn policy_from_proto(spec: v1::BackupPolicySpec) -> FieldResult<BackupPolicy> {
+    let names = field::name_set("deployments", &spec.deployments)?;
+    let mut deployments: BTreeMap<_, _> =
+        names.into_iter().map(|name| (name, BackupMethod::Pause)).collect();
+    let live = field::name_set("live", &spec.live)?
+        .into_iter()
+        .map(|name| ("live", name, BackupMethod::Live));
+    let dumps = field::name_map("dumps", spec.dumps, dump_from_proto)?;
+    for (at, name, method) in
+        live.chain(dumps.into_iter().map(|(name, dump)| ("dumps", name, dump)))
+    {
+        let (message, remedy) = match deployments.insert(name.clone(), method) {
+            Some(BackupMethod::Pause) => continue,
+            Some(_) => (format!("{name} is in both live and dumps"), "remove it from one of them"),
+            None => {
+                (format!("{name} is not among the policy's deployments"), "add it to deployments")
+            }
+        };
+        return Err(bad_field(at, message, remedy));
+    }
+    let written = if spec.schedule.is_empty() { NIGHTLY } else { &spec.schedule };
+    line::check_steps(written)?;
+    let (cron, time_zone) = (line::to_stored(written, false), spec.time_zone);
+    let schedule = schedule_from_proto(v1::Schedule { cron, time_zone, ..Default::default() })?;
+    CronSchedule::of(&schedule)?;
+    let Ok(password) = Name::new(&spec.password) else {
+        let remedy =
+            "store the password with `muster secret set NAME password=...`, and write NAME here";
+        return Err(bad_field("password", "password is not the name of a secret", remedy));
+    };
+    Ok(BackupPolicy {
+        deployments,
+        schedule,
+        repository: spec.repository,
+        password,
+        credentials: field::optional_name("credentials", spec.credentials.as_deref())?,
+        retention: retention_from_proto(&spec.retention)?,
+        rate: spec.rate,
+    })
+}
+
+fn retention_to_proto(retention: Option<Retention>) -> String {
+    retention.map_or_else(|| "none".to_owned(), |own| own.to_string())
+}
+
+fn retention_from_proto(text: &str) -> FieldResult<Option<Retention>> {
+    match text {
+        "" => Ok(Some(Retention::DEFAULT)),
+        "none" => Ok(None),
+        _ => Retention::parse(text).map(Some).ok_or_else(|| {
+            bad_field(
+                "retention",
+                "retention is not a list of last, hourly, daily, weekly or monthly with numbers up to 1,000",
+                "write for example \"last=3, daily=7\", or none to remove no backup",
+            )
+        }),
+    }
+}
+
+fn dump_to_proto(method: &BackupMethod) -> Option<v1::BackupDump> {
+    let BackupMethod::Dump(BackupDump { application, dump, load }) = method.clone() else {
+        return None;
+    };
+    Some(v1::BackupDump { application: application.as_ref().map(Name::to_string), dump, load })
+}
+
+fn dump_from_proto(spec: v1::BackupDump) -> FieldResult<BackupMethod> {
+    let application = field::optional_name("application", spec.application.as_deref())?;
+    Ok(BackupMethod::Dump(BackupDump { application, dump: spec.dump, load: spec.load }))
+}
+
+fn mode_to_proto(mode: BackupMode) -> i32 {
+    i32::from(match mode {
+        BackupMode::Pause => v1::BackupMode::Pause,
+        BackupMode::Live => v1::BackupMode::Live,
+        BackupMode::Dump => v1::BackupMode::Dump,
+    })
+}
+
+fn mode_from_proto(number: i32) -> FieldResult<BackupMode> {
+    match v1::BackupMode::try_from(number) {
+        Ok(v1::BackupMode::Pause) => Ok(BackupMode::Pause),
+        Ok(v1::BackupMode::Live) => Ok(BackupMode::Live),
+        Ok(v1::BackupMode::Dump) => Ok(BackupMode::Dump),
+        Ok(v1::BackupMode::Unspecified) | Err(_) => {
+            field::unknown_word("mode", "pause, live, dump")
+        }
+    }
+}
+
+fn volume_from_proto(name: &str) -> FieldResult<VolumeId> {
+    let any = Name::first();
+    let key = VolumeKey::parse(&any, &format!("a/a/{name}"), &any);
+    field::required("volumes", key.map(|key| key.id))
+}
+
+/// The message of an order.
+pub fn order_to_proto(order: &BackupOrder) -> v1::BackupOrder {
+    v1::BackupOrder {
+        deployment: order.deployment.to_string(),
+        cluster: order.cluster.to_string(),
+        mode: mode_to_proto(order.method.mode()),
+        dump: dump_to_proto(&order.method),
+        volumes: order.volumes.iter().map(VolumeId::to_string).collect(),
+        schedule: Some(schedule_to_proto(&order.schedule)),
+        repository: order.repository.clone(),
+        password: order.password.to_string(),
+        credentials: order.credentials.as_ref().map(Name::to_string),
+        login_keys: order.login_keys.clone(),
+        since_ms: order.since.0,
+        hold: order.hold,
+        retention: retention_to_proto(order.retention),
+        bytes_per_second: order.bytes_per_second,
+        version: order.version.clone(),
+        run: order.run.0,
+        verify: order.verify.0,
+        verify_id: order.verify_id.clone(),
+    }
+}
+
+/// Reads an order.
+///
+/// # Errors
+/// A field is missing or invalid.
+pub fn order_from_proto(order: v1::BackupOrder) -> Result<BackupOrder, Rejection> {
+    Ok(BackupOrder {
+        deployment: field::name("deployment", &order.deployment)?,
+        cluster: field::name("cluster", &order.cluster)?,
+        method: match mode_from_proto(order.mode)? {
+            BackupMode::Pause => BackupMethod::Pause,
+            BackupMode::Live => BackupMethod::Live,
+            BackupMode::Dump => dump_from_proto(field::required("dump", order.dump)?)?,
+        },
+        volumes: order
+            .volumes
+            .iter()
+            .map(|name| volume_from_proto(name))
+            .collect::<Result<_, _>>()?,
+        schedule: schedule_from_proto(field::required("schedule", order.schedule)?)?,
+        repository: order.repository,
+        password: field::name("password", &order.password)?,
+        credentials: field::optional_name("credentials", order.credentials.as_deref())?,
+        login_keys: order.login_keys,
+        since: Timestamp(order.since_ms),
+        hold: order.hold,
+        retention: retention_from_proto(&order.retention)?,
+        bytes_per_second: order.bytes_per_second,
+        version: order.version,
+        run: Revision(order.run),
+        verify: Revision(order.verify),
+        verify_id: order.verify_id,
+    })
+}
+
+/// The message of a backup that this host made.
+pub fn to_proto(backup: &Backup, host: &str) -> v1::VolumeBackup {
+    let Backup {
+        id,
+        copy,
+        time,
+        mode,
+        size_bytes,
+        sent_bytes,
+        pause_ms,
+        volumes,
+        number,
+        version,
+        repository,
+    } = backup.clone();
+    let volume = |BackedUpVolume { id, size_bytes, mark }| v1::BackedUpVolume {
+        name: id.to_string(),
+        size_bytes,
+        revision: mark.revision.0,
+        owner_uid: mark.owner.map(|uid| uid.to_string()).unwrap_or_default(),
+        superseded: mark.superseded.0,
+    };
+    v1::VolumeBackup {
+        id,
+        copy,
+        time: Some(field::time(time)),
+        mode: mode_to_proto(mode),
+        size_bytes,
+        sent_bytes,
+        pause_ms,
+        volumes: volumes.into_iter().map(volume).collect(),
+        number,
+        version,
+        repository,
+        host: host.to_owned(),
+    }
+}
+
+/// Reads a backup.
+///
+/// # Errors
+/// A field is missing or invalid.
+pub fn from_proto(backup: v1::VolumeBackup) -> Result<Backup, Rejection> {
+    let volume = |own: &v1::BackedUpVolume| {
+        let mark = DataMark {
+            revision: Revision(own.revision),
+            owner: field::uid("owner_uid", &own.owner_uid).ok(),
+            superseded: Revision(own.superseded),
+        };
+        Ok(BackedUpVolume { id: volume_from_proto(&own.name)?, size_bytes: own.size_bytes, mark })
+    };
+    Ok(Backup {
+        id: backup.id,
+        copy: backup.copy,
+        time: field::required("time", field::read_optional_time("time", backup.time)?)?,
+        mode: mode_from_proto(backup.mode)?,
+        size_bytes: backup.size_bytes,
+        sent_bytes: backup.sent_bytes,
+        pause_ms: backup.pause_ms,
+        volumes: backup.volumes.iter().map(volume).collect::<FieldResult<_>>()?,
+        number: backup.number,
+        version: backup.version,
+        repository: backup.repository,
+    })
+}
+
+/// The message of a failure.
+pub fn failure_to_proto(failure: &BackupFailure) -> v1::BackupFailure {
+    let found = CAUSES.iter().find(|(own, _)| *own == failure.cause);
+    v1::BackupFailure {
+        cause: found.map_or(Cause::Other, |(_, cause)| *cause).into(),
+        detail: failure.detail.clone(),
+        text: failure.to_string(),
+        remedy: failure.cause.remedy().to_owned(),
+    }
+}
+
+/// Reads a failure. Its detail may quote a job or a server, so it is cut to one short line.
+pub fn failure_from_proto(failure: &v1::BackupFailure) -> BackupFailure {
+    let found = CAUSES.iter().find(|(_, own)| *own == failure.cause());
+    let plain = failure.detail.chars().map(|c| if c.is_control() { ' ' } else { c });
+    let detail: String = plain.take(model::limits::TEXT_MAX_BYTES / 4).collect();
+    BackupFailure {
+        cause: found.map_or(BackupCause::Other, |(cause, _)| *cause),
+        detail: detail.trim().to_owned(),
+    }
+}
+
+/// The message of a verification.
+pub fn verification_to_proto(
+    own: &BackupVerification,
+    time: Option<Timestamp>,
+) -> v1::BackupVerification {
+    v1::BackupVerification {
+        request: own.request.0,
+        id: own.id.clone(),
+        failure: own.failure.as_ref().map(failure_to_proto),
+        time: time.map(field::time),
+    }
+}
+
+/// The message of the report about a deployment on a cluster.
+pub fn report_to_proto(
+    deployment: &Name,
+    cluster: &Name,
+    report: &BackupReport,
+) -> v1::BackupReport {
+    v1::BackupReport {
+        deployment: deployment.to_string(),
+        cluster: cluster.to_string(),
+        newest: report.newest.as_ref().map(|backup| to_proto(backup, "")),
+        failure: report.failure.as_ref().map(failure_to_proto),
+        ran: report.ran.0,
+        verification: report.verification.as_ref().map(|own| verification_to_proto(own, None)),
+    }
+}
+
+/// Reads a report, with its deployment and cluster.
+///
+/// # Errors
+/// A field is missing or invalid.
+pub fn report_from_proto(
+    report: v1::BackupReport,
+) -> Result<(Name, Name, BackupReport), Rejection> {
+    let read = BackupReport {
+        newest: report.newest.map(from_proto).transpose().within("newest")?,
+        failure: report.failure.as_ref().map(failure_from_proto),
+        ran: Revision(report.ran),
+        verification: report.verification.map(|own| BackupVerification {
+            request: Revision(own.request),
+            id: own.id,
+            failure: own.failure.as_ref().map(failure_from_proto),
+        }),
+    };
+    Ok((
+        field::name("deployment", &report.deployment)?,
+        field::name("cluster", &report.cluster)?,
+        read,
+    ))
+}

@@ -1,0 +1,153 @@
+//! Verbs about backups.
+
+use crate::{
+    ScriptRunner,
+    parse::{self, ParseResult, ScriptWords},
+    verbs::operator,
+};
+use model::{
+    BackedUpVolume, Backup, BackupCommand, BackupDump, BackupFailure, BackupKey, BackupMethod,
+    BackupPolicy, BackupReport, BackupVerification, Caller, Command, Draft, Name, ObjectSpec,
+    Retention, Revision, Schedule, State, VolumeCommand,
+};
+use std::fmt::Write as _;
+
+/// `backup policy acme/nightly for=shop,till [to=/mnt/nas] [password=key] [login=s3] [rate=1MB] [dump=shop:db]`, or
+/// `backup run|verify|forget|report acme/h1 shop/north`.
+pub(crate) fn command(
+    world: &ScriptRunner,
+    words: &mut ScriptWords,
+) -> ParseResult<(Caller, Command)> {
+    let action = words.next()?;
+    let (tenant, host) = words.pair()?;
+    if action == "policy" {
+        let (labels, annotations) = Default::default();
+        let draft = Draft { name: host, labels, annotations, if_revision: None };
+        let spec = Box::new(ObjectSpec::BackupPolicy(policy(words)?));
+        return Ok((operator(), Command::ApplyObject { tenant, draft, spec }));
+    }
+    let (deployment, cluster) = words.pair()?;
+    let key = BackupKey { tenant: tenant.clone(), deployment, cluster, host: host.clone() };
+    let (caller, command) = match action.as_str() {
+        "run" => (operator(), BackupCommand::Run),
+        "verify" => {
+            (operator(), BackupCommand::Verify { id: words.take("backup").unwrap_or_default() })
+        }
+        "forget" => (operator(), BackupCommand::Forget),
+        _ => (
+            Caller::Agent { tenant, host },
+            BackupCommand::Report(Box::new(report(world, &key, words)?)),
+        ),
+    };
+    Ok((caller, Command::Volume(Box::new(VolumeCommand::Backup(key, command)))))
+}
+
+fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
+    let (names, dump) =
+        (words.take("for").unwrap_or_default(), words.take("dump").unwrap_or_default());
+    let method = |name: &str| match dump.split_once(':').filter(|(own, _)| *own == name) {
+        Some((_, application)) => BackupMethod::Dump(BackupDump {
+            application: Name::new(application).ok(),
+            dump: vec!["dump".to_owned()],
+            load: vec!["load".to_owned()],
+        }),
+        None => BackupMethod::Pause,
+    };
+    let deployments =
+        names.split_terminator(',').map(|name| Ok((parse::name(name)?, method(name))));
+    let (time_zone, overlap, catch_up_ms, suspended, site_time) = Default::default();
+    Ok(BackupPolicy {
+        deployments: deployments.collect::<ParseResult<_>>()?,
+        schedule: Schedule {
+            cron: "@daily".to_owned(),
+            time_zone,
+            overlap,
+            catch_up_ms,
+            suspended,
+            site_time,
+        },
+        repository: words.take("to").unwrap_or_else(|| "rest:https://nas/acme".to_owned()),
+        password: parse::name(&words.take("password").unwrap_or_else(|| "key".to_owned()))?,
+        credentials: words.take("login").map(|name| parse::name(&name)).transpose()?,
+        retention: Some(Retention::DEFAULT),
+        rate: words.take("rate").unwrap_or_default(),
+    })
+}
+
+/// `backup=a2` is the second backup of the copy `a`, with the volumes of the host's order. `failure=Unreachable` and
+/// `detail=TEXT` describe the last attempt, `ran` answers a run, and `verified` or `damaged` a verification.
+fn report(
+    world: &ScriptRunner,
+    key: &BackupKey,
+    words: &mut ScriptWords,
+) -> ParseResult<BackupReport> {
+    let order = world
+        .state
+        .backup_target(&key.tenant, key.clone())
+        .map(|own| world.state.backup_order(&own));
+    let repository = words.take("in").or_else(|| Some(order.as_ref()?.repository.clone()));
+    let volume = |id: &model::VolumeId| BackedUpVolume {
+        id: id.clone(),
+        size_bytes: 1,
+        mark: Default::default(),
+    };
+    let newest = words.take("backup").map(|id| Backup {
+        copy: id[..1].to_owned(),
+        number: id[1..].parse().unwrap_or_default(),
+        id,
+        time: world.state.globals.time,
+        mode: order.as_ref().map(|own| own.method.mode()).unwrap_or_default(),
+        size_bytes: 1,
+        sent_bytes: 1,
+        pause_ms: 1,
+        volumes: order.iter().flat_map(|own| &own.volumes).map(volume).collect(),
+        version: order.as_ref().map(|own| own.version.clone()).unwrap_or_default(),
+        repository: repository.unwrap_or_default(),
+    });
+    let detail = words.take("detail").unwrap_or_default();
+    let cause =
+        words.take("failure").map(|word| serde_json::from_value(word.into())).transpose()?;
+    let damaged = BackupFailure { cause: model::BackupCause::Damaged, detail: String::new() };
+    let damaged = words.flag("damaged").then_some(damaged);
+    let verified = order.as_ref().filter(|_| words.flag("verified") || damaged.is_some());
+    Ok(BackupReport {
+        newest,
+        failure: cause.map(|cause| BackupFailure { cause, detail }),
+        ran: order.as_ref().filter(|_| words.flag("ran")).map_or(Revision(0), |own| own.run),
+        verification: verified.map(|own| BackupVerification {
+            request: own.verify,
+            id: own.verify_id.clone(),
+            failure: damaged,
+        }),
+    })
+}
+
+/// `show backups acme/h1`: the policies' problems, and the orders and records of a host.
+pub(crate) fn show(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
+    let ((tenant, host), mut out) = (words.pair()?, String::new());
+    for (meta, policy) in state.backup_policies(&tenant) {
+        let left_out = state
+            .unprotected_by(&tenant, policy)
+            .into_iter()
+            .map(|own| format!("leaves out {own}"));
+        for text in state.backup_policy_problem(&tenant, policy).into_iter().chain(left_out) {
+            writeln!(out, "{}: {text}", meta.name)?;
+        }
+    }
+    for order in state.backup_orders(&tenant, &host) {
+        let volumes: Vec<_> = order.volumes.iter().map(ToString::to_string).collect();
+        let (name, mode) = (&order.deployment, order.method.mode());
+        write!(
+            out,
+            "order {name}: {mode:?} {volumes:?} to {} {:?}",
+            order.repository, order.login_keys
+        )?;
+        let flags =
+            [(" held", order.hold), (" run", order.run.0 > 0), (" verify", order.verify.0 > 0)];
+        writeln!(out, "{}", String::from_iter(flags.iter().filter(|own| own.1).map(|own| own.0)))?;
+    }
+    for (key, record) in state.backups_of(&tenant, None, None).filter(|(key, _)| key.host == host) {
+        writeln!(out, "record {key}: {record}")?;
+    }
+    Ok(if out.is_empty() { "no backups\n".to_owned() } else { out })
+}

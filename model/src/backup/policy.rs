@@ -1,0 +1,254 @@
+//! The fields of a backup policy, and their rules.
+
+use super::BackupMode;
+use crate::{
+    Meta, Name, ObjectKind, ObjectSpec, Rejection, RepositoryAddress, RepositoryKind, Schedule,
+    State,
+    decide::check::{self, CheckResult},
+    infrastructure::download_rate,
+    limits::{BACKUP_DEPLOYMENTS_MAX, TEXT_MAX_BYTES},
+    rejection::Code,
+};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, fmt};
+
+/// The deployments whose data is backed up, when, and where to.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct BackupPolicy {
+    /// The deployments, which need not exist.
+    pub deployments: BTreeMap<Name, BackupMethod>,
+    /// The times. Only its `cron`, `time_zone` and `site_time` count.
+    pub schedule: Schedule,
+    /// A [`RepositoryAddress`], below which each cluster has its own.
+    pub repository: String,
+    /// The secret from whose key `password` the password of each cluster derives.
+    pub password: Name,
+    /// The secret with the login: see [`RepositoryKind::required_keys`].
+    pub credentials: Option<Name>,
+    /// The backups that stay; `None`: hosts remove none.
+    pub retention: Option<Retention>,
+    /// The upload rate of each host, as the user wrote it; empty: no limit.
+    pub rate: String,
+}
+
+/// The way in which the data of a deployment is read. Variants are appended only.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum BackupMethod {
+    /// Pause its jobs during the local copy.
+    #[default]
+    Pause,
+    /// Copy while they run.
+    Live,
+    /// Store the output of a command.
+    Dump(BackupDump),
+}
+
+/// The commands that write and read a dump, in a running job.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct BackupDump {
+    /// The application in whose job they run; `None` if the deployment has only one.
+    pub application: Option<Name>,
+    /// The command that writes the dump to its standard output.
+    pub dump: Vec<String>,
+    /// The command that reads it from its standard input.
+    pub load: Vec<String>,
+}
+
+/// The numbers of backups that stay, as for restic's `--keep-last` and its siblings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Retention {
+    /// The newest ones.
+    pub last: u32,
+    /// The last one of each hour that has one.
+    pub hourly: u32,
+    /// The same for days.
+    pub daily: u32,
+    /// The same for weeks.
+    pub weekly: u32,
+    /// The same for months.
+    pub monthly: u32,
+}
+
+impl BackupMethod {
+    /// The mode of its backups.
+    pub fn mode(&self) -> BackupMode {
+        match self {
+            Self::Pause => BackupMode::Pause,
+            Self::Live => BackupMode::Live,
+            Self::Dump(_) => BackupMode::Dump,
+        }
+    }
+}
+
+impl Retention {
+    /// The retention of a policy that names none.
+    pub const DEFAULT: Self = Self { last: 3, hourly: 0, daily: 7, weekly: 4, monthly: 6 };
+
+    fn counts(&mut self) -> [(&'static str, &mut u32); 5] {
+        let Self { last, hourly, daily, weekly, monthly } = self;
+        [
+            ("last", last),
+            ("hourly", hourly),
+            ("daily", daily),
+            ("weekly", weekly),
+            ("monthly", monthly),
+        ]
+    }
+
+    /// Reads a text such as `last=3, daily=7`; `None` if it is malformed or would keep nothing.
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut read = Self::default();
+        for part in text.split([',', ' ']).filter(|part| !part.is_empty()) {
+            let (word, number) = part.split_once('=')?;
+            let (_, count) = read.counts().into_iter().find(|(own, n)| *own == word && **n == 0)?;
+            *count = number.parse().ok().filter(|number| *number <= 1_000)?;
+        }
+        (read != Self::default()).then_some(read)
+    }
+}
+
+impl fmt::Display for Retention {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut own = *self;
+        let set = own.counts().into_iter().filter(|(_, count)| **count > 0);
+        let parts: Vec<_> = set.map(|(word, count)| format!("{word}={count}")).collect();
+        f.write_str(&parts.join(", "))
+    }
+}
+
+/// No message repeats a value: a wrong address may hold a password.
+fn invalid(field: &str, rule: impl Into<String>) -> CheckResult {
+    let rejection = Code::ObjectField.reject(rule).at(format!("spec.{field}"));
+    Err(Rejection { remedy: "correct the field; see docs/backups.md".to_owned(), ..rejection })
+}
+
+impl BackupPolicy {
+    /// The key of the password in its secret.
+    pub const PASSWORD_KEY: &str = "password";
+
+    /// The address of a cluster's repository.
+    pub fn repository_of(&self, cluster: &Name) -> String {
+        let address = RepositoryAddress::parse(&self.repository);
+        address.map(|own| own.join(cluster.as_str()).to_string()).unwrap_or_default()
+    }
+
+    /// The values that it cannot do without, each as the name of a secret and a key.
+    pub fn secret_keys(&self) -> impl Iterator<Item = (&Name, &'static str)> {
+        let address = RepositoryAddress::parse(&self.repository);
+        let keys = address.map(|own| own.kind().required_keys()).unwrap_or_default();
+        let login =
+            self.credentials.iter().flat_map(move |name| keys.iter().map(move |key| (name, *key)));
+        login.chain([(&self.password, Self::PASSWORD_KEY)])
+    }
+
+    pub(crate) fn check(&self) -> CheckResult {
+        let number = self.deployments.len();
+        if number == 0 {
+            return invalid("deployments", "a backup policy names at least one deployment");
+        }
+        if number > BACKUP_DEPLOYMENTS_MAX {
+            return Err(check::too_many("spec.deployments", number, BACKUP_DEPLOYMENTS_MAX));
+        }
+        for (name, method) in &self.deployments {
+            let BackupMethod::Dump(BackupDump { dump, load, .. }) = method else { continue };
+            for (field, command) in [("dump", dump), ("load", load)] {
+                let bytes: usize = command.iter().map(|word| word.len() + 1).sum();
+                if command.first().is_none_or(String::is_empty)
+                    || bytes > 4 * TEXT_MAX_BYTES
+                    || command.iter().any(|word| word.contains('\0'))
+                {
+                    let rule = format!("{field} is a program with its arguments, of up to 4 KiB");
+                    return invalid(&format!("dumps.{name}.{field}"), rule);
+                }
+            }
+        }
+        let bytes = self.schedule.cron.len() + self.schedule.time_zone.len();
+        if bytes > TEXT_MAX_BYTES {
+            return Err(check::too_large("spec.schedule", bytes, TEXT_MAX_BYTES));
+        }
+        if let Some(Err(rule)) = (!self.rate.is_empty()).then(|| download_rate::parse(&self.rate)) {
+            return invalid("rate", rule.replace("downloadRate", "rate"));
+        }
+        if self.retention == Some(Retention::default()) {
+            return invalid("retention", "retention keeps at least one backup");
+        }
+        self.check_repository()
+    }
+
+    fn check_repository(&self) -> CheckResult {
+        let kind = match RepositoryAddress::parse(&self.repository) {
+            Ok(address) => address.kind(),
+            Err(rule) => return invalid("repository", format!("repository {rule}")),
+        };
+        match &self.credentials {
+            None if !kind.required_keys().is_empty() => {
+                let keys = kind.required_keys().join(" and ");
+                invalid("credentials", format!("this repository needs a secret with {keys}"))
+            }
+            Some(_) if kind == RepositoryKind::Folder => {
+                invalid("credentials", "a folder has no login")
+            }
+            Some(name) if *name == self.password => {
+                let rule = "hosts get the login but not the password, so each needs its own secret";
+                invalid("credentials", rule)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl State {
+    /// The backup policies of a tenant.
+    pub fn backup_policies<'a>(
+        &'a self,
+        tenant: &'a Name,
+    ) -> impl Iterator<Item = (&'a Meta, &'a BackupPolicy)> {
+        self.objects_of(tenant, ObjectKind::BackupPolicy).filter_map(|row| match &row.spec {
+            ObjectSpec::BackupPolicy(policy) => Some((&row.meta, policy)),
+            _ => None,
+        })
+    }
+
+    /// The policy that names a deployment. There is at most one.
+    pub fn backup_policy_of<'a>(
+        &'a self,
+        tenant: &'a Name,
+        deployment: &Name,
+    ) -> Option<(&'a Meta, &'a BackupPolicy)> {
+        self.backup_policies(tenant).find(|(_, policy)| policy.deployments.contains_key(deployment))
+    }
+
+    /// The reason why a policy, or a part of it, has no effect.
+    pub fn backup_policy_problem(&self, tenant: &Name, policy: &BackupPolicy) -> Option<String> {
+        let problem = |(name, method): (&Name, &BackupMethod)| {
+            let Some(row) = self.deployment(tenant, name) else {
+                return Some(format!("the deployment {name} does not exist"));
+            };
+            let BackupMethod::Dump(dump) = method else { return None };
+            let mut all =
+                self.workloads_of(tenant, name, row.workload_revision).map(|((.., own), _)| own);
+            match &dump.application {
+                Some(own) => (!all.any(|other| other == own))
+                    .then(|| format!("{name} has no application {own} for its dump")),
+                None => all
+                    .nth(1)
+                    .map(|_| format!("the dump of {name} has to name one of its applications")),
+            }
+        };
+        self.missing_backup_secret(tenant, policy)
+            .or_else(|| policy.deployments.iter().find_map(problem))
+    }
+
+    /// The value that a policy needs and the tenant lacks, in words.
+    pub fn missing_backup_secret(&self, tenant: &Name, policy: &BackupPolicy) -> Option<String> {
+        if let Some(name) =
+            policy.credentials.as_ref().filter(|name| self.secret(tenant, name).is_none())
+        {
+            return Some(format!("the secret {name} does not exist"));
+        }
+        let (name, key) = policy.secret_keys().find(|(name, key)| {
+            !self.secret(tenant, name).is_some_and(|secret| secret.values.contains_key(*key))
+        })?;
+        Some(format!("the secret {name} needs the key {key}"))
+    }
+}

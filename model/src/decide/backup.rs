@@ -1,0 +1,242 @@
+//! Backups: the rules for policies and their secrets, requests of operators, and reports of agents.
+
+use super::{Decided, Decision, check, check::CheckResult, done};
+use crate::{
+    Backup, BackupCause, BackupCommand, BackupFailure, BackupKey, BackupPolicy, BackupRecord,
+    BackupReport, Event, Name, Rejection, Secret,
+    limits::{BACKUP_POLICIES_MAX, HOST_VOLUMES_MAX, PATH_MAX_BYTES, TEXT_MAX_BYTES},
+    rejection::Code,
+};
+
+/// The time for which a stored failure stays although attempts fail for other reasons too, so that they do not flood the log.
+const FAILURE_STAYS_MS: u64 = 600_000;
+
+fn orphans(message: String, key: &BackupKey) -> Rejection {
+    let remedy = format!(
+        "use a new secret with a new repository; once no policy names the deployment, \
+         `muster backup forget {}` gives its backups up",
+        key.deployment
+    );
+    Rejection {
+        remedy,
+        ..Code::InUse.reject(message).with("by", format!("backups/{}", key.deployment))
+    }
+}
+
+fn is_bounded(report: &BackupReport) -> bool {
+    let is_short = |text: &String| text.len() <= TEXT_MAX_BYTES;
+    let is_brief = |failure: &BackupFailure| is_short(&failure.detail);
+    let is_valid = |backup: &Backup| {
+        Backup::is_id(&backup.id)
+            && [&backup.copy, &backup.version, &backup.repository].into_iter().all(is_short)
+            && backup.volumes.len() <= HOST_VOLUMES_MAX
+            && backup.volumes.iter().all(|own| own.id.to_string().len() <= 2 * PATH_MAX_BYTES)
+    };
+    report.newest.iter().all(is_valid)
+        && report.failure.iter().all(is_brief)
+        && report
+            .verification
+            .iter()
+            .all(|own| is_short(&own.id) && own.failure.iter().all(is_brief))
+}
+
+impl Decision<'_> {
+    pub(super) fn check_backup_policy(
+        &self,
+        tenant: &Name,
+        name: &Name,
+        policy: &BackupPolicy,
+    ) -> CheckResult {
+        let others = || self.state.backup_policies(tenant).filter(|(meta, _)| meta.name != *name);
+        if others().count() >= BACKUP_POLICIES_MAX {
+            return Err(check::too_many("name", BACKUP_POLICIES_MAX + 1, BACKUP_POLICIES_MAX));
+        }
+        for (meta, other) in others() {
+            let shared = policy.deployments.keys().find(|own| other.deployments.contains_key(*own));
+            let (field, message, remedy) = if let Some(deployment) = shared {
+                let message = format!("the backup policy {} names {deployment} already", meta.name);
+                ("spec.deployments", message, "remove it from that policy first")
+            } else if other.repository_of(name) == policy.repository_of(name)
+                && other.password != policy.password
+            {
+                let message = format!(
+                    "the backup policy {} has this repository with another password",
+                    meta.name
+                );
+                ("spec.password", message, "name the same secret, or another repository")
+            } else if other.credentials.as_ref() == Some(&policy.password)
+                || policy.credentials.as_ref() == Some(&other.password)
+            {
+                let message = format!(
+                    "one secret would be a login and a password, with the backup policy {}",
+                    meta.name
+                );
+                ("spec.password", message, "give the password a secret of its own")
+            } else {
+                continue;
+            };
+            let by = format!("backuppolicies/{}", meta.name);
+            let rejection = Code::InUse.reject(message).at(field).with("by", by);
+            return Err(Rejection { remedy: remedy.to_owned(), ..rejection });
+        }
+        let orphan = self.state.backups_of(tenant, None, None).find(|(key, record)| {
+            record.password.as_ref().is_some_and(|secret| *secret != policy.password)
+                && record
+                    .newest
+                    .as_ref()
+                    .is_some_and(|own| own.repository == policy.repository_of(&key.cluster))
+        });
+        orphan.map_or(Ok(()), |(key, _)| {
+            let message = format!("the repository has backups of {key} with another password");
+            Err(orphans(message, key).at("spec.password"))
+        })
+    }
+
+    /// Rejects a change or the deletion of a secret if backups or a policy need its values.
+    pub(super) fn check_backup_secret(
+        &self,
+        tenant: &Name,
+        name: &Name,
+        now: &Secret,
+    ) -> CheckResult {
+        let Some(was) = self.state.secret(tenant, name) else { return Ok(()) };
+        let digest = |secret: &Secret| Some(secret.values.get(BackupPolicy::PASSWORD_KEY)?.digest);
+        if digest(was).is_some() && digest(was) != digest(now) {
+            let mut records = self.state.backups_of(tenant, None, None);
+            if let Some((key, _)) = records.find(|(_, own)| own.password.as_ref() == Some(name)) {
+                let message =
+                    format!("only the password in the secret {name} opens the backups of {key}");
+                return Err(orphans(message, key).at("spec.values"));
+            }
+        }
+        for (meta, policy) in self.state.backup_policies(tenant) {
+            let is_removed =
+                |key: &str| was.values.contains_key(key) && !now.values.contains_key(key);
+            if let Some((_, key)) =
+                policy.secret_keys().find(|(own, key)| *own == name && is_removed(key))
+            {
+                let user = format!("backuppolicies/{}", meta.name);
+                return Err(
+                    super::package::in_use(&format!("the value {key}"), &user).at("spec.values")
+                );
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn backup_command(&mut self, key: &BackupKey, command: &BackupCommand) -> Decided {
+        self.need_tenant(&key.tenant)?;
+        let before = self.state.backups.get(key).cloned().unwrap_or_default();
+        let mut record = before.clone();
+        match command {
+            BackupCommand::Report(report) => self.add_backup_report(key, report, &mut record)?,
+            BackupCommand::Run => {
+                self.check_can_back_up(key, true)?;
+                record.run = self.context.revision;
+            }
+            BackupCommand::Verify { id } => {
+                self.check_can_back_up(key, false)?;
+                let newest = before.newest.as_ref().map(|own| &own.id);
+                let Some(id) = Some(id).filter(|id| !id.is_empty()).or(newest) else {
+                    return Err(Code::NoBackup.reject(format!("{key} has no backup yet")));
+                };
+                if !Backup::is_id(id) {
+                    let remedy = BackupCause::NotFound.remedy().to_owned();
+                    let rejection =
+                        Code::NoBackup.reject("this is not the id of a backup").at("id");
+                    return Err(Rejection { remedy, ..rejection });
+                }
+                (record.verify, record.verify_id) = (self.context.revision, id.clone());
+            }
+            BackupCommand::Forget => {
+                if let Some(target) = self.state.backup_target(&key.tenant, key.clone()) {
+                    let user = format!("backuppolicies/{}", target.meta.name);
+                    return Err(super::package::in_use(&format!("the record of {key}"), &user));
+                }
+                if self.state.may_need_backups(key) {
+                    let message = format!("the lost data of {key} may need this backup");
+                    let remedy = "restore the data or accept its loss first".to_owned();
+                    return Err(Rejection { remedy, ..Code::InUse.reject(message) });
+                }
+                record = BackupRecord::default();
+            }
+        }
+        let changed = record != before;
+        if changed {
+            let record = (record != BackupRecord::default()).then(|| Box::new(record));
+            self.emit(Event::BackupStored { key: key.clone(), record });
+        }
+        done(format!("tenants/{}/deployments/{}", key.tenant, key.deployment), changed)
+    }
+
+    fn check_can_back_up(&self, key: &BackupKey, is_run: bool) -> CheckResult {
+        let host = self.need_trusted_host(&key.tenant, &key.host)?;
+        let Some(target) = self.state.backup_target(&key.tenant, key.clone()) else {
+            return Err(Code::NoBackup.reject(format!("no backup policy covers data of {key}")));
+        };
+        let (message, remedy) = if host.facts.has_restic().is_none() {
+            (format!("the agent of {} is too old for backups", key.host), "upgrade that agent")
+        } else if let Some(missing) = self.state.missing_backup_secret(&key.tenant, target.policy) {
+            (missing, "set it with `muster secret set`")
+        } else if self.state.holds_backups(key) && is_run {
+            (
+                format!("data of {key} is lost or being restored"),
+                "restore it or accept its loss first; see `muster status`",
+            )
+        } else if let Some(reason) = self.state.backup_obstacle(&target) {
+            (format!("{key}: {}", reason.as_str()), reason.remedy())
+        } else {
+            return Ok(());
+        };
+        Err(Rejection { remedy: remedy.to_owned(), ..Code::BackupFailed.reject(message) })
+    }
+
+    fn add_backup_report(
+        &self,
+        key: &BackupKey,
+        report: &BackupReport,
+        record: &mut BackupRecord,
+    ) -> CheckResult {
+        self.need_trusted_host(&key.tenant, &key.host)?;
+        if !is_bounded(report) {
+            return Err(Code::BackupFailed.reject("the report of a backup breaks the limits"));
+        }
+        // An agent cannot make records up, and the report of an order that has ended is late.
+        let Some(target) = self.state.backup_target(&key.tenant, key.clone()) else {
+            return Ok(());
+        };
+        let (now, address) = (self.context.time, target.policy.repository_of(&key.cluster));
+        let known = record.newest.as_ref();
+        let new = report.newest.as_ref().filter(|backup| {
+            let same_copy =
+                known.filter(|own| (&own.copy, &own.repository) == (&backup.copy, &address));
+            backup.repository == address
+                && same_copy.map_or_else(
+                    || !self.state.holds_backups(key),
+                    |own| own.number < backup.number,
+                )
+        });
+        let is_news = new.is_some() || report.ran.min(record.run) > record.ran;
+        if let Some(backup) = new {
+            record.newest = Some(Backup { time: backup.time.min(now), ..backup.clone() });
+            record.password = Some(target.policy.password.clone());
+        }
+        record.ran = record.ran.max(report.ran.min(record.run));
+        record.failure = match (record.failure.take(), &report.failure) {
+            (_, None) => None,
+            (Some((was, since)), Some(is)) if was.cause == is.cause => {
+                Some((if is_news { is.clone() } else { was }, since))
+            }
+            (Some(was), Some(_)) if !is_news && now.since_ms(was.1) < FAILURE_STAYS_MS => Some(was),
+            (_, Some(is)) => Some((is.clone(), now)),
+        };
+        let known = record.verification.as_ref().map(|(own, _)| own.request);
+        if let Some(own) = &report.verification
+            && own.request == record.verify
+            && known != Some(own.request)
+        {
+            record.verification = Some((own.clone(), now));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,168 @@
+//! Judges whether the backups of each deployment and host are as recent as their policy asks.
+
+use crate::FleetView;
+use api::{
+    convert::{backup, time_to_proto},
+    schedule::CronSchedule,
+    v1::{self, backup_entry::State as EntryState},
+};
+use model::{
+    BackupCause, BackupFailure, BackupKey, BackupRecord, BackupTarget, Contact, Name, Timestamp,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A scheduled backup may be late by the interval of its schedule, but within these bounds.
+const GRACE_MIN_MS: u64 = 5 * 60_000;
+const GRACE_MAX_MS: u64 = 6 * 3_600_000;
+/// The time by which a host's clock may be behind when it begins a scheduled backup.
+const SKEW_MS: u64 = 30_000;
+
+/// The times of one schedule around the present.
+struct Times {
+    schedule: CronSchedule,
+    grace_ms: u64,
+    /// The last time whose backup has to be complete by now.
+    required: Option<Timestamp>,
+    next: Option<Timestamp>,
+}
+
+/// Judges targets, and reads each schedule only once.
+pub(crate) struct BackupJudge<'a> {
+    view: FleetView<'a>,
+    /// By cron line and time zone.
+    times: BTreeMap<(String, String), Option<Times>>,
+}
+
+/// The state of one target.
+pub(crate) struct Verdict {
+    /// The time at which it became overdue.
+    pub(crate) overdue: Option<Timestamp>,
+    /// The reason why it has no good backup or gets none, and since when.
+    pub(crate) failure: Option<(BackupFailure, Timestamp)>,
+    pub(crate) is_agent_old: bool,
+    next: Option<Timestamp>,
+}
+
+impl Times {
+    fn of(schedule: CronSchedule, now: Timestamp) -> Self {
+        let next = schedule.after(now);
+        let interval = next.zip(schedule.until(now)).map(|(next, last)| next.since_ms(last));
+        let grace_ms = interval.unwrap_or(GRACE_MAX_MS).clamp(GRACE_MIN_MS, GRACE_MAX_MS);
+        let required = schedule.until(Timestamp(now.0.saturating_sub(grace_ms)));
+        Self { schedule, grace_ms, required, next }
+    }
+}
+
+impl<'a> BackupJudge<'a> {
+    pub(crate) fn new(view: FleetView<'a>) -> Self {
+        Self { view, times: BTreeMap::new() }
+    }
+
+    pub(crate) fn verdict(&mut self, target: &BackupTarget<'a>) -> Verdict {
+        let FleetView { state, tenant, now, .. } = self.view;
+        let schedule = state.backup_schedule(target);
+        let times = self.times.entry((schedule.cron.clone(), schedule.time_zone.clone()));
+        let times =
+            times.or_insert_with(|| Some(Times::of(CronSchedule::of(&schedule).ok()?, now)));
+        let (record, since) = (state.backups.get(&target.key), state.backed_up_since(target));
+        let newest = record.and_then(|record| record.newest.as_ref());
+        let last = newest.map_or(since, |own| own.time.plus_ms(SKEW_MS));
+        let missed = times.as_ref().filter(|times| times.required > Some(last));
+        let host = state.host(tenant, &target.key.host).filter(|row| row.contact != Contact::Never);
+        let is_agent_old = host.is_some_and(|row| row.facts.has_restic().is_none());
+        let known = |cause, detail| (BackupFailure { cause, detail }, since);
+        let secret = state.missing_backup_secret(tenant, target.policy);
+        let failure = (secret.map(|detail| known(BackupCause::Secret, detail)))
+            .or_else(|| Some(known(state.backup_obstacle(target)?, String::new())))
+            .or_else(|| record.and_then(damage))
+            .or_else(|| record?.failure.clone());
+        Verdict {
+            overdue: missed.and_then(|own| Some(own.schedule.after(last)?.plus_ms(own.grace_ms))),
+            failure,
+            is_agent_old,
+            next: times.as_ref().and_then(|times| times.next),
+        }
+    }
+
+    fn entry(&mut self, key: &BackupKey) -> v1::BackupEntry {
+        let FleetView { state, tenant, .. } = self.view;
+        let none = BackupRecord::default();
+        let record = state.backups.get(key).unwrap_or(&none);
+        let contact = state.host(tenant, &key.host).map(|row| row.contact);
+        let verification = record.verification.as_ref();
+        let kept = v1::BackupEntry {
+            deployment: key.deployment.to_string(),
+            cluster: key.cluster.to_string(),
+            host: key.host.to_string(),
+            state: EntryState::Kept.into(),
+            newest: record.newest.as_ref().map(|own| backup::to_proto(own, key.host.as_str())),
+            verification: verification
+                .map(|(own, at)| backup::verification_to_proto(own, Some(*at))),
+            connected: matches!(contact, Some(Contact::Connected { .. })),
+            ..Default::default()
+        };
+        let Some(target) = state.backup_target(tenant, key.clone()) else { return kept };
+        let verdict = self.verdict(&target);
+        let too_old = verdict.is_agent_old.then(|| v1::BackupFailure {
+            cause: v1::backup_failure::Cause::Other.into(),
+            text: "the host's agent is too old for backups".to_owned(),
+            remedy: "upgrade the agent".to_owned(),
+            detail: String::new(),
+        });
+        // The verification shows its own failure, and must not hide that of the last attempt.
+        let is_of_verification = verdict.failure == damage(record);
+        let shown =
+            record.failure.as_ref().filter(|_| is_of_verification).or(verdict.failure.as_ref());
+        let failure = too_old.or_else(|| shown.map(|(own, _)| backup::failure_to_proto(own)));
+        let judged = match (&verdict.overdue, &failure, &record.newest) {
+            (Some(_), ..) => EntryState::Overdue,
+            (_, Some(_), _) => EntryState::Failing,
+            (.., None) => EntryState::Pending,
+            _ => EntryState::Ok,
+        };
+        v1::BackupEntry {
+            policy: target.meta.name.to_string(),
+            state: judged.into(),
+            held: state.holds_backups(key),
+            failure,
+            running: record.is_running(),
+            verifying: record.is_verifying(),
+            next_at: verdict.next.and_then(time_to_proto),
+            ..kept
+        }
+    }
+}
+
+/// A verification that found a backup damaged, or the newest one missing. Later backups share its data, so only another
+/// verification ends that.
+fn damage(record: &BackupRecord) -> Option<(BackupFailure, Timestamp)> {
+    let (verification, time) = record.verification.as_ref()?;
+    let is_newest = record.newest.as_ref().is_some_and(|own| own.id == verification.id);
+    let counts = |own: &BackupFailure| match own.cause {
+        BackupCause::NotFound | BackupCause::NoRepository => is_newest,
+        cause => cause == BackupCause::Damaged,
+    };
+    Some((verification.failure.clone().filter(counts)?, *time))
+}
+
+impl<'a> FleetView<'a> {
+    /// The records and the targets that `wanted` accepts, in key order.
+    pub fn backups(
+        self,
+        deployment: Option<&Name>,
+        wanted: &dyn Fn(&BackupKey) -> bool,
+    ) -> impl Iterator<Item = (BackupKey, v1::BackupEntry)> + use<'a> {
+        let recorded =
+            self.state.backups_of(self.tenant, deployment, None).map(|(key, _)| key.clone());
+        let named =
+            self.state.backup_policies(self.tenant).flat_map(|(_, own)| own.deployments.keys());
+        let named = named.filter(|name| deployment.is_none_or(|only| only == *name));
+        let targets = named.flat_map(|name| self.state.backup_targets_of(self.tenant, name));
+        let keys: BTreeSet<_> = recorded.chain(targets.map(|own| own.key)).filter(wanted).collect();
+        let mut judge = BackupJudge::new(self);
+        keys.into_iter().map(move |key| {
+            let entry = judge.entry(&key);
+            (key, entry)
+        })
+    }
+}

@@ -1,0 +1,148 @@
+//! Backups that fail or are overdue: one problem for each policy and cause.
+
+use super::ProblemGroup;
+use crate::{
+    FleetView,
+    backups::{BackupJudge, Verdict},
+    counted,
+    rows::ListItem,
+};
+use api::{convert::backup::failure_to_proto, v1::Health};
+use model::{BackupCause, BackupPolicy, BackupTarget, Contact, Deployment, Host, Meta, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The trouble of one target.
+struct Trouble {
+    /// The last part of the problem's id.
+    key: String,
+    since: Timestamp,
+    /// The end of the problem's title.
+    title: String,
+    detail: String,
+    remedy: &'static str,
+}
+
+fn trouble(verdict: Verdict, target: &BackupTarget<'_>, host: &Host) -> Option<Trouble> {
+    let plain = |key: &str, since, title: &str, remedy| Trouble {
+        key: key.to_owned(),
+        since,
+        title: title.to_owned(),
+        detail: String::new(),
+        remedy,
+    };
+    if verdict.is_agent_old {
+        let title = "fail: the agent is too old";
+        return Some(plain("agent", target.meta.created_at, title, "upgrade the agent"));
+    }
+    // These pass by themselves, so they matter only once a backup is missing.
+    let is_brief = |cause| matches!(cause, BackupCause::Interrupted | BackupCause::Locked);
+    match verdict.failure.filter(|(own, _)| verdict.overdue.is_some() || !is_brief(own.cause)) {
+        Some((failure, since)) => {
+            let word = failure_to_proto(&failure).cause().as_str_name();
+            let is_made = matches!(failure.cause, BackupCause::Retention | BackupCause::Damaged);
+            let verb = if is_made { "need attention" } else { "fail" };
+            Some(Trouble {
+                key: word.trim_start_matches("CAUSE_").to_lowercase().replace('_', "-"),
+                since,
+                title: format!("{verb}: {}", failure.cause.as_str()),
+                remedy: failure.cause.remedy(),
+                detail: failure.detail,
+            })
+        }
+        None if matches!(host.contact, Contact::Connected { .. }) => {
+            let remedy = "the upload may be too slow for the schedule; `muster backup run` makes a backup now";
+            Some(plain("overdue", verdict.overdue?, "are overdue", remedy))
+        }
+        None => {
+            let remedy = "the host is out of contact, and reports its backups when it returns";
+            Some(plain("overdue", verdict.overdue?, "are overdue", remedy))
+        }
+    }
+}
+
+impl<'a> FleetView<'a> {
+    pub(super) fn of_backups(self, only: Option<&'a Deployment>) -> Vec<ProblemGroup<'a>> {
+        let (mut all, mut judge) = (Vec::new(), BackupJudge::new(self));
+        for (meta, policy) in self.state.backup_policies(self.tenant) {
+            all.extend(self.of_backup_targets(&mut judge, meta, policy, only));
+            let text = self.state.backup_policy_problem(self.tenant, policy);
+            all.extend(text.filter(|_| only.is_none()).map(|text| ProblemGroup {
+                title: format!("The backup policy {} is incomplete", meta.name),
+                text,
+                is_dated: false,
+                ..ProblemGroup::new(
+                    format!("backuppolicies/{}/spec", meta.name),
+                    Health::Idle,
+                    meta.updated_at,
+                )
+            }));
+        }
+        all
+    }
+
+    fn of_backup_targets(
+        self,
+        judge: &mut BackupJudge<'a>,
+        meta: &'a Meta,
+        policy: &'a BackupPolicy,
+        only: Option<&'a Deployment>,
+    ) -> Vec<ProblemGroup<'a>> {
+        let named =
+            policy.deployments.keys().filter(|name| only.is_none_or(|row| row.meta.name == **name));
+        let targets = named.flat_map(|name| self.state.backup_targets_of(self.tenant, name));
+        let mut groups = BTreeMap::new();
+        // The loss or the restore is the problem of a target that is held.
+        for target in targets.filter(|target| !self.state.holds_backups(&target.key)) {
+            let Some(host) = self.state.host(self.tenant, &target.key.host) else { continue };
+            let Some(own) = trouble(judge.verdict(&target), &target, host) else { continue };
+            let id = format!("backuppolicies/{}/{}", meta.name, own.key);
+            let (found, deployments, hosts) = groups.entry(id.clone()).or_insert_with(|| {
+                (
+                    ProblemGroup::new(id, Health::Degraded, self.now),
+                    BTreeSet::new(),
+                    BTreeSet::new(),
+                )
+            });
+            if !found.takes(self, ListItem::Host(host)) {
+                continue;
+            }
+            deployments.insert(target.key.deployment.clone());
+            if hosts.insert(&host.meta.name) {
+                found.add(self, ListItem::Host(host), own.since);
+            }
+            if found.text.is_empty() {
+                found.text = self.backup_advice(&target, &own);
+                found.title = own.title;
+            }
+        }
+        let titled = groups.into_values().filter_map(|(found, deployments, _)| {
+            let first = deployments.first()?.to_string();
+            let names = if deployments.len() > 1 {
+                counted(deployments.len(), "deployment")
+            } else {
+                first
+            };
+            let title = format!("Backups of {names} on {} {}", found.places(), found.title);
+            Some(ProblemGroup { title, ..found })
+        });
+        titled.collect()
+    }
+
+    /// The remedy comes before the host's words, which may be cut off.
+    fn backup_advice(self, target: &BackupTarget<'_>, trouble: &Trouble) -> String {
+        let (key, remedy) = (&target.key, trouble.remedy);
+        let age = match self.state.backups.get(key).and_then(|record| record.newest.as_ref()) {
+            Some(own) => {
+                format!("was last backed up at {}", api::schedule::local_text(own.time, "UTC"))
+            }
+            None => "has never been backed up".to_owned(),
+        };
+        let (first, rest) = remedy.split_at_checked(1).unwrap_or_default();
+        let detail = if trouble.detail.is_empty() {
+            String::new()
+        } else {
+            format!(" Cause: {}", trouble.detail)
+        };
+        format!("{key} {age}. {}{rest}.{detail}", first.to_uppercase())
+    }
+}

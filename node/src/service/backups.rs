@@ -1,0 +1,219 @@
+//! Lists backups, and passes the requests of operators on to hosts.
+
+use super::{
+    tenant_of,
+    volumes::{Volumes, end_of_input},
+};
+use api::{
+    convert::rejection,
+    reason::bad_field,
+    v1::{self, backups_server::Backups as Service, volume_task::Action},
+};
+use consensus::Ledger;
+use futures::{StreamExt, TryStreamExt, stream};
+use model::{
+    BackupCommand, BackupKey, Command, Contact, Key, Name, Rejection, State, VolumeCommand,
+    rejection::Code,
+};
+use node_core::{
+    access::AuthorizedCall,
+    consistency::ReadRequest,
+    grpc_status::rejected,
+    page::{Page, PageRequest},
+    rows::name_in,
+};
+use node_fleet::FleetView;
+use tonic::{Request, Response, Status};
+
+/// Requests that wait for the log at a time. It puts them into one entry.
+const REQUESTS_AT_ONCE: usize = 128;
+const HISTORY_MAX: usize = 1_000;
+
+type Call = AuthorizedCall<v1::BackupsRequest>;
+type Requested = Result<Response<v1::BackupsRequested>, Status>;
+
+/// The service. Like volumes, repositories are reached through agents.
+pub(crate) struct Backups(pub(crate) Volumes);
+
+#[tonic::async_trait]
+impl Service for Backups {
+    async fn list(
+        &self,
+        request: Request<v1::ListBackupsRequest>,
+    ) -> Result<Response<v1::ListBackupsResponse>, Status> {
+        let resources = &self.0.0;
+        let call = resources.context.granted_in_tenant(request).await?;
+        let asked = &call.request;
+        let name = |field, text: &Option<String>| {
+            text.as_deref().map(|text| name_in(field, text)).transpose()
+        };
+        let (deployment, cluster) =
+            (name("deployment", &asked.deployment)?, name("cluster", &asked.cluster)?);
+        let host = name("host", &asked.host)?;
+        let filter = format!("backups {} {deployment:?} {cluster:?} {host:?}", asked.tenant);
+        let wanted = PageRequest { size: asked.page_size, token: &asked.page_token, filter };
+        let (tenant, now) =
+            (asked.tenant.clone(), asked.at.is_empty().then(|| resources.context.clock.now()));
+        let page =
+            resources.list_in_fleet(&call, wanted, asked.consistency()?, move |state, after| {
+                let tenant = tenant_of(state, &tenant)?;
+                let Some(row) = state.tenants.get(&tenant) else {
+                    return Ok(Box::new(std::iter::empty()));
+                };
+                let now = now.map_or(state.globals.time, |now| state.time_at(now));
+                let rows = FleetView::new(state, &row.meta.name, now).backups(
+                    deployment.as_ref(),
+                    &|key| {
+                        is_at(key, cluster.as_ref(), host.as_ref())
+                            && !matches!(after, Some(Key::Backup(last)) if key <= last)
+                    },
+                );
+                Ok(Box::new(rows.map(|(key, entry)| (Key::Backup(key), entry))))
+            });
+        let Page { rows: backups, next: next_page_token, revision } = page.await?;
+        Ok(Response::new(v1::ListBackupsResponse { backups, next_page_token, revision }))
+    }
+
+    async fn run(&self, request: Request<v1::BackupsRequest>) -> Requested {
+        let call = self.0.0.context.granted_in_tenant(request).await?;
+        self.request(&call, self.keys(&call, false).await?, BackupCommand::Run).await
+    }
+
+    async fn verify(&self, request: Request<v1::BackupsRequest>) -> Requested {
+        let call = self.0.0.context.granted_in_tenant(request).await?;
+        let (id, mut keys) = (call.request.id.clone(), self.keys(&call, false).await?);
+        if !id.is_empty() {
+            keys = vec![self.reader(keys)?];
+        }
+        self.request(&call, keys, BackupCommand::Verify { id }).await
+    }
+
+    async fn forget(&self, request: Request<v1::BackupsRequest>) -> Requested {
+        let call = self.0.0.context.granted_in_tenant(request).await?;
+        self.request(&call, self.keys(&call, true).await?, BackupCommand::Forget).await
+    }
+
+    async fn history(
+        &self,
+        request: Request<v1::BackupsRequest>,
+    ) -> Result<Response<v1::BackupHistory>, Status> {
+        let call = self.0.0.context.granted_in_tenant(request).await?;
+        let key = self.reader(self.keys(&call, false).await?)?;
+        let task = v1::VolumeTask {
+            action: Action::ListBackups.into(),
+            volumes: vec![format!("{}/{}", key.deployment, key.cluster)],
+            ..Default::default()
+        };
+        let mut output = self.0.task((&key.tenant, &key.host), task, end_of_input()).await?;
+        while let Some(message) = output.try_next().await? {
+            if let Some(v1::BackupHistory { mut backups, .. }) = message.backup_history {
+                backups.truncate(HISTORY_MAX);
+                return Ok(Response::new(v1::BackupHistory {
+                    backups,
+                    cluster: key.cluster.to_string(),
+                }));
+            }
+        }
+        Err(api::status::host_not_connected())
+    }
+}
+
+impl Backups {
+    /// The targets that a request names, or else its `records`.
+    async fn keys(&self, call: &Call, records: bool) -> Result<Vec<BackupKey>, Status> {
+        let (resources, asked) = (&self.0.0, &call.request);
+        let Key::Deployment(tenant, deployment) =
+            api::resource::parse("resource", &asked.resource).map_err(rejected)?
+        else {
+            let remedy = "write tenants/TENANT/deployments/NAME";
+            return Err(rejected(bad_field("resource", "resource names no deployment", remedy)));
+        };
+        let name = |field, text: &str| (!text.is_empty()).then(|| name_in(field, text)).transpose();
+        let (cluster, host) = (name("cluster", &asked.cluster)?, name("host", &asked.host)?);
+        resources.context.linearize(call.deadline).await?;
+        let state = resources.context.ledger.read(State::clone);
+        let is_small = super::is_small(&state);
+        let find = move || {
+            let mut keys: Vec<BackupKey> = if records {
+                state
+                    .backups_of(&tenant, Some(&deployment), None)
+                    .map(|(key, _)| key.clone())
+                    .collect()
+            } else {
+                state
+                    .backup_targets_of(&tenant, &deployment)
+                    .into_iter()
+                    .map(|own| own.key)
+                    .collect()
+            };
+            let place = if keys.is_empty() { "" } else { " on that cluster or host" };
+            keys.retain(|key| is_at(key, cluster.as_ref(), host.as_ref()));
+            let message = match state.backup_policy_of(&tenant, &deployment) {
+                _ if !keys.is_empty() => return Ok(keys),
+                _ if records => format!("no backup of {deployment} is known{place}"),
+                Some(_) => format!("{deployment} has no volumes{place}"),
+                None => format!("no backup policy names {deployment}"),
+            };
+            Err(Code::NoBackup.reject(message).at("resource"))
+        };
+        resources.walk(call, is_small, find).await?.map_err(rejected)
+    }
+
+    /// The target whose host reads the repository that all of them share.
+    fn reader(&self, keys: Vec<BackupKey>) -> Result<BackupKey, Status> {
+        if keys.windows(2).any(|pair| pair[0].cluster != pair[1].cluster) {
+            let message = "the deployment has a repository for each of its clusters";
+            return Err(rejected(bad_field(
+                "cluster",
+                message,
+                "name one, as in DEPLOYMENT/CLUSTER",
+            )));
+        }
+        let is_able = |state: &State, key: &BackupKey| {
+            state.host(&key.tenant, &key.host).is_some_and(|row| {
+                matches!(row.contact, Contact::Connected { .. })
+                    && row.facts.has_restic() == Some(true)
+            })
+        };
+        let found =
+            self.0.0.context.ledger.read(|state| keys.into_iter().find(|key| is_able(state, key)));
+        found.ok_or_else(|| {
+            let message = "no host with restic and with data of the deployment is in contact";
+            let remedy = "`muster get backups` shows the newest backup, and restic lists all; see docs/backups.md";
+            rejected(Rejection { remedy: remedy.to_owned(), ..Code::BackupFailed.reject(message) })
+        })
+    }
+
+    /// Proposes a command for each key, so that a host that cannot follow it stops no other.
+    async fn request(
+        &self,
+        call: &Call,
+        keys: Vec<BackupKey>,
+        command: BackupCommand,
+    ) -> Requested {
+        let context = &self.0.0.context;
+        let proposals = keys.into_iter().map(|key| {
+            let (cluster, host) = (key.cluster.to_string(), key.host.to_string());
+            let command = Command::Volume(Box::new(VolumeCommand::Backup(key, command.clone())));
+            let proposed = context.propose(call.caller.clone(), None, command, call.deadline);
+            Box::pin(async move {
+                let outcome = proposed.await?;
+                let rejection = outcome.result.as_ref().err().map(rejection::to_proto);
+                Ok::<_, Status>((
+                    outcome.revision.0,
+                    v1::backups_requested::Item { cluster, host, rejection },
+                ))
+            })
+        });
+        let proposals: Vec<_> = proposals.collect();
+        let answers: Vec<_> =
+            stream::iter(proposals).buffered(REQUESTS_AT_ONCE).try_collect().await?;
+        let revision = answers.iter().map(|(revision, _)| *revision).max().unwrap_or_default();
+        let items = answers.into_iter().map(|(_, item)| item).collect();
+        Ok(Response::new(v1::BackupsRequested { items, revision }))
+    }
+}
+
+fn is_at(key: &BackupKey, cluster: Option<&Name>, host: Option<&Name>) -> bool {
+    cluster.is_none_or(|name| key.cluster == *name) && host.is_none_or(|name| key.host == *name)
+}

@@ -1,0 +1,95 @@
+//! The backup orders of a host, their secrets, and its reports.
+
+use super::{log_sinks::apply, *};
+use api::convert::backup::report_to_proto;
+use model::{
+    BackupCause, BackupCommand, BackupFailure, BackupKey, BackupMethod, BackupPolicy, BackupReport,
+    Caller, Component, ObjectKind, ObjectSpec, Schedule, Secret, VolumeCommand, VolumeId,
+};
+
+async fn set_secret(fixture: &SessionFixture, secret: &str, values: &[(&str, &str)]) {
+    let seal = |(key, value): &(&str, &str)| {
+        let path = (&name("acme"), &name(secret), *key);
+        ((*key).to_owned(), fixture.context.seal(path, 1, value.as_bytes()).unwrap())
+    };
+    let spec = Secret { values: values.iter().map(seal).collect(), memory_only: false };
+    apply(fixture, secret, ObjectSpec::Secret(spec)).await;
+}
+
+/// The orders and the values of secrets that the agent gets before the node has nothing left to do.
+async fn news(session: &mut RawSession) -> Vec<String> {
+    let mut all = Vec::new();
+    let patience = Duration::from_millis(100);
+    while let Ok(Some(message)) = tokio::time::timeout(patience, session.next_message()).await {
+        match message {
+            control_message::Message::Secrets(sent) => {
+                let values = sent.secrets.iter().flat_map(|secret| &secret.values);
+                all.extend(values.map(|(key, value)| format!("{key}={}", value.escape_ascii())));
+            }
+            control_message::Message::Orders(v1::Orders { backups: Some(sent), .. }) => {
+                let runs = sent.orders.iter().filter(|order| order.run > 0).count();
+                all.push(format!("{} orders, {runs} to run", sent.orders.len()));
+            }
+            _ => {}
+        }
+    }
+    all
+}
+
+fn policy() -> ObjectSpec {
+    let (time_zone, overlap, catch_up_ms, suspended, site_time) = Default::default();
+    let cron = "@daily".to_owned();
+    ObjectSpec::BackupPolicy(BackupPolicy {
+        deployments: [(name("shop"), BackupMethod::Pause)].into(),
+        schedule: Schedule { cron, time_zone, overlap, catch_up_ms, suspended, site_time },
+        repository: "rest:https://nas/acme".to_owned(),
+        password: name("key"),
+        credentials: Some(name("login")),
+        retention: None,
+        rate: String::new(),
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn host_with_data_gets_only_its_own_password_and_repeated_failures_stay_out_of_the_log() {
+    let (fixture, mut session) =
+        super::log_sinks::connected_with(Component::BACKUP, Component::RESTIC).await;
+    set_secret(&fixture, "key", &[("password", "correct horse\n")]).await;
+    set_secret(&fixture, "login", &[("username", "u"), ("password", "p"), ("other", "x")]).await;
+    apply(&fixture, "nightly", policy()).await;
+    assert!(news(&mut session).await.is_empty(), "the host has no data");
+
+    let (tenant, deployment, cluster) = (name("acme"), name("shop"), name("north"));
+    let key = BackupKey { tenant, deployment, cluster, host: name("edge") };
+    let change = async |command| {
+        fixture.decide(Caller::Operator(name("ann")), Command::Volume(Box::new(command))).await
+    };
+    change(VolumeCommand::Imported(key.volume(VolumeId::Named(name("data"))))).await;
+    // printf north | openssl dgst -sha256 -hmac 'correct horse'
+    let password = "backup/north=3d3c8a1cb48853765db332b305b3dfaf6d543ecbdda50b484a61ab2349d1cdf1";
+    assert_eq!(
+        news(&mut session).await,
+        [password, "password=p", "username=u", "1 orders, 0 to run"]
+    );
+    set_secret(&fixture, "login", &[("username", "u"), ("password", "q")]).await;
+    assert_eq!(news(&mut session).await, ["password=q", "username=u"]);
+    change(VolumeCommand::Backup(key.clone(), BackupCommand::Run)).await;
+    assert_eq!(news(&mut session).await, ["1 orders, 1 to run"]);
+
+    let revision = || fixture.context.ledger.read(|state| state.globals.revision);
+    let (before, mut heard) = (revision(), Vec::new());
+    for attempt in 0..5 {
+        let failure =
+            BackupFailure { cause: BackupCause::Unreachable, detail: format!("attempt {attempt}") };
+        let report = BackupReport { failure: Some(failure), ran: before, ..Default::default() };
+        let report = Box::new(report_to_proto(&key.deployment, &key.cluster, &report));
+        session.say(v1::agent_message::Message::BackupReport(report)).await;
+        heard.extend(news(&mut session).await);
+    }
+    assert_eq!((revision().0, heard), (before.0 + 1, vec!["1 orders, 0 to run".to_owned()]));
+
+    let (tenant, kind) = (name("acme"), ObjectKind::BackupPolicy);
+    let delete = Command::DeleteObject { tenant, kind, name: name("nightly") };
+    fixture.decide(Caller::Operator(name("ann")), delete).await;
+    assert_eq!(news(&mut session).await, ["0 orders, 0 to run"]);
+}
