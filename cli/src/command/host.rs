@@ -4,6 +4,7 @@ mod add;
 mod approve;
 mod import;
 pub(super) mod operation;
+mod replace;
 
 use crate::{
     client::request_id,
@@ -117,10 +118,14 @@ pub enum Verb {
     Uncordon(CordonArguments),
     /// Move the jobs of a host to other hosts
     Drain(drain::Arguments),
-    /// Declare that a host will not return, so that its `stop` jobs can start elsewhere
+    /// Replace a dead machine, and restore its volumes from their backups
+    Replace(replace::Arguments),
+    /// Declare that a host will not return, so that its jobs can start elsewhere without their data
     #[command(after_help = "Examples:\n  \
         muster host declare-lost till-17\n  \
-        muster host declare-lost till-17 --undo")]
+        muster host declare-lost till-17 --undo\n\
+        \n\
+        To get the data back too, use `muster host replace` instead.")]
     DeclareLost {
         /// Name of the host
         name: String,
@@ -210,6 +215,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Cordon(host) => cordon(session, &host.name, Cordon::Closed).await,
         Verb::Uncordon(host) => cordon(session, &host.name, Cordon::Open).await,
         Verb::Drain(arguments) => drain::run(session, &arguments).await,
+        Verb::Replace(arguments) => replace::run(session, &arguments).await,
         Verb::DeclareLost { name, undo } => declare_lost(session, &name, !undo).await,
         Verb::Distrust { name, reason } => distrust(session, &name, reason).await,
         Verb::Delete { name, force } => remove(session, ResourceKind::Host, &name, force).await,

@@ -175,6 +175,17 @@ impl Decision<'_> {
                         "the token is for hosts that are registered and approved",
                     );
                 }
+                let is_awaited = |own: &Name| {
+                    let replaced =
+                        self.state.host(tenant, host).and_then(|row| row.replaced.as_ref());
+                    own == host && replaced.is_some_and(|replaced| replaced.by.is_none())
+                };
+                if rules.host.as_ref().is_some_and(|own| !is_awaited(own)) {
+                    return refused(
+                        Code::TokenKind,
+                        "the token is for a host that no longer waits for a new machine",
+                    );
+                }
                 self.register_host(tenant, host)?;
                 self.enrol_host(tenant, host, key, machine)?;
                 if rules.cluster_per_host {

@@ -25,12 +25,15 @@ pub const CLAIM: &str = "muster/machine";
 const SHARED_UUID: &str = "03000200040005000006000700080009";
 
 /// The rules of a token for agents.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct JoinRules {
     /// Whether a machine that is not registered waits for approval.
     pub approval: bool,
     /// Whether a host without a cluster gets one of its own name.
     pub cluster_per_host: bool,
+    /// The host whose dead machine it replaces. The new one gets that name, whatever it calls itself.
+    #[serde(default)]
+    pub host: crate::Added<1682, Option<Name>>,
 }
 
 /// The identifiers of a machine, as they were written. An empty one is unknown.
@@ -143,7 +146,7 @@ impl Host {
         let message =
             format!("host {name} belongs to a machine with {which} serial number or UUID");
         let remedy = format!(
-            "choose another name, or run `muster host declare-lost {name}` to replace that machine"
+            "choose another name, or run `muster host replace {name}` to replace that machine"
         );
         Err(Rejection { remedy, ..Code::HostEnrolled.reject(message).at("host") })
     }
@@ -207,7 +210,20 @@ impl State {
     pub fn admission(
         &self,
         tenant: &Name,
-        rules: JoinRules,
+        rules: &JoinRules,
+        (asked, key): (&Name, Digest),
+        machine: &MachineId,
+    ) -> Result<JoinDecision, Rejection> {
+        match &*rules.host {
+            Some(host) => Ok(JoinDecision::Joins(host.clone())),
+            None => self.find_host_of(tenant, rules, (asked, key), machine),
+        }
+    }
+
+    fn find_host_of(
+        &self,
+        tenant: &Name,
+        rules: &JoinRules,
         (asked, key): (&Name, Digest),
         machine: &MachineId,
     ) -> Result<JoinDecision, Rejection> {

@@ -51,11 +51,12 @@ fn pinned(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Option<Name>,
             .map(|name| VolumeKey::of(job, VolumeId::Named(name), own.unwrap_or(&key.cluster)));
         let mut found: BTreeSet<Name> = match own {
             Some(_) => volumes
-                .filter(|volume| state.volumes.contains(volume))
+                .filter(|volume| state.volumes.get(volume).is_some_and(|copy| !copy.is_lost()))
                 .map(|volume| volume.host)
                 .collect(),
             None => volumes
-                .filter_map(|volume| Some(state.current_copy(volume)?.0.host.clone()))
+                .filter_map(|volume| state.current_copy(volume).filter(|(_, copy)| !copy.is_lost()))
+                .map(|(volume, _)| volume.host.clone())
                 .collect(),
         };
         if found.is_empty() && state.globals.feature_level >= LEVEL_DATA {
@@ -109,11 +110,26 @@ fn is_able(state: &State, work: &TaskWork, host: &Name) -> Result<(), Obstacle> 
     fits(state, work.workload.reserved(), Resources::default(), row.capacity)
 }
 
+/// The restore for which the work has to wait, on every host or on this one.
+fn restore_of<'a>(
+    state: &'a State,
+    key: &TaskKey,
+    work: &TaskWork,
+    host: Option<&Name>,
+) -> Option<crate::RestoreSet<'a>> {
+    match &key.owner {
+        // Its roles and tables would be in the way of the dump.
+        TaskOwner::Database(name) => state.dump_of_database(&key.tenant, &key.cluster, name),
+        _ => state.restore_obstacle(&work.job, &work.workload, host),
+    }
+}
+
 /// Whether a host may keep a schedule. Being out of contact does not matter.
 pub(crate) fn may_keep(state: &State, key: &TaskKey, work: &TaskWork, host: &Name) -> bool {
     let is_drained = state.host(&key.tenant, host).is_some_and(|row| *row.draining);
     let doubt = data_doubt(state, &work.job, &work.workload);
     is_able(state, work, host).is_ok()
+        && restore_of(state, key, work, Some(host)).is_none()
         && doubt.is_none_or(|doubt| work.schedule.is_some() && !doubt.is_certain())
         && pinned(state, key, work).is_ok_and(|pinned| pinned.is_none_or(|pinned| pinned == *host))
         && !(is_drained && choose(state, key, work).is_ok_and(|other| other != *host))
@@ -121,6 +137,9 @@ pub(crate) fn may_keep(state: &State, key: &TaskKey, work: &TaskWork, host: &Nam
 
 /// The host for a task, or why there is none.
 pub(crate) fn choose(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Name, WaitReason> {
+    if let Some(set) = restore_of(state, key, work, None) {
+        return Err(state.restore_text(&set).into());
+    }
     if let Some(doubt) = data_doubt(state, &work.job, &work.workload) {
         return Err(doubt.to_string().into());
     }
@@ -140,6 +159,9 @@ pub(crate) fn choose(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Na
             return Err(Obstacle::NotConnected.as_str());
         }
         is_able(state, work, host).map_err(Obstacle::as_str)?;
+        if restore_of(state, key, work, Some(host)).is_some() {
+            return Err(Obstacle::Restoring.as_str());
+        }
         if row.cordoned && pinned.is_none() && work.near.as_ref() != Some(host) {
             return Err(Obstacle::Cordoned.as_str());
         }

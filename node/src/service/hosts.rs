@@ -34,6 +34,21 @@ fn still_runs(state: &State, command: &Command) -> Option<v1::Warning> {
     })
 }
 
+/// Warns if a declaration of loss lets jobs start without data that has a backup.
+fn has_backups(state: &State, command: &Command) -> Option<v1::Warning> {
+    let Command::DeclareHostLost { tenant, host, lost: true } = command else { return None };
+    let mut records = state
+        .volumes_on(tenant, host)
+        .filter_map(|(key, _)| state.backups.get(&model::BackupKey::of(key)));
+    records.any(|record| record.newest.is_some()).then(|| v1::Warning {
+        resource: format!("tenants/{tenant}/hosts/{host}"),
+        code: "HAS_BACKUPS".to_owned(),
+        message: format!(
+            "this restores no data, although host {host} has backups: `muster host replace {host}` does"
+        ),
+    })
+}
+
 impl Hosts {
     /// Adds the problems of a connected host to its status: those that its agent reports, and
     /// another machine with a copy of the agent's folder. Only the sessions of the present know of that.
@@ -155,12 +170,23 @@ impl Service for Hosts {
         let v1::DeclareHostLostRequest { validate_only, request_id, .. } = &call.request;
         let options = WriteOptions { validate_only: *validate_only, request_id };
         let warning = self.0.context.ledger.read(|state| still_runs(state, command.as_ref().ok()?));
+        let backups =
+            self.0.context.ledger.read(|state| has_backups(state, command.as_ref().ok()?));
         let command =
             command.map(|command| convert::command::at_revision(command, call.request.at_revision));
         let done = self.0.changed(&call, command, options).await;
         let mut response = done.map_err(|status| self.explain_contact(status))?;
-        response.get_mut().warnings.extend(warning);
+        response.get_mut().warnings.extend(warning.into_iter().chain(backups));
         Ok(response)
+    }
+
+    async fn replace(
+        &self,
+        request: Request<v1::ReplaceHostRequest>,
+    ) -> Result<Response<v1::HostReplacement>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        let replaced = self.0.replace_host(&call).await;
+        replaced.map(Response::new).map_err(|status| self.explain_contact(status))
     }
 
     async fn approve(

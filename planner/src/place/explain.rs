@@ -22,8 +22,8 @@ pub(super) fn text(
     key: &JobKey,
     job: &Job,
 ) -> String {
-    if let Some(doubt) = data_doubt(state, key, &job.workload) {
-        return doubt.to_string();
+    if let Some(text) = of_data(state, key, job) {
+        return text;
     }
     let missing = state.label_obstacle(key, &job.workload);
     if let Some(missing) = missing.filter(|missing| missing.host.is_none()) {
@@ -90,6 +90,16 @@ pub(super) fn text(
     // The log would cut it, and the next plan would find it changed.
     text.truncate(text.floor_char_boundary(model::limits::TEXT_MAX_BYTES));
     text
+}
+
+/// The reason why the job's data cannot be used now.
+fn of_data(state: &State, key: &JobKey, job: &Job) -> Option<String> {
+    let Some(set) = state.restore_obstacle(key, &job.workload, None) else {
+        return data_doubt(state, key, &job.workload).map(|doubt| doubt.to_string());
+    };
+    let mut text = state.restore_text(&set);
+    text.truncate(text.floor_char_boundary(model::limits::TEXT_MAX_BYTES));
+    Some(text)
 }
 
 /// The reason that lies with the other members of a group.

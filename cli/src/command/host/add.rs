@@ -33,9 +33,13 @@ pub struct Arguments {
     rules: token::JoinRuleFlags,
 }
 
-pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
-    let tenant = session.client.tenant().await?;
-    let request = v1::InstallLineRequest { tenant: tenant.clone(), allow: arguments.allow.clone() };
+/// The install line, with `@TOKEN@` in the place of its join token.
+pub(super) async fn install_line(
+    session: &Session,
+    tenant: &str,
+    allow: &[String],
+) -> Result<String, Failure> {
+    let request = v1::InstallLineRequest { tenant: tenant.to_owned(), allow: allow.to_vec() };
     // The node hashes its programs for the first line, which takes longer than the usual try.
     let asked = session.client.call_as(CallKind::Read, rpc::programs::GetInstallLine, request);
     let v1::InstallLine { line, settings } = match asked.await {
@@ -52,10 +56,16 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         let remedy = "open its web port: docs/registry.md";
         return Err(Failure::of(exit::ERROR, "NO_REGISTRY", message, remedy));
     }
-    if settings.is_empty() && !arguments.allow.is_empty() {
+    if settings.is_empty() && !allow.is_empty() {
         let message = "the control node is of an earlier release, which has no --allow".to_owned();
         return Err(Failure::usage(message, "upgrade the control nodes first").at("allow"));
     }
+    Ok(line)
+}
+
+pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
+    let tenant = session.client.tenant().await?;
+    let line = install_line(session, &tenant, &arguments.allow).await?;
     let kind = arguments.rules.kind(tenant);
     let made = token::created(&session.client, kind, (arguments.ttl, arguments.uses)).await?;
     let line = line.replace("@TOKEN@", &made.token);

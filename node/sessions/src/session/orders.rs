@@ -1,6 +1,6 @@
 //! Sends orders to the agent.
 
-use super::{AgentGone, Session, log_sinks, secrets, volumes};
+use super::{AgentGone, Session, log_sinks, restores, secrets, volumes};
 use api::v1::{self, control_message};
 use consensus::Ledger;
 use model::{
@@ -15,6 +15,18 @@ const PROMPT_MS: u64 = 60_000;
 
 /// The parts of an order whose change the agent has to get. Default rules are left out.
 pub(super) type OrderMark = (Assignment, Revision, bool, Option<Box<UpdateRules>>);
+
+/// All that a host should have now.
+struct DueOrders {
+    /// The parts of the message that do not depend on earlier ones, and the log sinks.
+    whole: v1::Orders,
+    orders: Vec<Order>,
+    tasks: Vec<std::sync::Arc<model::TaskOrder>>,
+    backups: Vec<model::BackupOrder>,
+    secrets: BTreeMap<Name, secrets::Named>,
+    machine: v1::MachineOrders,
+    marks: Vec<log_sinks::SinkMark>,
+}
 
 impl Session {
     /// Sends all orders (`full`), or only those that changed since the last message.
@@ -31,28 +43,37 @@ impl Session {
         }
     }
 
-    async fn send_present_orders(&mut self, full: bool) -> Result<(), AgentGone> {
+    /// Reads all orders from one state, because they depend on each other.
+    fn read_orders(&self, state: &State, full: bool, now: Timestamp) -> DueOrders {
         let (tenant, host) = &self.host;
+        let (orders, tasks) = (state.orders(tenant, host), state.task_orders(tenant, host));
+        let backups = state.backup_orders(tenant, host);
+        let mut secrets = secrets::named_by(state, &self.host, &orders, &tasks);
+        secrets::add_of_backups(state, tenant, &backups, &mut secrets);
+        self.objects.set(secrets::used_by(state, &self.host, (&orders, &tasks), &backups));
+        let sent = (self.sinks_sent.as_slice(), full);
+        let (marks, log_sinks) = log_sinks::since(state, &self.host, sent, now);
+        let whole = v1::Orders {
+            full,
+            revision: state.globals.revision.0,
+            delete_volumes: volumes::deletions(state, &self.host),
+            superseded_volumes: volumes::superseded(state, &self.host),
+            restores: restores::orders(state, &self.host),
+            log_sinks,
+            ..Default::default()
+        };
+        let machine = machine_orders(state, (tenant, host), state.time_at(now));
+        DueOrders { whole, orders, tasks, backups, secrets, machine, marks }
+    }
+
+    async fn send_present_orders(&mut self, full: bool) -> Result<(), AgentGone> {
         let ledger = &self.sessions.context().ledger;
         let now = self.sessions.context().clock.now();
         self.objects.set(None);
-        let (revision, orders, tasks, secrets, volumes, machine, sinks) = ledger.read(|state| {
-            let orders = state.orders(tenant, host);
-            let tasks = state.task_orders(tenant, host);
-            let secrets = secrets::named_by(state, &self.host, &orders, &tasks);
-            self.objects.set(secrets::used_by(state, &self.host, &orders, &tasks));
-            (
-                state.globals.revision,
-                orders,
-                tasks,
-                secrets,
-                (volumes::deletions(state, &self.host), volumes::superseded(state, &self.host)),
-                machine_orders(state, (tenant, host), state.time_at(now)),
-                log_sinks::since(state, &self.host, (self.sinks_sent.as_slice(), full), now),
-            )
-        });
-        let ((delete_volumes, superseded_volumes), (marks, log_sinks)) = (volumes, sinks);
+        let DueOrders { whole, orders, tasks, backups, secrets, machine, marks } =
+            ledger.read(|state| self.read_orders(state, full, now));
         self.sinks_sent = marks;
+        let backups = self.backups.news(backups, full);
         let fork = (full || self.routing.is_due()).then(|| ledger.read(State::clone));
         let tables = &self.sessions.inner.route_tables;
         let update = fork.map(|state| self.routing.update(tables, (&state, &self.host), full));
@@ -75,30 +96,30 @@ impl Session {
             && machine.is_none()
             && routing.is_none()
             && routing_changes.is_none()
-            && log_sinks.is_none()
+            && whole.log_sinks.is_none()
+            && backups.is_none()
             && changed.is_empty()
             && removed.is_empty()
-            && (&delete_volumes, &superseded_volumes)
+            && whole.restores == self.restores_sent
+            && (&whole.delete_volumes, &whole.superseded_volumes)
                 == (&self.deletions_sent, &self.superseded_sent)
         {
             return Ok(());
         }
-        self.deletions_sent.clone_from(&delete_volumes);
-        self.superseded_sent.clone_from(&superseded_volumes);
+        self.restores_sent.clone_from(&whole.restores);
+        self.deletions_sent.clone_from(&whole.delete_volumes);
+        self.superseded_sent.clone_from(&whole.superseded_volumes);
         let failpoints = self.sessions.context().ledger.failpoints();
         failpoints.pass(Failpoint::OrdersBeforeSend).await;
         let orders = v1::Orders {
-            full,
             machine,
-            revision: revision.0,
             orders: changed,
             removed,
-            delete_volumes,
-            superseded_volumes,
             tasks,
             routing,
             routing_changes,
-            log_sinks,
+            backups,
+            ..whole
         };
         self.send(control_message::Message::Orders(orders)).await
     }

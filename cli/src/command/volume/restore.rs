@@ -1,0 +1,197 @@
+//! `muster volume restore`: brings a backup back into a deployment's volumes.
+
+use super::{SHOWN, list, named, need_consent, plain_name};
+use crate::{
+    client::request_id,
+    command::Session,
+    failure::{Failure, exit},
+    parse,
+    render::{age, count, visible, word},
+    resource_kind::{ListFilter, ResourceKind},
+};
+use api::{rpc, v1};
+use serde_json::Value;
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::{Instant, sleep};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Flags of `muster volume restore`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    muster volume restore shop/north --wait\n  \
+    muster volume restore shop/north --backup 4f2a9c1e7b30\n  \
+    muster volume restore shop/north --cancel\n\
+    \n\
+    A backup has all volumes of the deployment on one host, and all are restored. Their\n\
+    jobs stop once the backup is downloaded, and start again afterwards. The data that\n\
+    it replaces is kept in volumes whose names begin with `replaced-`.")]
+pub struct Arguments {
+    /// DEPLOYMENT/CLUSTER, one of its volumes, or DEPLOYMENT if that has volumes on only one cluster
+    name: String,
+    /// Id of the backup, as `muster backup list` shows it [default: the newest]
+    #[arg(long, value_name = "ID")]
+    backup: Option<String>,
+    /// Host that gets the data [default: the one that has the volumes]
+    #[arg(long)]
+    host: Option<String>,
+    /// Restore the backup even if a newer version of the package wrote it
+    #[arg(long)]
+    allow_newer: bool,
+    /// End a restore that has failed or still waits
+    #[arg(long, conflicts_with_all = ["backup", "allow_newer", "wait"])]
+    cancel: bool,
+    /// Wait until the data is back, at most this long [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1, default_missing_value = "1h", require_equals = true)]
+    wait: Option<Duration>,
+}
+
+/// The deployment and the cluster that a name stands for.
+async fn place(session: &Session, name: &str) -> Result<(String, String), Failure> {
+    let mut parts = plain_name(name).split('/').map(str::to_owned);
+    let deployment = parts.next().unwrap_or_default();
+    if let Some(cluster) = parts.next() {
+        return Ok((deployment, cluster));
+    }
+    let rows = named(session, ListFilter::default(), name, false).await?;
+    let mut clusters: BTreeSet<String> = rows.iter().map(|row| word(&row["cluster"])).collect();
+    let message =
+        format!("{deployment} has volumes on {}", count(clusters.len() as u64, "cluster"));
+    match clusters.pop_first() {
+        Some(cluster) if clusters.is_empty() => Ok((deployment, cluster)),
+        _ => {
+            Err(Failure::usage(message, &format!("name one, as in {deployment}/CLUSTER"))
+                .at("name"))
+        }
+    }
+}
+
+pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), Failure> {
+    let (deployment, cluster) = place(session, &arguments.name).await?;
+    let tenant = session.client.tenant().await?;
+    let request = v1::RestoreVolumesRequest {
+        resource: ResourceKind::Deployment.resource(&tenant, &deployment)?,
+        cluster,
+        host: arguments.host.unwrap_or_default(),
+        backup: arguments.backup.unwrap_or_default(),
+        allow_newer: arguments.allow_newer,
+        cancel: arguments.cancel,
+        validate_only: true,
+        request_id: request_id()?,
+    };
+    let mut plan = session.client.change(rpc::volumes::Restore, request.clone()).await?;
+    if !arguments.cancel {
+        let what = describe(session, &plan)?;
+        need_consent(session, &what)?;
+    }
+    if !session.dry_run {
+        let (host, request_id) = (plan.host.clone(), request_id()?);
+        let request =
+            v1::RestoreVolumesRequest { host, request_id, validate_only: false, ..request };
+        plan = session.client.change(rpc::volumes::Restore, request).await?;
+    }
+    if session.printer.is_structured() {
+        session.printer.document(&session.client.json(&plan)?)?;
+    } else {
+        let done = match (arguments.cancel, session.dry_run) {
+            (true, true) => "would no longer be restored",
+            (true, false) => "no longer being restored",
+            (false, true) => "would be restored",
+            (false, false) => "restore requested",
+        };
+        session.printer.outcome(&session.client.json(&plan.outcome.unwrap_or_default())?, done)?;
+    }
+    match arguments.wait.filter(|_| !session.dry_run) {
+        Some(span) => wait(session, &plan.host, plan.volumes, span).await,
+        None => Ok(()),
+    }
+}
+
+/// Lists the volumes that a restore replaces, and returns the question about them.
+fn describe(session: &Session, plan: &v1::VolumesRestore) -> Result<String, Failure> {
+    let taken_at = &session.client.json(plan)?["taken_at"];
+    let old = if taken_at.is_null() {
+        String::new()
+    } else {
+        format!(", which is {} old,", age(taken_at))
+    };
+    session.printer.say(&format!(
+        "the backup {}{old} replaces on {}:",
+        visible(&plan.backup),
+        plan.host
+    ));
+    plan.volumes
+        .iter()
+        .take(SHOWN)
+        .for_each(|name| session.printer.say(&format!("  {}", visible(name))));
+    if plan.volumes.len() > SHOWN {
+        session.printer.say(&format!("  and {} more", plan.volumes.len() - SHOWN));
+    }
+    Ok(format!(
+        "this stops the jobs of {}, and sets their present data aside",
+        count(plan.volumes.len() as u64, "volume")
+    ))
+}
+
+/// Waits until the restores of these volumes on a host have ended, and prints each step.
+pub(in crate::command) async fn wait(
+    session: &Session,
+    host: &str,
+    volumes: Vec<String>,
+    span: Duration,
+) -> Result<(), Failure> {
+    // The name of a volume may have that of its host, but its deployment stays.
+    let deployments: BTreeSet<&str> =
+        volumes.iter().filter_map(|name| name.split('/').next()).collect();
+    let filter = ListFilter { host: Some(host.to_owned()), ..ListFilter::default() };
+    let (deadline, mut said, mut backups) =
+        (Instant::now() + span, BTreeSet::new(), BTreeSet::new());
+    loop {
+        let mut rows = list(session, &filter, false).await?;
+        rows.retain(|row| deployments.contains(word(&row["deployment"]).as_str()));
+        let pending: Vec<&Value> =
+            rows.iter().map(|row| &row["restore"]).filter(|own| own.is_object()).collect();
+        if let Some(failed) = pending.iter().find(|own| own["failed"] == true) {
+            let remedy = "the restore stays pending, and `muster status` shows it; `muster volume restore` takes \
+                another backup with --backup, or ends it with --cancel";
+            return Err(Failure::of(exit::FAILED, "RESTORE_FAILED", word(&failed["text"]), remedy));
+        }
+        for own in &pending {
+            if said.insert(word(&own["text"])) {
+                session.printer.say(&word(&own["text"]));
+            }
+            backups.extend((own["step"] != "fetch").then(|| word(&own["backup"])));
+        }
+        let Some(first) = pending.first() else { return report(session, host, &rows, backups) };
+        if Instant::now() >= deadline {
+            let message = format!("after {} s, {}", span.as_secs(), word(&first["text"]));
+            let remedy = "the restore goes on, and `muster get volumes` shows it";
+            return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy));
+        }
+        session.client.renew().await;
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Tells how the restores have ended. One that was cancelled, or whose backup lacked a volume, leaves a loss.
+fn report(
+    session: &Session,
+    host: &str,
+    rows: &[Value],
+    backups: BTreeSet<String>,
+) -> Result<(), Failure> {
+    if let Some(row) = rows.iter().find(|row| row["loss"].is_string()) {
+        let message =
+            format!("volume {} was not restored: {}", word(&row["name"]), word(&row["loss"]));
+        return Err(Failure::of(
+            exit::FAILED,
+            "RESTORE_FAILED",
+            message,
+            "`muster status` shows the ways out",
+        ));
+    }
+    let from = Vec::from_iter(backups).join(", ");
+    let from = if from.is_empty() { from } else { format!(" from {from}") };
+    session.printer.say(&format!("the data is back on {host}{from}"));
+    Ok(())
+}

@@ -1,0 +1,90 @@
+//! Verbs about replacements and restores of volumes.
+
+use crate::{
+    ScriptRunner,
+    parse::{self, ParseResult, ScriptWords},
+    verbs::operator,
+};
+use model::{
+    BackupKey, Caller, Command, Name, ReplaceHost, RestoreCommand, RestoreProgress, Revision,
+    VolumeCommand, VolumeId,
+};
+use std::fmt::Write as _;
+
+fn list(words: &mut ScriptWords, key: &str) -> Vec<String> {
+    words.take(key).unwrap_or_default().split_terminator(',').map(str::to_owned).collect()
+}
+
+/// `replace acme/h1 [with=h2] [empty=shop/north/data] [overwrite] [allow-newer] [powered-off]`, or
+/// `recover begin|cancel|fetched|emptied|done|failed|not-empty acme/h1 shop/north`. All but the first two are reports.
+pub(crate) fn command(
+    world: &ScriptRunner,
+    words: &mut ScriptWords,
+) -> ParseResult<(Caller, Command)> {
+    let wrap = |own| Command::Volume(Box::new(VolumeCommand::Restore(Box::new(own))));
+    if words.verb() == "replace" {
+        let (tenant, host) = words.pair()?;
+        let request = ReplaceHost {
+            tenant,
+            host,
+            spare: words.take("with").map(|name| parse::name(&name)).transpose()?,
+            empty: list(words, "empty"),
+            overwrite: words.flag("overwrite"),
+            allow_newer: words.flag("allow-newer"),
+            powered_off: words.flag("powered-off"),
+        };
+        return Ok((operator(), wrap(RestoreCommand::ReplaceHost(request))));
+    }
+    let (action, (tenant, host), (deployment, cluster)) =
+        (words.next()?, words.pair()?, words.pair()?);
+    let key = BackupKey { tenant: tenant.clone(), deployment, cluster, host: host.clone() };
+    let set = world.state.restore_at(&key);
+    let progress = match action.as_str() {
+        "begin" => {
+            let (backup, allow_newer) = (words.take("backup"), words.flag("allow-newer"));
+            return Ok((operator(), wrap(RestoreCommand::Begin { key, backup, allow_newer })));
+        }
+        "cancel" => return Ok((operator(), wrap(RestoreCommand::Cancel(key)))),
+        // By default the backup is the one that was asked for, and has the volumes that wait.
+        "fetched" => {
+            let set = set.as_ref().ok_or("no restore")?;
+            let named = list(words, "volumes")
+                .into_iter()
+                .map(|name| Ok(VolumeId::Named(parse::name(&name)?)));
+            let named = named.collect::<ParseResult<Vec<_>>>()?;
+            let waiting = || set.volumes.iter().map(|key| key.id.clone()).collect();
+            RestoreProgress::Fetched {
+                backup: words.take("backup").unwrap_or_else(|| set.restore.source.id.clone()),
+                time: world.state.globals.time,
+                version: words.take("version").unwrap_or_default(),
+                volumes: if named.is_empty() { waiting() } else { named },
+                dump_application: words.take("dump").and_then(|name| Name::new(&name).ok()),
+            }
+        }
+        "emptied" => RestoreProgress::Emptied,
+        "done" => RestoreProgress::Done,
+        "not-empty" => RestoreProgress::NotEmpty,
+        _ => RestoreProgress::Failed(words.next()?),
+    };
+    let id =
+        words.number("of")?.map(Revision).or(set.map(|set| set.restore.id)).unwrap_or_default();
+    Ok((Caller::Agent { tenant, host }, wrap(RestoreCommand::Report { key, id, progress })))
+}
+
+/// `restores acme`: each restore, with the step that its host may take.
+pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<String> {
+    let (state, tenant, mut out) = (&world.state, words.name()?, String::new());
+    for set in state.restores_of(&tenant, None) {
+        let volumes: Vec<_> = set.volumes.iter().map(|key| key.id.to_string()).collect();
+        let (source, step) = (&set.restore.source, state.allowed_step(&set).as_str());
+        let later = if source.or_later.is_some() { " or later" } else { "" };
+        let overwrite = if set.restore.overwrite { ", overwrite" } else { "" };
+        writeln!(
+            out,
+            "{step} {volumes:?} from {}{later}{overwrite}: {}",
+            source.id,
+            state.restore_text(&set)
+        )?;
+    }
+    Ok(if out.is_empty() { "no restores\n".to_owned() } else { out })
+}

@@ -1,0 +1,381 @@
+//! Begins, advances and ends restores. `volume::restore` has the rules.
+
+use crate::{
+    Backup, BackupKey, DataLoss, DriverKind, Event, LossCause, Name, Placement, Rejection, Restore,
+    RestoreCommand, RestoreProgress, RestoreSource, RestoreStep, RetireReason, Revision, VolumeId,
+    VolumeKey,
+    decide::{Decided, Decision, check, check::CheckResult, done},
+    limits::{HOST_VOLUMES_MAX, TEXT_MAX_BYTES},
+    rejection::Code,
+};
+use std::sync::Arc;
+
+/// The longest version that a host may report.
+const VERSION_MAX_BYTES: usize = 128;
+
+fn resource(key: &BackupKey) -> String {
+    format!("tenants/{}/deployments/{}", key.tenant, key.deployment)
+}
+
+/// The command that begins the restore anew.
+fn command_for(key: &BackupKey) -> String {
+    format!("muster volume restore {}/{} --host {}", key.deployment, key.cluster, key.host)
+}
+
+impl Decision<'_> {
+    pub(super) fn restore_command(&mut self, command: &RestoreCommand) -> Decided {
+        match command {
+            RestoreCommand::ReplaceHost(request) => self.replace_host(request),
+            RestoreCommand::Begin { key, backup, allow_newer } => {
+                self.begin_restore(key, backup.as_deref(), *allow_newer)
+            }
+            RestoreCommand::Cancel(key) => {
+                self.need_tenant(&key.tenant)?;
+                let changed = self.cancel_restore(key);
+                done(resource(key), changed)
+            }
+            RestoreCommand::Report { key, id, progress } => self.report_restore(key, *id, progress),
+        }
+    }
+
+    /// Rejects a change of a volume that a restore is about to fill.
+    pub(super) fn check_not_restoring(&self, key: &VolumeKey) -> CheckResult {
+        let mut copies = self.state.displaced_copies(key).into_iter();
+        let is_restoring = |at: &&VolumeKey| {
+            self.state.volumes.get(*at).is_some_and(|copy| copy.restore.is_some())
+        };
+        let Some(at) = copies.find(is_restoring) else { return Ok(()) };
+        let remedy =
+            format!("wait, or end that with `{} --cancel`", command_for(&BackupKey::of(at)));
+        let message = format!("volume {key} is being restored on host {}", at.host);
+        Err(Rejection { remedy, ..Code::Restoring.reject(message).at("volume") })
+    }
+
+    fn restore_with_volumes(&self, key: &BackupKey) -> Option<(Restore, Vec<VolumeKey>)> {
+        let set = self.state.restore_at(key)?;
+        Some((set.restore.clone(), set.volumes.into_iter().cloned().collect()))
+    }
+
+    fn store_restore(&mut self, volumes: &[VolumeKey], restore: Restore) {
+        let restore = Arc::new(restore);
+        for key in volumes {
+            self.store_volume(key.clone(), |copy| copy.restore.0 = Some(restore.clone()));
+        }
+    }
+
+    /// The copies whose data a restore on the host of `key` replaces: its own, or else those of the only other host.
+    fn copies_to_replace(&self, key: &BackupKey) -> Result<Vec<VolumeKey>, Rejection> {
+        let all = self.state.volumes_in(&key.tenant, &key.deployment, &key.cluster);
+        let live = all.filter(|(at, _)| !at.id.is_replaced() && self.state.is_live_copy(at));
+        let (own, others): (Vec<_>, Vec<_>) =
+            live.map(|(at, _)| at.clone()).partition(|at| at.host == key.host);
+        if !own.is_empty() {
+            return Ok(own);
+        }
+        if others.iter().any(|at| at.host != others[0].host) {
+            let message = format!(
+                "several hosts have volumes of {}, and {} is none of them",
+                key.deployment, key.host
+            );
+            let remedy = "name the host whose volumes are to be restored".to_owned();
+            return Err(Rejection { remedy, ..Code::NoBackup.reject(message).at("host") });
+        }
+        Ok(others)
+    }
+
+    fn begin_restore(&mut self, key: &BackupKey, id: Option<&str>, allow_newer: bool) -> Decided {
+        let BackupKey { tenant, deployment, cluster, host } = key;
+        let no_backup = |field: &str, message: String, remedy: &str| {
+            Err(Rejection { remedy: remedy.to_owned(), ..Code::NoBackup.reject(message).at(field) })
+        };
+        self.need_live_tenant(tenant)?;
+        check::need_live(
+            Some(&self.need_trusted_host(tenant, host)?.meta),
+            &format!("host {host}"),
+        )?;
+        if self.state.cluster_of(tenant, host) != Some(cluster) {
+            let message = format!("host {host} is not in the cluster {cluster}");
+            return no_backup("host", message, "name a host of that cluster with --host");
+        }
+        if self.state.backup_policy_of(tenant, deployment).is_none() {
+            let message = format!("no backup policy names the deployment {deployment}");
+            return no_backup(
+                "resource",
+                message,
+                "apply a policy with the repository and password of its backups",
+            );
+        }
+        let pending = self.restore_with_volumes(key);
+        let replaced = self.copies_to_replace(key)?;
+        let mut copies: Vec<_> =
+            replaced.iter().filter_map(|at| Some((at, self.state.volumes.get(at)?))).collect();
+        copies.sort_by_key(|(_, copy)| copy.loss.is_none());
+        let newest = copies.iter().find_map(|(at, copy)| self.state.newest_source(at, copy));
+        let newest =
+            newest.or_else(|| self.state.recorded_source(key, None).filter(|_| copies.is_empty()));
+        let list =
+            "`muster backup list` shows the backups in the repository: name one with --backup";
+        let source = match (id, newest) {
+            (None, Some(newest)) => newest,
+            (Some(id), Some(newest)) if newest.id == id => {
+                RestoreSource { or_later: None, ..newest }
+            }
+            (Some(id), _) if Backup::is_id(id) => RestoreSource {
+                id: id.to_owned(),
+                or_later: None,
+                time: None,
+                version: String::new(),
+                host: None,
+            },
+            (Some(_), _) => {
+                return no_backup("backup", "this is not the id of a backup".to_owned(), list);
+            }
+            (None, None) => {
+                return no_backup("backup", format!("no backup of {key} is known"), list);
+            }
+        };
+        if !allow_newer {
+            self.state.check_backup_version(key, &source.version)?;
+        }
+        let mut volumes: Vec<VolumeKey> = replaced.iter().map(|at| at.moved_to(host)).collect();
+        if volumes.is_empty() {
+            let recorded = self.state.backups.get(key).and_then(|record| record.newest.as_ref());
+            volumes.extend(
+                recorded.iter().flat_map(|own| &own.volumes).map(|own| key.volume(own.id.clone())),
+            );
+        }
+        if volumes.is_empty() {
+            let message = format!("deployment {deployment} has no volume on the cluster {cluster}");
+            return no_backup("resource", message, "start it once, and then restore");
+        }
+        self.cancel_restore(key);
+        for volume in &volumes {
+            self.check_not_restoring(volume)?;
+            if self.state.volumes.get(volume).is_some_and(|copy| copy.deleting) {
+                let message = format!("volume {volume} on host {host} is being deleted");
+                return Err(Code::Deleting.reject(message).at("volume"));
+            }
+        }
+        let restore = Restore {
+            id: self.context.revision,
+            since: self.context.time,
+            source,
+            overwrite: true,
+            allow_newer,
+            step: RestoreStep::Fetch,
+            // A server that has half a dump stays hidden from its users.
+            dump_application: pending.and_then(|(own, _)| own.dump_application),
+            failure: None,
+        };
+        self.store_restore(&volumes, restore);
+        done(resource(key), true)
+    }
+
+    /// Returns whether there was a restore.
+    pub(super) fn cancel_restore(&mut self, key: &BackupKey) -> bool {
+        let Some((restore, volumes)) = self.restore_with_volumes(key) else { return false };
+        for volume in volumes {
+            if restore.step != RestoreStep::Fetch {
+                // The host may have exchanged it already.
+                self.data_replaced(&volume);
+            }
+            self.leave_restore(volume, &restore);
+        }
+        true
+    }
+
+    /// Takes a volume out of its restore. A row that the restore has made goes with it.
+    fn leave_restore(&mut self, key: VolumeKey, restore: &Restore) {
+        let is_made = self.state.volumes.get(&key).is_some_and(|copy| {
+            copy.used == Revision(0) && copy.loss.is_none() && copy.created_at == restore.since
+        });
+        if is_made {
+            self.emit(Event::VolumeRemoved { key });
+        } else {
+            self.store_volume(key, |copy| copy.restore.0 = None);
+        }
+    }
+
+    fn report_restore(
+        &mut self,
+        key: &BackupKey,
+        id: Revision,
+        progress: &RestoreProgress,
+    ) -> Decided {
+        self.need_trusted_host(&key.tenant, &key.host)?;
+        let pending = self.restore_with_volumes(key).filter(|(restore, _)| restore.id == id);
+        let Some((before, mut volumes)) = pending else { return done(resource(key), false) };
+        let (events, mut restore) = (self.events.len(), before.clone());
+        let again = command_for(key);
+        match progress {
+            // After a restore of the control plane, the host may be further than the state.
+            RestoreProgress::Done => {
+                self.finish_restore(key, &restore, &volumes);
+                return done(resource(key), true);
+            }
+            RestoreProgress::Fetched { .. } if restore.step == RestoreStep::Fetch => {
+                restore.failure = self.take_backup(key, &mut restore, &mut volumes, progress).err();
+            }
+            RestoreProgress::Emptied
+                if restore.step == RestoreStep::Exchange && restore.dump_application.is_some() =>
+            {
+                (restore.step, restore.failure) = (RestoreStep::Load, None);
+                volumes.iter().for_each(|volume| self.await_dump(volume));
+            }
+            RestoreProgress::Emptied if restore.step == RestoreStep::Fetch => {
+                restore.failure = Some(format!("its progress was lost; `{again}` begins anew"));
+            }
+            RestoreProgress::Fetched { .. } | RestoreProgress::Emptied => restore.failure = None,
+            RestoreProgress::Failed(text) => {
+                restore.failure = Some(check::cut(text, TEXT_MAX_BYTES / 2).to_owned());
+            }
+            RestoreProgress::NotEmpty => {
+                restore.failure = Some(format!(
+                    "the host has files in these volumes, which may be newer than the backup; `{again}` replaces them, \
+                     and with --cancel and `muster volume use` the jobs start on them"
+                ));
+            }
+        }
+        if restore != before {
+            let has_begun =
+                before.step == RestoreStep::Fetch && restore.step == RestoreStep::Exchange;
+            self.store_restore(&volumes, restore);
+            if has_begun {
+                self.stop_for_restore(key);
+            }
+        }
+        done(resource(key), self.events.len() > events)
+    }
+
+    /// Accepts the backup that a host has fetched, and lets the restore have its volumes. The error is a failure's text.
+    fn take_backup(
+        &mut self,
+        key: &BackupKey,
+        restore: &mut Restore,
+        volumes: &mut Vec<VolumeKey>,
+        progress: &RestoreProgress,
+    ) -> Result<(), String> {
+        let RestoreProgress::Fetched { backup, time, version, volumes: ids, dump_application } =
+            progress
+        else {
+            return Ok(());
+        };
+        let is_asked = *backup == restore.source.id || restore.source.or_later.is_some();
+        if !is_asked
+            || !Backup::is_id(backup)
+            || version.len() > VERSION_MAX_BYTES
+            || ids.len() > HOST_VOLUMES_MAX
+        {
+            return Err("the host has fetched another backup".to_owned());
+        }
+        if let Err(newer) = self.state.check_backup_version(key, version)
+            && !restore.allow_newer
+        {
+            let again = command_for(key);
+            return Err(format!(
+                "{newer}; `{again} --backup {backup} --allow-newer` restores it nevertheless"
+            ));
+        }
+        let is_unknown =
+            |id: &&VolumeId| self.state.copies_of(key.volume((*id).clone())).next().is_none();
+        let unknown = ids.iter().filter(is_unknown).map(|id| key.volume(id.clone()));
+        let unknown: Vec<VolumeKey> = unknown.filter(super::has_valid_path).collect();
+        if unknown.is_empty() && !volumes.iter().any(|volume| ids.contains(&volume.id)) {
+            return Err(format!("the backup {backup} has none of these volumes"));
+        }
+        // A volume that the backup lacks stays as it is, and so does its loss.
+        for volume in volumes.extract_if(.., |volume| !ids.contains(&volume.id)).collect::<Vec<_>>()
+        {
+            self.leave_restore(volume, restore);
+        }
+        volumes.extend(unknown);
+        let source = &mut restore.source;
+        (source.id, source.time, source.version) = (backup.clone(), Some(*time), version.clone());
+        (restore.step, restore.dump_application) =
+            (RestoreStep::Exchange, dump_application.clone());
+        if dump_application.is_some() {
+            // The host is about to empty them, and the load may fail.
+            volumes.iter().for_each(|volume| self.open_loss_of(volume));
+        }
+        Ok(())
+    }
+
+    fn open_loss_of(&mut self, key: &VolumeKey) {
+        let loss = DataLoss {
+            since: self.context.time,
+            host: key.host.clone(),
+            cause: LossCause::Missing,
+        };
+        let earlier =
+            self.state.current_copy(key.clone()).and_then(|(_, copy)| copy.loss.0.clone());
+        self.store_volume(key.clone(), |copy| {
+            copy.loss.0.get_or_insert(earlier.unwrap_or(Box::new(loss)));
+        });
+    }
+
+    /// Makes an emptied copy the one on which the server starts. Its loss stays open until the dump is loaded.
+    fn await_dump(&mut self, key: &VolumeKey) {
+        let used = self.context.revision;
+        self.store_volume(key.clone(), |copy| {
+            (copy.used, copy.left_on, copy.doubt.0, copy.exported.0) = (used, None, None, None);
+        });
+        self.end_other_losses(key);
+    }
+
+    /// Stops the jobs that have to wait for a restore.
+    fn stop_for_restore(&mut self, key: &BackupKey) {
+        let (state, mut all) = (&self.state, Vec::new());
+        for deployment in state.deployments_on(&key.tenant, &key.cluster) {
+            for (job, row) in
+                state.jobs_of_deployment_cluster(&key.tenant, deployment, &key.cluster)
+            {
+                let waits = |copy: &&Placement| {
+                    let workload = &copy.scheduled.workload;
+                    // That would uninstall a release.
+                    copy.scheduled.active
+                        && workload.driver != DriverKind::Helm
+                        && state
+                            .restore_obstacle(job, workload, Some(&copy.host))
+                            .is_some_and(|set| set.restore.step != RestoreStep::Fetch)
+                };
+                all.extend(
+                    row.placements.iter().filter(waits).map(|copy| (job.clone(), copy.assignment)),
+                );
+            }
+        }
+        for (key, assignment) in all {
+            self.emit(Event::PlacementRetired { key, assignment, why: RetireReason::Unfit });
+        }
+    }
+
+    fn finish_restore(&mut self, key: &BackupKey, restore: &Restore, volumes: &[VolumeKey]) {
+        for volume in volumes {
+            self.data_replaced(volume);
+            let used = self.context.revision;
+            self.store_volume(volume.clone(), |copy| {
+                (copy.used, copy.left_on, copy.restore.0, copy.loss.0) = (used, None, None, None);
+                (copy.doubt.0, copy.exported.0) = (None, None);
+                copy.awaits_first_use.0 = false;
+            });
+            self.end_other_losses(volume);
+        }
+        if let Some(from) = restore.source.host.as_ref().filter(|from| **from != key.host) {
+            self.pass_record(from, key);
+        }
+    }
+
+    /// Lets a host that has the data of another one have its backup too, because it may die before its own first.
+    fn pass_record(&mut self, from: &Name, key: &BackupKey) {
+        let old = BackupKey { host: from.clone(), ..key.clone() };
+        let Some(source) = self.state.backups.get(&old).cloned() else { return };
+        let mut record = self.state.backups.get(key).cloned().unwrap_or_default();
+        (record.newest, record.password) = (source.newest, source.password);
+        for volume in record.newest.iter_mut().flat_map(|own| &mut own.volumes) {
+            volume.id = old.volume(volume.id.clone()).moved_to(&key.host).id;
+        }
+        self.emit(Event::BackupStored { key: key.clone(), record: Some(Box::new(record)) });
+        if self.state.volumes_to_back_up(&old).next().is_none() {
+            self.emit(Event::BackupStored { key: old, record: None });
+        }
+    }
+}

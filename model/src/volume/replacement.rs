@@ -1,0 +1,211 @@
+//! Plans the replacement of a dead machine: the fate of each of its volumes.
+
+use super::restore::{ReplaceHost, RestoreSource};
+use crate::{
+    BackupKey, Name, Rejection, Revision, Slot, State, StoredVolume, VolumeId, VolumeKey,
+    deployment::versions::is_lower, rejection::Code,
+};
+
+/// Volumes that a rejection names.
+const NAMED_MAX: usize = 8;
+
+/// What becomes of a volume of a dead machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VolumeFate {
+    /// It is restored from its backup.
+    Restored,
+    /// Its job starts without it.
+    Empty,
+    /// No job needs this copy.
+    Dropped,
+}
+
+/// A volume of a dead machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplacedVolume {
+    /// The copy.
+    pub key: VolumeKey,
+    /// Its fate.
+    pub fate: VolumeFate,
+    /// Its backup, also if that is not restored.
+    pub source: Option<RestoreSource>,
+}
+
+impl VolumeKey {
+    /// The copy that takes the place of this one on another host.
+    pub(crate) fn moved_to(&self, host: &Name) -> Self {
+        let mut moved = Self { host: host.clone(), ..self.clone() };
+        if let VolumeId::OfJob { slot: Slot::Host(own), .. } = &mut moved.id {
+            own.clone_from(host);
+        }
+        moved
+    }
+}
+
+fn listed<'a>(
+    keys: impl IntoIterator<Item = &'a VolumeKey>,
+    before: &str,
+    between: &str,
+) -> String {
+    let mut names: Vec<String> = keys.into_iter().map(|key| format!("{before}{key}")).collect();
+    if names.len() > NAMED_MAX {
+        names.splice(NAMED_MAX.., ["...".to_owned()]);
+    }
+    names.join(between)
+}
+
+impl State {
+    /// The backup that has the data of a copy: that of its restore, or the newest one of the host that had the data.
+    pub(crate) fn source_of(&self, key: &VolumeKey, copy: &StoredVolume) -> Option<RestoreSource> {
+        if let Some(restore) = copy.restore.as_deref() {
+            return Some(restore.source.clone());
+        }
+        self.newest_source(key, copy)
+    }
+
+    /// Like [`Self::source_of`], whatever a restore has asked for.
+    pub(crate) fn newest_source(
+        &self,
+        key: &VolumeKey,
+        copy: &StoredVolume,
+    ) -> Option<RestoreSource> {
+        let origin = key.moved_to(copy.loss.as_ref().map_or(&key.host, |loss| &loss.host));
+        self.recorded_source(&BackupKey::of(&origin), Some(&origin.id))
+    }
+
+    /// The newest backup of a record, if it has the volume.
+    pub(crate) fn recorded_source(
+        &self,
+        key: &BackupKey,
+        volume: Option<&VolumeId>,
+    ) -> Option<RestoreSource> {
+        let backup = self.backups.get(key)?.newest.as_ref()?;
+        volume.is_none_or(|id| backup.has(id)).then(|| RestoreSource {
+            id: backup.id.clone(),
+            or_later: Some((backup.copy.clone(), backup.number)),
+            time: Some(backup.time),
+            version: backup.version.clone(),
+            host: Some(key.host.clone()),
+        })
+    }
+
+    /// The version that the cluster should run, if `version` is a newer one or has no known order.
+    fn version_below(&self, key: &BackupKey, version: &str) -> Option<&str> {
+        let row = self.deployment(&key.tenant, &key.deployment).filter(|_| !version.is_empty())?;
+        let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
+        let part = self.deployment_clusters.get(&at);
+        let own = &part.map_or(&row.spec, |part| row.spec_at(row.revision_on(part)).1).version;
+        let history = row.revisions.iter().map(|revision| &revision.spec).chain([&row.spec]);
+        is_lower(own, version, history.map(|spec| spec.version.as_str())).then_some(own.as_str())
+    }
+
+    /// Rejects a backup that the deployment's version may be unable to read.
+    pub(crate) fn check_backup_version(
+        &self,
+        key: &BackupKey,
+        version: &str,
+    ) -> Result<(), Rejection> {
+        let Some(own) = self.version_below(key, version) else { return Ok(()) };
+        let BackupKey { deployment, cluster, .. } = key;
+        let message = format!(
+            "version {version} wrote the backup of {deployment}/{cluster}, which has the older version {own}"
+        );
+        Err(Code::NewerBackup.reject(message).at("allow_newer"))
+    }
+
+    /// The cluster in which the successor of a host takes its place. A distrusted host has left its cluster.
+    pub(crate) fn cluster_to_take_over(&self, tenant: &Name, host: &Name) -> Option<&Name> {
+        let mut of_volumes = self.volumes_on(tenant, host).filter(|(key, copy)| {
+            !copy.deleting
+                && self.cluster(tenant, &key.cluster).is_some()
+                && self.has_latest_data(key, copy)
+        });
+        self.cluster_of(tenant, host).or_else(|| Some(&of_volumes.next()?.0.cluster))
+    }
+
+    /// Whether a job would use this copy, or has moved on without its data.
+    fn has_latest_data(&self, key: &VolumeKey, copy: &StoredVolume) -> bool {
+        let is_missed = |(_, other): (_, &StoredVolume)| {
+            other.loss.as_ref().is_some_and(|loss| loss.host == key.host)
+        };
+        // An agent has found it, and no deployment has used it.
+        let is_stray =
+            copy.used == Revision(0) && self.deployment(&key.tenant, &key.deployment).is_none();
+        copy.restore.is_some()
+            || !is_stray
+                && !key.id.is_replaced()
+                && (self.is_live_copy(key) || self.copies_of(key.clone()).any(is_missed))
+    }
+
+    /// The host whose copy a restore on `target` would displace, although a job has written to it since.
+    fn written_since(&self, key: &VolumeKey, copy: &StoredVolume, target: &Name) -> Option<&Name> {
+        if copy.restore.as_ref().is_some_and(|restore| restore.overwrite) && key.host == *target {
+            return None;
+        }
+        let other = if self.is_per_host(key) {
+            self.copies_of(key.moved_to(target)).find(|(at, _)| at.host == *target)
+        } else {
+            self.current_copy(key.clone())
+        };
+        other.filter(|(at, own)| at.host != key.host && !own.is_lost()).map(|(at, _)| &at.host)
+    }
+
+    /// The fates of a host's volumes.
+    ///
+    /// # Errors
+    /// The request does not say what to do about a volume without a backup, about one that was written since, or about
+    /// a backup of a newer version.
+    pub fn replacement(&self, request: &ReplaceHost) -> Result<Vec<ReplacedVolume>, Rejection> {
+        let ReplaceHost { tenant, host, spare, empty, .. } = request;
+        let (target, cluster) =
+            (spare.as_ref().unwrap_or(host), self.cluster_to_take_over(tenant, host));
+        let (mut plan, mut unsaved, mut written) = (Vec::new(), Vec::new(), Vec::new());
+        for (key, copy) in self.volumes_on(tenant, host) {
+            let source = self.source_of(key, copy).filter(|_| cluster == Some(&key.cluster));
+            let successor = self.written_since(key, copy, target);
+            let fate = if copy.deleting || !self.has_latest_data(key, copy) {
+                VolumeFate::Dropped
+            } else if *copy.awaits_first_use || empty.contains(&key.to_string()) {
+                VolumeFate::Empty
+            } else if let Some(source) = &source {
+                if !request.allow_newer && !copy.restore.as_ref().is_some_and(|own| own.allow_newer)
+                {
+                    self.check_backup_version(&BackupKey::of(key), &source.version)?;
+                }
+                written.extend(successor.filter(|_| !request.overwrite).map(|other| (key, other)));
+                VolumeFate::Restored
+            } else {
+                unsaved.push(key);
+                VolumeFate::Empty
+            };
+            plan.push(ReplacedVolume { key: key.clone(), fate, source });
+        }
+        let is_repeated = self.host(tenant, host).is_some_and(|row| row.replaced.is_some());
+        let is_known = |name: &&String| plan.iter().any(|own| own.key.to_string() == **name);
+        if let Some(name) = empty.iter().find(|name| !is_repeated && !is_known(name)) {
+            let name = name[..name.floor_char_boundary(200)].escape_debug();
+            let message = format!("host {host} has no volume {name}");
+            return Err(Code::UnknownVolume.reject(message).at("empty"));
+        }
+        if !unsaved.is_empty() {
+            let names = listed(unsaved.iter().copied(), "", ", ");
+            let remedy =
+                format!("to start without that data, add {}", listed(unsaved, "--empty ", " "));
+            let rejection = Code::NoBackup.reject(format!("host {host} has no backup of {names}"));
+            return Err(Rejection { remedy, ..rejection.at("empty") });
+        }
+        if let Some((_, other)) = written.first() {
+            let keys = || written.iter().map(|(key, _)| *key);
+            let message = format!(
+                "host {other} has a copy of {} that was written since",
+                listed(keys(), "", ", ")
+            );
+            let remedy = format!(
+                "add --overwrite to return to the backup, which keeps that copy too, or {} to go on with it",
+                listed(keys(), "--empty ", " ")
+            );
+            return Err(Rejection { remedy, ..Code::WrittenSince.reject(message).at("overwrite") });
+        }
+        Ok(plan)
+    }
+}

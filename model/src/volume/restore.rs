@@ -1,0 +1,356 @@
+//! Restores: backups on their way back into volumes, and the work that waits for them.
+//!
+//! All volumes that one backup fills have the same [`Restore`] in their rows. The host first downloads and checks the
+//! backup, so a wrong password stops no job. Control then stops the jobs, and the host exchanges all volumes at once.
+//! A restore ends only with the host's report or an operator's command, so a failure never starts a job on other data.
+
+use super::{StoredVolume, VolumeId, VolumeKey};
+use crate::{
+    BackupKey, DatabaseServer, JobKey, Name, PlantedBug, Revision, Slot, State, Timestamp, Version,
+    Workload, state::index::in_contact,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The step of a restore. Variants are appended only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum RestoreStep {
+    /// The host downloads and checks the backup.
+    Fetch,
+    /// The jobs stop, and the host exchanges the volumes.
+    Exchange,
+    /// The application of a dump starts, and the host loads the dump into it.
+    Load,
+}
+
+impl RestoreStep {
+    /// The step in one word.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Fetch => "fetch",
+            Self::Exchange => "exchange",
+            Self::Load => "load",
+        }
+    }
+}
+
+/// The backup that a restore asks for.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RestoreSource {
+    /// Its id.
+    pub id: String,
+    /// Its copy and its number there, if a later backup of that copy is to be preferred. A host may finish a backup and
+    /// die before control hears of it.
+    pub or_later: Option<(String, u64)>,
+    /// The instant of its data, once control knows it.
+    pub time: Option<Timestamp>,
+    /// The package version that had written it, or empty.
+    pub version: Version,
+    /// The host whose record named it.
+    pub host: Option<Name>,
+}
+
+/// A restore that has not ended.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Restore {
+    /// Revision of the request.
+    pub id: Revision,
+    /// Time of the request.
+    pub since: Timestamp,
+    /// The backup.
+    pub source: RestoreSource,
+    /// Whether volumes with files may be replaced.
+    pub overwrite: bool,
+    /// Whether a newer package version may have written the backup.
+    pub allow_newer: bool,
+    /// Its step.
+    pub step: RestoreStep,
+    /// The application that loads the backup, if that is a dump.
+    pub dump_application: Option<Name>,
+    /// Why its last attempt has failed, with the way out.
+    pub failure: Option<String>,
+}
+
+/// A restore with its volumes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreSet<'a> {
+    /// The deployment, and the host that gets the data.
+    pub key: BackupKey,
+    /// The restore.
+    pub restore: &'a Restore,
+    /// Its volumes; at least one.
+    pub volumes: Vec<&'a VolumeKey>,
+}
+
+/// The mark of a host whose machine was given up and barred. It ends when a new machine connects.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Replaced {
+    /// The host that has taken its place; `None` if it waits for a new machine.
+    pub by: Option<Name>,
+}
+
+/// A request to replace the dead machine of a host.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ReplaceHost {
+    /// Tenant.
+    pub tenant: Name,
+    /// Host.
+    pub host: Name,
+    /// The host that takes its place; `None`: a new machine joins under its name.
+    pub spare: Option<Name>,
+    /// The volumes that are not restored, by name.
+    pub empty: Vec<String>,
+    /// Whether to restore also the volumes whose jobs have written to another copy since.
+    pub overwrite: bool,
+    /// See [`Restore::allow_newer`].
+    pub allow_newer: bool,
+    /// Whether the operator vouches that the machine is off, which ends the wait for its `stop` jobs.
+    pub powered_off: bool,
+}
+
+/// The result of a host's last step. Variants are appended only.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum RestoreProgress {
+    /// The backup is on the host, and its digests are right.
+    Fetched {
+        /// The backup that the host has chosen.
+        backup: String,
+        /// The instant of its data.
+        time: Timestamp,
+        /// The package version that had written it.
+        version: Version,
+        /// Its volumes.
+        volumes: Vec<VolumeId>,
+        /// See [`Restore::dump_application`].
+        dump_application: Option<Name>,
+    },
+    /// The volumes are ready for the dump.
+    Emptied,
+    /// The data is back.
+    Done,
+    /// A step has failed for this reason.
+    Failed(String),
+    /// A volume has files, which the restore may not replace.
+    NotEmpty,
+}
+
+/// A command about restores. Variants are appended only.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum RestoreCommand {
+    /// Declare a host lost, bar its machine, and restore its volumes.
+    ReplaceHost(ReplaceHost),
+    /// Restore a deployment's volumes on a host. This takes the place of a restore that is under way.
+    Begin {
+        /// The deployment, and the host that gets the data.
+        key: BackupKey,
+        /// The id of the backup; `None` for the newest one of the data.
+        backup: Option<String>,
+        /// See [`Restore::allow_newer`].
+        allow_newer: bool,
+    },
+    /// End a restore. Data that was lost stays lost.
+    Cancel(BackupKey),
+    /// An agent's report.
+    Report {
+        /// The deployment and the reporting host.
+        key: BackupKey,
+        /// [`Restore::id`].
+        id: Revision,
+        /// The result.
+        progress: RestoreProgress,
+    },
+}
+
+/// The restores among these rows.
+fn sets<'a>(rows: impl Iterator<Item = (&'a VolumeKey, &'a StoredVolume)>) -> Vec<RestoreSet<'a>> {
+    let mut all = BTreeMap::new();
+    for (volume, restore) in rows.filter_map(|(key, row)| Some((key, row.restore.as_deref()?))) {
+        let key = BackupKey::of(volume);
+        let set = RestoreSet { key: key.clone(), restore, volumes: Vec::new() };
+        all.entry(key).or_insert(set).volumes.push(volume);
+    }
+    all.into_values().collect()
+}
+
+impl State {
+    /// The copies of a deployment's volumes on one cluster.
+    pub(crate) fn volumes_in<'a>(
+        &'a self,
+        tenant: &Name,
+        deployment: &Name,
+        cluster: &Name,
+    ) -> impl Iterator<Item = (&'a VolumeKey, &'a StoredVolume)> + use<'a> {
+        let first =
+            VolumeKey { cluster: cluster.clone(), ..VolumeKey::first(tenant, Some(deployment)) };
+        self.volumes.range(first.clone()..).take_while(move |(key, _)| {
+            (&key.cluster, &key.deployment, &key.tenant)
+                == (&first.cluster, &first.deployment, &first.tenant)
+        })
+    }
+
+    /// The restores that a host has to carry out.
+    pub fn restores_on(&self, tenant: &Name, host: &Name) -> Vec<RestoreSet<'_>> {
+        sets(self.volumes_on(tenant, host))
+    }
+
+    /// The restores of a deployment on one cluster.
+    pub fn restores_in(
+        &self,
+        tenant: &Name,
+        deployment: &Name,
+        cluster: &Name,
+    ) -> Vec<RestoreSet<'_>> {
+        if self.volumes.is_empty() {
+            return Vec::new();
+        }
+        sets(self.volumes_in(tenant, deployment, cluster))
+    }
+
+    /// The restores of a tenant, or of one of its deployments.
+    pub fn restores_of<'a>(
+        &'a self,
+        tenant: &'a Name,
+        deployment: Option<&'a Name>,
+    ) -> Vec<RestoreSet<'a>> {
+        sets(self.volumes_of(tenant, deployment))
+    }
+
+    /// The restore of a deployment on one host.
+    pub fn restore_at(&self, key: &BackupKey) -> Option<RestoreSet<'_>> {
+        let all = self.restores_in(&key.tenant, &key.deployment, &key.cluster);
+        all.into_iter().find(|set| set.key == *key)
+    }
+
+    /// The copies whose users have to stop before a restore fills this one.
+    pub(crate) fn displaced_copies(&self, key: &VolumeKey) -> Vec<&VolumeKey> {
+        let is_separate = self.is_per_host(key);
+        let all = self.copies_of(key.clone()).map(|(copy, _)| copy);
+        all.filter(|copy| !is_separate || copy.host == key.host).collect()
+    }
+
+    /// The last step that the host may take now.
+    pub fn allowed_step(&self, set: &RestoreSet<'_>) -> RestoreStep {
+        let is_used = |copy: &VolumeKey| {
+            self.users_of_volume(copy).next().is_some() || self.task_with_volume(copy).is_some()
+        };
+        let mut copies = set.volumes.iter().flat_map(|key| self.displaced_copies(key));
+        match set.restore.step {
+            RestoreStep::Exchange if copies.any(is_used) => RestoreStep::Fetch,
+            step => step,
+        }
+    }
+
+    /// The restore for which a job or task has to wait, on every host or on this one.
+    pub fn restore_obstacle(
+        &self,
+        job: &JobKey,
+        workload: &Workload,
+        host: Option<&Name>,
+    ) -> Option<RestoreSet<'_>> {
+        if self.volumes.is_empty() || PlantedBug::StartBeforeRestore.is_planted() {
+            return None;
+        }
+        let host = if let Slot::Host(own) = &job.slot { Some(own) } else { host };
+        let holds = |set: &RestoreSet<'_>| {
+            let is_here = host == Some(&set.key.host);
+            if let Some(server) = &set.restore.dump_application {
+                let is_loading = set.restore.step == RestoreStep::Load;
+                if is_loading && self.is_needed_by(job, workload, server) {
+                    return false;
+                }
+                // A server that runs before its dump is loaded would answer the others with no data.
+                if job.application != *server && !matches!(job.slot, Slot::Host(_)) {
+                    return true;
+                }
+            }
+            let own = self.volumes_of_job(job, workload);
+            is_here || set.volumes.iter().any(|key| own.contains(&key.id) && !self.is_per_host(key))
+        };
+        let own = self.restores_in(&job.tenant, &job.deployment, &job.cluster);
+        own.into_iter().find(holds).or_else(|| self.dump_of_provider(job, workload))
+    }
+
+    /// Whether a job is of the application `server`, or of one without which that cannot start.
+    fn is_needed_by(&self, job: &JobKey, workload: &Workload, server: &Name) -> bool {
+        if matches!(job.slot, Slot::Run(_)) {
+            return false;
+        }
+        let at = (job.tenant.clone(), job.deployment.clone(), job.cluster.clone());
+        let (mut needed, mut next) = (vec![server], 0);
+        while let Some(&application) = needed.get(next) {
+            let process = self.workload_on(&at, application).map(|own| &own.process);
+            for first in
+                process.iter().flat_map(|own| own.after.iter().chain(own.depends_on.keys()))
+            {
+                if !needed.contains(&first) {
+                    needed.push(first);
+                }
+            }
+            next += 1;
+        }
+        needed.contains(&workload.process.lead(&job.application))
+            || needed.contains(&&job.application)
+    }
+
+    /// The restore of a dump into a deployment that the job requires, or that serves one of its databases.
+    fn dump_of_provider(&self, job: &JobKey, workload: &Workload) -> Option<RestoreSet<'_>> {
+        let JobKey { tenant, deployment, cluster, application, .. } = job;
+        let row = self.deployment(tenant, deployment);
+        let required = row.into_iter().flat_map(|row| row.links.providers.values());
+        let at = (tenant.clone(), deployment.clone(), cluster.clone());
+        let mut databases = self.databases_of(&at, application);
+        databases.extend(crate::task::database::named_databases(workload.env.values()));
+        let of_required = required.filter_map(|provider| self.dump_in(tenant, provider, cluster));
+        let of_servers =
+            databases.into_iter().filter_map(|name| self.dump_of_database(tenant, cluster, name));
+        of_required.chain(of_servers).find(|set| set.key.deployment != *deployment)
+    }
+
+    /// The restore of a dump into the server of a database.
+    pub(crate) fn dump_of_database(
+        &self,
+        tenant: &Name,
+        cluster: &Name,
+        database: &Name,
+    ) -> Option<RestoreSet<'_>> {
+        match self.present_server((tenant, cluster, database))? {
+            DatabaseServer::Application { deployment, .. } => {
+                self.dump_in(tenant, deployment, cluster)
+            }
+            DatabaseServer::Address { .. } => None,
+        }
+    }
+
+    fn dump_in(&self, tenant: &Name, deployment: &Name, cluster: &Name) -> Option<RestoreSet<'_>> {
+        let all = self.restores_in(tenant, deployment, cluster);
+        all.into_iter().find(|set| set.restore.dump_application.is_some())
+    }
+
+    /// The state of a restore in one line.
+    pub fn restore_text(&self, set: &RestoreSet<'_>) -> String {
+        let BackupKey { tenant, deployment, cluster, host } = &set.key;
+        let subject = format!("the restore of {deployment}/{cluster} on {host}");
+        let row = self.host(tenant, host);
+        if let Some(failure) = &set.restore.failure {
+            return format!("{subject} failed: {failure}");
+        }
+        let state = if row.is_some_and(|row| row.replaced.is_some()) {
+            "waits for the new machine"
+        } else if self.cluster_of(tenant, host) != Some(cluster) {
+            "waits, because the host is not in the cluster"
+        } else if !row.is_some_and(in_contact) {
+            "waits, because the host is out of contact"
+        } else if row.is_some_and(|row| row.agent.feature_level < crate::LEVEL_FALLBACK) {
+            "waits for an upgrade of the agent"
+        } else if self.backup_target(tenant, set.key.clone()).is_none() {
+            "waits for a backup policy that names the deployment"
+        } else {
+            match set.restore.step {
+                RestoreStep::Fetch => "downloads the backup",
+                RestoreStep::Exchange => "stops the jobs and exchanges the volumes",
+                RestoreStep::Load => "starts the server and loads the dump",
+            }
+        };
+        format!("{subject} {state}")
+    }
+}

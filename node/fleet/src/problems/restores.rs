@@ -1,0 +1,64 @@
+//! Restores that have failed, or that jobs wait for.
+
+use super::ProblemGroup;
+use crate::{FleetView, rows::ListItem};
+use api::v1::Health;
+use model::{BackupKey, Deployment, Name};
+use std::collections::BTreeMap;
+
+impl<'a> FleetView<'a> {
+    /// For each deployment one problem about its failed restores, and one about the others.
+    pub(super) fn of_restores(self, only: Option<&'a Deployment>) -> Vec<ProblemGroup<'a>> {
+        let mut groups: BTreeMap<(&Name, bool), ProblemGroup<'a>> = BTreeMap::new();
+        for set in self.state.restores_of(self.tenant, only.map(|row| &row.meta.name)) {
+            let Some(&first) = set.volumes.first() else { continue };
+            let (name, has_failed) = (&first.deployment, set.restore.failure.is_some());
+            let found = groups.entry((name, has_failed)).or_insert_with(|| {
+                let (id, health) = if has_failed {
+                    (format!("restore/{name}/failed"), Health::Failing)
+                } else {
+                    (format!("restore/{name}"), Health::Degraded)
+                };
+                let of = self
+                    .state
+                    .deployment(self.tenant, name)
+                    .map(|row| (row, row.workload_revision));
+                ProblemGroup { of, ..ProblemGroup::new(id, health, self.now) }
+            });
+            for &key in &set.volumes {
+                let Some(copy) = self.state.volumes.get(key) else { continue };
+                found.add(self, ListItem::Volume(key, copy), set.restore.since);
+            }
+            if found.needs_text_of(&first.cluster) {
+                let BackupKey { cluster, host, .. } = &set.key;
+                let remedy = if has_failed {
+                    format!(
+                        "`muster volume restore {name}/{cluster}` takes another backup with --backup, or ends it with --cancel."
+                    )
+                } else if self
+                    .state
+                    .host(self.tenant, host)
+                    .is_some_and(|row| row.replaced.is_some())
+                {
+                    format!("`muster host replace {host}` prints a new install line.")
+                } else {
+                    "Its jobs start once the data is back.".to_owned()
+                };
+                let text = self.state.restore_text(&set);
+                found.text = format!(
+                    "T{}. {remedy}",
+                    text.get(1..).unwrap_or_default().trim_end_matches('.')
+                );
+            }
+        }
+        let titled = |((name, has_failed), found): ((&Name, bool), ProblemGroup<'a>)| {
+            let title = if has_failed {
+                format!("The restore of {name} failed on {}", found.places())
+            } else {
+                format!("{name} is being restored on {}", found.places())
+            };
+            ProblemGroup { title, ..found }
+        };
+        groups.into_iter().filter(|(_, found)| !found.cases.is_empty()).map(titled).collect()
+    }
+}

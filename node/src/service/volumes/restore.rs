@@ -1,0 +1,157 @@
+//! Begins and cancels restores of volumes, and replaces dead machines.
+
+use crate::service::{ResourceApi, WriteOptions};
+use api::{
+    convert::{self, restore},
+    reason::bad_field,
+    v1,
+};
+use model::{BackupKey, Command, Key, Name, Rejection, RestoreCommand, State, VolumeCommand};
+use node_core::{access::AuthorizedCall, grpc_status::rejected, rows::name_in};
+use std::collections::BTreeSet;
+use tonic::Status;
+
+fn command_of(own: RestoreCommand) -> Command {
+    Command::Volume(Box::new(VolumeCommand::Restore(Box::new(own))))
+}
+
+/// The host of a restore that names none: that of a pending one, of the current copies, or the cluster's only one.
+fn usual_host(
+    state: &State,
+    tenant: &Name,
+    deployment: &Name,
+    cluster: &Name,
+) -> Result<Name, Rejection> {
+    let pending = state.restores_in(tenant, deployment, cluster);
+    let mut hosts: BTreeSet<&Name> = pending.iter().map(|set| &set.key.host).collect();
+    let Some(row) = state.cluster(tenant, cluster) else {
+        return Err(node_core::rows::unknown(&Key::Cluster(tenant.clone(), cluster.clone())));
+    };
+    if hosts.is_empty() {
+        hosts.extend(row.spec.members.iter().filter(|host| {
+            let (deployment, cluster) = (deployment.clone(), cluster.clone());
+            let key =
+                BackupKey { tenant: tenant.clone(), deployment, cluster, host: (*host).clone() };
+            state.volumes_to_back_up(&key).next().is_some()
+        }));
+    }
+    if hosts.is_empty() {
+        hosts.extend(&row.spec.members);
+    }
+    match Vec::from_iter(hosts)[..] {
+        [only] => Ok(only.clone()),
+        ref others => {
+            let names: Vec<&str> = others.iter().take(8).map(|host| host.as_str()).collect();
+            let message = match names.join(", ") {
+                names if names.is_empty() => format!("cluster {cluster} has no host"),
+                names => format!("the data could go to each of the hosts {names}"),
+            };
+            Err(bad_field("host", message, "name a host of the cluster with --host"))
+        }
+    }
+}
+
+impl ResourceApi {
+    pub(in crate::service) async fn restore_volumes(
+        &self,
+        call: &AuthorizedCall<v1::RestoreVolumesRequest>,
+    ) -> Result<v1::VolumesRestore, Status> {
+        let asked = &call.request;
+        let named = api::resource::parse("resource", &asked.resource).map_err(rejected)?;
+        let Key::Deployment(tenant, deployment) = named else {
+            let remedy = "write tenants/TENANT/deployments/NAME";
+            return Err(rejected(bad_field(
+                "resource",
+                "resource does not name a deployment",
+                remedy,
+            )));
+        };
+        if asked.cancel && !asked.backup.is_empty() {
+            return Err(rejected(bad_field(
+                "backup",
+                "cancel begins no restore",
+                "leave out backup or cancel",
+            )));
+        }
+        let cluster = name_in("cluster", &asked.cluster)?;
+        self.context.linearize(call.deadline).await?;
+        let (mut state, _) = self.context.fork();
+        let host = match asked.host.as_str() {
+            "" => usual_host(&state, &tenant, &deployment, &cluster).map_err(rejected)?,
+            host => name_in("host", host)?,
+        };
+        let key = BackupKey { tenant, deployment, cluster, host };
+        let command = command_of(if asked.cancel {
+            RestoreCommand::Cancel(key.clone())
+        } else {
+            let backup = Some(asked.backup.clone()).filter(|id| !id.is_empty());
+            RestoreCommand::Begin { key: key.clone(), backup, allow_newer: asked.allow_newer }
+        });
+        if !asked.cancel {
+            self.context.try_on(&mut state, call.caller.clone(), &command, &Default::default());
+        }
+        let options =
+            WriteOptions { validate_only: asked.validate_only, request_id: &asked.request_id };
+        let outcome = self.changed(call, Ok(command), options).await?.into_inner();
+        // The forecast knows no restores, and would name the data as left behind.
+        let outcome = v1::Outcome { forecast: None, ..outcome };
+        let set = state.restore_at(&key);
+        let source = set.as_ref().map(|set| &set.restore.source);
+        Ok(v1::VolumesRestore {
+            outcome: Some(outcome),
+            host: key.host.to_string(),
+            volumes: set.iter().flat_map(|set| &set.volumes).map(ToString::to_string).collect(),
+            backup: source.map(|own| own.id.clone()).unwrap_or_default(),
+            taken_at: source.and_then(|own| convert::time_to_proto(own.time?)),
+        })
+    }
+
+    pub(in crate::service) async fn replace_host(
+        &self,
+        call: &AuthorizedCall<v1::ReplaceHostRequest>,
+    ) -> Result<v1::HostReplacement, Status> {
+        let asked = &call.request;
+        let request = restore::replace_from_proto(asked).map_err(rejected)?;
+        self.context.linearize(call.deadline).await?;
+        let (before, _) = self.context.fork();
+        let command = command_of(RestoreCommand::ReplaceHost(request.clone()));
+        let command = convert::command::at_revision(command, asked.at_revision);
+        let options =
+            WriteOptions { validate_only: asked.validate_only, request_id: &asked.request_id };
+        let mut outcome = self.changed(call, Ok(command), options).await?.into_inner();
+        outcome.forecast = None;
+        let (tenant, host) = (&request.tenant, &request.host);
+        let allow = before.host(tenant, host).map(restore::permissions).unwrap_or_default();
+        let spare = request.spare.as_ref().and_then(|spare| before.host(tenant, spare));
+        outcome
+            .warnings
+            .extend(spare.and_then(|spare| lacks_permissions(&asked.resource, spare, &allow)));
+        let volumes = before.replacement(&request).unwrap_or_default();
+        Ok(v1::HostReplacement {
+            outcome: Some(outcome),
+            volumes: volumes.iter().map(restore::replaced_to_proto).collect(),
+            host_paths: before
+                .unprotected_on(tenant, host)
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+            allow,
+        })
+    }
+}
+
+/// Warns of a spare that allows containers less than the old machine did. Only its own settings can change that.
+fn lacks_permissions(resource: &str, spare: &model::Host, allow: &[String]) -> Option<v1::Warning> {
+    let grants = allow.iter().filter_map(|text| text.parse::<model::Grant>().ok());
+    let missing: Vec<String> =
+        grants.filter(|grant| !spare.agent.has(grant)).map(|grant| grant.shell_word()).collect();
+    (!missing.is_empty()).then(|| v1::Warning {
+        resource: resource.to_owned(),
+        code: "SPARE_ALLOWS_LESS".to_owned(),
+        message: format!(
+            "host {} allows less than the old machine, so jobs or restores may wait: run `muster agent allow {}` there",
+            spare.meta.name,
+            missing.join(" ")
+        ),
+    })
+}
