@@ -1,0 +1,134 @@
+//! Volumes return from backups in a folder: to their own host, and to a spare. A repository that cannot be read changes no
+//! volume, and stops no job.
+
+use crate::{BINARY, images};
+use serde_json::json;
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+};
+use tests::{Cluster, ClusterSettings, CommandOutput, until, until_some};
+
+fn muster(cluster: &Cluster, line: &str) -> CommandOutput {
+    cluster.cli(&["-t", "acme"].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
+}
+
+/// All files below a folder.
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+}
+
+/// An image with one job, which keeps running without contact.
+fn till(folder: &Path) -> PathBuf {
+    let image = images::image(folder, "till", "1.0.0", "#!/bin/sh\nexec sleep 600\n");
+    let application = json!({ "schema_version": 1, "name": "till", "version": "1.0.0", "driver": "exec", "num_partitions": 1, "on_disconnect": "keep_running" });
+    fs::write(image.join("application.json"), application.to_string()).unwrap();
+    image
+}
+
+/// The data folder of the job on a host.
+fn data_folder(cluster: &Cluster, agent: usize) -> Option<PathBuf> {
+    let all = fs::read_dir(cluster.agents[agent].folder.join("data/acme/shop/north/till")).ok()?;
+    all.flatten().map(|entry| entry.path()).find(|path| path.is_dir())
+}
+
+fn orders(cluster: &Cluster, agent: usize) -> String {
+    fs::read_to_string(data_folder(cluster, agent).unwrap().join("orders")).unwrap()
+}
+
+/// Writes the job's data, makes a backup, and returns its id.
+fn back_up(cluster: &Cluster, text: &str) -> String {
+    let folder = until_some("the job has a data folder", 60, || data_folder(cluster, 0));
+    fs::write(folder.join("orders"), text).unwrap();
+    until("the volume is listed", 60, || muster(cluster, "get volumes").ok().contains("in use"));
+    muster(cluster, "backup run shop").ok();
+    let listed = muster(cluster, "get backups -o json").json();
+    listed["items"][0]["newest"]["id"].as_str().unwrap().to_owned()
+}
+
+/// Checks that a restore fails for a reason, and leaves the job and its data alone.
+fn fails(cluster: &Cluster, reason: &str) {
+    let before = (cluster.job_pids(0), orders(cluster, 0));
+    let failed = muster(cluster, "volume restore shop --yes --wait=2m");
+    assert!(failed.code == 4 && failed.stderr.contains(reason), "{failed:?}");
+    assert!(muster(cluster, "status").stdout.contains("The restore of shop failed"));
+    muster(cluster, "volume restore shop --cancel").ok();
+    assert_eq!((cluster.job_pids(0), orders(cluster, 0)), before);
+}
+
+fn unreadable_repositories(cluster: &Cluster, repository: &Path) {
+    let (keys, aside) = (repository.join("north/keys"), cluster.root().join("keys"));
+    let other = cluster.root().join("other");
+    let mut init = std::process::Command::new("restic");
+    init.args(["init", "--no-cache", "-r"]).arg(&other).env("RESTIC_PASSWORD", "another");
+    CommandOutput::of(&init.output().unwrap()).ok();
+    fs::rename(&keys, &aside).unwrap();
+    fs::rename(other.join("keys"), &keys).unwrap();
+    fails(cluster, "password");
+    fs::remove_dir_all(&keys).unwrap();
+    fs::rename(&aside, &keys).unwrap();
+
+    let packs = files(&repository.join("north/data"));
+    let intact: Vec<_> = packs.iter().map(|pack| fs::read(pack).unwrap()).collect();
+    for (pack, bytes) in packs.iter().zip(&intact) {
+        fs::set_permissions(pack, PermissionsExt::from_mode(0o600)).unwrap();
+        fs::write(pack, bytes.iter().map(|byte| !byte).collect::<Vec<_>>()).unwrap();
+    }
+    fails(cluster, "damaged");
+    packs.iter().zip(intact).for_each(|(pack, bytes)| fs::write(pack, bytes).unwrap());
+}
+
+#[test]
+fn backups_return_to_their_host_and_to_a_spare() {
+    if !prerequisites::require_programs(&["restic"]) {
+        return;
+    }
+    let mut cluster = Cluster::start(BINARY, ClusterSettings::new(1));
+    cluster.cli(&["tenant", "create", "acme"]).ok();
+    let repository = cluster.root().join("repository");
+    fs::create_dir(&repository).unwrap();
+    for host in ["h1", "h2"] {
+        cluster.add_agent("acme", host, &["--host-path", repository.to_str().unwrap()]);
+    }
+    muster(&cluster, "cluster create north --members h1").ok();
+    let image = till(cluster.root());
+    muster(&cluster, &format!("deploy {} --name shop --cluster north", image.display())).ok();
+    muster(&cluster, "secret set backups password=correct-horse-battery").ok();
+    let spec = json!({ "deployments": ["shop"], "schedule": "30 2 29 2 *", "repository": repository, "password": "backups" });
+    let policy = json!({ "apiVersion": "muster/v1", "kind": "BackupPolicy", "metadata": { "name": "nightly" }, "spec": spec });
+    let file = cluster.root().join("policy.yaml");
+    fs::write(&file, policy.to_string()).unwrap();
+    muster(&cluster, &format!("apply -f {}", file.display())).ok();
+    let first = back_up(&cluster, "1 loaf");
+    back_up(&cluster, "2 loaves");
+    fs::write(data_folder(&cluster, 0).unwrap().join("orders"), "3 loaves").unwrap();
+
+    unreadable_repositories(&cluster, &repository);
+
+    let restore = format!("volume restore shop/north --backup {first} --wait=2m");
+    assert!(muster(&cluster, &restore).stderr.contains("NOT_CONFIRMED"));
+    muster(&cluster, &format!("{restore} --yes")).ok();
+    assert_eq!(orders(&cluster, 0), "1 loaf");
+    let kept = until_some("the replaced data is listed", 60, || {
+        let names = muster(&cluster, "get volumes").ok();
+        names.split_whitespace().find(|name| name.contains("/replaced-")).map(str::to_owned)
+    });
+    let archive = cluster.root().join("kept.tar");
+    muster(&cluster, &format!("volume export {kept} {}", archive.display())).ok();
+    assert!(String::from_utf8_lossy(&fs::read(archive).unwrap()).contains("3 loaves"));
+
+    back_up(&cluster, "4 loaves");
+    assert!(muster(&cluster, "host replace h1 --with h2").stderr.contains("HOST_CONNECTED"));
+    cluster.kill_agent(0);
+    until("the host is replaced", 60, || {
+        muster(&cluster, "host replace h1 --with h2 --wait=2m").code == 0
+    });
+    assert_eq!(orders(&cluster, 1), "4 loaves");
+    until("the job runs on the spare", 60, || !cluster.job_pids(1).is_empty());
+    assert!(!cluster.job_pids(0).is_empty());
+    cluster.start_agent(0);
+    until("the old machine is refused, and stops its job", 60, || cluster.job_pids(0).is_empty());
+    assert!(muster(&cluster, "get host h1 -o json").ok().contains("replaced by host h2"));
+}
