@@ -47,7 +47,7 @@ fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
         (words.take("for").unwrap_or_default(), words.take("dump").unwrap_or_default());
     let method = |name: &str| match dump.split_once(':').filter(|(own, _)| *own == name) {
         Some((_, application)) => BackupMethod::Dump(BackupDump {
-            application: Name::new(application).ok(),
+            application: Name::new(application).unwrap(),
             dump: vec!["dump".to_owned()],
             load: vec!["load".to_owned()],
         }),

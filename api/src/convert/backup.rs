@@ -129,11 +129,11 @@ fn dump_to_proto(method: &BackupMethod) -> Option<v1::BackupDump> {
     let BackupMethod::Dump(BackupDump { application, dump, load }) = method.clone() else {
         return None;
     };
-    Some(v1::BackupDump { application: application.as_ref().map(Name::to_string), dump, load })
+    Some(v1::BackupDump { application: application.to_string(), dump, load })
 }
 
 fn dump_from_proto(spec: v1::BackupDump) -> FieldResult<BackupMethod> {
-    let application = field::optional_name("application", spec.application.as_deref())?;
+    let application = field::name("application", &spec.application)?;
     Ok(BackupMethod::Dump(BackupDump { application, dump: spec.dump, load: spec.load }))
 }
 
@@ -157,7 +157,7 @@ fn mode_from_proto(number: i32) -> FieldResult<BackupMode> {
 }
 
 fn volume_from_proto(name: &str) -> FieldResult<VolumeId> {
-    let any = Name::first();
+    let any = field::name("volumes", "a")?;
     let key = VolumeKey::parse(&any, &format!("a/a/{name}"), &any);
     field::required("volumes", key.map(|key| key.id))
 }

@@ -27,11 +27,12 @@ impl Unprotected {
         application: &'a Name,
         workload: &'a Workload,
     ) -> impl Iterator<Item = Self> {
-        // The kernel's files are no data.
+        // The kernel's files and sockets are no data, but desktops mount disks below /run.
         let is_data = |path: &str| {
-            !path.is_empty()
-                && !["dev", "proc", "run", "sys"]
-                    .contains(&path.split('/').nth(1).unwrap_or_default())
+            path.starts_with("/run/media")
+                || !path.is_empty()
+                    && !["dev", "proc", "run", "sys"]
+                        .contains(&path.split('/').nth(1).unwrap_or_default())
         };
         let writable = workload.process.volumes.iter().filter(|volume| !volume.read_only);
         let paths = writable.filter(move |volume| is_data(&volume.host_path));

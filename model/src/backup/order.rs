@@ -86,11 +86,6 @@ impl Facts {
     }
 }
 
-/// Whether a copy may lack the data that its backups have.
-fn is_held(copy: &StoredVolume) -> bool {
-    copy.doubt.is_some() || copy.loss.is_some() || copy.restore.is_some()
-}
-
 impl State {
     /// The copies that hold the present data of a deployment on a host. Those that a job has left behind do not.
     pub fn volumes_to_back_up<'a>(
@@ -103,26 +98,28 @@ impl State {
                 && !volume.id.is_replaced()
                 && !matches!(volume.id, VolumeId::OfJob { slot: Slot::Run(_), .. })
                 && (self.is_current_copy(volume)
-                    || is_held(copy)
+                    || copy.loss.is_some()
+                    || copy.restore.is_some()
                     || self.users_of_volume(volume).next().is_some())
         })
     }
 
-    /// The target of a key; `None` if no policy names it, or the host has no data of it.
+    /// The target of a key; `None` if no policy names it, or the host has no data of it or is not in its cluster.
     pub fn backup_target<'a>(
         &'a self,
         tenant: &'a Name,
         key: BackupKey,
     ) -> Option<BackupTarget<'a>> {
         let (meta, policy) = self.backup_policy_of(tenant, &key.deployment)?;
-        let mut method = policy.deployments.get(&key.deployment)?;
+        // Any agent can report a volume of another cluster, and must not get its password for that.
+        let is_member = self.cluster_of(tenant, &key.host) == Some(&key.cluster);
+        let mut method = policy.deployments.get(&key.deployment).filter(|_| is_member)?;
         let volumes: Vec<VolumeId> =
             self.volumes_to_back_up(&key).map(|(volume, _)| volume.id.clone()).collect();
         if let BackupMethod::Dump(dump) = method {
             let mut jobs = self.jobs_of_deployment_cluster(tenant, &key.deployment, &key.cluster);
             let is_here = jobs.any(|(job, row)| {
-                dump.application.as_ref().is_none_or(|own| job.application == *own)
-                    && row.last_host() == Some(&key.host)
+                job.application == dump.application && row.last_host() == Some(&key.host)
             });
             // A restore needs the load command before its job has a host.
             if !is_here && !self.volumes_to_back_up(&key).any(|(_, copy)| copy.restore.is_some()) {
@@ -155,21 +152,35 @@ impl State {
         tenant: &'a Name,
         deployment: &Name,
     ) -> Vec<BackupTarget<'a>> {
-        let Some((_, policy)) = self.backup_policy_of(tenant, deployment) else {
-            return Vec::new();
+        let keys = self.backup_candidates(tenant, deployment, None);
+        keys.filter_map(|key| self.backup_target(tenant, key)).collect()
+    }
+
+    /// The keys of a deployment that may be targets, on all its clusters or on one, in key order. It is cheap to skip one.
+    pub fn backup_candidates(
+        &self,
+        tenant: &Name,
+        deployment: &Name,
+        cluster: Option<&Name>,
+    ) -> impl Iterator<Item = BackupKey> + use<'_> {
+        let stored = self.volumes_of(tenant, Some(deployment)).map(|(key, _)| &key.cluster);
+        let placed = self.deployment_clusters_of(tenant, deployment).map(|((.., own), _)| own);
+        let clusters: BTreeSet<Name> = match cluster {
+            Some(only) => [only.clone()].into(),
+            None => stored.chain(placed).cloned().collect(),
         };
-        let stored = self.volumes_of(tenant, Some(deployment));
-        let mut keys: BTreeSet<_> = stored.map(|(key, _)| BackupKey::of(key)).collect();
-        if let Some(BackupMethod::Dump(_)) = policy.deployments.get(deployment) {
-            keys.extend(self.jobs_of(tenant, deployment).filter_map(|(job, row)| {
-                Some(BackupKey::of(&VolumeKey::of(
-                    job,
-                    VolumeId::of_job(job, ""),
-                    row.last_host()?,
-                )))
-            }));
-        }
-        keys.into_iter().filter_map(|key| self.backup_target(tenant, key)).collect()
+        let (tenant, deployment) = (tenant.clone(), deployment.clone());
+        clusters.into_iter().flat_map(move |cluster| {
+            let members =
+                self.cluster(&tenant, &cluster).into_iter().flat_map(|row| &row.spec.members);
+            let (tenant, deployment) = (tenant.clone(), deployment.clone());
+            members.map(move |host| BackupKey {
+                tenant: tenant.clone(),
+                deployment: deployment.clone(),
+                cluster: cluster.clone(),
+                host: host.clone(),
+            })
+        })
     }
 
     /// The reason why a host with a present agent cannot back up a target, if the state shows one.
@@ -185,17 +196,14 @@ impl State {
 
     /// See [`BackupOrder::hold`].
     pub fn holds_backups(&self, key: &BackupKey) -> bool {
-        self.volumes_to_back_up(key).any(|(_, copy)| is_held(copy))
+        let mut all = self.volumes_to_back_up(key);
+        all.any(|(_, copy)| copy.doubt.is_some() || copy.loss.is_some() || copy.restore.is_some())
     }
 
-    /// Whether any host of a cluster holds the backups of a deployment.
+    /// Whether data of a deployment is lost or being restored on any host of a cluster.
     pub(crate) fn may_need_backups(&self, key: &BackupKey) -> bool {
-        let first = VolumeKey { host: Name::first(), ..key.volume(VolumeId::Named(Name::first())) };
-        let mut all = self.volumes.range(first..).take_while(|(own, _)| {
-            (&own.tenant, &own.deployment, &own.cluster)
-                == (&key.tenant, &key.deployment, &key.cluster)
-        });
-        all.any(|(_, copy)| is_held(copy))
+        let mut all = self.volumes_in(&key.tenant, &key.deployment, &key.cluster);
+        all.any(|(_, copy)| copy.loss.is_some() || copy.restore.is_some())
     }
 
     /// The keys of a policy's login that restic uses. Hosts get no others.

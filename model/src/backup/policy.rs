@@ -46,8 +46,8 @@ pub enum BackupMethod {
 /// The commands that write and read a dump, in a running job.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BackupDump {
-    /// The application in whose job they run; `None` if the deployment has only one.
-    pub application: Option<Name>,
+    /// The application in whose job they run.
+    pub application: Name,
     /// The command that writes the dump to its standard output.
     pub dump: Vec<String>,
     /// The command that reads it from its standard input.
@@ -218,25 +218,32 @@ impl State {
         self.backup_policies(tenant).find(|(_, policy)| policy.deployments.contains_key(deployment))
     }
 
-    /// The reason why a policy, or a part of it, has no effect.
+    /// The reason why a policy does not work as intended.
     pub fn backup_policy_problem(&self, tenant: &Name, policy: &BackupPolicy) -> Option<String> {
         let problem = |(name, method): (&Name, &BackupMethod)| {
             let Some(row) = self.deployment(tenant, name) else {
                 return Some(format!("the deployment {name} does not exist"));
             };
             let BackupMethod::Dump(dump) = method else { return None };
-            let mut all =
-                self.workloads_of(tenant, name, row.workload_revision).map(|((.., own), _)| own);
-            match &dump.application {
-                Some(own) => (!all.any(|other| other == own))
-                    .then(|| format!("{name} has no application {own} for its dump")),
-                None => all
-                    .nth(1)
-                    .map(|_| format!("the dump of {name} has to name one of its applications")),
-            }
+            let all: Vec<&str> = self
+                .workloads_of(tenant, name, row.workload_revision)
+                .map(|((.., own), _)| own.as_str())
+                .collect();
+            let (own, known) = (dump.application.as_str(), all.join(", "));
+            (!all.contains(&own))
+                .then(|| format!("{name} has no application {own} for its dump, only {known}"))
+        };
+        let other_user = || {
+            let users = self.users_with(tenant, Some(&policy.password)).remove(&policy.password)?;
+            let user = users.into_iter().find(|user| !user.starts_with("backuppolicies/"))?;
+            Some(format!(
+                "{user} uses the secret {} too, so hosts may get the password of all clusters",
+                policy.password
+            ))
         };
         self.missing_backup_secret(tenant, policy)
             .or_else(|| policy.deployments.iter().find_map(problem))
+            .or_else(other_user)
     }
 
     /// The value that a policy needs and the tenant lacks, in words.

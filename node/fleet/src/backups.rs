@@ -7,7 +7,8 @@ use api::{
     v1::{self, backup_entry::State as EntryState},
 };
 use model::{
-    BackupCause, BackupFailure, BackupKey, BackupRecord, BackupTarget, Contact, Name, Timestamp,
+    Backup, BackupCause, BackupFailure, BackupKey, BackupRecord, BackupTarget, Contact, Name,
+    Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,7 +66,7 @@ impl<'a> BackupJudge<'a> {
         let times =
             times.or_insert_with(|| Some(Times::of(CronSchedule::of(&schedule).ok()?, now)));
         let (record, since) = (state.backups.get(&target.key), state.backed_up_since(target));
-        let newest = record.and_then(|record| record.newest.as_ref());
+        let newest = self.view.restorable_backup(target);
         let last = newest.map_or(since, |own| own.time.plus_ms(SKEW_MS));
         let missed = times.as_ref().filter(|times| times.required > Some(last));
         let host = state.host(tenant, &target.key.host).filter(|row| row.contact != Contact::Never);
@@ -84,7 +85,7 @@ impl<'a> BackupJudge<'a> {
         }
     }
 
-    fn entry(&mut self, key: &BackupKey) -> v1::BackupEntry {
+    fn entry(&mut self, key: &BackupKey) -> Option<v1::BackupEntry> {
         let FleetView { state, tenant, .. } = self.view;
         let none = BackupRecord::default();
         let record = state.backups.get(key).unwrap_or(&none);
@@ -101,7 +102,9 @@ impl<'a> BackupJudge<'a> {
             connected: matches!(contact, Some(Contact::Connected { .. })),
             ..Default::default()
         };
-        let Some(target) = state.backup_target(tenant, key.clone()) else { return kept };
+        let Some(target) = state.backup_target(tenant, key.clone()) else {
+            return state.backups.contains(key).then_some(kept);
+        };
         let verdict = self.verdict(&target);
         let too_old = verdict.is_agent_old.then(|| v1::BackupFailure {
             cause: v1::backup_failure::Cause::Other.into(),
@@ -114,13 +117,13 @@ impl<'a> BackupJudge<'a> {
         let shown =
             record.failure.as_ref().filter(|_| is_of_verification).or(verdict.failure.as_ref());
         let failure = too_old.or_else(|| shown.map(|(own, _)| backup::failure_to_proto(own)));
-        let judged = match (&verdict.overdue, &failure, &record.newest) {
+        let judged = match (&verdict.overdue, &failure, self.view.restorable_backup(&target)) {
             (Some(_), ..) => EntryState::Overdue,
             (_, Some(_), _) => EntryState::Failing,
             (.., None) => EntryState::Pending,
             _ => EntryState::Ok,
         };
-        v1::BackupEntry {
+        Some(v1::BackupEntry {
             policy: target.meta.name.to_string(),
             state: judged.into(),
             held: state.holds_backups(key),
@@ -129,7 +132,7 @@ impl<'a> BackupJudge<'a> {
             verifying: record.is_verifying(),
             next_at: verdict.next.and_then(time_to_proto),
             ..kept
-        }
+        })
     }
 }
 
@@ -146,23 +149,31 @@ fn damage(record: &BackupRecord) -> Option<(BackupFailure, Timestamp)> {
 }
 
 impl<'a> FleetView<'a> {
-    /// The records and the targets that `wanted` accepts, in key order.
+    /// The newest backup of a target, unless its policy has another repository by now.
+    pub(crate) fn restorable_backup(self, target: &BackupTarget<'_>) -> Option<&'a Backup> {
+        let newest = self.state.backups.get(&target.key)?.newest.as_ref();
+        newest.filter(|own| own.repository == target.policy.repository_of(&target.key.cluster))
+    }
+
+    /// The records and the targets that `wanted` accepts, in key order. `deployment` and `cluster` only save work.
     pub fn backups(
         self,
         deployment: Option<&Name>,
+        cluster: Option<&Name>,
         wanted: &dyn Fn(&BackupKey) -> bool,
     ) -> impl Iterator<Item = (BackupKey, v1::BackupEntry)> + use<'a> {
         let recorded =
-            self.state.backups_of(self.tenant, deployment, None).map(|(key, _)| key.clone());
+            self.state.backups_of(self.tenant, deployment, cluster).map(|(key, _)| key.clone());
         let named =
             self.state.backup_policies(self.tenant).flat_map(|(_, own)| own.deployments.keys());
         let named = named.filter(|name| deployment.is_none_or(|only| only == *name));
-        let targets = named.flat_map(|name| self.state.backup_targets_of(self.tenant, name));
-        let keys: BTreeSet<_> = recorded.chain(targets.map(|own| own.key)).filter(wanted).collect();
+        let candidates =
+            named.flat_map(|name| self.state.backup_candidates(self.tenant, name, cluster));
+        let keys: BTreeSet<_> = recorded.chain(candidates).filter(wanted).collect();
         let mut judge = BackupJudge::new(self);
-        keys.into_iter().map(move |key| {
-            let entry = judge.entry(&key);
-            (key, entry)
+        keys.into_iter().filter_map(move |key| {
+            let entry = judge.entry(&key)?;
+            Some((key, entry))
         })
     }
 }

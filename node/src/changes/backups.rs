@@ -29,12 +29,12 @@ pub(super) fn of_change(state: &State, command: &Command) -> Vec<v1::Warning> {
         format!("the backup policy {name} does not back up {named}{more}")
     });
     let problem = state.backup_policy_problem(tenant, &policy);
-    let problem = problem.map(|text| format!("the backup policy {name} is incomplete: {text}"));
+    let problem = problem.map(|text| format!("the backup policy {name} needs attention: {text}"));
     let warning = |(code, message): (&str, Option<String>)| {
         let resource = format!("tenants/{tenant}/backuppolicies/{name}");
         Some(v1::Warning { resource, code: code.to_owned(), message: message? })
     };
-    [("NOT_BACKED_UP", left_out), ("BACKUP_INCOMPLETE", problem)]
+    [("NOT_BACKED_UP", left_out), ("BACKUP_POLICY", problem)]
         .into_iter()
         .filter_map(warning)
         .collect()

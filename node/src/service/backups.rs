@@ -63,6 +63,7 @@ impl Service for Backups {
                 let now = now.map_or(state.globals.time, |now| state.time_at(now));
                 let rows = FleetView::new(state, &row.meta.name, now).backups(
                     deployment.as_ref(),
+                    cluster.as_ref(),
                     &|key| {
                         is_at(key, cluster.as_ref(), host.as_ref())
                             && !matches!(after, Some(Key::Backup(last)) if key <= last)

@@ -67,7 +67,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_backup_targets(&mut judge, meta, policy, only));
             let text = self.state.backup_policy_problem(self.tenant, policy);
             all.extend(text.filter(|_| only.is_none()).map(|text| ProblemGroup {
-                title: format!("The backup policy {} is incomplete", meta.name),
+                title: format!("The backup policy {} needs attention", meta.name),
                 text,
                 is_dated: false,
                 ..ProblemGroup::new(
@@ -91,8 +91,11 @@ impl<'a> FleetView<'a> {
             policy.deployments.keys().filter(|name| only.is_none_or(|row| row.meta.name == **name));
         let targets = named.flat_map(|name| self.state.backup_targets_of(self.tenant, name));
         let mut groups = BTreeMap::new();
-        // The loss or the restore is the problem of a target that is held.
-        for target in targets.filter(|target| !self.state.holds_backups(&target.key)) {
+        let has_other_problem = |target: &BackupTarget<'_>| {
+            let mut all = self.state.volumes_to_back_up(&target.key);
+            all.any(|(_, copy)| copy.loss.is_some() || copy.restore.is_some())
+        };
+        for target in targets.filter(|target| !has_other_problem(target)) {
             let Some(host) = self.state.host(self.tenant, &target.key.host) else { continue };
             let Some(own) = trouble(judge.verdict(&target), &target, host) else { continue };
             let id = format!("backuppolicies/{}/{}", meta.name, own.key);
@@ -131,11 +134,11 @@ impl<'a> FleetView<'a> {
     /// The remedy comes before the host's words, which may be cut off.
     fn backup_advice(self, target: &BackupTarget<'_>, trouble: &Trouble) -> String {
         let (key, remedy) = (&target.key, trouble.remedy);
-        let age = match self.state.backups.get(key).and_then(|record| record.newest.as_ref()) {
+        let age = match self.restorable_backup(target) {
             Some(own) => {
                 format!("was last backed up at {}", api::schedule::local_text(own.time, "UTC"))
             }
-            None => "has never been backed up".to_owned(),
+            None => "has no backup in this repository".to_owned(),
         };
         let (first, rest) = remedy.split_at_checked(1).unwrap_or_default();
         let detail = if trouble.detail.is_empty() {

@@ -98,7 +98,7 @@ fn backup_is_overdue_by_the_age_of_the_last_success_also_without_any_report() {
     fleet.now = Timestamp(9 * HOUR_MS);
     assert_eq!(titles(&fleet), ["Backups of shop on c03 are overdue"]);
     let states: Vec<_> =
-        fleet.view().backups(None, &|_| true).map(|(_, own)| own.state()).collect();
+        fleet.view().backups(None, None, &|_| true).map(|(_, own)| own.state()).collect();
     assert_eq!(states, [EntryState::Ok, EntryState::Ok, EntryState::Overdue]);
     fleet.now = Timestamp(33 * HOUR_MS);
     assert_eq!(titles(&fleet), ["Backups of shop on 3 clusters are overdue"]);

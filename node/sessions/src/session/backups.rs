@@ -6,10 +6,9 @@ use api::{
     convert::backup::{order_to_proto, report_from_proto},
     v1,
 };
-use consensus::Ledger;
 use model::{
-    BackupCommand, BackupKey, BackupOrder, BackupReport, Caller, Command, Context, Name, Revision,
-    State, VolumeCommand, limits::HOST_VOLUMES_MAX,
+    BackupCommand, BackupKey, BackupOrder, BackupReport, Caller, Command, Name, Reply,
+    VolumeCommand, limits::HOST_VOLUMES_MAX,
 };
 use node_core::rows::HostKey;
 use std::collections::BTreeMap;
@@ -54,18 +53,9 @@ impl SessionBackups {
 
 /// Proposes a report if it changes the record. Agents repeat their reports in each session and after each failed attempt.
 pub(super) async fn propose(sessions: &Sessions, (tenant, host): HostKey, command: Command) {
-    let (node, caller) = (sessions.context(), Caller::Agent { tenant, host });
-    let state = node.ledger.read(State::clone);
-    let context = Context {
-        revision: Revision(state.globals.revision.0 + 1),
-        time: state.time_at(node.clock.now()),
-        feature_level: state.globals.feature_level,
-        caller: caller.clone(),
-        request_id: None,
-    };
-    let is_news = model::decide(&state, &context, &command).is_ok_and(|events| !events.is_empty());
-    drop(state);
-    if is_news {
+    let caller = Caller::Agent { tenant, host };
+    let tried = sessions.context().dry_run(caller.clone(), &command).result;
+    if matches!(tried, Ok(Reply::Done { changed: true, .. })) {
         drop(persist(sessions, caller, command).await);
     }
 }

@@ -88,6 +88,19 @@ async fn host_with_data_gets_only_its_own_password_and_repeated_failures_stay_ou
     }
     assert_eq!((revision().0, heard), (before.0 + 1, vec!["1 orders, 0 to run".to_owned()]));
 
+    for (members, expected) in
+        [(Vec::new(), "0 orders, 0 to run"), (vec![name("edge")], "1 orders, 0 to run")]
+    {
+        let spec = model::ClusterSpec { environment: None, members: members.into_iter().collect() };
+        let command = Command::ApplyCluster {
+            tenant: name("acme"),
+            draft: node_core::testing::draft("north"),
+            spec,
+        };
+        fixture.decide(Caller::Operator(name("ann")), command).await;
+        assert_eq!(news(&mut session).await.last().unwrap(), expected);
+    }
+
     let (tenant, kind) = (name("acme"), ObjectKind::BackupPolicy);
     let delete = Command::DeleteObject { tenant, kind, name: name("nightly") };
     fixture.decide(Caller::Operator(name("ann")), delete).await;
