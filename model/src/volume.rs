@@ -2,11 +2,14 @@
 //!
 //! A row says that a host has a volume. Control adds the rows of declared volumes when it gives a job its host, and
 //! agents report the others that they find. A row is removed only when the agent has confirmed a requested deletion,
-//! or together with its host. Data does not follow a job, so a volume has a copy on each host on which its job ran.
+//! or together with its host; `loss` has the exceptions. Data does not follow a job, so a volume has a copy on each host on which its job ran.
 //! The copy that was used last is the current one, and `binding` keeps the job there.
 
 pub(crate) mod binding;
+pub(crate) mod loss;
 pub(crate) mod marks;
+pub(crate) mod replacement;
+pub(crate) mod restore;
 
 use crate::{
     Added, CopyConflict, DataReport, Digest, DriverKind, Job, JobKey, LEVEL_DATA, LEVEL_VOLUMES,
@@ -61,12 +64,18 @@ pub struct StoredVolume {
     pub left_on: Option<Name>,
     /// Whether its deletion was requested. The agent deletes it once no job uses it.
     pub deleting: bool,
-    /// Why no job may start on it after a restore, until somebody chooses it.
+    /// Why no job may start on it, until somebody chooses it.
     pub doubt: Added<1506, Option<CopyConflict>>,
     /// The deleted provider whose data it is.
     pub owner: Added<1507, Option<Arc<DataOwner>>>,
     /// The digest of its last export, unless a job or migration has started on it since.
     pub exported: Added<1508, Option<Box<Digest>>>,
+    /// The data that it lacks, until it is filled or an operator accepts that.
+    pub loss: Added<1644, Option<Box<crate::DataLoss>>>,
+    /// The restore that is about to fill it.
+    pub restore: Added<1680, Option<Arc<crate::Restore>>>,
+    /// Whether it is known never to have had data: its first job did not start, or an operator wants it to begin empty.
+    pub awaits_first_use: Added<1683, bool>,
 }
 
 /// A deployment that was deleted, and whose volumes stay.
@@ -107,7 +116,7 @@ pub enum VolumeCommand {
         /// Volumes that it has deleted as requested.
         deleted: Vec<VolumeKey>,
     },
-    /// An agent's report of all its data, after a restore.
+    /// An agent's report of all its data, after a restore or a change of its machine.
     ReportData(DataReport),
     /// Make this copy the current one, whatever it has.
     Choose(VolumeKey),
@@ -115,6 +124,28 @@ pub enum VolumeCommand {
     Exported(VolumeKey, Digest),
     /// Like `Imported`, with the digest of the archive.
     ImportedArchive(VolumeKey, Digest),
+    /// A request or report about backups.
+    Backup(crate::BackupKey, crate::BackupCommand),
+    /// An agent's report of volumes that have vanished from its disk. Keys of other hosts are ignored. At most 4,096.
+    ReportMissing {
+        /// Tenant.
+        tenant: Name,
+        /// Reporting host.
+        host: Name,
+        /// The volumes.
+        missing: Vec<VolumeKey>,
+    },
+    /// The agent has forgotten its orders, so it has to confirm its copies.
+    Recheck {
+        /// Tenant.
+        tenant: Name,
+        /// Its host.
+        host: Name,
+    },
+    /// Go on without the data that this copy lacks.
+    AcceptLoss(VolumeKey),
+    /// A step of a restore.
+    Restore(Box<crate::RestoreCommand>),
 }
 
 impl VolumeCommand {
@@ -129,6 +160,11 @@ impl VolumeCommand {
             | Self::Choose(_)
             | Self::Exported(..)
             | Self::ImportedArchive(..) => LEVEL_DATA,
+            Self::Restore(_) => crate::LEVEL_LOSSES,
+            Self::Backup(..) => crate::ObjectKind::BackupPolicy.level(),
+            Self::ReportMissing { .. } | Self::Recheck { .. } | Self::AcceptLoss(_) => {
+                crate::LEVEL_LOSSES
+            }
         }
     }
 }
@@ -153,6 +189,13 @@ impl VolumeId {
     pub fn of_job(job: &JobKey, path: &str) -> Self {
         let (application, slot) = (job.application.clone(), job.slot.clone());
         Self::OfJob { application, slot, path: path.to_owned() }
+    }
+
+    /// Whether it has the kind of name under which a restore keeps the data that it replaces: `replaced-REVISION-NAME`.
+    pub fn is_replaced(&self) -> bool {
+        let Self::Named(name) = self else { return false };
+        let parts = name.as_str().strip_prefix("replaced-").and_then(|rest| rest.split_once('-'));
+        parts.is_some_and(|(revision, _)| revision.parse::<u64>().is_ok())
     }
 
     /// Whether it is the data folder of a job.
@@ -322,6 +365,16 @@ impl State {
     /// Writes or removes a volume.
     pub(crate) fn put_volume(&mut self, key: VolumeKey, row: Option<Arc<StoredVolume>>) {
         let on = (key.tenant.clone(), key.host.clone());
+        for (index, is_in) in [
+            (&mut self.index.losses, row.as_ref().is_some_and(|row| row.loss.is_some())),
+            (&mut self.index.restoring, row.as_ref().is_some_and(|row| row.restore.is_some())),
+        ] {
+            if is_in {
+                index.insert(key.clone());
+            } else {
+                index.remove(&key);
+            }
+        }
         let keys = self.index.volumes_by_host.entry(on.clone()).or_default();
         match row {
             Some(row) => {

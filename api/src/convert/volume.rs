@@ -23,7 +23,11 @@ pub fn to_proto(state: &State, key: &VolumeKey, copy: &StoredVolume) -> v1::Stor
     });
     let volume_state = if copy.deleting {
         v1::VolumeState::Deleting
-    } else if !used_by.is_empty() {
+    } else if copy.restore.is_some() {
+        v1::VolumeState::Restoring
+    } else if copy.is_lost() {
+        v1::VolumeState::Lost
+    } else if !used_by.is_empty() && copy.doubt.is_none() {
         v1::VolumeState::InUse
     } else if is_current || is_of_every_host && !state.copies_of(key.clone()).any(has_successor) {
         v1::VolumeState::Unused
@@ -41,6 +45,10 @@ pub fn to_proto(state: &State, key: &VolumeKey, copy: &StoredVolume) -> v1::Stor
         size_bytes: None,
         data_left_on: state.data_left_on(key, copy).map(Name::to_string),
         doubt: copy.doubt.map(|doubt| format!("it {}", doubt.as_str())),
+        current_since: copy.used.0,
+        restore: super::restore::pending(state, key, copy),
+        loss: state.open_loss(key).map(ToString::to_string),
+        lost_on: state.open_loss(key).map(|loss| loss.host.to_string()),
         created_at: Some(field::time(copy.created_at)),
     }
 }

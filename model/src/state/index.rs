@@ -60,6 +60,10 @@ pub(crate) struct Index {
     pub(crate) unsettled: Arc<unsettled::UnsettledJobs>,
     /// Volumes by (tenant, host).
     pub(crate) volumes_by_host: OrdMap<ScopedName, OrdSet<VolumeKey>>,
+    /// Volumes with a loss.
+    pub(crate) losses: OrdSet<VolumeKey>,
+    /// Volumes that a restore is about to fill.
+    pub(crate) restoring: OrdSet<VolumeKey>,
     /// Failed jobs that are retried.
     pub(crate) retrying: OrdSet<RetryKey>,
     /// Deployments on each cluster, by (tenant, cluster, deployment).

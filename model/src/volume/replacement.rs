@@ -99,6 +99,29 @@ impl State {
         is_lower(own, version, history.map(|spec| spec.version.as_str())).then_some(own.as_str())
     }
 
+    /// Rejects a backup of a record that the present policies do not lead to.
+    pub(crate) fn check_repository(
+        &self,
+        key: &BackupKey,
+        source: &RestoreSource,
+    ) -> Result<(), Rejection> {
+        let host = source.host.as_ref().unwrap_or(&key.host).clone();
+        let record = self.backups.get(&BackupKey { host, ..key.clone() });
+        let recorded = record.and_then(|own| own.newest.as_ref()).filter(|_| source.host.is_some());
+        let Some(address) = recorded.map(|own| &own.repository) else { return Ok(()) };
+        let BackupKey { tenant, deployment, cluster, .. } = key;
+        let policy = self.backup_policy_of(tenant, deployment);
+        if policy.is_some_and(|(_, own)| own.repository_of(cluster) == *address) {
+            return Ok(());
+        }
+        let message = format!(
+            "the backup of {deployment}/{cluster} is in {address}, which no policy for {deployment} names"
+        );
+        let remedy =
+            "apply a policy with that repository, without the name of the cluster".to_owned();
+        Err(Rejection { remedy, ..Code::NoBackup.reject(message) })
+    }
+
     /// Rejects a backup that the deployment's version may be unable to read.
     pub(crate) fn check_backup_version(
         &self,
@@ -168,6 +191,7 @@ impl State {
             } else if *copy.awaits_first_use || empty.contains(&key.to_string()) {
                 VolumeFate::Empty
             } else if let Some(source) = &source {
+                self.check_repository(&BackupKey::of(key), source)?;
                 if !request.allow_newer && !copy.restore.as_ref().is_some_and(|own| own.allow_newer)
                 {
                     self.check_backup_version(&BackupKey::of(key), &source.version)?;

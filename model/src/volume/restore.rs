@@ -190,7 +190,7 @@ impl State {
 
     /// The restores that a host has to carry out.
     pub fn restores_on(&self, tenant: &Name, host: &Name) -> Vec<RestoreSet<'_>> {
-        sets(self.volumes_on(tenant, host))
+        sets(self.volumes_on(tenant, host).take_while(|_| !self.index.restoring.is_empty()))
     }
 
     /// The restores of a deployment on one cluster.
@@ -200,19 +200,21 @@ impl State {
         deployment: &Name,
         cluster: &Name,
     ) -> Vec<RestoreSet<'_>> {
-        if self.volumes.is_empty() {
-            return Vec::new();
-        }
-        sets(self.volumes_in(tenant, deployment, cluster))
+        let first =
+            VolumeKey { cluster: cluster.clone(), ..VolumeKey::first(tenant, Some(deployment)) };
+        let keys = self.index.restoring.range(first..).take_while(|key| {
+            (&key.cluster, &key.deployment, &key.tenant) == (cluster, deployment, tenant)
+        });
+        sets(keys.filter_map(|key| Some((key, self.volumes.get(key)?))))
     }
 
     /// The restores of a tenant, or of one of its deployments.
-    pub fn restores_of<'a>(
-        &'a self,
-        tenant: &'a Name,
-        deployment: Option<&'a Name>,
-    ) -> Vec<RestoreSet<'a>> {
-        sets(self.volumes_of(tenant, deployment))
+    pub fn restores_of(&self, tenant: &Name, deployment: Option<&Name>) -> Vec<RestoreSet<'_>> {
+        let keys = self.index.restoring.range(VolumeKey::first(tenant, deployment)..);
+        let keys = keys.take_while(|key| {
+            key.tenant == *tenant && deployment.is_none_or(|name| key.deployment == *name)
+        });
+        sets(keys.filter_map(|key| Some((key, self.volumes.get(key)?))))
     }
 
     /// The restore of a deployment on one host.
@@ -247,7 +249,7 @@ impl State {
         workload: &Workload,
         host: Option<&Name>,
     ) -> Option<RestoreSet<'_>> {
-        if self.volumes.is_empty() || PlantedBug::StartBeforeRestore.is_planted() {
+        if self.index.restoring.is_empty() || PlantedBug::StartBeforeRestore.is_planted() {
             return None;
         }
         let host = if let Slot::Host(own) = &job.slot { Some(own) } else { host };

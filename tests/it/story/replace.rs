@@ -64,6 +64,7 @@ spec:
 
 const DUMP: &str = r#"  dumps:
     shop:
+      application: db
       dump: [sh, -c, 'pg_dump -h /tmp -p "$PORT_SQL" postgres']
       load: [sh, -c, 'psql -q -1 -v ON_ERROR_STOP=1 -h /tmp -p "$PORT_SQL" postgres']
 "#;
@@ -180,7 +181,7 @@ impl Story {
     fn replace_machine(&mut self, committed: u64) -> u64 {
         self.destroy(0);
         let backup = run(&self.cluster, &["get", "backups", "-o", "json"]).json();
-        let said = self.muster("host replace till-17");
+        let said = self.muster("host replace till-17 --yes");
         assert!(said.contains(backup["items"][0]["newest"]["id"].as_str().unwrap()), "{said}");
         assert!(run(&self.cluster, &["status"]).stdout.contains("waits for the new machine"));
         // The line would install a service on this machine. Its unit starts the agent like this, with the machine's name.
@@ -224,7 +225,7 @@ impl Story {
         self.muster("backup run shop");
         add_host(&mut self.cluster, "spare");
         self.destroy(1);
-        self.muster("host replace till-17 --with spare --wait=5m");
+        self.muster("host replace till-17 --with spare --yes --wait=5m");
         assert_eq!(self.rows(), rows);
         let volumes = self.muster("get volumes");
         assert!(volumes.contains("spare") && !volumes.contains("till-17"), "{volumes}");

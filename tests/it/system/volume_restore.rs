@@ -123,7 +123,7 @@ fn backups_return_to_their_host_and_to_a_spare() {
     assert!(muster(&cluster, "host replace h1 --with h2").stderr.contains("HOST_CONNECTED"));
     cluster.kill_agent(0);
     until("the host is replaced", 60, || {
-        muster(&cluster, "host replace h1 --with h2 --wait=2m").code == 0
+        muster(&cluster, "host replace h1 --with h2 --yes --wait=2m").code == 0
     });
     assert_eq!(orders(&cluster, 1), "4 loaves");
     until("the job runs on the spare", 60, || !cluster.job_pids(1).is_empty());

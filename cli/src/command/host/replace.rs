@@ -3,7 +3,7 @@
 use super::add;
 use crate::{
     client::request_id,
-    command::{Session, change::confirm, token, volume::restore},
+    command::{Session, token, volume},
     failure::Failure,
     parse,
     render::{age, count, visible, word},
@@ -72,20 +72,11 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     if !session.dry_run {
         // A failure to get the line must come before the machine is barred.
         if arguments.spare.is_none() {
-            line = Some(match add::install_line(session, &tenant, &plan.allow).await {
-                // Without a web port the program has to be on the machine already.
-                Err(failure) if failure.reason == "NO_REGISTRY" => format!(
-                    "muster agent run --data /var/lib/muster-agent --server {} --host {name} --join @TOKEN@",
-                    session.client.addresses().join(",")
-                ),
-                line => line?,
-            });
+            line = Some(install_line(session, &tenant, name, &plan.allow).await?);
         }
-        let mut at_revision = 0;
-        if session.may_ask() {
-            confirm(&format!("this bars the machine of host {name}"))?;
-            at_revision = plan.outcome.as_ref().map_or(0, |outcome| outcome.revision);
-        }
+        volume::need_consent(session, &format!("this bars the machine of host {name}"))?;
+        let at_revision =
+            session.guard(plan.outcome.as_ref().map_or(0, |outcome| outcome.revision));
         plan.outcome = send(false, at_revision).await?.outcome;
     }
     if let Some(line) = &mut line {
@@ -98,16 +89,38 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         *line = line.replace("@TOKEN@", &made.token);
     }
     print_result(session, arguments, &plan, line)?;
-    match arguments.wait.filter(|_| !session.dry_run) {
-        Some(span) => {
-            let is_restored =
-                |own: &&v1::ReplacedVolume| own.fate() == v1::replaced_volume::Fate::Restored;
-            let names = plan.volumes.iter().filter(is_restored).map(|own| own.name.clone());
-            restore::wait(session, arguments.spare.as_ref().unwrap_or(name), names.collect(), span)
-                .await
-        }
-        None => Ok(()),
+    let Some(span) = arguments.wait.filter(|_| !session.dry_run) else { return Ok(()) };
+    let target = arguments.spare.as_ref().unwrap_or(name);
+    // The volume of a job that runs on every host has the host's name in its own.
+    let (old, new) = (format!("host-{name}"), format!("host-{target}"));
+    let moved = |own: &v1::ReplacedVolume| {
+        let parts = own.name.split('/').enumerate();
+        Vec::from_iter(parts.map(|(at, part)| if at == 3 && part == old { &*new } else { part }))
+            .join("/")
+    };
+    let since = plan.outcome.as_ref().filter(|own| own.changed).map_or(0, |own| own.revision);
+    volume::restore::wait(session, target, (restored(&plan).map(moved).collect(), since), span)
+        .await
+}
+
+async fn install_line(
+    session: &Session,
+    tenant: &str,
+    host: &str,
+    allow: &[String],
+) -> Result<String, Failure> {
+    match add::install_line(session, tenant, allow).await {
+        // Without a web port the program has to be on the machine already.
+        Err(failure) if failure.reason == "NO_REGISTRY" => Ok(format!(
+            "muster agent run --data /var/lib/muster-agent --server {} --host {host} --join @TOKEN@",
+            session.client.addresses().join(",")
+        )),
+        line => line,
     }
+}
+
+fn restored(plan: &v1::HostReplacement) -> impl Iterator<Item = &v1::ReplacedVolume> {
+    plan.volumes.iter().filter(|own| own.fate() == v1::replaced_volume::Fate::Restored)
 }
 
 /// Shows the age of each backup, and the data that has none.
@@ -156,9 +169,7 @@ fn print_result(
     let outcome = session.client.json(&plan.outcome.clone().unwrap_or_default())?;
     session.printer.outcome(&outcome, &session.done(&format!("replaced{by}")))?;
     let Some(line) = line else { return Ok(()) };
-    let restored =
-        plan.volumes.iter().filter(|own| own.fate() == v1::replaced_volume::Fate::Restored);
-    let needs = match restored.count() as u64 {
+    let needs = match restored(plan).count() as u64 {
         0 => String::new(),
         number => format!(". It needs restic to restore {}", count(number, "volume")),
     };

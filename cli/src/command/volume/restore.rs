@@ -6,7 +6,7 @@ use crate::{
     command::Session,
     failure::{Failure, exit},
     parse,
-    render::{age, count, visible, word},
+    render::{age, count, number, visible, word},
     resource_kind::{ListFilter, ResourceKind},
 };
 use api::{rpc, v1};
@@ -90,6 +90,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
             v1::RestoreVolumesRequest { host, request_id, validate_only: false, ..request };
         plan = session.client.change(rpc::volumes::Restore, request).await?;
     }
+    let since = plan.outcome.as_ref().map_or(0, |outcome| outcome.revision);
     if session.printer.is_structured() {
         session.printer.document(&session.client.json(&plan)?)?;
     } else {
@@ -102,7 +103,9 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
         session.printer.outcome(&session.client.json(&plan.outcome.unwrap_or_default())?, done)?;
     }
     match arguments.wait.filter(|_| !session.dry_run) {
-        Some(span) => wait(session, &plan.host, plan.volumes, span).await,
+        Some(span) => {
+            wait(session, &plan.host, (plan.volumes.into_iter().collect(), since), span).await
+        }
         None => Ok(()),
     }
 }
@@ -133,22 +136,23 @@ fn describe(session: &Session, plan: &v1::VolumesRestore) -> Result<String, Fail
     ))
 }
 
-/// Waits until the restores of these volumes on a host have ended, and prints each step.
+/// Waits until the restores on a host have filled these volumes, and prints each step. `since` is the revision of the
+/// request. Without volumes it waits for all restores of the host.
 pub(in crate::command) async fn wait(
     session: &Session,
     host: &str,
-    volumes: Vec<String>,
+    (mut volumes, since): (BTreeSet<String>, u64),
     span: Duration,
 ) -> Result<(), Failure> {
-    // The name of a volume may have that of its host, but its deployment stays.
-    let deployments: BTreeSet<&str> =
-        volumes.iter().filter_map(|name| name.split('/').next()).collect();
     let filter = ListFilter { host: Some(host.to_owned()), ..ListFilter::default() };
-    let (deadline, mut said, mut backups) =
-        (Instant::now() + span, BTreeSet::new(), BTreeSet::new());
+    let (deadline, mut said) = (Instant::now() + span, BTreeSet::new());
     loop {
         let mut rows = list(session, &filter, false).await?;
-        rows.retain(|row| deployments.contains(word(&row["deployment"]).as_str()));
+        if volumes.is_empty() {
+            let restoring = rows.iter().filter(|row| row["restore"].is_object());
+            volumes.extend(restoring.map(|row| word(&row["name"])));
+        }
+        rows.retain(|row| volumes.contains(&word(&row["name"])));
         let pending: Vec<&Value> =
             rows.iter().map(|row| &row["restore"]).filter(|own| own.is_object()).collect();
         if let Some(failed) = pending.iter().find(|own| own["failed"] == true) {
@@ -156,13 +160,14 @@ pub(in crate::command) async fn wait(
                 another backup with --backup, or ends it with --cancel";
             return Err(Failure::of(exit::FAILED, "RESTORE_FAILED", word(&failed["text"]), remedy));
         }
-        for own in &pending {
-            if said.insert(word(&own["text"])) {
-                session.printer.say(&word(&own["text"]));
+        for text in pending.iter().map(|own| word(&own["text"])) {
+            if said.insert(text.clone()) {
+                session.printer.say(&text);
             }
-            backups.extend((own["step"] != "fetch").then(|| word(&own["backup"])));
         }
-        let Some(first) = pending.first() else { return report(session, host, &rows, backups) };
+        let Some(first) = pending.first() else {
+            return report(session, host, &rows, (&volumes, since));
+        };
         if Instant::now() >= deadline {
             let message = format!("after {} s, {}", span.as_secs(), word(&first["text"]));
             let remedy = "the restore goes on, and `muster get volumes` shows it";
@@ -173,25 +178,25 @@ pub(in crate::command) async fn wait(
     }
 }
 
-/// Tells how the restores have ended. One that was cancelled, or whose backup lacked a volume, leaves a loss.
+/// Tells how the restores have ended. Only one that succeeds makes a copy the current one anew.
 fn report(
     session: &Session,
     host: &str,
     rows: &[Value],
-    backups: BTreeSet<String>,
+    (volumes, since): (&BTreeSet<String>, u64),
 ) -> Result<(), Failure> {
-    if let Some(row) = rows.iter().find(|row| row["loss"].is_string()) {
-        let message =
-            format!("volume {} was not restored: {}", word(&row["name"]), word(&row["loss"]));
-        return Err(Failure::of(
-            exit::FAILED,
-            "RESTORE_FAILED",
-            message,
-            "`muster status` shows the ways out",
-        ));
+    let is_restored = |name: &String| {
+        rows.iter().any(|row| {
+            row["name"] == *name && row["loss"].is_null() && number(&row["current_since"]) > since
+        })
+    };
+    if let Some(name) = volumes.iter().find(|name| !is_restored(name)) {
+        let message = format!(
+            "volume {name} was not restored: the backup lacks it, or the restore was cancelled"
+        );
+        let remedy = "`muster get volumes` shows its state";
+        return Err(Failure::of(exit::FAILED, "RESTORE_FAILED", message, remedy));
     }
-    let from = Vec::from_iter(backups).join(", ");
-    let from = if from.is_empty() { from } else { format!(" from {from}") };
-    session.printer.say(&format!("the data is back on {host}{from}"));
+    session.printer.say(&format!("{} restored on {host}", count(volumes.len() as u64, "volume")));
     Ok(())
 }

@@ -272,4 +272,19 @@ impl Decision<'_> {
         }
         is_needed
     }
+
+    /// Lets a host that has the data of another one have its backup too, because it may die before its own first.
+    pub(super) fn pass_record(&mut self, from: &Name, key: &BackupKey) {
+        let old = BackupKey { host: from.clone(), ..key.clone() };
+        let Some(source) = self.state.backups.get(&old).cloned() else { return };
+        let mut record = self.state.backups.get(key).cloned().unwrap_or_default();
+        (record.newest, record.password) = (source.newest, source.password);
+        for volume in record.newest.iter_mut().flat_map(|own| &mut own.volumes) {
+            volume.id = old.volume(volume.id.clone()).moved_to(&key.host).id;
+        }
+        self.emit(Event::BackupStored { key: key.clone(), record: Some(Box::new(record)) });
+        if self.state.volumes_to_back_up(&old).next().is_none() {
+            self.emit(Event::BackupStored { key: old, record: None });
+        }
+    }
 }

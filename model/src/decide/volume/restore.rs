@@ -1,7 +1,7 @@
 //! Begins, advances and ends restores. `volume::restore` has the rules.
 
 use crate::{
-    Backup, BackupKey, DataLoss, DriverKind, Event, LossCause, Name, Placement, Rejection, Restore,
+    Backup, BackupKey, DataLoss, DriverKind, Event, LossCause, Placement, Rejection, Restore,
     RestoreCommand, RestoreProgress, RestoreSource, RestoreStep, RetireReason, Revision, VolumeId,
     VolumeKey,
     decide::{Decided, Decision, check, check::CheckResult, done},
@@ -15,6 +15,10 @@ const VERSION_MAX_BYTES: usize = 128;
 
 fn resource(key: &BackupKey) -> String {
     format!("tenants/{}/deployments/{}", key.tenant, key.deployment)
+}
+
+fn no_backup<T>(field: &str, message: String, remedy: &str) -> Result<T, Rejection> {
+    Err(Rejection { remedy: remedy.to_owned(), ..Code::NoBackup.reject(message).at(field) })
 }
 
 /// The command that begins the restore anew.
@@ -83,30 +87,13 @@ impl Decision<'_> {
         Ok(others)
     }
 
-    fn begin_restore(&mut self, key: &BackupKey, id: Option<&str>, allow_newer: bool) -> Decided {
-        let BackupKey { tenant, deployment, cluster, host } = key;
-        let no_backup = |field: &str, message: String, remedy: &str| {
-            Err(Rejection { remedy: remedy.to_owned(), ..Code::NoBackup.reject(message).at(field) })
-        };
-        self.need_live_tenant(tenant)?;
-        check::need_live(
-            Some(&self.need_trusted_host(tenant, host)?.meta),
-            &format!("host {host}"),
-        )?;
-        if self.state.cluster_of(tenant, host) != Some(cluster) {
-            let message = format!("host {host} is not in the cluster {cluster}");
-            return no_backup("host", message, "name a host of that cluster with --host");
-        }
-        if self.state.backup_policy_of(tenant, deployment).is_none() {
-            let message = format!("no backup policy names the deployment {deployment}");
-            return no_backup(
-                "resource",
-                message,
-                "apply a policy with the repository and password of its backups",
-            );
-        }
-        let pending = self.restore_with_volumes(key);
-        let replaced = self.copies_to_replace(key)?;
+    /// The backup with this id, or else the newest one of the data that the `replaced` copies should have.
+    fn choose_source(
+        &self,
+        key: &BackupKey,
+        id: Option<&str>,
+        replaced: &[VolumeKey],
+    ) -> Result<RestoreSource, Rejection> {
         let mut copies: Vec<_> =
             replaced.iter().filter_map(|at| Some((at, self.state.volumes.get(at)?))).collect();
         copies.sort_by_key(|(_, copy)| copy.loss.is_none());
@@ -134,6 +121,34 @@ impl Decision<'_> {
                 return no_backup("backup", format!("no backup of {key} is known"), list);
             }
         };
+        if id.is_none() {
+            self.state.check_repository(key, &source)?;
+        }
+        Ok(source)
+    }
+
+    fn begin_restore(&mut self, key: &BackupKey, id: Option<&str>, allow_newer: bool) -> Decided {
+        let BackupKey { tenant, deployment, cluster, host } = key;
+        self.need_live_tenant(tenant)?;
+        check::need_live(
+            Some(&self.need_trusted_host(tenant, host)?.meta),
+            &format!("host {host}"),
+        )?;
+        if self.state.cluster_of(tenant, host) != Some(cluster) {
+            let message = format!("host {host} is not in the cluster {cluster}");
+            return no_backup("host", message, "name a host of that cluster with --host");
+        }
+        if self.state.backup_policy_of(tenant, deployment).is_none() {
+            let message = format!("no backup policy names the deployment {deployment}");
+            return no_backup(
+                "resource",
+                message,
+                "apply a policy with the repository and password of its backups",
+            );
+        }
+        let pending = self.restore_with_volumes(key);
+        let replaced = self.copies_to_replace(key)?;
+        let source = self.choose_source(key, id, &replaced)?;
         if !allow_newer {
             self.state.check_backup_version(key, &source.version)?;
         }
@@ -361,21 +376,6 @@ impl Decision<'_> {
         }
         if let Some(from) = restore.source.host.as_ref().filter(|from| **from != key.host) {
             self.pass_record(from, key);
-        }
-    }
-
-    /// Lets a host that has the data of another one have its backup too, because it may die before its own first.
-    fn pass_record(&mut self, from: &Name, key: &BackupKey) {
-        let old = BackupKey { host: from.clone(), ..key.clone() };
-        let Some(source) = self.state.backups.get(&old).cloned() else { return };
-        let mut record = self.state.backups.get(key).cloned().unwrap_or_default();
-        (record.newest, record.password) = (source.newest, source.password);
-        for volume in record.newest.iter_mut().flat_map(|own| &mut own.volumes) {
-            volume.id = old.volume(volume.id.clone()).moved_to(&key.host).id;
-        }
-        self.emit(Event::BackupStored { key: key.clone(), record: Some(Box::new(record)) });
-        if self.state.volumes_to_back_up(&old).next().is_none() {
-            self.emit(Event::BackupStored { key: old, record: None });
         }
     }
 }
