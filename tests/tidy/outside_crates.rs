@@ -46,8 +46,8 @@ const ALLOWED_IN: &[(&str, &[&str])] = &[
     // Agent and guard use it, `api` for sockets, and `muster dev` to stop the processes that it started: those are
     // children of the binary, not of an agent.
     ("nix", &["agent", "guard", "api", "bench", "muster"]),
-    // Terminals, at both ends of `muster exec`, and the free space of disks.
-    ("rustix", &["agent", "guard", "cli", "node", "storage"]),
+    // Terminals, at both ends of `muster exec`, the free space of disks, and signals and files in memory for restic.
+    ("rustix", &["agent", "guard", "cli", "node", "storage", "storage/restic"]),
     ("criterion", &["bench"]),
     ("clap", &["cli", "muster", "bench"]),
     ("anyhow", &["muster", "bench"]),

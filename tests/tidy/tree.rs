@@ -22,6 +22,7 @@ pub(crate) const LAYERS: &[(&str, u32)] = &[
     ("consensus", 3),
     ("guard", 3),
     ("api/outbound", 3),
+    ("storage/restic", 3),
     ("cli", 4),
     ("agent", 4),
     ("actors", 4),

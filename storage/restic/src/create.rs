@@ -1,0 +1,122 @@
+//! Creates a repository, also when several machines try at once.
+//!
+//! Each `restic init` stores a key, and the last one's configuration wins. With one password, restic may later pick a
+//! loser's key, and never open the repository again. So each machine uses a first password of its own. Only the winner's
+//! opens the repository, and the winner changes it to the real one.
+
+use crate::{Error, Kind, Repository, login::MemoryFile, process::Call};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use sha2::{Digest, Sha256};
+use std::{
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tokio::{
+    fs,
+    time::{Instant, sleep},
+};
+
+#[derive(serde::Deserialize)]
+struct Key {
+    id: String,
+    current: bool,
+}
+
+fn hash(text: &str) -> String {
+    URL_SAFE_NO_PAD.encode(Sha256::digest(text))
+}
+
+/// The folder at which the file system of an existing path is mounted.
+async fn mount_point(path: &Path) -> Option<&Path> {
+    let (device, mut top) = (fs::metadata(path).await.ok()?.dev(), path);
+    while let Some(parent) = top.parent() {
+        if fs::metadata(parent).await.ok()?.dev() != device {
+            break;
+        }
+        top = parent;
+    }
+    Some(top)
+}
+
+impl Repository {
+    async fn open(&self) -> Result<(), Error> {
+        self.run(Call::of(&["cat", "config", "--no-lock", "--no-cache"])).await?;
+        if let Some(folder) = self.settings.address.folder()
+            && let Some(disk) = mount_point(Path::new(folder)).await
+        {
+            drop(fs::write(self.disk_note(), disk.as_os_str().as_encoded_bytes()).await);
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn open_or_create(&self) -> Result<(), Error> {
+        let started = Instant::now();
+        let Err(mut error) = self.open().await else { return Ok(()) };
+        let pause = (started.elapsed() * 2).clamp(Duration::from_secs(2), Duration::from_secs(20));
+        let (writer, password) = (&self.settings.writer, self.settings.password.expose());
+        let first_password = hash(&format!("muster init\n{writer}\n{password}"));
+        let (mut looks, mut not_created) = (4, None);
+        if error.kind == Kind::Missing {
+            self.check_disk().await?;
+            let (init, started) = (Call::of(&["init"]), Instant::now());
+            not_created = self.run(Call { password: Some(&first_password), ..init }).await.err();
+            // A rival that has found no repository needs about as long to store its configuration.
+            sleep(started.elapsed().min(Duration::from_secs(60))).await;
+            looks = 8;
+        } else if error.kind != Kind::WrongPassword {
+            return Err(error);
+        }
+        // This also finishes a creation that was interrupted.
+        self.replace_password(&first_password).await?;
+        for look in 0..looks {
+            sleep(pause * look.min(1)).await;
+            match self.open().await {
+                Err(again) if again.kind == Kind::WrongPassword => error = again,
+                result => return result.map_err(|again| not_created.unwrap_or(again)),
+            }
+        }
+        Err(error)
+    }
+
+    /// Does nothing if another machine has created the repository.
+    async fn replace_password(&self, first_password: &str) -> Result<(), Error> {
+        let file = MemoryFile::new(self.settings.password.expose())?;
+        let arguments = ["key", "passwd", "--new-password-file", &file.path()];
+        let changed = self.run_locking(Call { password: Some(first_password), ..Call::of(&arguments) });
+        match changed.await.map_err(|error| (error.kind, error)) {
+            Ok(_) => {}
+            Err((Kind::Full | Kind::Locked | Kind::Unreachable, error)) => return Err(error),
+            // An append-only server keeps the first key beside the new one.
+            Err(_) => return Ok(()),
+        }
+        // The losers' keys are useless, and each would slow down every later command.
+        let keys = self.run(Call::of(&["key", "list", "--json", "--no-lock"])).await?;
+        let keys: Vec<Key> = serde_json::from_str(&keys).unwrap_or_default();
+        for key in keys.iter().filter(|key| !key.current) {
+            drop(self.run(Call::of(&["key", "remove", &key.id])).await);
+        }
+        Ok(())
+    }
+
+    /// The file that names the mount point at which the repository was last seen.
+    fn disk_note(&self) -> PathBuf {
+        self.settings.work_folder.join(format!("disk-{}", hash(&self.settings.address.to_string())))
+    }
+
+    /// A new repository below an empty mount point would hide the loss of the disk, and fill the one beneath.
+    async fn check_disk(&self) -> Result<(), Error> {
+        let Some(folder) = self.settings.address.folder() else { return Ok(()) };
+        if let Ok(disk) = fs::read_to_string(self.disk_note()).await
+            && mount_point(Path::new(&disk)).await != Some(Path::new(&disk))
+        {
+            return Err(Kind::Missing.because(format!("its disk is not mounted at {disk}")));
+        }
+        match Path::new(folder).parent() {
+            Some(parent) if !fs::try_exists(parent).await? => {
+                Err(Kind::Missing.because(format!("{} does not exist", parent.display())))
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! Runs one restic process, and ends it when it is silent or repeats a hopeless request.
+//!
+//! restic itself repeats every failed request for up to 15 minutes, even with a wrong login.
+
+use crate::{
+    Error, Kind, Repository,
+    error::{is_about_absence, is_about_opening},
+    login::{MemoryFile, has_proxy},
+};
+use rustix::process::{Pid, Signal, kill_process};
+use std::{
+    collections::BTreeMap,
+    io,
+    path::Path,
+    process::Stdio,
+    sync::atomic::Ordering,
+    time::Duration,
+};
+use tokio::{
+    fs,
+    io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
+    process::Child,
+    time::{Instant, sleep, timeout},
+};
+
+const READ_SILENCE: Duration = Duration::from_secs(60);
+/// A transfer of hours should outlast a break of the link. A proxy can also take whole packs at once, and then needs this
+/// long to pass them on.
+pub(crate) const TRANSFER_SILENCE: Duration = Duration::from_secs(20 * 60);
+/// Less I/O than this is no progress: restic also writes reports, and renews its lock.
+const PROGRESS_BYTES_PER_SECOND: u64 = 250;
+/// Time for an interrupted process to remove its lock.
+const STOP_WITHIN: Duration = Duration::from_secs(3);
+const LINE_BYTES_MAX: u64 = 4 << 10;
+const OUTPUT_BYTES_MAX: usize = 64 << 20;
+const RETRY: &str = " returned error, retrying after ";
+
+pub(crate) type Output<'a> = &'a mut (dyn AsyncWrite + Send + Unpin);
+
+/// One run of restic.
+#[derive(Clone, Copy)]
+pub(crate) struct Call<'a> {
+    pub(crate) arguments: &'a [&'a str],
+    /// Replaces the repository's password.
+    pub(crate) password: Option<&'a str>,
+    pub(crate) folder: Option<&'a Path>,
+    pub(crate) input: &'a str,
+    pub(crate) silence: Duration,
+}
+
+impl<'a> Call<'a> {
+    pub(crate) fn of(arguments: &'a [&'a str]) -> Self {
+        Self { arguments, password: None, folder: None, input: "", silence: READ_SILENCE }
+    }
+}
+
+/// The result of a successful run.
+pub(crate) struct Finished {
+    /// The output, unless it went elsewhere.
+    pub(crate) text: String,
+    /// The size of the output that went elsewhere.
+    pub(crate) bytes: u64,
+    pub(crate) has_skipped_snapshots: bool,
+}
+
+/// A process that is interrupted when it is dropped, and killed a little later.
+struct Running(Option<Child>);
+
+impl Running {
+    fn stop(&mut self) -> Option<tokio::task::JoinHandle<()>> {
+        let mut child = self.0.take()?;
+        let pid = Pid::from_raw(i32::try_from(child.id()?).ok()?)?;
+        kill_process(pid, Signal::INT).ok()?;
+        let runtime = tokio::runtime::Handle::try_current().ok()?;
+        Some(runtime.spawn(async move { drop(timeout(STOP_WITHIN, child.wait()).await) }))
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// The findings in the messages of one process.
+#[derive(Default)]
+struct Messages {
+    /// The failures of each request.
+    retries: BTreeMap<String, u32>,
+    last_retry: String,
+    /// The line that explains a failure best.
+    cause: Option<(Kind, String)>,
+    failed_to_open: bool,
+    has_skipped_snapshots: bool,
+}
+
+impl Messages {
+    /// Returns whether restic may continue.
+    fn add(&mut self, line: &str) -> bool {
+        let json = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
+        let text = json["message"].as_str().or(json["error"]["message"].as_str()).unwrap_or(line);
+        let text = text.trim().trim_start_matches("Fatal: ");
+        let kind = Kind::of_line(text);
+        self.has_skipped_snapshots |= text.contains(" load snapshot ") && !is_about_absence(text);
+        // Other writers remove their locks and snapshots at any time.
+        let is_harmless = ["Load(<lock", "Remove(<lock", "Load(<snapshot"];
+        if text.is_empty() || is_harmless.iter().any(|request| text.starts_with(request)) {
+            return true;
+        }
+        let Some((request, rest)) = text.split_once(RETRY) else {
+            self.failed_to_open |= text.contains("unable to open config file");
+            let is_better = |(known, _): &(Kind, String)| {
+                *known == Kind::Failed && (kind != Kind::Failed || text.len() < line.trim().len())
+            };
+            if self.cause.as_ref().is_none_or(is_better) {
+                self.cause = Some((kind, text.to_owned()));
+            }
+            return true;
+        };
+        let reason = rest.split_once(": ").map_or(rest, |(_, reason)| reason);
+        reason.clone_into(&mut self.last_retry);
+        let failures = self.retries.entry(request.to_owned()).or_default();
+        *failures += 1;
+        let failures_max = match kind {
+            Kind::Login | Kind::Untrusted | Kind::Missing | Kind::AppendOnly => 1,
+            _ if is_about_opening(text) => 2,
+            Kind::Full => 3,
+            Kind::Damaged => 4,
+            Kind::Unreachable => u32::MAX,
+            _ => 9,
+        };
+        if *failures < failures_max {
+            return true;
+        }
+        self.failed_to_open = is_about_opening(text);
+        self.cause = Some((kind, reason.to_owned()));
+        false
+    }
+
+    async fn read(&mut self, from: impl AsyncRead + Unpin) -> io::Result<()> {
+        let (mut from, mut line) = (BufReader::new(from), Vec::new());
+        while (&mut from).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await? > 0 {
+            if !self.add(&String::from_utf8_lossy(&line)) {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            line.clear();
+        }
+        Ok(())
+    }
+}
+
+/// Copies the output to `to`, or else keeps it without the reports of progress.
+async fn read_output(
+    from: impl AsyncRead + Unpin,
+    to: &mut Option<Output<'_>>,
+    kept: &mut Vec<u8>,
+) -> io::Result<u64> {
+    let mut from = BufReader::with_capacity(64 << 10, from);
+    if let Some(to) = to {
+        let bytes = tokio::io::copy_buf(&mut from, to).await?;
+        return to.flush().await.map(|()| bytes);
+    }
+    loop {
+        let start = kept.len();
+        let room = (OUTPUT_BYTES_MAX - start) as u64;
+        match (&mut from).take(room).read_until(b'\n', kept).await? {
+            0 if room == 0 => return Err(io::Error::other("its output is too long")),
+            0 => return Ok(0),
+            _ if kept[start..].starts_with(br#"{"message_type":"status""#) => kept.truncate(start),
+            _ => {}
+        }
+    }
+}
+
+/// Resolves when the process has read and written almost nothing for this long. restic reports no progress of its
+/// requests, so the kernel's counters are used.
+async fn silence_of(pid: u32, limit: Duration) {
+    let (mut since, mut mark) = (Instant::now(), 0);
+    while since.elapsed() < limit {
+        sleep(limit / 6).await;
+        let counters = fs::read_to_string(format!("/proc/{pid}/io")).await.unwrap_or_default();
+        let counts = counters.lines().take(2).filter_map(|line| line.split(' ').nth(1));
+        let bytes: u64 = counts.filter_map(|count| count.parse::<u64>().ok()).sum();
+        if bytes == 0 || bytes > mark + PROGRESS_BYTES_PER_SECOND * limit.as_secs() / 6 {
+            since = Instant::now();
+        }
+        mark = bytes;
+    }
+}
+
+impl Repository {
+    /// Runs restic, and returns its output.
+    pub(crate) async fn run(&self, call: Call<'_>) -> Result<String, Error> {
+        self.run_to(call, None).await.map(|finished| finished.text)
+    }
+
+    /// Tries the proxy first and then a direct connection, because the server may be in the site's own network.
+    pub(crate) async fn run_to(
+        &self,
+        call: Call<'_>,
+        mut to: Option<Output<'_>>,
+    ) -> Result<Finished, Error> {
+        let uses_proxy = has_proxy() && !self.bypasses_proxy.load(Ordering::Relaxed);
+        let mut messages = Messages::default();
+        let first = Box::pin(self.attempt(call, uses_proxy, &mut to, &mut messages)).await;
+        let is_blocked = |error: &Error| {
+            matches!(error.kind, Kind::Unreachable | Kind::Login | Kind::Failed)
+        };
+        if !(uses_proxy && messages.failed_to_open && first.as_ref().is_err_and(is_blocked)) {
+            return first;
+        }
+        match Box::pin(self.attempt(call, false, &mut to, &mut Messages::default())).await {
+            Err(error) if error.kind == Kind::Unreachable => first,
+            second => {
+                self.bypasses_proxy.store(true, Ordering::Relaxed);
+                second
+            }
+        }
+    }
+
+    async fn attempt(
+        &self,
+        call: Call<'_>,
+        uses_proxy: bool,
+        to: &mut Option<Output<'_>>,
+        messages: &mut Messages,
+    ) -> Result<Finished, Error> {
+        let work = &self.settings.work_folder;
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(work.join("running")).await?;
+        let password = call.password.unwrap_or(self.settings.password.expose());
+        let mut prepared = self.command(password, uses_proxy)?;
+        let command = prepared.command.args(call.arguments).current_dir(call.folder.unwrap_or(work));
+        command.stdin(MemoryFile::new(call.input)?.0).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let started = command.kill_on_drop(true).spawn();
+        let child = started.map_err(|error| Error::of_start(&self.settings.program, &error))?;
+        let (pid, mut running) = (child.id().unwrap_or_default(), Running(None));
+        let child = running.0.insert(child);
+        // A full disk must not prevent a restore.
+        drop(fs::write(self.trace_of(pid), "").await);
+        let (Some(stdout), Some(stderr)) = (child.stdout.as_mut(), child.stderr.as_mut()) else {
+            return Err(Kind::Failed.because("it has no pipes"));
+        };
+        let mut kept = Vec::new();
+        let both =
+            async { tokio::try_join!(read_output(stdout, to, &mut kept), messages.read(stderr)) };
+        let read = tokio::select! {
+            biased;
+            read = both => read,
+            () = silence_of(pid, call.silence) => Err(io::ErrorKind::TimedOut.into()),
+        };
+        let fallback = match read {
+            Ok((bytes, ())) => {
+                let status = child.wait().await?;
+                // restic 0.18 reports success although it could not delete.
+                let is_refused = matches!(messages.cause, Some((Kind::AppendOnly, _)));
+                if status.code().is_some() {
+                    drop(fs::remove_file(self.trace_of(pid)).await);
+                }
+                if status.success() && !is_refused {
+                    let text = String::from_utf8_lossy(&kept).into_owned();
+                    return Ok(Finished { text, bytes, has_skipped_snapshots: messages.has_skipped_snapshots });
+                }
+                (Kind::Failed, status.to_string())
+            }
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                let (seconds, last) = (call.silence.as_secs(), &messages.last_retry);
+                messages.cause = None;
+                (Kind::Unreachable, format!("no progress for {seconds} s. {last}"))
+            }
+            Err(error) => (Kind::Failed, error.to_string()),
+        };
+        if let Some(stopping) = running.stop() {
+            drop(stopping.await);
+        }
+        let ssh_log = fs::read_to_string(prepared.ssh_log.path()).await.unwrap_or_default();
+        let of_ssh = ssh_log.lines().map(|line| (Kind::of_line(line), line.to_owned()));
+        let cause = of_ssh.rev().find(|(kind, _)| *kind != Kind::Failed);
+        let (kind, line) = cause.or(messages.cause.take()).unwrap_or(fallback);
+        // The disk of this machine is not the repository's.
+        let kind = if line.contains(&*work.to_string_lossy()) { Kind::Failed } else { kind };
+        let detail = if kind == Kind::WrongPassword { "" } else { &line };
+        Err(kind.because(self.without_secrets(detail)))
+    }
+}
