@@ -51,6 +51,7 @@ fn main() -> Result<(), Failure> {
     // Each session has a queue of messages that are as large as their largest kind.
     config.boxed(".muster.v1.LogRequest.search");
     config.boxed(".muster.v1.Orders.routing_changes");
+    config.boxed(".muster.v1.AgentMessage.message.backup_report");
     tonic_prost_build::configure()
         .btree_map(".")
         .bytes(".")

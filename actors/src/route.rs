@@ -94,6 +94,7 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
             | Key::Alert(_)
             | Key::Delivery(..)
             | Key::Sync(..)
+            | Key::Backup(_)
             | Key::ClusterList(..)
             | Key::Object(..)
             | Key::Content(..)

@@ -148,6 +148,9 @@ pub fn like_object(resource: &str) -> &'static str {
             "/muster.v1.Releases/Certify"
         }
         Ok(model::Key::Object(_, model::ObjectKind::Task, _)) => "/muster.v1.Tasks/Cancel",
+        Ok(model::Key::Object(_, model::ObjectKind::BackupPolicy, _)) => {
+            "/muster.v1.Backups/Forget"
+        }
         _ => "/muster.v1.Deployments/Delete",
     }
 }

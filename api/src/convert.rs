@@ -9,6 +9,7 @@
 
 pub mod access;
 pub mod alert;
+pub mod backup;
 pub mod catalog;
 mod chart;
 pub mod cluster;
@@ -35,6 +36,7 @@ mod process;
 mod product;
 pub mod rejection;
 pub mod release;
+pub mod restore;
 pub mod rollout;
 pub mod route;
 pub mod schedule;

@@ -51,6 +51,7 @@ mod token;
 mod top;
 mod validator;
 mod volume;
+mod volume_backup;
 mod watch;
 
 use crate::{
@@ -200,6 +201,9 @@ pub enum Verb {
     /// List, export, import and delete volumes
     #[command(subcommand)]
     Volume(volume::Verb),
+    /// List, make and verify backups of volumes
+    #[command(subcommand)]
+    Backup(volume_backup::Verb),
     /// Manage products, subscriptions and the policy for production
     #[command(subcommand)]
     Product(product::Verb),
@@ -290,6 +294,7 @@ fn can_be_tried(verb: &Verb) -> bool {
         )
         | Verb::Secret(secret::Verb::RotateKeys)
         | Verb::Exec(_)
+        | Verb::Backup(_)
         | Verb::PortForward(_)
         | Verb::Notifier(_)
         | Verb::Catalog(catalog::Verb::Export(_))
@@ -357,6 +362,7 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Retry(verb) => retry::run(session, verb).await?,
         Verb::Secret(verb) => secret::run(session, verb).await?,
         Verb::Volume(verb) => volume::run(session, verb).await?,
+        Verb::Backup(verb) => Box::pin(volume_backup::run(session, verb)).await?,
         Verb::Product(verb) => product::run(session, verb).await?,
         Verb::Release(verb) => release::run(session, verb).await?,
         Verb::Validator(verb) => validator::run(session, verb).await?,

@@ -1,7 +1,6 @@
 //! Lists come in pages.
 
 use crate::failure::Failure;
-use serde_json::Value;
 
 /// How often a list restarts after its pages expired. Pages expire when the node that holds them
 /// fails, for example.
@@ -9,9 +8,9 @@ const RELISTS_MAX: u32 = 3;
 
 /// Reads all pages of a list, which show one revision. `page` takes the token of a page (empty for
 /// the first) and returns its rows and the next token. Restarts if the pages expired.
-pub(crate) async fn all_pages(
-    page: impl AsyncFn(String) -> Result<(Vec<Value>, String), Failure>,
-) -> Result<Vec<Value>, Failure> {
+pub(crate) async fn all_pages<T>(
+    page: impl AsyncFn(String) -> Result<(Vec<T>, String), Failure>,
+) -> Result<Vec<T>, Failure> {
     let (mut all, mut token, mut relists) = (Vec::new(), String::new(), 0);
     loop {
         match page(std::mem::take(&mut token)).await {
@@ -35,6 +34,7 @@ pub(crate) async fn all_pages(
 mod tests {
     use super::*;
     use crate::failure::exit;
+    use serde_json::Value;
     use std::cell::Cell;
 
     /// Lists three pages, of which the last expires `times` times. Returns the number of requests

@@ -147,6 +147,7 @@ impl ResourceKind {
             Self::Provider => "identityProvider",
             Self::Simple("logsink") => "logSink",
             Self::Simple("gitsource") => "gitSource",
+            Self::Simple("backuppolicy") => "backupPolicy",
             _ => self.word(),
         };
         manifest::Kind::named(&(word[..1].to_ascii_uppercase() + &word[1..]))

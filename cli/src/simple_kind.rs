@@ -250,6 +250,28 @@ pub(crate) const SIMPLE_KINDS: &[SimpleKind] = &[
             column("PROBLEM", |source| word(&source["problem"])),
         ],
     },
+    SimpleKind {
+        words: &["backuppolicy", "backuppolicies", "backup-policy", "backup-policies"],
+        columns: &[
+            NAME,
+            column("DEPLOYMENTS", |policy| words(&policy["spec"]["deployments"])),
+            column("SCHEDULE", |policy| word(&policy["spec"]["schedule"])),
+            column("REPOSITORY", |policy| word(&policy["spec"]["repository"])),
+            AGE,
+            column("PROBLEM", |policy| {
+                match policy["not_backed_up"].as_array().map(Vec::as_slice) {
+                    _ if policy["problem"].as_str().is_some_and(|text| !text.is_empty()) => {
+                        word(&policy["problem"])
+                    }
+                    Some([only]) => format!("leaves out {}", word(only)),
+                    Some([first, rest @ ..]) => {
+                        format!("leaves out {} and {} more", word(first), rest.len())
+                    }
+                    _ => word(&policy["problem"]),
+                }
+            }),
+        ],
+    },
 ];
 
 const LABELS: Column = column("LABELS", |resource| pairs(&resource["meta"]["labels"]));

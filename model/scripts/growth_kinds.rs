@@ -41,10 +41,10 @@ kinds! {
         SetProviderSecret DeleteProvider BindPeople RevokePerson Release Volume Catalog Task
         Infrastructure Alert Source;
     ObjectSpec: Registry Secret Product Subscription Validator Policy Task Database Route Region Site
-        Window Operation Notifier Silence LogSink GitSource;
+        Window Operation Notifier Silence LogSink GitSource BackupPolicy;
     ReleaseCommand: Submit Retire Certify Revoke Retry IssueToken Begin Append Report;
-    VolumeCommand: Delete DeleteWithDeployment Imported ImportedArchive Exported Choose Report
-        ReportData;
+    VolumeCommand: Delete DeleteWithDeployment Imported ImportedArchive Exported Choose Backup Report
+        ReportData Restore ReportMissing Recheck AcceptLoss;
     CatalogCommand: SetSource Sync ReplaceContent;
     TaskCommand: Cancel Retry DropDatabase Report Repeat;
     InfrastructureCommand: SetCalendar UpdateNow AdvanceOperation RetryOperation Report Restart

@@ -6,6 +6,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a script that cannot be read is a failed test")]
 
+mod backup;
 mod catalog;
 mod content;
 mod group;
@@ -19,6 +20,7 @@ mod loops;
 mod parse;
 mod people;
 mod release;
+mod restores;
 mod rollout_steps;
 mod show;
 mod source;

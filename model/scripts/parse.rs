@@ -241,6 +241,12 @@ pub(crate) fn profile(words: &mut ScriptWords) -> ParseResult<HostProfile> {
         name: String::new(),
         detail: String::new(),
     }));
+    let restic = interpreter(model::Component::RESTIC.into());
+    components.extend(
+        words
+            .flag("restic")
+            .then(|| model::Component { kind: model::Component::BACKUP.into(), ..restic }),
+    );
     let facts = model::Facts { os, components, ..model::Facts::default() };
     Ok(HostProfile {
         facts,

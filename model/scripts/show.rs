@@ -25,6 +25,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
         "summary" => out = crate::catalog::summary(state, words)?,
         "generations" => out = crate::catalog::generations(state, words)?,
         "routing" => out = routing(state, words)?,
+        "backups" => out = crate::backup::show(state, words)?,
         "sinks" => out = log_sinks(state, words)?,
         "sign-ins" => out = crate::people::show(state, world.time)?,
         "secret-values" => out = secret_values(state, words)?,
@@ -193,19 +194,13 @@ fn line(key: &Key, row: &Row) -> String {
         Row::Provider(row) => {
             format!("{key}: {}, secret {}", row.spec.issuer, row.secret.is_some())
         }
-        Row::Node(row) => {
-            let alive = if row.alive { "alive" } else { "lost" };
-            format!("{key}: {alive} at {} knows {}", row.peer_addr, row.feature_level_max)
-        }
-        Row::Volume(row) => {
-            let left = row.left_on.as_ref().map(|host| format!(", data left on {host}"));
-            let deleting = if row.deleting { ", deleting" } else { "" };
-            format!("{key}: used at {}{}{deleting}", row.used, left.unwrap_or_default())
-        }
+        Row::Node(row) => format!("{key}: {}", node(row)),
+        Row::Volume(row) => format!("{key}: {}", crate::volume::line(row)),
         Row::Task(row) => crate::task::line(key, row),
         Row::TaskRun(row) => format!("{key}: {} by {}", row.progress.state.as_str(), row.by),
         Row::Alert(row) => format!("{key}: {}, delivered {}", row.last.sequence, row.delivered),
         Row::Delivery(row) => format!("{key}: recorded at {}", row.recorded),
+        Row::Backup(row) => format!("{key}: {row}"),
         Row::Sync(row) => crate::source::lines(key, row),
         Row::ClusterList(row) => format!("{key}: {} clusters", row.len()),
         Row::Tombstone(row) => format!("{key}: up to {}", row.assignment),
@@ -229,6 +224,11 @@ fn line(key: &Key, row: &Row) -> String {
             format!("{key}: {}", numbers.collect::<Vec<_>>().join(", "))
         }
     }
+}
+
+fn node(row: &model::ControlNode) -> String {
+    let alive = if row.alive { "alive" } else { "lost" };
+    format!("{alive} at {} knows {}", row.peer_addr, row.feature_level_max)
 }
 
 fn host(row: &model::Host) -> String {

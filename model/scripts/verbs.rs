@@ -44,6 +44,9 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         }
         "data" => crate::volume::report(words)?,
         "doubt" => return crate::volume::doubt(world, words),
+        "replace" | "recover" => crate::restores::command(world, words)?,
+        "restores" => return crate::restores::show(world, words),
+        "backup" => crate::backup::command(world, words)?,
         "volume" => crate::volume::command(words)?,
         "report" => loops::report(world, words)?,
         "connect" | "lose" | "advance-time" | "image" | "use-token" | "node" | "mark" | "rules"
@@ -143,7 +146,9 @@ fn person(words: &mut ScriptWords) -> ParseResult<Command> {
             id: words.name()?,
             kind: match (words.take("tenant"), words.take("operator")) {
                 (Some(tenant), _) => {
-                    TokenKind::Agent { rules: Default::default(), tenant: parse::name(&tenant)? }
+                    let host = words.take("for").map(|name| parse::name(&name)).transpose()?;
+                    let rules = model::JoinRules { host: host.into(), ..Default::default() };
+                    TokenKind::Agent { rules: rules.into(), tenant: parse::name(&tenant)? }
                 }
                 (None, Some(name)) => TokenKind::Operator { name: parse::name(&name)? },
                 (None, None) => TokenKind::Node,
@@ -548,9 +553,12 @@ fn deploy(words: &mut ScriptWords) -> ParseResult<Command> {
     let restarts = u32::try_from(words.number("restarts")?.unwrap_or(0))?;
     let (stopped, follows) = (words.flag("stopped"), words.flag("follow"));
     let profile = words.take("profile").map(|text| parse::name(&text)).transpose()?;
-    let stopped_on = words.take("stopped-on").map(|text| parse::name(&text)).transpose()?;
+    let stopped_on = words.take("stopped-on").unwrap_or_default();
+    let (later, named): (Vec<_>, Vec<_>) =
+        stopped_on.split_terminator(',').partition(|name| *name == "later");
+    let clusters = named.into_iter().map(parse::name).collect::<Result<_, _>>()?;
     let spec = Box::new(DeploymentSpec {
-        stopped_on: BTreeSet::from_iter(stopped_on).into(),
+        stopped_on: model::StoppedOn { clusters, later: (!later.is_empty()).into() }.into(),
         package,
         version,
         profile,

@@ -276,6 +276,7 @@ impl State {
             |(a, n)| Key::ClusterList(a, n),
             Row::ClusterList,
         );
+        take(&mut self.backups, &mut changes, Key::Backup, Row::Backup);
         changes
     }
 }

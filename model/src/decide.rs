@@ -8,6 +8,7 @@
 mod access;
 mod advance_time;
 mod alert;
+mod backup;
 mod catalog;
 mod chart;
 pub(crate) mod check;
@@ -312,6 +313,7 @@ pub(crate) fn items_of(command: &Command) -> usize {
         Command::RemoveContent { names, .. } => names.len(),
         Command::Volume(command) => match &**command {
             VolumeCommand::Report { found, deleted, .. } => found.len() + deleted.len(),
+            VolumeCommand::ReportMissing { missing, .. } => missing.len(),
             _ => 0,
         },
         _ => 0,

@@ -322,4 +322,8 @@ pub enum Event {
     JobDeadlineRenewed { key: JobKey },
     /// A cluster still downloads an update after the progress deadline.
     ClusterIsSlow { tenant: Name, deployment: Name, cluster: Name },
+    /// The record of backups changed, or is gone.
+    BackupStored { key: crate::BackupKey, record: Option<Box<crate::BackupRecord>> },
+    /// The machine of a host was barred, and another one takes its place.
+    HostReplaced { tenant: Name, host: Name, replaced: crate::Replaced },
 }

@@ -49,6 +49,10 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::HostDeclaredLost { tenant, host, lost } => {
             write.change_host(tenant, host, |row| row.declared_lost = *lost);
         }
+        Event::HostReplaced { tenant, host, replaced } => write.change_host(tenant, host, |row| {
+            (row.agent_key, row.fingerprint.0, row.readmission.0) = (None, 0, None);
+            row.replaced.0 = Some(replaced.clone());
+        }),
         Event::HostDistrusted { tenant, host, reason } => {
             write.host_distrusted(tenant, host, reason);
         }
@@ -171,12 +175,14 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::JobRetired { key } => write.job_retired(key),
         Event::PlacementRetired { key, assignment, why: _ } => {
             let revision = write.context.revision;
+            write.state.note_unused_copies(key, *assignment, write.context);
             write.change_placement(key, *assignment, |placement| {
                 placement.scheduled.active = false;
                 placement.scheduled.revision = revision;
             });
         }
         Event::PlacementRemoved { key, assignment, why: _ } => {
+            write.state.note_unused_copies(key, *assignment, write.context);
             write.placement_removed(key, *assignment);
         }
         Event::JobRemoved { key } => write.state.put_job(key, None),
@@ -282,6 +288,10 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::SyncStored { tenant, source, sync, text: _ } => {
             write.state.syncs.put((tenant.clone(), source.clone()), *sync.clone());
         }
+        Event::BackupStored { key, record: Some(record) } => {
+            write.state.backups.put(key.clone(), *record.clone());
+        }
+        Event::BackupStored { key, record: None } => drop(write.state.backups.remove(key)),
         Event::VolumeRemoved { key } => write.state.put_volume(key.clone(), None),
         Event::DeploymentDeletesVolumes { tenant, deployment } => {
             write.deployment_deletes_volumes(tenant, deployment);

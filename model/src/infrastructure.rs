@@ -1,6 +1,6 @@
 //! The fleet's infrastructure: where hosts are, when they may change, how they join, and work on the machines.
 
-mod download_rate;
+pub(crate) mod download_rate;
 mod kubernetes;
 mod kubernetes_version;
 mod maintenance;

@@ -12,6 +12,7 @@
 mod access;
 mod alert;
 mod apply;
+mod backup;
 mod catalog;
 mod command;
 mod common;
@@ -44,6 +45,7 @@ pub use access::{
 };
 pub use alert::*;
 pub use apply::{ApplyResult, Stamp};
+pub use backup::*;
 pub use catalog::chart::{
     CHART_PLACEHOLDER, CHART_SECRET, CHART_SECRET_TYPE, ChartCleanup, ChartSpec, IgnoredResource,
     PathStep, SecretKey, value_path,
@@ -80,9 +82,9 @@ pub use common::feature_level::LEVEL_JOURNAL_STORE;
 pub use common::feature_level::{
     FEATURE_LEVEL_MAX, LEVEL_BOUNDS, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_DATA,
     LEVEL_EXEC, LEVEL_FALLBACK, LEVEL_FORWARD_BATCHES, LEVEL_GATE, LEVEL_GIT, LEVEL_GROUPS,
-    LEVEL_INFRASTRUCTURE, LEVEL_NPM, LEVEL_REQUEST_HASH, LEVEL_RESERVATIONS, LEVEL_ROLLOUTS,
-    LEVEL_ROUTES, LEVEL_SCALE, LEVEL_SIDECARS, LEVEL_SIGN_ON, LEVEL_STOP_AFTER, LEVEL_TASKS,
-    LEVEL_VALUES, LEVEL_VOLUMES,
+    LEVEL_INFRASTRUCTURE, LEVEL_LOSSES, LEVEL_NPM, LEVEL_REQUEST_HASH, LEVEL_RESERVATIONS,
+    LEVEL_ROLLOUTS, LEVEL_ROUTES, LEVEL_SCALE, LEVEL_SIDECARS, LEVEL_SIGN_ON, LEVEL_STOP_AFTER,
+    LEVEL_TASKS, LEVEL_VALUES, LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::json::{JsonCount, JsonTooLarge, check_json_size};
@@ -90,6 +92,7 @@ pub use common::meta::{
     Condition, Deletion, Indicator, Labels, Meta, OwnerRef, Status, is_label_key, is_label_value,
 };
 pub use common::name::{BadName, Name};
+pub use common::repository_address::{RepositoryAddress, RepositoryKind};
 pub use common::retry;
 pub use common::small_map::SmallMap;
 pub use common::streak::Streak;
@@ -113,6 +116,7 @@ pub use deployment::rollout::{
     rollout_step,
 };
 pub use deployment::settings::{ProcessOverride, is_template};
+pub use deployment::stopped::StoppedOn;
 pub use deployment::upcoming::{StabilizingJobs, UpcomingByDeployment, UpcomingChanges};
 pub use deployment::waves::WaveMember;
 pub use deployment::workload::{
@@ -180,7 +184,13 @@ pub use steps::{
 };
 pub use task::*;
 pub use volume::binding::{bound_hosts, hosts_with_copies, sharing_jobs};
+pub use volume::loss::{DataLoss, LossCause};
 pub use volume::marks::{
     CopyConflict, DataConflict, DataMark, DataReport, FoundCopy, RunningCopy, data_doubt,
+};
+pub use volume::replacement::{ReplacedVolume, VolumeFate};
+pub use volume::restore::{
+    ReplaceHost, Replaced, Restore, RestoreCommand, RestoreProgress, RestoreSet, RestoreSource,
+    RestoreStep,
 };
 pub use volume::{DataOwner, StoredVolume, VolumeCommand, VolumeId, VolumeKey};

@@ -152,6 +152,10 @@ pub const LOG_SINKS_MAX: usize = 8;
 pub const LOG_SINK_CA_MAX_BYTES: usize = 32 << 10;
 /// Most deployments that a log sink names.
 pub const LOG_SINK_DEPLOYMENTS_MAX: usize = 100;
+/// Backup policies of a tenant.
+pub const BACKUP_POLICIES_MAX: usize = 32;
+/// Deployments that a backup policy names.
+pub const BACKUP_DEPLOYMENTS_MAX: usize = 100;
 /// Most scopes of npm that one registry reserves.
 pub const RESERVED_SCOPES_MAX: usize = 100;
 /// Longest scope of npm without its `@`, in bytes.

@@ -24,8 +24,8 @@ pub use registry::{Registry, RegistryType};
 pub use secret::{PreviousValue, SealedValue, Secret, SecretUsers, named_secrets};
 
 use crate::{
-    Added, Calendars, Database, Meta, Operation, Region, Rejection, Route, Silence, Site, Task,
-    TaskControl, Window,
+    Added, BackupPolicy, Calendars, Database, Meta, Operation, Region, Rejection, Route, Silence,
+    Site, Task, TaskControl, Window,
 };
 use serde::{Deserialize, Serialize};
 
@@ -120,6 +120,8 @@ kinds! {
     LogSink = 15: "logsink", "logsinks";
     /// A folder of a Git repository that the tenant follows.
     GitSource = 15: "gitsource", "gitsources";
+    /// The deployments whose data is backed up, when, and where to.
+    BackupPolicy = 16: "backuppolicy", "backuppolicies";
 }
 
 impl ObjectKind {
@@ -128,6 +130,7 @@ impl ObjectKind {
         match self {
             Self::LogSink => "log_sink",
             Self::GitSource => "git_source",
+            Self::BackupPolicy => "backup_policy",
             _ => self.word(),
         }
     }

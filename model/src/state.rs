@@ -145,6 +145,8 @@ pub struct State {
     /// The clusters that recorded work changes, by (tenant, number). They are apart from the tenant's row,
     /// because each step writes that row.
     pub cluster_lists: Table<(Name, u32), crate::ClusterList>,
+    /// The newest backups.
+    pub backups: Table<crate::BackupKey, crate::BackupRecord>,
     /// Indexes derived from the rows.
     pub(crate) index: Index,
     /// Written rows that the current command must still check; empty between commands.
@@ -154,7 +156,7 @@ pub struct State {
 crate::thread_safe!(State: globals tenants hosts clusters images packages deployments
     deployment_clusters jobs bindings tokens nodes tombstones requests removed_nodes frozen objects
     contents releases runs volumes tasks task_runs alerts deliveries providers syncs cluster_lists
-    index dirty);
+    backups index dirty);
 
 /// The resource of a deadline.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -226,6 +228,8 @@ pub enum Key {
     Sync(Name, Name),
     /// The clusters of a piece of recorded work.
     ClusterList(Name, u32),
+    /// The backups of a deployment on a host.
+    Backup(crate::BackupKey),
 }
 
 /// Any row. Variants are appended only.
@@ -285,6 +289,8 @@ pub enum Row {
     Sync(Arc<crate::SourceSync>),
     /// The clusters of a piece of recorded work.
     ClusterList(Arc<crate::ClusterList>),
+    /// The backups of a deployment on a host.
+    Backup(Arc<crate::BackupRecord>),
 }
 
 /// The change of one row by a command.

@@ -7,6 +7,7 @@
 //! `manifests`, `deploy` and `compose` are the calls. `sources` reads the files of a request, `lookup` and `images` find the images
 //! that it names, and `warnings` and `required` look at the result. `commit` uses all of them for Git sources.
 
+pub(crate) mod backups;
 mod commit;
 mod compose;
 mod contents;

@@ -73,6 +73,10 @@ pub(crate) fn client_routes(parts: &NodeParts, images: Option<&Images>) -> Route
             resources.clone(),
             sessions.clone()
         )),
+        backups_server::BackupsServer(service::backups::Backups(service::volumes::Volumes(
+            resources.clone(),
+            sessions.clone()
+        ))),
         tasks_server::TasksServer(service::tasks::Tasks(resources.clone(), sessions.clone())),
         databases_server::DatabasesServer(service::databases::Databases(resources.clone())),
         infrastructure_server::InfrastructureServer(service::infrastructure::Infrastructure(
@@ -86,6 +90,7 @@ pub(crate) fn client_routes(parts: &NodeParts, images: Option<&Images>) -> Route
         control_plane_server::ControlPlaneServer(ControlPlane {
             context: context.clone(),
             resources,
+            images: images.cloned(),
             raft_group: raft_group.clone(),
         }),
     )

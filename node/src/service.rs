@@ -6,6 +6,7 @@
 pub(crate) mod alerts;
 pub(crate) mod apply;
 pub(crate) mod audit;
+pub(crate) mod backups;
 pub(crate) mod bindings;
 pub(crate) mod callers;
 pub(crate) mod catalog;
@@ -177,6 +178,7 @@ impl ResourceApi {
                     .into_iter()
                     .chain(of_required)
                     .chain(of_people)
+                    .chain(crate::changes::backups::of_deletion(state, &call.request.resource))
                     .chain(crate::changes::drift::warning(state, &call.request.resource)),
             )
         });

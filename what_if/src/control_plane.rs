@@ -320,6 +320,7 @@ impl Engine {
                 | Key::Alert(_)
                 | Key::Delivery(..)
                 | Key::Sync(..)
+                | Key::Backup(_)
                 | Key::ClusterList(..)
                 | Key::Volume(_)
                 | Key::Task(_)

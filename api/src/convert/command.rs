@@ -57,6 +57,7 @@ pub fn delete(kind: v1::Kind, request: &v1::DeleteRequest) -> FieldResult<Comman
         | Key::Alert(_)
         | Key::Delivery(..)
         | Key::Sync(..)
+        | Key::Backup(_)
         | Key::ClusterList(..)
         | Key::Volume(_)
         | Key::Task(_)

@@ -30,7 +30,7 @@ pub fn read(state: &State, key: &Key) -> Option<Resource> {
     Some(found)
 }
 
-/// Adds the resources that use a secret, or the problem of a route, notifier, log sink or source.
+/// Adds the resources that use a secret, or the problem of a route, notifier, log sink, source or backup policy.
 pub fn add_to_object(state: &State, users: &SecretUsers, key: &Key, object: &mut v1::Object) {
     if let Key::Object(tenant, kind, name) = key
         && let Some(ObjectSpec::Route(route)) = state.object(tenant, *kind, name)
@@ -46,6 +46,13 @@ pub fn add_to_object(state: &State, users: &SecretUsers, key: &Key, object: &mut
         && let Some(ObjectSpec::LogSink(sink)) = state.object(tenant, *kind, name)
     {
         object.problem = state.log_sink_problem(tenant, name, sink).unwrap_or_default();
+    }
+    if let Key::Object(tenant, kind, name) = key
+        && let Some(ObjectSpec::BackupPolicy(policy)) = state.object(tenant, *kind, name)
+    {
+        object.problem = state.backup_policy_problem(tenant, policy).unwrap_or_default();
+        object.not_backed_up =
+            state.unprotected_by(tenant, policy).iter().map(ToString::to_string).collect();
     }
     if let Key::Object(tenant, model::ObjectKind::GitSource, name) = key {
         object.problem = state.git_source_problem(tenant, name).unwrap_or_default();

@@ -31,6 +31,9 @@ fn spec_to_proto(spec: &ObjectSpec) -> v1::ObjectSpec {
         ObjectSpec::Notifier(notifier) => Spec::Notifier(super::notifier::to_proto(notifier)),
         ObjectSpec::LogSink(sink) => Spec::LogSink(super::log_sink::to_proto(sink)),
         ObjectSpec::GitSource(source) => Spec::GitSource(super::git_source::to_proto(source)),
+        ObjectSpec::BackupPolicy(policy) => {
+            Spec::BackupPolicy(super::backup::policy_to_proto(policy))
+        }
         ObjectSpec::Region(region) => {
             Spec::Region(v1::RegionSpec { parent: region.parent.as_ref().map(Name::to_string) })
         }
@@ -65,6 +68,9 @@ fn spec_from_proto(spec: Option<v1::ObjectSpec>) -> FieldResult<ObjectSpec> {
         Spec::Notifier(notifier) => super::notifier::from_proto(notifier).map(ObjectSpec::Notifier),
         Spec::LogSink(sink) => super::log_sink::from_proto(sink).map(ObjectSpec::LogSink),
         Spec::GitSource(source) => super::git_source::from_proto(source).map(ObjectSpec::GitSource),
+        Spec::BackupPolicy(policy) => {
+            super::backup::policy_from_proto(policy).map(ObjectSpec::BackupPolicy)
+        }
         Spec::Region(region) => Ok(ObjectSpec::Region(model::Region {
             parent: field::optional_name("parent", region.parent.as_deref())?,
         })),
@@ -87,6 +93,7 @@ pub fn with_defaults(spec: Option<v1::ObjectSpec>) -> Option<v1::ObjectSpec> {
             | ObjectSpec::Database(_)
             | ObjectSpec::Notifier(_)
             | ObjectSpec::LogSink(_)
+            | ObjectSpec::BackupPolicy(_)
             | ObjectSpec::Route(_)
             | ObjectSpec::Silence(_)
             | ObjectSpec::Site(_)

@@ -64,14 +64,14 @@ fn rules(timeout_ms: u64, retries: u32, idempotent: bool) -> TaskRules {
 }
 
 /// A schedule as it is stored, which is its form in orders too.
-fn schedule_to_proto(schedule: &Schedule) -> v1::Schedule {
+pub(super) fn schedule_to_proto(schedule: &Schedule) -> v1::Schedule {
     let Schedule { cron, time_zone, overlap, catch_up_ms, suspended, site_time } = schedule.clone();
     let time_zone = if *site_time { SITE_ZONE.to_owned() } else { time_zone };
     let (overlap, either_day) = (overlap as i32 + 1, line::is_either_day(&cron));
     v1::Schedule { cron, time_zone, overlap, catch_up_ms, suspended, either_day }
 }
 
-fn schedule_from_proto(schedule: v1::Schedule) -> FieldResult<Schedule> {
+pub(super) fn schedule_from_proto(schedule: v1::Schedule) -> FieldResult<Schedule> {
     let overlap = match v1::Overlap::try_from(schedule.overlap) {
         Ok(v1::Overlap::Unspecified | v1::Overlap::Skip) => ConcurrencyPolicy::Skip,
         Ok(v1::Overlap::Replace) => ConcurrencyPolicy::Replace,

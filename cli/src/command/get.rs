@@ -9,7 +9,7 @@ mod related;
 pub(super) use describe::{Arguments as DescribeArguments, details, run as describe};
 
 use crate::{
-    command::{Session, image, rollout, volume, watch},
+    command::{Session, image, rollout, volume, volume_backup, watch},
     failure::Failure,
     parse,
     resource_kind::{ListFilter, ReadConsistency, ResourceKind},
@@ -26,6 +26,7 @@ use std::{str::FromStr, time::Duration};
     muster get hosts --cluster north\n  \
     muster get deployment shop -o yaml\n  \
     muster get volumes\n  \
+    muster get backups\n  \
     muster get alerts\n  \
     muster get jobs -w\n  \
     muster get events --since 1h\n  \
@@ -73,6 +74,7 @@ enum Subject {
     /// Ports of jobs.
     Endpoints,
     Volumes,
+    Backups,
     Resources(ResourceKind),
 }
 
@@ -85,10 +87,11 @@ impl FromStr for Subject {
             "event" | "events" | "ev" => Ok(Self::Events),
             "endpoint" | "endpoints" | "ep" => Ok(Self::Endpoints),
             "migration" | "migrations" => Ok(Self::Migrations),
+            "backup" | "backups" => Ok(Self::Backups),
             "volume" | "volumes" | "vol" => Ok(Self::Volumes),
             word => {
                 let kind = word.parse().map(Self::Resources);
-                let others = "volume, migration, event, endpoint, alert";
+                let others = "volume, backup, migration, event, endpoint, alert";
                 kind.map_err(|error: String| format!("{error}, {others}"))
             }
         }
@@ -171,13 +174,16 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
             let jobs = rows(session, ResourceKind::Job, filter).await?;
             return rollout::endpoints(session, &jobs).await;
         }
-        (Subject::Volumes, name) => {
+        (Subject::Volumes | Subject::Backups, name) => {
             if arguments.watch || arguments.since.is_some() || !selector.is_empty() {
-                let message = "volumes have no labels, and cannot be watched".into();
+                let message = "volumes and backups have no labels, and cannot be watched".into();
                 return Err(Failure::usage(message, "use --deployment, --cluster or --host"));
             }
             let filter =
                 ListFilter { consistency, deployment, cluster, host, ..ListFilter::default() };
+            if matches!(kind, Subject::Backups) {
+                return volume_backup::print(session, filter, name.as_deref()).await;
+            }
             return volume::print(session, filter, name.as_deref()).await;
         }
         (Subject::Alerts, key) => return super::alert::list(session, key.as_deref()).await,

@@ -88,6 +88,10 @@ impl Decision<'_> {
         {
             return Err(in_use(&format!("the secret {name}"), &user.to_string()).at("resource"));
         }
+        if kind == ObjectKind::Secret {
+            self.check_backup_secret(tenant, name, &Secret::default())
+                .map_err(|own| own.at("resource"))?;
+        }
         if kind == ObjectKind::Database {
             self.check_database_unused(tenant, name)?;
         }

@@ -117,9 +117,17 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
 
 fn volume_owner(command: &VolumeCommand) -> (Owner<'_>, &'static str) {
     match command {
+        VolumeCommand::Backup(key, crate::BackupCommand::Report(_)) => {
+            (Owner::Agent(&key.tenant, &key.host), "backups")
+        }
         VolumeCommand::Report { tenant, host, .. }
+        | VolumeCommand::ReportMissing { tenant, host, .. }
+        | VolumeCommand::Recheck { tenant, host }
         | VolumeCommand::ReportData(crate::DataReport { tenant, host, .. }) => {
             (Owner::Agent(tenant, host), "volumes")
+        }
+        VolumeCommand::Restore(own) if let crate::RestoreCommand::Report { key, .. } = &**own => {
+            (Owner::Agent(&key.tenant, &key.host), "volumes")
         }
         _ => (Owner::Operators, "spec"),
     }

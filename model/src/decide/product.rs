@@ -61,6 +61,8 @@ impl Decision<'_> {
             }
             ObjectSpec::Route(route) => self.state.check_route(tenant, name, route),
             ObjectSpec::GitSource(source) => self.check_source(tenant, name, source),
+            ObjectSpec::BackupPolicy(policy) => self.check_backup_policy(tenant, name, policy),
+            ObjectSpec::Secret(secret) => self.check_backup_secret(tenant, name, secret),
             ObjectSpec::Notifier(_) => self.state.check_notifiers(tenant, name),
             ObjectSpec::Silence(silence) => self.check_window_of(tenant, silence),
             ObjectSpec::Policy(_) if name.as_str() != PRODUCTION => Err(Code::ObjectField
@@ -117,6 +119,7 @@ impl Decision<'_> {
             ObjectSpec::Registry(_)
             | ObjectSpec::Notifier(_)
             | ObjectSpec::LogSink(_)
+            | ObjectSpec::BackupPolicy(_)
             | ObjectSpec::GitSource(_)
             | ObjectSpec::Secret(_)
             | ObjectSpec::Silence(_)

@@ -1,5 +1,8 @@
 //! Volumes: rows for the volumes that jobs get, reports of agents, imports and deletions.
 
+mod loss;
+mod replace;
+mod restore;
 mod restored;
 
 use super::{Decided, Decision, done, package::in_use};
@@ -25,7 +28,14 @@ impl Decision<'_> {
             VolumeCommand::Imported(key) => self.volume_imported(key, None),
             VolumeCommand::ImportedArchive(key, digest) => self.volume_imported(key, Some(*digest)),
             VolumeCommand::Exported(key, digest) => self.volume_exported(key, *digest),
+            VolumeCommand::Restore(command) => self.restore_command(command),
             VolumeCommand::Choose(key) => self.choose_volume(key),
+            VolumeCommand::Backup(key, command) => self.backup_command(key, command),
+            VolumeCommand::AcceptLoss(key) => self.accept_loss(key),
+            VolumeCommand::Recheck { tenant, host } => self.recheck(tenant, host),
+            VolumeCommand::ReportMissing { tenant, host, missing } => {
+                self.report_missing((tenant, host), missing)
+            }
             VolumeCommand::ReportData(report) => self.report_data(report),
             VolumeCommand::Report { tenant, host, found, deleted } => {
                 self.report_volumes((tenant, host), found, deleted)
@@ -89,10 +99,15 @@ impl Decision<'_> {
                 if left_on.is_some() {
                     self.data_replaced(&key);
                 }
+                let loss = left_on.as_ref().and_then(|from| self.leave_copy(from, &key));
                 self.store_volume(key, |copy| {
-                    (copy.used, copy.left_on) = (used, left_on);
+                    (copy.used, copy.left_on, copy.loss.0) = (used, left_on, loss);
                     (copy.doubt.0, copy.exported.0) = (None, None);
+                    copy.awaits_first_use.0 = false;
                 });
+            } else if self.state.volumes.get(&key).is_some_and(|copy| *copy.awaits_first_use) {
+                let used = self.context.revision;
+                self.store_volume(key, |copy| (copy.used, copy.awaits_first_use.0) = (used, false));
             } else if self.state.volumes.get(&key).is_some_and(|copy| copy.exported.is_some()) {
                 self.store_volume(key, |copy| copy.exported.0 = None);
             }
@@ -110,6 +125,9 @@ impl Decision<'_> {
             doubt: Added::default(),
             owner: Added::default(),
             exported: Added::default(),
+            loss: Added::default(),
+            restore: Added::default(),
+            awaits_first_use: Added::default(),
         });
         change(&mut volume);
         volume.revision = self.context.revision;
@@ -130,14 +148,23 @@ impl Decision<'_> {
         if self.state.is_current_copy(&key) {
             self.data_replaced(&key);
         }
-        self.store_volume(key, |copy| copy.deleting = true);
+        if self.state.host(&key.tenant, &key.host).is_none() {
+            // No agent could confirm it.
+            return self.emit(Event::VolumeRemoved { key });
+        }
+        self.store_volume(key, |copy| (copy.deleting, copy.restore.0) = (true, None));
     }
 
     /// Follows the removal of a host, which takes its copies along.
     pub(super) fn lose_volumes_on(&mut self, tenant: &Name, host: &Name) {
+        let restores = self.state.restores_on(tenant, host).into_iter().map(|set| set.key);
+        for key in restores.collect::<Vec<_>>() {
+            self.cancel_restore(&key);
+        }
         let all = self.state.volumes_on(tenant, host).map(|(key, _)| key);
         let current: Vec<_> = all.filter(|key| self.state.is_current_copy(key)).cloned().collect();
         current.iter().for_each(|key| self.data_replaced(key));
+        self.keep_losses_of(tenant, host);
     }
 
     fn delete_volume(&mut self, key: &VolumeKey) -> Decided {
@@ -148,6 +175,9 @@ impl Decision<'_> {
         };
         let changed = !copy.deleting;
         if changed {
+            if copy.restore.is_some() {
+                self.check_not_restoring(key)?;
+            }
             if let Some(job) = self.state.users_of_volume(key).next() {
                 return Err(in_use(&format!("volume {key}"), &format!("jobs/{job}")).at("volume"));
             }
@@ -220,15 +250,17 @@ impl Decision<'_> {
         }
         let used = self.context.revision;
         self.store_volume(key.clone(), |copy| {
-            (copy.used, copy.left_on) = (used, None);
-            (copy.doubt.0, copy.exported.0) = (None, None);
+            (copy.used, copy.left_on, copy.loss.0) = (used, None, None);
+            (copy.doubt.0, copy.exported.0, copy.awaits_first_use.0) = (None, None, false);
         });
+        self.end_other_losses(key);
         done(resource(key), true)
     }
 
     fn check_can_become_current(&self, key: &VolumeKey) -> Result<(), Rejection> {
         self.need_live_tenant(&key.tenant)?;
         self.need_trusted_host(&key.tenant, &key.host)?;
+        self.check_not_restoring(key)?;
         if self.state.volumes.get(key).is_some_and(|copy| copy.deleting) {
             let message = format!("volume {key} on host {} is being deleted", key.host);
             return Err(Code::Deleting.reject(message).at("volume"));
@@ -260,6 +292,7 @@ impl Decision<'_> {
         }
         let mut room = HOST_VOLUMES_MAX.saturating_sub(self.state.volumes_on(tenant, host).count());
         for key in found.iter().filter(is_own) {
+            changed |= self.copy_reappeared(key);
             if room == 0 || self.state.volumes.contains(key) || !has_valid_path(key) {
                 continue;
             }

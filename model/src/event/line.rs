@@ -30,6 +30,7 @@ impl fmt::Display for Key {
             Self::Delivery(tenant, notifier) => write!(f, "delivery of {tenant}/{notifier}"),
             Self::Sync(tenant, source) => write!(f, "source progress of {tenant}/{source}"),
             Self::ClusterList(tenant, number) => write!(f, "cluster list {number} of {tenant}"),
+            Self::Backup(key) => write!(f, "backups of {}/{key}", key.tenant),
             Self::Tenant(tenant) => write!(f, "tenant {tenant}"),
             Self::Host(tenant, host) => write!(f, "host {tenant}/{host}"),
             Self::Cluster(tenant, cluster) => write!(f, "cluster {tenant}/{cluster}"),
@@ -128,6 +129,10 @@ impl fmt::Display for Event {
             Self::HostCordoned { tenant, host, drain, .. } if **drain => write!(f, "host {tenant}/{host} drained"),
             Self::HostCordoned { tenant, host, cordoned: true, .. } => write!(f, "host {tenant}/{host} cordoned"),
             Self::HostCordoned { tenant, host, cordoned: false, .. } => write!(f, "host {tenant}/{host} not cordoned any more"),
+            Self::HostReplaced { tenant, host, replaced } => match &replaced.by {
+                Some(by) => write!(f, "machine of host {tenant}/{host} barred, and replaced by host {by}"),
+                None => write!(f, "machine of host {tenant}/{host} barred"),
+            },
             Self::HostDeclaredLost { tenant, host, lost: true } => write!(f, "host {tenant}/{host} declared lost"),
             Self::HostDeclaredLost { tenant, host, lost: false } => write!(f, "host {tenant}/{host} not declared lost any more"),
             Self::HostDistrusted { tenant, host, reason } => write!(f, "host {tenant}/{host} distrusted: {reason}"),
@@ -183,6 +188,7 @@ impl fmt::Display for Event {
             Self::DeploymentFlagged { tenant, deployment, text } => write!(f, "flag of {tenant}/{deployment}: {}", text.as_deref().unwrap_or("none")),
             Self::JobExecuted { key, host, command } => write!(f, "command run in job {key} on {host}: {command}"),
             Self::PortForwarded { tenant, host, to, .. } => write!(f, "port-forward through host {tenant}/{host} to {to}"),
+            Self::VolumeStored { key, volume } if let Some(restore) = &*volume.restore => write!(f, "volume {key} on {} is restored from {}: {}", key.host, restore.source.id, restore.failure.as_deref().unwrap_or(restore.step.as_str())),
             Self::VolumeStored { key, volume } if volume.deleting => write!(f, "deletion of volume {key} on {} requested", key.host),
             Self::VolumeStored { key, volume } => match (*volume.doubt, &volume.left_on) {
                 (Some(doubt), _) => write!(f, "volume {key} on {} {}", key.host, doubt.as_str()),
@@ -245,6 +251,8 @@ impl fmt::Display for Event {
             Self::JobRetried { key } => write!(f, "job {key} is to be tried again at once"),
             Self::JobDeadlineChanged { key } => write!(f, "job {key} has a new progress deadline"),
             Self::JobDeadlineRenewed { key } => write!(f, "progress deadline of job {key} begins anew"),
+            Self::BackupStored { key, record: Some(record) } => write!(f, "backups of {key}: {record}"),
+            Self::BackupStored { key, record: None } => write!(f, "backups of {key} forgotten"),
             Self::ClusterIsSlow { tenant, deployment, cluster } => write!(f, "deployment {tenant}/{deployment} still downloads on {cluster}"),
             Self::JobStalled { key } => write!(f, "job {key} missed its progress deadline"),
             Self::RoleBound { operator, scope, role, more_roles, .. } => {

@@ -119,6 +119,10 @@ impl StateWriter<'_> {
         for list in self.state.cluster_lists_of(tenant).collect::<Vec<_>>() {
             self.state.cluster_lists.remove(&(tenant.clone(), list));
         }
+        let backups = self.state.backups_of(tenant, None, None).map(|(key, _)| key.clone());
+        for key in backups.collect::<Vec<_>>() {
+            self.state.backups.remove(&key);
+        }
         self.state.tenants.remove(tenant);
     }
 
@@ -157,6 +161,7 @@ impl StateWriter<'_> {
             row.contact = Contact::Connected { node, session, since };
             row.state = HostState::Onboarded;
             row.declared_lost = false;
+            row.replaced.0 = None;
             row.replaceable = false;
         };
         self.change_host_profile(tenant, host, connect, profile);
@@ -220,8 +225,8 @@ impl StateWriter<'_> {
         let at = (tenant.clone(), host.clone());
         self.leave_cluster(tenant, host);
         // The data stays on the machine. Its agent reports it again if it joins under the same name.
-        let volumes: Vec<_> =
-            self.state.volumes_on(tenant, host).map(|(key, _)| key.clone()).collect();
+        let volumes = self.state.volumes_on(tenant, host).filter(|(_, copy)| !copy.is_lost());
+        let volumes: Vec<_> = volumes.map(|(key, _)| key.clone()).collect();
         volumes.into_iter().for_each(|key| self.state.put_volume(key, None));
         self.state.put_host(at.clone(), None);
         let forgets = PlantedBug::LoseTombstone.is_planted();
@@ -286,6 +291,7 @@ fn new_host(meta: Meta) -> Host {
         forwards: Default::default(),
         readmission: Default::default(),
         outages: Default::default(),
+        replaced: Default::default(),
         waited_ms: Default::default(),
     }
 }
@@ -329,6 +335,10 @@ fn say_host(row: &mut Host, now: Timestamp) {
         (None, _) if row.readmission.is_some() => {
             (Indicator::Error, "out of contact since its approval".into())
         }
+        (None, _) if let Some(replaced) = &*row.replaced => match &replaced.by {
+            Some(by) => (Indicator::Idle, format!("replaced by host {by}")),
+            None => (Indicator::InProgress, "waits for a new machine".into()),
+        },
         (None, Contact::Never) if row.awaits_approval() => {
             (Indicator::InProgress, "waits for `muster host approve`".into())
         }

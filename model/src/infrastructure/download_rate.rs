@@ -24,7 +24,7 @@ const UNITS: [(&str, u64); 14] = [
 ];
 
 /// Reads a rate such as `500kbit`, `1.5 Mbit/s` or `1MB`, in bytes per second.
-pub(super) fn parse(text: &str) -> Result<u64, &'static str> {
+pub(crate) fn parse(text: &str) -> Result<u64, &'static str> {
     let read = || {
         let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.')?);
         let unit = unit.strip_prefix(' ').unwrap_or(unit);

@@ -266,6 +266,12 @@ impl State {
                 users.entry(secret.clone()).or_default().insert(format!("logsinks/{}", meta.name));
             }
         }
+        for (meta, policy) in self.backup_policies(tenant) {
+            for secret in policy.credentials.iter().chain([&policy.password]) {
+                let user = format!("backuppolicies/{}", meta.name);
+                users.entry(secret.clone()).or_default().insert(user);
+            }
+        }
         for (meta, source) in self.git_sources_of(tenant) {
             for secret in source.credentials.iter().chain(&source.webhook_secret) {
                 let user = format!("gitsources/{}", meta.name);

@@ -169,6 +169,13 @@ codes! {
     SourcePaused, "SOURCE_PAUSED", FailedPrecondition, "set spec.paused to false first";
     NotWaiting, "NOT_WAITING", FailedPrecondition, "see `muster source status` for the newest commit";
     NotApproved, "NOT_APPROVED", FailedPrecondition, "approve the commit with `muster source approve`";
+    BackupFailed, "BACKUP_FAILED", FailedPrecondition, "see `muster get backups`";
+    NewerBackup, "NEWER_BACKUP", FailedPrecondition,
+        "deploy that version first, or add --allow-newer if the older one can read its data";
+    WrittenSince, "WRITTEN_SINCE", FailedPrecondition, "add --overwrite, or name the volume with --empty";
+    Replacement, "REPLACEMENT", FailedPrecondition, "see `muster get hosts`";
+    Restoring, "RESTORING", FailedPrecondition, "wait, or run `muster volume restore` with --cancel";
+    NoBackup, "NO_BACKUP", FailedPrecondition, "see `muster get backups` and `muster get backuppolicies`";
 }
 
 impl Code {

@@ -263,6 +263,7 @@ impl State {
         self.providers.forget_touched();
         self.syncs.forget_touched();
         self.cluster_lists.forget_touched();
+        self.backups.forget_touched();
     }
 
     fn put_row(&mut self, key: Key, row: Row) {
@@ -299,6 +300,7 @@ impl State {
             (Key::Alert(at), Row::Alert(row)) => self.alerts.put_arc(at, row),
             (Key::Delivery(a, b), Row::Delivery(row)) => self.deliveries.put_arc((a, b), row),
             (Key::Provider(at), Row::Provider(row)) => self.providers.put_arc(at, row),
+            (Key::Backup(key), Row::Backup(row)) => self.backups.put_arc(key, row),
             (Key::Sync(a, b), Row::Sync(row)) => self.syncs.put_arc((a, b), row),
             (Key::ClusterList(a, n), Row::ClusterList(row)) => {
                 self.cluster_lists.put_arc((a, n), row)

@@ -63,6 +63,7 @@ impl State {
             (self.providers.is_empty(), self.providers.hash()),
             (self.syncs.is_empty(), self.syncs.hash()),
             (self.cluster_lists.is_empty(), self.cluster_lists.hash()),
+            (self.backups.is_empty(), self.backups.hash()),
         ];
         later
             .into_iter()
@@ -100,6 +101,7 @@ impl State {
             self.providers.len(),
             self.syncs.len(),
             self.cluster_lists.len(),
+            self.backups.len(),
         ];
         counts.iter().sum()
     }
@@ -162,6 +164,7 @@ impl State {
                 |(a, n)| Key::ClusterList(a.clone(), *n),
                 Row::ClusterList,
             ))
+            .chain(each(&self.backups, |key| Key::Backup(key.clone()), Row::Backup))
     }
 
     /// One row.
@@ -205,6 +208,7 @@ impl State {
             Key::TaskRun(key, n) => {
                 self.task_runs.get_arc(&(key.clone(), *n)).cloned().map(Row::TaskRun)
             }
+            Key::Backup(key) => self.backups.get_arc(key).cloned().map(Row::Backup),
             Key::Alert(key) => self.alerts.get_arc(key).cloned().map(Row::Alert),
             Key::Delivery(a, b) => self.deliveries.get_arc(&pair(a, b)).cloned().map(Row::Delivery),
             Key::Provider(a) => self.providers.get_arc(a).cloned().map(Row::Provider),

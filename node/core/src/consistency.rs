@@ -65,6 +65,7 @@ reads!(
     ListReleasesRequest,
     ListJobsRequest,
     ListVolumesRequest,
+    ListBackupsRequest,
     ListDeploymentClustersRequest
 );
 

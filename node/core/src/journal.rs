@@ -153,6 +153,7 @@ pub fn tenant_of(key: &Key) -> Option<&Name> {
         Key::Task(key) | Key::TaskRun(key, _) => Some(&key.tenant),
         Key::Volume(key) => Some(&key.tenant),
         Key::Alert(key) => Some(&key.tenant),
+        Key::Backup(key) => Some(&key.tenant),
         Key::Release(key) => Some(&key.tenant),
         Key::Run(key) => Some(&key.release.tenant),
         Key::Binding(..)

@@ -200,11 +200,20 @@ async fn forget_forks(forks: Weak<Forks>) {
 fn cursor_of(key: &Key) -> Option<String> {
     match key {
         Key::Volume(key) => Some(format!("{}@tenants/{}/volumes/{key}", key.host, key.tenant)),
+        Key::Backup(key) => {
+            Some(format!("backups {} {} {} {}", key.tenant, key.deployment, key.cluster, key.host))
+        }
         _ => api::resource::format(key),
     }
 }
 
 fn key_of(cursor: &str) -> Result<Key, Rejection> {
+    let names = cursor.strip_prefix("backups ").map(|rest| rest.split(' ').flat_map(Name::new));
+    if let Some(Ok([tenant, deployment, cluster, host])) =
+        names.map(|all| <[Name; 4]>::try_from(Vec::from_iter(all)))
+    {
+        return Ok(Key::Backup(model::BackupKey { tenant, deployment, cluster, host }));
+    }
     let volume = cursor.split_once('@').and_then(|(host, resource)| {
         let key = api::convert::volume::key_of_resource(resource).ok()?;
         Some(Key::Volume(VolumeKey { host: Name::new(host).ok()?, ..key }))

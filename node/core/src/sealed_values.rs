@@ -43,6 +43,24 @@ impl NodeContext {
         tenant_key.open(&format!("{secret}/{key}"), &value.sealed)
     }
 
+    /// The password of a cluster's repository. It depends on no key of muster, so that people can derive it as
+    /// docs/backups.md shows. A shell drops the line ends of a password from a file, so they do not count.
+    pub fn backup_password(
+        &self,
+        tenant: &Name,
+        secret: &Name,
+        cluster: &Name,
+        value: &SealedValue,
+    ) -> Option<Secret<Vec<u8>>> {
+        let plain = self.open((tenant, secret, model::BackupPolicy::PASSWORD_KEY), value)?;
+        let mut key = plain.expose().as_slice();
+        while let Some(shorter) = key.strip_suffix(b"\n") {
+            key = shorter;
+        }
+        let derived = identity::hmac_sha256(key, cluster.as_str().as_bytes());
+        Some(Secret::new(hex::encode(derived).into_bytes()))
+    }
+
     /// A password or URL of a database. Generated passwords differ by cluster and role, and no host gets their seed.
     pub fn database_value(
         &self,

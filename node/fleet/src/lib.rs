@@ -6,6 +6,7 @@
 
 #![expect(missing_docs, reason = "items are public only for the other layers of the node")]
 
+mod backups;
 pub mod events;
 mod facts;
 pub mod forecast;

@@ -1,5 +1,6 @@
 //! Groups all that is wrong by its cause, and finds the labels that set the affected clusters apart.
 
+mod backups;
 mod causes;
 mod control;
 mod hosts;
@@ -7,7 +8,9 @@ mod jobs;
 mod labels;
 mod last_reports;
 mod log_sinks;
+mod losses;
 mod notifiers;
+mod restores;
 mod routes;
 pub(crate) mod scope;
 mod sources;
@@ -127,6 +130,9 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_migrations(row));
             all.extend(self.of_waiting_update(row));
         }
+        all.extend(self.of_losses(only));
+        all.extend(self.of_backups(only));
+        all.extend(self.of_restores(only));
         if only.is_none() {
             all.extend(self.of_lost_clusters());
             all.extend(self.of_hosts());

@@ -1,5 +1,6 @@
 //! The views of a small fleet whose agents the test plays.
 
+mod backups;
 mod grants;
 mod plans;
 mod recurring;

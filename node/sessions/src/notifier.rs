@@ -92,8 +92,9 @@ impl Sessions {
                         self.wake(&(key.tenant.clone(), host));
                     }
                 }
+                Key::Backup(key) => self.wake(&(key.tenant.clone(), key.host.clone())),
                 Key::Object(tenant, ObjectKind::Site, site) => self.wake_site(tenant, site, true),
-                Key::Cluster(tenant, _) => self.wake_for_log_sinks(tenant, change),
+                Key::Cluster(tenant, _) => self.wake_members(tenant, change),
                 _ => {}
             }
         }
@@ -110,12 +111,13 @@ impl Sessions {
         hosts.into_iter().for_each(|host| self.wake(&(tenant.clone(), host)));
     }
 
-    /// Wakes the hosts that get or lose the labels of a cluster, because those select log sinks.
-    fn wake_for_log_sinks(&self, tenant: &Name, change: &RowChange) {
-        let has_selector = |state: &model::State| {
+    /// Wakes the hosts that get or lose a cluster or its labels, on which backups and log sinks depend.
+    fn wake_members(&self, tenant: &Name, change: &RowChange) {
+        let matters = |state: &model::State| {
             state.log_sinks(tenant).any(|(_, sink)| !sink.selector.is_empty())
+                || state.backup_policies(tenant).next().is_some()
         };
-        if !self.context().ledger.read(has_selector) {
+        if !self.context().ledger.read(matters) {
             return;
         }
         let has_same_labels = matches!(

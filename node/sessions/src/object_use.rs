@@ -1,4 +1,4 @@
-//! Knows which secrets and log sinks the orders of each session depend on, so that a change wakes only those sessions.
+//! Knows which secrets, log sinks and backup policies the orders of each session depend on, so that a change wakes only those sessions.
 
 use super::Sessions;
 use consensus::Ledger;
@@ -7,7 +7,7 @@ use node_core::rows::HostKey;
 use std::{collections::BTreeSet, sync::Mutex};
 use storage::lock;
 
-/// Secrets and log sinks, whether they exist or not. `None`: any of the tenant.
+/// Resources, whether they exist or not. `None`: any of the tenant.
 pub(crate) type UsedObjects = Option<Vec<(ObjectKind, Name)>>;
 
 /// The objects of one session.
@@ -30,12 +30,15 @@ impl ObjectUse {
 }
 
 impl Sessions {
-    /// The hosts that use a changed secret or log sink, and those that a changed sink selects now.
+    /// The hosts that use a changed resource, and those that a changed sink or policy concerns now.
     pub fn users_of_objects(&self, changes: &[&RowChange]) -> BTreeSet<HostKey> {
         let (mut changed, mut hosts) = (BTreeSet::new(), BTreeSet::new());
         for change in changes {
-            let Key::Object(tenant, kind @ (ObjectKind::Secret | ObjectKind::LogSink), name) =
-                &change.key
+            let Key::Object(
+                tenant,
+                kind @ (ObjectKind::Secret | ObjectKind::LogSink | ObjectKind::BackupPolicy),
+                name,
+            ) = &change.key
             else {
                 continue;
             };
@@ -47,6 +50,14 @@ impl Sessions {
                     let selected = state.hosts_of_log_sink(tenant, sink);
                     hosts.extend(selected.map(|host| (tenant.clone(), host.meta.name.clone())));
                 });
+            }
+            if let Some(Row::Object(row)) = &change.after
+                && let ObjectSpec::BackupPolicy(policy) = &row.spec
+            {
+                let state = self.context().ledger.read(model::State::clone);
+                let targets =
+                    policy.deployments.keys().flat_map(|own| state.backup_targets_of(tenant, own));
+                hosts.extend(targets.map(|target| (tenant.clone(), target.key.host)));
             }
         }
         if !changed.is_empty() {

@@ -4,6 +4,7 @@
 //! period are over, unless a newer session replaces it. The session never waits for the agent: if
 //! the agent does not accept a message in time, the session ends.
 
+mod backups;
 mod begin;
 mod commands;
 mod confirm;
@@ -12,6 +13,7 @@ mod lease;
 mod log_sinks;
 mod orders;
 mod propose;
+mod restores;
 mod routing;
 mod secrets;
 mod volumes;
@@ -89,6 +91,10 @@ pub(crate) struct Session {
     /// Whether the agent was asked for its data, and has had no orders since.
     awaits_data: bool,
     volumes: volumes::ReportedVolumes,
+    /// The orders for restores last sent to the agent.
+    restores_sent: Vec<v1::RestoreOrder>,
+    restores: restores::ReportedRestores,
+    backups: backups::SessionBackups,
     routing: routing::SentTable,
     /// The orders for tasks last sent to the agent.
     tasks_sent: Vec<Arc<TaskOrder>>,
@@ -148,6 +154,9 @@ impl Session {
             superseded_sent: Vec::new(),
             awaits_data: false,
             volumes: volumes::ReportedVolumes::default(),
+            restores_sent: Vec::new(),
+            restores: restores::ReportedRestores::default(),
+            backups: backups::SessionBackups::default(),
             routing: routing::SentTable::default(),
             tasks_sent: Vec::new(),
             task_report: None,
@@ -318,6 +327,16 @@ impl Session {
             agent_message::Message::TaskReport(report) => {
                 self.task_report =
                     Some(api::convert::task::report_from_proto(report).map_err(|_| AgentGone)?);
+                self.propose_next();
+                Ok(())
+            }
+            agent_message::Message::RestoreReport(report) => {
+                self.restores.add(report);
+                self.propose_next();
+                Ok(())
+            }
+            agent_message::Message::BackupReport(report) => {
+                self.backups.add(*report);
                 self.propose_next();
                 Ok(())
             }

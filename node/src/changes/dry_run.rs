@@ -249,6 +249,9 @@ impl DryRun {
                     commands().filter_map(|command| warnings::of_past_window(&self.after, command)),
                 )
                 .chain(commands().flat_map(|command| warnings::of_schedule(&self.after, command)))
+                .chain(
+                    commands().flat_map(|command| super::backups::of_change(&self.after, command)),
+                )
                 .chain(commands().flat_map(|command| required::warnings(&self.after, command)))
                 .collect(),
             forecast: None,

@@ -19,7 +19,8 @@ use tonic::{Request, Response, Status};
 /// Characters of a place in the name of its silence.
 const PLACE_MAX: usize = 40;
 /// The first parts of keys whose second part is a deployment.
-const DEPLOYMENT_KEYS: [&str; 9] = [
+const DEPLOYMENT_KEYS: [&str; 10] = [
+    "data",
     "jobs",
     "update",
     "held",
@@ -31,11 +32,12 @@ const DEPLOYMENT_KEYS: [&str; 9] = [
     "waiting",
 ];
 /// The first parts of all other keys.
-const OTHER_KEYS: [&str; 12] = [
+const OTHER_KEYS: [&str; 13] = [
     model::CONTROL_KEY,
     "lost",
     "hosts",
     "approval",
+    "backuppolicies",
     "databases",
     "gitsources",
     "labels",

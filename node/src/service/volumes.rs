@@ -1,6 +1,7 @@
 //! Lists and deletes volumes, and streams their files between operators and agents.
 
 mod docker;
+mod restore;
 mod transfer;
 
 use super::{ResourceApi, Rows, WriteOptions, exec::work_on, tenant_of};
@@ -110,6 +111,30 @@ impl Service for Volumes {
             .await
     }
 
+    async fn accept_loss(
+        &self,
+        request: Request<v1::AcceptLossRequest>,
+    ) -> Result<Response<v1::Outcome>, Status> {
+        let context = &self.0.context;
+        let call = context.granted_in_tenant(request).await?;
+        let v1::AcceptLossRequest { resource, host, validate_only, request_id, .. } = &call.request;
+        context.linearize(call.deadline).await?;
+        let key = context.ledger.read(|state| named_copy(state, resource, host));
+        let command = key.map(|key| Command::Volume(Box::new(VolumeCommand::AcceptLoss(key))));
+        let command = command.map(|command| at_revision(command, call.request.at_revision));
+        self.0
+            .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
+            .await
+    }
+
+    async fn restore(
+        &self,
+        request: Request<v1::RestoreVolumesRequest>,
+    ) -> Result<Response<v1::VolumesRestore>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        self.0.restore_volumes(&call).await.map(Response::new)
+    }
+
     async fn download(
         &self,
         request: Request<v1::DownloadVolumeRequest>,
@@ -128,16 +153,16 @@ impl Service for Volumes {
 
     async fn import_docker(
         &self,
-        request: Request<v1::ImportDockerRequest>,
+        request: Request<Streaming<v1::ImportDockerRequest>>,
     ) -> Result<Response<Self::ImportDockerStream>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
-        self.import_from_docker(call).await.map(Response::new)
+        let (call, further) = self.0.context.granted_by_first(request).await?;
+        self.import_from_docker(call, further).await.map(Response::new)
     }
 }
 
 impl Volumes {
     /// Starts a task on the agent of a host. `input` follows the message that names the task.
-    async fn task(
+    pub(super) async fn task(
         &self,
         (tenant, host): (&Name, &Name),
         task: v1::VolumeTask,
@@ -165,7 +190,7 @@ impl Volumes {
     /// Adds the sizes that the agents send in time.
     async fn add_sizes(&self, tenant: &Name, volumes: &mut [v1::StoredVolume]) {
         let mut by_host: BTreeMap<Name, Vec<String>> = BTreeMap::new();
-        for volume in volumes.iter() {
+        for volume in volumes.iter().filter(|volume| volume.state() != v1::VolumeState::Lost) {
             let Ok(host) = Name::new(&volume.host) else { continue };
             by_host.entry(host).or_default().push(volume.name.clone());
         }
@@ -207,7 +232,7 @@ impl Volumes {
     }
 }
 
-fn end_of_input() -> ExecInputs {
+pub(super) fn end_of_input() -> ExecInputs {
     Box::pin(stream::once(future::ready(Ok(v1::ExecInput { end: true, ..Default::default() }))))
 }
 

@@ -1,5 +1,6 @@
 //! Tests of sessions between a node and real agents, in simulated time.
 
+mod backups;
 mod clock;
 mod copies;
 mod exec;

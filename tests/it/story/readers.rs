@@ -36,6 +36,7 @@ const MANIFESTS: &str = r#"
 --- {apiVersion: muster/v1, kind: Route, metadata: {name: cart}, spec: {host: shop.example.com, deployment: shop, application: ticker}}
 --- {apiVersion: muster/v1, kind: Policy, metadata: {name: production}}
 --- {apiVersion: muster/v1, kind: LogSink, metadata: {name: central}, spec: {type: otlp, address: "http://localhost:1/v1/logs", credentials: login, selector: {logs: central}}}
+--- {apiVersion: muster/v1, kind: BackupPolicy, metadata: {name: nightly}, spec: {deployments: [shop], repository: "rest:http://localhost:1/", password: vault, credentials: login}}
 --- {apiVersion: muster/v1, kind: GitSource, metadata: {name: fleet}, spec: {url: "https://localhost:1/fleet.git", credentials: login, paused: true}}
 --- {apiVersion: muster/v1, kind: Database, metadata: {name: shop}, spec: {targets: {clusters: [edge]}, server: {address: "localhost:1"},
      admin: {secret: login}, database: shop, schema: sales, owner: shop_owner, user: shop_app}}
@@ -114,6 +115,7 @@ impl Market {
         fs::write(root.join("pause"), "").unwrap();
         self.vendor(&format!("secret set login username=ci password=old-{SECRET}-word"));
         self.vendor(&format!("secret set api token=old-{SECRET}-tail --from-file key=@/key"));
+        self.vendor(&format!("secret set vault password=vault-{SECRET}-word"));
         self.vendor("cluster create edge --members mxcaller-host");
         self.vendor("deploy @/ticker-1 --name shop --cluster edge --env-secret WORD=login/password -y --reason one\ntwo");
         self.vendor("apply -f @/all.yaml");

@@ -192,12 +192,57 @@ fn volume(command: &VolumeCommand) -> Option<Entry> {
                 .with_flag("volumes", true)
                 .with_flag("force", *force)
         }
+        VolumeCommand::Restore(command) => return restore(command),
         VolumeCommand::Choose(key) => of_volume("volume.use", key),
+        VolumeCommand::Backup(key, command) => {
+            let action = match command {
+                model::BackupCommand::Report(_) => return None,
+                model::BackupCommand::Run => "backup.run",
+                model::BackupCommand::Verify { .. } => "backup.verify",
+                model::BackupCommand::Forget => "backup.forget",
+            };
+            let entry = of(action, (&key.tenant, "deployments"), &key.deployment);
+            entry.with("cluster", &key.cluster).with("host", &key.host)
+        }
         VolumeCommand::Imported(key) | VolumeCommand::ImportedArchive(key, _) => {
             of_volume("volume.import.finish", key)
         }
         VolumeCommand::Exported(key, _) => of_volume("volume.export.finish", key),
-        VolumeCommand::Report { .. } | VolumeCommand::ReportData(_) => return None,
+        VolumeCommand::AcceptLoss(key) => of_volume("volume.accept-loss", key),
+        VolumeCommand::Report { .. }
+        | VolumeCommand::ReportData(_)
+        | VolumeCommand::ReportMissing { .. }
+        | VolumeCommand::Recheck { .. } => return None,
+    })
+}
+
+fn restore(command: &model::RestoreCommand) -> Option<Entry> {
+    use model::{BackupKey, RestoreCommand, RestoreProgress};
+    let of_set = |action, key: &BackupKey| {
+        of(action, (&key.tenant, "deployments"), &key.deployment)
+            .with("cluster", &key.cluster)
+            .with("host", &key.host)
+    };
+    Some(match command {
+        RestoreCommand::ReplaceHost(request) => {
+            of("host.replace", (&request.tenant, "hosts"), &request.host)
+                .with_all("spare", &request.spare)
+                .with_all("empty", &request.empty)
+                .with_flag("overwrite", request.overwrite)
+                .with_flag("allow_newer", request.allow_newer)
+                .with_flag("powered_off", request.powered_off)
+        }
+        RestoreCommand::Begin { key, backup, allow_newer } => of_set("volume.restore", key)
+            .with_all("backup", backup)
+            .with_flag("allow_newer", *allow_newer),
+        RestoreCommand::Cancel(key) => of_set("volume.restore.cancel", key),
+        RestoreCommand::Report { key, progress, .. } => match progress {
+            RestoreProgress::Fetched { backup, .. } => {
+                of_set("volume.restore.fetch", key).with("backup", backup)
+            }
+            RestoreProgress::Done => of_set("volume.restore.finish", key),
+            _ => return None,
+        },
     })
 }
 

@@ -48,7 +48,13 @@ impl Session {
         if !self.volumes.is_empty() {
             let volumes = std::mem::take(&mut self.volumes);
             self.proposing.spawn(async move {
-                volumes.propose(&sessions, &host).await;
+                let taken = volumes.propose(&sessions, &host).await;
+                taken.map(control_message::Message::MissingTaken)
+            });
+        } else if !self.restores.is_empty() {
+            let restores = std::mem::take(&mut self.restores);
+            self.proposing.spawn(async move {
+                restores.propose(&sessions, &host).await;
                 None
             });
         } else if let Some((sequence, items)) = self.waiting.pop_front() {
@@ -77,6 +83,11 @@ impl Session {
                 drop(persist(&sessions, caller, command).await);
                 Some(control_message::Message::TaskReportTaken(v1::TaskReportTaken {}))
             });
+        } else if let Some(command) = self.backups.take(&host) {
+            self.proposing.spawn(async move {
+                Box::pin(super::backups::propose(&sessions, host, command)).await;
+                None
+            });
         } else if let Some(report) = self.run_report.take()
             && let Some(state) = api::convert::operation::state_from_proto(report.state())
         {
@@ -100,6 +111,13 @@ impl Session {
     pub(super) async fn answer(&mut self, answers: ReportAnswers) -> Result<(), AgentGone> {
         self.propose_next();
         let Some(answer) = answers else { return Ok(()) };
+        if matches!(answer, control_message::Message::MissingTaken(_)) {
+            // With its earlier orders the agent would start the jobs on empty volumes.
+            self.send_orders(false).await?;
+            if self.awaits_data {
+                return Ok(());
+            }
+        }
         self.send(answer).await
     }
 

@@ -1,11 +1,11 @@
-//! Sends the agent the secrets that its host's jobs and log sinks name.
+//! Sends the agent the secrets that its host's jobs, log sinks and backups name.
 
 use super::{AgentGone, Session};
 use crate::object_use::UsedObjects;
 use api::v1::{self, control_message};
 use model::{
-    DatabaseConnection, DatabaseField, Digest, LEVEL_VOLUMES, Name, ObjectKind, Order, Revision,
-    SealedValue, State, TaskOrder, named_secrets,
+    BackupOrder, BackupPolicy, DatabaseConnection, DatabaseField, Digest, LEVEL_VOLUMES, Name,
+    ObjectKind, Order, Revision, SealedValue, State, TaskOrder, named_secrets,
 };
 use node_core::rows::HostKey;
 use std::{collections::BTreeMap, sync::Arc};
@@ -13,19 +13,21 @@ use std::{collections::BTreeMap, sync::Arc};
 /// A key of a secret, and for a previous value the revision that replaced it.
 type Entry = (String, Option<Revision>);
 /// The values of a secret that jobs name, and whether the agent keeps them in memory only.
-type Named = (BTreeMap<Entry, SecretSource>, bool);
+pub(super) type Named = (BTreeMap<Entry, SecretSource>, bool);
 
 /// The origin of a value.
 pub(super) enum SecretSource {
     Stored(SealedValue),
     /// A password or URL of a database on a cluster.
     Database(Name, Box<DatabaseConnection>, DatabaseField),
+    /// The password of a cluster's backups, which derives from this value.
+    Backup(Name, SealedValue),
 }
 
 impl SecretSource {
     fn digest(&self) -> Digest {
         match self {
-            Self::Stored(value) => value.digest,
+            Self::Stored(value) | Self::Backup(_, value) => value.digest,
             Self::Database(_, connection, field) => connection.login(*field).2.digest,
         }
     }
@@ -96,12 +98,35 @@ pub(super) fn named_by(
     found
 }
 
-/// The secrets and log sinks whose changes concern a host.
+/// Adds the logins of backups, and the cluster's own password in place of the policy's.
+pub(super) fn add_of_backups(
+    state: &State,
+    tenant: &Name,
+    backups: &[BackupOrder],
+    found: &mut BTreeMap<Name, Named>,
+) {
+    let mut add =
+        |name: &Name, stored: &str, key: String, source: &dyn Fn(SealedValue) -> SecretSource| {
+            let Some(secret) = state.secret(tenant, name) else { return };
+            let Some(value) = secret.values.get(stored) else { return };
+            let (values, memory_only) = found.entry(name.clone()).or_default();
+            *memory_only = secret.memory_only;
+            values.insert((key, None), source(value.clone()));
+        };
+    for order in backups {
+        let derived = |value| SecretSource::Backup(order.cluster.clone(), value);
+        add(&order.password, BackupPolicy::PASSWORD_KEY, order.password_key(), &derived);
+        let Some(name) = &order.credentials else { continue };
+        order.login_keys.iter().for_each(|key| add(name, key, key.clone(), &SecretSource::Stored));
+    }
+}
+
+/// The secrets, log sinks and backup policies whose changes concern a host.
 pub(super) fn used_by(
     state: &State,
     (tenant, host): &HostKey,
-    orders: &[Order],
-    tasks: &[Arc<TaskOrder>],
+    (orders, tasks): (&[Order], &[Arc<TaskOrder>]),
+    backups: &[BackupOrder],
 ) -> UsedObjects {
     let mut used = Vec::new();
     let jobs = orders.iter().map(|order| &order.scheduled.workload);
@@ -117,6 +142,12 @@ pub(super) fn used_by(
     for (meta, sink) in state.log_sinks_of_host(tenant, host) {
         used.push((ObjectKind::LogSink, meta.name.clone()));
         used.extend(sink.credentials.clone().map(|name| (ObjectKind::Secret, name)));
+    }
+    for order in backups {
+        let policy = state.backup_policy_of(tenant, &order.deployment);
+        used.extend(policy.map(|(meta, _)| (ObjectKind::BackupPolicy, meta.name.clone())));
+        let secrets = order.credentials.iter().chain([&order.password]);
+        used.extend(secrets.map(|name| (ObjectKind::Secret, name.clone())));
     }
     used.sort();
     used.dedup();
@@ -145,6 +176,9 @@ impl Session {
                 let (context, tenant) = (self.sessions.context(), &self.host.0);
                 let plain = match &value {
                     SecretSource::Stored(value) => context.open((tenant, &name, &key), value),
+                    SecretSource::Backup(cluster, value) => {
+                        context.backup_password(tenant, &name, cluster, value)
+                    }
                     SecretSource::Database(cluster, connection, field) => {
                         context.database_value(tenant, cluster, connection, *field)
                     }

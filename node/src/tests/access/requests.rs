@@ -46,6 +46,18 @@ pub(super) async fn call(
             ask!(channel, audit_client::AuditClient.list(asked))
         }
         "Volumes" => volumes(path, channel).await,
+        "Backups" => {
+            let resource = "tenants/acme/deployments/d1".to_owned();
+            let asked = v1::BackupsRequest { resource, ..Default::default() };
+            let all = v1::ListBackupsRequest { tenant: "acme".into(), ..Default::default() };
+            match path.rsplit('/').next().unwrap() {
+                "List" => ask!(channel, backups_client::BackupsClient.list(all)),
+                "Run" => ask!(channel, backups_client::BackupsClient.run(asked)),
+                "Verify" => ask!(channel, backups_client::BackupsClient.verify(asked)),
+                "Forget" => ask!(channel, backups_client::BackupsClient.forget(asked)),
+                _ => ask!(channel, backups_client::BackupsClient.history(asked)),
+            }
+        }
         "Tasks" | "Databases" => content::tasks(path, channel).await,
         "Programs" => content::programs(path, channel).await,
         "Notifiers" => content::notifiers(channel).await,
@@ -176,6 +188,10 @@ async fn fleet(node: &TestNode, path: &str, channel: Channel, new: &str) -> Resu
             node.decide(host("acme", new)).await;
             let asked = v1::DeclareHostLostRequest { resource, lost: true, ..Default::default() };
             ask!(channel, hosts_client::HostsClient.declare_lost(asked))
+        }
+        "/muster.v1.Hosts/Replace" => {
+            let asked = v1::ReplaceHostRequest { resource, ..Default::default() };
+            ask!(channel, hosts_client::HostsClient.replace(asked))
         }
         "/muster.v1.Hosts/Approve" => {
             node.decide(host("acme", new)).await;
@@ -341,6 +357,10 @@ async fn control_plane(node: &TestNode, path: &str, channel: Channel) -> Result<
         "/muster.v1.ControlPlane/TransferLeader" => {
             let asked = v1::TransferLeaderRequest { node: Some(1) };
             ask!(channel, control_plane_client::ControlPlaneClient.transfer_leader(asked))
+        }
+        "/muster.v1.ControlPlane/UploadBackup" => {
+            let asked = v1::UploadBackupRequest {};
+            ask!(channel, control_plane_client::ControlPlaneClient.upload_backup(asked))
         }
         "/muster.v1.ControlPlane/Backup" => {
             let asked = v1::BackupRequest {};

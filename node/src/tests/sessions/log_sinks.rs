@@ -6,7 +6,7 @@ use model::{
 };
 use node_core::testing::draft;
 
-async fn apply(fixture: &SessionFixture, object: &str, spec: ObjectSpec) {
+pub(super) async fn apply(fixture: &SessionFixture, object: &str, spec: ObjectSpec) {
     let (tenant, draft, spec) = (name("acme"), draft(object), Box::new(spec));
     fixture
         .decide(Caller::Operator(name("ann")), Command::ApplyObject { tenant, draft, spec })
@@ -50,14 +50,14 @@ async fn news(session: &mut RawSession) -> Vec<String> {
     all
 }
 
-#[tokio::test(start_paused = true)]
-async fn sink_and_its_login_follow_the_labels_of_the_cluster() {
+/// A session at the newest feature level, of an agent that has this component.
+pub(super) async fn connected_with(kind: &str, name: &str) -> (SessionFixture, RawSession) {
     let fixture = SessionFixture::start().await;
     fixture.acme(OnDisconnect::KeepRunning).await;
     let mut machine = profile();
     machine.agent.feature_level = FEATURE_LEVEL_MAX;
-    let kind = Component::LOG_FORWARDER.to_owned();
-    machine.facts.components.push(Component { kind, name: String::new(), detail: String::new() });
+    let (kind, name) = (kind.to_owned(), name.to_owned());
+    machine.facts.components.push(Component { kind, name, detail: String::new() });
     // Only at the first level does a host join by connecting.
     let _first = RawSession::say_hello_as(&fixture, 0, &machine).await;
     until("the host connects", 1_000, || fixture.is_connected()).await;
@@ -68,9 +68,14 @@ async fn sink_and_its_login_follow_the_labels_of_the_cluster() {
         .as_node(Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: level })
         .await;
     fixture.decide(Caller::System, Command::RaiseFeatureLevel { level }).await;
-    let mut session = RawSession::say_hello_as(&fixture, 0, &machine).await;
+    let session = RawSession::say_hello_as(&fixture, 0, &machine).await;
     until("the host connects again", 1_000, || fixture.contact().session() == 2).await;
+    (fixture, session)
+}
 
+#[tokio::test(start_paused = true)]
+async fn sink_and_its_login_follow_the_labels_of_the_cluster() {
+    let (fixture, mut session) = connected_with(Component::LOG_FORWARDER, "").await;
     set_token(&fixture, "first").await;
     let sink = LogSink {
         kind: LogSinkType::Otlp,

@@ -90,6 +90,31 @@ impl<'a> Scrape<'a> {
         out.of("muster_cluster_health", "The health of each cluster, in the label health.", all);
     }
 
+    pub(super) fn write_backups(self, out: &mut Series) {
+        let all = || {
+            let records =
+                self.tenants().flat_map(|tenant| self.state.backups_of(tenant, None, None));
+            records.filter_map(|(key, record)| {
+                let own = labels(&key.tenant, "deployment", &key.deployment);
+                let own =
+                    with(with(own, "cluster", key.cluster.as_str()), "host", key.host.as_str());
+                Some((own, record.newest.as_ref()?))
+            })
+        };
+        let times = all().map(|(labels, backup)| (labels, (backup.time.0 / 1_000) as f64));
+        out.of(
+            "muster_volume_backup_timestamp_seconds",
+            "The time of the newest complete backup of volumes.",
+            times,
+        );
+        let sizes = all().map(|(labels, backup)| (labels, backup.size_bytes as f64));
+        out.of(
+            "muster_volume_backup_size_bytes",
+            "The size of that backup before compression.",
+            sizes,
+        );
+    }
+
     /// The problems of `muster status`, so that rules need not guess them from states.
     pub(super) fn write_problems(self, out: &mut Series, context: &NodeContext) {
         let mut all = Vec::new();

@@ -74,6 +74,8 @@ pub(super) fn simple(resource: &Value) -> String {
         Some(name) => (title(name), crate::render::duration(number(value))),
         None => (title(field), text(value)),
     }));
+    let left_out = resource["not_backed_up"].as_array().into_iter().flatten();
+    lines.extend(left_out.map(|data| line("Not backed up", word(data))));
     lines.push(line("Redirect URL", word(&resource["redirect_url"])));
     lines.push(line("Has secret", word(&resource["has_secret"])));
     lines.push(line("Next", text(&resource["upcoming"])));
