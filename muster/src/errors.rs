@@ -178,6 +178,7 @@ fn of_restore(error: &RestoreError) -> Failure {
     };
     match error {
         RestoreError::Backup(fault) => of("BACKUP", "restore", remedy_of_backup(fault)),
+        RestoreError::Repository(error) => of("BACKUP", "restore", error.remedy),
         RestoreError::Authority { .. } => of(
             "AUTHORITY",
             "authority",

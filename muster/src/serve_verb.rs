@@ -2,12 +2,13 @@
 
 pub(crate) mod init;
 mod owner;
+mod restore;
 
 use crate::{environment::variables, errors::report};
 use anyhow::Result;
 use cli::{Failure, exit};
 use identity::{CertificateBundle, JoinToken, Principal};
-use node::{Config, LogFormat, NodeConfig, NodeJoinOptions, RestoreSource, StartMode};
+use node::{Config, LogFormat, NodeConfig, NodeJoinOptions, StartMode};
 use std::{
     env, fs,
     io::Write,
@@ -23,6 +24,8 @@ use std::{
     muster serve --data /var/lib/muster --join MST10... --server 10.0.0.1:7400\n  \
     muster serve --data /var/lib/muster                restart, with the same addresses\n  \
     muster serve --data ./new --restore state.backup --authority ./authority\n  \
+    muster serve --data ./new --restore s3:https://s3.example.com/muster/control \\\n      \
+    --password-file ./password --login-folder ./login --authority ./authority\n  \
     muster serve --config muster.toml --print-config\n\
     \n\
     Settings are read from the file, then from variables\n\
@@ -55,13 +58,8 @@ pub(crate) struct Arguments {
     /// Join without a vote, until `muster control promote`
     #[arg(long, requires = "join")]
     learner: bool,
-    /// Restore a control plane that lost all of its control nodes from this backup; see docs/recovery.md
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["bootstrap", "join"], requires = "authority")]
-    restore: Option<PathBuf>,
-    /// Folder with a copy of authority.pem and authority.key, which every control node has in
-    /// DIR/identity. The backup's secrets cannot be read without it
-    #[arg(long, value_name = "FOLDER", requires = "restore")]
-    authority: Option<PathBuf>,
+    #[command(flatten)]
+    restore: restore::Flags,
     /// Settings file in TOML
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -96,18 +94,14 @@ fn serve(arguments: Arguments, global: &cli::GlobalFlags) -> Result<()> {
     if known {
         reuse_addresses(&mut config);
         same_cluster(&config, arguments.join.as_deref())?;
-        if arguments.restore.is_some() {
-            return Err(not_twice(&config).into());
-        }
+        arguments.restore.reject_for_existing_node(&config)?;
         owner::become_unit_user(&config.node.data)?;
     }
     check_reachable(&config.node)?;
-    let remains = arguments.restore.zip(arguments.authority);
-    let begin = match (&arguments.join, remains, arguments.bootstrap) {
+    let source = arguments.restore.source(&mut config)?;
+    let begin = match (&arguments.join, source, arguments.bootstrap) {
         _ if known => StartMode::Existing,
-        (_, Some((backup, authority)), _) => {
-            StartMode::Restore(RestoreSource { backup, authority })
-        }
+        (_, Some(source), _) => StartMode::Restore(source),
         (_, None, true) => StartMode::Bootstrap,
         (Some(token), None, _) => StartMode::Join(join_options(token, arguments.learner, global)?),
         (None, None, false) => StartMode::Existing,
@@ -136,15 +130,6 @@ fn join_options(token: &str, learner: bool, global: &cli::GlobalFlags) -> Result
         Failure::usage(message, remedy).at("join")
     })?;
     Ok(NodeJoinOptions { token, servers: global.server.clone(), learner })
-}
-
-/// A node cannot return to a backup. Unlike `--bootstrap`, `--restore` must not stay in a unit
-/// file: with a new disk it would start a second control plane beside the restored one.
-fn not_twice(config: &Config) -> Failure {
-    let message = format!("{} already contains a node", config.node.data.display());
-    let remedy = "start it without --restore and --authority; to restore the control plane again, name a \
-                  new folder with --data";
-    Failure::of(exit::USAGE, "DATA_FOLDER", message, remedy).at("restore")
 }
 
 /// Rejects addresses that a first start cannot use, before it writes into the folder.

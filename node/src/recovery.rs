@@ -5,4 +5,5 @@ pub(crate) mod backup;
 pub(crate) mod inspect;
 pub(crate) mod recover;
 pub(crate) mod rejoin;
+pub(crate) mod repository;
 pub(crate) mod restore;

@@ -194,6 +194,7 @@ pub struct Node {
     peer_port: JoinHandle<()>,
     peer_stop: CancellationToken,
     self_registration: JoinHandle<()>,
+    artifacts: Artifacts,
     images: JoinHandle<()>,
     follower: crate::git::Follower,
     /// Answers requests of the web port, which presents this certificate.
@@ -259,7 +260,7 @@ impl Node {
             open_ports::<F>(&images, &raft_group, &node_identity, (client, peer), &env.raft)?;
         let web = Arc::new(Web::new(images.clone(), ports.parts, ports.routes, ports.tunnels));
         let certificate = node_identity.certificate.clone();
-        let images = images.start();
+        let (images, artifacts) = (images.start(), images);
         let tls = client_tls(&node_identity, &env.clock)?;
         let dial = peers::dialer(&env.network, tls, context.config.peer_wire);
         let node = node_identity.node;
@@ -277,6 +278,7 @@ impl Node {
             peer_port: ports.peer,
             peer_stop: ports.peer_stop,
             self_registration,
+            artifacts,
             images,
             follower: web.follower.clone(),
             web: (web, certificate),
@@ -294,6 +296,7 @@ impl Node {
         let releases = context.background("releases").while_leader(&context.ledger);
         releases.start(context, crate::service::releases::automatic::certify_when_due);
         crate::recovery::automatic::start(context);
+        crate::recovery::repository::schedule::start(&self.artifacts);
         crate::vitals::start(context, self.web.1.clone());
         crate::alerts::start(context, crate::alerts::send::network_sender(context));
         context.background("git").start(&self.follower, crate::git::Follower::run);

@@ -21,8 +21,9 @@ const lead = ({ id, name }) =>
   });
 
 /** @param {v1.Member} member */
-const lastBackup = ({ answers, last_backup_at: at, backup_problem }) => [
+const lastBackup = ({ answers, last_backup_at: at, last_upload_at: uploaded, backup_problem }) => [
   at ? h("time", { title: moment(at) }, `${age(at)} ago`) : answers && "none",
+  uploaded && h("p.dim", { title: moment(uploaded) }, `in the repository: ${age(uploaded)} ago`),
   backup_problem && h("p.note.fail", null, sentence(backup_problem)),
 ];
 

@@ -1,4 +1,5 @@
-//! `muster control backup`: writes the whole state of the control nodes into a file.
+//! `muster control backup`: writes the whole state of the control nodes into a file, or has a node
+//! upload it.
 //!
 //! The backup goes to `FILE.new`, which only its owner may read. It gets its name after its digest
 //! is checked and the file is synced.
@@ -7,6 +8,7 @@ use crate::{
     client::Client,
     command::Session,
     failure::{Failure, exit},
+    render::{self, say},
     retry::TryResult,
 };
 use api::{rpc, v1};
@@ -31,19 +33,24 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster control backup state.backup\n  \
-    muster control backup /backups/$(date +%F).backup -o json\n\
+    muster control backup /backups/$(date +%F).backup -o json\n  \
+    muster control backup --upload\n\
     \n\
-    The backup holds every write acknowledged before it, and hashes of tokens, but\n\
+    A backup file holds every write acknowledged before it, and hashes of tokens, but\n\
     no private keys and no images. Only its owner may read the file. An existing\n\
     FILE is replaced when the backup is complete.\n\
     \n\
     To try changes and outages on it, run `muster what-if --from FILE`. To restore a\n\
     control plane that lost all of its control nodes, run `muster serve --restore FILE`.\n\
     That needs a copy of the control plane's authority too, which you make once: see\n\
-    docs/recovery.md.")]
+    docs/backups.md.")]
 pub struct Arguments {
     /// File to write
-    file: PathBuf,
+    #[arg(required_unless_present = "upload")]
+    file: Option<PathBuf>,
+    /// Upload the state, the registry's files and the audit log to the repository in the node's settings
+    #[arg(long, conflicts_with = "file")]
+    upload: bool,
 }
 
 /// A finished backup.
@@ -56,7 +63,9 @@ pub struct BackupInfo {
 }
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
-    let Arguments { file } = arguments;
+    let Arguments { file: Some(file), upload: false } = arguments else {
+        return upload(session).await;
+    };
     let BackupInfo { revision, bytes } = take(&session.client, file).await?;
     if session.printer.is_structured() {
         let file = file.display().to_string();
@@ -65,6 +74,31 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         );
     }
     session.printer.text(&format!("{}: revision {revision}, {bytes} bytes\n", file.display()))
+}
+
+async fn upload(session: &Session) -> Result<(), Failure> {
+    let client = &session.client;
+    let mut answers =
+        client.call(rpc::control_plane::UploadBackup, v1::UploadBackupRequest {}).await?;
+    let ended = || tonic::Status::unavailable("the node stopped before the backup was complete");
+    let answer = answers.message().await.and_then(|answer| answer.ok_or_else(ended));
+    let backup = answer.map_err(|status| client.failure(&status, 1))?;
+    backup.warnings.iter().for_each(|warning| say(&format!("warning: {warning}")));
+    say(if backup.has_authority_key {
+        "warning: the backup has the authority's key, so the repository's password gives full control"
+    } else {
+        "note: a restore also needs your copy of authority.pem and authority.key"
+    });
+    if session.printer.is_structured() {
+        return session.printer.document(&client.json(&backup)?);
+    }
+    session.printer.text(&format!(
+        "uploaded backup {}: revision {}, registry files {}, new data {}\n",
+        backup.id,
+        backup.revision,
+        backup.registry_files,
+        render::bytes(backup.added_bytes)
+    ))
 }
 
 /// Writes a backup into a file.

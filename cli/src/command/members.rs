@@ -100,7 +100,7 @@ pub enum Verb {
         #[arg(value_parser = node_id)]
         node: u64,
     },
-    /// Back up the state of the control nodes into a file
+    /// Back up the state of the control nodes into a file or their repository
     Backup(backup::Arguments),
     /// List the programs that hosts get, by architecture
     #[command(after_help = "Examples:\n  \
@@ -360,6 +360,12 @@ fn summary(status: &Value) -> Vec<String> {
     });
     let mut lines = vec![first, leader, format!("{up} of {voters} voters up, {bears}")];
     lines.extend(leaving);
+    let members = status["members"].as_array().into_iter().flatten();
+    let uploads = members.map(|member| &member["last_upload_at"]).filter(|at| at.is_string());
+    if let Some(newest) = uploads.max_by_key(|at| at.as_str()) {
+        let age = crate::render::age(newest);
+        lines.push(format!("the newest backup in the repository is {age} old"));
+    }
     if status["history_since"].is_string() {
         let time = crate::moment::local_cell(&status["history_since"]);
         lines.push(format!(

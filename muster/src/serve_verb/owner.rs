@@ -25,6 +25,8 @@ pub(super) fn become_unit_user(data: &Path) -> Result<()> {
     setgroups(&[])
         .and_then(|()| setgid(user.gid))
         .and_then(|()| setuid(user.uid))
+        // As under the unit. Otherwise restic could not open the keys in this process's memory files.
+        .and_then(|()| nix::sys::prctl::set_dumpable(true))
         .context("become the user muster")
 }
 

@@ -385,6 +385,7 @@ impl Config {
         self.egress.check()?;
         self.git.check()?;
         self.mail.check()?;
+        self.backups.check()?;
         self.alerts.check()?;
         self.audit.check()?;
         self.web.check(&self.node)?;

@@ -5,7 +5,7 @@ use storage::{Disk, Fault};
 
 /// Names allowed in a data folder without `node.json`: remains of an interrupted first start, files
 /// that an operator puts there before, and `lost+found`.
-const OWN: [&str; 14] = [
+const OWN: [&str; 15] = [
     "lock",
     "identity",
     "admin",
@@ -14,6 +14,7 @@ const OWN: [&str; 14] = [
     "kv",
     "blobs",
     "backups",
+    "restic",
     "audit",
     "last-seen",
     "newcomer",
@@ -77,6 +78,11 @@ impl Folders {
     /// Images by digest.
     pub fn blobs(&self) -> PathBuf {
         self.data.join("blobs")
+    }
+
+    /// The cache and the temporary files of restic.
+    pub fn restic(&self) -> PathBuf {
+        self.data.join("restic")
     }
 
     /// The audit log.

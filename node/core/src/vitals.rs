@@ -17,14 +17,24 @@ const SILENT_MS: u64 = 60_000;
 pub const DISK: &str = "disk";
 pub const BACKUP_DISK: &str = "backup-disk";
 pub const BACKUPS: &str = "backups";
+pub const BACKUP_UPLOADS: &str = "backup-uploads";
 pub const CERTIFICATE: &str = "certificate";
 pub const AUTHORITY: &str = "authority";
 pub const WEB_CERTIFICATE: &str = "web-certificate";
 pub const ACTORS: &str = "actors";
 pub const AUDIT: &str = "audit";
 /// The kinds of problems that a node finds in itself.
-pub const KINDS: [&str; 8] =
-    [DISK, BACKUP_DISK, BACKUPS, CERTIFICATE, AUTHORITY, WEB_CERTIFICATE, ACTORS, AUDIT];
+pub const KINDS: [&str; 9] = [
+    DISK,
+    BACKUP_DISK,
+    BACKUPS,
+    BACKUP_UPLOADS,
+    CERTIFICATE,
+    AUTHORITY,
+    WEB_CERTIFICATE,
+    ACTORS,
+    AUDIT,
+];
 
 /// The id of a node's problem, which is the key of its alert too.
 pub fn key(node: NodeId, kind: &str) -> String {

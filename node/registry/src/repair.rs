@@ -8,8 +8,13 @@
 use super::{Artifacts, Item, errors};
 use artifact::Digest;
 use consensus::Ledger;
-use model::{NodeId, Revision};
-use std::{collections::BTreeSet, time::Duration};
+use model::{NodeId, Revision, State};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+    time::Duration,
+};
 use storage::lock;
 use tokio::{sync::watch, time::Instant};
 use tonic::Status;
@@ -135,6 +140,27 @@ impl Artifacts {
             lock(&self.inner.verified).remove(digest);
         }
         Ok(good)
+    }
+
+    /// Links all content that `state` needs into a folder, where it outlasts a removal from the store. Returns the
+    /// number of files, and the number of those that no reachable node has.
+    pub async fn link_files(&self, state: &State, folder: &Path) -> io::Result<(u64, u64)> {
+        let needed = state
+            .blobs()
+            .map(|(digest, tenant, size)| (Digest::from_bytes(digest.0), (tenant, size)));
+        let needed: BTreeMap<_, _> = needed.collect();
+        let (store, total) =
+            (artifact::blobs_folder(&self.context().folders.blobs()), needed.len() as u64);
+        let mut linked = 0;
+        for (digest, (tenant, size_bytes)) in needed {
+            let Some(item) = Item::copy(tenant, digest, size_bytes) else { continue };
+            if Box::pin(self.ensure(&item)).await.is_ok() {
+                let name = digest.to_hex();
+                tokio::fs::hard_link(store.join(&name), folder.join(&name)).await?;
+                linked += 1;
+            }
+        }
+        Ok((linked, total - linked))
     }
 
     /// Fetches content from another node if this node has no valid copy.

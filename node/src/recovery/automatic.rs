@@ -11,10 +11,13 @@ use std::{
     fs::{self, File},
     io::{self, Write},
     os::unix::fs::DirBuilderExt,
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
+use tokio::{
+    runtime::Handle,
+    time::{Instant, sleep},
+};
 
 /// Time between two looks at the folder. The very first backup waits as long, so that a new cluster has something to keep.
 const LOOK_EVERY: Duration = Duration::from_secs(600);
@@ -60,7 +63,7 @@ impl Folder {
         let whole = self.path.join(format!("{time}-{}.backup", self.cluster_id));
         let partial = self.path.join(format!("node-{node}.partial"));
         let new = storage::Replacement::via(partial, &whole, 0o600)?;
-        self.write(&new.file, chunks)?;
+        write(&self.config, (&new.file, &self.path), chunks)?;
         new.commit()?;
         let others = self.all().into_iter().filter(|(at, path)| *path != whole && *at <= now);
         others
@@ -68,25 +71,25 @@ impl Folder {
             .skip(self.config.keep.saturating_sub(1))
             .try_for_each(|(_, old)| fs::remove_file(old))
     }
+}
 
-    fn write(
-        &self,
-        mut file: &File,
-        chunks: impl Iterator<Item = io::Result<Bytes>>,
-    ) -> io::Result<()> {
-        for chunk in chunks {
-            let (chunk, disk) = (chunk?, rustix::fs::fstatvfs(file)?);
-            let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-            if free.saturating_sub(chunk.len() as u64) < self.config.free_bytes_min {
-                let (path, free) = (self.path.display(), free >> 20);
-                return Err(io::Error::other(format!(
-                    "the disk of {path} is short of space: {free} MiB would be left, less than backups.free_bytes_min"
-                )));
-            }
-            file.write_all(&chunk)?;
+fn write(
+    config: &BackupsConfig,
+    (mut file, folder): (&File, &Path),
+    chunks: impl Iterator<Item = io::Result<Bytes>>,
+) -> io::Result<()> {
+    for chunk in chunks {
+        let (chunk, disk) = (chunk?, rustix::fs::fstatvfs(file)?);
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        if free.saturating_sub(chunk.len() as u64) < config.free_bytes_min {
+            let (path, free) = (folder.display(), free >> 20);
+            return Err(io::Error::other(format!(
+                "the disk of {path} is short of space: {free} MiB would be left, less than backups.free_bytes_min"
+            )));
         }
-        Ok(())
+        file.write_all(&chunk)?;
     }
+    Ok(())
 }
 
 /// The time of the newest automatic backup of a node with these settings. The node need not run.
@@ -138,20 +141,35 @@ async fn run(context: NodeContext) {
 }
 
 async fn make(context: &NodeContext, folder: Folder, now: Timestamp) -> io::Result<()> {
-    // A node that is cut off would replace good backups with copies of an old state.
+    let (all, runtime, node) = (current(context).await?, Handle::current(), context.node_id.0);
+    aside(move || folder.add((node, now), chunks_of(all, runtime))).await
+}
+
+/// The state with every acknowledged write. A node that is cut off would replace good backups with an old state.
+pub(super) async fn current(context: &NodeContext) -> io::Result<backup::Backup> {
     let deadline = Instant::now() + Duration::from_millis(context.config.server.call_timeout_ms);
     context
         .linearize(deadline)
         .await
         .map_err(|status| io::Error::other(status.message().to_owned()))?;
-    let all = backup::Backup { cluster_id: folder.cluster_id.clone(), state: context.fork().0 };
-    let (runtime, node) = (tokio::runtime::Handle::current(), context.node_id.0);
-    aside(move || {
-        let mut chunks = std::pin::pin!(backup::chunks(all));
-        let chunks = std::iter::from_fn(|| runtime.block_on(chunks.next()));
-        folder.add((node, now), chunks.map(|chunk| chunk.map_err(io::Error::other)))
-    })
-    .await
+    Ok(backup::Backup { cluster_id: context.cluster_id.to_string(), state: context.fork().0 })
+}
+
+/// Reading them blocks.
+fn chunks_of(all: backup::Backup, runtime: Handle) -> impl Iterator<Item = io::Result<Bytes>> {
+    let mut chunks = Box::pin(backup::chunks(all));
+    std::iter::from_fn(move || runtime.block_on(chunks.next()))
+        .map(|chunk| chunk.map_err(io::Error::other))
+}
+
+/// Writes a temporary backup file.
+pub(super) async fn write_file(
+    config: &BackupsConfig,
+    all: backup::Backup,
+    path: PathBuf,
+) -> io::Result<()> {
+    let (config, runtime) = (config.clone(), Handle::current());
+    aside(move || write(&config, (&File::create(&path)?, &path), chunks_of(all, runtime))).await
 }
 
 #[cfg(test)]

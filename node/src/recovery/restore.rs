@@ -4,6 +4,10 @@
 //! cluster's, so agents and operators recognize the cluster and reconnect by themselves.
 //! `node.json` is written last.
 
+use super::repository::{
+    RepositoryError,
+    download::{self, Downloaded},
+};
 use crate::{
     NodeIdentityError,
     keys::node_identity::{
@@ -13,18 +17,30 @@ use crate::{
 };
 use consensus::{FirstNode, backup::Backup};
 use identity::{Authority, CertificateBundle, Entropy, Principal};
-use model::{Clock, Name, NodeId, Timestamp};
+use model::{Clock, Name, NodeId, RepositoryAddress, Timestamp};
 use node_core::{Config, Folders};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use storage::{Disk, Fault};
 
-/// The files from which a cluster is restored.
+/// The backup from which a cluster is restored.
 #[derive(Clone, Debug)]
-pub struct RestoreSource {
-    /// A file written by `muster control backup`.
-    pub backup: PathBuf,
-    /// A folder with a copy of `authority.pem` and `authority.key`.
-    pub authority: PathBuf,
+pub enum RestoreSource {
+    /// The state alone.
+    File {
+        /// A file written by `muster control backup`.
+        backup: PathBuf,
+        /// A folder with a copy of `authority.pem` and `authority.key`.
+        authority: PathBuf,
+    },
+    /// The state, the registry's files and the audit log. The settings name the password and the login.
+    Repository {
+        /// The repository.
+        address: RepositoryAddress,
+        /// The id of a backup; `None` for the newest.
+        snapshot: Option<String>,
+        /// A folder with a copy of the authority; `None` for the one in the backup.
+        authority: Option<PathBuf>,
+    },
 }
 
 /// An error while restoring a cluster.
@@ -33,6 +49,9 @@ pub enum RestoreError {
     /// The backup cannot be read or is incomplete.
     #[error("could not use the backup")]
     Backup(#[source] Fault),
+    /// No backup could be fetched from the repository.
+    #[error(transparent)]
+    Repository(#[from] RepositoryError),
     /// The authority cannot be read or is invalid.
     #[error("could not use authority.pem and authority.key in {}", path.display())]
     Authority {
@@ -69,7 +88,8 @@ pub enum RestoreError {
     Ledger(#[from] consensus::RecoverError),
 }
 
-/// Creates a single node with the state of the backup, and an identity of operator `admin`.
+/// Creates a single node with the state of the backup, and an identity of operator `admin`. A failure leaves
+/// nothing, so that the command can be repeated.
 ///
 /// # Errors
 /// See [`RestoreError`].
@@ -90,15 +110,67 @@ pub(crate) async fn restore<D: Disk>(
             return Err(RestoreError::Leftovers { path, found });
         }
     }
-    let RestoreSource { backup, authority: place } = source;
-    let authority = Authority::load(place, config.certificates.clone());
-    let authority =
-        authority.map_err(|source| RestoreError::Authority { path: place.clone(), source })?;
+    let mut new = Vec::new();
+    let ledger = [folders.log(), folders.snapshots(), folders.kv(), folders.identity()];
+    let others = [folders.admin(), folders.blobs(), folders.audit(), folders.restic()];
+    for folder in ledger.into_iter().chain(others) {
+        if !disk.exists(&folder).await.map_err(NodeIdentityError::from)? {
+            new.push(folder);
+        }
+    }
+    let restored = Box::pin(fetch_and_create(disk, config, (clock, entropy), source)).await;
+    if restored.is_err() {
+        download::discard(&folders).await;
+        for folder in new {
+            drop(tokio::fs::remove_dir_all(folder).await);
+        }
+    }
+    restored
+}
+
+async fn fetch_and_create<D: Disk>(
+    disk: &D,
+    config: &Config,
+    sources: (&dyn Clock, &dyn Entropy),
+    source: &RestoreSource,
+) -> Result<(), RestoreError> {
+    let load = |place: &Path| {
+        let authority = Authority::load(place, config.certificates.clone());
+        authority.map_err(|source| RestoreError::Authority { path: place.to_owned(), source })
+    };
+    match source {
+        RestoreSource::File { backup, authority } => {
+            create(disk, config, sources, (backup, load(authority)?), None).await
+        }
+        RestoreSource::Repository { address, snapshot, authority } => {
+            let given = authority.as_deref().map(load).transpose()?;
+            let own = given.as_ref().map(|authority| authority.cluster().as_str());
+            let files = download::download(config, address, snapshot.as_deref(), own).await?;
+            if config.backups.repository.is_empty() {
+                tracing::warn!("this node uploads no backups until backups.repository is set");
+            }
+            let authority = given.map_or_else(|| load(&files.authority()), Ok)?;
+            create(disk, config, sources, (&files.state(), authority), Some(&files)).await
+        }
+    }
+}
+
+async fn create<D: Disk>(
+    disk: &D,
+    config: &Config,
+    (clock, entropy): (&dyn Clock, &dyn Entropy),
+    (backup, authority): (&Path, Authority),
+    files: Option<&Downloaded>,
+) -> Result<(), RestoreError> {
+    let folders = Folders::new(&config.node.data);
     let Backup { cluster_id: found, state } =
         consensus::backup::read(disk, backup).await.map_err(RestoreError::Backup)?;
     let known = authority.cluster().to_string();
     if !found.is_empty() && found != known {
         return Err(RestoreError::OtherCluster { found, known });
+    }
+    if let Some(files) = files {
+        files.place(&folders, &known).await.map_err(RepositoryError::from)?;
     }
     let (dir, log_config) = (folders.data(), config.log.clone());
     let first_node = FirstNode { disk: disk.clone(), dir, log_config, clock };

@@ -7,7 +7,10 @@
 
 mod status;
 
-use crate::service::{ResourceApi, WriteOptions};
+use crate::{
+    recovery::repository::upload::upload_now,
+    service::{ResourceApi, WriteOptions},
+};
 use api::{
     BoxStream,
     v1::{self, control_plane_server::ControlPlane as Service},
@@ -27,6 +30,8 @@ use tonic::{Request, Response, Status};
 pub(crate) struct ControlPlane {
     pub(crate) context: NodeContext,
     pub(crate) resources: ResourceApi,
+    /// A simulated node has none.
+    pub(crate) images: Option<node_registry::Artifacts>,
     pub(crate) raft_group: Arc<dyn RaftGroup>,
 }
 
@@ -135,6 +140,27 @@ impl Service for ControlPlane {
             Err(fault) => Err(Status::internal(format!("could not create the backup: {fault}"))),
         });
         Ok(Response::new(self.context.while_granted(&call, Box::pin(chunks))))
+    }
+
+    type UploadBackupStream = BoxStream<'static, Result<v1::UploadedBackup, Status>>;
+
+    async fn upload_backup(
+        &self,
+        request: Request<v1::UploadBackupRequest>,
+    ) -> Result<Response<Self::UploadBackupStream>, Status> {
+        let call = self.context.granted(request)?;
+        let images = self.images.clone();
+        let entry = Entry::new("control.backup.begin", "").with("to", "repository");
+        Box::pin(audit::record(&self.context, &call.caller, entry)).await;
+        let uploaded = futures::stream::once(async move {
+            let images = images.ok_or_else(|| Status::unimplemented("this node has no files"))?;
+            Box::pin(upload_now(&images)).await.map_err(|error| {
+                let mut failed = Code::BackupFailed.reject(error.to_string());
+                failed.remedy = error.remedy.into();
+                grpc_status::of_rejection(&failed)
+            })
+        });
+        Ok(Response::new(self.context.while_granted(&call, Box::pin(uploaded))))
     }
 
     async fn raise_rules(

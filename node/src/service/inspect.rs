@@ -193,6 +193,11 @@ impl Service for NodeParts {
             web: self.context.web_addr(),
             last_backup_at: self.context.backups.last().and_then(api::convert::time_to_proto),
             backup_problem: self.context.backups.problem(),
+            last_upload_at: self
+                .context
+                .backups
+                .last_upload()
+                .and_then(api::convert::time_to_proto),
             provider_failures,
             problems: self.context.vitals.report_of(self.context.node_id),
         }))

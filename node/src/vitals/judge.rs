@@ -7,7 +7,7 @@ use api::{
 use model::Timestamp;
 use node_core::{
     NodeContext,
-    vitals::{ACTORS, AUDIT, AUTHORITY, BACKUPS, CERTIFICATE, DISK, Space, key},
+    vitals::{ACTORS, AUDIT, AUTHORITY, BACKUP_UPLOADS, BACKUPS, CERTIFICATE, DISK, Space, key},
 };
 
 const DAY_MS: u64 = 86_400_000;
@@ -24,8 +24,12 @@ pub(super) fn problems(context: &NodeContext, now: Timestamp) -> Vec<v1::Problem
     let (node, audit) = (context.node_id, context.audit.problem());
     let audit = (!audit.is_empty())
         .then(|| (Health::Degraded, "cannot write its audit log".to_owned(), audit));
-    let mut all =
-        vec![(BACKUPS, backups(context, now)), (ACTORS, restarts(context)), (AUDIT, audit)];
+    let mut all = vec![
+        (BACKUPS, backups(context, now)),
+        (BACKUP_UPLOADS, uploads(context, now)),
+        (ACTORS, restarts(context)),
+        (AUDIT, audit),
+    ];
     let before = context.vitals.report_of(node);
     let readings = context.vitals.lock();
     all.extend(readings.disks.iter().map(|(&kind, &space)| (kind, disk(kind, space))));
@@ -74,9 +78,13 @@ fn disk(kind: &str, space: Space) -> Option<Finding> {
     exceeds(90, 10 * GIB).then_some((health, title, text))
 }
 
-fn backups(context: &NodeContext, now: Timestamp) -> Option<Finding> {
-    let every_ms = context.config.backups.every_ms;
-    let (last, problem) = context.backups.lock().clone();
+/// The health of a series of backups, unless it is fine.
+fn backup_health(
+    context: &NodeContext,
+    every_ms: u64,
+    (last, problem): (Option<Timestamp>, &str),
+    now: Timestamp,
+) -> Option<Health> {
     let due = last.map_or(context.started_at, |at| at.plus_ms(every_ms));
     let grace_ms = every_ms.saturating_mul(2).min(BACKUP_GRACE_MS);
     let late_ms = now.since_ms(due).saturating_sub(grace_ms);
@@ -85,7 +93,29 @@ fn backups(context: &NodeContext, now: Timestamp) -> Option<Finding> {
     }
     // A node that was switched off gets the time to catch up.
     let has_missed_two = late_ms > every_ms && now.since_ms(context.started_at) > grace_ms;
-    let health = if has_missed_two { Health::Failing } else { Health::Degraded };
+    Some(if has_missed_two { Health::Failing } else { Health::Degraded })
+}
+
+fn uploads(context: &NodeContext, now: Timestamp) -> Option<Finding> {
+    let (last, problem) = context.backups.uploads().clone();
+    let every_ms = context.config.backups.uploads_every_ms();
+    let health = backup_health(context, every_ms, (last, &problem), now)?;
+    let newest = last.map_or_else(
+        || "It knows no backup there.".to_owned(),
+        |at| format!("The newest backup there is from {}.", date(at)),
+    );
+    Some(if problem.is_empty() {
+        let text = format!("{newest} `muster control backup --upload` makes one now.");
+        (health, "is late with its backup in the repository".to_owned(), text)
+    } else {
+        let text = format!("{newest} Last attempt: {problem}");
+        (health, "has a problem with its backup repository".to_owned(), text)
+    })
+}
+
+fn backups(context: &NodeContext, now: Timestamp) -> Option<Finding> {
+    let (last, problem) = context.backups.lock().clone();
+    let health = backup_health(context, context.config.backups.every_ms, (last, &problem), now)?;
     let newest = last.map_or_else(
         || "It has no backup.".to_owned(),
         |at| format!("Its newest backup is from {}.", date(at)),

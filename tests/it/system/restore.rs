@@ -1,7 +1,7 @@
 //! All control nodes and their disks are lost. A new node starts from a backup and the cluster's authority.
 //! Agents and operators reconnect by themselves, and jobs hardly notice.
 
-use crate::{BINARY, acme_of, system::loss};
+use crate::{BINARY, acme_of, images, system::loss};
 use std::{collections::BTreeMap, fs, path::Path};
 use tests::{Cluster, ClusterSettings, until};
 
@@ -103,4 +103,47 @@ fn cluster_is_restored_from_a_backup_and_its_authority() {
         cluster.cli(&["cluster", "status"]).stdout.contains("2 of 2 voters up")
     });
     until("all runs on", 60, || state(&cluster, "more") == "\"RUNNING\"");
+}
+
+#[test]
+fn one_command_restores_state_images_and_audit_log_from_the_repository() {
+    if !prerequisites::require_programs(&["restic"]) {
+        return;
+    }
+    let mut cluster = acme_of(BINARY, ClusterSettings::new(1), 0);
+    let image = images::ticker(cluster.root(), "1.0.0");
+    cluster.cli(&["-t", "acme", "image", "push", image.to_str().unwrap()]).ok();
+    let [vault, password] = ["vault", "password"].map(|name| cluster.root().join(name));
+    let [address, file] = [&vault, &password].map(|path| path.display().to_string());
+    let settings =
+        [("REPOSITORY", &*address), ("PASSWORD_FILE", &file), ("INCLUDE_AUTHORITY_KEY", "true")];
+    let settings = settings.map(|(key, value)| (format!("MUSTER_BACKUPS__{key}"), value.into()));
+    cluster.stop_node(0);
+    cluster.restart_node_with(0, settings.into());
+    until("the missing password is a problem", 60, || {
+        cluster.cli(&["control", "status"]).stdout.contains("problem with its backup repository")
+    });
+    fs::write(&password, "sesame\n").unwrap();
+    let uploaded = cluster.cli(&["control", "backup", "--upload"]);
+    assert!(uploaded.stderr.contains("has the authority's key"), "{uploaded:?}");
+    assert!(cluster.status()["members"][0]["last_upload_at"].is_string());
+    let folder = cluster.nodes[0].folder.clone();
+    let files = || fs::read_dir(folder.join("blobs/blobs/sha256")).unwrap().count();
+    let before = files();
+    cluster.kill_node(0);
+    fs::remove_dir_all(&folder).unwrap();
+
+    let flags = ["--restore", &address, "--password-file", &file].map(str::to_owned);
+    fs::write(&password, "wrong").unwrap();
+    cluster.spawn_node_with(0, &flags);
+    assert_eq!(cluster.ended(0), 1);
+    assert!(cluster.node_log(0).contains("password does not open"), "{}", cluster.node_log(0));
+    assert!(!folder.join("restic").exists(), "a failure leaves nothing");
+    fs::write(&password, "sesame").unwrap();
+    cluster.launch_node(0, &flags);
+    assert_eq!((files(), before > 0), (before, true));
+    until("the audit log has its earlier records", 60, || {
+        let records = cluster.cli(&["audit", "-A"]).stdout;
+        records.contains("control.backup.begin") && records.contains("control.restore")
+    });
 }

@@ -82,6 +82,11 @@ impl ControlPlane {
             web: self.context.web_addr(),
             last_backup_at: self.context.backups.last().and_then(api::convert::time_to_proto),
             backup_problem: self.context.backups.problem(),
+            last_upload_at: self
+                .context
+                .backups
+                .last_upload()
+                .and_then(api::convert::time_to_proto),
             ..v1::NodeStatus::default()
         }
     }
@@ -130,6 +135,7 @@ fn shown(
         web: answer.map(|answer| answer.web.clone()).unwrap_or_default(),
         last_backup_at: answer.and_then(|answer| answer.last_backup_at),
         backup_problem: answer.map(|answer| answer.backup_problem.clone()).unwrap_or_default(),
+        last_upload_at: answer.and_then(|answer| answer.last_upload_at),
         rules_max: match (answer, row) {
             (Some(answer), _) => answer.rules_max,
             (None, Some(row)) => row.feature_level_max,
