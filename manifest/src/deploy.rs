@@ -170,9 +170,7 @@ pub fn deploy(
     for key in request.unset.iter().filter_map(|field| field.strip_prefix("label.")) {
         draft.labels.remove(key);
     }
-    let stop =
-        request.stopped.then(|| stopped::stop_new_targets(state, (&tenant, &name), &mut spec));
-    let warnings = Vec::from_iter(stop.transpose()?.flatten());
+    let warnings = stopped::stop_new_targets(state, (&tenant, &name), &mut spec, request.stopped)?;
     draft.spec = Some(spec);
     changes.push(Change { warnings, ..deployment_change(schema, state, draft) });
     Ok(changes)

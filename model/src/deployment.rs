@@ -10,6 +10,7 @@ pub(crate) mod restart;
 pub(crate) mod rollout;
 pub(crate) mod rollup;
 pub(crate) mod settings;
+pub(crate) mod stopped;
 pub(crate) mod surge;
 pub(crate) mod upcoming;
 pub(crate) mod versions;
@@ -20,7 +21,7 @@ use crate::evolve::workload_fields;
 use crate::{
     Added, Cluster, Condition, Dependencies, GenerationNote, Labels, Meta, Name, OnFailure,
     ParameterValues, ProcessOverride, ProductHistory, Resources, Revision, Rollout, Status,
-    Timestamp, Value, Version, Wave,
+    StoppedOn, Timestamp, Value, Version, Wave,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,11 @@ pub enum Targets {
 }
 
 impl Targets {
+    /// Whether clusters join them by their labels.
+    pub fn is_by_labels(&self) -> bool {
+        matches!(self, Self::Selector(_) | Self::Expression(_))
+    }
+
     /// Whether they include a cluster. Selectors also match its `environment`.
     pub fn includes(&self, name: &Name, cluster: &Cluster) -> bool {
         match self {
@@ -150,7 +156,7 @@ pub struct DeploymentSpec {
     /// Values of the profile's parameters.
     pub parameters: Added<1106, ParameterValues>,
     /// The clusters on which its jobs are stopped.
-    pub stopped_on: Added<1515, BTreeSet<Name>>,
+    pub stopped_on: Added<1515, StoppedOn>,
 }
 
 /// An earlier spec, kept for rollback and history (the newest 20).

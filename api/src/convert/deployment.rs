@@ -256,7 +256,10 @@ pub(crate) fn spec_to_proto(spec: &DeploymentSpec) -> v1::DeploymentSpec {
         stopped: *spec.stopped,
         restarts: *spec.restarts,
         restarts_of: spec.restarts_of.0.clone(),
-        stopped_on: spec.stopped_on.iter().map(|name| (name.to_string(), true)).collect(),
+        stopped_on: (spec.stopped_on.iter().map(Name::as_str))
+            .chain(spec.stopped_on.later.then_some(model::StoppedOn::LATER))
+            .map(|name| (name.to_owned(), true))
+            .collect(),
         follows_certified: *spec.follows_certified,
         parameters: env_to_proto(&spec.parameters),
     }
@@ -279,11 +282,13 @@ fn read_spec(spec: v1::DeploymentSpec) -> FieldResult<DeploymentSpec> {
         stopped: spec.stopped.into(),
         restarts: spec.restarts.into(),
         restarts_of: spec.restarts_of.into(),
-        stopped_on: model::Added(
-            (spec.stopped_on.iter().filter(|(_, is_stopped)| **is_stopped))
+        stopped_on: model::Added(model::StoppedOn {
+            clusters: (spec.stopped_on.iter())
+                .filter(|(name, is_stopped)| **is_stopped && *name != model::StoppedOn::LATER)
                 .map(|(name, _)| field::name("stopped_on", name))
                 .collect::<FieldResult<_>>()?,
-        ),
+            later: (spec.stopped_on.get(model::StoppedOn::LATER) == Some(&true)).into(),
+        }),
         follows_certified: spec.follows_certified.into(),
         parameters: values_from_proto("parameters", spec.parameters)?.into(),
     })

@@ -71,7 +71,7 @@ pub struct Arguments {
     /// Deploy only to the clusters on which other deployments require it
     #[arg(long, conflicts_with_all = ["clusters", "selector"])]
     where_required: bool,
-    /// Leave the clusters that this deploy adds stopped, until `muster start --cluster`
+    /// Leave the clusters that this deploy adds, or that join its selector later, stopped until `muster start --cluster`
     #[arg(long, conflicts_with_all = ["where_required", "wait"])]
     stopped: bool,
     /// Number of replicas per cluster; only stateless applications can change it later

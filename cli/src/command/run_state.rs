@@ -144,7 +144,8 @@ pub(super) async fn stop(
             if let Some(on) =
                 on.filter(|_| cluster.is_none() && session.may_ask() && !session.dry_run)
             {
-                let names = status::some_of(on.len() as u64, on.keys().cloned());
+                let names = on.keys().map(|name| name.replace('*', "those that join later"));
+                let names = status::some_of(on.len() as u64, names);
                 super::change::confirm(&format!(
                     "this starts {name} on all stopped clusters: {names}"
                 ))?;

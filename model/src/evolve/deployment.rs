@@ -256,8 +256,21 @@ impl StateWriter<'_> {
         for (application, number) in num_partitions {
             row.num_partitions.get_or_insert(application.clone(), *number);
         }
-        let (tenant, deployment, _) = at.clone();
+        let stops = deployment.is_some_and(|Deployment { spec, .. }| {
+            *spec.stopped_on.later
+                && spec.targets.is_by_labels()
+                && !spec.stopped_on.contains(&at.2)
+        });
+        let (tenant, deployment, cluster) = at.clone();
         self.state.put_deployment_cluster(at, Some(row));
+        if appears && stops {
+            let revision = self.context.revision;
+            self.change_deployment(&tenant, &deployment, |row| {
+                row.spec.stopped_on.0.clusters.insert(cluster);
+                // A change that was merged with the earlier spec would start the cluster.
+                row.meta.user_revision = revision.into();
+            });
+        }
         if appears && !is_noted {
             self.change_deployment(&tenant, &deployment, |row| row.in_progress = true);
             if self.context.feature_level >= LEVEL_STEPS {

@@ -42,13 +42,15 @@ fn only_new_targets_are_stopped() {
 }
 
 #[test]
-fn cluster_that_joined_a_selector_is_not_new() {
+fn cluster_that_joins_a_selector_is_stopped_too() {
     let mut shop = Shop::new();
     let wave = |number: &str| json!({ "selector": { "wave": number } });
     shop.add_cluster("east", 1);
     shop.add_cluster("west", 2);
-    assert_eq!(shop.deploy_to(&wave("1"), true), "east LATER_CLUSTERS_START");
+    assert_eq!(shop.deploy_to(&wave("1"), true), "* east");
     shop.add_cluster("later", 1);
-    assert_eq!(shop.deploy_to(&wave("1"), true), "east NOTHING_STOPPED");
-    assert_eq!(shop.deploy_to(&json!({ "clusters": ["later", "west"] }), true), "east west");
+    assert_eq!(shop.deploy_to(&wave("1"), true), "* east later NOTHING_STOPPED");
+    assert_eq!(shop.deploy_to(&wave("2"), false), "* east later west");
+    let named = json!({ "clusters": ["west", "north"] });
+    assert_eq!(shop.deploy_to(&named, false), "* east later west");
 }

@@ -166,7 +166,7 @@ fn every_cause_of_a_lost_application_counts_its_clusters() {
         ("host selector", update("2", vec![app("web"), picky], &[]), 3),
         ("own targets", changed(only_on_c0), 2),
         ("stop", changed(|spec| spec.stopped.0 = true), 3),
-        ("stop on a cluster", changed(|spec| spec.stopped_on.0 = [name("c1")].into()), 1),
+        ("stop on a cluster", changed(|spec| spec.stopped_on.0.clusters = [name("c1")].into()), 1),
         ("host that leaves", vec![cluster(0, labels("store"), &[])], 1),
     ] {
         let found = verdict(&state, commands);
