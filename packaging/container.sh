@@ -1,6 +1,6 @@
 #!/bin/sh
 # Builds the container image of a control node, for `docker load`: container.sh FILE PROGRAM DEBIAN_ARCH VERSION NOTICES
-# It has the C library, a shell, the public certificate authorities, and git and ssh for Git sources, from Debian. No program of the image is run.
+# It has the C library, a shell, the public certificate authorities, git and ssh for Git sources, and restic for backups, from Debian. No program of the image is run.
 set -eu
 file=$1 program=$2 architecture=$3 version=$4 notices=$5
 user=65532
@@ -9,7 +9,7 @@ trap 'rm -rf "$work"' EXIT
 root=$work/root
 
 mkdir "$root"
-mmdebstrap --quiet --variant=extract --architectures="$architecture" --skip=check/qemu --include=libc6,libgcc-s1,busybox,ca-certificates,git,openssh-client bookworm |
+mmdebstrap --quiet --variant=extract --architectures="$architecture" --skip=check/qemu --include=libc6,libgcc-s1,busybox,ca-certificates,git,openssh-client,restic bookworm |
     tar -x -C "$root" --exclude='./dev/*' --exclude='*/gconv' --exclude='./usr/share/man' --exclude='./usr/share/perl5' \
         --exclude='./usr/share/perl' --exclude='./usr/lib/*/perl' --exclude='*/libperl.so*' --exclude='./usr/share/locale'
 cat "$root"/usr/share/ca-certificates/mozilla/*.crt >"$root/etc/ssl/certs/ca-certificates.crt"

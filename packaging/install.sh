@@ -147,6 +147,14 @@ install_program() {
     mv "$new" "$program"
 }
 
+# Only the download has a time limit, because an interrupted dpkg would need repair.
+install_restic() (
+    export DEBIAN_FRONTEND=noninteractive http_proxy="${http_proxy:-$https_proxy}"
+    set -- apt-get -qq -y --no-install-recommends --no-remove -o Acquire::Retries=1 -o DPkg::Lock::Timeout=60
+    timeout 300 "$@" -d install restic || { timeout 300 "$@" update && timeout 300 "$@" -d install restic; } || exit 1
+    "$@" --no-download install restic
+)
+
 mkdir -p "$units/multi-user.target.wants"
 unit=
 for folder in /usr/lib/systemd/system /lib/systemd/system; do
@@ -205,4 +213,11 @@ systemctl restart muster-agent
 if ! "$program" agent wait --data "$data" --timeout "${MUSTER_WAIT:-90}"; then
     echo "The agent stays installed. \"journalctl -u muster-agent\" shows its log, and \"$removal\" removes it." >&2
     exit 1
+fi
+# It comes last, because the host works without it.
+if ! command -v restic >/dev/null; then
+    if command -v apt-get >/dev/null && echo 'Installing restic, for backups.' && install_restic >/dev/null 2>&1 </dev/null; then
+        exit 0
+    fi
+    echo 'restic is not installed. This host needs it to make and restore backups.'
 fi
