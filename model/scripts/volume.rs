@@ -10,8 +10,8 @@ use model::{
     VolumeCommand, VolumeKey,
 };
 
-/// `volume delete|import|use|found|deleted acme/h1 shop/north/data`, the same with `export|unpack` and the name of an
-/// archive, and `volume purge acme/shop`.
+/// `volume delete|import|use|accept|found|deleted|missing acme/h1 shop/north/data`, the same with `export|unpack` and the name of an
+/// archive, `volume purge acme/shop` and `volume recheck acme/h1`.
 pub(crate) fn command(words: &mut ScriptWords) -> ParseResult<(Caller, Command)> {
     let action = words.next()?;
     let (tenant, host) = words.pair()?;
@@ -23,6 +23,14 @@ pub(crate) fn command(words: &mut ScriptWords) -> ParseResult<(Caller, Command)>
         "delete" => VolumeCommand::Delete(key()?),
         "import" => VolumeCommand::Imported(key()?),
         "use" => VolumeCommand::Choose(key()?),
+        "accept" => VolumeCommand::AcceptLoss(key()?),
+        "missing" | "recheck" => {
+            caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+            match (action == "missing").then(&mut key).transpose()? {
+                Some(key) => VolumeCommand::ReportMissing { tenant, host, missing: vec![key] },
+                None => VolumeCommand::Recheck { tenant, host },
+            }
+        }
         "export" => VolumeCommand::Exported(key()?, parse::digest(&words.next()?)),
         "unpack" => VolumeCommand::ImportedArchive(key()?, parse::digest(&words.next()?)),
         "purge" => VolumeCommand::DeleteWithDeployment { tenant, deployment: host, force: false },
@@ -37,7 +45,7 @@ pub(crate) fn command(words: &mut ScriptWords) -> ParseResult<(Caller, Command)>
 }
 
 /// `data acme/h1 copy=shop/north/data mark=13 superseded=20 owner=50 runs=shop/north/db/0 image=db-v1`: a host's report
-/// after a restore. A running job has the mark as its assignment.
+/// after a restore. A running job has the mark as its assignment. With `unlisted` the host cannot list its copies.
 pub(crate) fn report(words: &mut ScriptWords) -> ParseResult<(Caller, Command)> {
     let (tenant, host) = words.pair()?;
     let mut revision = |key| Ok::<_, Box<dyn std::error::Error>>(words.number(key)?.map(Revision));
@@ -46,8 +54,10 @@ pub(crate) fn report(words: &mut ScriptWords) -> ParseResult<(Caller, Command)> 
         owner: revision("owner")?.map(|revision| Uid { revision, ordinal: 0 }),
         superseded: revision("superseded")?.unwrap_or_default(),
     };
-    let key = words.take("copy").and_then(|name| VolumeKey::parse(&tenant, &name, &host));
-    let copies = Some(Vec::from_iter(key.map(|key| FoundCopy { key, mark, is_empty: false })));
+    let names = words.take("copy").unwrap_or_default();
+    let keys = names.split(',').filter_map(|name| VolumeKey::parse(&tenant, name, &host));
+    let copies = Vec::from_iter(keys.map(|key| FoundCopy { key, mark, is_empty: false }));
+    let copies = (!words.flag("unlisted")).then_some(copies);
     let (assignment, image) =
         (Assignment(mark.revision.0), parse::digest(&words.take("image").unwrap_or_default()));
     let job = words.take("runs").map(|job| parse::job(&tenant, &job)).transpose()?;
@@ -63,4 +73,12 @@ pub(crate) fn doubt(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResul
     let job = world.state.jobs.get(&key).ok_or("no such job")?;
     let doubt = model::data_doubt(&world.state, &key, &job.workload);
     Ok(doubt.map_or("no doubt\n".to_owned(), |doubt| format!("{doubt}\n")))
+}
+
+/// The row of a copy, without its key.
+pub(crate) fn line(row: &model::StoredVolume) -> String {
+    let left = row.left_on.as_ref().map(|host| format!(", data left on {host}"));
+    let deleting = if row.deleting { ", deleting" } else { "" };
+    let loss = row.loss.as_ref().map(|loss| format!(", {loss}")).unwrap_or_default();
+    format!("used at {}{}{loss}{deleting}", row.used, left.unwrap_or_default())
 }

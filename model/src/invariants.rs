@@ -116,8 +116,10 @@ impl Violations {
             let held = tenant(of) && state.host(of, host).is_none();
             self.expect(held, "orphan", format!("tombstone {of}/{host}"));
         }
-        for (key, _) in state.volumes.iter() {
-            let held = state.host(&key.tenant, &key.host).is_some();
+        for (key, copy) in state.volumes.iter() {
+            let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
+            let held = state.host(&key.tenant, &key.host).is_some()
+                || copy.is_lost() && state.deployment_clusters.contains(&at);
             self.expect(held, "orphan", format!("volume {key} on {}", key.host));
         }
     }

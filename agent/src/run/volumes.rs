@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::agent_state::AgentState;
 use crate::control::session::{OutboundQueues, message};
 use crate::images::stored::blocking;
-use crate::volumes::{VolumeStore, layout::FolderInfo};
+use crate::volumes::{FolderInfo, VolumeInventory, register::Scan};
 
 /// Least interval between scans, and between attempts to delete a volume.
 const SCAN_EVERY: Duration = Duration::from_millis(4_500);
@@ -34,13 +34,13 @@ type Deletion = (String, u64);
 
 /// The result of work in the background.
 pub(super) enum VolumeWorkResult {
-    Scan(BTreeSet<String>),
+    Scan(Scan),
     Deletions(Vec<Deletion>),
 }
 
 /// The exchange about volumes in the current session.
 pub(super) struct VolumeSync {
-    store: Option<Arc<VolumeStore>>,
+    store: Option<Arc<dyn VolumeInventory>>,
     tenant: Name,
     ordered: BTreeSet<Deletion>,
     /// Ordered deletions that are done. They are not repeated: the volume may exist again before its order ends.
@@ -51,6 +51,8 @@ pub(super) struct VolumeSync {
     /// Volumes that control was told of, and those that it has yet to learn.
     sent: BTreeSet<String>,
     unsent: Vec<String>,
+    /// Vanished volumes that the last scan has yet to report. Each scan names them until control confirms.
+    missing: Vec<String>,
     scan: JoinSet<VolumeWorkResult>,
     deletions: JoinSet<VolumeWorkResult>,
     scan_at: Instant,
@@ -60,15 +62,15 @@ pub(super) struct VolumeSync {
 }
 
 impl VolumeSync {
-    pub(super) fn new(store: Option<Arc<VolumeStore>>, tenant: Name) -> Self {
+    pub(super) fn new(store: Option<Arc<dyn VolumeInventory>>, tenant: Name) -> Self {
         let mut deletions = JoinSet::new();
         if let Some(store) = store.clone() {
             deletions.spawn(async move {
-                let remove = move || {
+                let remove = |store: &dyn VolumeInventory| {
                     store.remove_remains();
                     Ok(())
                 };
-                drop(blocking(remove).await);
+                drop(with(store, remove).await);
                 VolumeWorkResult::Deletions(Vec::new())
             });
         }
@@ -83,6 +85,7 @@ impl VolumeSync {
             superseded: Default::default(),
             sent,
             unsent,
+            missing: Vec::new(),
             scan,
             deletions,
             scan_at: now,
@@ -93,7 +96,7 @@ impl VolumeSync {
 
     /// Starts anew, because a session began or ended.
     pub(super) fn reset(&mut self) {
-        (self.ordered, self.unconfirmed, self.sent, self.unsent) = Default::default();
+        (self.ordered, self.unconfirmed, self.sent, self.unsent, self.missing) = Default::default();
         self.scan_at = Instant::now();
     }
 
@@ -118,7 +121,22 @@ impl VolumeSync {
         }
     }
 
-    /// All data of this host, for a control plane that was restored.
+    /// Forgets volumes whose loss control has recorded. Later orders may create them anew.
+    pub(super) async fn give_up(&mut self, names: Vec<String>) {
+        let (Some(store), tenant) = (self.store.clone(), self.tenant.clone()) else { return };
+        // A scan in progress would report them again.
+        (self.scan, self.scan_at) = (JoinSet::new(), Instant::now() + SCAN_EVERY);
+        self.missing.retain(|name| !names.contains(name));
+        let forget = move |store: &dyn VolumeInventory| {
+            let mut keys = names.iter().filter_map(|name| VolumeKey::parse(&tenant, name, &tenant));
+            keys.try_for_each(|key| store.give_up(&key))
+        };
+        if let Err(error) = with(store, forget).await {
+            tracing::warn!(%error, "could not forget the lost volumes");
+        }
+    }
+
+    /// All data of this host, for a control plane that was restored or that doubts its disk.
     pub(super) async fn report(
         &self,
         state: &AgentState,
@@ -127,11 +145,7 @@ impl VolumeSync {
         let (known, tenant, store) =
             (known_folders(state), self.tenant.clone(), self.store.clone());
         let copies = match store {
-            Some(store) => {
-                blocking(move || store.check_disks().map(|()| store.copies(&tenant, &known)))
-                    .await
-                    .ok()
-            }
+            Some(store) => with(store, move |store| store.copies(&tenant, &known)).await.ok(),
             None => None,
         };
         let fits = |all: &Vec<model::FoundCopy>| {
@@ -154,7 +168,9 @@ impl VolumeSync {
             let (store, tenant, all) =
                 (store.clone(), self.tenant.clone(), self.superseded.0.clone());
             self.deletions.spawn(async move {
-                if let Err(error) = blocking(move || mark_superseded(&store, &tenant, &all)).await {
+                if let Err(error) =
+                    with(store, move |store| mark_superseded(store, &tenant, &all)).await
+                {
                     tracing::warn!(%error, "could not mark the volumes that were left behind");
                 }
                 VolumeWorkResult::Deletions(Vec::new())
@@ -170,7 +186,9 @@ impl VolumeSync {
             let store = store.clone();
             self.deletions.spawn(async move {
                 VolumeWorkResult::Deletions(
-                    blocking(move || Ok(delete(&store, &tenant, due))).await.unwrap_or_default(),
+                    with(store, move |store| Ok(delete(store, &tenant, due)))
+                        .await
+                        .unwrap_or_default(),
                 )
             });
         }
@@ -180,17 +198,20 @@ impl VolumeSync {
             let (known, tenant) = (known_folders(state), self.tenant.clone());
             self.scan.spawn(async move {
                 VolumeWorkResult::Scan(
-                    blocking(move || Ok(store.list(&tenant, &known))).await.unwrap_or_default(),
+                    with(store, move |store| Ok(store.scan(&tenant, &known)))
+                        .await
+                        .unwrap_or_default(),
                 )
             });
         }
-        while !(self.unsent.is_empty() && self.unconfirmed.is_empty()) {
+        while !(self.unsent.is_empty() && self.unconfirmed.is_empty() && self.missing.is_empty()) {
             let Ok(place) = out.urgent.try_reserve() else { return false };
             let take =
                 |names: &mut Vec<String>| names.split_off(names.len().saturating_sub(NAMES_MAX));
             let report = v1::VolumeReport {
                 found: take(&mut self.unsent),
                 deleted: take(&mut self.unconfirmed),
+                missing: take(&mut self.missing),
             };
             place.send(message(agent_message::Message::VolumeReport(report)));
         }
@@ -219,7 +240,8 @@ impl VolumeSync {
 
     pub(super) fn take(&mut self, finished: VolumeWorkResult) {
         match finished {
-            VolumeWorkResult::Scan(found) => {
+            VolumeWorkResult::Scan(Scan { found, missing }) => {
+                self.missing = missing;
                 let is_ordered =
                     |name: &&String| self.ordered.iter().any(|(ordered, _)| ordered == *name);
                 let new: Vec<String> = found
@@ -247,8 +269,16 @@ impl VolumeSync {
     }
 }
 
+/// Calls the inventory without blocking the agent's loop.
+async fn with<T: Send + 'static>(
+    store: Arc<dyn VolumeInventory>,
+    work: impl FnOnce(&dyn VolumeInventory) -> std::io::Result<T> + Send + 'static,
+) -> std::io::Result<T> {
+    if store.may_block() { blocking(move || work(&*store)).await } else { work(&*store) }
+}
+
 fn mark_superseded(
-    store: &VolumeStore,
+    store: &dyn VolumeInventory,
     tenant: &Name,
     all: &[v1::SupersededVolume],
 ) -> std::io::Result<()> {
@@ -259,7 +289,7 @@ fn mark_superseded(
 }
 
 /// Deletes volumes, and returns those that are gone.
-fn delete(store: &VolumeStore, tenant: &Name, mut due: Vec<Deletion>) -> Vec<Deletion> {
+fn delete(store: &dyn VolumeInventory, tenant: &Name, mut due: Vec<Deletion>) -> Vec<Deletion> {
     due.retain(|(name, _)| {
         let Some(key) = VolumeKey::parse(tenant, name, tenant) else { return false };
         let deleted = store.delete(&key);

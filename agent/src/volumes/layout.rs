@@ -9,6 +9,9 @@
 //! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT@UID             the data folder of a program or module
 //! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT@UID/data        the data folder of a container
 //! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT@UID/volumes/A+B its unnamed volume at /A/B
+//! data/TENANT/DEPLOYMENT/CLUSTER/+exchange.json                   the renames of an exchange in progress
+//! data/+restored/TENANT.DEPLOYMENT.CLUSTER                        the revision of the last restore
+//! data/+backups/SET                                               the local archives of a backup
 //! data/+tmp                                                       imports and deletions in progress
 //! ```
 //!
@@ -22,7 +25,7 @@ use std::path::{Path, PathBuf};
 
 use guard::files::{read_json, remove_tree, removed, write_json};
 use guard::layout::{NAMED, OWN_DATA, UNNAMED, folder_of_path};
-use model::{DriverKind, JobKey, Revision, Uid, VolumeId, VolumeKey};
+use model::{DriverKind, JobKey, Name, Revision, Uid, VolumeId, VolumeKey};
 use serde::{Deserialize, Serialize};
 
 use crate::driver::JobSpec;
@@ -35,19 +38,37 @@ pub(super) fn temporaries(root: &Path) -> PathBuf {
     root.join("data").join("+tmp")
 }
 
+pub(super) fn backup_sets(root: &Path) -> PathBuf {
+    root.join("data").join("+backups")
+}
+
+/// The folder of one deployment on one cluster, from the names of tenant, deployment and cluster.
+pub(super) fn cluster(root: &Path, names: [&Name; 3]) -> PathBuf {
+    names.iter().fold(root.join("data"), |path, name| path.join(name.as_str()))
+}
+
+/// The [`cluster`] folder of a volume.
+pub(super) fn cluster_of(root: &Path, key: &VolumeKey) -> PathBuf {
+    cluster(root, [&key.tenant, &key.deployment, &key.cluster])
+}
+
+/// The [`cluster`] folder of a job with this data folder.
+pub(super) fn cluster_above(data_dir: &Path) -> &Path {
+    data_dir.ancestors().nth(2).unwrap_or(data_dir)
+}
+
+/// The note of the last restore in a [`cluster`] folder. It lies outside, so that the folder goes with its volumes.
+pub(super) fn last_restore(root: &Path, cluster: &Path) -> PathBuf {
+    let data = root.join("data");
+    let names = cluster.strip_prefix(&data).unwrap_or(cluster).to_string_lossy().replace('/', ".");
+    data.join("+restored").join(names)
+}
+
 /// The folder of a volume, which may not exist. `None` for a data folder about which nothing is known.
 pub(super) fn folder_of(root: &Path, key: &VolumeKey) -> Option<PathBuf> {
     let path = match &key.id {
         VolumeId::Named(name) => {
-            let parts = [
-                "data",
-                key.tenant.as_str(),
-                key.deployment.as_str(),
-                key.cluster.as_str(),
-                NAMED,
-                name.as_str(),
-            ];
-            return Some(root.join(parts.iter().collect::<PathBuf>()));
+            return Some(cluster_of(root, key).join(NAMED).join(name.as_str()));
         }
         VolumeId::OfJob { path, .. } => path,
     };
@@ -75,7 +96,7 @@ pub(crate) fn remove_empty_above(gone: &Path, root: &Path) {
 /// The description of a job's folder. It lies beside the folder, where the job cannot change it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct FolderInfo {
+pub struct FolderInfo {
     /// Whether the folder has a container's layout.
     pub(crate) container: bool,
     /// Whether the data folder is no volume, because only stateless jobs wrote to it.
@@ -256,6 +277,7 @@ pub(crate) fn is_detached(owner: Uid) -> bool {
 /// call can be repeated.
 pub(crate) fn detach_all(root: &Path) -> io::Result<()> {
     crate::driver::guarded::mounts::check_folder(root, &root.join("data"))?;
+    super::register::clear(root)?;
     for (tenant, _) in super::inventory::named_folders(&root.join("data")) {
         for cluster in super::inventory::clusters(root, &tenant) {
             let named = cluster.folder.join(NAMED);

@@ -2,24 +2,26 @@
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 
+use model::DataMark;
+
 use super::*;
 
 const DB: &str = "db/north/pg/0/var/lib/data";
 const DB_FOLDER: &str = "data/acme/db/north/pg/0@7-0/volumes/var+lib+data";
 
-struct Host {
-    root: tempfile::TempDir,
-    store: VolumeStore,
+pub(super) struct Host {
+    pub(super) root: tempfile::TempDir,
+    pub(super) store: VolumeStore,
 }
 
-fn key(name: &str) -> VolumeKey {
+pub(super) fn key(name: &str) -> VolumeKey {
     let tenant = Name::new("acme").unwrap();
     VolumeKey::parse(&tenant, name, &tenant).unwrap()
 }
 
 impl Host {
     /// A host with these files; a path that ends in `/` is a folder.
-    fn with(paths: &[&str]) -> Self {
+    pub(super) fn with(paths: &[&str]) -> Self {
         let root = tempfile::tempdir().unwrap();
         for path in paths.iter().chain(&["jobs/"]) {
             let (folder, name) = path.rsplit_once('/').unwrap();
@@ -35,7 +37,7 @@ impl Host {
         Self::with(&[&format!("{DB_FOLDER}/rows"), "data/acme/db/north/pg/0@7-0/data/"])
     }
 
-    fn names(&self) -> Vec<String> {
+    pub(super) fn names(&self) -> Vec<String> {
         self.store.list(&Name::new("acme").unwrap(), &BTreeMap::new()).into_iter().collect()
     }
 
@@ -45,7 +47,7 @@ impl Host {
         archive
     }
 
-    fn folder(&self, name: &str) -> PathBuf {
+    pub(super) fn folder(&self, name: &str) -> PathBuf {
         layout::folder_of(self.root.path(), &key(name)).unwrap()
     }
 }
@@ -190,4 +192,33 @@ fn volume_on_a_missing_disk_does_not_count_as_gone() {
     layout::detach_all(&root).unwrap_err();
     fs::remove_file(mark).unwrap();
     host.store.delete(&key(DB)).unwrap();
+}
+
+#[test]
+fn volume_that_vanishes_is_missing_until_it_is_given_up() {
+    let (shared, folder) = ("db/north/shared", "db/north/pg/0");
+    let host = Host::with(&[
+        &format!("{DB_FOLDER}/rows"),
+        "data/acme/db/north/pg/0@7-0/data/cache",
+        "data/acme/db/north/+named/shared/",
+        "data/acme/db/north/+named/deleted/",
+    ]);
+    let missing = || host.store.scan(&Name::new("acme").unwrap(), &BTreeMap::new()).missing;
+    assert!(missing().is_empty());
+
+    // Neither a deletion nor a data folder that its job has emptied is a loss.
+    host.store.delete(&key("db/north/deleted")).unwrap();
+    fs::remove_file(host.folder(folder).join("cache")).unwrap();
+    assert!(missing().is_empty());
+
+    host.store.change_mark(&key(shared), |_| Some(DataMark::default())).unwrap();
+    fs::remove_dir(host.folder(shared)).unwrap();
+    assert_eq!(missing(), [shared]);
+    host.store.give_up(&key(shared)).unwrap();
+    assert_eq!((missing().len(), host.store.mark(&key(shared))), (0, None));
+
+    fs::remove_dir_all(host.root.path().join("data")).unwrap();
+    assert_eq!(missing(), [DB]);
+    layout::detach_all(host.root.path()).unwrap();
+    assert!(missing().is_empty());
 }

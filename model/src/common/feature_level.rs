@@ -145,3 +145,6 @@ pub(crate) const LEVEL_READMISSION: u32 = 16;
 
 /// From this level on containers get devices by the Container Device Interface.
 pub(crate) const LEVEL_CDI: u32 = 16;
+
+/// From this level on lost data is recorded, and each volume of a job is settled by itself after a restore.
+pub const LEVEL_LOSSES: u32 = 16;

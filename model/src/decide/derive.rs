@@ -124,6 +124,7 @@ impl Decision<'_> {
             let providers: Vec<Name> =
                 row.iter().flat_map(|row| row.links.providers.values().cloned()).collect();
             self.emit(Event::DeploymentClusterRemoved { tenant, deployment, cluster });
+            self.drop_losses_in(&at);
             return self.retarget_providers(&at.0, providers, &at.2);
         }
         let note = self.state.due_label_note(&at).map(Box::new);

@@ -66,6 +66,13 @@ impl Decision<'_> {
                 .reject(format!("host {host} is in contact, so it is not lost"))
                 .at("host"));
         }
+        if !lost && row.replaced.is_some() {
+            let remedy =
+                format!("let the machine join again with the line of `muster host replace {host}`");
+            let rejection =
+                Code::Replacement.reject(format!("the machine of host {host} is barred"));
+            return Err(Rejection { remedy, ..rejection.at("lost") });
+        }
         if changed {
             let (tenant, host) = (tenant.clone(), host.clone());
             self.emit(Event::HostDeclaredLost { tenant, host, lost });
@@ -121,9 +128,11 @@ impl Decision<'_> {
             session,
             profile: (!same).then(|| Box::new(profile.clone())),
         });
-        if profile.agent.feature_level < crate::LEVEL_DATA && self.state.owes_data(tenant, host) {
+        if profile.agent.feature_level < crate::LEVEL_DATA && self.state.is_unreported(tenant, host)
+        {
             self.emit(Event::HostDataReported { tenant: tenant.clone(), host: host.clone() });
         }
+        self.ask_on_connect(tenant, host);
         Ok(Reply::Session(session))
     }
 
@@ -141,6 +150,11 @@ impl Decision<'_> {
         }
         let row = self.need_trusted_host(tenant, host)?;
         let known = row.agent_key;
+        if known.is_none() && row.replaced.is_some() {
+            return Err(Code::HostReplaced
+                .reject(format!("an operator has replaced the machine of host {host}"))
+                .at("host"));
+        }
         if known.is_some_and(|known| known != agent_key) {
             return Err(Code::HostReplaced
                 .reject(format!("another machine has joined as host {host}"))
@@ -188,6 +202,8 @@ impl Decision<'_> {
                 .reject(format!("another machine is host {host}, and may still run a `stop` job"))
                 .at("host"));
         }
+        // Before the event, which drops the reports that show which jobs have started.
+        self.question_copies(tenant, host);
         let (tenant, host) = (tenant.clone(), host.clone());
         self.emit(Event::HostEnrolled { tenant, host, agent_key, machine: machine.into() });
         Ok(())

@@ -56,8 +56,10 @@ pub enum Obstacle {
     GroupElsewhere,
     /// Another host has the job's volumes.
     DataElsewhere,
-    /// After a restore it is not known where the job's newest data is.
+    /// The job's data is lost, or it is not known where the newest is.
     DataInDoubt,
+    /// Data that the job needs is being restored from a backup.
+    Restoring,
     /// One of the job's volumes on this host is being deleted.
     VolumeDeleting,
     /// Another application, a required deployment, a database or a task must come first on the cluster.
@@ -94,6 +96,7 @@ impl Obstacle {
             Self::NoDevice => "CDI device not found",
             Self::DataElsewhere => "its data is on another host",
             Self::DataInDoubt => "its data is in doubt since the restore",
+            Self::Restoring => "waiting for a restore",
             Self::VolumeDeleting => "volume being deleted",
             Self::Waits => "waiting for another application",
             Self::PortTaken => "port taken",

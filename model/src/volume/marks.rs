@@ -3,11 +3,13 @@
 //! A backup does not know where jobs have gone since. So agents keep a mark beside each copy, and after a restore a host
 //! gets no orders until it has reported its marks. A job that does not run waits while a host that could have newer data
 //! has not reported, and while the newest known copy says that it is not the right one.
+//!
+//! A host whose machine or disk may be another one confirms its copies with the same report.
 
-use super::{VolumeKey, binding};
+use super::{StoredVolume, VolumeId, VolumeKey, binding};
 use crate::{
-    Assignment, Contact, Digest, HostState, JobKey, Name, PlantedBug, ReplicaMode, Revision, Slot,
-    State, Uid, Workload, state::index::in_contact,
+    Assignment, Contact, Digest, HostState, JobKey, LEVEL_LOSSES, Name, PlantedBug, ReplicaMode,
+    Revision, Slot, State, Uid, Workload, state::index::in_contact,
 };
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -59,7 +61,7 @@ pub struct DataReport {
     pub running: Vec<RunningCopy>,
 }
 
-/// The fate of a copy since the backup. Variants are appended only.
+/// The reason not to trust a copy. Variants are appended only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum CopyConflict {
     /// Its host no longer has it.
@@ -68,6 +70,15 @@ pub enum CopyConflict {
     Superseded,
     /// A later deployment of the same name has used it.
     OtherOwner,
+    /// Its host may have another disk, and has to report it.
+    #[serde(serialize_with = "crate::added_variant::<16, _>")]
+    Unconfirmed,
+    /// Its host was asked for it, and could not list its volumes.
+    #[serde(serialize_with = "crate::added_variant::<16, _>")]
+    Unreadable,
+    /// Its host has returned without it, or was deleted.
+    #[serde(serialize_with = "crate::added_variant::<16, _>")]
+    Lost,
 }
 
 impl CopyConflict {
@@ -77,7 +88,15 @@ impl CopyConflict {
             Self::Missing => "was deleted after the backup",
             Self::Superseded => "was left behind after the backup",
             Self::OtherOwner => "was used by another deployment of this name after the backup",
+            Self::Unconfirmed => "has to be confirmed by its host",
+            Self::Unreadable => "cannot be found, as when its disk is not mounted",
+            Self::Lost => "is lost",
         }
+    }
+
+    /// Whether it concerns the host's disk, and not the history that a restore has lost.
+    pub(crate) fn is_of_disk(self) -> bool {
+        matches!(self, Self::Unconfirmed | Self::Unreadable | Self::Lost)
     }
 }
 
@@ -100,9 +119,15 @@ enum Cause {
 impl DataConflict {
     fn new(state: &State, volume: VolumeKey, cause: Cause) -> Self {
         let all = state.copies_of(volume.clone());
-        let present =
-            all.filter(|(_, copy)| !copy.deleting && *copy.doubt != Some(CopyConflict::Missing));
+        let present = all.filter(|(_, copy)| {
+            !copy.deleting && !copy.is_lost() && *copy.doubt != Some(CopyConflict::Missing)
+        });
         Self { copies: present.map(|(key, _)| key.host.clone()).take(8).collect(), volume, cause }
+    }
+
+    /// Whether the copy is lost.
+    pub fn is_loss(&self) -> bool {
+        self.cause == Cause::Copy(CopyConflict::Lost)
     }
 
     /// Whether the newest known copy is known not to be the right one.
@@ -115,6 +140,14 @@ impl fmt::Display for DataConflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let volume = &self.volume;
         match &self.cause {
+            Cause::Copy(CopyConflict::Lost) => {
+                return write!(
+                    f,
+                    "its volume {volume} on host {} is lost; restore or import it, or start \
+                     without the data by `muster volume accept-loss {volume}`",
+                    volume.host
+                );
+            }
             Cause::Copy(doubt) => {
                 write!(f, "its volume {volume} on host {} {}", volume.host, doubt.as_str())?;
             }
@@ -132,9 +165,18 @@ impl fmt::Display for DataConflict {
 }
 
 impl State {
-    /// Whether a host has to report its data before it gets orders. An agent of an earlier release cannot, and owes only
-    /// its connect: it may have been upgraded since the backup.
+    /// Whether a host has to report its data before it gets orders.
     pub fn owes_data(&self, tenant: &Name, host: &Name) -> bool {
+        let is_open =
+            |(_, copy): (_, &StoredVolume)| *copy.doubt == Some(CopyConflict::Unconfirmed);
+        self.is_unreported(tenant, host)
+            || self.volumes_on(tenant, host).any(is_open)
+                && self.host(tenant, host).is_some_and(|row| row.state != HostState::Untrusted)
+    }
+
+    /// Whether a host has not reported its data since the last restore. An agent of an earlier release cannot, and owes
+    /// only its connect: it may have been upgraded since the backup.
+    pub(crate) fn is_unreported(&self, tenant: &Name, host: &Name) -> bool {
         let restored_at = *self.globals.restored_at;
         restored_at > Revision(0)
             && !PlantedBug::StartBeforeReports.is_planted()
@@ -155,19 +197,24 @@ impl State {
     }
 }
 
-/// Why a job has to wait after a restore. There is no doubt about data that another job is using.
+/// Why a job has to wait for its data. After a restore there is no doubt about a volume that another job is using.
 pub fn data_doubt(state: &State, key: &JobKey, workload: &Workload) -> Option<DataConflict> {
-    let doubt = doubt_about(state, key, workload)?;
-    let is_in_use = |(volume, _): (&VolumeKey, _)| {
+    let is_in_use = |volume: &VolumeKey| {
         let mut users = state.users_of_volume(volume).filter_map(|job| state.jobs.get(job));
-        !state.owes_data(&volume.tenant, &volume.host)
+        !state.is_unreported(&volume.tenant, &volume.host)
             && users.any(|job| {
                 job.placements
                     .iter()
                     .any(|placement| placement.host == volume.host && placement.scheduled.active)
             })
     };
-    (!binding::current_copies(state, key, workload).into_iter().any(is_in_use)).then_some(doubt)
+    if state.globals.feature_level >= LEVEL_LOSSES {
+        return doubt_of_disk(state, key, workload)
+            .or_else(|| doubt_since_restore(state, key, workload, is_in_use));
+    }
+    let doubt = doubt_about(state, key, workload)?;
+    let copies = binding::current_copies(state, key, workload);
+    (!copies.into_iter().any(|(volume, _)| is_in_use(volume))).then_some(doubt)
 }
 
 /// Like [`data_doubt`], whether or not the data is in use.
@@ -176,6 +223,37 @@ pub(crate) fn doubt_about(
     key: &JobKey,
     workload: &Workload,
 ) -> Option<DataConflict> {
+    doubt_of_disk(state, key, workload)
+        .or_else(|| doubt_since_restore(state, key, workload, |_| false))
+}
+
+/// The copy that the job's host lacks, or may lack.
+fn doubt_of_disk(state: &State, key: &JobKey, workload: &Workload) -> Option<DataConflict> {
+    if state.volumes.is_empty() || state.globals.feature_level < LEVEL_LOSSES {
+        return None;
+    }
+    let conflict = |volume: &VolumeKey, copy: &StoredVolume| {
+        let is_open = !copy.deleting && copy.restore.is_none();
+        let doubt = copy.doubt.filter(|doubt| doubt.is_of_disk() && is_open)?;
+        Some(DataConflict::new(state, volume.clone(), Cause::Copy(doubt)))
+    };
+    if let Slot::Host(host) = &key.slot {
+        return state.volumes_of_job(key, workload).into_iter().find_map(|id| {
+            let volume = VolumeKey::of(key, id, host);
+            conflict(&volume, state.volumes.get(&volume)?)
+        });
+    }
+    binding::current_copies(state, key, workload).into_iter().find_map(|(volume, copy)| {
+        conflict(volume, copy).filter(|_| binding::binds(state, key, workload, &volume.host))
+    })
+}
+
+fn doubt_since_restore(
+    state: &State,
+    key: &JobKey,
+    workload: &Workload,
+    is_trusted: impl Fn(&VolumeKey) -> bool,
+) -> Option<DataConflict> {
     let restored_at = *state.globals.restored_at;
     if restored_at == Revision(0) || matches!(key.slot, Slot::Host(_)) {
         return None;
@@ -183,15 +261,30 @@ pub(crate) fn doubt_about(
     let binds = |host: &Name| binding::binds(state, key, workload, host);
     let copies = binding::current_copies(state, key, workload);
     for (volume, copy) in &copies {
-        if let Some(doubt) = copy.doubt.filter(|_| binds(&volume.host)) {
+        if let Some(doubt) = copy
+            .doubt
+            .filter(|_| binds(&volume.host) && !is_trusted(volume) && copy.restore.is_none())
+        {
             return Some(DataConflict::new(state, (*volume).clone(), Cause::Copy(doubt)));
         }
     }
-    let is_settled = copies.iter().any(|(_, copy)| copy.used > restored_at);
-    if is_settled {
+    let is_settled = |(volume, copy): &(&VolumeKey, &StoredVolume)| {
+        copy.used > restored_at || is_trusted(volume)
+    };
+    let declared = state.declared_volumes(key, workload);
+    // The choice of a shared volume says nothing about the job's other data. A task's own volumes end with its run.
+    let is_unknown = |id: &&VolumeId| {
+        !matches!(id, VolumeId::OfJob { slot: Slot::Run(_), .. })
+            && copies.iter().all(|(volume, _)| volume.id != **id)
+    };
+    let (open, unknown) =
+        (copies.iter().find(|copy| !is_settled(copy)), declared.iter().find(is_unknown));
+    if copies.iter().any(is_settled)
+        && (state.globals.feature_level < LEVEL_LOSSES || open.is_none() && unknown.is_none())
+    {
         return None;
     }
-    let has_data = !copies.is_empty() || !state.declared_volumes(key, workload).is_empty();
+    let has_data = !copies.is_empty() || !declared.is_empty();
     // Most data folders stay empty, so their jobs wait only for hosts that are about to report.
     let matters = |host: &Name| {
         has_data
@@ -199,11 +292,12 @@ pub(crate) fn doubt_about(
                 && state.host(&key.tenant, host).is_some_and(in_contact)
     };
     let mut members = state.cluster(&key.tenant, &key.cluster)?.spec.members.iter();
-    let host =
-        members.find(|host| state.owes_data(&key.tenant, host) && matters(host) && binds(host))?;
-    let volume = match copies.first() {
-        Some((volume, _)) => (*volume).clone(),
-        None => VolumeKey::of(key, state.volumes_of_job(key, workload).swap_remove(0), host),
+    let host = members
+        .find(|host| state.is_unreported(&key.tenant, host) && matters(host) && binds(host))?;
+    let volume = match (open, unknown.filter(|_| !copies.is_empty())) {
+        (Some((volume, _)), _) => (*volume).clone(),
+        (None, Some(id)) => VolumeKey::of(key, id.clone(), host),
+        _ => VolumeKey::of(key, state.volumes_of_job(key, workload).swap_remove(0), host),
     };
     Some(DataConflict::new(state, volume, Cause::Unreported(host.clone())))
 }

@@ -100,6 +100,13 @@ impl<'a> ListItem<'a> {
             }
             Self::Job(key, job) => view.of_job(key, job),
             Self::Volume(_, row) if row.deleting => Health::Updating,
+            Self::Volume(_, row)
+                if row.restore.as_ref().is_some_and(|own| own.failure.is_some()) =>
+            {
+                Health::Failing
+            }
+            Self::Volume(_, row) if row.restore.is_some() => Health::Updating,
+            Self::Volume(key, _) if view.state.open_loss(key).is_some() => Health::Failing,
             Self::Volume(key, _) if view.state.users_of_volume(key).next().is_some() => {
                 Health::Healthy
             }
@@ -128,7 +135,7 @@ impl<'a> ListItem<'a> {
                 let cause = view.cause(key, job).map(|cause| cause.since);
                 cause.or(current.map(|current| current.since)).unwrap_or(job.progress_since)
             }
-            Self::Volume(_, row) => row.created_at,
+            Self::Volume(_, row) => row.loss.as_ref().map_or(row.created_at, |loss| loss.since),
         }
     }
 
@@ -229,9 +236,10 @@ impl<'a> ListItem<'a> {
                     .data_left_on
                     .as_ref()
                     .map(|host| format!("its earlier data is on {host}"));
+                let restore = volume.restore.as_ref().map(|own| own.text.clone());
                 (
                     volume.state().as_str_name().trim_start_matches("VOLUME_STATE_").to_owned(),
-                    left.or(users).unwrap_or_default(),
+                    restore.or(volume.loss).or(volume.doubt).or(left).or(users).unwrap_or_default(),
                 )
             }
         };

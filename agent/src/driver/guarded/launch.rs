@@ -56,12 +56,19 @@ impl GuardedDriver {
         let is_same = earlier.as_ref().is_ok_and(|earlier| {
             **earlier == JobSpec { cgroup: earlier.cgroup.clone(), ..spec.clone() }
         });
+        let _volumes_stay = self.hold_volumes(&spec.data_dir).await?;
         let (reserve, volumes, marked) = (self.reserve.clone(), self.volumes.clone(), spec.clone());
-        blocking(format!("mark the volumes of {job}"), move || {
+        let missing = blocking(format!("mark the volumes of {job}"), move || {
+            if let Some(volume) = volumes.missing_volume(&marked) {
+                return Ok(Some(volume));
+            }
             reserve.release(if is_same { Need::Restart } else { Need::Start });
-            volumes.mark_start(&marked)
-        })
-        .await?;
+            volumes.mark_start(&marked).map(|()| None)
+        });
+        if let Some(volume) = missing.await? {
+            let message = format!("the volume {volume} has vanished from the disk");
+            return Err(DriverError::transient(Cause::Mount, message));
+        }
         match earlier {
             Err(error) if error.cause() != Cause::Unknown => return Err(error),
             Ok(_) if is_same => {
@@ -79,7 +86,6 @@ impl GuardedDriver {
         }
         self.end_lines(job, &spec).await;
         let (dir, named, root) = (self.dir(job), job.clone(), self.config.root.clone());
-        let _volumes_stay = self.volumes.starts.read().await;
         blocking(format!("write the specification of {named}"), move || {
             private_dir(&dir)?;
             // The job mounts it, perhaps before the first table is written.
@@ -231,7 +237,7 @@ impl GuardedDriver {
         if let Some((edits, dir)) = edits.map(|edits| (edits, self.dir(job))) {
             blocking(format!("write the devices of {job}"), move || edits.store(&dir)).await?;
         }
-        let volumes_stay = self.volumes.starts.read().await;
+        let volumes_stay = self.hold_for_launch(&spec).await?;
         if spec.driver != DriverKind::Container && !spec.process.files.is_empty() {
             blocking(format!("write the files of {job}"), move || write_files(&spec)).await?;
         }

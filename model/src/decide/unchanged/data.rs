@@ -65,7 +65,14 @@ pub(super) fn check(
             _ => Ok(()),
         },
         Command::Volume(inner) => match &**inner {
-            VolumeCommand::Delete(key) | VolumeCommand::Choose(key) => plan.same_copies(key),
+            VolumeCommand::Delete(key)
+            | VolumeCommand::Choose(key)
+            | VolumeCommand::AcceptLoss(key) => plan.same_copies(key),
+            VolumeCommand::Restore(own)
+                if let crate::RestoreCommand::ReplaceHost(request) = &**own =>
+            {
+                plan.still_away(&request.tenant, &request.host)
+            }
             VolumeCommand::DeleteWithDeployment { tenant, deployment, .. } => {
                 plan.same_volumes(tenant, Some(deployment))
             }

@@ -21,9 +21,13 @@ impl Decision<'_> {
         if !self.state.owes_data(tenant, host) {
             return done(resource, false);
         }
+        let running: Vec<_> = running.iter().filter(|copy| copy.key.tenant == *tenant).collect();
+        self.confirm_copies((tenant, host), copies.as_deref(), &running);
+        if !self.state.is_unreported(tenant, host) {
+            return done(resource, true);
+        }
         self.emit(Event::HostDataReported { tenant: tenant.clone(), host: host.clone() });
         let Some(copies) = copies else { return done(resource, true) };
-        let running: Vec<_> = running.iter().filter(|copy| copy.key.tenant == *tenant).collect();
         let is_own = |copy: &&FoundCopy| (&copy.key.tenant, &copy.key.host) == (tenant, host);
         let copies: Vec<_> = copies.iter().filter(is_own).collect();
         self.note_missing((tenant, host), &copies, &running);
@@ -45,7 +49,7 @@ impl Decision<'_> {
     }
 
     /// Whether the running job that uses a copy has the image that control expects; `None` if there is no such job.
-    fn runs_on(&self, volume: &VolumeKey, running: &[&RunningCopy]) -> Option<bool> {
+    pub(super) fn runs_on(&self, volume: &VolumeKey, running: &[&RunningCopy]) -> Option<bool> {
         running.iter().find_map(|copy| {
             let key = &copy.key;
             let is_near = (&key.deployment, &key.cluster) == (&volume.deployment, &volume.cluster);
@@ -75,7 +79,9 @@ impl Decision<'_> {
             })
         };
         let missing = self.state.volumes_on(tenant, host).filter(|(key, copy)| {
-            !(found.contains(key) || copy.deleting || copy.used > *self.state.globals.restored_at)
+            let is_known =
+                copy.deleting || copy.is_lost() || copy.restore.is_some() || *copy.awaits_first_use;
+            !(found.contains(key) || is_known || copy.used > *self.state.globals.restored_at)
                 && self.runs_on(key, running).is_none()
                 && !was_coming(key)
         });
@@ -96,6 +102,10 @@ impl Decision<'_> {
         }
         let DataMark { revision, owner, superseded } = *mark;
         let before = self.state.volumes.get(key);
+        // Only the host's report on the restore shows that all its volumes are back.
+        if before.is_some_and(|copy| copy.restore.is_some()) {
+            return;
+        }
         let known = before.map_or(Revision(0), |copy| copy.used);
         let own = self.state.deployment(&key.tenant, &key.deployment).map(|row| row.meta.uid);
         let is_taken = own.is_some_and(|own| owner > Some(own))
@@ -121,7 +131,10 @@ impl Decision<'_> {
             (copy.used, copy.doubt.0, copy.deleting) = (used, doubt, deleting);
         });
         let replaced = self.state.copies_of(key.clone()).filter(|(_, other)| {
-            *other.doubt == Some(CopyConflict::Missing) && other.used < used && !other.deleting
+            let is_lost = other.is_lost() && !self.state.is_per_host(key);
+            (*other.doubt == Some(CopyConflict::Missing) || is_lost)
+                && other.used < used
+                && !other.deleting
         });
         for key in replaced.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.emit(Event::VolumeRemoved { key });

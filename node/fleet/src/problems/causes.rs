@@ -147,6 +147,8 @@ impl<'a> FleetView<'a> {
         let explained: BTreeSet<_> = all
             .iter()
             .filter(|(found, item, _)| !self.may_follow(found, *item))
+            // A job that has moved without its data runs, and explains no other failure.
+            .filter(|(_, item, _)| !matches!(item, Some(ListItem::Volume(_, copy)) if copy.loss.is_some() && !copy.is_lost()))
             .filter_map(|(.., case)| part(case))
             .collect();
         let (mut causes, mut seen) = (Causes::default(), BTreeSet::new());

@@ -46,10 +46,13 @@ impl<'a> FleetView<'a> {
         for cluster in clusters {
             let at = (self.tenant.clone(), name.clone(), cluster.clone());
             let Some(part) = self.state.deployment_clusters.get(&at) else { continue };
-            // `of_labels` has the jobs that wait for a label.
+            // `of_labels` has the jobs that wait for a label, and `of_losses` those that wait for lost data.
             let failures = self.failures(name, cluster, part).filter(|(key, job, _)| {
                 !job.placements.is_empty()
                     || self.state.label_obstacle(key, &job.workload).is_none()
+                        && self.state.restore_obstacle(key, &job.workload, None).is_none()
+                        && model::data_doubt(self.state, key, &job.workload)
+                            .is_none_or(|doubt| !doubt.is_loss())
             });
             let mut failures = failures.peekable();
             if failures.peek().is_none() {

@@ -1,6 +1,6 @@
 //! Begins a session: Hello, the entry in the log, Welcome and all orders; or a rejection.
 
-use super::{PROTOCOL, Session, SessionChannels};
+use super::{PROTOCOL, Session, SessionChannels, volumes};
 use crate::{SessionEntry, duplicate_agents, renewal::OutsideRenewals};
 use api::v1::{self, agent_message, control_message};
 use consensus::Ledger;
@@ -81,7 +81,10 @@ impl Session {
         let deadline = self.deadline();
         let caught_up = self.sessions.context().ledger.wait_for(revision, deadline).await;
         let greeted = match caught_up {
-            Ok(()) => self.send_welcome(session).await,
+            Ok(()) => match self.recheck_volumes(newest).await {
+                Ok(()) => self.send_welcome(session).await,
+                failed => failed,
+            },
             Err(error) => Err(grpc_status::of_ledger(&error)),
         };
         match greeted {
@@ -92,6 +95,17 @@ impl Session {
                 Ok(Some(channels))
             }
         }
+    }
+
+    /// Holds back the orders of an agent that has lost its state, until it has confirmed its volumes.
+    async fn recheck_volumes(&self, newest: Revision) -> Result<(), Status> {
+        let (context, (tenant, host)) = (self.sessions.context(), self.host.clone());
+        let command = context.ledger.read(|state| volumes::recheck(state, &self.host, newest));
+        let Some(command) = command else { return Ok(()) };
+        let caller = Caller::Agent { tenant, host };
+        let outcome = Box::pin(self.propose_connection(caller, command)).await?;
+        let applied = context.ledger.wait_for(outcome.revision, self.deadline()).await;
+        applied.map_err(|error| grpc_status::of_ledger(&error))
     }
 
     async fn send_welcome(&mut self, session: u64) -> Result<(), Status> {

@@ -5,8 +5,8 @@ use crate::Sessions;
 use api::v1;
 use consensus::Ledger;
 use model::{
-    Caller, Command, DataReport, LEVEL_VOLUMES, State, VolumeCommand, VolumeKey,
-    limits::HOST_VOLUMES_MAX,
+    Caller, Command, CopyConflict, DataReport, LEVEL_LOSSES, LEVEL_VOLUMES, Revision, State,
+    VolumeCommand, VolumeKey, limits::HOST_VOLUMES_MAX,
 };
 use node_core::rows::HostKey;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,7 @@ const VOLUMES_AT_ONCE: usize = 256;
 pub(super) struct ReportedVolumes {
     found: BTreeSet<VolumeKey>,
     deleted: BTreeSet<VolumeKey>,
+    missing: BTreeSet<VolumeKey>,
     all: Option<DataReport>,
 }
 
@@ -29,7 +30,10 @@ fn folder(key: &VolumeKey) -> String {
 
 impl ReportedVolumes {
     pub(super) fn is_empty(&self) -> bool {
-        self.found.is_empty() && self.deleted.is_empty() && self.all.is_none()
+        self.found.is_empty()
+            && self.deleted.is_empty()
+            && self.missing.is_empty()
+            && self.all.is_none()
     }
 
     pub(super) fn add_all(&mut self, (tenant, host): &HostKey, mut report: v1::DataReport) {
@@ -46,15 +50,31 @@ impl ReportedVolumes {
             self.deleted.insert(deleted);
         }
         self.found.extend(report.found.iter().filter_map(key).take(room(&self.found)));
+        self.missing.extend(report.missing.iter().filter_map(key).take(room(&self.missing)));
+    }
+
+    /// Proposes all reports, and returns the confirmation of the missing volumes.
+    pub(super) async fn propose(
+        mut self,
+        sessions: &Sessions,
+        host: &HostKey,
+    ) -> Option<v1::MissingTaken> {
+        let missing = std::mem::take(&mut self.missing);
+        self.propose_present(sessions, host).await;
+        propose_missing(sessions, host, &missing).await;
+        let names: Vec<String> = missing.iter().map(ToString::to_string).collect();
+        (!names.is_empty()).then_some(v1::MissingTaken { names })
     }
 
     /// Proposes what the state lacks. Every session begins with all volumes, and mostly there is nothing.
-    pub(super) async fn propose(mut self, sessions: &Sessions, (tenant, host): &HostKey) {
+    async fn propose_present(mut self, sessions: &Sessions, (tenant, host): &HostKey) {
         if let Some(report) = self.all.take() {
             propose_data(sessions, report).await;
         }
         let known: Option<BTreeSet<String>> = sessions.context().ledger.read(|state| {
-            let kept = state.volumes_on(tenant, host).filter(|(_, copy)| !copy.deleting);
+            let kept = state.volumes_on(tenant, host).filter(|(_, copy)| {
+                !copy.deleting && !copy.is_lost() && *copy.doubt != Some(CopyConflict::Unreadable)
+            });
             (state.globals.feature_level >= LEVEL_VOLUMES)
                 .then(|| kept.map(|(key, _)| folder(key)).collect())
         });
@@ -91,7 +111,36 @@ pub(super) fn deletions(state: &State, (tenant, host): &HostKey) -> Vec<v1::Volu
         .collect()
 }
 
-/// Proposes the report after a restore, with the names that the state has for its copies.
+/// Proposes the loss of the volumes that the state takes for present.
+async fn propose_missing(sessions: &Sessions, (tenant, host): &HostKey, all: &BTreeSet<VolumeKey>) {
+    let folders: BTreeSet<String> = all.iter().map(folder).collect();
+    let missing: Vec<VolumeKey> = sessions.context().ledger.read(|state| {
+        let is_due = !folders.is_empty() && state.globals.feature_level >= LEVEL_LOSSES;
+        let rows = state.volumes_on(tenant, host).take_while(|_| is_due);
+        let rows = rows.filter(|(key, copy)| !copy.is_lost() && folders.contains(&folder(key)));
+        rows.map(|(key, _)| key.clone()).collect()
+    });
+    for missing in missing.chunks(VOLUMES_AT_ONCE).map(<[_]>::to_vec) {
+        let (tenant, host) = (tenant.clone(), host.clone());
+        let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+        let report = VolumeCommand::ReportMissing { tenant, host, missing };
+        drop(persist(sessions, caller, Command::Volume(Box::new(report))).await);
+    }
+}
+
+/// The command that has a host confirm its volumes, if its agent has no orders later than `newest` although it had some.
+pub(super) fn recheck(
+    state: &State,
+    (tenant, host): &HostKey,
+    newest: Revision,
+) -> Option<Command> {
+    state.has_forgotten_orders(tenant, host, newest).then(|| {
+        let (tenant, host) = (tenant.clone(), host.clone());
+        Command::Volume(Box::new(VolumeCommand::Recheck { tenant, host }))
+    })
+}
+
+/// Proposes the report of all data, with the names that the state has for its copies.
 async fn propose_data(sessions: &Sessions, mut report: DataReport) {
     let (tenant, host) = (report.tenant.clone(), report.host.clone());
     let known: Option<BTreeMap<String, VolumeKey>> = sessions.context().ledger.read(|state| {

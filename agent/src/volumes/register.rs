@@ -1,0 +1,128 @@
+//! The names of the volumes that this host has had, kept outside the folder of the volumes.
+//!
+//! An agent starts jobs from its stored orders before control hears of it. Without this list it would create a volume
+//! anew after its data folder was wiped or replaced, and nobody could tell afterwards.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use guard::files::{read_json, removed, write_json};
+use model::{JobKey, Name, VolumeKey};
+
+use super::layout::{self, FolderInfo, JobFolders};
+use super::{VolumeStore, users::uses};
+use crate::driver::JobSpec;
+use crate::host::naming::DataFolder;
+
+/// The names of volumes, by tenant.
+type Register = BTreeMap<Name, BTreeSet<String>>;
+
+/// The result of a look at the disk.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Scan {
+    /// The volumes on it.
+    pub found: BTreeSet<String>,
+    /// The volumes that were on it, and that nobody has deleted.
+    pub missing: Vec<String>,
+}
+
+fn path(root: &Path) -> PathBuf {
+    root.join("volumes.json")
+}
+
+/// Forgets all volumes, because they were set aside on purpose.
+pub(super) fn clear(root: &Path) -> io::Result<()> {
+    removed(fs::remove_file(path(root)))
+}
+
+impl VolumeStore {
+    fn registered(&self) -> Register {
+        read_json(&path(&self.root)).unwrap_or_default()
+    }
+
+    fn change_register(
+        &self,
+        tenant: &Name,
+        change: impl FnOnce(&mut BTreeSet<String>),
+    ) -> io::Result<()> {
+        let _alone = storage::lock(&self.registering);
+        let mut all = self.registered();
+        let names = all.entry(tenant.clone()).or_default();
+        let before = names.clone();
+        change(names);
+        if *names == before { Ok(()) } else { write_json(&path(&self.root), &all) }
+    }
+
+    /// Whether a volume is certainly not on a mounted disk. A folder that cannot be read proves nothing.
+    fn is_gone(&self, key: &VolumeKey) -> bool {
+        let is_readable = JobFolders::of_volume(&self.root, key).is_none_or(|job| {
+            let error = job.info_path().parent().and_then(|above| fs::read_dir(above).err());
+            error.is_none_or(|error| error.kind() == io::ErrorKind::NotFound)
+        });
+        let folder = layout::folder_of(&self.root, key);
+        is_readable
+            && folder.is_none_or(|folder| matches!(folder.try_exists(), Ok(false)))
+            && self.check_disk_of(key).is_ok()
+    }
+
+    /// Lists a tenant's volumes, and compares them with those of earlier scans.
+    pub(crate) fn scan(&self, tenant: &Name, known: &BTreeMap<JobKey, FolderInfo>) -> Scan {
+        let mut scan = Scan::default();
+        let stored = self.change_register(tenant, |names| {
+            scan.found = self.list(tenant, known);
+            let absent: Vec<String> = names.difference(&scan.found).cloned().collect();
+            names.extend(scan.found.iter().cloned());
+            for name in absent {
+                let Some(key) = VolumeKey::parse(tenant, &name, tenant) else { continue };
+                // A start or an exchange may be renaming the folder.
+                let lock = self.start_lock(&layout::cluster_of(&self.root, &key));
+                let Ok(_no_starts) = lock.try_write() else { continue };
+                let folder = || layout::folder_of(&self.root, &key);
+                if self.is_gone(&key) {
+                    scan.missing.push(name);
+                } else if key.id.is_data_folder() && folder().is_some_and(|own| own.exists()) {
+                    // Its job has emptied it.
+                    names.remove(&name);
+                }
+            }
+        });
+        if let Err(error) = stored {
+            tracing::warn!(%error, "could not store the list of volumes");
+        }
+        scan
+    }
+
+    /// Removes a volume from the list.
+    pub(super) fn unregister(&self, key: &VolumeKey) -> io::Result<()> {
+        // The name of a folder does not tell `+` from `/`.
+        let own = key.to_string().replace('+', "/");
+        self.change_register(&key.tenant, |names| {
+            names.retain(|name| name.replace('+', "/") != own)
+        })
+    }
+
+    /// Lets jobs create a missing volume anew, because control knows of the loss.
+    pub(crate) fn give_up(&self, key: &VolumeKey) -> io::Result<()> {
+        if !self.is_gone(key) {
+            return Ok(());
+        }
+        // The mark would make an empty folder pass for the lost data.
+        self.change_mark(key, |_| None)?;
+        self.remove_notes(key)?;
+        self.unregister(key)
+    }
+
+    /// A volume of this job that has vanished, and that a start would create anew.
+    pub(crate) fn missing_volume(&self, spec: &JobSpec) -> Option<VolumeKey> {
+        let job = DataFolder::of_path(&self.root, &spec.data_dir)?.key;
+        let names = self.registered().remove(&job.tenant)?;
+        let mut all =
+            names.iter().filter_map(|name| VolumeKey::parse(&job.tenant, name, &job.tenant));
+        all.find(|key| {
+            (&key.deployment, &key.cluster) == (&job.deployment, &job.cluster)
+                && self.is_gone(key)
+                && uses(&job, spec, &key.id)
+        })
+    }
+}

@@ -1,0 +1,272 @@
+//! Finds, carries and ends losses of data. `volume::loss` has the rules.
+
+use super::resource;
+use crate::{
+    CopyConflict, DataLoss, Event, FoundCopy, Key, LEVEL_DATA, LEVEL_LOSSES, LossCause, Name,
+    Placement, RetireReason, Revision, RunningCopy, StoredVolume, VolumeKey,
+    decide::{Decided, Decision, deletion, done},
+    rejection::Code,
+};
+use std::collections::BTreeMap;
+
+/// Whether a host should have this copy on its disk.
+fn is_expected(copy: &StoredVolume) -> bool {
+    !copy.deleting && !copy.is_lost() && copy.restore.is_none()
+}
+
+impl Decision<'_> {
+    /// Has a host confirm its copies before it gets orders, because its disk may be another one.
+    pub(in crate::decide) fn question_copies(&mut self, tenant: &Name, host: &Name) -> bool {
+        let all = self.state.volumes_on(tenant, host).filter(|(key, copy)| {
+            matches!(*copy.doubt, None | Some(CopyConflict::Unreadable))
+                && is_expected(copy)
+                && !self.state.is_unwritten(key, copy)
+        });
+        let keys: Vec<VolumeKey> = all.map(|(key, _)| key.clone()).collect();
+        let changed = self.context.feature_level >= LEVEL_LOSSES && !keys.is_empty();
+        if changed {
+            keys.into_iter().for_each(|key| self.set_doubt(key, Some(CopyConflict::Unconfirmed)));
+        }
+        changed
+    }
+
+    pub(super) fn recheck(&mut self, tenant: &Name, host: &Name) -> Decided {
+        self.need_trusted_host(tenant, host)?;
+        let changed = self.question_copies(tenant, host);
+        self.ask_on_connect(tenant, host);
+        done(format!("tenants/{tenant}/hosts/{host}"), changed)
+    }
+
+    /// Asks again for the copies that a host could not list. An agent of an earlier release cannot answer.
+    pub(in crate::decide) fn ask_on_connect(&mut self, tenant: &Name, host: &Name) {
+        if !self.keeps_marks(tenant, host) {
+            return self.confirm_copies((tenant, host), None, &[]);
+        }
+        for key in self.copies_in_doubt((tenant, host), CopyConflict::Unreadable) {
+            self.set_doubt(key, Some(CopyConflict::Unconfirmed));
+        }
+    }
+
+    fn keeps_marks(&self, tenant: &Name, host: &Name) -> bool {
+        self.state.host(tenant, host).is_some_and(|row| row.agent.feature_level >= LEVEL_DATA)
+    }
+
+    fn copies_in_doubt(&self, (tenant, host): (&Name, &Name), of: CopyConflict) -> Vec<VolumeKey> {
+        let all = self.state.volumes_on(tenant, host).filter(|(_, copy)| *copy.doubt == Some(of));
+        all.map(|(key, _)| key.clone()).collect()
+    }
+
+    fn set_doubt(&mut self, key: VolumeKey, doubt: Option<CopyConflict>) {
+        self.store_volume(key, |copy| copy.doubt.0 = doubt);
+    }
+
+    /// Compares the unconfirmed copies of a host with those on its disk. `found` is `None` if it cannot list them.
+    pub(super) fn confirm_copies(
+        &mut self,
+        host: (&Name, &Name),
+        found: Option<&[FoundCopy]>,
+        running: &[&RunningCopy],
+    ) {
+        let found: Option<BTreeMap<&VolumeKey, &FoundCopy>> =
+            found.map(|all| all.iter().map(|copy| (&copy.key, copy)).collect());
+        for key in self.copies_in_doubt(host, CopyConflict::Unconfirmed) {
+            let Some(found) = &found else {
+                if self.runs_on(&key, running).is_some() {
+                    self.set_doubt(key, None);
+                } else {
+                    self.set_doubt(key.clone(), Some(CopyConflict::Unreadable));
+                    self.retire_users(&key);
+                }
+                continue;
+            };
+            // A loss that is older than the row came with its job, and is not that of this copy.
+            let was_lost = self.state.volumes.get(&key).is_some_and(|copy| {
+                let is_own =
+                    |loss: &DataLoss| loss.host == key.host && loss.since >= copy.created_at;
+                copy.loss.as_deref().is_some_and(is_own)
+            });
+            // A folder of the right name does not show that lost data is back. Its mark does.
+            match found.get(&key).filter(|copy| !was_lost || copy.mark.revision > Revision(0)) {
+                Some(_) => self.store_volume(key, |copy| {
+                    copy.doubt.0 = None;
+                    copy.loss.0.take_if(|_| was_lost);
+                }),
+                None => self.lose_copy(key),
+            }
+        }
+    }
+
+    /// Follows an agent's sight of a copy that was lost or could not be listed. Returns whether it was such a copy.
+    pub(super) fn copy_reappeared(&mut self, key: &VolumeKey) -> bool {
+        let copy = self.state.volumes.get(key).filter(|copy| copy.restore.is_none());
+        let Some(copy) = copy else { return false };
+        let doubt = match *copy.doubt {
+            Some(CopyConflict::Lost | CopyConflict::Unreadable)
+                if self.keeps_marks(&key.tenant, &key.host) =>
+            {
+                Some(CopyConflict::Unconfirmed)
+            }
+            Some(CopyConflict::Unreadable) => None,
+            _ => return false,
+        };
+        self.set_doubt(key.clone(), doubt);
+        true
+    }
+
+    pub(super) fn report_missing(
+        &mut self,
+        (tenant, host): (&Name, &Name),
+        missing: &[VolumeKey],
+    ) -> Decided {
+        self.need_trusted_host(tenant, host)?;
+        let events = self.events.len();
+        for key in missing.iter().filter(|key| key.tenant == *tenant && key.host == *host) {
+            if self.state.volumes.get(key).is_some_and(is_expected) {
+                self.lose_copy(key.clone());
+            }
+        }
+        done(format!("tenants/{tenant}/hosts/{host}"), self.events.len() > events)
+    }
+
+    /// Notes that a host no longer has a copy.
+    fn lose_copy(&mut self, key: VolumeKey) {
+        if self.state.volumes.get(&key).is_some_and(|copy| copy.deleting) {
+            return self.set_doubt(key, None);
+        }
+        if self.state.is_live_copy(&key) {
+            self.note_lost(key.clone(), LossCause::Missing);
+        } else {
+            self.emit(Event::VolumeRemoved { key: key.clone() });
+        }
+        self.retire_users(&key);
+    }
+
+    fn note_lost(&mut self, key: VolumeKey, cause: LossCause) {
+        let loss = DataLoss { since: self.context.time, host: key.host.clone(), cause };
+        self.store_volume(key, |copy| {
+            (copy.doubt.0, copy.exported.0) = (Some(CopyConflict::Lost), None);
+            copy.loss.0.get_or_insert(Box::new(loss));
+        });
+    }
+
+    /// Takes back the orders that would create a copy anew.
+    fn retire_users(&mut self, volume: &VolumeKey) {
+        let is_here = |copy: &&Placement| copy.host == volume.host && copy.scheduled.active;
+        let mut all = Vec::new();
+        for (key, job) in self.state.jobs_on(&volume.tenant, &volume.host) {
+            let uses = |copy: &&Placement| {
+                (&key.deployment, &key.cluster) == (&volume.deployment, &volume.cluster)
+                    && self.state.volumes_of_job(key, &copy.scheduled.workload).contains(&volume.id)
+            };
+            let copies = job.placements.iter().filter(is_here).filter(uses);
+            all.extend(copies.map(|copy| (key.clone(), copy.assignment)));
+        }
+        for (key, assignment) in all {
+            self.emit(Event::PlacementRetired { key, assignment, why: RetireReason::Unfit });
+        }
+    }
+
+    /// The loss of a job that leaves its data on the host `from` for the copy `to`. An open loss moves along, because the
+    /// data that counts is older than the copy on `from`.
+    pub(super) fn leave_copy(&mut self, from: &Name, to: &VolumeKey) -> Option<Box<DataLoss>> {
+        if self.context.feature_level < LEVEL_LOSSES {
+            return None;
+        }
+        let left = VolumeKey { host: from.clone(), ..to.clone() };
+        let has_returned =
+            |loss: &DataLoss| loss.host == to.host && self.state.volumes.contains(to);
+        let open = self.state.open_loss(&left).filter(|loss| !has_returned(loss)).cloned();
+        let is_unused = self.state.volumes.get(&left).is_some_and(|copy| *copy.awaits_first_use);
+        self.end_loss(&left);
+        if is_unused && open.is_none() && !self.state.volumes.contains(to) {
+            return None;
+        }
+        let moved =
+            DataLoss { since: self.context.time, host: from.clone(), cause: LossCause::Moved };
+        Some(Box::new(open.unwrap_or(moved)))
+    }
+
+    /// Clears the loss of a copy that is no longer the current one. A lost one leaves no row.
+    fn end_loss(&mut self, key: &VolumeKey) {
+        match self.state.volumes.get(key) {
+            Some(copy) if copy.restore.is_some() => {}
+            Some(copy) if copy.is_lost() => self.emit(Event::VolumeRemoved { key: key.clone() }),
+            Some(copy) if copy.loss.is_some() => {
+                self.store_volume(key.clone(), |copy| copy.loss.0 = None);
+            }
+            _ => {}
+        }
+    }
+
+    /// Clears the losses of the copies that `key` replaces.
+    pub(in crate::decide) fn end_other_losses(&mut self, key: &VolumeKey) {
+        let others = self.state.copies_of(key.clone()).filter(|(other, copy)| {
+            other.host != key.host && copy.loss.is_some() && !self.state.is_per_host(key)
+        });
+        let others: Vec<VolumeKey> = others.map(|(other, _)| other.clone()).collect();
+        others.iter().for_each(|other| self.end_loss(other));
+    }
+
+    /// Keeps the rows of a deleted host whose jobs would otherwise start empty without a trace.
+    pub(super) fn keep_losses_of(&mut self, tenant: &Name, host: &Name) {
+        if self.context.feature_level < LEVEL_LOSSES {
+            return;
+        }
+        let is_deleted = deletion::meta(&self.state, &Key::Tenant(tenant.clone()))
+            .is_none_or(|meta| meta.deletion.is_some());
+        let all = self.state.volumes_on(tenant, host).map(|(key, copy)| {
+            let at = (tenant.clone(), key.deployment.clone(), key.cluster.clone());
+            let is_wanted = !is_deleted
+                && copy.used > Revision(0)
+                && self.state.deployment_clusters.contains(&at)
+                && self.state.is_live_copy(key)
+                && !*copy.awaits_first_use;
+            (key.clone(), is_wanted, copy.is_lost())
+        });
+        for (key, is_wanted, is_lost) in all.collect::<Vec<_>>() {
+            if is_wanted {
+                self.note_lost(key, LossCause::HostDeleted);
+            } else if is_lost {
+                self.emit(Event::VolumeRemoved { key });
+            }
+        }
+    }
+
+    /// Removes the rows of deleted hosts once their deployment has left the cluster.
+    pub(in crate::decide) fn drop_losses_in(&mut self, at: &(Name, Name, Name)) {
+        let (tenant, deployment, cluster) = at;
+        let first =
+            VolumeKey { cluster: cluster.clone(), ..VolumeKey::first(tenant, Some(deployment)) };
+        let own = self.state.index.losses.range(first..).take_while(|key| {
+            (&key.tenant, &key.deployment, &key.cluster) == (tenant, deployment, cluster)
+        });
+        let gone = own.filter(|key| self.state.host(tenant, &key.host).is_none());
+        for key in gone.cloned().collect::<Vec<_>>() {
+            self.emit(Event::VolumeRemoved { key });
+        }
+    }
+
+    pub(super) fn accept_loss(&mut self, key: &VolumeKey) -> Decided {
+        self.need_tenant(&key.tenant)?;
+        let Some(copy) = self.state.volumes.get(key) else {
+            let message = format!("host {} has no volume {key}", key.host);
+            return Err(Code::UnknownVolume.reject(message).at("volume"));
+        };
+        self.check_not_restoring(key)?;
+        if self.state.open_loss(key).is_none() {
+            return done(resource(key), false);
+        }
+        if !copy.is_lost() {
+            self.store_volume(key.clone(), |copy| copy.loss.0 = None);
+            return done(resource(key), true);
+        }
+        // The row stays if the job would otherwise return to an older copy on another host.
+        let has_host = self.state.host(&key.tenant, &key.host).is_some();
+        if has_host && self.state.copies_of(key.clone()).count() > 1 {
+            return self.make_current(key, false);
+        }
+        self.data_replaced(key);
+        self.emit(Event::VolumeRemoved { key: key.clone() });
+        done(resource(key), true)
+    }
+}

@@ -1,0 +1,62 @@
+//! Volumes that lack the data of their jobs.
+
+use super::ProblemGroup;
+use crate::{FleetView, counted, rows::ListItem};
+use api::v1::Health;
+use model::{DataLoss, Deployment, Name, StoredVolume, VolumeKey};
+use std::collections::BTreeMap;
+
+impl<'a> FleetView<'a> {
+    /// One problem for each deployment, which need not exist any more.
+    pub(super) fn of_losses(self, only: Option<&'a Deployment>) -> Vec<ProblemGroup<'a>> {
+        let mut groups: BTreeMap<&Name, ProblemGroup<'a>> = BTreeMap::new();
+        for (key, copy) in self.state.losses(self.tenant) {
+            let (name, Some(loss)) = (&key.deployment, copy.loss.as_deref()) else { continue };
+            // `of_restores` has the volumes that a backup is about to fill.
+            if only.is_some_and(|only| only.meta.name != *name) || copy.restore.is_some() {
+                continue;
+            }
+            let found = groups.entry(name).or_insert_with(|| ProblemGroup {
+                of: self
+                    .state
+                    .deployment(self.tenant, name)
+                    .map(|row| (row, row.workload_revision)),
+                ..ProblemGroup::new(format!("data/{name}"), Health::Failing, self.now)
+            });
+            found.add(self, ListItem::Volume(key, copy), loss.since);
+            if found.needs_text_of(&key.cluster) {
+                found.text = self.loss_text(key, copy, loss);
+            }
+        }
+        let titled = |(name, found): (&Name, ProblemGroup<'a>)| {
+            let volumes = counted(found.cases.len(), "volume");
+            let title = format!("{name} lacks the data of {volumes} on {}", found.places());
+            ProblemGroup { title, ..found }
+        };
+        groups.into_iter().filter(|(_, found)| !found.cases.is_empty()).map(titled).collect()
+    }
+
+    fn loss_text(self, key: &VolumeKey, copy: &StoredVolume, loss: &DataLoss) -> String {
+        let VolumeKey { deployment, cluster, host, .. } = key;
+        let state = if copy.is_lost() {
+            "is lost".to_owned()
+        } else {
+            format!("is empty or older on host {host}")
+        };
+        let mut records = self.state.backups_of(self.tenant, Some(deployment), Some(cluster));
+        let way_back = if records.any(|(_, record)| record.newest.is_some()) {
+            format!("Restore its backup with `muster volume restore {deployment}/{cluster}`")
+        } else if self.state.data_left_on(key, copy) == Some(&loss.host) {
+            "Move it with `muster volume export` and `import`, return to it with `muster volume use`"
+                .to_owned()
+        } else {
+            "Fill it with `muster volume import`".to_owned()
+        };
+        let policy = self.state.backup_policy_of(self.tenant, deployment);
+        let backups = policy.map_or("", |_| " Until then it is not backed up.");
+        format!(
+            "The volume {key} {state}: {loss}. {way_back}, or go on without the data: \
+             `muster volume accept-loss {key}`.{backups}"
+        )
+    }
+}
