@@ -38,10 +38,10 @@ pub(super) fn check(project: &v1::ComposeProject) -> Result<(), Rejection> {
     let other = project.values.iter().find(|(_, value)| Variable::from_proto(value).is_none());
     other.map_or(Ok(()), |(name, _)| {
         let message = format!(
-            "the variable {} is neither a text nor a value of a secret",
+            "the variable {} is neither a string nor a value of a secret",
             crate::path::quoted(name)
         );
-        Err(invalid("compose.values", message, "give a text, or the name and key of a secret"))
+        Err(invalid("compose.values", message, "give a string, or the name and key of a secret"))
     })
 }
 
