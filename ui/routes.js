@@ -8,6 +8,7 @@ import { alerts } from "./pages/alerting/alerts.js";
 import { notifiers } from "./pages/alerting/notifiers.js";
 import { silences } from "./pages/alerting/silences.js";
 import { audit } from "./pages/audit.js";
+import { backups } from "./pages/backups.js";
 import { catalog, catalogEntry } from "./pages/catalog.js";
 import { cluster, clusters } from "./pages/clusters.js";
 import { compose } from "./pages/compose.js";
@@ -48,6 +49,7 @@ const PAGES = new Map([
   ["tasks", [tasks, task]],
   ["databases", [databases, database]],
   ["volumes", [volumes]],
+  ["backups", [backups]],
   ["logs", [logs]],
   ["activity", [activity]],
   ["alerts", [alerts, alerts]],

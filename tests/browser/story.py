@@ -13,7 +13,7 @@ from views import check_colours, check_map, check_menu, check_overview, check_tr
 HOSTILE = "<script>alert(1)</script> \"'><img src=x onerror=alert(1)> `$(id)`"
 PAGES = [
     "", "deployments", "deployments/shop", "deployments/shop?tab=clusters", "deployments/shop?tab=manifest", "clusters", "clusters/north",
-    "hosts", "hosts/till-1", "jobs", "jobs/shop/north/web/0", "volumes", "logs", "activity", "catalog", "catalog/shop", "releases",
+    "hosts", "hosts/till-1", "jobs", "jobs/shop/north/web/0", "volumes", "backups", "logs", "activity", "catalog", "catalog/shop", "releases",
     "releases/shop", "registry", "secrets", "access", "control-plane", "hosts/missing",
     "tasks", "tasks/once", "databases", "routes", "sites", "windows", "operations",
 ]  # fmt: skip

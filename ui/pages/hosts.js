@@ -189,7 +189,7 @@ function more({ meta: { name, resource: own }, cordoned, contact, declared_lost,
       method: "Hosts/DeclareLost",
       name,
       destroys: () => true,
-      text: "Its jobs may then start on other hosts, without their data. Do this only if the machine will not return.",
+      text: "Its jobs may then start on other hosts, without their data. Do this only if the machine will not return. `muster host replace` also restores their backups.",
       change: () => ({ calls: [step("Hosts/DeclareLost", { resource: own, lost: true })], command: muster("host", "declare-lost", name) }),
     });
   const values = { reason: "" };

@@ -3,7 +3,7 @@
 import { call, now } from "../api.js";
 import { app, definePage, link, reloadSoon, resource } from "../app.js";
 import { h } from "../dom.js";
-import { action, card, empty, facts, head, pill } from "../parts/basics.js";
+import { action, card, command, empty, facts, head, pill } from "../parts/basics.js";
 import { eventsView, loadEvents } from "../parts/events.js";
 import { withImageNames } from "../parts/image.js";
 import { LastLines } from "../parts/last-lines.js";
@@ -118,8 +118,25 @@ export function volumes() {
       destroys: () => true,
       change: () => ({ calls: [step("Volumes/Delete", { resource: own, host })], command: muster("volume", "delete", name, `--host=${host}`) }),
     });
+  /** @param {v1.FleetRow} row */
+  const accept = ({ name, host, deployment, cluster, state, resource: own }) =>
+    propose({
+      title: `Accept the loss of ${name}`,
+      label: "Accept the loss",
+      method: "Volumes/AcceptLoss",
+      name: deployment,
+      destroys: () => true,
+      text: `Its job ${state === "lost" ? "starts" : "goes on"} without the data, and backups resume. If it has a backup, restore that instead:`,
+      fields: () => command(muster("volume", "restore", `${deployment}/${cluster}`)),
+      change: () => ({ calls: [step("Volumes/AcceptLoss", { resource: own, host })], command: muster("volume", "accept-loss", name, `--host=${host}`) }),
+    });
+  /** @param {v1.FleetRow} row */
+  const actions = (row) =>
+    row.health === "failing" && row.state !== "restoring"
+      ? action("Accept the loss…", "Volumes/AcceptLoss", () => accept(row), { class: "small" })
+      : row.health === "idle" && action("Delete…", "Volumes/Delete", () => remove(row), { class: "small" });
   /** @type {Column<v1.FleetRow>[]} */
-  const more = [["Actions", (row) => row.health === "idle" && action("Delete…", "Volumes/Delete", () => remove(row), { class: "small" }), "right"]];
+  const more = [["Actions", actions, "right"]];
   return definePage({
     crumbs: [["Volumes"]],
     load: () => loadList("volumes"),

@@ -78,7 +78,13 @@ const COLUMNS = {
   deployments: [named("Deployment", "deployments"), COMMON.state, COMMON.version, ready("Jobs running"), COMMON.detail, COMMON.since],
   targets: [named("Cluster", "clusters"), COMMON.state, COMMON.version, ready("Jobs running"), COMMON.detail, COMMON.since],
   jobs: [named("Job", "jobs"), COMMON.state, COMMON.host, COMMON.version, RESTARTS, COMMON.detail, COMMON.since],
-  volumes: [["Volume", (row) => h("b", null, row.name)], COMMON.state, COMMON.host, COMMON.detail, COMMON.since],
+  volumes: [
+    ["Volume", (row) => h("b", null, row.name)],
+    ["State", (row) => state(HEALTH[row.health].tone, row.state)],
+    COMMON.host,
+    COMMON.detail,
+    COMMON.since,
+  ],
 };
 
 /**

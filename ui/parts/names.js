@@ -27,12 +27,13 @@ const PAGES = {
   notifiers: () => "notifiers",
   silences: () => "silences",
   logsinks: () => "logsinks",
+  backuppolicies: () => "backups",
   images: () => "registry",
   registries: () => "registry",
 };
 
 /** @type {Record<string, string>} */
-const NOUNS = { gitsources: "Git source", logsinks: "log sink" };
+const NOUNS = { backuppolicies: "backup policy", gitsources: "Git source", logsinks: "log sink" };
 
 /**
  * The kind and the name of a resource. Any other text stays as it is: a denied call may have named anything.

@@ -13,6 +13,7 @@ import { app, resource } from "../app.js";
 
 /**
  * @typedef {object} Objects The objects of each collection.
+ * @property {ObjectWith<"backup_policy">} backuppolicies
  * @property {ObjectWith<"database", "status">} databases
  * @property {ObjectWith<"git_source">} gitsources
  * @property {ObjectWith<"log_sink">} logsinks

@@ -28,7 +28,8 @@ import { reportsOf, reportView } from "./report.js";
  */
 
 /** Methods that reject a change if something that it depends on has changed since its plan. Pause, cancel and retry never do. */
-const GUARDED = /^(Apply\/|Deployments\/(Deploy|Scale|Rollback)$|Hosts\/(Cordon|DeclareLost|Distrust)$|Volumes\/Use$|Databases\/Drop$|\w+\/Delete$)/;
+const GUARDED =
+  /^(Apply\/|Deployments\/(Deploy|Scale|Rollback)$|Hosts\/(Cordon|DeclareLost|Distrust)$|Volumes\/(Use|AcceptLoss)$|Databases\/Drop$|\w+\/Delete$)/;
 const TYPING_MS = 400;
 /** The button stays disabled this long after a plan that the user did not ask for, so that a second click does not accept it. */
 const NOTICE_MS = 1_000;

@@ -23,6 +23,7 @@ const MENU = [
   ["tasks", "Tasks", "Services and data", "task"],
   ["databases", "Databases", "Services and data", "database"],
   ["volumes", "Volumes", "Services and data", "volume"],
+  ["backups", "Backups", "Services and data", "backup"],
   ["sites", "Sites", "Infrastructure", "site"],
   ["windows", "Windows", "Infrastructure", "window"],
   ["operations", "Operations", "Infrastructure", "power"],
