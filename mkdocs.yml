@@ -16,7 +16,7 @@ nav:
       [containers.md, compose.md, docker.md, groups.md, networks.md, rollouts.md, git.md, secrets.md, volumes.md, routes.md, tasks.md, databases.md, charts.md, catalog.md,
        releases.md, images.md, building.md, registry.md, npm.md]
   - Monitoring: [usage.md, alerting.md, logs.md, log-sinks.md, history.md, monitoring.md]
-  - Operations: [infrastructure.md, kubernetes.md, network-access.md, proxies.md, remote-access.md, roles.md, sign-on.md, audit.md, upgrades.md, doctor.md, recovery.md, what-if.md]
+  - Operations: [infrastructure.md, kubernetes.md, network-access.md, proxies.md, remote-access.md, roles.md, sign-on.md, audit.md, backups.md, upgrades.md, doctor.md, recovery.md, what-if.md]
   - Reference:
       [cli.md, cli-reference.md, manifests.md, rest.md, settings.md, limits.md, job-reasons.md, rejections.md, exit-codes.md,
        image-violations.md, performance.md]
