@@ -83,7 +83,8 @@ impl Repository {
     async fn replace_password(&self, first_password: &str) -> Result<(), Error> {
         let file = MemoryFile::new(self.settings.password.expose())?;
         let arguments = ["key", "passwd", "--new-password-file", &file.path()];
-        let changed = self.run_locking(Call { password: Some(first_password), ..Call::of(&arguments) });
+        let changed =
+            self.run_locking(Call { password: Some(first_password), ..Call::of(&arguments) });
         match changed.await.map_err(|error| (error.kind, error)) {
             Ok(_) => {}
             Err((Kind::Full | Kind::Locked | Kind::Unreachable, error)) => return Err(error),

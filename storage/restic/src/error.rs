@@ -39,13 +39,31 @@ const PHRASES: &[(Kind, &str)] = &[
     (Kind::WrongPassword, "wrong password"),
     (Kind::Locked, "already locked"),
     (Kind::Untrusted, "x509: |host key "),
-    (Kind::Full, "no space left|quota exceeded|bucket quota|insufficient storage|free drive threshold"),
-    (Kind::Unreachable, "proxyconnect |dial tcp|connect to host|could not resolve|timed out|i/o timeout"),
-    (Kind::Login, "401 unauthorized|403 forbidden|access denied|access key id|request signature|permission denied"),
+    (
+        Kind::Full,
+        "no space left|quota exceeded|bucket quota|insufficient storage|free drive threshold",
+    ),
+    (
+        Kind::Unreachable,
+        "proxyconnect |dial tcp|connect to host|could not resolve|timed out|i/o timeout",
+    ),
+    (
+        Kind::Login,
+        "401 unauthorized|403 forbidden|access denied|access key id|request signature|permission denied",
+    ),
     (Kind::NotFound, "no matching id|not found in snapshot"),
-    (Kind::Damaged, "verification failed|invalid data|is damaged|too short|not found in repo|already contains keys"),
-    (Kind::Unreachable, "connection re|connection closed|connection lost|broken pipe|handshake timeout|bad gateway"),
-    (Kind::Unreachable, "service unavailable|gateway timeout|head \"|get \"|post \"|put \"|ssh command exited"),
+    (
+        Kind::Damaged,
+        "verification failed|invalid data|is damaged|too short|not found in repo|already contains keys",
+    ),
+    (
+        Kind::Unreachable,
+        "connection re|connection closed|connection lost|broken pipe|handshake timeout|bad gateway",
+    ),
+    (
+        Kind::Unreachable,
+        "service unavailable|gateway timeout|head \"|get \"|post \"|put \"|ssh command exited",
+    ),
 ];
 
 impl Kind {
@@ -68,7 +86,9 @@ impl Kind {
                 Self::Damaged
             }
             // Most servers do not say that their disk is full.
-            None if has("save(<") && has("internal error|server error|ssh_fx_failure") => Self::Full,
+            None if has("save(<") && has("internal error|server error|ssh_fx_failure") => {
+                Self::Full
+            }
             None => Self::Failed,
         }
     }
@@ -95,7 +115,9 @@ impl Kind {
         match self {
             Self::NotInstalled => "install the package restic, and for SFTP also ssh",
             Self::Missing => "check the address, and that its disk is mounted",
-            Self::WrongPassword => "use the password that created it; if its folder snapshots is empty, start anew",
+            Self::WrongPassword => {
+                "use the password that created it; if its folder snapshots is empty, start anew"
+            }
             Self::Login => "correct the login, or its permissions on the server",
             Self::Untrusted => "put the server's ca.crt or known_hosts into the login",
             Self::Unreachable => "check the address, the server and the proxy",

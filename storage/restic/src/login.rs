@@ -108,9 +108,10 @@ impl Repository {
     pub(crate) fn without_secrets(&self, line: &str) -> String {
         let keys = ["password", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
         let secrets = keys.into_iter().filter_map(|key| self.login(key));
-        secrets.chain([self.settings.password.expose().as_str()]).fold(
-            line.replace("://:***@", "://"),
-            |line, secret| line.replace(secret, "***").replace(&escaped(secret), "***"),
-        )
+        secrets
+            .chain([self.settings.password.expose().as_str()])
+            .fold(line.replace("://:***@", "://"), |line, secret| {
+                line.replace(secret, "***").replace(&escaped(secret), "***")
+            })
     }
 }

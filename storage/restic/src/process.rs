@@ -9,12 +9,7 @@ use crate::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
-    collections::BTreeMap,
-    io,
-    path::Path,
-    process::Stdio,
-    sync::atomic::Ordering,
-    time::Duration,
+    collections::BTreeMap, io, path::Path, process::Stdio, sync::atomic::Ordering, time::Duration,
 };
 use tokio::{
     fs,
@@ -203,9 +198,8 @@ impl Repository {
         let uses_proxy = has_proxy() && !self.bypasses_proxy.load(Ordering::Relaxed);
         let mut messages = Messages::default();
         let first = Box::pin(self.attempt(call, uses_proxy, &mut to, &mut messages)).await;
-        let is_blocked = |error: &Error| {
-            matches!(error.kind, Kind::Unreachable | Kind::Login | Kind::Failed)
-        };
+        let is_blocked =
+            |error: &Error| matches!(error.kind, Kind::Unreachable | Kind::Login | Kind::Failed);
         if !(uses_proxy && messages.failed_to_open && first.as_ref().is_err_and(is_blocked)) {
             return first;
         }
@@ -229,7 +223,8 @@ impl Repository {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(work.join("running")).await?;
         let password = call.password.unwrap_or(self.settings.password.expose());
         let mut prepared = self.command(password, uses_proxy)?;
-        let command = prepared.command.args(call.arguments).current_dir(call.folder.unwrap_or(work));
+        let command =
+            prepared.command.args(call.arguments).current_dir(call.folder.unwrap_or(work));
         command.stdin(MemoryFile::new(call.input)?.0).stdout(Stdio::piped()).stderr(Stdio::piped());
         let started = command.kill_on_drop(true).spawn();
         let child = started.map_err(|error| Error::of_start(&self.settings.program, &error))?;
@@ -258,7 +253,11 @@ impl Repository {
                 }
                 if status.success() && !is_refused {
                     let text = String::from_utf8_lossy(&kept).into_owned();
-                    return Ok(Finished { text, bytes, has_skipped_snapshots: messages.has_skipped_snapshots });
+                    return Ok(Finished {
+                        text,
+                        bytes,
+                        has_skipped_snapshots: messages.has_skipped_snapshots,
+                    });
                 }
                 (Kind::Failed, status.to_string())
             }

@@ -114,7 +114,8 @@ impl Repository {
         let data = self.backup(&files, Some(set.folder), "").await?;
         let id: String = data.snapshot_id.chars().take(ID_DIGITS).collect();
         check_id(&id)?;
-        let tags = format!("{RECORD_TAG},closes={id},record={}", URL_SAFE_NO_PAD.encode(set.record));
+        let tags =
+            format!("{RECORD_TAG},closes={id},record={}", URL_SAFE_NO_PAD.encode(set.record));
         let record = ["--tag", &tags, "--stdin", "--stdin-filename=record.json"];
         self.backup(&record, None, &format!("{}\n", set.record)).await?;
         Ok(Saved { id, bytes_added: data.data_added_packed.unwrap_or(data.data_added) })
@@ -137,10 +138,12 @@ impl Repository {
 
     /// Also returns whether restic has skipped any that it could not read.
     async fn snapshots(&self) -> Result<(Vec<Snapshot>, bool), Error> {
-        let arguments = ["snapshots", "--json", "--no-lock", "--tag", DATA_TAG, "--tag", RECORD_TAG];
+        let arguments =
+            ["snapshots", "--json", "--no-lock", "--tag", DATA_TAG, "--tag", RECORD_TAG];
         let output = self.run_to(Call::of(&arguments), None).await?;
         let list = output.text.lines().rev().find_map(|line| serde_json::from_str(line).ok());
-        let list = list.ok_or_else(|| Kind::Failed.because("its list of snapshots is not valid"))?;
+        let list =
+            list.ok_or_else(|| Kind::Failed.because("its list of snapshots is not valid"))?;
         Ok((list, output.has_skipped_snapshots))
     }
 
@@ -165,7 +168,8 @@ impl Repository {
                 (has_data, Set { id, writer, time, tags: tags.cloned().collect(), record: None })
             });
             if *has_data && snapshot.is_record() {
-                let bytes = snapshot.tag("record=").and_then(|tag| URL_SAFE_NO_PAD.decode(tag).ok());
+                let bytes =
+                    snapshot.tag("record=").and_then(|tag| URL_SAFE_NO_PAD.decode(tag).ok());
                 set.record = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
             }
         }
@@ -232,7 +236,8 @@ impl Repository {
     /// Keeps the cache within its limit, and removes old traces of killed processes.
     async fn trim_work_folder(&self) {
         let traces = self.settings.work_folder.join("running");
-        let (mut folders, mut bytes) = (vec![self.settings.work_folder.join("cache"), traces.clone()], 0);
+        let (mut folders, mut bytes) =
+            (vec![self.settings.work_folder.join("cache"), traces.clone()], 0);
         while let Some(folder) = folders.pop() {
             let Ok(mut entries) = fs::read_dir(&folder).await else { continue };
             while let Ok(Some(entry)) = entries.next_entry().await {

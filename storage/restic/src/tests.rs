@@ -58,7 +58,9 @@ async fn machines_that_create_a_repository_at_once_share_it() {
     assert_eq!(two.read(&second.id, "-two", &mut bytes).await.unwrap_err().kind, Kind::Damaged);
     // With an unreadable closing record, the set must not look like one that retention may remove.
     let snapshots = fs::read_dir(folder.join("snapshots")).unwrap().map(|file| file.unwrap());
-    for record in snapshots.filter(|file| !file.file_name().to_str().unwrap().starts_with(&second.id)) {
+    for record in
+        snapshots.filter(|file| !file.file_name().to_str().unwrap().starts_with(&second.id))
+    {
         fs::remove_file(record.path()).unwrap();
         fs::write(record.path(), [0; 300]).unwrap();
     }
