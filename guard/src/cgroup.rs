@@ -311,6 +311,11 @@ pub(crate) struct JobCgroup {
 }
 
 impl JobCgroup {
+    /// Its directory in each hierarchy.
+    pub(crate) fn dirs(&self) -> &[PathBuf] {
+        &self.dirs
+    }
+
     /// A process gets the limits by writing its id to these files.
     pub(crate) fn procs_files(&self) -> Vec<PathBuf> {
         let limiting = self.dirs.iter().filter(|dir| !self.measured.contains(dir));

@@ -1,5 +1,5 @@
 //! The guard's control socket: `status`, `plan`, `lease <ms of CLOCK_BOOTTIME>`, `stop <grace ms>`,
-//! `kill` or `watch`, one line each.
+//! `kill`, `pause <ms>` or `watch`, one line each.
 //!
 //! A connection carries one request and one answer, the job's state as a line of JSON, or for `plan` the plan of its
 //! init process. `status`, `plan` and `lease` are answered at once, `stop` and `kill` when all processes of the job have ended. The number of
@@ -8,7 +8,7 @@
 //! because a socket's path may have only 107 bytes.
 //!
 //! After `watch` a connection stays open until the guard ends, and gets an empty line at once and after each change of
-//! the state (see `watchers`).
+//! the state (see `watchers`). That of `pause` stays open as long as the [pause](crate::pause) lasts.
 
 mod watchers;
 
@@ -19,6 +19,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use serde::de::DeserializeOwned;
 
 use self::watchers::Watchers;
@@ -49,6 +50,11 @@ pub enum GuardRequest {
         /// End of the lease in ms of CLOCK_BOOTTIME.
         deadline_boot_ms: u64,
     },
+    /// Pauses the job.
+    Pause {
+        /// Time after which it continues in any case.
+        limit_ms: u64,
+    },
     /// Stops the job.
     Stop {
         /// Time until the job is killed.
@@ -63,6 +69,7 @@ impl GuardRequest {
             Self::Status => "status\n".to_owned(),
             Self::Plan => "plan\n".to_owned(),
             Self::Lease { deadline_boot_ms } => format!("lease {deadline_boot_ms}\n"),
+            Self::Pause { limit_ms } => format!("pause {limit_ms}\n"),
             Self::Stop { grace_ms: 0 } => "kill\n".to_owned(),
             Self::Stop { grace_ms } => format!("stop {grace_ms}\n"),
         }
@@ -76,6 +83,7 @@ impl GuardRequest {
             other => match other.split_once(' ')? {
                 ("stop", ms) => Some(Self::Stop { grace_ms: ms.parse().ok()? }),
                 ("lease", ms) => Some(Self::Lease { deadline_boot_ms: ms.parse().ok()? }),
+                ("pause", ms) => Some(Self::Pause { limit_ms: ms.parse().ok()? }),
                 _ => None,
             },
         }
@@ -92,8 +100,8 @@ pub fn ask<T: DeserializeOwned>(dir: &Path, request: GuardRequest) -> io::Result
     let open = File::open(dir)?;
     let mut stream = UnixStream::connect(short_path(&open))?;
     let patience_ms = match request {
-        GuardRequest::Status | GuardRequest::Plan | GuardRequest::Lease { .. } => ANSWER_MS,
         GuardRequest::Stop { grace_ms } => grace_ms.saturating_add(ANSWER_MS),
+        _ => ANSWER_MS,
     };
     stream.set_read_timeout(Some(Duration::from_millis(patience_ms)))?;
     stream.set_write_timeout(Some(Duration::from_millis(ANSWER_MS)))?;
@@ -182,6 +190,21 @@ impl ControlSocket {
         }
     }
 
+    /// Hands a connection over to the caller.
+    pub(crate) fn take(&mut self, number: usize) -> Option<UnixStream> {
+        // It is removed later, because the numbers of other requests have to stay valid.
+        let connection = self.connections.get_mut(number)?;
+        connection.since_ms = 0;
+        connection.request.clear();
+        connection.stream.try_clone().ok()
+    }
+
+    /// The process id of a connection's client.
+    pub(crate) fn peer(&self, number: usize) -> Option<u32> {
+        let peer = getsockopt(&self.connections.get(number)?.stream, PeerCredentials).ok()?;
+        u32::try_from(peer.pid()).ok().filter(|pid| *pid > 0)
+    }
+
     /// Answers a connection, which is then closed.
     pub(crate) fn answer(&mut self, number: usize, answer: &str) {
         if let Some(connection) = self.connections.get_mut(number) {
@@ -238,6 +261,7 @@ mod tests {
             GuardRequest::Lease { deadline_boot_ms: 7 },
             GuardRequest::Stop { grace_ms: 0 },
             GuardRequest::Stop { grace_ms: 9 },
+            GuardRequest::Pause { limit_ms: 8 },
         ] {
             assert_eq!(GuardRequest::parse(&request.line()), Some(request));
         }

@@ -20,6 +20,7 @@ use crate::GUARD;
 use crate::cdi::hooks::HookServer;
 use crate::cgroup::{Cgroups, JobCgroup, LimitHits};
 use crate::container::{Container, ContainerFolder, HostFiles};
+use crate::freezer::Freezer;
 use crate::fs_sandbox::FsAccess;
 use crate::init::{CHECK, END_CHECK, InitPlan, KILL, Program, TERM};
 use crate::init_process::InitProcess;
@@ -34,6 +35,7 @@ pub(crate) struct ExecJob {
     orders: UnixStream,
     contained: bool,
     cgroup: JobCgroup,
+    freezer: Freezer,
     hits: LimitHits,
     container: Option<(ContainerFolder, HostFiles)>,
     network: Option<NetworkLink>,
@@ -223,6 +225,7 @@ impl ExecJob {
         plan.container.iter_mut().for_each(Container::drop_files);
         let plan = serde_json::to_string(&plan)?;
         let mut job = Self {
+            freezer: Freezer::new(init.id(), contained, cgroup.dirs()),
             init,
             orders: orders.try_clone()?,
             contained,
@@ -287,6 +290,18 @@ impl RunningJob for ExecJob {
             self.order(KILL);
             self.cgroup.kill();
         }
+    }
+
+    fn freeze(&mut self) -> io::Result<bool> {
+        self.freezer.freeze()
+    }
+
+    fn thaw(&mut self) {
+        self.freezer.thaw();
+    }
+
+    fn note_command(&mut self, pid: u32) {
+        self.freezer.note_command(pid);
     }
 
     fn pids(&self) -> Vec<u32> {

@@ -127,6 +127,17 @@ impl HealthProbes {
         starts.into_iter().chain(others.filter(move |_| starts.is_none()))
     }
 
+    /// Leaves the time of a pause out of all periods and timeouts.
+    pub(crate) fn postpone(&mut self, by_ms: u64) {
+        let runs = [&mut self.startup, &mut self.readiness, &mut self.liveness];
+        let times = runs.into_iter().flatten().flat_map(|run| {
+            run.running.as_mut().map(|(_, ends)| ends).into_iter().chain([&mut run.next_at_ms])
+        });
+        for time in times.chain(&mut self.counts_from_ms) {
+            *time = time.saturating_add(by_ms);
+        }
+    }
+
     /// Notes the end of a command.
     pub(crate) fn command_ended(&mut self, id: u64, result: Result<(), String>) {
         let runs = [&mut self.startup, &mut self.readiness, &mut self.liveness];

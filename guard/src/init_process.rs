@@ -66,9 +66,9 @@ impl InitProcess {
 }
 
 /// Returns a process's start time, and whether it has ended. `None` if there is no such process.
-fn look(pid: u32) -> io::Result<Option<(u64, bool)>> {
-    let stat = match fs::read_to_string(format!("/proc/{pid}/stat")) {
-        Ok(stat) => stat,
+pub(crate) fn look(pid: u32) -> io::Result<Option<(u64, bool)>> {
+    let stat = match fs::read(format!("/proc/{pid}/stat")) {
+        Ok(stat) => String::from_utf8_lossy(&stat).into_owned(),
         Err(error) if is_gone(&error) => return Ok(None),
         Err(error) => return Err(error),
     };

@@ -13,7 +13,7 @@
 //!
 //! - [`spec`]: the job to run, written by the agent before the start.
 //! - [`state`]: the job's phase and exit, written by the guard. [`is_guarded`] and [`is_up`] say whether it is current.
-//! - [`control`]: the socket for status, watch, lease and stop requests. [`JOIN`] and [`replace_secrets`] act on a running job.
+//! - [`control`]: the socket for status, watch, lease, [`pause`] and stop requests. [`JOIN`] and [`replace_secrets`] act on a running job.
 //!
 //! The other public modules describe the places on the host that both sides use: [`files`] and [`logs`] in the job's
 //! directory, [`layout`] for images and volumes, [`cgroup`] and `wasm_cache`. Agent and guard may come from different
@@ -43,6 +43,7 @@ pub mod files;
 pub mod layout;
 pub mod logs;
 pub mod network;
+pub mod pause;
 pub mod spec;
 pub mod state;
 #[cfg(feature = "wasm")]
@@ -52,6 +53,7 @@ mod checks;
 mod container;
 mod exec;
 mod exit_file;
+mod freezer;
 mod fs_sandbox;
 mod health;
 mod init;
@@ -175,6 +177,7 @@ fn guard(dir: &Path) -> Result<(), GuardError> {
         started_at_boot_ms: files::boottime_ms(),
         boot_id: files::boot_id(),
         restarts: earlier.map_or(0, |earlier| earlier.restarts + 1),
+        can_pause: true,
         ..JobState::prepared()
     };
     let mut supervisor =

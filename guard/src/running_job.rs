@@ -19,6 +19,12 @@ pub(crate) trait RunningJob {
     fn ask_to_stop(&mut self) -> bool;
     /// Starts to kill everything.
     fn kill(&mut self);
+    /// Takes a step to pause everything. Returns `true` once nothing runs. Never blocks.
+    fn freeze(&mut self) -> io::Result<bool>;
+    /// Lets everything continue.
+    fn thaw(&mut self);
+    /// Notes the process of an operator's command, which a pause has to stop too.
+    fn note_command(&mut self, _pid: u32) {}
     /// Process ids of the job's own processes.
     fn pids(&self) -> Vec<u32>;
     /// Why a process was killed for lack of memory, if one was.

@@ -197,6 +197,9 @@ pub struct JobState {
     /// Its Helm release; `None` if it is no chart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<ReleaseState>,
+    /// Whether its guard can pause it. Those of earlier releases cannot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_pause: bool,
 }
 
 /// The recent checks of a readiness probe that has a start period.
@@ -238,6 +241,7 @@ impl JobState {
             checks: Default::default(),
             drift: None,
             release: None,
+            can_pause: false,
         }
     }
 

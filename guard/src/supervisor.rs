@@ -24,6 +24,7 @@ use crate::spec::{JobSpec, OnDisconnect};
 use crate::state::{ExitReason, GuardPhase, JobExit, JobState};
 
 mod launch;
+mod pause;
 
 /// Time for a job that ends with its guard to end after the kill, in ms.
 const ABANDON_MS: u64 = 300;
@@ -51,6 +52,7 @@ pub(crate) struct Supervisor {
     stopping: Option<Stopping>,
     /// Health probes, once all modules have started.
     health: Option<HealthProbes>,
+    pause: Option<pause::Pause>,
 }
 
 impl Supervisor {
@@ -71,6 +73,7 @@ impl Supervisor {
             lease_ms: 0,
             stopping: None,
             health: None,
+            pause: None,
             dir,
             spec,
             state,
@@ -107,12 +110,15 @@ impl Supervisor {
 
     fn supervise(&mut self, launched: &mut LaunchedJob) -> io::Result<()> {
         while let Some(wake_at) = self.keep_deadlines(launched) {
-            let health_at = self.check_health(launched);
+            // A paused job cannot answer its probes.
+            let health_at =
+                self.keep_pause(launched).unwrap_or_else(|| self.check_health(launched));
             arm(&self.timer, wake_at.min(self.control.wake_at_ms()).min(health_at))?;
             if self.wait(launched)? {
                 break;
             }
         }
+        self.end_pause(launched);
         if self.stopping.as_ref().is_none_or(|stopping| !stopping.killed) {
             // At most the init process is left.
             launched.job.kill();
@@ -197,6 +203,7 @@ impl Supervisor {
 
     /// Starts to stop the job, or moves the kill forward if a stop is in progress.
     fn stop(&mut self, launched: &mut LaunchedJob, exit: JobExit, grace_ms: u64) {
+        self.end_pause(launched);
         let now = files::boottime_ms();
         let mut kill_at_ms = now.saturating_add(grace_ms);
         if let Some(deadline) = self.lease_deadline() {
@@ -228,8 +235,11 @@ impl Supervisor {
             self.signals.as_fd(),
             self.timer.as_fd(),
         ];
-        let health = self.health.iter().flat_map(HealthProbes::fds);
-        let fds = fixed.into_iter().chain(network).chain(self.control.fds()).chain(health);
+        let others = match &self.pause {
+            Some(pause) => vec![pause.client.as_fd()],
+            None => self.health.iter().flat_map(HealthProbes::fds).collect(),
+        };
+        let fds = fixed.into_iter().chain(network).chain(self.control.fds()).chain(others);
         let ready = readable(&fds.collect::<Vec<_>>(), PollTimeout::NONE)?;
         let is_ready = |number: usize| ready.get(number).copied().unwrap_or(false);
         if network.is_some() && is_ready(5) {
@@ -262,7 +272,9 @@ impl Supervisor {
                     let answer = self.answer();
                     self.control.answer(number, &answer);
                 }
+                GuardRequest::Pause { limit_ms } => self.begin_pause(number, limit_ms),
                 GuardRequest::Plan => {
+                    self.admit_command(launched, number);
                     self.control.answer(number, launched.plan(&self.state.isolation));
                 }
                 GuardRequest::Stop { grace_ms } => {

@@ -1,7 +1,7 @@
 //! Runs WASI preview 1 command modules inside the guard, each on its own thread.
 //!
 //! Each module has a small single-threaded runtime, as wasmtime's WASI requires. A sleeping module
-//! is dropped and a computing one is trapped by the engine's epoch, so both end within
+//! and a computing one, which yields at the engine's next epoch, can both be dropped or paused within
 //! milliseconds. File operations use helper threads, because blocking in place would make sleeps
 //! uninterruptible.
 //!
@@ -40,6 +40,10 @@ struct WasmJob {
     stop: watch::Sender<bool>,
     /// Drops modules inside a host call.
     kill: watch::Sender<bool>,
+    /// Keeps modules from going on.
+    pause: watch::Sender<bool>,
+    /// The number of modules that have neither ended nor paused.
+    active: Arc<AtomicUsize>,
     /// Whether a module has read its standard input.
     listens: Arc<AtomicBool>,
     cgroup: JobCgroup,
@@ -53,6 +57,8 @@ struct JobShared {
     engine: Engine,
     stop: watch::Receiver<bool>,
     kill: watch::Receiver<bool>,
+    pause: watch::Receiver<bool>,
+    active: Arc<AtomicUsize>,
     listens: Arc<AtomicBool>,
     memory: Arc<MemoryBudget>,
     alive: Arc<AtomicUsize>,
@@ -92,11 +98,15 @@ pub(crate) fn launch(
     let (stderr, stderr_end) = io::pipe()?;
     let (stop, stopped) = watch::channel(false);
     let (kill, killed) = watch::channel(false);
+    let (pause, paused) = watch::channel(false);
+    let active = Arc::new(AtomicUsize::new(ready.len()));
     let listens = Arc::new(AtomicBool::new(false));
     let shared = JobShared {
         engine: engine.clone(),
         stop: stopped,
         kill: killed,
+        pause: paused,
+        active: active.clone(),
         listens: listens.clone(),
         memory: Arc::new(MemoryBudget {
             bytes_max: spec.limits.memory_bytes.unwrap_or(u64::MAX),
@@ -113,7 +123,7 @@ pub(crate) fn launch(
         start(index, linked, host, shared.clone());
     }
     let outputs = (stdout_end, stderr_end);
-    let job = WasmJob { engine, stop, kill, listens, cgroup, _outputs: outputs };
+    let job = WasmJob { engine, stop, kill, pause, active, listens, cgroup, _outputs: outputs };
     Ok(LaunchedJob { job: Box::new(job), events, stdout, stderr })
 }
 
@@ -179,6 +189,7 @@ fn wasi(
 fn start(index: usize, linked: InstancePre<ModuleHost>, host: ModuleHost, shared: JobShared) {
     std::thread::spawn(move || {
         let ended = run(index, &linked, host, &shared);
+        shared.active.fetch_sub(1, Ordering::SeqCst);
         shared.tell(&ended);
         if shared.alive.fetch_sub(1, Ordering::SeqCst) == 1 {
             shared.tell(&InitEvent::Empty);
@@ -193,24 +204,41 @@ fn run(
     shared: &JobShared,
 ) -> InitEvent {
     let ended = |code, oom, message| InitEvent::Ended { module, code, signal: None, oom, message };
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = match builder.enable_all().max_blocking_threads(1).build() {
         Ok(runtime) => runtime,
         Err(error) => return ended(None, false, format!("no runtime for the module: {error}")),
     };
     let mut store = Store::new(&shared.engine, host);
     store.limiter(|host| host);
     store.set_epoch_deadline(1);
-    let mut kill = shared.kill.clone();
+    store.epoch_deadline_async_yield_and_update(1);
+    let (mut kill, mut pause) = (shared.kill.clone(), shared.pause.clone());
     let outcome = runtime.block_on(async {
         let call = async {
             let instance = linked.instantiate_async(&mut store).await?;
             let start = instance.get_typed_func::<(), ()>(&mut store, "_start")?;
             start.call_async(&mut store, ()).await
         };
+        let pausable = async {
+            let mut call = std::pin::pin!(call);
+            loop {
+                tokio::select! {
+                    biased;
+                    _ = pause.wait_for(|pause| *pause) => {}
+                    outcome = &mut call => return outcome,
+                }
+                // The one helper thread gets to this after the file operation in progress.
+                drop(runtime.spawn_blocking(|| ()).await);
+                shared.active.fetch_sub(1, Ordering::SeqCst);
+                drop(pause.wait_for(|pause| !*pause).await);
+                shared.active.fetch_add(1, Ordering::SeqCst);
+            }
+        };
         tokio::select! {
             biased;
             _ = kill.wait_for(|kill| *kill) => Err(Trap::Interrupt.into()),
-            outcome = call => outcome,
+            outcome = pausable => outcome,
         }
     });
     let oom = store.data().oom;
@@ -242,6 +270,16 @@ impl RunningJob for WasmJob {
     fn kill(&mut self) {
         self.kill.send_replace(true);
         self.engine.increment_epoch();
+    }
+
+    fn freeze(&mut self) -> io::Result<bool> {
+        self.pause.send_replace(true);
+        self.engine.increment_epoch();
+        Ok(self.active.load(Ordering::SeqCst) == 0)
+    }
+
+    fn thaw(&mut self) {
+        self.pause.send_replace(false);
     }
 
     fn pids(&self) -> Vec<u32> {

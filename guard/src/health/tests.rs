@@ -15,6 +15,10 @@ impl RunningJob for TestJob {
         true
     }
     fn kill(&mut self) {}
+    fn freeze(&mut self) -> io::Result<bool> {
+        Ok(true)
+    }
+    fn thaw(&mut self) {}
     fn pids(&self) -> Vec<u32> {
         Vec::new()
     }
