@@ -79,6 +79,8 @@ bugs! {
     IgnoreDataMarks = "ignore-data-marks",
     /// After a restore, hosts get orders before they have reported their data.
     StartBeforeReports = "start-before-reports",
+    /// A job gets its order although its volumes are still being restored.
+    StartBeforeRestore = "start-before-restore",
     // planner
     /// No copy is evicted from a lost host.
     NeverEvict = "never-evict",
@@ -109,6 +111,8 @@ bugs! {
     MissExit = "miss-exit",
     /// The agent takes each grant for progress, and so stays with a node that no longer extends its lease.
     StayWithFailedNode = "stay-with-failed-node",
+    /// The agent reports a backup as complete although its closing record was not stored.
+    ReportUnfinishedBackup = "report-unfinished-backup",
     // consensus
     /// An entry counts as durable before it is synced.
     AckBeforeSync = "ack-before-sync",

@@ -33,10 +33,13 @@ pub struct FaultKinds {
     /// Hosts and clusters are away for minutes, and nodes announce that to a receiver that fails at times. Only in the
     /// full-stack simulation.
     pub alerts: bool,
+    /// Machines with volumes die and are replaced, and their backups meet full disks, power cuts and a failing
+    /// repository. Only in the full-stack simulation.
+    pub backups: bool,
 }
 
 impl FaultKinds {
-    /// All but `slow` and `alerts`, which need minutes to show an effect.
+    /// All but `slow`, `alerts` and `backups`, which need minutes to show an effect.
     pub const ALL: Self = Self {
         nodes: true,
         links: true,
@@ -50,6 +53,7 @@ impl FaultKinds {
         points: true,
         slow: false,
         alerts: false,
+        backups: false,
     };
     /// None of them.
     pub const NONE: Self = Self {
@@ -65,11 +69,12 @@ impl FaultKinds {
         points: false,
         slow: false,
         alerts: false,
+        backups: false,
     };
 }
 
 impl FaultKinds {
-    pub(crate) fn words(self) -> [(&'static str, bool); 12] {
+    pub(crate) fn words(self) -> [(&'static str, bool); 13] {
         [
             ("nodes", self.nodes),
             ("links", self.links),
@@ -83,6 +88,7 @@ impl FaultKinds {
             ("points", self.points),
             ("slow", self.slow),
             ("alerts", self.alerts),
+            ("backups", self.backups),
         ]
     }
 }
@@ -103,6 +109,7 @@ impl FaultKinds {
             "points" => &mut self.points,
             "slow" => &mut self.slow,
             "alerts" => &mut self.alerts,
+            "backups" => &mut self.backups,
             other => return Err(format!("no kind of fault is called {other:?}")),
         };
         *fault = true;

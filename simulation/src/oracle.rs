@@ -27,7 +27,7 @@
 //! | `fallback` | a group that was healthy on a host runs completely again after bad updates, power cuts and lost links; a successor never overlaps | each start and after each bound, in runs with bad updates |
 //! | `certified` | nothing uncertified reaches production, and a revoked version is flagged | each entry |
 //! | `volumes` | no volume is emptied or left behind without a command that says so | each entry |
-//! | `data` | no job starts on empty or older data without a command or failover that says so, also after a restore | each start |
+//! | `data` | no job starts on empty or older data without a command or failover that says so, nor without a loss that is shown or accepted; `data/backups` has the rules for backups | each start |
 //! | `convergence` | without faults every job runs as ordered, or has a reason | the end |
 //! | `invariants` | `model::invariants` | every 24 entries, the end |
 
@@ -62,6 +62,7 @@ mod waves;
 
 pub(crate) use changes::{ShadowState, follow, make_the_state};
 pub(crate) use convergence::{deletions, one_job};
+pub(crate) use data::backups::{BackupOracle, CompleteBackup, DataSet, JobStart, Write};
 pub(crate) use quiescence::kept as stays_quiet;
 
 use crate::model_only::{planning::PlanTarget, simulation::ModelSimulation};
@@ -150,6 +151,12 @@ impl Oracles {
         }
     }
 
+    /// Forgets the orders and failures of a host whose disk has died.
+    pub(crate) fn forget_host(&mut self, host: usize) {
+        self.fences.retain(|(own, _), _| *own != host);
+        self.failed.retain(|(own, _), _| *own != host);
+    }
+
     /// Whether the log has an answer to this request.
     pub(crate) fn has_answer(&self, id: &RequestId) -> bool {
         self.answers.contains_key(id)
@@ -192,8 +199,8 @@ impl ModelSimulation {
         ];
         let more = after(state, &applied.changes);
         exclusive::note_given_up(oracles, state, applied);
-        oracles.data.follow(state, command);
-        self.follow_import(command, applied);
+        oracles.data.follow(state, command, applied);
+        self.follow_disks(command, applied);
         for (oracle, found) in found.into_iter().chain(more) {
             self.judge(oracle, found);
         }

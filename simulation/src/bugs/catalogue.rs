@@ -69,6 +69,12 @@ const OUTAGES: SearchLevel = SearchLevel::Full {
     seconds: 200,
     faults: FaultKinds { nodes: true, alerts: true, ..FaultKinds::NONE },
 };
+/// Machines with volumes die, and their uploads are cut.
+const BACKUPS: SearchLevel = SearchLevel::Full {
+    hosts: 1,
+    seconds: 120,
+    faults: FaultKinds { backups: true, ..FaultKinds::NONE },
+};
 
 const fn row(bug: PlantedBug, level: SearchLevel, why: &'static str) -> BugEntry {
     BugEntry { bug, level, why }
@@ -111,6 +117,11 @@ pub const CATALOGUE: &[BugEntry] = {
         ),
         row(IgnoreDataMarks, MODEL, "a job moves between a backup and its restore"),
         row(StartBeforeReports, MODEL, "the same"),
+        row(
+            StartBeforeRestore,
+            BACKUPS,
+            "the job of a replaced machine starts on the empty new one",
+        ),
         row(NeverEvict, MODEL, "some hosts never come back: their jobs have to go on elsewhere"),
         row(SkipOrderFence, MODEL, "nodes lag, and messages overtake each other"),
         row(ForgetFence, MODEL, "memories are written anew, and agents start again"),
@@ -126,6 +137,7 @@ pub const CATALOGUE: &[BugEntry] = {
             FULL,
             "guards are killed, and their host goes on reporting that the jobs run",
         ),
+        row(ReportUnfinishedBackup, BACKUPS, "the repository fails, and the state shows a backup"),
         row(AckBeforeSync, FULL, "answers about log entries are compared with the disk"),
         row(ForgetVote, FULL, "every vote of a node is compared with its disk"),
         row(TruncateTooLittle, FULL, "leaders change with entries that no majority has"),

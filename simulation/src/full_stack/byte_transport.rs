@@ -4,16 +4,23 @@
 //! longer cut breaks the connection, like a TCP timeout. The dialling side names its identity instead of
 //! proving it.
 
-use super::net::{Endpoint, Net};
-use api::{BoxFuture, Incoming, Network};
+use super::{
+    control::SimContext,
+    net::{Endpoint, Net},
+};
+use api::{BoxFuture, BoxStream, Incoming, Network};
+use consensus::{PeerServer, PeerService};
 use futures::StreamExt as _;
 use identity::Peer;
 use model::NodeId;
+use node::LocalPort;
 use std::{io, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf},
     sync::mpsc,
+    task::JoinHandle,
 };
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 /// Time limit for a dial.
@@ -149,4 +156,30 @@ impl ByteLink {
         self.net.recorder.count(|figures| figures.messages += 1);
         self.net.recorder.line(format_args!("{}>{} {count} bytes {hash:08x}", self.from, self.to));
     }
+}
+
+/// Most waiting connections at a port.
+const WAITING: usize = 64;
+
+/// Opens the two ports of a node on the byte wire.
+pub(super) fn listen(
+    common: &SimContext,
+    (port, peers): (&LocalPort, &PeerService),
+    tasks: &mut Vec<JoinHandle<()>>,
+) -> NodePorts {
+    let (client, clients) = mpsc::channel(WAITING);
+    let (peer, dialled) = mpsc::channel::<ByteConnection>(WAITING);
+    let clients: Incoming<ByteConnection> = Box::pin(ReceiverStream::new(clients).map(Ok));
+    let served = port.clone().serve(clients, common.config.client_wire);
+    tasks.push(tokio::spawn(async move { drop(served.await) }));
+    let nodes: BoxStream<'static, _> = Box::pin(
+        ReceiverStream::new(dialled)
+            .map(|(io, _)| Ok::<_, std::io::Error>(api::CallerConnection::new(io, ()))),
+    );
+    let (raft, forward) = PeerServer::services(peers.clone());
+    let server =
+        api::network::server(common.config.peer_wire).add_service(raft).add_service(forward);
+    let served = server.serve_with_incoming(nodes);
+    tasks.push(tokio::spawn(async move { drop(served.await) }));
+    NodePorts { client, peer }
 }

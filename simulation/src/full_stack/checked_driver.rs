@@ -3,6 +3,7 @@
 //! lease is longer than control can have granted.
 
 use super::{
+    backups::VolumeDisk,
     control::SimContext,
     edge::{EdgeMachine, FOLDER},
     net::{Endpoint, Net},
@@ -16,12 +17,13 @@ use agent::{
         LogStream, RecoveredJob, SecretVariable, fake::FakeDriver,
     },
     host::naming::{is_task, job_id},
+    volumes::VolumeInventory,
 };
 use futures::{FutureExt as _, future::BoxFuture};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 use storage::disk::simulated::SimulatedDisk;
 
@@ -29,6 +31,7 @@ use storage::disk::simulated::SimulatedDisk;
 pub(super) struct CheckedDriver {
     driver: FakeDriver,
     disk: SimulatedDisk,
+    volumes: Option<VolumeDisk>,
     net: Net,
     recorder: Recorder,
     place: Endpoint,
@@ -54,8 +57,8 @@ impl CheckedDriver {
         let (driver, disk) = (edge.host.driver(), edge.disk.clone());
         let (net, recorder) = (common.net.clone(), common.recorder.clone());
         let (observers, ttl_ms) = (common.observers.clone(), common.config.lease.ttl_ms);
-        let moving = Mutex::default();
-        Self { driver, disk, net, recorder, place: edge.endpoint(), observers, ttl_ms, moving }
+        let (volumes, place, moving) = (edge.volumes.clone(), edge.endpoint(), Mutex::default());
+        Self { driver, disk, volumes, net, recorder, place, observers, ttl_ms, moving }
     }
 
     /// Begins a step of a job, and checks that no other is under way.
@@ -130,7 +133,10 @@ impl Driver for CheckedDriver {
         job: &'a JobId,
         spec: JobSpec,
     ) -> BoxFuture<'a, Result<(), DriverError>> {
-        self.driver.prepare(job, spec)
+        match self.volumes.as_ref().map_or(Ok(()), |volumes| volumes.prepare(&spec)) {
+            Ok(()) => self.driver.prepare(job, spec),
+            refused => std::future::ready(refused).boxed(),
+        }
     }
 
     fn start<'a>(
@@ -148,6 +154,10 @@ impl Driver for CheckedDriver {
                 for recovered in known.iter().filter(|recovered| recovered.job == *job) {
                     self.observers.judge_task_start(self.place, job, &recovered.spec);
                 }
+            }
+            if let Some(volumes) = &self.volumes {
+                let known = self.driver.recover().await?;
+                known.iter().filter(|own| own.job == *job).for_each(|own| volumes.start(&own.spec));
             }
             let started = self.driver.start(job, secrets).await;
             self.observers.judge_start(job);
@@ -192,6 +202,10 @@ impl Driver for CheckedDriver {
 
     fn remove<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<(), DriverError>> {
         self.driver.remove(job)
+    }
+
+    fn inventory(&self) -> Option<Arc<dyn VolumeInventory>> {
+        Some(Arc::new(self.volumes.clone()?))
     }
 
     fn remove_data<'a>(&'a self, data_dir: &'a Path) -> BoxFuture<'a, Result<(), DriverError>> {

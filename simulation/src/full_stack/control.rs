@@ -6,7 +6,7 @@
 //! are aborted.
 
 use super::{
-    byte_transport::{ByteConnection, ByteTransport, NodePorts},
+    byte_transport::{ByteTransport, listen},
     clock::WallClock,
     members::{Membership, settle},
     message_transport::MessageTransport,
@@ -17,13 +17,12 @@ use super::{
     watcher,
 };
 use actors::Actors;
-use api::{BoxStream, Incoming};
 use consensus::{
-    GrpcTransport, Ledger as _, LedgerDependencies, PeerServer, PeerService, RaftLedger,
+    FirstNode, GrpcTransport, Ledger as _, LedgerDependencies, RaftLedger, RecoverError,
     StartError, StopReason, Transport,
 };
 use identity::{Authority, Entropy};
-use model::{Clock as _, NodeId};
+use model::{Clock as _, NodeId, State};
 use node::{Folders, LedgerRaftGroup, LocalPort, NodeContext, Peers, RaftGroup};
 use std::{
     path::{Path, PathBuf},
@@ -39,11 +38,9 @@ use storage::{
     kv::simulated::{SimulatedKv, SimulatedKvConfig, SimulatedKvFactory},
 };
 use tokio::{
-    sync::mpsc,
     task::JoinHandle,
     time::{Instant, sleep},
 };
-use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tokio_util::sync::CancellationToken;
 
 /// The folder of a node's files.
@@ -66,6 +63,8 @@ pub(super) struct SimContext {
     pub(super) fault_points: super::points::FaultPoints,
     /// Nodes evaluate alerts only in a run that has one.
     pub(super) receiver: Option<Arc<super::alerts::Receiver>>,
+    /// Set in a run with backups.
+    pub(super) backups: Option<super::backups::BackupWorld>,
 }
 
 /// A control machine, with or without a running node.
@@ -107,6 +106,25 @@ impl ControlMachine {
         common: &SimContext,
         offset_ms: i64,
     ) -> Result<Self, Fault> {
+        let machine = Self::empty(id, settings, common, offset_ms);
+        RaftLedger::make_log(&machine.disk, Path::new(FOLDER), &common.config.log).await?;
+        Ok(machine)
+    }
+
+    /// A machine with the first node of a control plane that is restored from `state`.
+    pub(super) async fn restored(
+        state: State,
+        settings: &FullSettings,
+        common: &SimContext,
+    ) -> Result<Self, RecoverError> {
+        let machine = Self::empty(NodeId(0), settings, common, 0);
+        let (disk, log_config) = (machine.disk.clone(), common.config.log.clone());
+        let first = FirstNode { disk, dir: Path::new(FOLDER), log_config, clock: &*machine.clock };
+        let (id, _) = consensus::restore(first, state).await?;
+        Ok(Self { id, ..machine })
+    }
+
+    fn empty(id: NodeId, settings: &FullSettings, common: &SimContext, offset_ms: i64) -> Self {
         let seed = settings.seed.wrapping_mul(31).wrapping_add(id.0);
         let lies = settings.plant == Some(EnvironmentBug::LyingDisks);
         let ignored_syncs_per_million = if lies { 500_000 } else { 0 };
@@ -118,22 +136,20 @@ impl ControlMachine {
             sync_errors_per_million: 0,
             wrecks_per_million: if settings.faults.disks { 100_000 } else { 0 },
         };
-        let disk = SimulatedDisk::new(disk_config.clone());
-        RaftLedger::make_log(&disk, Path::new(FOLDER), &common.config.log).await?;
-        Ok(Self {
+        Self {
             id,
             clock: WallClock::new(common.recorder.began, offset_ms),
             knows: settings.knows_at_first(),
             is_lost: false,
             is_damaged: false,
-            disk,
+            disk: SimulatedDisk::new(disk_config.clone()),
             home: SimulatedKvFactory::new(kv),
             disk_config,
             running: None,
             watched: WatchPosition::default(),
             seen: watcher::ClientView::default(),
             old_disk: None,
-        })
+        }
     }
 
     pub(super) fn ledger(&self) -> Option<&RaftLedger> {
@@ -368,30 +384,4 @@ impl ControlMachine {
             self.home.wreck();
         }
     }
-}
-
-/// Most waiting connections at a port.
-const WAITING: usize = 64;
-
-/// Opens the two ports of a node on the byte wire.
-fn listen(
-    common: &SimContext,
-    (port, peers): (&LocalPort, &PeerService),
-    tasks: &mut Vec<JoinHandle<()>>,
-) -> NodePorts {
-    let (client, clients) = mpsc::channel(WAITING);
-    let (peer, dialled) = mpsc::channel::<ByteConnection>(WAITING);
-    let clients: Incoming<ByteConnection> = Box::pin(ReceiverStream::new(clients).map(Ok));
-    let served = port.clone().serve(clients, common.config.client_wire);
-    tasks.push(tokio::spawn(async move { drop(served.await) }));
-    let nodes: BoxStream<'static, _> = Box::pin(
-        ReceiverStream::new(dialled)
-            .map(|(io, _)| Ok::<_, std::io::Error>(api::CallerConnection::new(io, ()))),
-    );
-    let (raft, forward) = PeerServer::services(peers.clone());
-    let server =
-        api::network::server(common.config.peer_wire).add_service(raft).add_service(forward);
-    let served = server.serve_with_incoming(nodes);
-    tasks.push(tokio::spawn(async move { drop(served.await) }));
-    NodePorts { client, peer }
 }

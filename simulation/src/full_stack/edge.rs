@@ -4,6 +4,7 @@
 //! driver.
 
 use super::{
+    backups::{Standing, VolumeDisk},
     byte_transport::ByteTransport,
     checked_driver::CheckedDriver,
     clock::WallClock,
@@ -23,7 +24,7 @@ use agent::{
     images::FakeImages,
 };
 use identity::{Peer, Principal, SealingKeys};
-use model::{Clock, DriverKind, HostProfile, Name, Resources, State};
+use model::{Clock, Component, DriverKind, HostProfile, Name, Resources, State};
 use std::{
     collections::BTreeSet,
     path::PathBuf,
@@ -61,6 +62,9 @@ pub(super) struct EdgeMachine {
     pub(super) at: (Name, Name),
     pub(super) host: FakeHost,
     pub(super) disk: SimulatedDisk,
+    /// Only the hosts of a run with backups have volumes.
+    pub(super) volumes: Option<VolumeDisk>,
+    pub(super) standing: Standing,
     images: FakeImages,
     pub(super) clock: Arc<WallClock>,
     peer: Peer,
@@ -80,7 +84,7 @@ pub(super) fn usual_script() -> JobScript {
     JobScript { stop_ms: 200, start_ms: 50, ..JobScript::default() }
 }
 
-fn profile() -> HostProfile {
+fn profile(has_volumes: bool) -> HostProfile {
     let mut profile = HostProfile {
         capacity: Resources { cpu_millis: 1_600, memory_bytes: 4 << 30 },
         drivers: BTreeSet::from([DriverKind::Exec, DriverKind::Wasm]),
@@ -88,6 +92,11 @@ fn profile() -> HostProfile {
         ..HostProfile::default()
     };
     profile.agent.feature_level = model::FEATURE_LEVEL_MAX;
+    if has_volumes {
+        let (kind, name) = (Component::BACKUP.to_owned(), Component::RESTIC.to_owned());
+        profile.facts.components.push(Component { kind, name, detail: "0.18.0".to_owned() });
+        profile.drivers.insert(DriverKind::Container);
+    }
     profile
 }
 
@@ -114,6 +123,8 @@ impl EdgeMachine {
             disk: SimulatedDisk::new(disk_config.clone()),
             disk_config,
             paused: watch::Sender::new(false),
+            volumes: None,
+            standing: Standing::InService,
             images: FakeImages::default(),
             clock: WallClock::new(common.recorder.began, 0),
             peer: Peer { principal, serial, not_after_ms: u64::MAX, key_sha256 },
@@ -134,7 +145,7 @@ impl EdgeMachine {
 
     /// Starts the agent, unless it runs.
     pub(super) async fn start(&mut self, common: &SimContext) {
-        if self.is_up() {
+        if self.is_up() || matches!(self.standing, Standing::Joining | Standing::Destroyed) {
             return;
         }
         let (net, life) = (common.net.clone(), common.net.fence(self.endpoint()));
@@ -166,12 +177,14 @@ impl EdgeMachine {
         }
         let clock: Arc<dyn Clock> = self.clock.clone();
         let secrets_key = SealingKeys::of(&key_of(self.number)).key(&[]);
+        let has_volumes = self.volumes.is_some();
         let parts = AgentDependencies {
+            backups: self.volumes.as_ref().map(VolumeDisk::backup_parts),
             disk: self.disk_of(common, life),
             driver: Arc::new(CheckedDriver::new(self, common)),
             images: Arc::new(self.images.clone()),
             control_nodes: servers,
-            profile: Arc::new(profile),
+            profile: Arc::new(move || profile(has_volumes)),
             clock,
             tenant: self.at.0.clone(),
             host: self.at.1.clone(),

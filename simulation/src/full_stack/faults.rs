@@ -43,6 +43,10 @@ pub(super) enum ScheduledAction {
     Behave(usize),
     /// Remembers the disks, for [`EnvironmentBug::OldDisks`](super::EnvironmentBug::OldDisks).
     Remember,
+    /// Lets the operator of the hosts with volumes act.
+    TendData,
+    /// Restores the control plane from its backup.
+    RestoreControl,
 }
 
 /// A kind of fault.
@@ -78,6 +82,7 @@ enum FaultKind {
     Point,
     SlowSite,
     Outage,
+    Data,
 }
 
 /// Whether a kind is switched on.
@@ -115,6 +120,7 @@ const KINDS: &[(FaultKind, u64, IsOn)] = &[
     (FaultKind::Point, 80, |on| on.points),
     (FaultKind::SlowSite, 30, |on| on.slow),
     (FaultKind::Outage, 50, |on| on.alerts),
+    (FaultKind::Data, 100, |on| on.backups),
 ];
 
 impl FaultKind {
@@ -149,6 +155,8 @@ impl FullSimulation {
             ScheduledAction::Return(number) => self.come_again(number).await,
             ScheduledAction::ClockRight(place) => self.with_clock(place, |clock| clock.set(0)),
             ScheduledAction::Behave(number) => self.edges[number].behave(None),
+            ScheduledAction::TendData => self.tend_during_faults(),
+            ScheduledAction::RestoreControl => Box::pin(self.restore_control_plane()).await,
             ScheduledAction::Remember => {
                 self.controls.iter_mut().for_each(ControlMachine::remember_disk)
             }
@@ -164,6 +172,10 @@ impl FullSimulation {
         if kind == Some(FaultKind::Outage) {
             // The time limits of alerts run only between faults. The next one meets an alert at any of its stages.
             next += Duration::from_millis(rng.below(90_000));
+        }
+        if kind == Some(FaultKind::Data) {
+            // Backups and restores need some time between faults to end.
+            next += Duration::from_millis(rng.below(15_000));
         }
         if next < self.faults_until {
             self.decide_at(next, ScheduledAction::Fault);
@@ -209,6 +221,7 @@ impl FullSimulation {
                 self.common.net.reset(|(from, to)| *from == place || *to == place);
             }
             FaultKind::Outage => self.begin_outage(rng),
+            FaultKind::Data => self.strike_data(rng),
             FaultKind::EndAgent => self.end_agent(rng),
             FaultKind::KillGuard => self.kill_some_guard(rng),
             FaultKind::Programs => self.spoil_programs(rng),

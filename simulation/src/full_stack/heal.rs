@@ -102,7 +102,7 @@ impl FullSimulation {
     }
 
     /// Starts all agents, and gives them a current address if they know none.
-    async fn start_agents(&mut self) {
+    pub(super) async fn start_agents(&mut self) {
         for edge in &mut self.edges {
             if edge.is_stranded(&self.common) {
                 edge.crash(&self.common);
@@ -144,7 +144,7 @@ impl FullSimulation {
         if let Some(command) = plans.iter().flat_map(|plan| &plan.commands).next() {
             return Err(format!("there is still {command:?} to do"));
         }
-        for edge in &self.edges {
+        for edge in self.edges_in_service() {
             edge.left_over(&state, false).await?;
         }
         task_starts::all_ended(&state)?;
@@ -203,7 +203,7 @@ impl FullSimulation {
     /// Checks that all hosts are in contact and run exactly their orders. Returns the number of running jobs.
     fn hosts_agree(&self, state: &State) -> Result<u64, String> {
         let mut running = 0;
-        for edge in &self.edges {
+        for edge in self.edges_in_service() {
             let (tenant, host) = &edge.at;
             let row = state.host(tenant, host);
             let is_connected =
@@ -247,7 +247,7 @@ impl FullSimulation {
         if let Some(ledger) = self.members().find_map(ControlMachine::ledger) {
             let state = ledger.read(State::clone);
             self.common.observers.judge_all_changes(&state);
-            for edge in &self.edges {
+            for edge in self.edges_in_service() {
                 self.recorder().judge("orphans", edge.left_over(&state, true).await);
             }
             for (oracle, found) in at_the_end(&state) {

@@ -72,6 +72,11 @@ impl RaftLogOracle {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Forgets all logs, because a restore has begun a new history.
+    pub(super) fn forget(&self) {
+        *self.seen() = ObservedLogs::default();
+    }
+
     /// Checks the synced data of a node's disk and returns it; `None` if it is damaged or cannot be read.
     pub(super) async fn look(
         &self,

@@ -41,6 +41,13 @@ impl Membership {
         self.inner().present.insert(id);
     }
 
+    /// Makes a restored node the only member.
+    pub(super) fn begin_anew(&self, id: NodeId) {
+        let mut inner = self.inner();
+        let lost = std::mem::replace(&mut inner.present, [id].into());
+        inner.departed.extend(lost);
+    }
+
     /// The current members.
     pub(super) fn present(&self) -> BTreeSet<NodeId> {
         self.inner().present.clone()
@@ -147,11 +154,13 @@ pub(super) async fn transfer(common: SimContext, mut rng: Rng) {
     common.recorder.line(format_args!("leadership transfer from {from} to {to:?}: {told:?}"));
 }
 
-/// Updates a started node's row with the feature level it knows. A node that learns of its removal stops.
+/// Updates a started node's row with its address and the feature level it knows. A node that learns of its removal stops.
 pub(super) async fn settle(ledger: RaftLedger, knows: u32) {
     let id = ledger.node_id();
-    let is_said =
-        |state: &State| state.nodes.get(&id).is_some_and(|row| row.feature_level_max == knows);
+    let is_said = |state: &State| {
+        let row = state.nodes.get(&id);
+        row.is_some_and(|row| row.feature_level_max == knows && row.client_addr == client_addr(id))
+    };
     loop {
         sleep(Duration::from_millis(200)).await;
         let is_member = ledger.members().iter().any(|member| member.id == id);

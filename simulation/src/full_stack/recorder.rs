@@ -47,6 +47,12 @@ pub struct RunCounters {
     pub running: u64,
     /// Outages that outlasted the time limit of alerts, and were found announced.
     pub outages: u64,
+    /// Backups whose closing record was stored.
+    pub backups: u64,
+    /// Sets of volumes that were restored.
+    pub restores: u64,
+    /// Restores of the control plane.
+    pub control_restores: u64,
     /// Simulated time from the last fault to convergence, in ms.
     pub healed_ms: u64,
 }
@@ -66,6 +72,9 @@ impl RunCounters {
         self.sessions += more.sessions;
         self.running += more.running;
         self.outages += more.outages;
+        self.backups += more.backups;
+        self.restores += more.restores;
+        self.control_restores += more.control_restores;
         self.healed_ms = self.healed_ms.max(more.healed_ms);
     }
 }
@@ -75,7 +84,8 @@ impl fmt::Display for RunCounters {
         write!(
             f,
             "messages {} ({} lost), faults {}, starts of nodes {}, leaders {}, revisions {}, acknowledged \
-             {}, reads {}, watched {}, sessions {}, jobs running {}, announced outages {}, slowest to heal {} ms",
+             {}, reads {}, watched {}, sessions {}, jobs running {}, announced outages {}, backups {}, \
+             restores {} (and {} of control), slowest to heal {} ms",
             self.messages,
             self.lost,
             self.faults,
@@ -88,6 +98,9 @@ impl fmt::Display for RunCounters {
             self.sessions,
             self.running,
             self.outages,
+            self.backups,
+            self.restores,
+            self.control_restores,
             self.healed_ms,
         )
     }

@@ -118,9 +118,15 @@ async fn run_phases(settings: &FullSettings, recorder: &Recorder) -> PointCounts
     if settings.faults.alerts {
         Box::pin(simulation.apply_notifier()).await;
     }
+    if settings.faults.backups {
+        Box::pin(simulation.found_backups()).await;
+    }
     match &settings.scenario {
         Some(scenario) => Box::pin(simulation.run_scenario(scenario)).await,
         None => simulation.suffer().await,
+    }
+    if !recorder.is_broken() {
+        Box::pin(simulation.drill()).await;
     }
     if !recorder.is_broken() {
         simulation.heal().await;

@@ -48,7 +48,9 @@ impl FullSimulation {
         let asked = self.ask(Command::ApplyDeployment { tenant, draft, spec }).await;
         let is_deployed = asked.is_some_and(|outcome| outcome.result.is_ok());
         let users = self.users.clone();
-        let set = users.sets_secret(&mut self.rng, "tenants/acme/secrets/sealed", MARKER).await;
+        let set = users
+            .sets_secret(&mut self.rng, "tenants/acme/secrets/sealed", ("value", MARKER))
+            .await;
         if !is_deployed || set.is_err() {
             return self
                 .recorder()
@@ -71,7 +73,7 @@ impl FullSimulation {
             }
         }
         let state = self.state();
-        for edge in &self.edges {
+        for edge in self.edges_in_service() {
             let (tenant, host) = &edge.at;
             let mut orders = state.orders(tenant, host).into_iter();
             let asked = orders

@@ -4,6 +4,7 @@
 use super::{
     alerts::Receiver,
     availability::Availability,
+    backups::{BackupWorld, Standing},
     control::{ControlMachine, SimContext},
     edge::EdgeMachine,
     entropy::SimulatedEntropy,
@@ -83,6 +84,8 @@ impl FullSimulation {
         let fault_points = super::points::FaultPoints::default();
         let receiver =
             settings.faults.alerts.then(|| Receiver::new(settings.seed, recorder.clone()));
+        let backups =
+            settings.faults.backups.then(|| BackupWorld::new(settings.seed, recorder.clone()));
         let common = SimContext {
             net,
             recorder,
@@ -94,6 +97,7 @@ impl FullSimulation {
             membership,
             fault_points,
             receiver,
+            backups,
         };
         let mut controls = Vec::new();
         for id in (1..=settings.nodes as u64).map(NodeId) {
@@ -188,6 +192,7 @@ impl FullSimulation {
         self.look();
         self.judge_availability();
         self.judge_alerts();
+        self.judge_data().await;
         self.look_at_a_log().await;
     }
 
@@ -363,6 +368,11 @@ impl FullSimulation {
     pub(super) fn members(&self) -> impl Iterator<Item = &ControlMachine> {
         let present = self.common.membership.present();
         self.controls.iter().filter(move |control| present.contains(&control.id))
+    }
+
+    /// The edge machines without those that were replaced.
+    pub(super) fn edges_in_service(&self) -> impl Iterator<Item = &EdgeMachine> {
+        self.edges.iter().filter(|edge| edge.standing == Standing::InService)
     }
 
     /// Counts of the named points.

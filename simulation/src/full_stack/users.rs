@@ -164,7 +164,17 @@ impl Users {
 
     /// Sends one request until it has an answer, or `TRIES_MAX` tries failed.
     pub(super) async fn asks_for(self, seed: u64, command: Command) -> Option<Outcome> {
-        self.ask(&mut Rng::new(seed), (operator(), command), None).await
+        self.asks_as(seed, operator(), command).await
+    }
+
+    /// The same, for any caller.
+    pub(super) async fn asks_as(
+        self,
+        seed: u64,
+        caller: Caller,
+        command: Command,
+    ) -> Option<Outcome> {
+        self.ask(&mut Rng::new(seed), (caller, command), None).await
     }
 
     /// Sends a request through random nodes until it has an answer, under one request id. After `TRIES_MAX`

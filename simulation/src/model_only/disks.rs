@@ -2,8 +2,8 @@
 
 use super::{ledger::Proposer, simulation::ModelSimulation};
 use model::{
-    ApplyResult, Caller, Command, DataMark, DataReport, FoundCopy, JobKey, Revision, RunningCopy,
-    VolumeCommand, VolumeId, VolumeKey, Workload,
+    ApplyResult, Caller, Command, DataMark, DataReport, FoundCopy, JobKey, Key, RestoreCommand,
+    RestoreProgress, Revision, Row, RunningCopy, VolumeCommand, VolumeId, VolumeKey, Workload,
 };
 use std::collections::BTreeMap;
 
@@ -55,17 +55,47 @@ impl ModelSimulation {
         }
     }
 
-    /// Fills the copy that an entry has imported.
-    pub(crate) fn follow_import(&mut self, command: &Command, applied: &ApplyResult) {
-        if let Command::Volume(command) = command
-            && let VolumeCommand::Imported(key) = &**command
-            && applied.changes.iter().any(|change| change.key == model::Key::Volume(key.clone()))
-        {
-            let revision = applied.outcome.revision;
-            let writes = self.oracles.data.write(key, revision);
-            let mark = DataMark { revision, ..DataMark::default() };
-            self.disks.insert(key.clone(), DiskCopy { writes, mark });
+    /// Fills the copies that an entry has imported or restored, and notes that a new disk was questioned.
+    pub(crate) fn follow_disks(&mut self, command: &Command, applied: &ApplyResult) {
+        let Command::Volume(command) = command else { return };
+        if let VolumeCommand::Recheck { tenant, host } = &**command {
+            let own =
+                self.hosts.iter_mut().filter(|edge| (&edge.at.0, &edge.at.1) == (tenant, host));
+            own.for_each(|edge| edge.is_wiped = false);
         }
+        for change in applied.changes.iter() {
+            let Key::Volume(key) = &change.key else { continue };
+            let is_filled = match (&**command, &change.before) {
+                (VolumeCommand::Imported(own), _) => own == key,
+                (VolumeCommand::Restore(own), Some(Row::Volume(copy))) => {
+                    copy.restore.is_some()
+                        && matches!(
+                            **own,
+                            RestoreCommand::Report { progress: RestoreProgress::Done, .. }
+                        )
+                }
+                _ => false,
+            };
+            if is_filled {
+                let revision = applied.outcome.revision;
+                let writes = self.oracles.data.write(key, revision);
+                let mark = DataMark { revision, ..DataMark::default() };
+                self.disks.insert(key.clone(), DiskCopy { writes, mark });
+            }
+        }
+    }
+
+    /// Gives a machine an empty disk, with which it returns after a while.
+    pub(crate) fn wipe_disk(&mut self, host: usize) {
+        let away_ms = self.rng.range(5_000, 120_000);
+        self.reboot_for(host, away_ms);
+        self.trace.line(self.now, || format!("the disk of host {host} dies"));
+        let edge = &mut self.hosts[host];
+        let machine = &mut edge.machine;
+        (machine.records, machine.guards, machine.images, machine.data) = Default::default();
+        edge.is_wiped = true;
+        self.disks.retain(|key, _| (&key.tenant, &key.host) != (&edge.at.0, &edge.at.1));
+        self.oracles.forget_host(host);
     }
 
     /// Does the agent's work on its volumes, as its node asks for it.

@@ -14,7 +14,7 @@ use agent::{
     agent_state::{AgentState, OrderSet, StaleOrders, StateBounds, StateRecord},
     reconcile::{ActiveStep, LeaseState, ObservedJob, ReconcileInput, Tuning, failed, reconcile},
 };
-use model::{Digest, DriverKind, Facts, HostProfile, JobKey, Name, Resources};
+use model::{Component, Digest, DriverKind, Facts, HostProfile, JobKey, Name, Resources};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Reconcile rounds in a row, before other events get their turn.
@@ -38,6 +38,8 @@ pub(crate) struct EdgeHost {
     pub(crate) agent: Option<Agent>,
     /// The machine never comes back.
     pub(crate) dead: bool,
+    /// The machine has a new disk, and control has yet to question its volumes.
+    pub(crate) is_wiped: bool,
     /// The Kubernetes that an operation has installed. It outlasts a boot.
     pub(crate) kubernetes: Option<model::InstalledKubernetes>,
 }
@@ -45,7 +47,10 @@ pub(crate) struct EdgeHost {
 impl EdgeHost {
     /// The profile that its agent reports.
     pub(crate) fn profile(&self) -> HostProfile {
-        let components = self.kubernetes.iter().flat_map(|own| own.components()).collect();
+        let (kind, name) = (Component::BACKUP.to_owned(), Component::RESTIC.to_owned());
+        let restic = Component { kind, name, detail: "0.18.0".to_owned() };
+        let components = self.kubernetes.iter().flat_map(|own| own.components());
+        let components = components.chain([restic]).collect();
         let charts = self.kubernetes.as_ref().map(|_| DriverKind::Helm);
         HostProfile {
             facts: Facts { components, ..Facts::default() },

@@ -13,7 +13,7 @@ use crate::names::{name, operator};
 use agent::agent_state::OrderSet;
 use model::{
     Assignment, Caller, Command, Digest, Host, HostState, JobKey, Outcome, Reply, Report,
-    ReportNumber, Revision, SessionStatus, TokenKind, session_status,
+    ReportNumber, Revision, SessionStatus, TokenKind, VolumeCommand, session_status,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -63,6 +63,13 @@ impl ModelSimulation {
             AgentMessage::Hello => {
                 self.join_if_new((node, host), connection);
                 let (tenant, name) = self.hosts[host].at.clone();
+                if self.hosts[host].is_wiped {
+                    // A real node waits for this answer. Here the agent dials again.
+                    let caller = Caller::Agent { tenant: tenant.clone(), host: name.clone() };
+                    let recheck = Box::new(VolumeCommand::Recheck { tenant, host: name });
+                    self.propose(node, (caller, Command::Volume(recheck)), Proposer::Background);
+                    return;
+                }
                 let command = Command::ConnectHost {
                     tenant,
                     host: name,

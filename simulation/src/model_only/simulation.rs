@@ -242,6 +242,7 @@ fn host_of(number: usize, settings: &ModelSettings, rng: &mut Rng) -> EdgeHost {
         incarnation: 0,
         agent: None,
         dead: false,
+        is_wiped: false,
         kubernetes: None,
     }
 }

@@ -3,6 +3,7 @@
 
 mod acts;
 mod alerts;
+mod backups;
 mod bad_updates;
 mod breaking_change;
 mod catalog;

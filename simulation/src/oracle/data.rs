@@ -1,11 +1,15 @@
 //! A job starts on empty or older data only after a command that said so, or by the failover that its policy asks for.
+//! Unless that command was about the data itself, the state has shown the loss.
 //!
 //! The check counts the writes to each volume on the disks themselves. A restore takes nothing of its knowledge back.
 
+pub(super) mod backups;
+
 use super::{OracleResult, volumes::is_given_up};
-use crate::model_only::disks::DiskCopy;
+use crate::model_only::disks::{DiskCopy, Disks};
 use model::{
-    Command, JobKey, Name, OnDisconnect, Revision, Slot, State, VolumeCommand, VolumeKey, Workload,
+    ApplyResult, Command, JobKey, Name, OnDisconnect, RestoreCommand, Revision, Slot, State,
+    VolumeCommand, VolumeKey, Workload,
 };
 use std::collections::BTreeMap;
 
@@ -25,6 +29,10 @@ pub(crate) struct DataHistory {
     newest: BTreeMap<VolumeKey, Newest>,
     /// The last revision at which a job was allowed to leave each copy.
     released_at: BTreeMap<VolumeKey, Revision>,
+    /// The last revision at which the loss of each volume was shown or decided. The keys are those of `newest`.
+    known_at: BTreeMap<VolumeKey, Revision>,
+    /// The last revision before a restore of the control plane.
+    restored_at: Revision,
     revision: Revision,
 }
 
@@ -32,29 +40,38 @@ fn anywhere(key: &VolumeKey) -> VolumeKey {
     VolumeKey { host: key.tenant.clone(), ..key.clone() }
 }
 
-/// Whether the choice of a copy decides on this one. Jobs follow a shared volume with their own volumes.
-fn is_settled_by(key: &VolumeKey, chosen: &VolumeKey) -> bool {
-    let is_shared = matches!(chosen.id, model::VolumeId::Named(_));
-    let id = if is_shared { &chosen.id } else { &key.id };
-    *chosen == VolumeKey { id: id.clone(), ..anywhere(key) }
+/// Whether an entry is an operator's decision on the data of a volume.
+fn decides_on(key: &VolumeKey, command: &Command, applied: &ApplyResult) -> bool {
+    let (Command::Volume(command), Ok(_)) = (command, &applied.outcome.result) else {
+        return false;
+    };
+    match &**command {
+        VolumeCommand::Choose(chosen) => anywhere(chosen) == anywhere(key),
+        VolumeCommand::Restore(own) => matches!(&**own, RestoreCommand::ReplaceHost(request)
+            if request.tenant == key.tenant && request.empty.contains(&key.to_string())),
+        _ => false,
+    }
 }
 
 impl DataHistory {
     /// Notes the copies that jobs may leave in the state after an entry.
-    pub(super) fn follow(&mut self, state: &State, command: &Command) {
+    pub(super) fn follow(&mut self, state: &State, command: &Command, applied: &ApplyResult) {
         self.revision = state.globals.revision;
-        let chosen = match command {
-            Command::Volume(command) if let VolumeCommand::Choose(key) = &**command => {
-                Some(anywhere(key))
-            }
-            _ => None,
-        };
         let newest = self
             .newest
             .iter()
             .map(|(key, newest)| VolumeKey { host: newest.host.clone(), ..key.clone() });
         for key in newest.chain(state.volumes.iter().map(|(key, _)| key.clone())) {
             let VolumeKey { tenant, deployment, cluster, host, .. } = key.clone();
+            let copy = state.volumes.get(&key);
+            let is_decided =
+                copy.is_some_and(|copy| copy.deleting) || decides_on(&key, command, applied);
+            // No job misses the data of a deleted host while its deployment is not on the cluster.
+            let at = (tenant.clone(), deployment.clone(), cluster.clone());
+            let is_unwanted = copy.is_none() && !state.deployment_clusters.contains(&at);
+            if is_decided || is_unwanted || state.open_loss(&key).is_some() {
+                self.known_at.insert(anywhere(&key), self.revision);
+            }
             let policies =
                 state.jobs_of_deployment_cluster(&key.tenant, &key.deployment, &key.cluster);
             let mut policies = policies.map(|(_, job)| job.workload.on_disconnect);
@@ -67,10 +84,21 @@ impl DataHistory {
                 slot: Slot::Partition(0),
             };
             if is_given_up(state, &job, &host, policy.unwrap_or(OnDisconnect::KeepRunning))
-                || state.volumes.get(&key).is_some_and(|copy| copy.deleting)
-                || chosen.as_ref().is_some_and(|chosen| is_settled_by(&key, chosen))
+                || copy.is_some_and(|copy| copy.is_lost())
+                || is_decided
             {
                 self.released_at.insert(key.clone(), self.revision);
+            }
+        }
+    }
+
+    /// Notes a restore of the control plane. It knows no loss of the lost history, and no copy that has died since.
+    pub(crate) fn rewind(&mut self, disks: &Disks) {
+        self.restored_at = self.revision;
+        for (key, newest) in &self.newest {
+            let key = VolumeKey { host: newest.host.clone(), ..key.clone() };
+            if !disks.contains_key(&key) {
+                self.released_at.insert(key, self.revision);
             }
         }
     }
@@ -103,14 +131,16 @@ impl DataHistory {
             let released_at =
                 self.released_at.get(&VolumeKey { host: newest.host.clone(), ..key.clone() });
             // A host that was given up follows its old order, and `replace` jobs have several copies.
-            let is_allowed = copy.writes == newest.writes
-                || order < newest.since
-                || workload.on_disconnect == OnDisconnect::Replace
-                || released_at.is_some_and(|at| *at >= newest.since);
-            if !is_allowed {
-                let Newest { host, writes, .. } = newest;
+            let is_leaving = copy.writes != newest.writes
+                && order >= newest.since
+                && workload.on_disconnect != OnDisconnect::Replace;
+            let known_at = self.known_at.get(&anywhere(key)).copied().unwrap_or_default();
+            let is_released = released_at.is_some_and(|at| *at >= newest.since);
+            if is_leaving && !(is_released && known_at.max(self.restored_at) >= newest.since) {
+                let Newest { host, writes, since } = newest;
+                let lack = if is_released { "no loss was shown" } else { "nobody gave it up" };
                 return Err(format!(
-                    "starts on {} with {} writes to {key}, and {host} has {writes}",
+                    "starts on {} with {} writes to {key}, and {host} has {writes} since {since}: {lack}",
                     key.host, copy.writes
                 ));
             }

@@ -33,7 +33,13 @@ pub(super) fn kept(
         data.insert(anywhere(key), key.host.clone());
     }
     if let Command::Volume(command) = command
-        && matches!(**command, VolumeCommand::ReportData(_) | VolumeCommand::Choose(_))
+        && matches!(
+            **command,
+            VolumeCommand::ReportData(_)
+                | VolumeCommand::Choose(_)
+                | VolumeCommand::AcceptLoss(_)
+                | VolumeCommand::Restore(_)
+        )
     {
         // The oracle `data` compares their results with the disks.
         for change in applied.changes.iter() {
@@ -59,7 +65,12 @@ pub(super) fn kept(
         let is_deleting =
             |row: &Option<Row>| matches!(row, Some(Row::Volume(copy)) if copy.deleting);
         let is_gone = change.after.is_none();
-        if is_gone && !is_deleting(&change.before) && state.host(&key.tenant, &key.host).is_some() {
+        let was_lost = matches!(&change.before, Some(Row::Volume(copy)) if copy.is_lost());
+        if is_gone
+            && !was_lost
+            && !is_deleting(&change.before)
+            && state.host(&key.tenant, &key.host).is_some()
+        {
             return Err(format!("volume {key} on {} is gone, and nobody deleted it", key.host));
         }
         if is_deleting(&change.after)

@@ -121,3 +121,14 @@ fn planted_bugs_are_caught() {
         assert!(broken.is_some(), "{plant} was not caught in 20 seeds");
     }
 }
+
+#[test]
+fn machines_are_replaced_with_their_data() {
+    let faults = FaultKinds { backups: true, ..FaultKinds::NONE };
+    let settings = FullSettings { seconds: 120, hosts: 1, faults, ..small() };
+    let report = run(&settings, SeedBatch { seeds: 1, ..FEW }).pop().unwrap().report.unwrap();
+    assert_eq!(report.broken, None);
+    // The drill at the end of the run makes 8 backups and 4 restores.
+    let figures = report.figures;
+    assert!(figures.backups > 12 && figures.restores > 4, "{figures}");
+}

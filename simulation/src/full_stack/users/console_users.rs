@@ -210,13 +210,13 @@ impl Users {
         &self,
         rng: &mut Rng,
         resource: &str,
-        value: &str,
+        (key, value): (&str, &str),
     ) -> Result<(), String> {
         let calls = self.some_port(rng).and_then(|port| port.connect(operator()).ok());
         let calls = calls.ok_or("no node takes calls")?;
         let asked = v1::SetSecretRequest {
             resource: resource.to_owned(),
-            values: [("value".to_owned(), value.to_owned().into())].into(),
+            values: [(key.to_owned(), value.to_owned().into())].into(),
             ..Default::default()
         };
         let set = SecretsClient::new(calls).set(within(Duration::from_secs(10), asked)).await;

@@ -43,6 +43,7 @@ const LATER_FEATURES: &[(Feature, u64)] = &[
     (super::git_sources::FEATURE, 2),
     (super::steps::FEATURE, 1),
     (super::site_secrets::FEATURE, 2),
+    (super::backups::FEATURE, 6),
 ];
 
 /// The random stream that chooses the seeds.

@@ -71,6 +71,7 @@ impl ModelSimulation {
         let (found, revision) = (state.globals.revision, Revision((EPOCH_MS + self.now) * 1_000));
         state.begin_history(revision);
         self.oracles.rewind(oracles, found, &state);
+        self.oracles.data.rewind(&self.disks);
         self.log.committed.truncate(applied);
         self.log.pending.clear();
         self.log.waiting.clear();

@@ -2,7 +2,7 @@
 
 use super::{FEATURES, Feature, LATER_FEATURES, has_later_features, is_chosen};
 use crate::model_only::{ModelSettings, simulation::ModelSimulation};
-use model::{Command, HostAction, HostRunState, State};
+use model::{Command, HostAction, HostRunState, RestoreCommand, State, VolumeCommand};
 
 /// Most seeds that run. The test ends as soon as it has seen everything.
 const SEEDS_MAX: usize = 40;
@@ -147,12 +147,36 @@ const SIGNS: &[Sign] = &[
         let mut all = state.tenants.iter().filter_map(|(_, row)| row.pending.as_deref());
         all.any(|work| work.steps > 0)
     }),
+    ("backups", "a host reports one", |_, state| {
+        state.backups.iter().any(|(_, record)| record.newest.is_some())
+    }),
+    ("backups", "a host returns without its volume", |_, state| {
+        state.volumes.iter().any(|(_, copy)| copy.is_lost() && copy.restore.is_none())
+    }),
+    (
+        "backups",
+        "a loss is accepted",
+        |command, _| matches!(command, Command::Volume(own) if matches!(**own, VolumeCommand::AcceptLoss(_))),
+    ),
+    ("backups", "a machine is replaced with its data", |command, state| {
+        matches!(restore_of(command), Some(RestoreCommand::ReplaceHost(request))
+            if state.volumes_of(&request.tenant, None).any(|(_, copy)| copy.restore.is_some()))
+    }),
+    ("backups", "a restore ends", |command, _| {
+        let done = model::RestoreProgress::Done;
+        matches!(restore_of(command), Some(RestoreCommand::Report { progress, .. }) if *progress == done)
+    }),
     ("stopAfter", "a wait ends", |command, _| matches!(command, Command::EndStopWait(_))),
     ("restores", "a `stop` job waits for a host that has not reported", |_, state| {
         let mut waits = state.hosts.iter().filter_map(|(at, _)| state.next_stop_wait(&at.0, &at.1));
         waits.any(|wait| wait.waited_ms == model::limits::STOP_AFTER_MAX_MS)
     }),
 ];
+
+fn restore_of(command: &Command) -> Option<&RestoreCommand> {
+    let Command::Volume(command) = command else { return None };
+    if let VolumeCommand::Restore(own) = &**command { Some(own) } else { None }
+}
 
 fn has_succeeded(state: &State, action: HostAction) -> bool {
     let mut runs = state.hosts.iter().flat_map(|(_, row)| row.runs.iter());
