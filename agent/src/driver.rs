@@ -309,6 +309,16 @@ pub trait Driver: Send + Sync + 'static {
         None
     }
 
+    /// The means to copy those volumes for backups, and to put them back.
+    fn local_backups(&self) -> Option<Arc<dyn crate::backups::LocalBackups>> {
+        None
+    }
+
+    /// The list of those volumes.
+    fn inventory(&self) -> Option<Arc<dyn crate::volumes::VolumeInventory>> {
+        Some(self.volumes()?)
+    }
+
     /// The space that is set aside for a full disk; `None` if this driver's jobs use no disk.
     fn reserve(&self) -> Option<Arc<crate::host::reserve::DiskReserve>> {
         None

@@ -1,33 +1,39 @@
 //! The volumes on this host: listed for control, measured, exported, imported, and deleted when control orders it.
 //!
-//! `layout` says where they are, `inventory` lists them, `marks` keeps their history, and `archive` reads and writes tar
-//! files. `tasks` serves the requests of operators, and `docker` imports Docker's data. Nothing here deletes data by its own decision.
+//! `layout` says where they are, `inventory` lists them, `marks` keeps their history, `register` notices lost ones, and `archive` reads and writes tar
+//! files. `users` finds their jobs, and `exchange` replaces several at once. `tasks` serves the requests of operators,
+//! `docker` imports Docker's data, and `backups` makes and restores local archives. Nothing here deletes data by its own decision.
 
 mod archive;
+pub(crate) mod backups;
 mod docker;
+mod exchange;
 mod inventory;
 pub(crate) mod layout;
 mod marks;
 pub mod offline;
+pub mod register;
+mod sync;
 pub(crate) mod tasks;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use artifact::Digest;
-use guard::files::remove_tree;
-use guard::layout::{folder_of_path, notes_beside, unnamed_volumes};
-use guard::{files, is_up};
-use model::{DataMark, DriverKind, JobKey, Name, Revision, VolumeId, VolumeKey};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
-use tokio::sync::RwLock;
+use guard::files::{self, remove_tree};
+use guard::layout::notes_beside;
+use model::{DriverKind, JobKey, Name, Revision, VolumeId, VolumeKey};
 
-use self::layout::{FolderInfo, JobFolders};
-use crate::driver::JobSpec;
+use self::exchange::{Exchange, Filling, Purpose};
+pub use self::layout::FolderInfo;
+use self::layout::JobFolders;
+pub use self::sync::VolumeInventory;
+pub(crate) use self::users::StartHold;
 use crate::driver::guarded::mounts::check_folder;
 use crate::host::naming;
 
@@ -54,15 +60,26 @@ pub struct VolumeStore {
     root: PathBuf,
     /// The paths from which Docker's data may be imported.
     docker_paths: Vec<String>,
-    /// Held for reading while a job starts, and for writing while a volume is replaced or removed.
-    pub(crate) starts: RwLock<()>,
+    /// The locks that are in use, by the folder of their deployment and cluster.
+    start_locks: Mutex<BTreeMap<PathBuf, Arc<users::StartLock>>>,
+    /// Held during the renames of an exchange, between which a volume seems to be gone.
+    exchanging: Mutex<()>,
     temporaries: AtomicU64,
     /// Held while a file with marks is changed.
     marking: Mutex<()>,
+    /// Held while the list of known volumes is changed.
+    registering: Mutex<()>,
 }
 
 /// A folder for work in progress. It is removed with this value.
 struct Temporary(PathBuf);
+
+impl Temporary {
+    /// Leaves the folder on the disk.
+    fn keep(self) -> PathBuf {
+        std::mem::take(&mut std::mem::ManuallyDrop::new(self).0)
+    }
+}
 
 impl Drop for Temporary {
     fn drop(&mut self) {
@@ -77,9 +94,11 @@ impl VolumeStore {
         Self {
             root,
             docker_paths,
-            starts: RwLock::default(),
+            start_locks: Mutex::default(),
+            exchanging: Mutex::default(),
             temporaries: AtomicU64::default(),
             marking: Mutex::default(),
+            registering: Mutex::default(),
         }
     }
 
@@ -104,6 +123,10 @@ impl VolumeStore {
 
     /// Finishes the deletions of earlier agents, and removes their incomplete imports.
     pub(crate) fn remove_remains(&self) {
+        if !self.settle_all() {
+            // The exchange still needs its folders.
+            return;
+        }
         let all = fs::read_dir(layout::temporaries(&self.root)).into_iter().flatten().flatten();
         let own = Self::own_prefix();
         for entry in all.filter(|entry| !entry.file_name().to_string_lossy().starts_with(&own)) {
@@ -143,6 +166,10 @@ impl VolumeStore {
         }
     }
 
+    fn spare_bytes(&self) -> io::Result<u64> {
+        spare_bytes_at(&self.root.join("data")).or_else(|_| spare_bytes_at(&self.root))
+    }
+
     /// Writes a volume as a tar archive, and returns its digest.
     pub(crate) fn export(&self, key: &VolumeKey, to: impl Write) -> Result<Digest, VolumeError> {
         self.check_disk_of(key)?;
@@ -161,7 +188,8 @@ impl VolumeStore {
     ) -> Result<Digest, VolumeError> {
         self.check_can_fill(key, replace)?;
         let (new, digest) = self.unpack(key, from)?;
-        self.exchange(&[(key, new)], (revision, driver), replace)?;
+        let all = vec![Filling { key: key.clone(), driver, new: Some(new) }];
+        self.exchange(all, Exchange { purpose: Purpose::Import, revision, replace })?;
         Ok(digest)
     }
 
@@ -181,37 +209,6 @@ impl VolumeStore {
         let digest =
             archive::unpack(from, &new.0, like.as_deref()).map_err(VolumeError::Archive)?;
         Ok((new, digest))
-    }
-
-    /// Puts complete folders in place of volumes, while no job starts. The temporary folders get the earlier files.
-    fn exchange(
-        &self,
-        all: &[(&VolumeKey, Temporary)],
-        (revision, driver): (Revision, Option<DriverKind>),
-        replace: bool,
-    ) -> Result<(), VolumeError> {
-        for (_, new) in all {
-            nix::unistd::syncfs(File::open(&new.0)?).map_err(io::Error::from)?;
-        }
-        let _no_starts = self.starts.blocking_write();
-        all.iter().try_for_each(|(key, _)| self.check_can_fill(key, replace))?;
-        // The steps that need room on the disk come before the first exchange.
-        let folders = all.iter().map(|(key, _)| self.place_for(key, driver));
-        let folders = folders.collect::<Result<Vec<_>, _>>()?;
-        for ((key, new), folder) in all.iter().zip(&folders) {
-            self.remove_notes(key)?;
-            if folder.exists() {
-                renameat_with(CWD, &new.0, CWD, folder, RenameFlags::EXCHANGE)
-                    .map_err(io::Error::from)?
-            } else {
-                fs::rename(&new.0, folder)?
-            }
-        }
-        for ((key, _), folder) in all.iter().zip(&folders) {
-            sync_above(folder, &self.root)?;
-            self.change_mark(key, |_| Some(DataMark { revision, ..DataMark::default() }))?;
-        }
-        Ok(())
     }
 
     /// The folder of a volume, with those above it created.
@@ -242,10 +239,19 @@ impl VolumeStore {
 
     /// Deletes a volume. Succeeds if it does not exist.
     pub(crate) fn delete(&self, key: &VolumeKey) -> Result<(), VolumeError> {
+        self.remove(key)?;
+        // Afterwards, because a scan may have seen the volume until now.
+        Ok(self.unregister(key)?)
+    }
+
+    fn remove(&self, key: &VolumeKey) -> Result<(), VolumeError> {
         self.check_disk_of(key)?;
         let trash = self.temporary()?;
+        let cluster = layout::cluster_of(&self.root, key);
+        let lock = self.start_lock(&cluster);
         // Dropped first: removing the files may take long, and must not delay other jobs.
-        let _no_starts = self.starts.blocking_write();
+        let _no_starts = lock.blocking_write();
+        self.settle(&cluster)?;
         self.check_unused(key)?;
         self.change_mark(key, |_| None)?;
         self.remove_notes(key)?;
@@ -282,36 +288,13 @@ impl VolumeStore {
     fn is_prepared(&self, key: &JobKey) -> bool {
         naming::job_id(key).is_some_and(|id| self.root.join("jobs").join(id.as_str()).exists())
     }
-
-    /// Fails while a process of a job may use the volume.
-    fn check_unused(&self, key: &VolumeKey) -> Result<(), VolumeError> {
-        for entry in fs::read_dir(self.root.join("jobs"))? {
-            let dir = entry?.path();
-            let Ok(spec) = files::read_json::<JobSpec>(&dir.join(files::SPEC)) else { continue };
-            let Some((job, _)) = naming::key_of_spec(&spec) else { continue };
-            if *key == VolumeKey::of(&job, key.id.clone(), &key.host)
-                && uses(&job, &spec, &key.id)
-                && is_up(&dir)?
-            {
-                return Err(VolumeError::InUse(job));
-            }
-        }
-        Ok(())
-    }
 }
 
-/// Whether a job of the volume's deployment and cluster mounts it.
-fn uses(job: &JobKey, spec: &JobSpec, id: &VolumeId) -> bool {
-    match id {
-        VolumeId::Named(name) => {
-            spec.process.volumes.iter().any(|volume| volume.name.as_ref() == Some(name))
-        }
-        VolumeId::OfJob { path, .. } if *id != VolumeId::of_job(job, path) => false,
-        VolumeId::OfJob { path, .. } if path.is_empty() => true,
-        VolumeId::OfJob { path, .. } => unnamed_volumes(spec).map_or(true, |mounted| {
-            mounted.iter().any(|own| folder_of_path(own) == folder_of_path(path))
-        }),
-    }
+/// The free bytes of a folder's disk, less a margin for everything else that has to write.
+pub(crate) fn spare_bytes_at(folder: &Path) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(folder)?;
+    let margin = (disk.f_blocks.saturating_mul(disk.f_frsize) / 20).min(1 << 30);
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(margin))
 }
 
 /// Makes the folders between a changed one and `root` durable.

@@ -21,6 +21,7 @@ use guard::{logs, network, replace_secrets};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
+use crate::backups::LocalBackups;
 use crate::driver::{
     Capability, Cause, CommandSpec, Containment, Driver, DriverError, DriverKind, Isolation,
     JobCommand, JobId, JobSpec, JobState, LogChunk, LogPosition, LogStream, RecoveredJob,
@@ -28,7 +29,7 @@ use crate::driver::{
 };
 use crate::host::reserve::{DiskReserve, Need};
 use crate::routes::RouteFolder;
-use crate::volumes::VolumeStore;
+use crate::volumes::{VolumeStore, backups::DiskBackups};
 
 pub use self::config::GuardedConfig;
 use self::detect::Detected;
@@ -61,6 +62,7 @@ pub struct GuardedDriver {
     reapers: Mutex<JoinSet<()>>,
     silent: hang::SilentGuards,
     volumes: Arc<VolumeStore>,
+    backups: Arc<DiskBackups>,
     reserve: Arc<DiskReserve>,
 }
 
@@ -85,7 +87,10 @@ impl GuardedDriver {
         reserve.release(Need::Start);
         let detected = Box::pin(Detected::of(&config)).await?;
         let (jobs, parent) = (config.jobs(), config.cgroup_parent());
+        let volumes = Arc::new(VolumeStore::new(config.root.clone(), config.docker_paths.clone()));
+        let store = volumes.clone();
         blocking("clean up after earlier jobs", move || {
+            store.settle_all();
             logs::repair_all(&jobs);
             let cgroups = Cgroups::detect();
             cgroups.remove_unused(&parent, |name| jobs.join(name).exists());
@@ -106,7 +111,8 @@ impl GuardedDriver {
             lease: Arc::default(),
             reapers: Mutex::default(),
             silent: Default::default(),
-            volumes: Arc::new(VolumeStore::new(config.root.clone(), config.docker_paths.clone())),
+            backups: Arc::new(DiskBackups::new(volumes.clone(), &config)),
+            volumes,
             reserve,
             config,
         })
@@ -255,6 +261,10 @@ impl Driver for GuardedDriver {
 
     fn volumes(&self) -> Option<Arc<VolumeStore>> {
         Some(self.volumes.clone())
+    }
+
+    fn local_backups(&self) -> Option<Arc<dyn LocalBackups>> {
+        Some(self.backups.clone())
     }
 
     fn reserve(&self) -> Option<Arc<DiskReserve>> {

@@ -164,6 +164,10 @@ impl Driver for WithCharts {
         self.guards.volumes()
     }
 
+    fn local_backups(&self) -> Option<Arc<dyn crate::backups::LocalBackups>> {
+        self.guards.local_backups()
+    }
+
     fn reserve(&self) -> Option<Arc<crate::host::reserve::DiskReserve>> {
         self.guards.reserve()
     }

@@ -20,6 +20,10 @@ use crate::images::layer;
 
 /// Most folders within each other.
 const DEPTH_MAX: usize = 256;
+/// The unit of a tar archive.
+const BLOCK_BYTES: u64 = 512;
+/// Bytes in one read of a file. `Builder` would take 8 KiB, and a job may be paused meanwhile.
+const READ_BYTES: u64 = 256 << 10;
 
 /// An entry of a volume. `at` leads to it through its folder's descriptor.
 struct Entry<'a> {
@@ -74,10 +78,26 @@ pub(super) fn disk_usage(folder: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
+/// The approximate bytes of a folder's archive, in which sparse files have their full length.
+pub(super) fn size(folder: &Path) -> io::Result<u64> {
+    let mut bytes = 2 * BLOCK_BYTES;
+    walk(Path::new("."), folder, &mut |Entry { found, .. }| {
+        let data = if found.is_file() { found.len() / found.nlink().max(1) } else { 0 };
+        bytes = bytes.saturating_add(data.next_multiple_of(BLOCK_BYTES) + BLOCK_BYTES);
+        Ok(())
+    })?;
+    Ok(bytes)
+}
+
+/// Like [`write`], and returns the archive's digest.
+pub(super) fn pack(parts: &[(PathBuf, PathBuf)], to: impl Write) -> io::Result<Digest> {
+    Ok(write(parts, Hashed(to, Hasher::new()))?.1.finish())
+}
+
 /// Writes files or folders as an archive; each part is a path in the archive and one on the disk. After an error the
 /// archive lacks its end, so that no reader takes it for complete.
-pub(super) fn pack(parts: &[(PathBuf, PathBuf)], to: impl Write) -> io::Result<Digest> {
-    let mut archive = Builder::new(Closable(Some(to), Hasher::new()));
+pub(super) fn write<W: Write>(parts: &[(PathBuf, PathBuf)], to: W) -> io::Result<W> {
+    let mut archive = Builder::new(Closable(Some(to)));
     let mut linked = BTreeMap::new();
     let packed = parts.iter().try_for_each(|(path, at)| {
         walk(path, at, &mut |entry| add(&mut archive, &mut linked, entry))
@@ -85,19 +105,30 @@ pub(super) fn pack(parts: &[(PathBuf, PathBuf)], to: impl Write) -> io::Result<D
     if packed.is_err() {
         archive.get_mut().0 = None;
     }
-    let mut written = packed.and_then(|()| archive.into_inner())?;
-    written.flush()?;
-    Ok(written.1.finish())
+    let mut written = packed.and_then(|()| archive.into_inner())?.0.ok_or(ErrorKind::BrokenPipe)?;
+    written.flush().map(|()| written)
 }
 
-/// A writer that hashes its bytes and can be closed: `Builder` ends its archive when it is dropped.
-struct Closable<W>(Option<W>, Hasher);
+struct Hashed<W>(W, Hasher);
+
+impl<W: Write> Write for Hashed<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = self.0.write(bytes)?;
+        self.1.update(&bytes[..count]);
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+/// A writer that can be closed: `Builder` ends its archive when it is dropped.
+struct Closable<W>(Option<W>);
 
 impl<W: Write> Write for Closable<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = self.0.as_mut().ok_or(ErrorKind::BrokenPipe)?.write(bytes)?;
-        self.1.update(&bytes[..count]);
-        Ok(count)
+        self.0.as_mut().ok_or(ErrorKind::BrokenPipe)?.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -144,7 +175,17 @@ fn add(
     }
     // The entry has exactly the size of its header, also if the file changes meanwhile.
     header.set_size(found.len());
-    archive.append_data(&mut header, path, file.chain(io::repeat(0)).take(found.len()))
+    archive.append_data(&mut header, path, io::empty())?;
+    let mut data = file.take(found.len()).chain(io::repeat(0));
+    let mut left = found.len().next_multiple_of(BLOCK_BYTES);
+    let mut buffer = vec![0; left.min(READ_BYTES) as usize];
+    while left > 0 {
+        let part = &mut buffer[..left.min(READ_BYTES) as usize];
+        data.read_exact(part)?;
+        archive.get_mut().write_all(part)?;
+        left -= part.len() as u64;
+    }
+    Ok(())
 }
 
 /// Unpacks an archive into the new folder `to`, and returns the digest of its plain bytes.

@@ -100,6 +100,7 @@ impl VolumeStore {
         tenant: &Name,
         known: &BTreeMap<JobKey, FolderInfo>,
     ) -> Vec<FoundCopy> {
+        let _no_exchange = storage::lock(&self.exchanging);
         let listed = self.list(tenant, known);
         let listed: BTreeSet<VolumeKey> =
             listed.iter().filter_map(|name| VolumeKey::parse(tenant, name, tenant)).collect();

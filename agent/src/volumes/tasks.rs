@@ -1,5 +1,6 @@
 //! Measures, exports and imports volumes for an operator, on the call that commands in jobs use.
 
+use std::cell::RefCell;
 use std::io::{self, BufWriter, Read, Write};
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ pub(crate) async fn run(
     let work = blocking(move || {
         if let (Some(docker), Some(tenant)) = (&task.docker, &tenant) {
             let asked = (tenant, docker, Revision(task.revision));
-            return Ok(import_docker(&store, asked, &received, &output));
+            return Ok(import_docker(&store, asked, received, &output));
         }
         let done = carry_out(&store, &task, &keys, Received(received, Bytes::new()), output);
         Ok(done.map_err(|error| rejection_of(&error)))
@@ -55,18 +56,23 @@ pub(crate) async fn run(
     done.unwrap_or_else(|error| Err(rejection_of(&error.into())))
 }
 
-/// `input` brings nothing, and is closed when the operator has gone.
+/// `input` brings nothing but the confirmation, and is closed when the operator has gone.
 fn import_docker(
     store: &VolumeStore,
     asked: (&Name, &v1::DockerTask, Revision),
-    input: &mpsc::Receiver<Bytes>,
+    input: mpsc::Receiver<Bytes>,
     output: &Output,
 ) -> Result<(), Rejection> {
     let message = |state| v1::ExecOutput { docker_import: Some(state), ..Default::default() };
-    let result = docker::import(store, asked, &|copied_bytes| {
+    let input = RefCell::new(input);
+    let result = docker::import(store, asked, &|state| {
+        if state.copied {
+            let answer = send(output, message(state)).map(|()| input.borrow_mut().blocking_recv());
+            return matches!(answer, Ok(Some(data)) if !data.is_empty());
+        }
         // A stalled link must not hold up the copy.
-        drop(output.try_send(message(v1::DockerImport { copied_bytes, ..Default::default() })));
-        !input.is_closed() && !output.is_closed()
+        drop(output.try_send(message(state)));
+        !input.borrow().is_closed() && !output.is_closed()
     })?;
     send(output, message(result)).map_err(|error| rejection_of(&error.into()))
 }
@@ -94,7 +100,7 @@ fn carry_out(
             task.action() == Action::Replace,
             archive,
         )?,
-        Action::Measure | Action::ImportDocker | Action::Unspecified => {
+        Action::Measure | Action::ImportDocker | Action::ListBackups | Action::Unspecified => {
             for key in keys {
                 // One at a time, because control waits only briefly.
                 let volume_sizes =

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{SigSet, Signal};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::Pid;
 
 pub(crate) fn main(words: &[String]) -> ExitCode {
     match words[0].as_str() {
@@ -26,6 +28,7 @@ pub(crate) fn main(words: &[String]) -> ExitCode {
         "terminal" => terminal(),
         "streams" => streams(),
         "spam" => spam(),
+        "count" => count(&words[1], &words[2..]),
         "hog" => hog(),
         "family" => family(&words[1]),
         "member" => {
@@ -135,6 +138,25 @@ fn variable(word: &str) {
             say(&format!("{}\n", std::fs::read_to_string(std::env::var(name).unwrap()).unwrap()))
         }
         None => say(&format!("{}\n", std::env::var(word).unwrap())),
+    }
+}
+
+/// Appends to files of the data folder in turn, and leaves the other words to a child. Says so if that stops.
+fn count(files: &str, others: &[String]) {
+    let child = (!others.is_empty()).then(|| {
+        let mut child = Command::new(std::env::args().next().unwrap());
+        Pid::from_raw(child.args(["job", "count"]).args(others).spawn().unwrap().id().cast_signed())
+    });
+    let folder = std::path::PathBuf::from(std::env::var("MUSTER_DATA_DIR").unwrap());
+    let open = |file| std::fs::File::create(folder.join(file)).unwrap();
+    let files = Vec::from_iter(files.split(',').map(open));
+    loop {
+        files.iter().for_each(|mut file| file.write_all(b"x").unwrap());
+        let flags = WaitPidFlag::WUNTRACED | WaitPidFlag::WNOHANG;
+        if let Some(Ok(WaitStatus::Stopped(..))) = child.map(|pid| waitpid(pid, Some(flags))) {
+            say("the child has stopped\n");
+        }
+        std::thread::park_timeout(Duration::from_millis(1));
     }
 }
 

@@ -25,6 +25,7 @@ mod limits;
 mod mounts;
 mod network;
 mod network_jobs;
+mod pause;
 mod relay;
 mod wasm;
 mod watch;
@@ -99,6 +100,15 @@ const TESTS: &[Test] = &tests![
     network::network_outlives_the_agent_and_ends_with_its_containers,
     network::network_works_without_root,
     network::settings_of_a_container_leave_the_host_alone,
+    pause::program_stands_still_with_its_children_and_commands,
+    pause::container_stands_still_with_its_children_and_commands,
+    pause::freezer_and_signals_both_work,
+    pause::module_is_paused_between_two_writes,
+    pause::pause_ends_by_itself_and_fails_no_probe,
+    pause::stop_lease_and_kill_outrank_a_pause,
+    pause::backup_is_of_one_instant_or_none,
+    pause::dump_stands_only_for_the_volumes_of_its_application,
+    pause::dump_counts_only_if_its_command_succeeds,
     relay::outward_connection_fails_as_the_real_one,
     relay::server_sees_its_client,
     relay::datagrams_keep_their_port_and_outlive_an_address,

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::fixture::{FrozenThreads, GuardedFixture, gone, own_memory_kib, threads};
 
 /// A module with the imports and helper functions that the tests need.
-fn text(start: &str) -> String {
+pub(crate) fn text(start: &str) -> String {
     format!(
         r#"(module
   (import "wasi_snapshot_preview1" "fd_write" (func $fd_write (param i32 i32 i32 i32) (result i32)))

@@ -24,6 +24,8 @@ pub struct GuardedConfig {
     pub stop_extra_ms_max: u64,
     /// Timeout for compiling one module.
     pub compile_ms_max: u64,
+    /// The longest pause of a job for a backup.
+    pub pause_ms_max: u64,
     /// Maximum size of one read from a log.
     pub log_bytes_max: usize,
     /// Paths of this host that containers may use, with everything below them.
@@ -50,6 +52,7 @@ impl GuardedConfig {
             stop_extra_ms_max: bounds.stop_extra_ms_max,
             compile_ms_max: bounds.compile_ms_max,
             log_bytes_max: bounds.log_bytes_max,
+            pause_ms_max: guard::pause::PAUSE_MS_MAX,
             host_paths: Vec::new(),
             docker_paths: Vec::new(),
             privileges: model::Privileges::default(),

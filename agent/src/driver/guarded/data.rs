@@ -1,13 +1,40 @@
-//! Deletes the data folders of stateless jobs that are gone.
+//! Keeps a job's volumes in place while it starts, and deletes the data folders of stateless jobs that are gone.
 
 use std::path::Path;
 
+use guard::files::boottime_ms;
+use guard::spec::OnDisconnect;
+
 use super::{GuardedDriver, blocking};
-use crate::driver::{Cause, DriverError};
+use crate::driver::{Cause, DriverError, JobSpec};
 use crate::host::naming::DataFolder;
-use crate::volumes::layout::JobFolders;
+use crate::volumes::{StartHold, layout::JobFolders};
+
+/// A wait for volumes that is too short for a lease to end and begin again.
+const WAIT_MS_MAX: u64 = 1_000;
 
 impl GuardedDriver {
+    /// Waits for a backup or an exchange of the volumes of a job, and holds off others while the result lives.
+    pub(super) async fn hold_volumes(&self, data_dir: &Path) -> Result<StartHold, DriverError> {
+        let held = self.volumes.hold(data_dir).await;
+        held.map_err(|error| DriverError::disk("cannot put the job's volumes in place", error))
+    }
+
+    /// Like [`Self::hold_volumes`], for the last step of a start. Control may have moved a `stop` job during a long wait,
+    /// so its start has to be planned again.
+    pub(super) async fn hold_for_launch(&self, spec: &JobSpec) -> Result<StartHold, DriverError> {
+        let since_ms = boottime_ms();
+        let held = self.hold_volumes(&spec.data_dir).await?;
+        let has_waited = boottime_ms().saturating_sub(since_ms) > WAIT_MS_MAX;
+        if has_waited && spec.on_disconnect == OnDisconnect::Stop && !spec.is_task() {
+            return Err(DriverError::transient(
+                Cause::Lease,
+                "its start has waited for its volumes",
+            ));
+        }
+        Ok(held)
+    }
+
     pub(super) async fn delete_data(&self, data_dir: &Path) -> Result<(), DriverError> {
         let Some(folder) = DataFolder::of_path(&self.config.root, data_dir) else {
             let message = format!("{} is not the data folder of a job", data_dir.display());
@@ -15,7 +42,7 @@ impl GuardedDriver {
         };
         let (job, dir) = (JobFolders::new(&self.config.root, folder.key), data_dir.to_owned());
         // An import may be turning the folder into a volume.
-        let _no_import = self.volumes.starts.read().await;
+        let _no_import = self.hold_volumes(data_dir).await?;
         blocking(format!("delete the data in {}", dir.display()), move || {
             job.remove_stateless(&dir)
         })

@@ -1,0 +1,199 @@
+//! Keeps the volumes of a deployment unchanged while they are copied: their writers are paused, and no job starts.
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use guard::control::{GuardRequest, ask};
+use guard::files::boottime_ms;
+use guard::pause::{JobPause, PauseError};
+use model::BackupCause;
+
+use super::capture::{Check, Source, interrupted};
+use super::{Caller, DiskBackups};
+use crate::backups::{BackupError, CaptureRequest};
+use crate::driver::{GuardPhase, JobState};
+use crate::volumes::users::User;
+
+/// The hours without another attempt after the first, second and later pauses that were in vain.
+const REST_HOURS: [u64; 3] = [1, 48, 168];
+
+/// A long pause that has had no result.
+pub(super) struct Setback {
+    error: BackupError,
+    /// The size of the volumes then.
+    bytes: u64,
+    at_ms: u64,
+    /// The number of such pauses directly before it.
+    earlier: usize,
+}
+
+impl Setback {
+    /// The error to repeat, unless another attempt may succeed.
+    fn repeated(&self, bytes: u64, now_ms: u64) -> Option<BackupError> {
+        let hours = REST_HOURS[self.earlier.min(REST_HOURS.len() - 1)];
+        let rests = now_ms.saturating_sub(self.at_ms) < hours * 3_600_000;
+        let message = format!(
+            "{}; for {hours} h the host tries again only on `muster backup run`",
+            self.error
+        );
+        (rests && bytes > self.bytes / 5 * 4).then(|| BackupError::new(self.error.cause, message))
+    }
+}
+
+/// Copies the volumes, and makes a check before each write.
+type CopyAll<'a> = &'a mut dyn FnMut(Check<'_>) -> Result<(), BackupError>;
+
+fn job_name(user: &User) -> String {
+    if user.spec.is_task() {
+        format!("a task of {}", user.spec.deployment)
+    } else {
+        format!("job {}", user.key)
+    }
+}
+
+impl DiskBackups {
+    /// Runs `copy` while nothing changes the sources, which have these bytes. Returns the length of the pause in ms.
+    pub(super) fn while_paused(
+        &self,
+        request: &CaptureRequest,
+        (sources, bytes): (&[&Source], u64),
+        caller: &Caller,
+        copy: CopyAll<'_>,
+    ) -> Result<u64, BackupError> {
+        let cluster = &self.cluster(&request.owner);
+        if !self.writers(cluster, sources)?.is_empty() {
+            let setbacks = storage::lock(&self.setbacks);
+            let last = setbacks.get(cluster).filter(|_| !request.is_requested);
+            let earlier = last.and_then(|last| last.repeated(bytes, boottime_ms()));
+            drop(setbacks);
+            earlier.map_or_else(|| self.rehearse(sources, bytes, caller), Err)?;
+        }
+        let lock = self.store.start_lock(cluster);
+        let no_starts = lock.blocking_write();
+        let writers = self.writers(cluster, sources)?;
+        let since_ms = boottime_ms();
+        let is_late = || boottime_ms().saturating_sub(since_ms) >= self.pause_ms_max;
+        if writers.is_empty() {
+            // This copy may take any time, but delays a start no longer than a pause would.
+            let (starts, mut no_starts) = (no_starts.load(Ordering::Relaxed), Some(no_starts));
+            copy(&mut |_| {
+                no_starts.take_if(|_| is_late());
+                Ok(())
+            })?;
+            if no_starts.is_none() && lock.blocking_read().load(Ordering::Relaxed) != starts {
+                return Err(interrupted("a job has started during the copy"));
+            }
+            return Ok(0);
+        }
+        let copied = self.copy_paused(&writers, &is_late, bytes, copy);
+        let now_ms = boottime_ms();
+        let was_long = now_ms.saturating_sub(since_ms) >= self.pause_ms_max / 3;
+        let mut setbacks = storage::lock(&self.setbacks);
+        match &copied {
+            Ok(()) => drop(setbacks.remove(cluster)),
+            Err(error) if was_long && error.cause != BackupCause::Interrupted => {
+                let earlier = setbacks.get(cluster).map_or(0, |last| last.earlier + 1);
+                let setback = Setback { error: error.clone(), bytes, at_ms: now_ms, earlier };
+                setbacks.insert(cluster.to_owned(), setback);
+            }
+            Err(_) => {}
+        }
+        copied.map(|()| now_ms.saturating_sub(since_ms))
+    }
+
+    /// The jobs and tasks that may change the sources. Fails unless all can be paused.
+    fn writers(&self, cluster: &Path, sources: &[&Source]) -> Result<Vec<User>, BackupError> {
+        let mut users = self.store.users(cluster)?;
+        users.retain(|user| sources.iter().any(|source| user.writes(&source.key.id)));
+        for user in &users {
+            let state = ask::<JobState>(&user.dir, GuardRequest::Status).ok();
+            match state.filter(|state| state.phase == GuardPhase::Running) {
+                Some(state) if state.can_pause => {}
+                Some(_) => {
+                    let message = format!(
+                        "{} cannot be paused, because an earlier release has started it",
+                        job_name(user)
+                    );
+                    return Err(BackupError::new(BackupCause::CannotPause, message));
+                }
+                None => {
+                    return Err(interrupted(format!("{} is starting or stopping", job_name(user))));
+                }
+            }
+        }
+        Ok(users)
+    }
+
+    /// Reads the volumes while their jobs run. The copy then comes from the kernel's cache, and volumes that are far too
+    /// large cause no pause at all.
+    fn rehearse(
+        &self,
+        sources: &[&Source],
+        bytes: u64,
+        caller: &Caller,
+    ) -> Result<(), BackupError> {
+        let until_ms = boottime_ms().saturating_add(2 * self.pause_ms_max);
+        let mut check = |_| {
+            if boottime_ms() >= until_ms { Err(self.too_large(bytes)) } else { caller.check() }
+        };
+        sources.iter().try_for_each(|source| source.pack(io::sink(), &mut check))
+    }
+
+    fn copy_paused(
+        &self,
+        writers: &[User],
+        is_late: &dyn Fn() -> bool,
+        bytes: u64,
+        copy: CopyAll<'_>,
+    ) -> Result<(), BackupError> {
+        let ended = |user| interrupted(format!("{} was stopped during the copy", job_name(user)));
+        let mut pauses = Vec::new();
+        for user in writers {
+            pauses.push((
+                user,
+                JobPause::request(&user.dir, self.pause_ms_max).map_err(|_| ended(user))?,
+            ));
+        }
+        for (user, pause) in &pauses {
+            let why = match pause.wait() {
+                Ok(()) => continue,
+                Err(PauseError::Ended) if !is_late() => return Err(ended(user)),
+                Err(PauseError::Ended) => "one of its processes does not stop".to_owned(),
+                Err(PauseError::Failed(why)) => why,
+            };
+            let message = format!("{} cannot be paused: {why}", job_name(user));
+            return Err(BackupError::new(BackupCause::CannotPause, message));
+        }
+        let mut check = |_| match pauses.iter().find(|(_, pause)| !pause.holds()) {
+            None => Ok(()),
+            Some(_) if is_late() => Err(self.too_large(bytes)),
+            Some((user, _)) => Err(ended(user)),
+        };
+        copy(&mut check).and_then(|()| check(0))
+    }
+
+    fn too_large(&self, bytes: u64) -> BackupError {
+        let (size, seconds) = (bytes.div_ceil(1 << 20), self.pause_ms_max.div_ceil(1_000));
+        let message =
+            format!("{size} MiB of volumes cannot be copied within a pause of {seconds} s");
+        BackupError::new(BackupCause::PauseTooLong, message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pause_that_was_in_vain_is_repeated_ever_later_or_with_less_data() {
+        let is_tried = |earlier, bytes, hours: u64| {
+            let error = BackupError::new(BackupCause::PauseTooLong, "too large");
+            let setback = Setback { error, bytes: 1_000, at_ms: 5, earlier };
+            setback.repeated(bytes, 5 + hours * 3_600_000).is_none()
+        };
+        assert!(!is_tried(0, 1_000, 0) && !is_tried(0, 900, 0) && is_tried(0, 800, 0));
+        assert!(is_tried(0, 1_000, 1) && !is_tried(1, 1_000, 24) && is_tried(1, 1_000, 48));
+        assert!(!is_tried(9, 2_000, 167) && is_tried(9, 2_000, 168));
+    }
+}

@@ -1,0 +1,146 @@
+//! Backups of volumes without jobs. The tests of guards have those with running ones.
+
+use model::{Name, Revision};
+
+use super::*;
+use crate::volumes::tests::Host;
+
+const FILES: [&str; 4] = [
+    "data/acme/db/north/+named/data/rows",
+    "data/acme/db/north/pg/0@7-0/volumes/var+lib/rows",
+    "data/acme/db/north/pg/0@7-0/data/rows",
+    "data/acme/other/north/+named/data/rows",
+];
+const NAMES: [&str; 3] = ["db/north/data", "db/north/pg/0", "db/north/pg/0/var/lib"];
+
+fn backups(host: &Host) -> DiskBackups {
+    let root = host.root.path().to_owned();
+    let store = Arc::new(VolumeStore::new(root.clone(), Vec::new()));
+    DiskBackups::new(store, &GuardedConfig::new(root))
+}
+
+fn request(set: &str) -> CaptureRequest {
+    let [tenant, deployment, cluster] =
+        ["acme", "db", "north"].map(|name| Name::new(name).unwrap());
+    let owner = DataOwner { tenant, deployment, cluster };
+    CaptureRequest {
+        set: set.to_owned(),
+        owner,
+        method: CaptureMethod::Pause,
+        required: Vec::new(),
+        is_requested: false,
+    }
+}
+
+fn restore(captured: &Captured, revision: u64) -> PlaceRequest {
+    let (owner, archives) = (request("").owner, captured.archives.clone());
+    PlaceRequest {
+        owner,
+        revision: Revision(revision),
+        archives,
+        emptied: Vec::new(),
+        overwrite: true,
+    }
+}
+
+fn digests(captured: &Captured) -> Vec<Digest> {
+    captured.archives.iter().map(|local| local.archive.digest).collect()
+}
+
+#[tokio::test]
+async fn set_brings_all_volumes_of_a_deployment_to_an_empty_host() {
+    let (from, to) = (Host::with(&FILES), Host::with(&[]));
+    let first = backups(&from).capture(&request("1")).await.unwrap();
+    let files = first.archives.iter().map(|local| local.path.file_name().unwrap());
+    assert_eq!(Vec::from_iter(files), ["data.tar", "pg_0.tar", "pg_0_var_lib.tar"]);
+    let second = backups(&from).capture(&request("2")).await.unwrap();
+    assert_eq!((digests(&first), &first.origins), (digests(&second), &second.origins));
+
+    backups(&to).place(&PlaceRequest { overwrite: false, ..restore(&first, 9) }).await.unwrap();
+    assert_eq!(to.names(), NAMES);
+    assert_eq!(digests(&backups(&to).capture(&request("3")).await.unwrap()), digests(&first));
+    backups(&from).discard("1").await;
+    assert_eq!(backups(&from).sets().await, ["2"]);
+}
+
+#[tokio::test]
+async fn restore_keeps_the_replaced_data_and_happens_once() {
+    let host = Host::with(&FILES[..1]);
+    let (local, rows) = (backups(&host), host.folder(NAMES[0]).join("rows"));
+    let captured = local.capture(&request("1")).await.unwrap();
+    fs::write(&rows, "newer").unwrap();
+    let refused = local.place(&PlaceRequest { overwrite: false, ..restore(&captured, 9) }).await;
+    assert_eq!(refused.unwrap_err().cause, BackupCause::NotEmpty);
+    local.place(&restore(&captured, 9)).await.unwrap();
+    assert_eq!(fs::read_to_string(&rows).unwrap(), FILES[0]);
+    assert_eq!(fs::read(host.folder("db/north/replaced-9-data").join("rows")).unwrap(), b"newer");
+    assert_eq!(digests(&local.capture(&request("2")).await.unwrap()), digests(&captured));
+
+    fs::write(&rows, "newest").unwrap();
+    local.place(&restore(&captured, 9)).await.unwrap();
+    assert_eq!(fs::read(&rows).unwrap(), b"newest");
+}
+
+#[tokio::test]
+async fn volumes_for_a_dump_are_set_aside_and_not_missed() {
+    let host = Host::with(&FILES[..3]);
+    let (local, owner, emptied) = (backups(&host), request("").owner, NAMES.map(String::from));
+    let missing = || host.store.scan(&owner.tenant, &BTreeMap::new()).missing;
+    let captured = Captured { archives: Vec::new(), origins: BTreeMap::new(), paused_ms: 0 };
+    assert!(missing().is_empty() && local.has_files(&owner, &emptied).await.unwrap());
+    local
+        .place(&PlaceRequest { emptied: emptied.to_vec(), ..restore(&captured, 9) })
+        .await
+        .unwrap();
+    let kept = ["data", "pg-0", "pg-0-var-lib"].map(|name| format!("db/north/replaced-9-{name}"));
+    assert_eq!(host.names(), kept);
+    assert!(missing().is_empty() && !local.has_files(&owner, &emptied).await.unwrap());
+}
+
+#[tokio::test]
+async fn one_damaged_archive_changes_no_volume() {
+    let host = Host::with(&FILES[..3]);
+    let local = backups(&host);
+    let captured = local.capture(&request("1")).await.unwrap();
+    fs::write(host.folder(NAMES[0]).join("newer"), "").unwrap();
+    let last = &captured.archives[2].path;
+    let whole = fs::read(last).unwrap();
+    let mut flipped = whole.clone();
+    flipped[1_030] ^= 1;
+    for bytes in [&flipped, &whole[..1_030], &[b'x'; 2_048]] {
+        fs::write(last, bytes).unwrap();
+        let error = local.place(&restore(&captured, 9)).await.unwrap_err();
+        assert_eq!(error.cause, BackupCause::Damaged, "{error}");
+    }
+    let mut foreign = restore(&captured, 9);
+    foreign.archives[0].archive.volume = Some("other/north/data".to_owned());
+    assert_eq!(local.place(&foreign).await.unwrap_err().cause, BackupCause::Damaged);
+    assert!(host.names() == NAMES && host.folder(NAMES[0]).join("newer").exists());
+}
+
+#[tokio::test]
+async fn backup_that_would_miss_data_or_fill_the_disk_leaves_nothing() {
+    let host = Host::with(&[]);
+    let local = backups(&host);
+    let cause = async |request: CaptureRequest| {
+        let cause = local.capture(&request).await.unwrap_err().cause;
+        assert!(local.sets().await.is_empty());
+        cause
+    };
+    assert_eq!(cause(request("1")).await, BackupCause::NoVolumes);
+    let required = CaptureRequest { required: vec![NAMES[0].to_owned()], ..request("1") };
+    assert_eq!(cause(required).await, BackupCause::VolumeMissing);
+
+    let folder = host.folder(NAMES[0]);
+    fs::create_dir_all(folder.parent().unwrap()).unwrap();
+    std::os::unix::fs::symlink(host.root.path().join("jobs"), &folder).unwrap();
+    assert_eq!(cause(request("1")).await, BackupCause::Disk);
+
+    // The archive of a sparse file has all its bytes.
+    fs::remove_file(&folder).and_then(|()| fs::create_dir(&folder)).unwrap();
+    let too_much = 2 * host.store.spare_bytes().unwrap();
+    File::create(folder.join("sparse")).unwrap().set_len(too_much).unwrap();
+    assert_eq!(cause(request("1")).await, BackupCause::NoSpace);
+    assert_eq!(local.stage("1", too_much).await.unwrap_err().cause, BackupCause::NoSpace);
+    assert!(local.sets().await.is_empty() && local.stage("../+tmp", 0).await.is_err());
+}

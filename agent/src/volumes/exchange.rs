@@ -1,0 +1,241 @@
+//! Replaces several volumes of a deployment together, also across a power cut.
+//!
+//! The new folders are made durable first. A file then lists all renames, and stays until they are done. The next agent
+//! completes them, and no job of the deployment starts while the file exists.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use guard::files::{read_json, removed, write_json};
+use guard::layout::NAMED;
+use model::{DataMark, DriverKind, Name, Revision, VolumeKey};
+use serde::{Deserialize, Serialize};
+
+use super::{Temporary, VolumeError, VolumeStore, inventory, layout, sync_above};
+
+/// The file with the renames, in the folder of the deployment and cluster.
+const INTENT: &str = "+exchange.json";
+
+/// The new data of a volume.
+pub(super) struct Filling {
+    pub(super) key: VolumeKey,
+    /// The driver of the job, if the volume is a data folder.
+    pub(super) driver: Option<DriverKind>,
+    /// `None` removes the volume, so that its job makes a new one.
+    pub(super) new: Option<Temporary>,
+}
+
+/// The reason for an exchange.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Purpose {
+    /// The earlier files are deleted.
+    Import,
+    /// The earlier files become a volume of another name, and the revision is noted.
+    Restore,
+}
+
+/// The terms of an exchange.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Exchange {
+    pub(super) purpose: Purpose,
+    pub(super) revision: Revision,
+    /// Whether the volumes may have files.
+    pub(super) replace: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Intent {
+    terms: Exchange,
+    moves: Vec<Move>,
+}
+
+/// The renames for one volume, with paths below the agent's folder. Both directions can be repeated from any point.
+#[derive(Serialize, Deserialize)]
+struct Move {
+    key: VolumeKey,
+    folder: PathBuf,
+    new: Option<PathBuf>,
+    /// The place for the earlier files.
+    aside: PathBuf,
+}
+
+fn exists(path: &Path) -> io::Result<bool> {
+    let found = fs::symlink_metadata(path);
+    let is_there = found.is_ok();
+    removed(found.map(drop)).map(|()| is_there)
+}
+
+/// Renames a folder if it exists and the new name is free.
+fn shift(root: &Path, from: &Path, to: &Path) -> io::Result<()> {
+    let (from, to) = (root.join(from), root.join(to));
+    if exists(&from)? && !exists(&to)? {
+        fs::create_dir_all(to.parent().unwrap_or(root))?;
+        fs::rename(&from, &to)?;
+        sync_above(&to, root).and_then(|()| sync_above(&from, root))?;
+    }
+    Ok(())
+}
+
+impl Move {
+    fn forward(&self, root: &Path) -> io::Result<()> {
+        let Some(new) = &self.new else { return shift(root, &self.folder, &self.aside) };
+        if exists(&root.join(new))? {
+            shift(root, &self.folder, &self.aside)?;
+            shift(root, new, &self.folder)?;
+        }
+        Ok(())
+    }
+
+    fn backward(&self, root: &Path) -> io::Result<()> {
+        self.new.iter().try_for_each(|new| shift(root, &self.folder, new))?;
+        shift(root, &self.aside, &self.folder)
+    }
+}
+
+impl VolumeStore {
+    /// Replaces all these volumes of one deployment and cluster, or none.
+    pub(super) fn exchange(&self, all: Vec<Filling>, terms: Exchange) -> Result<(), VolumeError> {
+        let Some(first) = all.first() else { return Ok(()) };
+        let cluster = layout::cluster_of(&self.root, &first.key);
+        for new in all.iter().flat_map(|filling| &filling.new) {
+            nix::unistd::syncfs(File::open(&new.0)?).map_err(io::Error::from)?;
+        }
+        // Dropped after the lock: removing the files may take long, and must not delay a start.
+        let mut trash = Vec::new();
+        let lock = self.start_lock(&cluster);
+        let _no_starts = lock.blocking_write();
+        self.settle(&cluster)?;
+        if terms.purpose == Purpose::Restore && self.has_restored(&cluster, terms.revision) {
+            return Ok(());
+        }
+        all.iter().try_for_each(|filling| self.check_can_fill(&filling.key, terms.replace))?;
+        let intent = self.plan(&all, terms, &mut trash)?;
+        let _unseen = storage::lock(&self.exchanging);
+        let file = cluster.join(INTENT);
+        let done = fs::create_dir_all(&cluster)
+            .and_then(|()| write_json(&file, &intent))
+            .and_then(|()| sync_above(&file, &self.root))
+            .and_then(|()| self.carry_out(&file, &intent));
+        if done.is_err() && !matches!(exists(&file), Ok(false)) {
+            // The folders are needed to complete it.
+            std::mem::forget((all, trash));
+        }
+        Ok(done?)
+    }
+
+    fn plan(
+        &self,
+        all: &[Filling],
+        terms: Exchange,
+        trash: &mut Vec<Temporary>,
+    ) -> Result<Intent, VolumeError> {
+        let below = |path: &Path| path.strip_prefix(&self.root).unwrap_or(path).to_owned();
+        let mut moves: Vec<Move> = Vec::new();
+        for Filling { key, driver, new } in all {
+            let folder = match new {
+                Some(_) => self.place_for(key, *driver)?,
+                None => layout::folder_of(&self.root, key).ok_or(VolumeError::Missing)?,
+            };
+            let is_kept =
+                terms.purpose == Purpose::Restore && inventory::has_files(&self.root, key);
+            let aside = if is_kept {
+                let named = layout::cluster_of(&self.root, key).join(NAMED);
+                let places = (1..).map(|number| named.join(kept_name(key, terms.revision, number)));
+                let is_taken = |path: &Path| moves.iter().any(|other| other.aside == below(path));
+                let mut free = places.filter(|path| !path.exists() && !is_taken(path));
+                free.next().ok_or(VolumeError::Missing)?
+            } else {
+                let temporary = self.temporary()?;
+                let path = temporary.0.clone();
+                trash.push(temporary);
+                path
+            };
+            let new = new.as_ref().map(|new| below(&new.0));
+            moves.push(Move {
+                key: key.clone(),
+                folder: below(&folder),
+                new,
+                aside: below(&aside),
+            });
+        }
+        Ok(Intent { terms, moves })
+    }
+
+    /// Completes an exchange, or takes it back if a rename fails. Its file stays if neither is possible.
+    fn carry_out(&self, file: &Path, Intent { terms, moves }: &Intent) -> io::Result<()> {
+        let root = &self.root;
+        let moved = moves.iter().try_for_each(|one| {
+            let named = |error: io::Error| {
+                io::Error::new(error.kind(), format!("cannot replace {}: {error}", one.key))
+            };
+            one.forward(root).map_err(named)
+        });
+        if moved.is_ok() {
+            for Move { key, new, .. } in moves {
+                self.remove_notes(key)?;
+                let mark = DataMark { revision: terms.revision, ..DataMark::default() };
+                self.change_mark(key, |_| new.is_some().then_some(mark))?;
+                if new.is_none() {
+                    self.unregister(key)?;
+                }
+            }
+            if terms.purpose == Purpose::Restore {
+                let note = layout::last_restore(root, file.parent().unwrap_or(root));
+                fs::create_dir_all(note.parent().unwrap_or(root))?;
+                write_json(&note, &terms.revision).and_then(|()| sync_above(&note, root))?;
+            }
+        } else {
+            moves.iter().try_for_each(|one| one.backward(root))?;
+        }
+        fs::remove_file(file).and_then(|()| sync_above(file, root)).and(moved)
+    }
+
+    /// Whether the restore of this revision is in place.
+    pub(super) fn has_restored(&self, cluster: &Path, revision: Revision) -> bool {
+        let noted = read_json::<Revision>(&layout::last_restore(&self.root, cluster));
+        noted.is_ok_and(|noted| noted == revision)
+    }
+
+    /// Ends an interrupted exchange in the folder of a deployment and cluster, if there is one.
+    pub(super) fn settle(&self, cluster: &Path) -> io::Result<()> {
+        let file = cluster.join(INTENT);
+        // A start must not wait for the exchange of another deployment.
+        let unseen = file.exists().then(|| storage::lock(&self.exchanging));
+        if unseen.is_none() || !file.exists() {
+            return Ok(());
+        }
+        match read_json(&file).and_then(|intent| self.carry_out(&file, &intent)) {
+            Err(error) if file.exists() => {
+                let message = format!("the exchange in {} is incomplete: {error}", file.display());
+                return Err(io::Error::new(error.kind(), message));
+            }
+            Err(error) => tracing::warn!(%error, "took back an interrupted exchange of volumes"),
+            Ok(()) => {
+                tracing::info!(folder = ?cluster, "completed an interrupted exchange of volumes")
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends all interrupted exchanges. Returns whether none is left.
+    pub(crate) fn settle_all(&self) -> bool {
+        let tenants = inventory::named_folders(&self.root.join("data"));
+        let clusters = tenants.flat_map(|(tenant, _)| inventory::clusters(&self.root, &tenant));
+        let errors = clusters.filter_map(|cluster| self.settle(&cluster.folder).err());
+        errors.inspect(|error| tracing::warn!(%error, "a deployment cannot start")).count() == 0
+    }
+}
+
+/// A name for the data that a restore replaces. Numbers above 1 give other names.
+fn kept_name(key: &VolumeKey, revision: Revision, number: u32) -> String {
+    let id = key.id.to_string().to_ascii_lowercase();
+    let words = id.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let mut name = format!("replaced-{revision}-{}", Vec::from_iter(words).join("-"));
+    let end = if number > 1 { format!("-{number}") } else { String::new() };
+    name.truncate(Name::BYTES_MAX - end.len());
+    name.trim_end_matches('-').to_owned() + &end
+}
+
+#[cfg(test)]
+mod tests;

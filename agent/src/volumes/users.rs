@@ -1,0 +1,112 @@
+//! The jobs that use the volumes of a deployment, and the lock that keeps others from starting.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use guard::layout::{folder_of_path, unnamed_volumes};
+use guard::{files, is_up};
+use model::{JobKey, VolumeId, VolumeKey};
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
+
+use super::{VolumeError, VolumeStore, layout};
+use crate::driver::JobSpec;
+use crate::host::naming::{self, DataFolder};
+use crate::images::stored::blocking;
+
+/// Held for reading while a job starts, and for writing while volumes are copied, replaced or removed. It counts the
+/// starts.
+pub(super) type StartLock = RwLock<AtomicU64>;
+
+/// The share of one start in a [`StartLock`].
+pub(crate) type StartHold = OwnedRwLockReadGuard<AtomicU64>;
+
+/// A job or task that is prepared on this host.
+pub(super) struct User {
+    pub(super) dir: PathBuf,
+    /// The job whose data folder it has. A task may share that of an application.
+    pub(super) key: JobKey,
+    pub(super) spec: Box<JobSpec>,
+}
+
+/// Whether a job of the volume's deployment and cluster mounts it.
+pub(super) fn uses(job: &JobKey, spec: &JobSpec, id: &VolumeId) -> bool {
+    match id {
+        VolumeId::Named(name) => {
+            spec.process.volumes.iter().any(|volume| volume.name.as_ref() == Some(name))
+        }
+        VolumeId::OfJob { path, .. } if *id != VolumeId::of_job(job, path) => false,
+        VolumeId::OfJob { path, .. } if path.is_empty() => true,
+        VolumeId::OfJob { path, .. } => unnamed_volumes(spec).map_or(true, |mounted| {
+            mounted.iter().any(|own| folder_of_path(own) == folder_of_path(path))
+        }),
+    }
+}
+
+impl User {
+    /// Whether it may change a volume of its deployment and cluster.
+    pub(super) fn writes(&self, id: &VolumeId) -> bool {
+        let VolumeId::Named(name) = id else { return uses(&self.key, &self.spec, id) };
+        let mut mounts = self.spec.process.volumes.iter();
+        mounts.any(|volume| volume.name.as_ref() == Some(name) && !volume.read_only)
+    }
+}
+
+impl VolumeStore {
+    /// The lock of the folder of one deployment on one cluster.
+    pub(super) fn start_lock(&self, cluster: &Path) -> Arc<StartLock> {
+        let mut all = storage::lock(&self.start_locks);
+        all.retain(|_, lock| Arc::strong_count(lock) > 1);
+        all.entry(cluster.to_owned()).or_default().clone()
+    }
+
+    /// Waits until the job with this data folder may start, and keeps its volumes in place while the result lives.
+    ///
+    /// # Errors
+    /// If an interrupted exchange of its volumes cannot be completed.
+    pub(crate) async fn hold(self: &Arc<Self>, data_dir: &Path) -> io::Result<StartHold> {
+        let (store, cluster) = (self.clone(), layout::cluster_above(data_dir).to_owned());
+        let held = self.start_lock(&cluster).read_owned().await;
+        held.fetch_add(1, Ordering::Relaxed);
+        blocking(move || store.settle(&cluster)).await?;
+        Ok(held)
+    }
+
+    /// Those of [`Self::prepared`] that may have processes.
+    pub(super) fn users(&self, cluster: &Path) -> io::Result<Vec<User>> {
+        let all = self.prepared(cluster)?.into_iter();
+        all.filter_map(|user| is_up(&user.dir).map(|up| up.then_some(user)).transpose()).collect()
+    }
+
+    /// The jobs and tasks on the data in the folder of one deployment on one cluster.
+    pub(super) fn prepared(&self, cluster: &Path) -> io::Result<Vec<User>> {
+        let mut all = Vec::new();
+        for entry in fs::read_dir(self.root.join(naming::JOBS))? {
+            let dir = entry?.path();
+            let spec = match files::read_json::<Box<JobSpec>>(&dir.join(files::SPEC)) {
+                Ok(spec) => spec,
+                Err(error) if dir.is_dir() && is_up(&dir)? => {
+                    let message = format!("cannot tell the volumes of {}: {error}", dir.display());
+                    return Err(io::Error::other(message));
+                }
+                Err(_) => continue,
+            };
+            if layout::cluster_above(&spec.data_dir) == cluster
+                && let Some(folder) = DataFolder::of_path(&self.root, &spec.data_dir)
+            {
+                all.push(User { dir, key: folder.key, spec });
+            }
+        }
+        all.sort_by(|one, other| one.key.cmp(&other.key));
+        Ok(all)
+    }
+
+    /// Fails while a process of a job may use the volume.
+    pub(super) fn check_unused(&self, key: &VolumeKey) -> Result<(), VolumeError> {
+        let users = self.users(&layout::cluster_of(&self.root, key))?;
+        let user = users.into_iter().find(|user| uses(&user.key, &user.spec, &key.id));
+        user.map_or(Ok(()), |user| Err(VolumeError::InUse(user.key)))
+    }
+}
