@@ -19,6 +19,7 @@ use storage::Disk;
 use storage::disk::real::{RealDisk, RealDiskConfig};
 use tokio::task::JoinSet;
 
+use crate::backups::{BackupParts, find_restic};
 use crate::config::{AgentConfig, Capacity};
 use crate::control::contact::Contact;
 use crate::control::nodes::ControlNodePool;
@@ -210,6 +211,7 @@ async fn run_identities(
             host,
             secrets: (Arc::new(secrets_key), renewal.entropy.clone()),
             run_id: u64::from(std::process::id()),
+            backups: BackupParts::of_host(&renewal.config, &*driver, &renewal.certificate),
         };
         let owner = renewal.certificate.current().identity().to_string();
         let usage = UsageHandle::start(&renewal.config, &owner, renewal.clock.clone()).await;
@@ -280,6 +282,9 @@ fn profile_reader(
         if fingerprint != 0 {
             add_component(&mut profile.facts, Component::FINGERPRINT, &fingerprint.to_string(), "");
         }
+        let restic = find_restic().map(|path| path.display().to_string());
+        let name = if restic.is_some() { Component::RESTIC } else { "none" };
+        add_component(&mut profile.facts, Component::BACKUP, name, &restic.unwrap_or_default());
         add_component(&mut profile.facts, Component::LOG_FORWARDER, "otlp, syslog", "");
         add_component(&mut profile.facts, Component::FOLDER, Component::FOLDER, &folder);
         profile

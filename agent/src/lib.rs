@@ -6,9 +6,10 @@
 //!
 //! `control` talks to control nodes. `executor`, `images`, `volumes` and `host` do the work on the machine. `host_agent`
 //! assembles an agent on a real machine, and `credentials` manages its certificate and secrets.
-//! `usage` measures the host and its jobs.
+//! `usage` measures the host and its jobs, and `backups` saves and restores their volumes.
 
 pub mod agent_state;
+pub mod backups;
 pub mod config;
 pub mod control;
 pub mod credentials;

@@ -13,6 +13,7 @@
 //! restarts jobs from its persisted state. When the agent exits, its jobs keep running under their
 //! guards.
 
+mod backups;
 mod certificates;
 mod dependencies;
 mod downloads;
@@ -112,7 +113,7 @@ pub(crate) async fn run_with_notices<D: Disk>(
     let hello_info = HelloInfo { profile, newest: log.state().orders_revision(), has_stop_jobs };
     let (hello, hello_info) = watch::channel(hello_info);
     let (events, received) = mpsc::channel(config.session.queue_messages_max.max(1));
-    let session = SessionClient {
+    let mut session = SessionClient {
         control_nodes: deps.control_nodes.clone(),
         driver: deps.driver.clone(),
         commands: CommandRunner::new(deps.driver.clone(), config.forward.clone()),
@@ -134,6 +135,7 @@ pub(crate) async fn run_with_notices<D: Disk>(
     let mut agent =
         AgentLoop::new(config, deps, (log, data_gc, secrets), (hello, control_level)).await?;
     (agent.machine.link, agent.usage.handle) = (link, usage);
+    session.commands.backups = Box::pin(agent.open_backups()).await?;
     if agent.deps.driver.watcher().is_some() {
         agent.restarts = RestartRequests::watch(&agent.config.data);
     }
@@ -188,6 +190,7 @@ struct AgentLoop<D: Disk> {
     folder_scans: JoinSet<BTreeSet<DataFolder>>,
     volumes: volumes::VolumeSync,
     tasks: TaskRunner<D>,
+    backups: Option<crate::backups::BackupRunner<D>>,
     routes: HostRoutes,
     /// The revision of the routing table that control has not been told to be written.
     routes_untold: Option<u64>,
@@ -219,6 +222,7 @@ impl<D: Disk> AgentLoop<D> {
                 boot_id,
             )
             .await?,
+            backups: None,
             executor,
             log,
             data_gc,
@@ -252,7 +256,7 @@ impl<D: Disk> AgentLoop<D> {
             network_members: None,
             certificates: Default::default(),
             routes: HostRoutes::new(deps.host.clone(), deps.driver.saved_routes()),
-            volumes: volumes::VolumeSync::new(deps.driver.volumes(), deps.tenant.clone()),
+            volumes: volumes::VolumeSync::new(deps.driver.inventory(), deps.tenant.clone()),
             config,
             deps,
         })
@@ -279,6 +283,7 @@ impl<D: Disk> AgentLoop<D> {
                 .advance(self.deps.clock.now())
                 .await?
                 .map_or(wake_at, |at| at.min(wake_at));
+            let wake_at = self.advance_backups(wake_at).await;
             self.follow_guards();
             self.report_full_disk();
             self.follow_machine();
@@ -311,6 +316,7 @@ impl<D: Disk> AgentLoop<D> {
                         self.volumes.job_stopped();
                     }
                 }
+                Some(done) = backups::finished(&mut self.backups) => self.take_backup_result(done),
                 () = self.rest.news(&mut self.machine, &mut self.usage, &mut self.forwarding) => {}
                 () = sleep_until(next) => {}
             }

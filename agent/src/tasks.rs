@@ -8,8 +8,8 @@ mod attempt;
 pub(crate) mod database;
 mod download;
 pub(crate) mod input;
-mod journal;
-mod schedule;
+pub(crate) mod journal;
+pub(crate) mod schedule;
 #[cfg(test)]
 pub(crate) mod tests;
 

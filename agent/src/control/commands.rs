@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::network::RpcChannel;
-use api::v1::{self, agents_client::AgentsClient};
+use api::v1::{self, agents_client::AgentsClient, volume_task::Action};
 use futures::{Stream, StreamExt as _};
 use model::{Rejection, rejection::Code};
 use rustix::termios::{Winsize, tcsetwinsize};
@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use crate::backups::HistoryReader;
 use crate::config::ForwardConfig;
 use crate::control::logs::{rejection_of, unknown_job};
 use crate::driver::guarded::command::start_command;
@@ -42,20 +43,27 @@ type Output = mpsc::Sender<v1::ExecOutput>;
 pub(crate) struct CommandRunner {
     driver: Arc<dyn Driver>,
     forwarder: Arc<PortForwarder>,
+    pub(crate) backups: Option<HistoryReader>,
     /// With their ids. A node may ask twice for one command, and gives it to the first call.
     tasks: Mutex<Vec<(u64, JoinHandle<()>)>>,
 }
 
 impl CommandRunner {
     pub(crate) fn new(driver: Arc<dyn Driver>, forward: ForwardConfig) -> Self {
-        Self { driver, forwarder: Arc::new(PortForwarder::new(forward)), tasks: Mutex::default() }
+        Self {
+            driver,
+            forwarder: Arc::new(PortForwarder::new(forward)),
+            backups: None,
+            tasks: Mutex::default(),
+        }
     }
 
     /// Asks the node behind `calls` for the command `id`, and runs it.
     pub(crate) fn start(&self, id: u64, calls: RpcChannel) {
         let (driver, forwarder) = (self.driver.clone(), self.forwarder.clone());
+        let backups = self.backups.clone();
         let task = tokio::spawn(async move {
-            if let Err(status) = Box::pin(run(&*driver, &forwarder, id, calls)).await {
+            if let Err(status) = Box::pin(run(&*driver, &forwarder, backups, id, calls)).await {
                 tracing::info!(error = status.message(), "an exec command was interrupted");
             }
         });
@@ -105,9 +113,32 @@ async fn call(id: u64, calls: RpcChannel) -> Result<(Output, Streaming<v1::ExecI
     }
 }
 
+/// Sends the backups of `DEPLOYMENT/CLUSTER`; `None` if the operator has gone.
+async fn list_backups(
+    backups: Option<HistoryReader>,
+    name: &str,
+    input: &mut Streaming<v1::ExecInput>,
+    output: &Output,
+) -> Option<Result<(), Rejection>> {
+    let Some(backups) = backups else {
+        return Some(Err(Code::NoBackup.reject("this host makes no backups").at("host")));
+    };
+    let listed = tokio::select! {
+        biased;
+        listed = backups.list(name) => listed,
+        () = async { while let Ok(Some(_)) = input.message().await {} } => return None,
+    };
+    let answer = match listed {
+        Ok(history) => v1::ExecOutput { backup_history: Some(history), ..Default::default() },
+        Err(rejection) => return Some(Err(rejection)),
+    };
+    output.send(answer).await.ok().map(Ok)
+}
+
 async fn run(
     driver: &dyn Driver,
     forwarder: &PortForwarder,
+    backups: Option<HistoryReader>,
     id: u64,
     calls: RpcChannel,
 ) -> Result<(), Status> {
@@ -118,6 +149,10 @@ async fn run(
         _ if asked.forward.is_some() => {
             let target = asked.forward.clone().unwrap_or_default();
             forwarder.run(driver, target, &mut input, &output).await.map(|()| 0)
+        }
+        (Some(task), _) if task.action() == Action::ListBackups => {
+            let name = task.volumes.first().map_or("", String::as_str);
+            list_backups(backups, name, &mut input, &output).await.ok_or_else(gone)?.map(|()| 0)
         }
         (Some(_), Some(store)) => {
             crate::volumes::tasks::run(store, asked, &mut input, &output).await.map(|()| 0)

@@ -292,6 +292,7 @@ pub(crate) async fn install_next_identity<D: Disk>(
     }
     if before.is_none_or(|saved| saved.identity() != bundle.identity()) {
         outdated.extend([config.tasks_path(), crate::last_lines::failures_path(&config.data)]);
+        outdated.push(config.data.join(crate::backups::JOURNAL_FILE));
         end_jobs(driver).await?;
         let detached = detach_all(&config.data).and_then(|_| crate::forward::forget(&config.data));
         detached.map_err(|source| storage::Fault::Io {

@@ -7,8 +7,13 @@ use artifact::app_image::Interpreter;
 
 /// Its path, by the agent's `PATH`.
 pub(crate) fn find(interpreter: Interpreter) -> Option<PathBuf> {
+    find_program(interpreter.name())
+}
+
+/// The path of any program, by the agent's `PATH`.
+pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     let folders = std::env::var_os("PATH")?;
-    let mut paths = std::env::split_paths(&folders).map(|folder| folder.join(interpreter.name()));
+    let mut paths = std::env::split_paths(&folders).map(|folder| folder.join(name));
     paths.find(|path| {
         path.is_absolute()
             && path

@@ -125,6 +125,7 @@ pub async fn check_state(config: &AgentConfig) -> Result<(), RunError> {
     let disk = RealDisk::start(&RealDiskConfig::new())?;
     let _lock = storage::Disk::lock(&disk, &config.data.join("lock")).await?;
     crate::tasks::check_journal(&disk, &config.tasks_path()).await?;
+    crate::backups::check_journal(&disk, &config.data).await?;
     AgentStateLog::open(disk, &config.agent_state_path(), config.agent_state.clone()).await?;
     Ok(())
 }

@@ -62,4 +62,6 @@ pub struct AgentDependencies<D: Disk> {
     pub secrets: (Arc<SealingKey>, Arc<dyn Entropy>),
     /// Distinguishes this run of the agent from other runs on the same host.
     pub run_id: u64,
+    /// The means for backups; `None` if this host makes none.
+    pub backups: Option<crate::backups::BackupParts>,
 }

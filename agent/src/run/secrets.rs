@@ -8,6 +8,7 @@ use storage::Disk;
 use super::forwarding::NEWEST;
 use super::{AgentLoop, RunError};
 use crate::agent_state::{SavedJob, StateRecord};
+use crate::backups::BackupRunner;
 use crate::driver::Cause;
 use crate::executor::failure_of_driver;
 use crate::host::cdi::cdi_edits;
@@ -26,6 +27,7 @@ impl<D: Disk> AgentLoop<D> {
         secrets.receive(sent).await;
         self.deps.driver.hide(&mut secrets.values().iter().map(|value| &value.expose()[..]));
         self.certificates.is_current = false;
+        self.backups.iter_mut().for_each(BackupRunner::retry_repositories);
         self.retry_without_secret().await
     }
 
@@ -72,7 +74,7 @@ impl<D: Disk> AgentLoop<D> {
         Ok(self.log.remember(&again).await?)
     }
 
-    /// Forgets the secrets that no job or log sink of this host names any more.
+    /// Forgets the secrets that no job, log sink or backup of this host names any more.
     pub(super) async fn forget_secrets(&self) {
         let state = self.log.state();
         let ordered = state.jobs().filter(|(_, job)| job.order.is_some());
@@ -81,7 +83,8 @@ impl<D: Disk> AgentLoop<D> {
             let named = named_secrets(workload.env.values());
             named.map(|(name, key)| (name.as_str(), key, workload.spec_revision))
         });
-        let logins = self.forwarding.logins();
+        let mut logins = self.forwarding.logins();
+        logins.extend(self.backups.iter().flat_map(BackupRunner::secret_keys));
         let mut named: BTreeSet<_> = named.collect();
         named.extend(logins.iter().map(|(name, key)| (name.as_str(), key.as_str(), NEWEST)));
         self.executor.secrets.retain(&named).await;

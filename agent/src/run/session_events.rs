@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::{AgentLoop, RunError, SLEEP_MS_MAX};
 use crate::agent_state::{OrderSet, StaleOrders, StateRecord};
+use crate::backups::BackupRunner;
 use crate::config::AgentConfig;
 use crate::control::session::{SessionEvent, message};
 use crate::host::naming::DataFolder;
@@ -66,6 +67,9 @@ impl<D: Disk> AgentLoop<D> {
             }
             SessionEvent::Received(Message::UsageRequest(asked)) => self.send_usage(asked),
             SessionEvent::Received(Message::DataRequest(_)) => self.report_data().await,
+            SessionEvent::Received(Message::MissingTaken(taken)) => {
+                self.volumes.give_up(taken.names).await
+            }
             SessionEvent::Received(Message::TaskReportTaken(_)) => self.tasks.taken(),
             SessionEvent::Received(Message::LogMore(more)) => self.logs.more(&more),
             SessionEvent::Received(Message::LogReceipt(receipt)) => self.logs.confirm(&receipt),
@@ -86,6 +90,7 @@ impl<D: Disk> AgentLoop<D> {
         self.data_gc.pause();
         self.volumes.reset();
         self.tasks.reset();
+        self.backups.iter_mut().for_each(BackupRunner::reset);
         self.reporter.reset();
     }
 
@@ -139,6 +144,7 @@ impl<D: Disk> AgentLoop<D> {
         let far = Instant::now() + Duration::from_millis(SLEEP_MS_MAX);
         let Some(out) = &self.out else { return far };
         self.last_lines.send(out, &*self.deps.driver, &*self.deps.clock);
+        self.backups.iter_mut().for_each(|backups| backups.report(out));
         let has_volumes = self.orders_received && self.control_level >= model::LEVEL_VOLUMES;
         let is_behind = has_volumes && !self.volumes.advance(self.log.state(), out);
         let scan_at = self.volumes.due().filter(|_| has_volumes).unwrap_or(far);
@@ -159,6 +165,8 @@ impl<D: Disk> AgentLoop<D> {
         let machine = orders.machine.take().or(orders.full.then(Default::default));
         let routing = orders.routing.take().or(orders.full.then(Default::default));
         let log_sinks = orders.log_sinks.take().or(orders.full.then(Default::default));
+        let backups = orders.backups.take().or(orders.full.then(Default::default));
+        let restores = std::mem::take(&mut orders.restores);
         let orders = match order_set_of(orders) {
             Ok(orders) => orders,
             Err(rejection) => {
@@ -180,6 +188,7 @@ impl<D: Disk> AgentLoop<D> {
         self.volumes.order(if set_refused { Vec::new() } else { deletions });
         if !set_refused {
             self.volumes.supersede(superseded);
+            self.accept_backups(backups, restores);
         }
         if let Some(machine) = machine.filter(|_| !set_refused) {
             self.machine.accept(&machine);

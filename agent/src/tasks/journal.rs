@@ -72,28 +72,43 @@ pub(crate) enum AttemptOutcome {
     Ended(TaskProgress),
 }
 
+/// Reads a file of [`write_checked`]. A missing or damaged one gives the default.
+pub(crate) async fn read_checked<V: Versioned<Latest: Default>, D: Disk>(
+    disk: &D,
+    path: &Path,
+) -> Result<V::Latest, Fault> {
+    let bytes = match disk.read_file(path, FILE_BYTES_MAX).await {
+        Err(fault) if fault.is_not_found() => return Ok(Default::default()),
+        read => read?,
+    };
+    match bytes.split_first_chunk::<32>().filter(|(sum, body)| Sha256::digest(body)[..] == sum[..])
+    {
+        Some((_, body)) => decode_latest::<V>(body),
+        None => {
+            tracing::error!(path = %path.display(), "a file is damaged: its schedules wait for orders from the control plane");
+            Ok(Default::default())
+        }
+    }
+}
+
+/// Replaces a file with a checksum and a value.
+pub(crate) async fn write_checked<D: Disk>(
+    disk: &D,
+    path: &Path,
+    value: &(impl Serialize + Sync),
+) -> Result<(), Fault> {
+    let body = encode(value)?;
+    disk.replace_file(path, [&Sha256::digest(&body)[..], &body].concat().into()).await
+}
+
 impl TaskJournal {
     /// A damaged file counts as none: control has the claims, so no run is repeated.
     pub(super) async fn read<D: Disk>(disk: &D, path: &Path) -> Result<Self, Fault> {
-        let bytes = match disk.read_file(path, FILE_BYTES_MAX).await {
-            Err(fault) if fault.is_not_found() => return Ok(Self::default()),
-            read => read?,
-        };
-        match bytes
-            .split_first_chunk::<32>()
-            .filter(|(sum, body)| Sha256::digest(body)[..] == sum[..])
-        {
-            Some((_, body)) => decode_latest::<Stored>(body),
-            None => {
-                tracing::error!(path = %path.display(), "the state of tasks is lost: schedules wait for orders from the control plane");
-                Ok(Self::default())
-            }
-        }
+        read_checked::<Stored, D>(disk, path).await
     }
 
     pub(super) async fn write<D: Disk>(&self, disk: &D, path: &Path) -> Result<(), Fault> {
-        let body = encode(&Stored::V1(self.clone()))?;
-        disk.replace_file(path, [&Sha256::digest(&body)[..], &body].concat().into()).await
+        write_checked(disk, path, &Stored::V1(self.clone())).await
     }
 
     /// A new number. It follows the clock, so that it is new even after the file was lost.

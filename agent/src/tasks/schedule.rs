@@ -20,6 +20,12 @@ const RECENT_MAX: usize = 64;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct SavedSchedule {
     pub(super) order: TaskOrder,
+    planned: PlannedTimes,
+}
+
+/// The place of a schedule among its times. Tasks and backups use it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct PlannedTimes {
     /// All planned times up to this one are dealt with.
     done_until: Timestamp,
     /// The first planned time after that.
@@ -27,45 +33,58 @@ pub(super) struct SavedSchedule {
     recent: VecDeque<Timestamp>,
 }
 
+fn times_of(order: &TaskOrder) -> Option<CronSchedule> {
+    let schedule =
+        order.schedule.as_ref().filter(|schedule| !schedule.suspended && !order.release)?;
+    CronSchedule::of(schedule)
+        .inspect_err(
+            |error| tracing::error!(%error, "this agent cannot evaluate a schedule: upgrade it"),
+        )
+        .ok()
+}
+
 impl SavedSchedule {
-    fn times(&self) -> Option<CronSchedule> {
-        let times = CronSchedule::of(
-            self.order
-                .schedule
-                .as_ref()
-                .filter(|schedule| !schedule.suspended && !self.order.release)?,
-        );
-        times
-            .inspect_err(
-                |error| tracing::error!(%error, "this agent cannot evaluate a schedule: upgrade it"),
-            )
-            .ok()
-    }
-
-    fn skip_to(&mut self, time: Timestamp) {
-        (self.done_until, self.next) = (time, self.times().and_then(|times| times.after(time)));
-    }
-
     /// Keeps the last run from being repeated when its local time comes again in a new time zone.
     fn follow_zone(&mut self, before: &Self) {
         let zones = self.order.schedule.as_ref().zip(before.order.schedule.as_ref());
         if let Some((new, old)) = zones.filter(|(new, old)| new.time_zone != old.time_zone)
             && let (Ok(new), Ok(old)) = (CronSchedule::of(new), CronSchedule::of(old))
         {
-            let repetition = self.recent.back().and_then(|last| new.same_local_time(&old, *last));
-            self.recent.extend(repetition);
+            let repetition =
+                self.planned.recent.back().and_then(|last| new.same_local_time(&old, *last));
+            self.planned.recent.extend(repetition);
         }
+    }
+}
+
+impl PlannedTimes {
+    pub(crate) fn next(&self) -> Option<Timestamp> {
+        self.next
+    }
+
+    /// Follows new times after `time`, or after the last one that is dealt with.
+    pub(crate) fn begin_at(&mut self, times: Option<CronSchedule>, time: Timestamp) {
+        self.skip_to(times, time.max(self.done_until));
+    }
+
+    fn skip_to(&mut self, times: Option<CronSchedule>, time: Timestamp) {
+        (self.done_until, self.next) = (time, times.and_then(|times| times.after(time)));
     }
 
     /// The first and the last planned time that have come.
-    fn take_due(&mut self, now: Timestamp) -> Option<(Timestamp, Timestamp)> {
+    pub(crate) fn take_due(
+        &mut self,
+        times: impl Fn() -> Option<CronSchedule>,
+        now: Timestamp,
+        ordered_at: Timestamp,
+    ) -> Option<(Timestamp, Timestamp)> {
         // A clock that is before the order, as after a start without a battery, is the wrong one.
-        if self.done_until.since_ms(now) > WRONG_CLOCK_MS && now.0 >= self.order.run {
-            self.skip_to(now);
+        if self.done_until.since_ms(now) > WRONG_CLOCK_MS && now >= ordered_at {
+            self.skip_to(times(), now);
         }
         let first = self.next.filter(|next| *next <= now)?;
-        let last = self.times().and_then(|times| times.until(now)).unwrap_or(first).max(first);
-        self.skip_to(last);
+        let last = times().and_then(|times| times.until(now)).unwrap_or(first).max(first);
+        self.skip_to(times(), last);
         if self.recent.contains(&last) {
             return None;
         }
@@ -80,12 +99,7 @@ impl TaskJournal {
     pub(super) fn accept_schedules(&mut self, orders: &[TaskOrder], now: Timestamp) {
         let before = std::mem::take(&mut self.schedules);
         for order in orders.iter().filter(|order| order.schedule.is_some()) {
-            let new = SavedSchedule {
-                order: order.clone(),
-                done_until: Timestamp(0),
-                next: None,
-                recent: VecDeque::new(),
-            };
+            let new = SavedSchedule { order: order.clone(), planned: PlannedTimes::default() };
             let known = before.iter().find(|saved| saved.order.uid == order.uid);
             let mut saved =
                 known.map_or(new, |saved| SavedSchedule { order: order.clone(), ..saved.clone() });
@@ -95,7 +109,7 @@ impl TaskJournal {
             let times =
                 |order: &TaskOrder| (order.assignment, order.release, order.schedule.clone());
             if known.is_none_or(|saved| times(&saved.order) != times(order)) {
-                saved.skip_to(saved.done_until.max(now).max(Timestamp(order.run)));
+                saved.planned.begin_at(times_of(order), now.max(Timestamp(order.run)));
             }
             self.schedules.push(saved);
         }
@@ -104,11 +118,14 @@ impl TaskJournal {
     /// Adds the runs that are due. Returns the next planned time.
     pub(super) fn begin_due_runs(&mut self, now: Timestamp) -> Option<Timestamp> {
         for at in 0..self.schedules.len() {
-            if let Some((first, last)) = self.schedules[at].take_due(now) {
+            let SavedSchedule { order, planned } = &mut self.schedules[at];
+            if let Some((first, last)) =
+                planned.take_due(|| times_of(order), now, Timestamp(order.run))
+            {
                 self.begin_run(&self.schedules[at].order.clone(), first, last, now);
             }
         }
-        self.schedules.iter().filter_map(|schedule| schedule.next).min()
+        self.schedules.iter().filter_map(|schedule| schedule.planned.next).min()
     }
 
     fn begin_run(&mut self, order: &TaskOrder, first: Timestamp, last: Timestamp, now: Timestamp) {

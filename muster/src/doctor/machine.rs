@@ -79,6 +79,7 @@ pub(super) async fn check(subjects: &Subjects, limit: Duration) -> Section {
         if host.owner == 0 {
             check_job_limits(&mut section, &host.data);
         }
+        check_restic(&mut section, &host.data);
         super::firewall::check(&mut section, &host.data);
         super::networks::check(&mut section, &host.data);
     }
@@ -86,6 +87,21 @@ pub(super) async fn check(subjects: &Subjects, limit: Duration) -> Section {
         check_node_ports(&mut section);
     }
     section
+}
+
+/// Only a host that has had orders for backups needs restic.
+fn check_restic(section: &mut Section, data: &Path) {
+    match agent::backups::find_restic() {
+        Some(program) => section.ok("backups", &format!("restic is at {}", program.display())),
+        None if data.join(agent::backups::JOURNAL_FILE).exists() => {
+            section.warning(
+                "backups",
+                "restic is not installed",
+                model::BackupCause::NoRestic.remedy(),
+            );
+        }
+        None => section.ok("backups", "restic is not installed, and no backup policy needs it"),
+    }
 }
 
 /// The trial shows only what the kernel can do. A job may be older than the default limit, or share its unit's limits.

@@ -337,6 +337,7 @@ impl SessionFixture {
         let data = PathBuf::from("/agent");
         machine.disk.create_dir(&data).await.unwrap();
         let parts = AgentDependencies {
+            backups: None,
             disk: machine.disk.clone(),
             driver: Arc::new(machine.host.driver()),
             images: Arc::new(machine.images.clone()),

@@ -1,0 +1,48 @@
+//! Lists the backups in a repository for an operator, on the call that commands in jobs use.
+
+use std::sync::{Arc, Mutex};
+
+use api::v1;
+use model::{BackupOrder, Rejection, rejection::Code};
+
+use super::{BackupHost, checked};
+
+/// Most backups in an answer.
+const BACKUPS_MAX: usize = 1_000;
+
+/// Reads the repositories of this host's orders. Clones share the orders.
+#[derive(Clone)]
+pub(crate) struct HistoryReader {
+    host: Arc<BackupHost>,
+    orders: Arc<Mutex<Vec<BackupOrder>>>,
+}
+
+impl HistoryReader {
+    pub(super) fn new(host: Arc<BackupHost>) -> Self {
+        Self { host, orders: Arc::default() }
+    }
+
+    pub(super) fn follow<'a>(&self, orders: impl Iterator<Item = &'a BackupOrder>) {
+        *storage::lock(&self.orders) = orders.cloned().collect();
+    }
+
+    /// The complete backups of `DEPLOYMENT/CLUSTER`, the newest first.
+    pub(crate) async fn list(&self, name: &str) -> Result<v1::BackupHistory, Rejection> {
+        let is_named =
+            |order: &&BackupOrder| format!("{}/{}", order.deployment, order.cluster) == name;
+        let order = storage::lock(&self.orders).iter().find(is_named).cloned();
+        let order = order.ok_or_else(|| {
+            Code::NoBackup.reject(format!("host {} has no backup order for {name}", self.host.name))
+        })?;
+        let all =
+            checked(&self.host, self.host.backups(&order)).await.map_err(|error| Rejection {
+                remedy: error.cause.remedy().to_owned(),
+                ..Code::BackupFailed.reject(error.failure().to_string())
+            })?;
+        let backups = all.iter().take(BACKUPS_MAX).map(|(id, record)| {
+            let backup = record.backup(id, &order.repository, 0);
+            api::convert::backup::to_proto(&backup, record.host.as_str())
+        });
+        Ok(v1::BackupHistory { backups: backups.collect(), cluster: order.cluster.to_string() })
+    }
+}

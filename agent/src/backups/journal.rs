@@ -1,0 +1,305 @@
+//! The durable state of this host's backups, and its changes. Nothing here does I/O.
+
+use std::collections::BTreeMap;
+
+use api::schedule::CronSchedule;
+use model::retry::stable_hash;
+use model::{BackupCause, BackupMethod, BackupOrder, BackupReport, Name, Revision, Timestamp};
+use serde::{Deserialize, Serialize};
+use storage::codec::Versioned;
+
+use super::restore::SavedRestore;
+use super::{BackupError, Captured, ClosingRecord, LocalArchive, Uploaded};
+use crate::tasks::schedule::PlannedTimes;
+
+/// The longest delay of a host after a scheduled time. It is also at most a tenth of the interval.
+const SPREAD_MS_MAX: u64 = 30 * 60_000;
+/// A prune reads and writes much, so it waits this long after the last one, unless the repository is full.
+const PRUNE_EVERY_MS: u64 = 7 * 86_400_000;
+/// Copies that a host remembers. The retention leaves the backups of still earlier ones alone.
+const COPIES_MAX: usize = 32;
+/// Deployments without an order whose copies stay known, for the case that the order returns.
+const UNORDERED_MAX: usize = 256;
+
+/// A deployment and its cluster.
+pub(super) type Key = (Name, Name);
+
+/// Format of the file, after its checksum. Append versions, never change one.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Stored {
+    V1(BackupJournal),
+}
+
+impl Versioned for Stored {
+    type Latest = BackupJournal;
+
+    fn upgrade(self) -> BackupJournal {
+        let Self::V1(journal) = self;
+        journal
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct BackupJournal {
+    /// The last number that a set got.
+    numbers: u64,
+    pub(super) entries: BTreeMap<Key, Entry>,
+    /// The last restore of each deployment.
+    pub(super) restores: BTreeMap<Key, SavedRestore>,
+}
+
+/// The backups of one deployment.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    /// The last order.
+    pub(super) order: BackupOrder,
+    /// Whether that order stands.
+    pub(super) is_ordered: bool,
+    times: PlannedTimes,
+    spread_ms: u64,
+    /// Whether a capture is owed. Missed times add up to one.
+    pub(super) is_due: bool,
+    /// The present copy, and then the earlier ones.
+    pub(super) copies: Vec<String>,
+    /// See [`Captured::origins`]. Empty while the present copy has no name.
+    origins: BTreeMap<String, String>,
+    /// The sets that wait for their upload, oldest first.
+    pub(super) waiting: Vec<WaitingSet>,
+    pub(super) report: BackupReport,
+    pub(super) needs_retention: bool,
+    /// Whether sets were removed since the last prune.
+    pub(super) needs_prune: bool,
+    pub(super) pruned_at: Option<Timestamp>,
+}
+
+/// A complete set on this machine.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct WaitingSet {
+    pub(super) name: String,
+    pub(super) record: ClosingRecord,
+    pub(super) archives: Vec<LocalArchive>,
+    /// The request that it answers.
+    pub(super) run: Revision,
+    /// Whether a restore has replaced its data since, so that control must not take it for the newest.
+    is_superseded: bool,
+}
+
+/// The facts of a capture that hold at its beginning.
+#[derive(Clone, Debug)]
+pub(super) struct BegunCapture {
+    pub(super) order: BackupOrder,
+    pub(super) number: u64,
+    pub(super) time: Timestamp,
+    /// See [`Entry::next_time`].
+    pub(super) next_time: Option<Timestamp>,
+    pub(super) host: Name,
+    pub(super) host_key: String,
+}
+
+impl BackupJournal {
+    /// A new number. It follows the clock, so that it also rises after a machine was reset to a snapshot.
+    pub(super) fn number(&mut self, now: Timestamp) -> u64 {
+        self.numbers = self.numbers.saturating_add(1).max(now.0);
+        self.numbers
+    }
+
+    /// The names of the local sets that are still needed.
+    pub(super) fn sets(&self) -> impl Iterator<Item = &String> {
+        let waiting = self.entries.values().flat_map(|entry| &entry.waiting).map(|set| &set.name);
+        waiting.chain(self.restores.values().filter_map(SavedRestore::set))
+    }
+
+    /// Takes all orders of the host. Returns the deployments whose order has changed.
+    pub(super) fn accept(&mut self, orders: &[BackupOrder], host: &Name) -> Vec<Key> {
+        let key_of = |order: &BackupOrder| (order.deployment.clone(), order.cluster.clone());
+        let mut orders: BTreeMap<Key, _> = orders.iter().map(|own| (key_of(own), own)).collect();
+        let mut changed = Vec::new();
+        for (key, entry) in &mut self.entries {
+            let order = orders.remove(key);
+            if order != entry.is_ordered.then_some(&entry.order) {
+                changed.push(key.clone());
+                entry.follow(order, host);
+            }
+        }
+        for (key, order) in orders {
+            let mut entry = Entry::new(order.clone());
+            entry.follow(Some(order), host);
+            self.entries.insert(key, entry);
+        }
+        let mut unordered = 0;
+        self.entries.retain(|_, entry| {
+            unordered += usize::from(!entry.is_ordered);
+            entry.is_ordered || unordered <= UNORDERED_MAX
+        });
+        changed
+    }
+}
+
+impl Entry {
+    fn new(order: BackupOrder) -> Self {
+        Self {
+            order,
+            is_ordered: false,
+            times: PlannedTimes::default(),
+            spread_ms: 0,
+            is_due: false,
+            copies: Vec::new(),
+            origins: BTreeMap::new(),
+            waiting: Vec::new(),
+            report: BackupReport::default(),
+            needs_retention: false,
+            needs_prune: false,
+            pruned_at: None,
+        }
+    }
+
+    fn follow(&mut self, order: Option<&BackupOrder>, host: &Name) {
+        let was_ordered = std::mem::replace(&mut self.is_ordered, order.is_some());
+        let Some(order) = order else {
+            (self.is_due, self.report.failure) = (false, None);
+            return self.waiting.clear();
+        };
+        if !was_ordered || order.schedule != self.order.schedule {
+            let times = CronSchedule::of(&order.schedule).ok();
+            let interval = times.as_ref().and_then(|times| {
+                let first = times.after(order.since)?;
+                Some(times.after(first)?.since_ms(first))
+            });
+            let hash = stable_hash([host.as_str(), order.cluster.as_str()]);
+            self.spread_ms = hash % (interval.unwrap_or(0) / 10).clamp(1, SPREAD_MS_MAX);
+            self.times.begin_at(times, order.since);
+        }
+        if order.repository != self.order.repository {
+            self.is_due |= self.report.newest.take().is_some();
+            (self.needs_retention, self.needs_prune) = (false, false);
+        }
+        if order.retention != self.order.retention {
+            self.clear_retention_failure();
+        }
+        self.order = order.clone();
+    }
+
+    /// Notes a scheduled time that has come. Returns whether there was one.
+    pub(super) fn follow_schedule(&mut self, now: Timestamp) -> bool {
+        let times = || CronSchedule::of(&self.order.schedule).ok();
+        let now = Timestamp(now.0.saturating_sub(self.spread_ms));
+        // Unlike tasks, backups go on by a clock that is obviously wrong.
+        let has_come = self.times.take_due(times, now, Timestamp(0)).is_some();
+        self.is_due |= has_come;
+        has_come
+    }
+
+    /// The next scheduled time of this host.
+    pub(super) fn next_time(&self) -> Option<Timestamp> {
+        self.times.next().map(|next| next.plus_ms(self.spread_ms))
+    }
+
+    pub(super) fn is_prune_due(&self, now: Timestamp) -> bool {
+        self.needs_prune && self.pruned_at.is_none_or(|at| at.0.abs_diff(now.0) >= PRUNE_EVERY_MS)
+    }
+
+    pub(super) fn clear_retention_failure(&mut self) {
+        self.report.failure.take_if(|failure| failure.cause == BackupCause::Retention);
+    }
+
+    /// Whether an operator has asked for a backup, and no set answers that.
+    pub(super) fn is_requested(&self) -> bool {
+        let answered = self.waiting.iter().map(|set| set.run).fold(self.report.ran, Revision::max);
+        self.order.run > answered
+    }
+
+    pub(super) fn needs_verification(&self) -> bool {
+        let last = self.report.verification.as_ref();
+        self.order.verify > last.map_or(Revision(0), |last| last.request)
+    }
+
+    /// Takes a new set. It replaces the waiting ones, except those with data that it lacks.
+    pub(super) fn add_set(&mut self, begun: BegunCapture, name: String, captured: Captured) {
+        let BegunCapture { order, number, time, next_time, host, host_key } = begun;
+        let Captured { archives, origins, paused_ms } = captured;
+        let is_other = |(volume, origin)| self.origins.get(volume).is_some_and(|own| own != origin);
+        if self.copies.is_empty()
+            || self.origins.is_empty() && !origins.is_empty()
+            || origins.iter().any(is_other)
+        {
+            let copy = stable_hash([&*host_key, host.as_str(), &*number.to_string()]);
+            self.copies.insert(0, format!("{copy:016x}"));
+            self.copies.truncate(COPIES_MAX);
+            self.origins.clear();
+        }
+        let is_archived = |volume: &String| {
+            archives.iter().any(|own| own.archive.volume.as_ref() == Some(volume))
+        };
+        let dump_application = match &order.method {
+            BackupMethod::Dump(dump) => Some(dump.application.clone()),
+            BackupMethod::Pause | BackupMethod::Live => None,
+        };
+        let dumped = origins.keys().filter(|name| dump_application.is_some() && !is_archived(name));
+        let files = archives.iter().map(|local| {
+            let file = local.path.file_name().unwrap_or_default().to_string_lossy();
+            (file.into_owned(), local.archive.clone())
+        });
+        let record = ClosingRecord {
+            format: ClosingRecord::FORMAT,
+            mode: order.method.mode(),
+            deployment: order.deployment,
+            cluster: order.cluster,
+            host,
+            host_key,
+            copy: self.copies[0].clone(),
+            earlier_copies: self.copies[1..].to_vec(),
+            number,
+            time,
+            version: order.version,
+            pause_ms: paused_ms,
+            files: files.collect(),
+            dumped_volumes: dumped.cloned().collect(),
+            dump_application,
+        };
+        self.origins.extend(origins);
+        self.waiting
+            .retain(|old| old.record.copy != record.copy || old.record.outweighs(&[&record]));
+        self.waiting.push(WaitingSet {
+            name,
+            record,
+            archives,
+            run: order.run,
+            is_superseded: false,
+        });
+        // The set is older than a scheduled time that came during the capture.
+        self.is_due &= self.next_time() != next_time;
+    }
+
+    /// Takes the result of the upload of the oldest waiting set.
+    pub(super) fn uploaded(&mut self, uploaded: &Uploaded) {
+        let WaitingSet { record, run, is_superseded, .. } = self.waiting.remove(0);
+        let backup = record.backup(&uploaded.id, &self.order.repository, uploaded.added_bytes);
+        if !is_superseded {
+            self.report.newest = Some(backup);
+        }
+        self.report.ran = self.report.ran.max(run);
+        self.report.failure.take_if(|failure| failure.cause != BackupCause::Retention);
+        self.needs_retention = true;
+    }
+
+    /// Reports a failed attempt, which answers the requests up to `run`.
+    pub(super) fn fail(&mut self, error: &BackupError, run: Revision) {
+        self.report.failure = Some(error.failure());
+        self.report.ran = self.report.ran.max(run);
+    }
+
+    /// Notes that the data was restored. `inherited` are the copies of a machine whose place this host has taken.
+    pub(super) fn restored(&mut self, inherited: impl Iterator<Item = String>) {
+        for copy in inherited {
+            if !self.copies.contains(&copy) {
+                self.copies.push(copy);
+            }
+        }
+        self.copies.truncate(COPIES_MAX);
+        self.origins.clear();
+        self.report.newest = None;
+        self.waiting.iter_mut().for_each(|set| set.is_superseded = true);
+        // Until the next backup, another restore would begin from the data that this one has replaced.
+        self.is_due = true;
+    }
+}

@@ -1,0 +1,179 @@
+//! The work on repositories that runs beside the agent's loop: uploads, retention, verification and listing.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use identity::{Mask, Secret};
+use model::{BackupCause, BackupOrder, Clock, Name, PlantedBug, Retention};
+
+use super::journal::WaitingSet;
+use super::retention::{Scope, expired};
+use super::{
+    Archive, BackupError, BackupParts, ClosingRecord, DataOwner, LocalArchive, NewSet,
+    RepositoryAccess, Uploaded,
+};
+
+/// Most characters of an error that control gets.
+const MESSAGE_CHARS_MAX: usize = 250;
+
+/// The secrets of this host.
+pub(crate) trait BackupSecrets: Send + Sync {
+    /// The newest value of a key.
+    fn value<'a>(&'a self, name: &'a Name, key: &'a str) -> BoxFuture<'a, Option<Secret<Vec<u8>>>>;
+
+    /// All values, none of which may appear in a message.
+    fn values(&self) -> Vec<Secret<Vec<u8>>>;
+}
+
+/// Everything that the operations need.
+pub(crate) struct BackupHost {
+    pub(crate) parts: BackupParts,
+    pub(crate) tenant: Name,
+    pub(crate) name: Name,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) secrets: Arc<dyn BackupSecrets>,
+}
+
+impl BackupHost {
+    pub(super) fn owner(&self, order: &BackupOrder) -> DataOwner {
+        let (deployment, cluster) = (order.deployment.clone(), order.cluster.clone());
+        DataOwner { tenant: self.tenant.clone(), deployment, cluster }
+    }
+
+    /// Removes secrets from an error, and then shortens it in the middle: a program's last words name the cause.
+    pub(super) fn cleaned(&self, error: &BackupError) -> BackupError {
+        let mut mask = Mask::of(&self.secrets.values());
+        let masked = [mask.push(error.message.as_bytes()), mask.finish()].concat();
+        let text = String::from_utf8_lossy(&masked);
+        let mut text: Vec<char> =
+            text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+        if text.len() > MESSAGE_CHARS_MAX {
+            text.splice(MESSAGE_CHARS_MAX / 2 - 3..text.len() - MESSAGE_CHARS_MAX / 2, ['.'; 3]);
+        }
+        BackupError::new(error.cause, String::from_iter(text))
+    }
+
+    pub(super) async fn access(
+        &self,
+        order: &BackupOrder,
+    ) -> Result<RepositoryAccess, BackupError> {
+        let password = self.secrets.value(&order.password, &order.password_key()).await;
+        let password = password.ok_or_else(|| {
+            let message = format!("the control plane has not sent the secret {}", order.password);
+            BackupError::new(BackupCause::Secret, message)
+        })?;
+        let mut login = BTreeMap::new();
+        if let Some(name) = &order.credentials {
+            for key in &order.login_keys {
+                login.extend(self.secrets.value(name, key).await.map(|value| (key.clone(), value)));
+            }
+        }
+        Ok(RepositoryAccess {
+            address: order.repository.clone(),
+            password,
+            login,
+            host: self.name.clone(),
+            bytes_per_second: order.bytes_per_second,
+        })
+    }
+
+    /// Whether local archives still have their digests.
+    pub(super) async fn are_intact(&self, archives: &[LocalArchive]) -> bool {
+        for local in archives {
+            if self.parts.local.digest(&local.path).await != Ok(local.archive.digest) {
+                return false;
+            }
+        }
+        true
+    }
+
+    pub(super) async fn upload(
+        &self,
+        order: &BackupOrder,
+        set: &WaitingSet,
+    ) -> Result<Uploaded, BackupError> {
+        let new = NewSet {
+            files: set.archives.iter().map(|local| local.path.clone()).collect(),
+            tags: vec![ClosingRecord::tag(&order.deployment)],
+            record: serde_json::to_string(&set.record)
+                .map_err(|error| BackupError::new(BackupCause::Other, error.to_string()))?,
+        };
+        let saved = self.parts.repositories.save(&self.access(order).await?, &new).await;
+        if saved.is_err() && PlantedBug::ReportUnfinishedBackup.is_planted() {
+            return Ok(Uploaded { id: set.name.clone(), added_bytes: 0 });
+        }
+        saved
+    }
+
+    /// Removes the sets that have expired. Returns whether there were any.
+    pub(super) async fn apply_retention(
+        &self,
+        order: &BackupOrder,
+        scope: &Scope,
+        retention: Retention,
+    ) -> Result<bool, BackupError> {
+        let (access, repositories) = (self.access(order).await?, &self.parts.repositories);
+        let ids = expired(&repositories.list(&access).await?, scope, retention);
+        if !ids.is_empty() {
+            repositories.forget(&access, &ids).await?;
+        }
+        Ok(!ids.is_empty())
+    }
+
+    /// The complete backups of an order's deployment with their ids, the newest first.
+    pub(super) async fn backups(
+        &self,
+        order: &BackupOrder,
+    ) -> Result<Vec<(String, ClosingRecord)>, BackupError> {
+        let sets = self.parts.repositories.list(&self.access(order).await?).await?;
+        let complete = sets
+            .iter()
+            .filter_map(|set| Some((set.id.clone(), ClosingRecord::of(set, &order.deployment)?)));
+        let mut all: Vec<_> = complete.filter(|(_, own)| own.cluster == order.cluster).collect();
+        all.sort_by_key(|(_, record)| std::cmp::Reverse(record.number));
+        Ok(all)
+    }
+
+    /// Reads the backup with this id back, or the newest if it is empty. Returns its id.
+    pub(super) async fn verify(
+        &self,
+        order: &BackupOrder,
+        id: &str,
+    ) -> Result<String, BackupError> {
+        let mut all = self.backups(order).await?.into_iter();
+        let (id, record) =
+            all.find(|(own, _)| id.is_empty() || own == id).ok_or_else(|| not_found(id))?;
+        let access = self.access(order).await?;
+        for (file, archive) in &record.files {
+            self.download(&access, &id, file, archive, None).await?;
+        }
+        Ok(id)
+    }
+
+    /// Reads one file of a backup, and compares it with the closing record.
+    pub(super) async fn download(
+        &self,
+        access: &RepositoryAccess,
+        id: &str,
+        file: &str,
+        archive: &Archive,
+        to: Option<&Path>,
+    ) -> Result<(), BackupError> {
+        let digest = self.parts.repositories.download(access, id, file, archive.bytes, to).await?;
+        if digest == archive.digest {
+            return Ok(());
+        }
+        let message = format!("the file {file} of backup {id} does not match its digest");
+        Err(BackupError::new(BackupCause::Damaged, message))
+    }
+}
+
+pub(super) fn not_found(id: &str) -> BackupError {
+    let message = match id {
+        "" => "it has no complete backup of this deployment".to_owned(),
+        id => format!("it has no complete backup {id} of this deployment"),
+    };
+    BackupError::new(BackupCause::NotFound, message)
+}

@@ -1,0 +1,256 @@
+//! The I/O of backups, as two traits: the files of this machine, and the repository. The simulation has its own
+//! implementations, so paths are opaque to everything else.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use identity::Secret;
+use model::{BackupCause, BackupFailure, DataMark, Digest, DriverKind, Name, Revision};
+
+/// The parts with which an agent makes and restores backups.
+#[derive(Clone)]
+pub struct BackupParts {
+    /// The volumes and the local archives.
+    pub local: Arc<dyn LocalBackups>,
+    /// The way to repositories.
+    pub repositories: Arc<dyn BackupRepositories>,
+    /// The SHA-256 of this host's key, in hexadecimal.
+    pub host_key: String,
+}
+
+/// The reason why an operation failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct BackupError {
+    /// Its kind.
+    pub cause: BackupCause,
+    /// The details for the operator. They may quote a job or a server.
+    pub message: String,
+}
+
+impl BackupError {
+    /// An error of this kind.
+    pub fn new(cause: BackupCause, message: impl Into<String>) -> Self {
+        Self { cause, message: message.into() }
+    }
+
+    /// The form that control stores.
+    pub(super) fn failure(&self) -> BackupFailure {
+        BackupFailure { cause: self.cause, detail: self.message.clone() }
+    }
+}
+
+/// The future of an operation. Dropping it ends the operation.
+pub type Outcome<'a, T> = BoxFuture<'a, Result<T, BackupError>>;
+
+/// The data of one deployment on one cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DataOwner {
+    /// Tenant.
+    pub tenant: Name,
+    /// Deployment.
+    pub deployment: Name,
+    /// Cluster.
+    pub cluster: Name,
+}
+
+/// A command in the running job of an application.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobProgram {
+    /// The application; `None` if the deployment has only one on this host.
+    pub application: Option<Name>,
+    /// The program and its arguments.
+    pub command: Vec<String>,
+}
+
+/// The way to get consistent data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CaptureMethod {
+    /// Copy the volumes while their users are paused.
+    Pause,
+    /// Copy the volumes while their users run.
+    Live,
+    /// Keep the output of a command.
+    Dump(JobProgram),
+}
+
+/// A request for local archives.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CaptureRequest {
+    /// The name of the new set: letters, digits and hyphens.
+    pub set: String,
+    /// The deployment.
+    pub owner: DataOwner,
+    /// The method.
+    pub method: CaptureMethod,
+    /// The volumes that have to exist, as `DEPLOYMENT/CLUSTER/NAME`. Others of the deployment are copied too.
+    pub required: Vec<String>,
+    /// Whether an operator has asked for it. Jobs are then paused although the last pause was in vain.
+    pub is_requested: bool,
+}
+
+/// The archive of a volume, or a dump.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Archive {
+    /// The volume, as `DEPLOYMENT/CLUSTER/NAME`; `None` for a dump.
+    pub volume: Option<String>,
+    /// Its size.
+    pub bytes: u64,
+    /// Whether the volume has no files.
+    pub is_empty: bool,
+    /// The digest of its bytes.
+    pub digest: Digest,
+    /// The volume's mark.
+    pub mark: DataMark,
+    /// The driver of the job that owns a data folder.
+    pub driver: Option<DriverKind>,
+}
+
+/// An archive on this machine.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct LocalArchive {
+    /// Its description.
+    pub archive: Archive,
+    /// Its file, whose name people see in the repository.
+    pub path: PathBuf,
+}
+
+/// A complete set of local archives, which survives a power cut.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Captured {
+    /// At least one archive.
+    pub archives: Vec<LocalArchive>,
+    /// For each volume, also with a dump, a text that stays the same through reboots and changes when the volume is
+    /// created again, imported or restored.
+    pub origins: BTreeMap<String, String>,
+    /// The length of the pause.
+    pub paused_ms: u64,
+}
+
+/// A request to replace volumes with downloaded archives.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlaceRequest {
+    /// The deployment.
+    pub owner: DataOwner,
+    /// The revision of the order.
+    pub revision: Revision,
+    /// The archives of all volumes.
+    pub archives: Vec<LocalArchive>,
+    /// The volumes that become empty, because a dump will fill them.
+    pub emptied: Vec<String>,
+    /// Whether volumes with files may be replaced. Their data is kept under another name.
+    pub overwrite: bool,
+}
+
+/// The volumes of this machine, and its sets of local archives.
+pub trait LocalBackups: Send + Sync + 'static {
+    /// Writes a new set. A failure leaves nothing.
+    fn capture<'a>(&'a self, request: &'a CaptureRequest) -> Outcome<'a, Captured>;
+
+    /// Creates an empty set for downloads and returns its folder, if the disk has room for these bytes of archives and
+    /// for unpacking them.
+    fn stage<'a>(&'a self, set: &'a str, bytes: u64) -> Outcome<'a, PathBuf>;
+
+    /// The digest of a local archive as it is now.
+    fn digest<'a>(&'a self, path: &'a Path) -> Outcome<'a, Digest>;
+
+    /// The names of all sets, complete or not.
+    fn sets(&self) -> BoxFuture<'_, Vec<String>>;
+
+    /// Removes a set, if it exists.
+    fn discard<'a>(&'a self, set: &'a str) -> BoxFuture<'a, ()>;
+
+    /// Replaces all volumes or none, also across a power cut. Changes nothing if this revision was placed before.
+    fn place<'a>(&'a self, request: &'a PlaceRequest) -> Outcome<'a, ()>;
+
+    /// Whether one of these volumes has files.
+    fn has_files<'a>(&'a self, owner: &'a DataOwner, volumes: &'a [String]) -> Outcome<'a, bool>;
+
+    /// Whether the program's job runs, and has passed its health checks.
+    fn is_ready<'a>(&'a self, owner: &'a DataOwner, program: &'a JobProgram)
+    -> BoxFuture<'a, bool>;
+
+    /// Gives a dump to a command in a running job.
+    fn load<'a>(
+        &'a self,
+        owner: &'a DataOwner,
+        program: &'a JobProgram,
+        dump: &'a Path,
+    ) -> Outcome<'a, ()>;
+}
+
+/// The address and the secrets of a cluster's repository.
+#[derive(Clone, Debug)]
+pub struct RepositoryAccess {
+    /// The address, in restic's form.
+    pub address: String,
+    /// The password.
+    pub password: Secret<Vec<u8>>,
+    /// The keys and values of the login's secret.
+    pub login: BTreeMap<String, Secret<Vec<u8>>>,
+    /// This host.
+    pub host: Name,
+    /// The limit of transfers; 0 for none.
+    pub bytes_per_second: u64,
+}
+
+/// A set of archives in a repository.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredSet {
+    /// Its id.
+    pub id: String,
+    /// The host that wrote it.
+    pub host: String,
+    /// Its tags.
+    pub tags: Vec<String>,
+    /// Its closing record; `None` if it is incomplete.
+    pub record: Option<String>,
+}
+
+/// A set to upload.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewSet {
+    /// Local archives in one folder. They keep their file names.
+    pub files: Vec<PathBuf>,
+    /// Its tags.
+    pub tags: Vec<String>,
+    /// Its closing record.
+    pub record: String,
+}
+
+/// The result of an upload.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Uploaded {
+    /// The id of the set.
+    pub id: String,
+    /// The bytes by which the repository has grown.
+    pub added_bytes: u64,
+}
+
+/// Opens repositories. Each call fails after a time of silence, and deals with stale locks itself.
+pub trait BackupRepositories: Send + Sync + 'static {
+    /// Stores the files, and then the closing record. Creates the repository unless it exists.
+    fn save<'a>(&'a self, access: &'a RepositoryAccess, set: &'a NewSet) -> Outcome<'a, Uploaded>;
+
+    /// All sets that muster has written. Fails if the repository does not exist.
+    fn list<'a>(&'a self, access: &'a RepositoryAccess) -> Outcome<'a, Vec<StoredSet>>;
+
+    /// Reads a file of a set, writes it durably to `to` if that is given, and returns its digest. A file with more
+    /// than `bytes_max` bytes counts as damaged.
+    fn download<'a>(
+        &'a self,
+        access: &'a RepositoryAccess,
+        id: &'a str,
+        file: &'a str,
+        bytes_max: u64,
+        to: Option<&'a Path>,
+    ) -> Outcome<'a, Digest>;
+
+    /// Removes sets.
+    fn forget<'a>(&'a self, access: &'a RepositoryAccess, ids: &'a [String]) -> Outcome<'a, ()>;
+
+    /// Frees the space that no set uses.
+    fn prune<'a>(&'a self, access: &'a RepositoryAccess) -> Outcome<'a, ()>;
+}

@@ -1,0 +1,284 @@
+//! Opens real repositories with the restic program, and checks that this host allows a folder.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use artifact::Hasher;
+use identity::{RotatingCertificate, Secret};
+use model::{BackupCause, Digest, RepositoryAddress};
+use restic::{Kind, Repository, Settings};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+
+use super::{
+    BackupError, BackupParts, BackupRepositories, NewSet, Outcome, RepositoryAccess, StoredSet,
+    Uploaded,
+};
+use crate::config::AgentConfig;
+use crate::driver::Driver;
+use crate::driver::guarded::mounts::check_folder;
+use crate::host::interpreters::find_program;
+use crate::images::stored::blocking;
+use crate::volumes::spare_bytes_at;
+
+const PROGRAM: &str = "restic";
+const PART_BYTES: usize = 256 << 10;
+
+/// The restic program in the agent's `PATH`.
+pub fn find_restic() -> Option<PathBuf> {
+    find_program(PROGRAM)
+}
+
+impl BackupParts {
+    /// The parts of a real host; `None` if its driver has no volumes.
+    pub(crate) fn of_host(
+        config: &AgentConfig,
+        driver: &dyn Driver,
+        certificate: &RotatingCertificate,
+    ) -> Option<Self> {
+        let (data, host_paths) = (config.data.clone(), config.containers.host_paths.clone());
+        let key = identity::key_sha256(certificate.current().cert_pem());
+        Some(Self {
+            local: driver.local_backups()?,
+            repositories: Arc::new(ResticRepositories { data, host_paths, last: Mutex::default() }),
+            host_key: key.map(hex::encode).unwrap_or_default(),
+        })
+    }
+}
+
+/// The repositories of a real host.
+struct ResticRepositories {
+    data: PathBuf,
+    host_paths: Vec<String>,
+    /// The last repository, which remembers its route, with the digest of its settings.
+    last: Mutex<Option<(artifact::Digest, Arc<Repository>)>>,
+}
+
+impl ResticRepositories {
+    async fn open(&self, access: &RepositoryAccess) -> Result<Arc<Repository>, BackupError> {
+        let address = RepositoryAddress::parse(&access.address)
+            .map_err(|rule| BackupError::new(BackupCause::Other, format!("the address {rule}")))?;
+        if let Some(folder) = address.folder().map(PathBuf::from) {
+            let (data, allowed) = (self.data.clone(), self.host_paths.clone());
+            blocking(move || Ok(check_repository(&data, &allowed, &folder))).await??;
+        }
+        let program = find_restic().ok_or_else(|| {
+            BackupError::new(BackupCause::NoRestic, "it is not in the agent's PATH")
+        })?;
+        let mut hasher = Hasher::new();
+        hasher.update(format!("{address} {} {program:?}", access.bytes_per_second).as_bytes());
+        for (key, value) in access.login.iter().chain([(&String::new(), &access.password)]) {
+            hasher.update(format!("\n{key} {}\n", value.expose().len()).as_bytes());
+            hasher.update(value.expose());
+        }
+        let digest = hasher.finish();
+        if let Some((_, known)) =
+            storage::lock(&self.last).clone().filter(|(own, _)| *own == digest)
+        {
+            return Ok(known);
+        }
+        restic::version(&program).await?;
+        let text = |value: &Secret<Vec<u8>>| {
+            Secret::new(String::from_utf8_lossy(value.expose()).into_owned())
+        };
+        let repository = Arc::new(Repository::new(Settings {
+            program,
+            work_folder: self.data.join("restic"),
+            address,
+            password: text(&access.password),
+            login: access.login.iter().map(|(key, value)| (key.clone(), text(value))).collect(),
+            writer: access.host.to_string(),
+            bytes_per_second: access.bytes_per_second,
+        })?);
+        *storage::lock(&self.last) = Some((digest, repository.clone()));
+        Ok(repository)
+    }
+}
+
+impl BackupRepositories for ResticRepositories {
+    fn save<'a>(&'a self, access: &'a RepositoryAccess, set: &'a NewSet) -> Outcome<'a, Uploaded> {
+        Box::pin(async move {
+            let folder = set.files.first().and_then(|file| file.parent()).unwrap_or(&self.data);
+            let names =
+                set.files.iter().filter_map(|file| Some(file.file_name()?.to_str()?.to_owned()));
+            let names: Vec<String> = names.collect();
+            let new =
+                restic::NewSet { folder, names: &names, tags: &set.tags, record: &set.record };
+            let repository = self.open(access).await?;
+            if access.address.starts_with('/') {
+                let (data, to, files) =
+                    (self.data.clone(), PathBuf::from(&access.address), set.files.clone());
+                blocking(move || Ok(check_room(&data, &to, &files))).await??;
+            }
+            let saved = repository.save(new).await?;
+            Ok(Uploaded { id: saved.id, added_bytes: saved.bytes_added })
+        })
+    }
+
+    fn list<'a>(&'a self, access: &'a RepositoryAccess) -> Outcome<'a, Vec<StoredSet>> {
+        Box::pin(async move {
+            let stored = |restic::Set { id, writer, tags, record, .. }| StoredSet {
+                id,
+                host: writer,
+                tags,
+                record,
+            };
+            Ok(self.open(access).await?.list().await?.into_iter().map(stored).collect())
+        })
+    }
+
+    fn download<'a>(
+        &'a self,
+        access: &'a RepositoryAccess,
+        id: &'a str,
+        file: &'a str,
+        bytes_max: u64,
+        to: Option<&'a Path>,
+    ) -> Outcome<'a, Digest> {
+        Box::pin(async move {
+            let repository = self.open(access).await?;
+            let (mut sent, received) = tokio::io::duplex(PART_BYTES);
+            let read =
+                async move { Ok::<_, BackupError>(repository.read(id, file, &mut sent).await?) };
+            // The receiver comes first: when it fails, restic only sees a closed pipe.
+            let (digest, _) =
+                futures::future::try_join(receive(received, bytes_max, to), read).await?;
+            Ok(digest)
+        })
+    }
+
+    fn forget<'a>(&'a self, access: &'a RepositoryAccess, ids: &'a [String]) -> Outcome<'a, ()> {
+        Box::pin(async move { Ok(self.open(access).await?.forget(ids).await?) })
+    }
+
+    fn prune<'a>(&'a self, access: &'a RepositoryAccess) -> Outcome<'a, ()> {
+        Box::pin(async move { Ok(self.open(access).await?.prune().await?) })
+    }
+}
+
+async fn receive(
+    mut from: DuplexStream,
+    bytes_max: u64,
+    to: Option<&Path>,
+) -> Result<Digest, BackupError> {
+    let mut file = match to {
+        Some(path) => Some(tokio::fs::File::create(path).await?),
+        None => None,
+    };
+    let (mut hasher, mut part) = (Hasher::new(), vec![0; PART_BYTES]);
+    while let count @ 1.. = from.read(&mut part).await? {
+        hasher.update(&part[..count]);
+        if hasher.length_bytes() > bytes_max {
+            return Err(BackupError::new(
+                BackupCause::Damaged,
+                "a file is longer than its record says",
+            ));
+        }
+        if let Some(file) = &mut file {
+            file.write_all(&part[..count]).await?;
+        }
+        // The lease is renewed on this thread.
+        tokio::task::yield_now().await;
+    }
+    if let Some(file) = &mut file {
+        file.flush().await?;
+        file.sync_all().await?;
+    }
+    Ok(Digest(*hasher.finish().as_bytes()))
+}
+
+/// Fails unless the folder lies below an allowed one on a mounted disk. Containers may write there too, so a link on the
+/// way to it or among its files must not lead restic elsewhere.
+fn check_repository(data: &Path, allowed: &[String], folder: &Path) -> Result<(), BackupError> {
+    let existing = folder.ancestors().find(|above| above.symlink_metadata().is_ok());
+    let real = existing.and_then(|existing| fs::canonicalize(existing).ok());
+    let mut allowed = allowed.iter().filter_map(|path| fs::canonicalize(path).ok());
+    let not_allowed = |message| Err(BackupError::new(BackupCause::NotAllowed, message));
+    if !real.is_some_and(|real| allowed.any(|top| real.starts_with(top))) {
+        return not_allowed(format!("{} is not below an existing, allowed path", folder.display()));
+    }
+    check_folder(data, folder)
+        .map_err(|error| BackupError::new(BackupCause::Unreachable, error.to_string()))?;
+    let mut folders = vec![folder.to_owned()];
+    while let Some(next) = folders.pop() {
+        for entry in fs::read_dir(next).into_iter().flatten().flatten() {
+            match entry.file_type() {
+                Ok(kind) if kind.is_dir() => folders.push(entry.path()),
+                Ok(kind) if !kind.is_file() => {
+                    return not_allowed(format!(
+                        "{} is a link or a special file",
+                        entry.path().display()
+                    ));
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a repository shares its disk with the system or the volumes, and these files might fill that.
+fn check_room(data: &Path, folder: &Path, files: &[PathBuf]) -> Result<(), BackupError> {
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    let existing = folder.ancestors().find(|above| above.exists()).unwrap_or(folder);
+    if ![Path::new("/"), data, &data.join("data")].map(device).contains(&device(existing)) {
+        return Ok(());
+    }
+    let bytes: u64 = files.iter().filter_map(|file| Some(file.metadata().ok()?.len())).sum();
+    let spare = spare_bytes_at(existing)?;
+    if bytes <= spare {
+        return Ok(());
+    }
+    let (needed, spare) = (bytes.div_ceil(1 << 20), spare >> 20);
+    let message =
+        format!("the backup may need {needed} MiB, but the host's own disk can spare {spare} MiB");
+    Err(BackupError::new(BackupCause::RepositoryFull, message))
+}
+
+impl From<restic::Error> for BackupError {
+    fn from(error: restic::Error) -> Self {
+        let cause = match error.kind {
+            Kind::NotInstalled => BackupCause::NoRestic,
+            Kind::Missing => BackupCause::NoRepository,
+            Kind::WrongPassword => BackupCause::WrongPassword,
+            Kind::Login | Kind::AppendOnly => BackupCause::Denied,
+            Kind::Untrusted => BackupCause::Untrusted,
+            Kind::Unreachable => BackupCause::Unreachable,
+            Kind::Full => BackupCause::RepositoryFull,
+            Kind::Damaged => BackupCause::Damaged,
+            Kind::Locked => BackupCause::Locked,
+            Kind::NotFound => BackupCause::NotFound,
+            Kind::Failed => BackupCause::Other,
+        };
+        Self::new(cause, error.detail)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn folder_has_to_lie_below_an_allowed_path_without_links_that_leave_it() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |path: &str| root.path().join(path);
+        for folder in ["usb/planted/data", "usb-2", "private"] {
+            fs::create_dir_all(at(folder)).unwrap();
+        }
+        symlink(at("private"), at("usb/out")).unwrap();
+        symlink(at("private/new"), at("usb/dangling")).unwrap();
+        symlink(at("private"), at("usb/planted/data/00")).unwrap();
+        let allowed = ["usb", "absent"].map(|path| at(path).display().to_string());
+        let check =
+            |path| check_repository(root.path(), &allowed, &at(path)).map_err(|error| error.cause);
+        assert_eq!(check("usb/backups/north"), Ok(()));
+        for path in
+            ["usb-2/north", "absent/north", "usb/out/north", "usb/dangling/north", "usb/planted"]
+        {
+            assert_eq!(check(path), Err(BackupCause::NotAllowed), "{path}");
+        }
+    }
+}

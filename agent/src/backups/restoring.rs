@@ -1,0 +1,224 @@
+//! Follows the orders for restores: begins their steps, takes the results, and tells control.
+
+use std::time::Duration;
+
+use api::v1::{self, agent_message::Message};
+use futures::future::BoxFuture;
+use model::retry::Backoff;
+use model::{BackupCause, BackupOrder, Name};
+use storage::Disk;
+use tokio::time::Instant;
+
+use super::journal::Key;
+use super::restore::{Chosen, Downloads, SavedRestore, Stage, Step};
+use super::{Attempt, BackupError, BackupRunner, Finished, Kind, LocalArchive, Task};
+use crate::control::session::{OutboundQueues, message};
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
+/// Each attempt downloads the backup again, most likely in vain.
+const DAMAGED_BACKOFF: Backoff =
+    Backoff::new(Duration::from_secs(30), Duration::from_secs(6 * 3_600));
+/// Time for the jobs to start on the restored data, before a backup pauses them.
+const FIRST_BACKUP_AFTER: Duration = Duration::from_secs(60);
+
+/// A restore that control has ordered from this process.
+pub(super) struct OpenRestore {
+    order: v1::RestoreOrder,
+    pub(super) running: Option<Running>,
+    /// Whether the job is ready for the dump, whose load begins once the disk has the journal.
+    awaits_journal: bool,
+    failure: Option<BackupError>,
+    pub(super) told: Option<v1::RestoreReport>,
+}
+
+/// A step in progress.
+pub(super) struct Running {
+    step: Step,
+    /// The local set that it writes.
+    pub(super) set: Option<String>,
+    task: Task,
+}
+
+/// The success of a step.
+pub(super) enum Progress {
+    Chosen(Box<(Chosen, Downloads)>),
+    Downloaded(LocalArchive),
+    Placed,
+    JobIsReady,
+    Loaded,
+}
+
+impl<D: Disk> BackupRunner<D> {
+    pub(super) fn accept_restores(&mut self, orders: Vec<v1::RestoreOrder>) {
+        let mut before = std::mem::take(&mut self.restores);
+        for order in orders {
+            let (Ok(deployment), Ok(cluster)) =
+                (Name::new(&order.deployment), Name::new(&order.cluster))
+            else {
+                continue;
+            };
+            let key = (deployment, cluster);
+            self.journal.restores.entry(key.clone()).or_default().follow(&order);
+            let known = before.remove(&key).filter(|open| open.order.id == order.id);
+            let open = match known {
+                Some(open) if open.order == order => open,
+                known => {
+                    self.attempts.remove(&(key.clone(), Kind::Restore));
+                    let (running, awaits_journal) =
+                        known.map_or((None, false), |open| (open.running, open.awaits_journal));
+                    OpenRestore { order, running, awaits_journal, failure: None, told: None }
+                }
+            };
+            self.restores.insert(key, open);
+        }
+        for (key, saved) in &mut self.journal.restores {
+            if saved.is_ordered && !self.restores.contains_key(key) {
+                saved.cancel();
+            }
+        }
+    }
+
+    /// Begins the next step of each restore. Returns when a pause ends.
+    pub(super) fn begin_restores(&mut self) -> Option<Instant> {
+        let mut wake_at = Vec::new();
+        for key in self.restores.keys().cloned().collect::<Vec<_>>() {
+            let Some(step) = self.next_step(&key) else { continue };
+            match self.attempts.get(&(key.clone(), Kind::Restore)) {
+                Some(attempt) if attempt.at > Instant::now() => wake_at.push(attempt.at),
+                _ => self.begin_step(&key, step),
+            }
+        }
+        wake_at.into_iter().min()
+    }
+
+    fn next_step(&self, key: &Key) -> Option<Step> {
+        let open = self.restores.get(key).filter(|open| open.running.is_none())?;
+        if open.awaits_journal {
+            return (self.saved.restores.get(key) == self.journal.restores.get(key))
+                .then_some(Step::Load);
+        }
+        let mut running = self.restores.values().filter_map(|open| open.running.as_ref());
+        // One download at a time, so that each check of the free space sees the earlier ones.
+        let fetches = |step| matches!(step, Step::Choose | Step::Download);
+        let is_fetching = running.any(|running| fetches(running.step));
+        let step = self.journal.restores.get(key)?.next_step(&open.order)?;
+        (!fetches(step) || !is_fetching).then_some(step)
+    }
+
+    fn begin_step(&mut self, key: &Key, step: Step) {
+        let set = (step == Step::Choose).then(|| self.new_set().1);
+        let (Some(open), Some(saved)) = (self.restores.get(key), self.journal.restores.get(key))
+        else {
+            return;
+        };
+        let policy = self.journal.entries.get(key).filter(|entry| entry.is_ordered);
+        let policy: Option<BackupOrder> = policy.map(|entry| entry.order.clone());
+        let (host, order, name) = (self.host.clone(), open.order.clone(), set.clone());
+        let SavedRestore { chosen, downloads, .. } = saved.clone();
+        let work: BoxFuture<'static, Result<Progress, BackupError>> = Box::pin(async move {
+            let policy = policy.ok_or_else(|| {
+                BackupError::new(BackupCause::NoRepository, "no backup policy names the deployment")
+            })?;
+            let (Some(backup), Some(downloads)) = (&chosen, &downloads) else {
+                let both = host.prepare(&policy, &order, chosen, name.unwrap_or_default()).await?;
+                return Ok(Progress::Chosen(Box::new(both)));
+            };
+            let (record, archives) = (&backup.record, &downloads.archives);
+            match step {
+                Step::Choose | Step::Download => {
+                    host.download_next(&policy, backup, downloads).await.map(Progress::Downloaded)
+                }
+                Step::Place => {
+                    host.place(&policy, &order, record, archives).await.map(|()| Progress::Placed)
+                }
+                Step::AwaitJob => {
+                    host.await_job(&policy, record, archives).await.map(|()| Progress::JobIsReady)
+                }
+                Step::Load => host.load(&policy, record, archives).await.map(|()| Progress::Loaded),
+            }
+        });
+        let task = self.spawn(work, Finished::Restore);
+        if let Some(open) = self.restores.get_mut(key) {
+            (open.running, open.awaits_journal) = (Some(Running { step, set, task }), false);
+        }
+    }
+
+    pub(super) fn take_restore(&mut self, number: u64, result: Result<Progress, BackupError>) {
+        let found = self.restores.iter_mut().find_map(|(key, open)| {
+            Some((
+                key.clone(),
+                open.running.take_if(|running| running.task.number == number)?,
+                open,
+            ))
+        });
+        let Some((key, running, open)) = found else { return };
+        let Some(saved) = self.journal.restores.get_mut(&key) else { return };
+        open.failure = result.as_ref().err().cloned();
+        let is_dump =
+            saved.chosen.as_ref().is_some_and(|own| own.record.dump_application.is_some());
+        match (running.step, result) {
+            (step, Err(error)) => return self.take_restore_failure(&key, step, &error),
+            (_, Ok(Progress::Chosen(both))) => {
+                (saved.chosen, saved.downloads) = (Some(both.0), Some(both.1))
+            }
+            (_, Ok(Progress::Downloaded(archive))) => {
+                if let Some(downloads) = &mut saved.downloads {
+                    downloads.archives.push(archive);
+                }
+            }
+            (_, Ok(Progress::Placed)) if is_dump => saved.stage = Stage::Emptied,
+            (_, Ok(Progress::JobIsReady)) => {
+                (saved.stage, open.awaits_journal) = (Stage::Loading, true)
+            }
+            (_, Ok(Progress::Placed | Progress::Loaded)) => {
+                saved.finish();
+                let backup = saved.chosen.as_ref().map_or("", |chosen| &chosen.id);
+                tracing::info!(deployment = %key.0, backup, "restored a backup");
+                // Only a replaced machine has ended. The backups of any other host stay its own.
+                let replaced = saved.chosen.iter().filter(|_| !open.order.copy.is_empty());
+                let copies = replaced.flat_map(|Chosen { record, .. }| {
+                    [&record.copy].into_iter().chain(&record.earlier_copies).cloned()
+                });
+                if let Some(entry) = self.journal.entries.get_mut(&key) {
+                    entry.restored(copies);
+                }
+                let first = Attempt { at: Instant::now() + FIRST_BACKUP_AFTER, failures: 0 };
+                self.attempts.insert((key.clone(), Kind::Capture), first);
+            }
+        }
+        // A download that keeps being rejected by the next step has to slow down too.
+        if !matches!(running.step, Step::Choose | Step::Download) {
+            self.attempts.remove(&(key, Kind::Restore));
+        }
+    }
+
+    fn take_restore_failure(&mut self, key: &Key, step: Step, error: &BackupError) {
+        tracing::warn!(deployment = %key.0, ?step, error = %error.failure(), "a restore failed");
+        let is_damaged = error.cause == BackupCause::Damaged;
+        self.pause(key, Kind::Restore, if is_damaged { DAMAGED_BACKOFF } else { BACKOFF });
+        let Some(saved) = self.journal.restores.get_mut(key) else { return };
+        match step {
+            Step::Load if error.cause == BackupCause::NotRunning => saved.stage = Stage::Emptied,
+            Step::Load => saved.break_off(&error.failure().to_string()),
+            Step::Download if error.cause == BackupCause::NotFound => {
+                (saved.chosen, saved.downloads) = (None, None);
+            }
+            Step::Download if error.cause == BackupCause::NoSpace => saved.downloads = None,
+            _ if is_damaged || error.cause == BackupCause::Disk => saved.downloads = None,
+            _ => {}
+        }
+    }
+
+    pub(super) fn report_restores(&mut self, out: &OutboundQueues) {
+        for (key, open) in &mut self.restores {
+            let saved = self.journal.restores.get(key);
+            let report =
+                saved.and_then(|own| own.report(&self.host, &open.order, open.failure.as_ref()));
+            if let Some(report) = report.filter(|report| open.told.as_ref() != Some(report)) {
+                let Ok(place) = out.urgent.try_reserve() else { return };
+                place.send(message(Message::RestoreReport(report.clone())));
+                open.told = Some(report);
+            }
+        }
+    }
+}
