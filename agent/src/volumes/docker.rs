@@ -19,14 +19,15 @@ use nix::libc::{O_DIRECTORY, O_PATH};
 
 use self::containers::Container;
 use self::plan::{Filling, Plan};
+use super::exchange::{self, Exchange, Purpose};
 use super::{Temporary, VolumeError, VolumeStore, archive, tasks::rejection_of};
 use crate::driver::guarded::mounts::check_folder;
 
 /// Bytes between two reports of progress.
 const PROGRESS_BYTES: u64 = 16 << 20;
 
-/// Takes the number of copied bytes, and returns whether the operator still waits.
-type Progress<'a> = &'a dyn Fn(u64) -> bool;
+/// Tells the operator of the progress, and returns whether to go on. For `copied` that takes a confirmation.
+type Progress<'a> = &'a dyn Fn(v1::DockerImport) -> bool;
 
 fn failed(message: String, remedy: &str) -> Rejection {
     let (code, remedy) = (api::reason::VOLUME_FAILED.to_owned(), remedy.to_owned());
@@ -115,7 +116,12 @@ pub(super) fn import(
     if !task.validate_only {
         let mut new = Vec::new();
         for (key, filling) in &plan.volumes {
-            new.push((key, copy(store, (key, filling), (&mut copied_bytes, progress))?));
+            let copied = copy(store, (key, filling), (&mut copied_bytes, progress))?;
+            new.push(exchange::Filling { key: key.clone(), driver: None, new: Some(copied) });
+        }
+        // A silent link proves nothing: the operator may have given up long ago.
+        if !progress(v1::DockerImport { copied_bytes, copied: true, ..Default::default() }) {
+            return Err(failed("the import was cancelled".to_owned(), "repeat it"));
         }
         let now = containers::read(&allowed)?;
         if !plan
@@ -127,12 +133,8 @@ pub(super) fn import(
             let message = "Docker started or removed a container of the project during the copy";
             return Err(failed(message.to_owned(), "stop the project, and repeat the import"));
         }
-        if !progress(copied_bytes) {
-            return Err(failed("the import was cancelled".to_owned(), "repeat it"));
-        }
-        store
-            .exchange(&new, (revision, None), task.replace)
-            .map_err(|error| rejection_of(&error))?;
+        let terms = Exchange { purpose: Purpose::Import, revision, replace: task.replace };
+        store.exchange(new, terms).map_err(|error| rejection_of(&error))?;
     }
     let Plan { mounts, warnings, .. } = plan;
     Ok(v1::DockerImport { copied_bytes, done: true, mounts, warnings, ..Default::default() })
@@ -153,12 +155,7 @@ fn measure(store: &VolumeStore, plan: &mut Plan, replace: bool) -> Result<(), Re
         rows.for_each(|row| row.size_bytes = bytes);
         needed += bytes;
     }
-    let disk = rustix::fs::statvfs(store.root.join("data"))
-        .or_else(|_| rustix::fs::statvfs(&store.root))
-        .map_err(|error| unreadable(&store.root, &error.into()))?;
-    // Other jobs and Docker have to write too.
-    let margin = (disk.f_blocks.saturating_mul(disk.f_frsize) / 20).min(1 << 30);
-    let free = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(margin);
+    let free = store.spare_bytes().map_err(|error| unreadable(&store.root, &error))?;
     if needed > free {
         let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
         let message =
@@ -233,8 +230,8 @@ impl Read for Counted<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let (count, before) = (self.pipe.read(buffer)?, *self.copied);
         *self.copied += count as u64;
-        if before / PROGRESS_BYTES < *self.copied / PROGRESS_BYTES && !(self.progress)(*self.copied)
-        {
+        let state = v1::DockerImport { copied_bytes: *self.copied, ..Default::default() };
+        if before / PROGRESS_BYTES < *self.copied / PROGRESS_BYTES && !(self.progress)(state) {
             return Err(io::Error::other("the import was cancelled"));
         }
         Ok(count)

@@ -32,6 +32,8 @@ pub(super) struct Container {
     pub(super) started_at: Option<String>,
     /// Whether Docker starts it again with the daemon.
     pub(super) returns: bool,
+    /// The reason why that is unknown.
+    pub(super) host_error: Option<Rejection>,
     /// Whether its files have other owners on the host than in the container, as in a user namespace.
     pub(super) has_shifted_owners: bool,
     /// The mounts with data, by their paths in the container.
@@ -120,12 +122,14 @@ fn read_root(path: &Path) -> io::Result<Option<Vec<Container>>> {
             }
             Err(error) => return Err(error),
         };
-        let host = json(&root, &folder.join("hostconfig.json")).ok().flatten().unwrap_or_default();
+        let host = json(&root, &folder.join("hostconfig.json"));
+        let host_error = host.as_ref().err().map(|error| unreadable(path, error));
+        let host = host.ok().flatten().unwrap_or_default();
         let mut mounts = BTreeMap::new();
         for (target, point) in config["MountPoints"].as_object().into_iter().flatten() {
             mounts.extend(mount((&root, path), point)?.map(|mount| (target.clone(), mount)));
         }
-        all.push(Container { has_shifted_owners, mounts, ..container(&config, &host) });
+        all.push(Container { host_error, has_shifted_owners, mounts, ..container(&config, &host) });
     }
     Ok(Some(all))
 }

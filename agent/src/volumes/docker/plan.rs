@@ -104,6 +104,9 @@ impl Plan {
         plan.check_paths(allowed)?;
         plan.add_missing(task, all)?;
         plan.warn_of_outer_mounts(all);
+        if let Some(error) = own.iter().find_map(|own| own.host_error.clone()) {
+            return Err(error);
+        }
         let returning = own.iter().filter(|own| own.returns).map(|own| own.name.as_str());
         let returning = returning.collect::<Vec<_>>().join(" ");
         if !returning.is_empty() {

@@ -180,6 +180,31 @@ fn data_that_docker_may_change_is_not_copied() {
 }
 
 #[test]
+fn complete_copy_replaces_nothing_without_a_confirmation() {
+    let mut host = Host::new();
+    host.refuses_with("cancelled", &|state| !state.copied);
+    host.import();
+    fs::write(host.volume("db").join("rows"), "of the job").unwrap();
+    host.task.replace = true;
+    host.import_with(&|state| !state.copied).unwrap_err();
+    assert_eq!(host.read("db", "rows"), "of the job");
+}
+
+#[test]
+fn unknown_restart_policy_of_the_project_is_an_error() {
+    let host = Host::new();
+    host.write("docker/containers/db/hostconfig.json", r#"{"RestartPolicy": {"Na"#);
+    host.refuses("containers/db/hostconfig.json");
+    host.change("db", |config| config["Config"]["Labels"] = Value::Null);
+    host.container(
+        "new",
+        "Db_1",
+        &[("/n", "my_shop_db"), ("/a", ANONYMOUS), ("/r", "./shop/data")],
+    );
+    host.import();
+}
+
+#[test]
 fn only_allowed_paths_are_read() {
     let mut host = Host::new();
     let data = host.top.join("shop/data");

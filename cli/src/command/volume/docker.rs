@@ -13,10 +13,14 @@ use api::{
     v1::{self, docker_mount::Fate},
 };
 use std::{collections::BTreeSet, time::Duration};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 
 /// The command keeps waiting after this, because the connection survives a stalled link.
 const SILENCE: Duration = Duration::from_secs(30);
-const SILENT: &str = "no news from the host for 30 s; if its link is down, it may still complete the import, also after Ctrl-C";
+const SILENT: &str = "no news from the host for 30 s; Ctrl-C leaves its volumes as they are";
+const SILENT_AT_END: &str =
+    "no news from the host for 30 s; it may have replaced the volumes, or do so after Ctrl-C";
 
 /// Flags of `muster volume import-docker`.
 #[derive(Debug, clap::Args)]
@@ -53,24 +57,34 @@ pub(super) async fn import(session: &Session, arguments: Arguments) -> Result<()
         project: arguments.project.unwrap_or_default(),
         replace: arguments.replace,
         validate_only: session.dry_run,
+        confirms: true,
     };
     // Over a connection of its own, which survives a stall. A call that is given up changes nothing.
-    let send = |shared, limit| {
+    let send = async |shared, limit| {
         let channel = client.own_channel().unwrap_or(shared);
-        rpc::volumes::ImportDocker.send(channel, request.clone(), Some(limit))
+        let (requests, to_send) = mpsc::channel(2);
+        // Cannot fail: the queue is new.
+        drop(requests.try_send(request.clone()));
+        let to_send = Box::pin(ReceiverStream::new(to_send));
+        Ok((requests, rpc::volumes::ImportDocker.send(channel, to_send, Some(limit)).await?))
     };
-    let mut states = client.retry(CallKind::Read, None, client.timeout, send).await?;
+    let (requests, mut states) = client.retry(CallKind::Read, None, client.timeout, send).await?;
     let bar = progress("copying");
-    let mut is_silent = false;
+    let mut warning = Some(SILENT);
     let result = loop {
         let Ok(next) = tokio::time::timeout(SILENCE, states.message()).await else {
-            if !std::mem::replace(&mut is_silent, true) {
-                bar.suspend(|| session.printer.say(SILENT));
+            if let Some(warning) = warning.take() {
+                bar.suspend(|| session.printer.say(warning));
             }
             continue;
         };
         match next {
             Ok(Some(state)) if state.done => break Ok(state),
+            Ok(Some(state)) if state.copied => {
+                warning = Some(SILENT_AT_END);
+                // If the call has ended, its next message says why.
+                drop(requests.try_send(request.clone()));
+            }
             Ok(Some(state)) => bar.set_position(state.copied_bytes),
             Ok(None) => break Err(tonic::Status::unavailable("the import ended without a result")),
             Err(status) => break Err(status),

@@ -17,12 +17,13 @@ use model::{
 };
 use node_core::{
     NodeContext,
-    access::AuthorizedCall,
+    access::{AuthorizedCall, Further},
     audit,
     grpc_status::rejected,
     rows::{name_in, unknown},
 };
 use std::{collections::BTreeSet, sync::Arc};
+use tokio::sync::oneshot;
 use tonic::Status;
 
 /// Most bytes of a project's name.
@@ -45,6 +46,7 @@ impl Volumes {
     pub(super) async fn import_from_docker(
         &self,
         call: AuthorizedCall<v1::ImportDockerRequest>,
+        further: Further<v1::ImportDockerRequest>,
     ) -> Result<Progress, Status> {
         let (context, asked) = (&self.0.context, &call.request);
         let key = api::resource::parse("resource", &asked.resource).map_err(rejected)?;
@@ -85,9 +87,15 @@ impl Volumes {
             }),
             ..Default::default()
         };
-        let output = self.task((&site.tenant, &site.host), task, Box::pin(stream::empty())).await?;
+        let (copied, is_copied) = oneshot::channel();
+        let input = stream::once(confirmation(is_copied, asked.confirms.then_some(further)));
+        let output = self.task((&site.tenant, &site.host), task, Box::pin(input)).await?;
+        let mut copied = Some(copied);
         let (own, caller) = (context.clone(), call.caller.clone());
         let progress = until_done(output).try_filter_map(move |message| {
+            let is_copied = message.docker_import.as_ref().is_some_and(|state| state.copied);
+            // Fails if the agent's call has ended.
+            let _ = copied.take_if(|_| is_copied).map(|copied| copied.send(()));
             let (context, caller, site) = (own.clone(), caller.clone(), site.clone());
             async move {
                 let Some(mut state) = message.docker_import else { return Ok(None) };
@@ -103,6 +111,20 @@ impl Volumes {
         });
         Ok(context.while_granted(&call, Box::pin(progress)))
     }
+}
+
+/// The agent's only input: data if it may replace the volumes, and otherwise the end. It follows the agent's news that the
+/// copy is complete, and the answer of a caller that wants to be asked.
+async fn confirmation(
+    is_copied: oneshot::Receiver<()>,
+    caller: Option<Further<v1::ImportDockerRequest>>,
+) -> Result<v1::ExecInput, Status> {
+    let mut is_confirmed = is_copied.await.is_ok();
+    if let Some(mut caller) = caller.filter(|_| is_confirmed) {
+        is_confirmed = matches!(caller.try_next().await, Ok(Some(answer)) if answer.confirms);
+    }
+    let data = if is_confirmed { "confirmed" } else { "" };
+    Ok(v1::ExecInput { data: data.into(), end: !is_confirmed, ..Default::default() })
 }
 
 impl Site {
