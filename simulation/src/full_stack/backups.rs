@@ -113,7 +113,7 @@ impl FullSimulation {
                 recorder.line(format_args!("e{number} is {}", edge.at.1));
                 edge.standing = Standing::InService;
                 self.common.observers.note_host(edge.at.clone(), edge.host.clone());
-                edge.start(&self.common).await;
+                Box::pin(edge.start(&self.common)).await;
             }
             (Standing::InService, false) => {
                 recorder.line(format_args!("e{number} is barred from {}", edge.at.1));

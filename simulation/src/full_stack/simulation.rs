@@ -186,7 +186,7 @@ impl FullSimulation {
                 self.due.insert((at, number), due);
                 break;
             }
-            self.happen(at, due).await;
+            Box::pin(self.happen(at, due)).await;
         }
         self.notice_ends().await;
         self.look();

@@ -88,6 +88,11 @@ pub(super) fn kept(
             data.remove(&anywhere(key));
         }
     }
+    new_orders_stay(data, state, applied)
+}
+
+/// Checks the new orders of an entry.
+fn new_orders_stay(data: &mut DataHosts, state: &State, applied: &ApplyResult) -> OracleResult {
     for change in applied.changes.iter() {
         let (Key::Job(job), Some(Row::Job(row))) = (&change.key, &change.after) else { continue };
         let Some(copy) = row.placements.iter().rfind(|copy| copy.scheduled.active) else {
