@@ -208,16 +208,15 @@ if [ ! -d /run/systemd/system ]; then
     echo 'The agent is installed, but not started: systemd does not run. It starts with the next boot under systemd.'
     exit 0
 fi
+# It comes first, because the agent of a replacement machine restores at once. The host also works without it.
+if ! command -v restic >/dev/null && command -v apt-get >/dev/null; then
+    echo 'Installing restic, for backups.'
+    install_restic >/dev/null 2>&1 </dev/null || true
+fi
+command -v restic >/dev/null || echo 'restic is not installed. This host needs it to make and restore backups.'
 systemctl daemon-reload
 systemctl restart muster-agent
 if ! "$program" agent wait --data "$data" --timeout "${MUSTER_WAIT:-90}"; then
     echo "The agent stays installed. \"journalctl -u muster-agent\" shows its log, and \"$removal\" removes it." >&2
     exit 1
-fi
-# It comes last, because the host works without it.
-if ! command -v restic >/dev/null; then
-    if command -v apt-get >/dev/null && echo 'Installing restic, for backups.' && install_restic >/dev/null 2>&1 </dev/null; then
-        exit 0
-    fi
-    echo 'restic is not installed. This host needs it to make and restore backups.'
 fi
