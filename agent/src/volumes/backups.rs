@@ -160,8 +160,10 @@ impl DiskBackups {
         let name = request.set.clone();
         let set = self.run(move |own, _| own.new_set(&name)).await?;
         let dump = match &request.method {
-            CaptureMethod::Dump(program) => Some(self.dump(&request.owner, program, &set.0).await?),
-            CaptureMethod::Pause | CaptureMethod::Live => None,
+            CaptureMethod::Dump(program) if self.has_job(&request.owner, program).await? => {
+                Some(self.dump(&request.owner, program, &set.0).await?)
+            }
+            CaptureMethod::Dump(_) | CaptureMethod::Pause | CaptureMethod::Live => None,
         };
         let copy = move |own: &Self, caller: &Caller| {
             own.complete_set(&request, dump, &set.0, caller).map(|captured| (captured, set))

@@ -93,6 +93,13 @@ impl VolumeStore {
         scan
     }
 
+    /// Whether a scan has seen a volume, and nobody has deleted it since.
+    pub(super) fn has_had(&self, key: &VolumeKey) -> bool {
+        let own = key.to_string().replace('+', "/");
+        let names = self.registered().remove(&key.tenant).unwrap_or_default();
+        names.iter().any(|name| name.replace('+', "/") == own)
+    }
+
     /// Removes a volume from the list.
     pub(super) fn unregister(&self, key: &VolumeKey) -> io::Result<()> {
         // The name of a folder does not tell `+` from `/`.

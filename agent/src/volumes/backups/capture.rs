@@ -139,14 +139,18 @@ impl DiskBackups {
         let (store, owner) = (&self.store, &request.owner);
         store.settle(&self.cluster(owner))?;
         let listed = store.list(&owner.tenant, &BTreeMap::new());
-        let listed = listed.iter().filter_map(|name| key_of(owner, name).ok());
-        // A job that has started on such data has left a mark.
         let mut keys: BTreeSet<VolumeKey> =
-            listed.filter(|key| !key.id.is_replaced() || store.mark(key).is_some()).collect();
+            listed.iter().filter_map(|name| key_of(owner, name).ok()).collect();
         for name in &request.required {
-            keys.insert(key_of(owner, name)?);
+            let key = key_of(owner, name)?;
+            // Control also lists the volume of a job that has never started.
+            if store.has_had(&key) || !matches!(self.source(&key), Err(VolumeError::Missing)) {
+                keys.insert(key);
+            }
         }
         keys.into_iter()
+            // A job that has started on such data has left a mark.
+            .filter(|key| !key.id.is_replaced() || store.mark(key).is_some())
             .map(|key| self.source(&key).map_err(|error| of_volume(&key, error)))
             .collect()
     }

@@ -20,7 +20,7 @@ use crate::volumes::users::User;
 const SILENCE_MAX: Duration = Duration::from_secs(3_600);
 /// Time for a process that the command has left behind to close the standard error.
 const LINGER: Duration = Duration::from_secs(1);
-/// A job without a probe counts as ready after this time, as it does for control.
+/// No job gets a dump earlier. It may have no probe, or one that the temporary server of an initialisation passes.
 const SETTLED_MS: u64 = 10_000;
 /// Most bytes of the standard error that are kept, and most lines of them in a message.
 const ERROR_BYTES_MAX: usize = 4 << 10;
@@ -43,11 +43,13 @@ pub(super) struct RunningJob {
 
 impl RunningJob {
     pub(super) fn is_ready(&self) -> bool {
-        let probes = &self.user.spec.probes;
         let up_ms = guard::files::boottime_ms().saturating_sub(self.state.started_at_boot_ms);
-        let has_probe = probes.readiness.is_some() || probes.startup.is_some();
-        self.state.unready.is_none() && (has_probe || up_ms >= SETTLED_MS)
+        self.state.unready.is_none() && up_ms >= SETTLED_MS
     }
+}
+
+fn runs(job: &User, program: &JobProgram) -> bool {
+    !job.spec.is_task() && program.application.iter().all(|name| *name == job.key.application)
 }
 
 fn failed(message: impl Into<String>) -> BackupError {
@@ -61,27 +63,32 @@ impl DiskBackups {
         owner: &DataOwner,
         program: &JobProgram,
     ) -> Result<RunningJob, BackupError> {
-        let (cluster, application) = (self.cluster(owner), program.application.clone());
+        let (cluster, program) = (self.cluster(owner), program.clone());
         self.run(move |own, _| {
             let mut jobs = own.store.users(&cluster)?;
-            let is_named = |job: &User| application.iter().all(|name| *name == job.key.application);
-            jobs.retain(|job| !job.spec.is_task() && is_named(job));
-            if jobs.windows(2).any(|two| two[0].key.application != two[1].key.application) {
-                return Err(failed(
-                    "the deployment has several applications, and the policy names none",
-                ));
-            }
+            jobs.retain(|job| runs(job, &program));
             let running = jobs.into_iter().next().and_then(|user| {
                 let state: JobState = ask(&user.dir, GuardRequest::Status).ok()?;
                 (state.phase == GuardPhase::Running).then_some(RunningJob { user, state })
             });
             running.ok_or_else(|| {
                 let of =
-                    application.map(|name| format!(" of application {name}")).unwrap_or_default();
+                    program.application.map(|name| format!(" of application {name}")).unwrap_or_default();
                 BackupError::new(BackupCause::NotRunning, format!("no job{of} runs on this host"))
             })
         })
         .await
+    }
+
+    /// Whether the program's application is on this host. It is not if its deployment is stopped, or runs it elsewhere.
+    pub(super) async fn has_job(
+        &self,
+        owner: &DataOwner,
+        program: &JobProgram,
+    ) -> Result<bool, BackupError> {
+        let cluster = self.cluster(owner);
+        let jobs = self.run(move |own, _| Ok(own.store.prepared(&cluster)?)).await?;
+        Ok(jobs.iter().any(|job| runs(job, program)))
     }
 
     /// Writes the output of a command into a set.

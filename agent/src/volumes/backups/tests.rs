@@ -53,7 +53,9 @@ async fn set_brings_all_volumes_of_a_deployment_to_an_empty_host() {
     let first = backups(&from).capture(&request("1")).await.unwrap();
     let files = first.archives.iter().map(|local| local.path.file_name().unwrap());
     assert_eq!(Vec::from_iter(files), ["data.tar", "pg_0.tar", "pg_0_var_lib.tar"]);
-    let second = backups(&from).capture(&request("2")).await.unwrap();
+    // A stopped deployment writes no dump.
+    let method = CaptureMethod::Dump(JobProgram { application: None, command: Vec::new() });
+    let second = backups(&from).capture(&CaptureRequest { method, ..request("2") }).await.unwrap();
     assert_eq!((digests(&first), &first.origins), (digests(&second), &second.origins));
 
     backups(&to).place(&PlaceRequest { overwrite: false, ..restore(&first, 9) }).await.unwrap();
@@ -129,10 +131,13 @@ async fn backup_that_would_miss_data_or_fill_the_disk_leaves_nothing() {
     };
     assert_eq!(cause(request("1")).await, BackupCause::NoVolumes);
     let required = CaptureRequest { required: vec![NAMES[0].to_owned()], ..request("1") };
+    assert_eq!(cause(required.clone()).await, BackupCause::NoVolumes);
+    let folder = host.folder(NAMES[0]);
+    fs::create_dir_all(&folder).unwrap();
+    host.store.scan(&required.owner.tenant, &BTreeMap::new());
+    fs::remove_dir(&folder).unwrap();
     assert_eq!(cause(required).await, BackupCause::VolumeMissing);
 
-    let folder = host.folder(NAMES[0]);
-    fs::create_dir_all(folder.parent().unwrap()).unwrap();
     std::os::unix::fs::symlink(host.root.path().join("jobs"), &folder).unwrap();
     assert_eq!(cause(request("1")).await, BackupCause::Disk);
 
