@@ -181,7 +181,11 @@ impl Story {
     fn replace_machine(&mut self, committed: u64) -> u64 {
         self.destroy(0);
         let backup = run(&self.cluster, &["get", "backups", "-o", "json"]).json();
-        let said = self.muster("host replace till-17 --yes");
+        // For its first line a node hashes its program, which may outlast a call in a debug build.
+        let said = until_some("the line is printed", 180, || {
+            let replaced = run(&self.cluster, &["host", "replace", "till-17", "--yes"]);
+            (!replaced.stderr.contains("Timeout")).then(|| replaced.ok())
+        });
         assert!(said.contains(backup["items"][0]["newest"]["id"].as_str().unwrap()), "{said}");
         assert!(run(&self.cluster, &["status"]).stdout.contains("waits for the new machine"));
         // The line would install a service on this machine. Its unit starts the agent like this, with the machine's name.

@@ -89,8 +89,9 @@ fn backups_return_to_their_host_and_to_a_spare() {
     cluster.cli(&["tenant", "create", "acme"]).ok();
     let repository = cluster.root().join("repository");
     fs::create_dir(&repository).unwrap();
+    let allowed = format!("--set=containers.host_paths=[{repository:?}]");
     for host in ["h1", "h2"] {
-        cluster.add_agent("acme", host, &["--host-path", repository.to_str().unwrap()]);
+        cluster.add_agent("acme", host, &[&allowed]);
     }
     muster(&cluster, "cluster create north --members h1").ok();
     let image = till(cluster.root());

@@ -8,6 +8,7 @@ use crate::{
     parse,
     render::{age, count, number, visible, word},
     resource_kind::{ListFilter, ResourceKind},
+    retry::CallKind,
 };
 use api::{rpc, v1};
 use serde_json::Value;
@@ -20,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster volume restore shop/north --wait\n  \
-    muster volume restore shop/north --backup 4f2a9c1e7b30\n  \
+    muster volume restore shop/north --backup 4f2a9c1e\n  \
     muster volume restore shop/north --cancel\n\
     \n\
     A backup has all volumes of the deployment on one host, and all are restored. Their\n\
@@ -81,6 +82,10 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
     };
     let mut plan = session.client.change(rpc::volumes::Restore, request.clone()).await?;
     if !arguments.cancel {
+        if plan.taken_at.is_none() {
+            plan.taken_at = look_up(session, &request, &plan).await?.and_then(|own| own.time);
+        }
+        session.warn(plan.outcome.as_ref().map_or(&[], |outcome| &outcome.warnings));
         let what = describe(session, &plan)?;
         need_consent(session, &what)?;
     }
@@ -102,12 +107,38 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
         };
         session.printer.outcome(&session.client.json(&plan.outcome.unwrap_or_default())?, done)?;
     }
-    match arguments.wait.filter(|_| !session.dry_run) {
-        Some(span) => {
-            wait(session, &plan.host, (plan.volumes.into_iter().collect(), since), span).await
-        }
-        None => Ok(()),
+    if !arguments.cancel && !session.dry_run {
+        session
+            .printer
+            .say(&format!("files that it replaces are kept in the volumes replaced-{since}-*"));
     }
+    let Some(span) = arguments.wait.filter(|_| !session.dry_run) else { return Ok(()) };
+    wait(session, &plan.host, (plan.volumes.into_iter().collect(), since), span).await
+}
+
+/// Finds a backup that control does not know, so that a mistyped id begins no restore. `None` if the host cannot list its
+/// repository now.
+async fn look_up(
+    session: &Session,
+    request: &v1::RestoreVolumesRequest,
+    plan: &v1::VolumesRestore,
+) -> Result<Option<v1::VolumeBackup>, Failure> {
+    let (resource, cluster) = (request.resource.clone(), request.cluster.clone());
+    let asked = v1::BackupsRequest { resource, cluster, ..Default::default() };
+    let listed = session.client.call_as(CallKind::Read, rpc::backups::History, asked).await;
+    let Ok(history) = listed else { return Ok(None) };
+    // A longer list is cut.
+    let is_whole = history.backups.len() < 1_000;
+    let found = history.backups.into_iter().find(|backup| backup.id == plan.backup);
+    if found.is_none() && is_whole {
+        let message = format!(
+            "the repository of {} has no backup {} of this deployment",
+            request.cluster, plan.backup
+        );
+        let remedy = "`muster backup list DEPLOYMENT/CLUSTER` shows the ids";
+        return Err(Failure::of(exit::ERROR, "NO_BACKUP", message, remedy).at("backup"));
+    }
+    Ok(found)
 }
 
 /// Lists the volumes that a restore replaces, and returns the question about them.

@@ -94,8 +94,10 @@ impl ResourceApi {
             WriteOptions { validate_only: asked.validate_only, request_id: &asked.request_id };
         let outcome = self.changed(call, Ok(command), options).await?.into_inner();
         // The forecast knows no restores, and would name the data as left behind.
-        let outcome = v1::Outcome { forecast: None, ..outcome };
+        let mut outcome = v1::Outcome { forecast: None, ..outcome };
         let set = state.restore_at(&key);
+        let mut volumes = set.iter().flat_map(|set| &set.volumes).filter(|_| !asked.cancel);
+        outcome.warnings.extend(volumes.find_map(|volume| newer_copy(&state, volume)));
         let source = set.as_ref().map(|set| &set.restore.source);
         Ok(v1::VolumesRestore {
             outcome: Some(outcome),
@@ -138,6 +140,22 @@ impl ResourceApi {
             allow,
         })
     }
+}
+
+/// Warns of the copy that a job has left behind, which has all that was written after the last backup.
+fn newer_copy(state: &State, volume: &model::VolumeKey) -> Option<v1::Warning> {
+    let loss =
+        state.volumes.get(volume)?.loss.as_deref().filter(|loss| loss.host != volume.host)?;
+    let left = model::VolumeKey { host: loss.host.clone(), ..volume.clone() };
+    state.volumes.get(&left).filter(|copy| !copy.is_lost() && !copy.deleting)?;
+    Some(v1::Warning {
+        resource: format!("tenants/{}/volumes/{volume}", volume.tenant),
+        code: "NEWER_COPY".to_owned(),
+        message: format!(
+            "host {0} has a copy of {volume} that may be newer than the backup: `muster volume export {volume} --host {0}` reads it",
+            left.host
+        ),
+    })
 }
 
 /// Warns of a spare that allows containers less than the old machine did. Only its own settings can change that.
