@@ -185,6 +185,9 @@ pub struct BackupRecord {
     pub verify_id: String,
     /// The last verification, and its time.
     pub verification: Option<(BackupVerification, Timestamp)>,
+    /// A verification found a backup damaged, or the newest one missing. Later backups share its data, so this stays
+    /// until the newest one passes a verification, or is in another repository.
+    pub damage: Option<(BackupFailure, Timestamp)>,
 }
 
 /// A command about the record of a [`BackupKey`]. Variants are appended only.
@@ -252,7 +255,7 @@ impl BackupCause {
             Self::NoRepository => "the repository does not exist",
             Self::RepositoryFull => "the repository is full",
             Self::Locked => "the repository is locked",
-            Self::Damaged => "the backup is damaged",
+            Self::Damaged => "a backup is damaged",
             Self::NotFound => "the repository does not have the backup",
             Self::NoSpace => "the host's disk has no room for the local copy",
             Self::PauseTooLong => "the volumes are too large for the pause",
@@ -276,7 +279,7 @@ impl BackupCause {
             Self::NoRestic => "install restic 0.14 or later on the host, and ssh for SFTP",
             Self::Secret => "set the secrets that the policy names with `muster secret set`",
             Self::NotAllowed => {
-                "allow the folder in the agent's settings, or choose another repository"
+                "run `muster agent allow host_paths=FOLDER` on the host, and restart its agent"
             }
             Self::Unreachable => "check the repository's address, and the site's link to it",
             Self::Untrusted => {
@@ -292,10 +295,10 @@ impl BackupCause {
             Self::RepositoryFull => "add space to the repository, or shorten the retention",
             Self::Locked => "wait for the other restic to end, or run `restic unlock`",
             Self::Damaged => {
-                "repair the repository with restic, make a new backup, and verify that"
+                "find the damage with `restic check --read-data`, and repair it or use a new repository"
             }
             Self::NotFound => "`muster backup list` shows the backups in the repository",
-            Self::NoSpace => "make room on the host's disk, or back up a dump",
+            Self::NoSpace => "make room on the host's disk, and the host tries again",
             Self::PauseTooLong => {
                 "name a dump command in the policy, or list the deployment under live"
             }
@@ -325,7 +328,7 @@ impl fmt::Display for BackupFailure {
 impl fmt::Display for BackupRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "newest {}", self.newest.as_ref().map_or("none", |own| &own.id))?;
-        if let Some((failure, _)) = &self.failure {
+        for (failure, _) in self.failure.iter().chain(&self.damage) {
             write!(f, "; {failure}")?;
         }
         if self.is_running() {

@@ -149,7 +149,7 @@ impl DiskBackups {
         }
         let (needed, spare) = (bytes.saturating_add(written), spare.saturating_add(written));
         let message = format!(
-            "the local copy needs at least {} MiB, but the host's disk can spare {} MiB",
+            "it needs at least {} MiB, and {} MiB are free beyond a reserve for the jobs",
             needed.div_ceil(1 << 20),
             spare >> 20
         );
