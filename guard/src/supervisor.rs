@@ -272,7 +272,7 @@ impl Supervisor {
                     let answer = self.answer();
                     self.control.answer(number, &answer);
                 }
-                GuardRequest::Pause { limit_ms } => self.begin_pause(number, limit_ms),
+                GuardRequest::Pause { limit_ms } => self.begin_pause(launched, number, limit_ms),
                 GuardRequest::Plan => {
                     self.admit_command(launched, number);
                     self.control.answer(number, launched.plan(&self.state.isolation));

@@ -22,7 +22,14 @@ pub(super) struct Pause {
 
 impl Supervisor {
     /// Begins a pause for a connection, or closes that.
-    pub(super) fn begin_pause(&mut self, connection: usize, limit_ms: u64) {
+    pub(super) fn begin_pause(
+        &mut self,
+        launched: &mut LaunchedJob,
+        connection: usize,
+        limit_ms: u64,
+    ) {
+        // The client of the last one may have just gone.
+        self.keep_pause(launched);
         let client = self.control.take(connection);
         if self.pause.is_none() && self.state.phase == GuardPhase::Running {
             let since_ms = files::boottime_ms();
