@@ -80,6 +80,7 @@ async fn upload(session: &Session) -> Result<(), Failure> {
     let client = &session.client;
     let mut answers =
         client.call(rpc::control_plane::UploadBackup, v1::UploadBackupRequest {}).await?;
+    say("uploading; the first backup can take long");
     let ended = || tonic::Status::unavailable("the node stopped before the backup was complete");
     let answer = answers.message().await.and_then(|answer| answer.ok_or_else(ended));
     let backup = answer.map_err(|status| client.failure(&status, 1))?;

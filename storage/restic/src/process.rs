@@ -128,7 +128,9 @@ impl Messages {
             return true;
         }
         self.failed_to_open = is_about_opening(text);
-        self.cause = Some((kind, reason.to_owned()));
+        let is_guess = kind == Kind::Full && Kind::of_line(reason) != Kind::Full;
+        let guess = if is_guess { "probably, because every write ends with " } else { "" };
+        self.cause = Some((kind, format!("{guess}{reason}")));
         false
     }
 

@@ -110,7 +110,7 @@ fn one_command_restores_state_images_and_audit_log_from_the_repository() {
     if !prerequisites::require_programs(&["restic"]) {
         return;
     }
-    let mut cluster = acme_of(BINARY, ClusterSettings::new(1), 0);
+    let mut cluster = acme_of(BINARY, ClusterSettings::new(1), 1);
     let image = images::ticker(cluster.root(), "1.0.0");
     cluster.cli(&["-t", "acme", "image", "push", image.to_str().unwrap()]).ok();
     let [vault, password] = ["vault", "password"].map(|name| cluster.root().join(name));

@@ -28,7 +28,13 @@ pub(crate) async fn download(
     authority: Option<&str>,
 ) -> Result<Downloaded, RepositoryError> {
     let repository = open(config, address.clone(), "restore".to_owned()).await?;
-    let (sets, is_damaged) = repository.list_with_damage().await?;
+    let (sets, is_damaged) =
+        repository.list_with_damage().await.map_err(|error| match error.kind {
+            Kind::WrongPassword => {
+                RepositoryError::new(error.to_string(), "name the right file with --password-file")
+            }
+            _ => error.into(),
+        })?;
     let (is_chosen, (id, record)) = (id.is_some(), choose(&sets, id, authority)?);
     if is_damaged && !is_chosen {
         let message = format!(
