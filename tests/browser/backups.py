@@ -28,7 +28,7 @@ def check_backups(tab: Tab) -> None:
     tab.press("Create a backup policy")
     for label, text in [("Name", "second"), ("Deployments", "other"), ("Repository", "ftp://example.com"), ("Secret with the password", "backups")]:
         tab.fill(label, text)
-    expect(tab.scope().get_by_role("alert")).to_contain_text("repository")
+    expect(tab.scope().get_by_role("alert")).to_contain_text("Repository must be")
     tab.fill("Repository", "rest:https://backups.example.com/shops")
     expect(tab.scope().get_by_role("button", name="Create", exact=True)).to_be_enabled()
     tab.check("backup-policy")

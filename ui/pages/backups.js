@@ -152,7 +152,7 @@ export function backups() {
       const none = isFiltered ? empty("Nothing matches.", all) : empty("No host has data of these policies yet.");
       return [
         top,
-        h("div.filters", { role: "search" }, filterField("deployment", "Name of a deployment"), filterField("cluster", "Name of a cluster")),
+        h("div.filters", { role: "search" }, filterField("deployment", "Deployment"), filterField("cluster", "Cluster")),
         entries.error && problem(entries.error),
         card(
           "Newest backups",

@@ -118,6 +118,8 @@ impl State {
         let is_fetching = |copy: &&Placement| {
             context.feature_level >= crate::LEVEL_LOSSES
                 && copy.assignment == ending
+                // Out of contact, the job may have started since its last report.
+                && self.host(&key.tenant, &copy.host).is_some_and(crate::state::index::in_contact)
                 && copy.current.as_ref().is_some_and(|now| now.phase == Phase::Downloading)
         };
         let job = self.jobs.get(key);

@@ -125,6 +125,8 @@ impl<'a> Losses<'a> {
                 |state: &State| state.current_copy(key.clone()).is_some_and(|(at, _)| at == key);
             let is_left = || {
                 is_current(before)
+                    && !key.id.is_replaced()
+                    && before.volumes.get(key).is_some_and(|copy| !copy.is_lost())
                     && (!is_current(after)
                         || self.is_given_up((&key.tenant, &key.cluster), &key.host))
             };

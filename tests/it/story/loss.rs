@@ -66,7 +66,7 @@ fn lost_data_is_a_problem_until_it_is_accepted() {
     let repository = cluster.root().join("repository");
     fs::create_dir(&repository).unwrap();
     let (repository, [from, to]) = (repository.to_str().unwrap(), job_port_flags());
-    let allowed = format!("--set=host_paths=[{repository:?}]");
+    let allowed = format!("--set=containers.host_paths=[{repository:?}]");
     cluster.add_agent("acme", "h1", &["--set=network.address=127.0.0.1", &from, &to, &allowed]);
     muster(&cluster, "cluster create north --members h1");
     let image = image(&cluster, "1", json!({}));

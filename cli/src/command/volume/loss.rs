@@ -33,6 +33,7 @@ pub(super) async fn accept(session: &Session, arguments: Arguments) -> Result<()
         return Err(unknown(&name));
     }
     let doubtful = rows.iter().find(|row| row["doubt"].is_string()).cloned();
+    let has_older = rows.iter().any(|row| row["state"] == "left_behind");
     rows.retain(|row| row["loss"].is_string());
     if let Some(row) = doubtful.filter(|_| rows.is_empty()) {
         let (volume, host) = (word(&row["name"]), word(&row["host"]));
@@ -68,6 +69,11 @@ pub(super) async fn accept(session: &Session, arguments: Arguments) -> Result<()
     }
     if rows.len() > SHOWN {
         session.printer.say(&format!("  and {} more", rows.len() - SHOWN));
+    }
+    if has_older && rows.iter().any(|row| row["state"] == "lost") {
+        session
+            .printer
+            .say("a job that gets another host starts on the older copy that it has left there");
     }
     need_consent(session, &what)?;
     for (row, revision) in rows.iter().zip(revisions) {

@@ -133,7 +133,7 @@ impl Decision<'_> {
         if self.state.volumes.get(&key).is_some_and(|copy| copy.deleting) {
             return self.set_doubt(key, None);
         }
-        if self.state.is_live_copy(&key) {
+        if self.state.is_live_copy(&key) && !key.id.is_replaced() {
             self.note_lost(key.clone(), LossCause::Missing);
         } else {
             self.emit(Event::VolumeRemoved { key: key.clone() });
@@ -220,6 +220,7 @@ impl Decision<'_> {
                 && copy.used > Revision(0)
                 && self.state.deployment_clusters.contains(&at)
                 && self.state.is_live_copy(key)
+                && !key.id.is_replaced()
                 && !*copy.awaits_first_use;
             (key.clone(), is_wanted, copy.is_lost())
         });

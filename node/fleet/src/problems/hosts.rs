@@ -75,7 +75,14 @@ impl<'a> FleetView<'a> {
         );
         all.push(single);
         all.iter_mut().for_each(|found| {
-            found.text = "Check power, network and agent at the site. Pending updates follow when the hosts return.".to_owned()
+            found.text = "Check power, network and agent at the site. Pending updates follow when the hosts return.".to_owned();
+            let mut hosts = found.cases.iter().take(1).filter_map(|item| match item {
+                ListItem::Cluster(row) => Some(&row.spec.members),
+                _ => None,
+            }).flatten();
+            if hosts.any(|host| self.state.volumes_on(self.tenant, host).next().is_some()) {
+                found.text.push_str(" If a machine is dead, `muster host replace` restores its data.");
+            }
         });
         (new.title, new.text) = (
             format!("No host has connected in {}", new.places()),
@@ -111,7 +118,7 @@ impl<'a> FleetView<'a> {
             match text {
                 "" => ProblemGroup {
                     title: format!("{hosts} {is} out of contact"),
-                    text: "Declare a host lost if it will not return.".to_owned(),
+                    text: "If a host will not return, `muster host replace` restores its data on another machine.".to_owned(),
                     ..found
                 },
                 STOP_JOBS_WAIT => ProblemGroup {

@@ -3,7 +3,7 @@
 use super::ProblemGroup;
 use crate::{FleetView, counted, rows::ListItem};
 use api::v1::Health;
-use model::{DataLoss, Deployment, Name, StoredVolume, VolumeKey};
+use model::{Contact, DataLoss, Deployment, Name, StoredVolume, VolumeKey};
 use std::collections::BTreeMap;
 
 impl<'a> FleetView<'a> {
@@ -44,11 +44,16 @@ impl<'a> FleetView<'a> {
             format!("is empty or older on host {host}")
         };
         let mut records = self.state.backups_of(self.tenant, Some(deployment), Some(cluster));
-        let way_back = if records.any(|(_, record)| record.newest.is_some()) {
-            format!("Restore its backup with `muster volume restore {deployment}/{cluster}`")
-        } else if self.state.data_left_on(key, copy) == Some(&loss.host) {
+        let is_left = self.state.data_left_on(key, copy) == Some(&loss.host);
+        let is_reachable = (self.state.host(self.tenant, &loss.host))
+            .is_some_and(|row| matches!(row.contact, Contact::Connected { .. }));
+        let has_backup = records.any(|(_, record)| record.newest.is_some());
+        // A copy that was left behind is newer than its backup.
+        let way_back = if is_left && (is_reachable || !has_backup) {
             "Move it with `muster volume export` and `import`, return to it with `muster volume use`"
                 .to_owned()
+        } else if has_backup {
+            format!("Restore its backup with `muster volume restore {deployment}/{cluster}`")
         } else {
             "Fill it with `muster volume import`".to_owned()
         };
