@@ -201,8 +201,10 @@ impl<D: Disk> BackupRunner<D> {
 
     /// Ends the pauses of failed uploads and downloads, because the link is back or a secret has changed.
     pub(crate) fn retry_repositories(&mut self) {
-        for ((_, kind), attempt) in &mut self.attempts {
-            if matches!(kind, Kind::Upload | Kind::Restore) {
+        for ((key, kind), attempt) in &mut self.attempts {
+            let failure = self.restores.get(key).and_then(|open| open.failure.as_ref());
+            let is_damaged = failure.is_some_and(|error| error.cause == BackupCause::Damaged);
+            if *kind == Kind::Upload || *kind == Kind::Restore && !is_damaged {
                 attempt.end_pause();
             }
         }

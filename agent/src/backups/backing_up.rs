@@ -83,7 +83,9 @@ impl<D: Disk> BackupRunner<D> {
                     Kind::Verify | Kind::Prune | Kind::Restore => false,
                 })
         };
-        self.running.retain(|running| !is_outdated(running));
+        // A prune yields to an operator. It would never end on a slow link if it yielded to the schedule too.
+        let yields = |running: &Running| running.kind == Kind::Prune && is_requested;
+        self.running.retain(|running| !is_outdated(running) && !yields(running));
         for (_, attempt) in self.attempts.iter_mut().filter(|((own, _), _)| own == key) {
             if attempt.failures > 0 || is_requested {
                 attempt.end_pause();
@@ -112,7 +114,7 @@ impl<D: Disk> BackupRunner<D> {
         // The first attempt to upload a set comes before other captures, which may need its room.
         let due = queue.iter().filter(|(attempt, _)| attempt.at <= now);
         let first = due.min_by_key(|(attempt, (_, kind))| {
-            (*kind != Kind::Upload || attempt.failures > 0, attempt.at)
+            (*kind == Kind::Prune, *kind != Kind::Upload || attempt.failures > 0, attempt.at)
         });
         let Some((_, (key, kind))) = first.cloned() else {
             return queue.iter().map(|(attempt, _)| attempt.at).min();

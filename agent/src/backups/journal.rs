@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use api::schedule::CronSchedule;
 use model::retry::stable_hash;
-use model::{BackupCause, BackupMethod, BackupOrder, BackupReport, Name, Revision, Timestamp};
+use model::{
+    BackupCause, BackupMethod, BackupMode, BackupOrder, BackupReport, Name, Revision, Timestamp,
+};
 use serde::{Deserialize, Serialize};
 use storage::codec::Versioned;
 
@@ -230,9 +232,13 @@ impl Entry {
         let is_archived = |volume: &String| {
             archives.iter().any(|own| own.archive.volume.as_ref() == Some(volume))
         };
-        let dump_application = match &order.method {
-            BackupMethod::Dump(dump) => Some(dump.application.clone()),
-            BackupMethod::Pause | BackupMethod::Live => None,
+        let has_dump = archives.iter().any(|local| local.archive.volume.is_none());
+        let (mode, dump_application) = match &order.method {
+            BackupMethod::Dump(dump) if has_dump => {
+                (BackupMode::Dump, Some(dump.application.clone()))
+            }
+            BackupMethod::Dump(_) | BackupMethod::Pause => (BackupMode::Pause, None),
+            BackupMethod::Live => (BackupMode::Live, None),
         };
         let dumped = origins.keys().filter(|name| dump_application.is_some() && !is_archived(name));
         let files = archives.iter().map(|local| {
@@ -241,7 +247,7 @@ impl Entry {
         });
         let record = ClosingRecord {
             format: ClosingRecord::FORMAT,
-            mode: order.method.mode(),
+            mode,
             deployment: order.deployment,
             cluster: order.cluster,
             host,

@@ -161,12 +161,13 @@ impl BackupHost {
         archive: &Archive,
         to: Option<&Path>,
     ) -> Result<(), BackupError> {
-        let digest = self.parts.repositories.download(access, id, file, archive.bytes, to).await?;
-        if digest == archive.digest {
-            return Ok(());
-        }
-        let message = format!("the file {file} of backup {id} does not match its digest");
-        Err(BackupError::new(BackupCause::Damaged, message))
+        let error =
+            match self.parts.repositories.download(access, id, file, archive.bytes, to).await {
+                Ok(digest) if digest == archive.digest => return Ok(()),
+                Ok(_) => BackupError::new(BackupCause::Damaged, "its digest differs"),
+                Err(error) => error,
+            };
+        Err(BackupError::new(error.cause, format!("{file} of backup {id}: {error}")))
     }
 }
 

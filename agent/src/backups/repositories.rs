@@ -262,6 +262,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn repository_on_the_agents_disk_must_not_fill_it() {
+        let root = tempfile::tempdir().unwrap();
+        let (files, folder) = ([root.path().join("data.tar")], root.path().join("backups/north"));
+        let file = fs::File::create(&files[0]).unwrap();
+        assert_eq!(check_room(root.path(), &folder, &files), Ok(()));
+        file.set_len(spare_bytes_at(root.path()).unwrap() * 2 + (1 << 30)).unwrap();
+        let error = check_room(root.path(), &folder, &files).unwrap_err();
+        assert_eq!(error.cause, BackupCause::RepositoryFull);
+    }
+
+    #[test]
     fn folder_has_to_lie_below_an_allowed_path_without_links_that_leave_it() {
         let root = tempfile::tempdir().unwrap();
         let at = |path: &str| root.path().join(path);

@@ -65,6 +65,8 @@ pub(super) struct Downloads {
 pub(super) enum Step {
     /// Choose the backup, and make room for it.
     Choose,
+    /// See whether the repository answers again, so that a failure does not stand for the hours of a download.
+    Reconnect,
     /// Download one file, so that a broken link costs only that one.
     Download,
     Place,
@@ -140,13 +142,10 @@ impl SavedRestore {
             (_, Some(error)) if error.cause == BackupCause::NotEmpty => {
                 (State::NotEmpty, error.message.clone())
             }
-            (_, Some(error)) => {
-                (State::Failed, format!("{}; {}", error.failure(), error.cause.remedy()))
-            }
+            (_, Some(error)) => (State::Failed, with_remedy(error)),
             (Stage::Emptied | Stage::Loading, None) => (State::Emptied, String::new()),
-            (Stage::Untouched, None) => {
-                (self.is_downloaded().then_some(State::Fetched)?, String::new())
-            }
+            (Stage::Untouched, None) if self.is_downloaded() => (State::Fetched, String::new()),
+            (Stage::Untouched, None) => (self.set().map(|_| State::Fetching)?, String::new()),
         };
         let mut report = v1::RestoreReport {
             id: order.id,
@@ -167,6 +166,17 @@ impl SavedRestore {
             report.dump_application = application.map(ToString::to_string).unwrap_or_default();
         }
         Some(report)
+    }
+}
+
+/// The remedies of the causes are those for making a backup, and some of them do not help a restore.
+fn with_remedy(error: &BackupError) -> String {
+    let failure = error.failure();
+    match error.cause {
+        BackupCause::Damaged => format!("{failure}; `muster backup list` shows the other backups"),
+        BackupCause::NoSpace => format!("{error}; make room, and the host tries again"),
+        BackupCause::NotFound => format!("{failure}; {}", error.cause.remedy()),
+        cause => format!("{failure}; {}, and the host tries again", cause.remedy()),
     }
 }
 

@@ -19,7 +19,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_sec
 const DAMAGED_BACKOFF: Backoff =
     Backoff::new(Duration::from_secs(30), Duration::from_secs(6 * 3_600));
 /// Time for the jobs to start on the restored data, before a backup pauses them.
-const FIRST_BACKUP_AFTER: Duration = Duration::from_secs(60);
+const FIRST_BACKUP_AFTER: Duration = Duration::from_secs(15);
 
 /// A restore that control has ordered from this process.
 pub(super) struct OpenRestore {
@@ -27,7 +27,7 @@ pub(super) struct OpenRestore {
     pub(super) running: Option<Running>,
     /// Whether the job is ready for the dump, whose load begins once the disk has the journal.
     awaits_journal: bool,
-    failure: Option<BackupError>,
+    pub(super) failure: Option<BackupError>,
     pub(super) told: Option<v1::RestoreReport>,
 }
 
@@ -44,8 +44,23 @@ pub(super) enum Progress {
     Chosen(Box<(Chosen, Downloads)>),
     Downloaded(LocalArchive),
     Placed,
+    Reconnected,
     JobIsReady,
     Loaded,
+}
+
+/// Whether only a complete download shows that an error has passed.
+fn is_of_data(error: &BackupError) -> bool {
+    matches!(error.cause, BackupCause::Damaged | BackupCause::Disk)
+}
+
+/// The failures in a row that control does not hear of, because their cause tends to pass on a new machine.
+fn quiet_failures(error: &BackupError) -> u32 {
+    match error.cause {
+        BackupCause::NoRestic | BackupCause::Secret | BackupCause::NotRunning => 4,
+        BackupCause::Unreachable => 1,
+        _ => 0,
+    }
 }
 
 impl<D: Disk> BackupRunner<D> {
@@ -102,6 +117,13 @@ impl<D: Disk> BackupRunner<D> {
         let fetches = |step| matches!(step, Step::Choose | Step::Download);
         let is_fetching = running.any(|running| fetches(running.step));
         let step = self.journal.restores.get(key)?.next_step(&open.order)?;
+        let step = if step == Step::Download
+            && open.failure.as_ref().is_some_and(|error| !is_of_data(error))
+        {
+            Step::Reconnect
+        } else {
+            step
+        };
         (!fetches(step) || !is_fetching).then_some(step)
     }
 
@@ -128,6 +150,7 @@ impl<D: Disk> BackupRunner<D> {
                 Step::Choose | Step::Download => {
                     host.download_next(&policy, backup, downloads).await.map(Progress::Downloaded)
                 }
+                Step::Reconnect => host.backups(&policy).await.map(|_| Progress::Reconnected),
                 Step::Place => {
                     host.place(&policy, &order, record, archives).await.map(|()| Progress::Placed)
                 }
@@ -153,7 +176,11 @@ impl<D: Disk> BackupRunner<D> {
         });
         let Some((key, running, open)) = found else { return };
         let Some(saved) = self.journal.restores.get_mut(&key) else { return };
-        open.failure = result.as_ref().err().cloned();
+        match &result {
+            Err(error) => open.failure = Some(error.clone()),
+            Ok(Progress::Chosen(_)) => drop(open.failure.take_if(|error| !is_of_data(error))),
+            Ok(_) => open.failure = None,
+        }
         let is_dump =
             saved.chosen.as_ref().is_some_and(|own| own.record.dump_application.is_some());
         match (running.step, result) {
@@ -161,6 +188,7 @@ impl<D: Disk> BackupRunner<D> {
             (_, Ok(Progress::Chosen(both))) => {
                 (saved.chosen, saved.downloads) = (Some(both.0), Some(both.1))
             }
+            (_, Ok(Progress::Reconnected)) => {}
             (_, Ok(Progress::Downloaded(archive))) => {
                 if let Some(downloads) = &mut saved.downloads {
                     downloads.archives.push(archive);
@@ -187,7 +215,7 @@ impl<D: Disk> BackupRunner<D> {
             }
         }
         // A download that keeps being rejected by the next step has to slow down too.
-        if !matches!(running.step, Step::Choose | Step::Download) {
+        if !matches!(running.step, Step::Choose | Step::Reconnect | Step::Download) {
             self.attempts.remove(&(key, Kind::Restore));
         }
     }
@@ -211,9 +239,11 @@ impl<D: Disk> BackupRunner<D> {
 
     pub(super) fn report_restores(&mut self, out: &OutboundQueues) {
         for (key, open) in &mut self.restores {
+            let attempt = self.attempts.get(&(key.clone(), Kind::Restore));
+            let failures = attempt.map_or(0, |attempt| attempt.failures);
+            let failure = open.failure.as_ref().filter(|error| failures > quiet_failures(error));
             let saved = self.journal.restores.get(key);
-            let report =
-                saved.and_then(|own| own.report(&self.host, &open.order, open.failure.as_ref()));
+            let report = saved.and_then(|own| own.report(&self.host, &open.order, failure));
             if let Some(report) = report.filter(|report| open.told.as_ref() != Some(report)) {
                 let Ok(place) = out.urgent.try_reserve() else { return };
                 place.send(message(Message::RestoreReport(report.clone())));

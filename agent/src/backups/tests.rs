@@ -136,9 +136,9 @@ async fn set_that_was_damaged_while_the_agent_was_away_is_made_again() {
     let mut site = Site::new(hourly()).await;
     site.world().minutes.insert("save", 30);
     site.pass_minutes(70).await;
-    site.restart().await;
     site.world().files.values_mut().for_each(|data| data.push('!'));
     site.world().files.insert("stray/data.tar".into(), String::new());
+    site.restart().await;
     site.pass_minutes(40).await;
     assert_eq!(site.stored(), ["rows 1"]);
     assert!(site.world().files.is_empty());
@@ -213,10 +213,11 @@ async fn replacement_takes_the_newest_of_the_same_copy_and_restores_only_once() 
     site.restart().await;
     site.pass_minutes(180).await;
     assert_eq!((site.count("capture"), site.count("place")), (3, 0));
+    site.order.hold = true;
     assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Done);
     assert_eq!(site.count("download"), 1);
     assert_eq!(std::mem::replace(&mut site.world().data, "rows 3".to_owned()), "rows 2");
-    site.restore = None;
+    (site.restore, site.order.hold) = (None, false);
     site.send_orders();
     site.pass_minutes(2).await;
     site.restart().await;

@@ -160,11 +160,12 @@ impl BackupRepositories for Fake {
         _: u64,
         to: Option<&'a Path>,
     ) -> Outcome<'a, Digest> {
-        self.call("download", move |world| {
-            let (_, data) = world.repository.iter().find(|(set, _)| set.id == id).unwrap();
+        let found = self.call("download", move |world| {
+            let (_, data) = world.repository.iter().find(|(set, _)| set.id == id)?;
             world.files.extend(to.map(|path| (path.to_owned(), data.clone())));
-            digest(data)
-        })
+            Some(digest(data))
+        });
+        Box::pin(async { found.await?.ok_or_else(|| BackupError::new(BackupCause::NotFound, "")) })
     }
 
     fn forget<'a>(&'a self, _: &'a RepositoryAccess, ids: &'a [String]) -> Outcome<'a, ()> {
