@@ -133,7 +133,8 @@ fn dump_to_proto(method: &BackupMethod) -> Option<v1::BackupDump> {
 }
 
 fn dump_from_proto(spec: v1::BackupDump) -> FieldResult<BackupMethod> {
-    let application = field::name("application", &spec.application)?;
+    let named = Some(spec.application).filter(|name| !name.is_empty());
+    let application = field::name("application", &field::required("application", named)?)?;
     Ok(BackupMethod::Dump(BackupDump { application, dump: spec.dump, load: spec.load }))
 }
 

@@ -136,9 +136,14 @@ impl Decision<'_> {
             }
             BackupCommand::Verify { id } => {
                 self.check_can_back_up(key, false)?;
-                let newest = before.newest.as_ref().map(|own| &own.id);
+                // After a move, a restore would take the backup of the host that had the data.
+                let loss =
+                    self.state.volumes_to_back_up(key).find_map(|(_, copy)| copy.loss.as_deref());
+                let host = loss.map_or(&key.host, |loss| &loss.host).clone();
+                let source = self.state.backups.get(&BackupKey { host, ..key.clone() });
+                let newest = source.and_then(|own| Some(&own.newest.as_ref()?.id));
                 let Some(id) = Some(id).filter(|id| !id.is_empty()).or(newest) else {
-                    return Err(Code::NoBackup.reject(format!("{key} has no backup yet")));
+                    return Err(Code::NoBackup.reject("there is no backup yet"));
                 };
                 if !Backup::is_id(id) {
                     let remedy = BackupCause::NotFound.remedy().to_owned();
@@ -151,10 +156,10 @@ impl Decision<'_> {
             BackupCommand::Forget => {
                 if let Some(target) = self.state.backup_target(&key.tenant, key.clone()) {
                     let user = format!("backuppolicies/{}", target.meta.name);
-                    return Err(super::package::in_use(&format!("the record of {key}"), &user));
+                    return Err(super::package::in_use("the record of its backups", &user));
                 }
                 if self.state.may_need_backups(key) {
-                    let message = format!("the lost data of {key} may need this backup");
+                    let message = "lost data may need this backup";
                     let remedy = "restore the data or accept its loss first".to_owned();
                     return Err(Rejection { remedy, ..Code::InUse.reject(message) });
                 }
@@ -175,16 +180,16 @@ impl Decision<'_> {
             return Err(Code::NoBackup.reject(format!("no backup policy covers data of {key}")));
         };
         let (message, remedy) = if host.facts.has_restic().is_none() {
-            (format!("the agent of {} is too old for backups", key.host), "upgrade that agent")
+            ("the host's agent is too old for backups".to_owned(), "upgrade that agent")
         } else if let Some(missing) = self.state.missing_backup_secret(&key.tenant, target.policy) {
             (missing, "set it with `muster secret set`")
         } else if self.state.holds_backups(key) && is_run {
             (
-                format!("data of {key} is lost or being restored"),
+                "its data is lost or being restored".to_owned(),
                 "restore it or accept its loss first; see `muster status`",
             )
         } else if let Some(reason) = self.state.backup_obstacle(&target) {
-            (format!("{key}: {}", reason.as_str()), reason.remedy())
+            (reason.as_str().to_owned(), reason.remedy())
         } else {
             return Ok(());
         };
@@ -218,6 +223,8 @@ impl Decision<'_> {
         });
         let is_news = new.is_some() || report.ran.min(record.run) > record.ran;
         if let Some(backup) = new {
+            let has_moved = known.is_some_and(|own| own.repository != address);
+            record.damage.take_if(|_| has_moved);
             record.newest = Some(Backup { time: backup.time.min(now), ..backup.clone() });
             record.password = Some(target.policy.password.clone());
         }
@@ -236,6 +243,19 @@ impl Decision<'_> {
             && known != Some(own.request)
         {
             record.verification = Some((own.clone(), now));
+            let is_newest = record.newest.as_ref().is_some_and(|newest| newest.id == own.id);
+            match own.failure.as_ref().map(|failure| failure.cause) {
+                None if is_newest => record.damage = None,
+                Some(BackupCause::NotFound | BackupCause::NoRepository) if !is_newest => {}
+                Some(BackupCause::Damaged | BackupCause::NotFound | BackupCause::NoRepository) => {
+                    let named = |BackupFailure { cause, detail }| BackupFailure {
+                        cause,
+                        detail: format!("{}: {detail}", own.id),
+                    };
+                    record.damage = own.failure.clone().map(|failure| (named(failure), now));
+                }
+                _ => {}
+            }
         }
         Ok(())
     }

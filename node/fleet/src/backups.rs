@@ -75,7 +75,7 @@ impl<'a> BackupJudge<'a> {
         let secret = state.missing_backup_secret(tenant, target.policy);
         let failure = (secret.map(|detail| known(BackupCause::Secret, detail)))
             .or_else(|| Some(known(state.backup_obstacle(target)?, String::new())))
-            .or_else(|| record.and_then(damage))
+            .or_else(|| record?.damage.clone())
             .or_else(|| record?.failure.clone());
         Verdict {
             overdue: missed.and_then(|own| Some(own.schedule.after(last)?.plus_ms(own.grace_ms))),
@@ -113,7 +113,7 @@ impl<'a> BackupJudge<'a> {
             detail: String::new(),
         });
         // The verification shows its own failure, and must not hide that of the last attempt.
-        let is_of_verification = verdict.failure == damage(record);
+        let is_of_verification = verdict.failure == record.damage;
         let shown =
             record.failure.as_ref().filter(|_| is_of_verification).or(verdict.failure.as_ref());
         let failure = too_old.or_else(|| shown.map(|(own, _)| backup::failure_to_proto(own)));
@@ -134,18 +134,6 @@ impl<'a> BackupJudge<'a> {
             ..kept
         })
     }
-}
-
-/// A verification that found a backup damaged, or the newest one missing. Later backups share its data, so only another
-/// verification ends that.
-fn damage(record: &BackupRecord) -> Option<(BackupFailure, Timestamp)> {
-    let (verification, time) = record.verification.as_ref()?;
-    let is_newest = record.newest.as_ref().is_some_and(|own| own.id == verification.id);
-    let counts = |own: &BackupFailure| match own.cause {
-        BackupCause::NotFound | BackupCause::NoRepository => is_newest,
-        cause => cause == BackupCause::Damaged,
-    };
-    Some((verification.failure.clone().filter(counts)?, *time))
 }
 
 impl<'a> FleetView<'a> {

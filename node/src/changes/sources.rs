@@ -108,8 +108,7 @@ impl ChangeApplier {
                     call.denied(&self.context, grpc_status::of_denied(denied))
                 }))?;
             if refusal.class == model::Class::PermissionDenied {
-                refusal.remedy +=
-                    "; the role exec is enough for tasks, and release-manager for products";
+                refusal.remedy += "; the role exec is enough for tasks and backup policies, and release-manager for products";
             }
             return Err(rejected(refusal));
         }

@@ -87,11 +87,12 @@ fn of_run(entry: &v1::BackupEntry, before: Option<&str>) -> Option<Answer> {
 
 fn of_verification(entry: &v1::BackupEntry) -> Option<Answer> {
     let own = entry.verification.as_ref().filter(|_| !entry.verifying)?;
-    Some(
-        own.failure
-            .as_ref()
-            .map_or_else(|| Answer::Done(format!("backup {} is intact", own.id)), failed),
-    )
+    Some(match own.failure.clone() {
+        None => Answer::Done(format!("backup {} is intact", own.id)),
+        Some(failure) => {
+            Answer::Failed(format!("{} failed: {}", own.id, failure.text), failure.remedy)
+        }
+    })
 }
 
 /// The rejections of a request, and `stored` for the other hosts.
