@@ -166,6 +166,8 @@ pub struct Peer {
     pub principal: Principal,
     /// Its certificate's serial, for revocation.
     pub serial: u128,
+    /// Start of its certificate's validity, Unix milliseconds.
+    pub not_before_ms: u64,
     /// End of its certificate's validity, Unix milliseconds. Close the connection before.
     pub not_after_ms: u64,
     /// SHA-256 of its proven public key, as in `key_sha256`.
@@ -175,9 +177,9 @@ pub struct Peer {
 impl Peer {
     pub(crate) fn from_certificate(certificate: &CertificateDer<'_>) -> Result<Self, Error> {
         let identity = Identity::from_certificate(certificate).map_err(Error::Principal)?;
-        let CertificateFields { serial, not_after_ms, key_sha256, .. } =
+        let CertificateFields { serial, not_before_ms, not_after_ms, key_sha256 } =
             CertificateFields::read(certificate)?;
-        Ok(Self { principal: identity.principal, serial, not_after_ms, key_sha256 })
+        Ok(Self { principal: identity.principal, serial, not_before_ms, not_after_ms, key_sha256 })
     }
 }
 

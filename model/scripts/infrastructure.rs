@@ -161,12 +161,12 @@ pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> ParseR
                 serial: words.take("serial").unwrap_or_default(),
                 uuid: words.take("uuid").unwrap_or_default(),
             };
-            let rules = JoinRules { approval: words.flag("approval"), cluster_per_host: false };
+            let rules = JoinRules { approval: words.flag("approval"), ..JoinRules::default() };
             let key = parse::digest(&words.take("key").unwrap_or_else(|| "key".into()));
             format!(
                 "{:?}\n",
                 state
-                    .admission(&tenant, rules, (&name, key), &machine)
+                    .admission(&tenant, &rules, (&name, key), &machine)
                     .map_err(|rejection| rejection.message)
             )
         }

@@ -22,6 +22,16 @@ pub(crate) fn command(
     words: &mut ScriptWords,
 ) -> ParseResult<(Caller, Command)> {
     let wrap = |own| Command::Volume(Box::new(VolumeCommand::Restore(Box::new(own))));
+    // `successor acme/h1 key=two age=5s`: the certificate was issued that long ago.
+    if words.verb() == "successor" {
+        let ((tenant, host), agent_key) = (words.pair()?, crate::verbs::key(words));
+        let age_ms = parse::duration_ms(words.take("age").unwrap_or_default())?;
+        let issued_at = model::Timestamp(world.state.globals.time.0.saturating_sub(age_ms));
+        return Ok((
+            Caller::System,
+            wrap(RestoreCommand::Adopt { tenant, host, agent_key, issued_at }),
+        ));
+    }
     if words.verb() == "replace" {
         let (tenant, host) = words.pair()?;
         let request = ReplaceHost {
@@ -61,6 +71,7 @@ pub(crate) fn command(
                 dump_application: words.take("dump").and_then(|name| Name::new(&name).ok()),
             }
         }
+        "fetching" => RestoreProgress::Fetching,
         "emptied" => RestoreProgress::Emptied,
         "done" => RestoreProgress::Done,
         "not-empty" => RestoreProgress::NotEmpty,

@@ -44,7 +44,7 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         }
         "data" => crate::volume::report(words)?,
         "doubt" => return crate::volume::doubt(world, words),
-        "replace" | "recover" => crate::restores::command(world, words)?,
+        "replace" | "recover" | "successor" => crate::restores::command(world, words)?,
         "restores" => return crate::restores::show(world, words),
         "backup" => crate::backup::command(world, words)?,
         "volume" => crate::volume::command(words)?,

@@ -48,6 +48,8 @@ pub struct Globals {
     pub extension_source: Added<1108, Option<Name>>,
     /// Revision at which the last restore or recovery began this history; 0 without one.
     pub restored_at: Added<1504, Revision>,
+    /// Time of the last change that survived that restore or recovery.
+    pub restored_from: Added<1684, Option<Timestamp>>,
     /// Revision at which secret parameters got their types. Older specs give them to their charts as text.
     pub typed_since: Added<1576, Revision>,
     /// The revision since which changed labels are pinned. A job of an earlier spec may run with values that are unknown.
@@ -68,6 +70,7 @@ impl Default for Globals {
             filled_since: Added::default(),
             extension_source: Added::default(),
             restored_at: Added::default(),
+            restored_from: Added::default(),
             typed_since: Added::default(),
             pinned_since: Added::default(),
             host_programs: Added::default(),

@@ -88,6 +88,7 @@ pub fn report_from_proto(
                 dump_application: Name::new(&report.dump_application).ok(),
             }
         }
+        Reported::Fetching => RestoreProgress::Fetching,
         Reported::Emptied => RestoreProgress::Emptied,
         Reported::Done => RestoreProgress::Done,
         Reported::Failed => RestoreProgress::Failed(text(&report.message)),

@@ -126,6 +126,9 @@ fn volume_owner(command: &VolumeCommand) -> (Owner<'_>, &'static str) {
         | VolumeCommand::ReportData(crate::DataReport { tenant, host, .. }) => {
             (Owner::Agent(tenant, host), "volumes")
         }
+        VolumeCommand::Restore(own) if matches!(**own, crate::RestoreCommand::Adopt { .. }) => {
+            (Owner::Control, "host.agent_key")
+        }
         VolumeCommand::Restore(own) if let crate::RestoreCommand::Report { key, .. } = &**own => {
             (Owner::Agent(&key.tenant, &key.host), "volumes")
         }

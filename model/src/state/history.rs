@@ -40,6 +40,8 @@ impl State {
         }
         if self.globals.feature_level >= LEVEL_DATA {
             self.globals.restored_at.0 = revision;
+            self.globals.restored_from.0 =
+                (self.globals.feature_level >= crate::LEVEL_LOSSES).then_some(self.globals.time);
             // The lost history may have changed the passwords.
             let tasks = self.tasks.clone();
             for (key, row) in tasks.iter() {

@@ -136,6 +136,23 @@ impl State {
         Err(Code::NewerBackup.reject(message).at("allow_newer"))
     }
 
+    /// Whether a machine has become this host after the backup from which the control plane was restored. Only a join
+    /// gives another key a certificate, so one that was issued since proves that.
+    pub fn is_lost_successor(
+        &self,
+        (tenant, host): (&Name, &Name),
+        key: crate::Digest,
+        issued_at: crate::Timestamp,
+    ) -> bool {
+        let is_free =
+            |own: &crate::Replaced| own.by.is_none() && own.at < *self.globals.restored_at;
+        self.globals.restored_from.is_some_and(|from| issued_at > from)
+            && self.is_unreported(tenant, host)
+            && self.host(tenant, host).is_some_and(|row| {
+                row.agent_key != Some(key) && row.replaced.as_ref().is_none_or(is_free)
+            })
+    }
+
     /// The cluster in which the successor of a host takes its place. A distrusted host has left its cluster.
     pub(crate) fn cluster_to_take_over(&self, tenant: &Name, host: &Name) -> Option<&Name> {
         let mut of_volumes = self.volumes_on(tenant, host).filter(|(key, copy)| {

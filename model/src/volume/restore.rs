@@ -87,6 +87,8 @@ pub struct RestoreSet<'a> {
 pub struct Replaced {
     /// The host that has taken its place; `None` if it waits for a new machine.
     pub by: Option<Name>,
+    /// Revision of the replacement.
+    pub at: Revision,
 }
 
 /// A request to replace the dead machine of a host.
@@ -132,6 +134,8 @@ pub enum RestoreProgress {
     Failed(String),
     /// A volume has files, which the restore may not replace.
     NotEmpty,
+    /// The download goes on, so an earlier failure has passed.
+    Fetching,
 }
 
 /// A command about restores. Variants are appended only.
@@ -158,6 +162,17 @@ pub enum RestoreCommand {
         id: Revision,
         /// The result.
         progress: RestoreProgress,
+    },
+    /// Give a host to the machine that joined in a lost history: see [`State::is_lost_successor`].
+    Adopt {
+        /// Tenant.
+        tenant: Name,
+        /// Host.
+        host: Name,
+        /// SHA-256 of the machine's proven key.
+        agent_key: crate::Digest,
+        /// When its certificate was issued.
+        issued_at: Timestamp,
     },
 }
 

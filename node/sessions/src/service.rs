@@ -6,7 +6,8 @@ use api::{
     limits::SESSION_BYTES_MAX,
     v1::{self, agents_server::Agents as Service},
 };
-use model::Caller;
+use consensus::Ledger;
+use model::{Caller, Command, RestoreCommand, Timestamp, VolumeCommand};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming, service::Routes};
 
@@ -22,10 +23,22 @@ impl Service for Agents {
         &self,
         request: Request<Streaming<v1::AgentMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let call = self.0.context().granted(request)?;
+        let connection = request.extensions().get::<node_core::access::ConnectionInfo>();
+        let valid_from_ms = connection.and_then(|own| Some(own.peer.as_ref()?.not_before_ms));
+        let context = self.0.context();
+        let call = context.granted(request)?;
         let (Caller::Agent { tenant, host }, Some(key)) = (call.caller, call.key) else {
             return Err(Status::internal("the caller is not an agent"));
         };
+        let backdate_ms = context.config.certificates.backdate_ms;
+        let issued_at = Timestamp(valid_from_ms.unwrap_or(0)).plus_ms(backdate_ms);
+        if context.ledger.read(|state| state.is_lost_successor((&tenant, &host), key, issued_at)) {
+            let (tenant, host) = (tenant.clone(), host.clone());
+            let adopt = RestoreCommand::Adopt { tenant, host, agent_key: key, issued_at };
+            let command = Command::Volume(Box::new(VolumeCommand::Restore(Box::new(adopt))));
+            let caller = Caller::Node(context.node_id);
+            Box::pin(context.decided(caller, None, command, call.deadline)).await?;
+        }
         let messages = self.0.open((tenant, host), key, call.request)?;
         let messages = ReceiverStream::new(messages).map(|sent| sent.map(|message| *message));
         Ok(Response::new(Box::pin(messages)))

@@ -160,7 +160,13 @@ impl RestGateway {
             node_core::audit::denied(&self.context, Some(&principal), (&action, None), denied);
         })?;
         // The caller has proved no key, so it cannot ask for a certificate.
-        let peer = Peer { principal, serial: 0, not_after_ms: u64::MAX, key_sha256: [0; 32] };
+        let peer = Peer {
+            principal,
+            serial: 0,
+            not_before_ms: 0,
+            not_after_ms: u64::MAX,
+            key_sha256: [0; 32],
+        };
         // The end of a stream of requests tells the service that its caller is gone.
         let gone = CancellationToken::new();
         let open = stream::pending()

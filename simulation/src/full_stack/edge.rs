@@ -127,7 +127,7 @@ impl EdgeMachine {
             standing: Standing::InService,
             images: FakeImages::default(),
             clock: WallClock::new(common.recorder.began, 0),
-            peer: Peer { principal, serial, not_after_ms: u64::MAX, key_sha256 },
+            peer: Peer { principal, serial, not_before_ms: 0, not_after_ms: u64::MAX, key_sha256 },
             deaf: settings.plant == Some(EnvironmentBug::DeafGuards),
             misbehaved: AtomicBool::new(false),
             agent: None,

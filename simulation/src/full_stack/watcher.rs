@@ -93,7 +93,13 @@ fn viewer(asked: &v1::WatchRequest) -> Option<Peer> {
     let name = if asked.tenant.is_empty() { "ann" } else { VIEWER_OF_ONE };
     let name = model::Name::new(name).ok()?;
     let principal = Principal::Operator { name };
-    Some(Peer { principal, serial: 1, not_after_ms: u64::MAX, key_sha256: [7; 32] })
+    Some(Peer {
+        principal,
+        serial: 1,
+        not_before_ms: 0,
+        not_after_ms: u64::MAX,
+        key_sha256: [7; 32],
+    })
 }
 
 /// Watches until the task is aborted, if the node has a client.

@@ -187,8 +187,8 @@ pub(in crate::command) async fn wait(
         let pending: Vec<&Value> =
             rows.iter().map(|row| &row["restore"]).filter(|own| own.is_object()).collect();
         if let Some(failed) = pending.iter().find(|own| own["failed"] == true) {
-            let remedy = "the restore stays pending, and `muster status` shows it; `muster volume restore` takes \
-                another backup with --backup, or ends it with --cancel";
+            let remedy = "the host keeps trying, and replaces the data once it succeeds; `muster volume restore` \
+                ends that with --cancel, or takes another backup with --backup";
             return Err(Failure::of(exit::FAILED, "RESTORE_FAILED", word(&failed["text"]), remedy));
         }
         for text in pending.iter().map(|own| word(&own["text"])) {

@@ -1,10 +1,10 @@
 //! Replaces the dead machine of a host. It is one command, because a declared loss alone frees jobs to start empty.
 
 use crate::{
-    BackupKey, CLAIM, ClusterSpec, Contact, CopyConflict, DataLoss, Draft, Event, Host, HostState,
-    LossCause, Meta, Name, Rejection, RemovalReason, ReplaceHost, Replaced, ReplacedVolume,
-    Restore, RestoreSource, RestoreStep, SERIAL, StoredVolume, TokenKind, UUID, VolumeFate,
-    VolumeKey,
+    BackedUpVolume, Backup, BackupKey, BackupMode, BackupRecord, CLAIM, ClusterSpec, Contact,
+    CopyConflict, DataLoss, Draft, Event, Host, HostState, LossCause, Meta, Name, Rejection,
+    RemovalReason, ReplaceHost, Replaced, ReplacedVolume, Restore, RestoreSource, RestoreStep,
+    SERIAL, StoredVolume, TokenKind, UUID, VolumeFate, VolumeKey,
     decide::{Decided, Decision, check, check::CheckResult, done},
     rejection::Code,
 };
@@ -60,6 +60,20 @@ impl Decision<'_> {
             }
         }
         done(resource, true)
+    }
+
+    pub(super) fn adopt_machine(
+        &mut self,
+        (tenant, host): (&Name, &Name),
+        agent_key: crate::Digest,
+        issued_at: crate::Timestamp,
+    ) -> Decided {
+        let changed = self.state.is_lost_successor((tenant, host), agent_key, issued_at);
+        if changed {
+            let (tenant, host, machine) = (tenant.clone(), host.clone(), Default::default());
+            self.emit(Event::HostEnrolled { tenant, host, agent_key, machine });
+        }
+        done(format!("tenants/{tenant}/hosts/{host}"), changed)
     }
 
     fn check_dead(&self, request: &ReplaceHost, row: &Host) -> CheckResult {
@@ -126,7 +140,7 @@ impl Decision<'_> {
             self.apply_host(tenant, &draft, old.site.as_ref(), old.zone.as_ref())?;
         }
         self.declare_host_lost(tenant, host, true)?;
-        let replaced = Replaced { by: spare.cloned() };
+        let replaced = Replaced { by: spare.cloned(), at: self.context.revision };
         self.emit(Event::HostReplaced { tenant: tenant.clone(), host: host.clone(), replaced });
         let is_earlier_line = |kind: &TokenKind| {
             matches!(kind, TokenKind::Agent { tenant: of, rules }
@@ -273,18 +287,54 @@ impl Decision<'_> {
         is_needed
     }
 
-    /// Lets a host that has the data of another one have its backup too, because it may die before its own first.
-    pub(super) fn pass_record(&mut self, from: &Name, key: &BackupKey) {
-        let old = BackupKey { host: from.clone(), ..key.clone() };
-        let Some(source) = self.state.backups.get(&old).cloned() else { return };
-        let mut record = self.state.backups.get(key).cloned().unwrap_or_default();
-        (record.newest, record.password) = (source.newest, source.password);
-        for volume in record.newest.iter_mut().flat_map(|own| &mut own.volumes) {
-            volume.id = old.volume(volume.id.clone()).moved_to(&key.host).id;
+    /// Makes the restored backup the newest one of its host, which may die before its next one.
+    pub(super) fn record_restored(
+        &mut self,
+        key: &BackupKey,
+        restore: &Restore,
+        volumes: &[VolumeKey],
+    ) {
+        let RestoreSource { id, time: Some(time), version, host, .. } = &restore.source else {
+            return;
+        };
+        let policy = self.state.backup_policy_of(&key.tenant, &key.deployment);
+        let Some((_, policy)) = policy else { return };
+        let from = BackupKey { host: host.as_ref().unwrap_or(&key.host).clone(), ..key.clone() };
+        let known = self.state.backups.get(&from).and_then(|record| record.newest.clone());
+        let mut backup = known.filter(|own| own.id == *id).unwrap_or_else(|| Backup {
+            id: id.clone(),
+            copy: String::new(),
+            number: 0,
+            time: (*time).min(self.context.time),
+            mode: match restore.dump_application {
+                Some(_) => BackupMode::Dump,
+                None => BackupMode::Pause,
+            },
+            size_bytes: 0,
+            sent_bytes: 0,
+            pause_ms: 0,
+            volumes: Vec::new(),
+            version: version.clone(),
+            repository: policy.repository_of(&key.cluster),
+        });
+        for volume in &mut backup.volumes {
+            volume.id = from.volume(volume.id.clone()).moved_to(&key.host).id;
         }
-        self.emit(Event::BackupStored { key: key.clone(), record: Some(Box::new(record)) });
-        if self.state.volumes_to_back_up(&old).next().is_none() {
-            self.emit(Event::BackupStored { key: old, record: None });
+        for volume in volumes {
+            if !backup.has(&volume.id) {
+                let (id, mark) = (volume.id.clone(), Default::default());
+                backup.volumes.push(BackedUpVolume { id, size_bytes: 0, mark });
+            }
+        }
+        let before = self.state.backups.get(key).cloned().unwrap_or_default();
+        let password = Some(policy.password.clone());
+        let record = BackupRecord { newest: Some(backup), password, ..before.clone() };
+        if record != before {
+            self.emit(Event::BackupStored { key: key.clone(), record: Some(Box::new(record)) });
+        }
+        let is_empty = self.state.volumes_to_back_up(&from).next().is_none();
+        if from != *key && is_empty && self.state.backups.contains(&from) {
+            self.emit(Event::BackupStored { key: from, record: None });
         }
     }
 }

@@ -38,6 +38,9 @@ impl Decision<'_> {
                 let changed = self.cancel_restore(key);
                 done(resource(key), changed)
             }
+            RestoreCommand::Adopt { tenant, host, agent_key, issued_at } => {
+                self.adopt_machine((tenant, host), *agent_key, *issued_at)
+            }
             RestoreCommand::Report { key, id, progress } => self.report_restore(key, *id, progress),
         }
     }
@@ -240,7 +243,9 @@ impl Decision<'_> {
             RestoreProgress::Emptied if restore.step == RestoreStep::Fetch => {
                 restore.failure = Some(format!("its progress was lost; `{again}` begins anew"));
             }
-            RestoreProgress::Fetched { .. } | RestoreProgress::Emptied => restore.failure = None,
+            RestoreProgress::Fetched { .. }
+            | RestoreProgress::Emptied
+            | RestoreProgress::Fetching => restore.failure = None,
             RestoreProgress::Failed(text) => {
                 restore.failure = Some(check::cut(text, TEXT_MAX_BYTES / 2).to_owned());
             }
@@ -374,8 +379,6 @@ impl Decision<'_> {
             });
             self.end_other_losses(volume);
         }
-        if let Some(from) = restore.source.host.as_ref().filter(|from| **from != key.host) {
-            self.pass_record(from, key);
-        }
+        self.record_restored(key, restore, volumes);
     }
 }

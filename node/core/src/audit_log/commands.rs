@@ -235,6 +235,7 @@ fn restore(command: &model::RestoreCommand) -> Option<Entry> {
         RestoreCommand::Begin { key, backup, allow_newer } => of_set("volume.restore", key)
             .with_all("backup", backup)
             .with_flag("allow_newer", *allow_newer),
+        RestoreCommand::Adopt { tenant, host, .. } => of("host.adopt", (tenant, "hosts"), host),
         RestoreCommand::Cancel(key) => of_set("volume.restore.cancel", key),
         RestoreCommand::Report { key, progress, .. } => match progress {
             RestoreProgress::Fetched { backup, .. } => {

@@ -33,7 +33,7 @@ impl<'a> FleetView<'a> {
                 let BackupKey { cluster, host, .. } = &set.key;
                 let remedy = if has_failed {
                     format!(
-                        "`muster volume restore {name}/{cluster}` takes another backup with --backup, or ends it with --cancel."
+                        "The host keeps trying until `muster volume restore {name}/{cluster} --cancel`; --backup takes another backup."
                     )
                 } else if self
                     .state

@@ -73,7 +73,13 @@ impl RestGateway {
         let tenant = first.job.as_ref().and_then(|job| Name::new(&job.tenant).ok());
         let (input, inputs) = mpsc::channel(1);
         input.try_send(first).map_err(|_| api::status::fault())?;
-        let peer = Peer { principal, serial: 0, not_after_ms: u64::MAX, key_sha256: [0; 32] };
+        let peer = Peer {
+            principal,
+            serial: 0,
+            not_before_ms: 0,
+            not_after_ms: u64::MAX,
+            key_sha256: [0; 32],
+        };
         let mut request = tonic::Request::new(ReceiverStream::new(inputs));
         request.extensions_mut().insert(ConnectionInfo { peer: Some(Arc::new(peer)), slot: None });
         let mut client = ExecClient::new(self.access.layer(self.routes.clone()));

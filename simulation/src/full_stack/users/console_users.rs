@@ -132,7 +132,13 @@ fn within<T>(limit: Duration, asked: T) -> Request<T> {
 /// The identity of the operator at every console.
 pub(super) fn operator() -> Option<Peer> {
     let principal = Principal::Operator { name: model::Name::new(OPERATOR).ok()? };
-    Some(Peer { principal, serial: 2, not_after_ms: u64::MAX, key_sha256: [8; 32] })
+    Some(Peer {
+        principal,
+        serial: 2,
+        not_before_ms: 0,
+        not_after_ms: u64::MAX,
+        key_sha256: [8; 32],
+    })
 }
 
 impl Users {
