@@ -30,5 +30,6 @@ mod storage;
 mod tour;
 mod tunnel;
 mod updates;
+mod volume_restore;
 mod watchers;
 mod what_if;

@@ -66,6 +66,7 @@ pub fn token_kind_to_proto(kind: &TokenKind) -> v1::TokenKind {
             tenant: tenant.to_string(),
             approval: rules.approval,
             cluster_per_host: rules.cluster_per_host,
+            host: rules.host.as_ref().map(ToString::to_string),
         }),
         TokenKind::Operator { name } => {
             v1::token_kind::Kind::Operator(v1::OperatorToken { name: name.to_string() })
@@ -99,6 +100,7 @@ pub fn token_kind_from_proto(kind: Option<v1::TokenKind>) -> FieldResult<TokenKi
             rules: model::JoinRules {
                 approval: agent.approval,
                 cluster_per_host: agent.cluster_per_host,
+                host: field::optional_name("kind.agent.host", agent.host.as_deref())?.into(),
             }
             .into(),
         },

@@ -41,6 +41,7 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         fingerprint: _,
         forwards: _,
         outages: _,
+        replaced: _,
         readmission,
     } = host;
     let key = Key::Host(tenant.clone(), meta.name.clone());

@@ -89,6 +89,7 @@ impl JoinRuleFlags {
             tenant,
             approval: self.approval,
             cluster_per_host: self.cluster_per_host,
+            host: None,
         })
     }
 }

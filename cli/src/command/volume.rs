@@ -1,6 +1,8 @@
 //! Volumes: `muster get volumes`, `muster delete volume`, and the verbs of `muster volume`.
 
 mod docker;
+mod loss;
+pub(super) mod restore;
 mod transfer;
 
 use crate::{
@@ -57,6 +59,10 @@ pub enum Verb {
         #[arg(long)]
         host: String,
     },
+    /// Bring a backup back into the volumes of a deployment
+    Restore(restore::Arguments),
+    /// Go on without the data that a volume has lost
+    AcceptLoss(loss::Arguments),
     /// Delete a volume that no job uses
     #[command(
         alias = "rm",
@@ -79,6 +85,8 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Import(arguments) => transfer::import(session, &arguments).await,
         Verb::ImportDocker(arguments) => docker::import(session, arguments).await,
         Verb::Use { name, host } => choose(session, &name, &host).await,
+        Verb::Restore(arguments) => restore::run(session, arguments).await,
+        Verb::AcceptLoss(arguments) => loss::accept(session, arguments).await,
         Verb::Delete { name, host } => delete(session, &name, host).await,
     }
 }
@@ -90,6 +98,12 @@ fn size(row: &Value) -> String {
 fn state(row: &Value) -> String {
     match row["doubt"].as_str().filter(|_| row["state"] == "unused") {
         Some(doubt) => format!("in doubt: {doubt}"),
+        None if row["restore"]["failed"] == true => "restore failed".to_owned(),
+        None if row["loss"].is_string()
+            && (row["state"] == "in_use" || row["state"] == "unused") =>
+        {
+            format!("without its data from {}", word(&row["lost_on"]))
+        }
         None => word(&row["state"]).replace('_', " "),
     }
 }

@@ -260,6 +260,8 @@ pub struct Host {
     pub readmission: Added<1674, Option<crate::Readmission>>,
     /// Its last losses of contact, except for those during an operation.
     pub outages: Added<1603, crate::Streak>,
+    /// Set from the replacement of its machine until a new one connects.
+    pub replaced: Added<1681, Option<crate::Replaced>>,
 }
 
 impl Host {

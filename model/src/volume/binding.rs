@@ -49,7 +49,10 @@ pub(super) fn binds(state: &State, key: &JobKey, workload: &Workload, host: &Nam
         let mut placed = own.flat_map(|(_, job)| &job.placements);
         placed.any(|copy| copy.host == *host && row.may_still_run(copy))
     };
-    (!is_given_up || is_in_use()) && !*row.draining && belongs(state, key, host).is_ok()
+    // A host that waits for a new machine has the rows of volumes that are to begin there.
+    (!is_given_up || is_in_use() || row.replaced.is_some())
+        && !*row.draining
+        && belongs(state, key, host).is_ok()
 }
 
 /// The names of a workload's named volumes.
@@ -166,6 +169,11 @@ pub(crate) fn is_usable(
     let is_here = |job: &Job| {
         job.placements.iter().any(|placement| placement.host == *host && placement.scheduled.active)
     };
+    if state.restore_obstacle(key, workload, Some(host)).is_some()
+        && !state.jobs.get(key).is_some_and(is_here)
+    {
+        return Err(Obstacle::Restoring);
+    }
     if crate::data_doubt(state, key, workload).is_some()
         && !state.jobs.get(key).is_some_and(is_here)
     {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const READ_LOG: &str = "read its log, as with `journalctl -u muster-agent`";
 const AFTER_REJECTION: &str = "follow the message, and run the line again. `muster host add` prints one with a new token; \
-    before a machine replaces a host, run `muster host declare-lost NAME`";
+    for a machine that replaces a host, use the line of `muster host replace NAME`";
 
 /// Flags of `muster agent wait`.
 #[derive(Debug, clap::Args)]

@@ -157,6 +157,7 @@ fn has_no_other_end(path: &str) -> bool {
         "Callers/CreateLink",
         "Fleet/GetRollout",
         "Jobs/Restart",
+        "Hosts/Replace",
         "Artifacts/Resolve",
         "Releases/",
         "Validations/",
@@ -170,6 +171,7 @@ fn has_no_other_end(path: &str) -> bool {
         "Infrastructure/Retry",
         "Volumes/D",
         "Volumes/I",
+        "Volumes/R",
         "Volumes/U",
     ]
     .iter()

@@ -319,6 +319,7 @@ fn differs_within_class(obstacle: Obstacle) -> bool {
         | Obstacle::LabelMissing
         | Obstacle::ValueMissing
         | Obstacle::GroupElsewhere
+        | Obstacle::Restoring
         | Obstacle::VolumeDeleting => true,
         Obstacle::UnknownHost
         | Obstacle::NotMember

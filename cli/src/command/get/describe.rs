@@ -307,7 +307,9 @@ fn host_state(host: &Value) -> Vec<Fact> {
             format!("`muster host approve {name}` gives it a new certificate")
         }
         (false, Some("LOST")) if host["declared_lost"] != true => {
-            format!("if it will not return, `muster host declare-lost {name}` moves its jobs")
+            format!(
+                "if it will not return, `muster host replace {name}` restores its data on another machine, and `muster host declare-lost {name}` moves its jobs without it"
+            )
         }
         _ => String::new(),
     };

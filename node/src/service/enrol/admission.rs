@@ -34,7 +34,7 @@ impl Enrol {
         };
         let machine = machine_of(&call.request);
         let host = match state
-            .admission(tenant, **rules, (&asked, key), &machine)
+            .admission(tenant, rules, (&asked, key), &machine)
             .map_err(rejected)?
         {
             JoinDecision::Joins(host) => return Ok(host),

@@ -206,6 +206,15 @@ pub(super) async fn volumes(path: &str, channel: Channel) -> Result<(), Status> 
             let asked = v1::DeleteVolumeRequest { resource, ..Default::default() };
             ask!(channel, volumes_client::VolumesClient.delete(asked))
         }
+        "/muster.v1.Volumes/AcceptLoss" => {
+            let asked = v1::AcceptLossRequest { resource, ..Default::default() };
+            ask!(channel, volumes_client::VolumesClient.accept_loss(asked))
+        }
+        "/muster.v1.Volumes/Restore" => {
+            let (resource, cluster) = ("tenants/acme/deployments/d1".to_owned(), "c1".to_owned());
+            let asked = v1::RestoreVolumesRequest { resource, cluster, ..Default::default() };
+            ask!(channel, volumes_client::VolumesClient.restore(asked))
+        }
         "/muster.v1.Volumes/Use" => {
             let asked =
                 v1::UseVolumeRequest { resource, host: "h1".to_owned(), ..Default::default() };
@@ -214,7 +223,7 @@ pub(super) async fn volumes(path: &str, channel: Channel) -> Result<(), Status> 
         "/muster.v1.Volumes/ImportDocker" => {
             let resource = "tenants/acme/deployments/d1".to_owned();
             let asked = v1::ImportDockerRequest { resource, ..Default::default() };
-            ask!(channel, volumes_client::VolumesClient.import_docker(asked))
+            ask!(channel, volumes_client::VolumesClient.import_docker(tokio_stream::once(asked)))
         }
         "/muster.v1.Volumes/Download" => {
             let asked = v1::DownloadVolumeRequest { resource, ..Default::default() };
