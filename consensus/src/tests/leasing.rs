@@ -38,7 +38,7 @@ fn rests_on(cluster: &TestCluster, id: NodeId) -> Option<Instant> {
 
 #[tokio::test(start_paused = true)]
 async fn node_that_stopped_replicating_cannot_renew_leases_by_asking() {
-    let (cluster, leader, other) = three().await;
+    let (cluster, leader, other) = Box::pin(three()).await;
     until("leases rest on something", || rests_on(&cluster, other).is_some()).await;
     // The node receives the leader's messages and sends requests, but its disk hangs: it never
     // answers.
@@ -66,7 +66,7 @@ async fn node_that_stopped_replicating_cannot_renew_leases_by_asking() {
 
 #[tokio::test(start_paused = true)]
 async fn node_unreachable_for_the_leader_cannot_renew_leases_by_asking() {
-    let (cluster, leader, other) = three().await;
+    let (cluster, leader, other) = Box::pin(three()).await;
     until("leases rest on something", || rests_on(&cluster, other).is_some()).await;
     cluster.net.deafen(other);
     let counts = || cluster.ledger(leader).read(|state| state.is_alive(other));
@@ -82,7 +82,7 @@ async fn node_unreachable_for_the_leader_cannot_renew_leases_by_asking() {
 
 #[tokio::test(start_paused = true)]
 async fn nodes_with_different_ttls_grant_the_shorter_and_wait_for_the_longer() {
-    let (cluster, leader, other) = three().await;
+    let (cluster, leader, other) = Box::pin(three()).await;
     let leases = |id| cluster.ledger(id).leases().clone();
     leases(other).set_ttl(TTL * 3);
     until("the leader knows", || leases(leader).longest_ttl() == TTL * 3).await;

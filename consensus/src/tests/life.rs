@@ -316,7 +316,7 @@ fn chunks_sent(cluster: &TestCluster) -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn new_node_receives_a_snapshot_during_writes() {
-    let (mut cluster, leader) = grown(250 << 10).await;
+    let (mut cluster, leader) = Box::pin(grown(250 << 10)).await;
     let four = NodeId(4);
     cluster.add_machine(four).await;
     cluster.boot(four).await;
@@ -339,7 +339,7 @@ async fn new_node_receives_a_snapshot_during_writes() {
 
 #[tokio::test(start_paused = true)]
 async fn interrupted_snapshot_transfer_resumes_and_leaves_no_files() {
-    let (mut cluster, leader) = grown(64 << 10).await;
+    let (mut cluster, leader) = Box::pin(grown(64 << 10)).await;
     let four = NodeId(4);
     cluster.add_machine(four).await;
     cluster.boot(four).await;
@@ -367,7 +367,7 @@ async fn interrupted_snapshot_transfer_resumes_and_leaves_no_files() {
 
 #[tokio::test(start_paused = true)]
 async fn power_cut_a_disk_slower_than_a_call_gets_its_snapshot_in_one_transfer() {
-    let (mut cluster, leader) = grown(250 << 10).await;
+    let (mut cluster, leader) = Box::pin(grown(250 << 10)).await;
     let four = NodeId(4);
     cluster.add_machine(four).await;
     cluster.boot(four).await;
