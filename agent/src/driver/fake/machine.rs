@@ -171,6 +171,7 @@ impl FakeMachine {
             checks: Default::default(),
             drift: None,
             release: None,
+            can_pause: true,
         };
         job.ends = None;
         job.output.extend(&script.output);
