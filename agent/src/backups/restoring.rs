@@ -28,6 +28,8 @@ pub(super) struct OpenRestore {
     /// Whether the job is ready for the dump, whose load begins once the disk has the journal.
     awaits_journal: bool,
     pub(super) failure: Option<BackupError>,
+    /// Whether only a complete download shows that the failure has passed.
+    is_failure_of_data: bool,
     pub(super) told: Option<v1::RestoreReport>,
 }
 
@@ -47,11 +49,6 @@ pub(super) enum Progress {
     Reconnected,
     JobIsReady,
     Loaded,
-}
-
-/// Whether only a complete download shows that an error has passed.
-fn is_of_data(error: &BackupError) -> bool {
-    matches!(error.cause, BackupCause::Damaged | BackupCause::Disk)
 }
 
 /// The failures in a row that control does not hear of, because their cause tends to pass on a new machine.
@@ -81,7 +78,14 @@ impl<D: Disk> BackupRunner<D> {
                     self.attempts.remove(&(key.clone(), Kind::Restore));
                     let (running, awaits_journal) =
                         known.map_or((None, false), |open| (open.running, open.awaits_journal));
-                    OpenRestore { order, running, awaits_journal, failure: None, told: None }
+                    OpenRestore {
+                        order,
+                        running,
+                        awaits_journal,
+                        failure: None,
+                        is_failure_of_data: false,
+                        told: None,
+                    }
                 }
             };
             self.restores.insert(key, open);
@@ -117,9 +121,7 @@ impl<D: Disk> BackupRunner<D> {
         let fetches = |step| matches!(step, Step::Choose | Step::Download);
         let is_fetching = running.any(|running| fetches(running.step));
         let step = self.journal.restores.get(key)?.next_step(&open.order)?;
-        let step = if step == Step::Download
-            && open.failure.as_ref().is_some_and(|error| !is_of_data(error))
-        {
+        let step = if step == Step::Download && open.failure.is_some() && !open.is_failure_of_data {
             Step::Reconnect
         } else {
             step
@@ -177,8 +179,12 @@ impl<D: Disk> BackupRunner<D> {
         let Some((key, running, open)) = found else { return };
         let Some(saved) = self.journal.restores.get_mut(&key) else { return };
         match &result {
-            Err(error) => open.failure = Some(error.clone()),
-            Ok(Progress::Chosen(_)) => drop(open.failure.take_if(|error| !is_of_data(error))),
+            Err(error) => {
+                open.is_failure_of_data = !matches!(running.step, Step::Choose | Step::Reconnect)
+                    && quiet_failures(error) == 0;
+                open.failure = Some(error.clone());
+            }
+            Ok(Progress::Chosen(_)) if open.is_failure_of_data => {}
             Ok(_) => open.failure = None,
         }
         let is_dump =

@@ -256,6 +256,18 @@ async fn failed_restore_changes_nothing_and_never_takes_an_older_backup() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn failure_of_a_restore_ends_when_the_download_goes_on() {
+    let mut site = backed_up(hourly()).await;
+    let order = v1::RestoreOrder { overwrite: true, ..site.replacement() };
+    site.world().failures.insert("download", BackupCause::Unreachable);
+    assert_eq!(site.allow(&order, RestoreStep::Fetch).await, State::Failed);
+    site.world().failures.clear();
+    site.world().minutes.insert("download", 60);
+    site.pass_minutes(10).await;
+    assert_eq!(site.restore_report.state(), State::Fetching);
+}
+
+#[tokio::test(start_paused = true)]
 async fn dump_waits_for_its_job_and_an_interrupted_load_is_not_repeated() {
     let (application, command) = (Name::new("db").unwrap(), vec!["psql".to_owned()]);
     let method =
