@@ -180,6 +180,9 @@ impl VolumeStore {
                     self.unregister(key)?;
                 }
             }
+            if let Some(first) = moves.first() {
+                self.register_present(&first.key.tenant);
+            }
             if terms.purpose == Purpose::Restore {
                 let note = layout::last_restore(root, file.parent().unwrap_or(root));
                 fs::create_dir_all(note.parent().unwrap_or(root))?;

@@ -100,6 +100,19 @@ impl VolumeStore {
         names.iter().any(|name| name.replace('+', "/") == own)
     }
 
+    /// Adds the volumes on the disk to the list, without waiting for a scan. Data folders count only once they have files.
+    pub(crate) fn register_present(&self, tenant: &Name) {
+        let is_declared = |name: &String| {
+            VolumeKey::parse(tenant, name, tenant).is_some_and(|key| !key.id.is_data_folder())
+        };
+        let stored = self.change_register(tenant, |names| {
+            names.extend(self.list(tenant, &BTreeMap::new()).into_iter().filter(is_declared));
+        });
+        if let Err(error) = stored {
+            tracing::warn!(%error, "could not store the list of volumes");
+        }
+    }
+
     /// Removes a volume from the list.
     pub(super) fn unregister(&self, key: &VolumeKey) -> io::Result<()> {
         // The name of a folder does not tell `+` from `/`.

@@ -6,14 +6,46 @@ use guard::files::boottime_ms;
 use guard::spec::OnDisconnect;
 
 use super::{GuardedDriver, blocking};
-use crate::driver::{Cause, DriverError, JobSpec};
-use crate::host::naming::DataFolder;
+use crate::driver::{Cause, DriverError, JobId, JobSpec};
+use crate::host::{naming::DataFolder, reserve::Need};
 use crate::volumes::{StartHold, layout::JobFolders};
 
 /// A wait for volumes that is too short for a lease to end and begin again.
 const WAIT_MS_MAX: u64 = 1_000;
 
 impl GuardedDriver {
+    /// Marks the volumes of a job that is about to start. Fails if one has vanished.
+    pub(super) async fn mark_volumes(
+        &self,
+        job: &JobId,
+        spec: &JobSpec,
+        need: Need,
+    ) -> Result<(), DriverError> {
+        let (reserve, volumes, spec) = (self.reserve.clone(), self.volumes.clone(), spec.clone());
+        let missing = blocking(format!("mark the volumes of {job}"), move || {
+            if let Some(volume) = volumes.missing_volume(&spec) {
+                return Ok(Some(volume));
+            }
+            reserve.release(need);
+            volumes.mark_start(&spec).map(|()| None)
+        });
+        missing.await?.map_or(Ok(()), |volume| {
+            let message = format!("the volume {volume} has vanished from the disk");
+            Err(DriverError::transient(Cause::Mount, message))
+        })
+    }
+
+    /// Notes the volumes that a start has created, because scans run only during a session.
+    pub(super) async fn register_volumes(&self, data_dir: &Path) {
+        let Some(folder) = DataFolder::of_path(&self.config.root, data_dir) else { return };
+        let volumes = self.volumes.clone();
+        let register = move || {
+            volumes.register_present(&folder.key.tenant);
+            Ok(())
+        };
+        drop(blocking("list the volumes", register).await);
+    }
+
     /// Waits for a backup or an exchange of the volumes of a job, and holds off others while the result lives.
     pub(super) async fn hold_volumes(&self, data_dir: &Path) -> Result<StartHold, DriverError> {
         let held = self.volumes.hold(data_dir).await;

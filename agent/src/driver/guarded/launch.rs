@@ -57,18 +57,7 @@ impl GuardedDriver {
             **earlier == JobSpec { cgroup: earlier.cgroup.clone(), ..spec.clone() }
         });
         let _volumes_stay = self.hold_volumes(&spec.data_dir).await?;
-        let (reserve, volumes, marked) = (self.reserve.clone(), self.volumes.clone(), spec.clone());
-        let missing = blocking(format!("mark the volumes of {job}"), move || {
-            if let Some(volume) = volumes.missing_volume(&marked) {
-                return Ok(Some(volume));
-            }
-            reserve.release(if is_same { Need::Restart } else { Need::Start });
-            volumes.mark_start(&marked).map(|()| None)
-        });
-        if let Some(volume) = missing.await? {
-            let message = format!("the volume {volume} has vanished from the disk");
-            return Err(DriverError::transient(Cause::Mount, message));
-        }
+        self.mark_volumes(job, &spec, if is_same { Need::Restart } else { Need::Start }).await?;
         match earlier {
             Err(error) if error.cause() != Cause::Unknown => return Err(error),
             Ok(_) if is_same => {
@@ -238,11 +227,15 @@ impl GuardedDriver {
             blocking(format!("write the devices of {job}"), move || edits.store(&dir)).await?;
         }
         let volumes_stay = self.hold_for_launch(&spec).await?;
+        let mounts = (spec.driver == DriverKind::Container).then(|| spec.data_dir.clone());
         if spec.driver != DriverKind::Container && !spec.process.files.is_empty() {
             blocking(format!("write the files of {job}"), move || write_files(&spec)).await?;
         }
         self.spawn(job, secrets, Duration::from_secs(hooks_s)).await?;
         drop(volumes_stay);
+        if let Some(data_dir) = mounts {
+            self.register_volumes(&data_dir).await;
+        }
         let state = self.state(job).await?;
         let Some(exit) = &state.exit else { return Ok(state) };
         let message = format!("{job}: {}", exit.message);
