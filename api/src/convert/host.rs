@@ -42,6 +42,7 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         forwards: _,
         outages: _,
         replaced: _,
+        enrolled_for: _,
         readmission,
     } = host;
     let key = Key::Host(tenant.clone(), meta.name.clone());

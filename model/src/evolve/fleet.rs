@@ -188,7 +188,10 @@ impl StateWriter<'_> {
         machine: u64,
     ) {
         let before = self.state.host(tenant, host).and_then(|row| row.agent_key);
+        let globals = &self.state.globals;
+        let restored_at = globals.restored_from.map(|_| *globals.restored_at).unwrap_or_default();
         self.change_host(tenant, host, |row| {
+            row.enrolled_for.0 = restored_at;
             row.agent_key = Some(agent_key);
             row.fingerprint.0 = machine;
             row.readmission.0 = None;
@@ -292,6 +295,7 @@ fn new_host(meta: Meta) -> Host {
         readmission: Default::default(),
         outages: Default::default(),
         replaced: Default::default(),
+        enrolled_for: Default::default(),
         waited_ms: Default::default(),
     }
 }

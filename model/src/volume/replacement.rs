@@ -149,7 +149,10 @@ impl State {
         self.globals.restored_from.is_some_and(|from| issued_at > from)
             && self.is_unreported(tenant, host)
             && self.host(tenant, host).is_some_and(|row| {
-                row.agent_key != Some(key) && row.replaced.as_ref().is_none_or(is_free)
+                // A renewal gives a new certificate too, so a host is taken over at most once.
+                row.agent_key != Some(key)
+                    && *row.enrolled_for < *self.globals.restored_at
+                    && row.replaced.as_ref().is_none_or(is_free)
             })
     }
 
