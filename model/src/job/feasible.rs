@@ -4,16 +4,13 @@
 use crate::{
     Added, Component, Contact, Group, HostState, JobKey, Name, OnDisconnect, PlantedBug,
     PortNumbers, Process, Resources, ServiceSpec, Slot, State, Value, Workload,
-    common::feature_level::{
-        LEVEL_CDI, LEVEL_EXEC, LEVEL_REPOSITORIES, LEVEL_SERVING, LEVEL_VOLUMES,
-    },
+    common::feature_level::{LEVEL_CDI, LEVEL_EXEC, LEVEL_REPOSITORIES, LEVEL_SERVING},
     job::ports,
     volume::binding,
 };
 use std::fmt;
 
-/// Reason why a job may not be placed on a host. Ordered from permanent facts about the host to
-/// temporary ones: reports show the first that holds.
+/// Reason why a job may not be placed on a host. Permanent facts come first, and reports show the first that holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Obstacle {
     /// No such host.
@@ -255,7 +252,7 @@ pub(crate) fn able(
             crate::LEVEL_FALLBACK,
         ),
         (image.is_some_and(|image| image.parts.containers.is_some()), crate::LEVEL_SIDECARS),
-        (known < LEVEL_VOLUMES && needs_level_of_volumes(workload), LEVEL_VOLUMES),
+        (known < crate::LEVEL_VOLUMES && needs_level_of_volumes(workload), crate::LEVEL_VOLUMES),
     ];
     if needed.iter().any(|(needs, level)| *needs && known < *level) {
         return Err(Obstacle::AgentTooOld);
@@ -316,7 +313,7 @@ fn has_typed_secret(workload: &Workload) -> bool {
     workload.env.keys().any(|name| name.starts_with(crate::CHART_SECRET_TYPE))
 }
 
-/// Whether an agent below [`LEVEL_VOLUMES`] would ignore a setting of the workload.
+/// Whether an agent below [`crate::LEVEL_VOLUMES`] would ignore a setting of the workload.
 fn needs_level_of_volumes(workload: &Workload) -> bool {
     let has_path =
         |value: &Value| matches!(value, Value::SecretRef { path, .. } if !path.is_empty());

@@ -292,69 +292,55 @@ impl Session {
                 self.renew(&renew, session).await?;
                 self.keep_usage(&renew, session);
                 self.confirm();
-                self.send_peers().await
+                return self.send_peers().await;
             }
-            agent_message::Message::Reports(reports) => self.accept_reports(reports),
+            agent_message::Message::Reports(reports) => return self.accept_reports(reports),
             agent_message::Message::Profile(profile) => {
                 let profile =
                     api::convert::host::profile_from_proto(profile).map_err(|_| AgentGone)?;
                 self.report_host(self.storable(profile));
-                Ok(())
             }
-            agent_message::Message::LogPart(part) => self.pass_log(part).await,
+            agent_message::Message::LogPart(part) => return self.pass_log(part).await,
             agent_message::Message::LogEnd(end) => {
                 let id = end.id;
-                if self.readers.end(end) { self.send(cancel(id)).await } else { Ok(()) }
+                return if self.readers.end(end) { self.send(cancel(id)).await } else { Ok(()) };
             }
-            agent_message::Message::LastLines(report) => {
-                self.accept_last_lines(report);
-                Ok(())
-            }
+            agent_message::Message::LastLines(report) => self.accept_last_lines(report),
             agent_message::Message::UsageReply(reply) => {
                 self.sessions.pass_usage(&self.host, reply);
-                Ok(())
             }
             agent_message::Message::VolumeReport(report) => {
                 self.volumes.add(&self.host, &report);
                 self.propose_next();
-                Ok(())
             }
             agent_message::Message::DataReport(report) => {
                 self.volumes.add_all(&self.host, report);
                 self.propose_next();
-                Ok(())
             }
             agent_message::Message::TaskReport(report) => {
                 self.task_report =
                     Some(api::convert::task::report_from_proto(report).map_err(|_| AgentGone)?);
                 self.propose_next();
-                Ok(())
             }
             agent_message::Message::RestoreReport(report) => {
                 self.restores.add(report);
                 self.propose_next();
-                Ok(())
             }
             agent_message::Message::BackupReport(report) => {
                 self.backups.add(*report);
                 self.propose_next();
-                Ok(())
             }
             agent_message::Message::RunReport(report) => {
                 self.run_report = Some(report);
                 self.propose_next();
-                Ok(())
             }
             agent_message::Message::RoutesWritten(written) => {
                 self.routing.mark_written(Revision(written.revision));
-                Ok(())
             }
-            agent_message::Message::RoutesRequest(_) => {
-                self.routing.mark_lost();
-                Ok(())
-            }
-            agent_message::Message::Hello(_) => Err(AgentGone),
+            agent_message::Message::RoutesRequest(_) => self.routing.mark_lost(),
+            agent_message::Message::Hello(_) => return Err(AgentGone),
         }
+        Ok(())
     }
 
     /// Sends the addresses of the control nodes and the feature level if they changed.

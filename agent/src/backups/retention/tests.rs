@@ -1,3 +1,5 @@
+//! Tests of the choice of backups that stay.
+
 use model::{BackupMode, DataMark, Digest};
 use proptest::prelude::*;
 

@@ -11,7 +11,11 @@ use std::collections::BTreeMap;
 
 /// Whether a host should have this copy on its disk.
 fn is_expected(copy: &StoredVolume) -> bool {
-    !copy.deleting && !copy.is_lost() && copy.restore.is_none()
+    // While a backup is fetched, jobs go on using the copy. One that the restore has made was never used.
+    let is_in_place = |own: &std::sync::Arc<crate::Restore>| {
+        own.step == crate::RestoreStep::Fetch && copy.used > Revision(0)
+    };
+    !copy.deleting && !copy.is_lost() && copy.restore.as_ref().is_none_or(is_in_place)
 }
 
 impl Decision<'_> {
@@ -133,7 +137,8 @@ impl Decision<'_> {
         if self.state.volumes.get(&key).is_some_and(|copy| copy.deleting) {
             return self.set_doubt(key, None);
         }
-        if self.state.is_live_copy(&key) && !key.id.is_replaced() {
+        let is_restoring = self.state.volumes.get(&key).is_some_and(|copy| copy.restore.is_some());
+        if is_restoring || self.state.is_live_copy(&key) && !key.id.is_replaced() {
             self.note_lost(key.clone(), LossCause::Missing);
         } else {
             self.emit(Event::VolumeRemoved { key: key.clone() });

@@ -59,15 +59,8 @@ impl ReportedVolumes {
         sessions: &Sessions,
         host: &HostKey,
     ) -> Option<v1::MissingTaken> {
-        let mut missing = std::mem::take(&mut self.missing);
+        let missing = std::mem::take(&mut self.missing);
         self.propose_present(sessions, host).await;
-        // A job keeps its orders while a backup is fetched, and that restore may be cancelled.
-        let is_fetching = |copy: &model::StoredVolume| {
-            copy.restore.as_ref().is_some_and(|own| own.step == model::RestoreStep::Fetch)
-        };
-        sessions.context().ledger.read(|state| {
-            missing.retain(|key| !state.volumes.get(key).is_some_and(is_fetching));
-        });
         propose_missing(sessions, host, &missing).await;
         let names: Vec<String> = missing.iter().map(ToString::to_string).collect();
         (!names.is_empty()).then_some(v1::MissingTaken { names })
