@@ -8,6 +8,7 @@ pub(crate) mod id;
 pub(crate) mod json;
 pub(crate) mod meta;
 pub(crate) mod name;
+pub(crate) mod repository_address;
 pub mod retry;
 pub(crate) mod small_map;
 pub(crate) mod streak;

@@ -52,6 +52,7 @@ pub use recovery::{
     inspect::{FolderReport, InspectError, inspect},
     recover::{RecoverError, recover, why_not_recovered},
     rejoin::{Rejoin, RejoinError},
+    repository::RepositoryError,
     restore::{RestoreError, RestoreSource},
 };
 pub use serve::{Environment, Node, ServeError, StartMode, prepare, serve};

@@ -9,7 +9,7 @@ use crate::{
 /// Volumes that a rejection names.
 const NAMED_MAX: usize = 8;
 
-/// What becomes of a volume of a dead machine.
+/// The fate of a volume of a dead machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VolumeFate {
     /// It is restored from its backup.
