@@ -150,6 +150,7 @@ impl VolumeDisk {
         for (name, file) in &files {
             let volume = DiskVolume { write: file.write, mark, is_restored: true, ..new };
             contents.volumes.insert(name.clone(), volume);
+            contents.register.insert(name.clone());
         }
         contents.placed.insert(set.clone(), (revision, replaced));
         drop(contents);

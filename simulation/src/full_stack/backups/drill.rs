@@ -28,6 +28,7 @@ impl FullSimulation {
         self.end_users().await;
         self.recover(&world, Conduct::Repairing).await;
         self.recorder().line(format_args!("all machines with data are destroyed"));
+        world.lock().oracle.promise_shown_backups();
         let state = world.state();
         for number in 0..self.edges.len() {
             let edge = &self.edges[number];

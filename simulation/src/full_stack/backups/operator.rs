@@ -140,7 +140,7 @@ fn repair(world: &BackupWorld, state: &State, set: &DataSet, rng: &mut Rng) -> O
         let is_stuck = own.restore.failure.is_some() || is_outside;
         return match rng.below(if is_stuck { 10 } else { 200 }) {
             0 => {
-                world.lock().oracle.cancel(own.restore.id);
+                world.lock().oracle.cancel(set, own.restore.id);
                 Some(restore(RestoreCommand::Cancel(own.key.clone())))
             }
             1 => Some(begin(own.key.clone(), None)),

@@ -7,7 +7,8 @@ use super::{
 };
 use crate::{oracle::CompleteBackup, rng::Rng};
 use agent::backups::{
-    BackupError, BackupRepositories, NewSet, Outcome, RepositoryAccess, StoredSet, Uploaded,
+    BackupError, BackupRepositories, ClosingRecord, NewSet, Outcome, RepositoryAccess, StoredSet,
+    Uploaded,
 };
 use model::{BackupCause, Digest};
 use std::{collections::BTreeMap, path::Path, time::Duration};
@@ -88,11 +89,12 @@ impl VolumeDisk {
         snapshot.listed.record = Some(record.to_owned());
         let files: Vec<ArchiveFile> = snapshot.files.values().cloned().collect();
         self.note(format_args!("completes backup {id}: {files:?}, {record}"));
-        match files.first().cloned() {
-            Some(ArchiveFile { set, write, origin, .. })
+        match (files.first().cloned(), serde_json::from_str(record)) {
+            (Some(ArchiveFile { set, write, origin, .. }), Ok(ClosingRecord { copy, .. }))
                 if files.iter().all(|own| own.write == write) =>
             {
-                shared.oracle.close(id.to_owned(), CompleteBackup { set, write, origin });
+                let backup = CompleteBackup { set, write, origin, copy, seen_at: None };
+                shared.oracle.close(id.to_owned(), backup);
             }
             _ => self.world.recorder.fail("data", format!("backup {id} mixes {files:?}")),
         }

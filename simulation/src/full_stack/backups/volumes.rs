@@ -34,7 +34,7 @@ pub(super) struct Contents {
     /// By their names, such as `ledger/kiosk/rows`.
     pub(super) volumes: BTreeMap<String, DiskVolume>,
     /// The names that the agent has seen. It keeps them on another disk.
-    register: BTreeSet<String>,
+    pub(super) register: BTreeSet<String>,
     /// The sets of local archives, by their folders.
     pub(super) archives: BTreeMap<PathBuf, BTreeMap<PathBuf, ArchiveFile>>,
     /// The last restore of each data set, and the content that it has replaced.
@@ -103,6 +103,7 @@ impl VolumeDisk {
             return Err(DriverError::transient(Cause::Mount, format!("{name} has vanished")));
         }
         for name in names(&set) {
+            contents.register.insert(name.clone());
             let mark = &mut contents.volumes.entry(name).or_insert(new).mark;
             mark.revision = mark.revision.max(Revision(spec.assignment));
         }

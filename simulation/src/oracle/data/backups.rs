@@ -1,6 +1,6 @@
 //! The `data` oracle of the full-stack simulation, for deployments with backups.
 //!
-//! - A restore places the volumes of one instant: those of the backup that was asked for, or of a later one of that data.
+//! - A restore places the volumes of one instant: those of the backup that was asked for, or of the newest one of that copy.
 //! - No job starts on a partial set, or before its restore has ended.
 //! - A job starts on empty or older data only while the state shows that loss, or after the operator has accepted it.
 //! - Every backup that the state shows is complete, and can be restored.
@@ -25,6 +25,10 @@ pub(crate) struct CompleteBackup {
     pub(crate) write: Write,
     /// Changes when the volumes are created again or restored.
     pub(crate) origin: u64,
+    /// The copy that its closing record names.
+    pub(crate) copy: String,
+    /// The revision of the first state that was seen after it was complete.
+    pub(crate) seen_at: Option<Revision>,
 }
 
 /// The start of a job.
@@ -50,6 +54,8 @@ struct SetHistory {
     is_accepted: bool,
     /// Whether the next assignment may start on any data.
     is_released: bool,
+    /// A write that the next restore has to bring back, whatever control asks for.
+    promised: Option<Write>,
 }
 
 /// All writes, backups and restores of a run.
@@ -63,9 +69,9 @@ pub(crate) struct BackupOracle {
     /// By the id that their host chose. Those that retention has removed stay.
     complete: BTreeMap<String, CompleteBackup>,
     removed: BTreeSet<String>,
-    /// The restores that the state has had.
-    orders: BTreeMap<Revision, model::Restore>,
-    cancelled: BTreeSet<Revision>,
+    /// The restores that the state has had. Those of one replacement share their revision.
+    orders: BTreeMap<(DataSet, Revision), model::Restore>,
+    cancelled: BTreeSet<(DataSet, Revision)>,
 }
 
 impl BackupOracle {
@@ -114,7 +120,7 @@ impl BackupOracle {
         let mut restores = self.state.restores_in(&tenant(), &set.0, &set.1).into_iter();
         if let Some(own) = restores.find(|own| own.key.host == *host)
             && own.restore.id < *assignment
-            && !self.cancelled.contains(&own.restore.id)
+            && !self.cancelled.contains(&(set.clone(), own.restore.id))
         {
             return Err(format!("{detail}, before the end of restore {}", own.restore.id));
         }
@@ -130,8 +136,8 @@ impl BackupOracle {
     }
 
     /// Notes that the operator asks for the end of a restore.
-    pub(crate) fn cancel(&mut self, restore: Revision) {
-        self.cancelled.insert(restore);
+    pub(crate) fn cancel(&mut self, set: &DataSet, restore: Revision) {
+        self.cancelled.insert((set.clone(), restore));
     }
 
     /// Notes a restore of the control plane, which knows nothing of the losses and moves since its backup.
@@ -174,6 +180,17 @@ impl BackupOracle {
         })
     }
 
+    /// Requires that the next restores bring back the present data, at least as far as a shown backup has it.
+    pub(crate) fn promise_shown_backups(&mut self) {
+        let shown = self.state.backups.iter().filter_map(|(_, record)| record.newest.as_ref());
+        let recent = shown.filter(|backup| self.is_recent(&backup.id, 0));
+        let recent: Vec<_> = recent.filter_map(|own| self.complete.get(&own.id)).collect();
+        for backup in recent {
+            let promised = &mut self.sets.entry(backup.set.clone()).or_default().promised;
+            *promised = Some(backup.write).max(*promised);
+        }
+    }
+
     /// Checks the archives that a restore puts in place of `replaced`, which is the content of the volumes.
     pub(crate) fn restore(
         &mut self,
@@ -185,9 +202,23 @@ impl BackupOracle {
         let Some(content) = one_instant(writes) else {
             return Err(format!("{subject} mixes the writes {writes:?}"));
         };
-        self.sets.entry(set.clone()).or_default().unexplained = None;
-        // The order may have come and gone between two looks at the state.
-        let Some(asked) = self.orders.get(&order) else { return Ok(()) };
+        let history = self.sets.entry(set.clone()).or_default();
+        history.unexplained = None;
+        let promised = history.promised.take();
+        if let Some(write) = promised.filter(|own| !self.includes(content, *own)) {
+            return Err(format!("{subject} brings write {content}, which lacks write {write}"));
+        }
+        let Some(asked) = self.orders.get(&(set.clone(), order)) else {
+            // Only faults keep the simulation from looking at the state for a whole restore.
+            return promised.map_or(Ok(()), |_| Err(format!("{subject} was never ordered")));
+        };
+        if let Some((copy, _)) = &asked.source.or_later
+            && let Some((id, _)) = self.complete.iter().find(|(_, own)| {
+                own.copy == *copy && own.write > content && own.seen_at.is_some_and(|at| at < order)
+            })
+        {
+            return Err(format!("{subject} brings write {content}, and backup {id} is newer"));
+        }
         if replaced > 0 && !asked.overwrite {
             return Err(format!("{subject} replaces write {replaced} without being asked to"));
         }
@@ -209,8 +240,12 @@ impl BackupOracle {
     pub(crate) fn follow(&mut self, state: State) -> OracleResult {
         self.state = state;
         let (state, tenant) = (&self.state, tenant());
+        for backup in self.complete.values_mut() {
+            backup.seen_at.get_or_insert(state.globals.revision);
+        }
         for set in state.restores_of(&tenant, None) {
-            self.orders.entry(set.restore.id).or_insert_with(|| set.restore.clone());
+            let own = (set.key.deployment, set.key.cluster);
+            self.orders.entry((own, set.restore.id)).or_insert_with(|| set.restore.clone());
         }
         for (set, history) in &mut self.sets {
             let is_own =
