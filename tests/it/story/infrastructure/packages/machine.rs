@@ -67,6 +67,10 @@ impl Machine {
         fs::write(&program, include_str!("systemctl")).unwrap();
         fs::set_permissions(program, Permissions::from_mode(0o755)).unwrap();
         fs::create_dir_all(self.tree.join("run/systemd/system")).unwrap();
+        // The install script would download restic, so apt gets no sources.
+        let settings =
+            "Dir::Etc::SourceList \"/dev/null\";\nDir::Etc::SourceParts \"/dev/null\";\n";
+        fs::write(self.tree.join("etc/apt/apt.conf.d/99-offline"), settings).unwrap();
     }
 
     /// Runs a script as root. It has no input, so a prompt fails it.
