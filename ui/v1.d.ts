@@ -16,6 +16,11 @@ export type Methods = {
   "Artifacts/Resolve": { request: ResolveImageRequest; response: ResolvedImage };
   "Artifacts/WriteChunk": { request: WriteChunkRequest; response: WriteChunkResponse };
   "Audit/List": { request: ListAuditRequest; response: ListAuditResponse };
+  "Backups/Forget": { request: BackupsRequest; response: BackupsRequested };
+  "Backups/History": { request: BackupsRequest; response: BackupHistory };
+  "Backups/List": { request: ListBackupsRequest; response: ListBackupsResponse };
+  "Backups/Run": { request: BackupsRequest; response: BackupsRequested };
+  "Backups/Verify": { request: BackupsRequest; response: BackupsRequested };
   "Callers/CreateLink": { request: CreateLinkRequest; response: SignInLink };
   "Callers/Get": { request: GetCallerRequest; response: CallerInfo };
   "Catalog/Download": { request: DownloadCatalogRequest; stream: CatalogChunk };
@@ -34,6 +39,7 @@ export type Methods = {
   "ControlPlane/RaiseRules": { request: RaiseRulesRequest; response: Outcome };
   "ControlPlane/Remove": { request: RemoveNodeRequest; response: MembersChanged };
   "ControlPlane/TransferLeader": { request: TransferLeaderRequest; response: MembersChanged };
+  "ControlPlane/UploadBackup": { request: UploadBackupRequest; stream: UploadedBackup };
   "Databases/Drop": { request: TaskRequest; response: Outcome };
   "Databases/RotatePasswords": { request: TaskRequest; response: Outcome };
   "Deployments/Apply": { request: ApplyDeploymentRequest; response: Outcome };
@@ -76,6 +82,7 @@ export type Methods = {
   "Hosts/Distrust": { request: DistrustHostRequest; response: Outcome };
   "Hosts/Get": { request: GetRequest; response: Host };
   "Hosts/List": { request: ListRequest; response: ListHostsResponse };
+  "Hosts/Replace": { request: ReplaceHostRequest; response: HostReplacement };
   "IdentityProviders/Delete": { request: DeleteRequest; response: Outcome };
   "IdentityProviders/Get": { request: GetRequest; response: IdentityProvider };
   "IdentityProviders/List": { request: ListRequest; response: ListIdentityProvidersResponse };
@@ -150,19 +157,30 @@ export type Methods = {
   "Validations/Report": { request: ReportRunRequest; response: Run };
   "Validations/Upload": { request: UploadRunFileRequest; response: Outcome };
   "Validations/Wait": { request: NextValidationRequest; stream: ValidationTask };
+  "Volumes/AcceptLoss": { request: AcceptLossRequest; response: Outcome };
   "Volumes/Delete": { request: DeleteVolumeRequest; response: Outcome };
   "Volumes/Download": { request: DownloadVolumeRequest; stream: VolumeChunk };
   "Volumes/ImportDocker": { request: ImportDockerRequest; stream: DockerImport };
   "Volumes/List": { request: ListVolumesRequest; response: ListVolumesResponse };
+  "Volumes/Restore": { request: RestoreVolumesRequest; response: VolumesRestore };
   "Volumes/Upload": { request: UploadVolumeRequest; response: Outcome };
   "Volumes/Use": { request: UseVolumeRequest; response: Outcome };
   "Watch/Watch": { request: WatchRequest; stream: WatchEvent };
+};
+
+export type AcceptLossRequest = {
+  resource: string;
+  host: string;
+  validate_only: boolean;
+  request_id: string;
+  at_revision: number;
 };
 
 export type AgentToken = {
   tenant: string;
   approval: boolean;
   cluster_per_host: boolean;
+  host?: string;
 };
 
 export type Alert = {
@@ -374,12 +392,98 @@ export type Authority = {
   cluster_id: string;
 };
 
+export type BackedUpVolume = {
+  name: string;
+  size_bytes: number;
+  revision: number;
+  owner_uid: string;
+  superseded: number;
+};
+
 export type BackupChunk = {
   data: string;
   revision: number;
 };
 
+export type BackupDump = {
+  application: string;
+  dump: string[];
+  load: string[];
+};
+
+export type BackupEntry = {
+  deployment: string;
+  cluster: string;
+  host: string;
+  policy: string;
+  state?: BackupEntryState;
+  newest?: VolumeBackup;
+  held: boolean;
+  failure?: BackupFailure;
+  verification?: BackupVerification;
+  running: boolean;
+  verifying: boolean;
+  connected: boolean;
+  next_at?: string;
+};
+
+export type BackupEntryState = "ok" | "pending" | "failing" | "overdue" | "kept";
+
+export type BackupFailure = {
+  cause?: BackupFailureCause;
+  detail: string;
+  text: string;
+  remedy: string;
+};
+
+export type BackupFailureCause = "other" | "no_restic" | "secret" | "not_allowed" | "unreachable" | "untrusted" | "denied" | "wrong_password" | "no_repository" | "repository_full" | "locked" | "damaged" | "not_found" | "no_space" | "pause_too_long" | "cannot_pause" | "interrupted" | "not_running" | "command" | "in_use" | "not_empty" | "no_volumes" | "volume_missing" | "disk" | "retention";
+
+export type BackupHistory = {
+  backups: VolumeBackup[];
+  cluster: string;
+};
+
+export type BackupMode = "pause" | "live" | "dump";
+
+export type BackupPolicySpec = {
+  deployments: string[];
+  repository: string;
+  password: string;
+  credentials?: string;
+  schedule: string;
+  time_zone: string;
+  retention: string;
+  rate: string;
+  live: string[];
+  dumps: { [key: string]: BackupDump };
+};
+
 export type BackupRequest = {
+};
+
+export type BackupVerification = {
+  request: number;
+  id: string;
+  failure?: BackupFailure;
+  time?: string;
+};
+
+export type BackupsRequest = {
+  resource: string;
+  cluster: string;
+  host: string;
+  id: string;
+};
+
+export type BackupsRequested = {
+  items: BackupsRequestedItem[];
+  revision: number;
+};
+
+export type BackupsRequestedItem = {
+  cluster: string;
+  host: string;
+  rejection?: Rejection;
 };
 
 export type BeginUploadRequest = {
@@ -854,6 +958,7 @@ export type DockerImport = {
   host: string;
   mounts: DockerMount[];
   warnings: string[];
+  copied: boolean;
 };
 
 export type DockerMount = {
@@ -1021,6 +1126,7 @@ export type ExecOutput = {
   end: boolean;
   written: boolean;
   docker_import?: DockerImport;
+  backup_history?: BackupHistory;
 };
 
 export type ExecRecord = {
@@ -1283,6 +1389,13 @@ export type HostPrograms = {
   warnings: string[];
 };
 
+export type HostReplacement = {
+  outcome?: Outcome;
+  volumes: ReplacedVolume[];
+  host_paths: string[];
+  allow: string[];
+};
+
 export type HostRun = {
   operation: string;
   host: string;
@@ -1367,6 +1480,7 @@ export type ImportDockerRequest = {
   project: string;
   replace: boolean;
   validate_only: boolean;
+  confirms: boolean;
 };
 
 export type Indicator = "ERROR" | "IN_PROGRESS" | "IDLE";
@@ -1543,6 +1657,24 @@ export type ListAuditResponse = {
   oldest?: string;
   cut_by_size: boolean;
   pruned: boolean;
+};
+
+export type ListBackupsRequest = {
+  tenant: string;
+  page_size: number;
+  page_token: string;
+  stale: boolean;
+  at_least: number;
+  deployment?: string;
+  cluster?: string;
+  host?: string;
+  at: string;
+};
+
+export type ListBackupsResponse = {
+  backups: BackupEntry[];
+  next_page_token: string;
+  revision: number;
 };
 
 export type ListCatalogRequest = {
@@ -1936,6 +2068,7 @@ export type Member = {
   web: string;
   last_backup_at?: string;
   backup_problem: string;
+  last_upload_at?: string;
 };
 
 export type MemberRole = "leader" | "voter" | "learner";
@@ -2015,6 +2148,7 @@ export type NodeStatus = {
   backup_problem: string;
   provider_failures: { [key: string]: string };
   problems: Problem[];
+  last_upload_at?: string;
 };
 
 export type NodeToken = {
@@ -2059,6 +2193,7 @@ export type Object = {
   upcoming: string[];
   inherited: { [key: string]: InheritedLabel };
   silence_state?: SilenceState;
+  not_backed_up: string[];
 };
 
 export type ObjectDraft = {
@@ -2087,6 +2222,7 @@ export type ObjectSpec = {
   silence?: SilenceSpec;
   log_sink?: LogSinkSpec;
   git_source?: GitSourceSpec;
+  backup_policy?: BackupPolicySpec;
 };
 
 export type OnDisconnect = "keep_running" | "stop" | "replace";
@@ -2216,6 +2352,15 @@ export type Peer = {
   id: number;
   client_addr: string;
   peer_addr: string;
+};
+
+export type PendingRestore = {
+  step?: RestoreStep;
+  backup: string;
+  taken_at?: string;
+  since?: string;
+  failed: boolean;
+  text: string;
 };
 
 export type PersonToken = {
@@ -2592,6 +2737,28 @@ export type RepeatMigrationsRequest = {
   request_id: string;
 };
 
+export type ReplaceHostRequest = {
+  resource: string;
+  spare: string;
+  empty: string[];
+  overwrite: boolean;
+  allow_newer: boolean;
+  powered_off: boolean;
+  validate_only: boolean;
+  request_id: string;
+  at_revision: number;
+};
+
+export type ReplacedVolume = {
+  name: string;
+  fate?: ReplacedVolumeFate;
+  backup: string;
+  taken_at?: string;
+  version: string;
+};
+
+export type ReplacedVolumeFate = "restored" | "empty" | "dropped";
+
 export type ReportNumber = {
   session: number;
   item: number;
@@ -2696,6 +2863,19 @@ export type RestartJobRequest = {
 };
 
 export type RestartPolicy = "always" | "on_failure" | "never";
+
+export type RestoreStep = "fetch" | "exchange" | "load";
+
+export type RestoreVolumesRequest = {
+  resource: string;
+  cluster: string;
+  host: string;
+  backup: string;
+  allow_newer: boolean;
+  cancel: boolean;
+  validate_only: boolean;
+  request_id: string;
+};
 
 export type RetryDeploymentRequest = {
   resource: string;
@@ -3064,6 +3244,10 @@ export type StoredVolume = {
   data_left_on?: string;
   created_at?: string;
   doubt?: string;
+  loss?: string;
+  lost_on?: string;
+  restore?: PendingRestore;
+  current_since: number;
 };
 
 export type Strategy = {
@@ -3306,6 +3490,9 @@ export type Upload = {
   finished: boolean;
 };
 
+export type UploadBackupRequest = {
+};
+
 export type UploadRunFileRequest = {
   resource: string;
   name: string;
@@ -3318,6 +3505,15 @@ export type UploadVolumeRequest = {
   host: string;
   replace: boolean;
   data: string;
+};
+
+export type UploadedBackup = {
+  id: string;
+  revision: number;
+  registry_files: number;
+  added_bytes: number;
+  has_authority_key: boolean;
+  warnings: string[];
 };
 
 export type UsageFigures = {
@@ -3446,11 +3642,26 @@ export type Volume = {
   no_copy: boolean;
 };
 
+export type VolumeBackup = {
+  id: string;
+  copy: string;
+  time?: string;
+  mode?: BackupMode;
+  size_bytes: number;
+  sent_bytes: number;
+  pause_ms: number;
+  volumes: BackedUpVolume[];
+  number: number;
+  version: string;
+  repository: string;
+  host: string;
+};
+
 export type VolumeChunk = {
   data: string;
 };
 
-export type VolumeState = "in_use" | "unused" | "left_behind" | "deleting";
+export type VolumeState = "in_use" | "unused" | "left_behind" | "deleting" | "lost" | "restoring";
 
 export type VolumeTask = {
   action?: VolumeTaskAction;
@@ -3460,7 +3671,15 @@ export type VolumeTask = {
   docker?: DockerTask;
 };
 
-export type VolumeTaskAction = "MEASURE" | "EXPORT" | "IMPORT" | "REPLACE" | "IMPORT_DOCKER";
+export type VolumeTaskAction = "MEASURE" | "EXPORT" | "IMPORT" | "REPLACE" | "IMPORT_DOCKER" | "LIST_BACKUPS";
+
+export type VolumesRestore = {
+  outcome?: Outcome;
+  host: string;
+  volumes: string[];
+  backup: string;
+  taken_at?: string;
+};
 
 export type Warning = {
   resource: string;
