@@ -51,9 +51,7 @@ fn back_up(cluster: &Cluster, repository: &str) {
     let spec = json!({ "deployments": ["shop"], "repository": repository, "password": "backups" });
     let policy = json!({ "apiVersion": "muster/v1", "kind": "BackupPolicy", "metadata": { "name": "nightly" }, "spec": spec });
     apply(cluster, &policy.to_string()).ok();
-    until("the first backup is complete", 60, || {
-        run(cluster, &["get", "backups", "-o", "json"]).json()["items"][0]["newest"].is_object()
-    });
+    muster(cluster, "backup run shop");
 }
 
 #[test]
@@ -69,7 +67,7 @@ fn lost_data_is_a_problem_until_it_is_accepted() {
     let allowed = format!("--set=containers.host_paths=[{repository:?}]");
     cluster.add_agent("acme", "h1", &["--set=network.address=127.0.0.1", &from, &to, &allowed]);
     muster(&cluster, "cluster create north --members h1");
-    let image = image(&cluster, "1", json!({}));
+    let image = image(&cluster, "1.0.0", json!({}));
     let file = image.join("application.json");
     let mut application: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
     (application["stateless"], application["on_disconnect"]) =
