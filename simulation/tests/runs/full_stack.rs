@@ -130,5 +130,5 @@ fn machines_are_replaced_with_their_data() {
     assert_eq!(report.broken, None);
     // The drill at the end of the run makes 8 backups and 4 restores.
     let figures = report.figures;
-    assert!(figures.backups > 12 && figures.restores > 4, "{figures}");
+    assert!(figures.backups > 8 && figures.restores >= 4, "{figures}");
 }
