@@ -142,7 +142,7 @@ const ACCESS_REASONS: [&str; 4] = [
 ];
 
 /// Methods whose valid request fails in this test, because the agent, the other nodes, the
-/// caller's key, a release, a volume, a package or an image are missing.
+/// caller's key, a release, a volume, a backup, a package or an image are missing.
 fn has_no_other_end(path: &str) -> bool {
     [
         "Raft/",
@@ -169,6 +169,11 @@ fn has_no_other_end(path: &str) -> bool {
         "IdentityProviders/",
         "Logins/",
         "Infrastructure/Retry",
+        "Backups/Forget",
+        "Backups/History",
+        "Backups/Run",
+        "Backups/Verify",
+        "Volumes/AcceptLoss",
         "Volumes/D",
         "Volumes/I",
         "Volumes/R",
