@@ -65,6 +65,13 @@ pub(crate) fn next_history_revision(found: Revision, clock: &dyn Clock) -> Revis
     Revision(if now_us > found.0 { now_us } else { found.0.saturating_add(1_000_000_000) })
 }
 
+/// Begins a history at `revision`. `found_time` is that of the last change that has survived: the commands of a recovery
+/// have advanced the state's own time since.
+pub(crate) fn begin_history(state: &mut State, revision: Revision, found_time: model::Timestamp) {
+    state.begin_history(revision);
+    state.globals.restored_from.0 = state.globals.restored_from.map(|_| found_time);
+}
+
 /// Rejects a state with a feature level that this release does not know.
 pub(crate) fn need_feature_level(level: u32) -> Result<(), RecoverError> {
     let known = model::FEATURE_LEVEL_MAX;

@@ -21,8 +21,8 @@ use crate::{
     recovery::{
         inspect::check,
         new_history::{
-            NewHistory, allow_waits_for_hosts, need_feature_level, next_history_revision,
-            note_removed,
+            NewHistory, allow_waits_for_hosts, begin_history, need_feature_level,
+            next_history_revision, note_removed,
         },
     },
     snapshot::files::{PastDivergence, SnapshotFiles},
@@ -131,7 +131,7 @@ pub async fn recover<D: Disk, K: Kv>(
     let base = base(&snapshots, store, look.first).await?;
     let (position, mut state) = replayed(&look, base).await?;
     drop(look);
-    let found = state.globals.revision;
+    let (found, found_time) = (state.globals.revision, state.globals.time);
     let Some(own) = position.membership.get_node(&node_id.0).cloned() else {
         return Err(RecoverError::Nothing { node: node_id });
     };
@@ -142,7 +142,8 @@ pub async fn recover<D: Disk, K: Kv>(
     let removed = others(node_id, &position, &state);
     note_removed(&mut state, &removed, clock)?;
     allow_waits_for_hosts(&mut state, (node_id, &own), clock)?;
-    state.begin_history(next_history_revision(state.globals.revision, clock));
+    let first = next_history_revision(state.globals.revision, clock);
+    begin_history(&mut state, first, found_time);
     let revision = state.globals.revision;
     let log = Log::open(disk, &log_dir, log_config).await?;
     let applied = position.applied;

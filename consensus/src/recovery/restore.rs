@@ -8,7 +8,7 @@ use crate::{
     Peer, RecoverError, RecoveryReport,
     raft_ledger::RaftLedger,
     recovery::new_history::{
-        NewHistory, allow_waits_for_hosts, apply_command, need_feature_level,
+        NewHistory, allow_waits_for_hosts, apply_command, begin_history, need_feature_level,
         next_history_revision, note_removed,
     },
     snapshot::files::SnapshotFiles,
@@ -42,7 +42,7 @@ pub async fn restore<D: Disk>(
 ) -> Result<(NodeId, RecoveryReport), RecoverError> {
     let FirstNode { disk, dir, log_config, clock } = first_node;
     need_feature_level(state.globals.feature_level)?;
-    let found = state.globals.revision;
+    let (found, found_time) = (state.globals.revision, state.globals.time);
     let later = next_history_revision(found, clock);
     let node_id = NodeId(later.0);
     let removed = state.nodes.iter().map(|(id, node)| {
@@ -62,7 +62,7 @@ pub async fn restore<D: Disk>(
         .map_err(|rejection| RecoverError::Refused(rejection.message))?;
     note_removed(&mut state, &removed, clock)?;
     allow_waits_for_hosts(&mut state, (node_id, &peer), clock)?;
-    state.begin_history(later);
+    begin_history(&mut state, later, found_time);
     let revision = state.globals.revision;
     RaftLedger::make_log(&disk, dir, &log_config).await?;
     let log = Log::open(disk.clone(), &dir.join("log"), log_config).await?;

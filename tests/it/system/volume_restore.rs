@@ -133,3 +133,25 @@ fn backups_return_to_their_host_and_to_a_spare() {
     until("the old machine is refused, and stops its job", 60, || cluster.job_pids(0).is_empty());
     assert!(muster(&cluster, "get host h1 -o json").ok().contains("replaced by host h2"));
 }
+
+#[test]
+fn machine_that_joined_after_the_backup_keeps_its_host() {
+    let mut cluster = Cluster::start(BINARY, ClusterSettings::new(1));
+    cluster.cli(&["tenant", "create", "acme"]).ok();
+    cluster.add_agent("acme", "h1", &[]);
+    let [backup, lost] = ["control.backup", "lost"].map(|name| cluster.root().join(name));
+    cluster.cli(&["control", "backup", backup.to_str().unwrap()]).ok();
+    cluster.kill_agent(0);
+    until("the host is lost", 60, || muster(&cluster, "host declare-lost h1").code == 0);
+    cluster.add_agent("acme", "h1", &[]);
+    let key = |cluster: &Cluster| muster(cluster, "get host h1 -o json").json()["agent_key"].take();
+    let successor = key(&cluster);
+    assert!(successor.is_string());
+
+    cluster.kill_node(0);
+    fs::rename(&cluster.nodes[0].folder, &lost).unwrap();
+    let (backup, authority) = (backup.display(), lost.join("identity"));
+    let flags = format!("--restore {backup} --authority {}", authority.display());
+    cluster.launch_node(0, &flags.split(' ').map(str::to_owned).collect::<Vec<_>>());
+    until("the new machine is the host again", 60, || key(&cluster) == successor);
+}
