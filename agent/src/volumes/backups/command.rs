@@ -72,8 +72,10 @@ impl DiskBackups {
                 (state.phase == GuardPhase::Running).then_some(RunningJob { user, state })
             });
             running.ok_or_else(|| {
-                let of =
-                    program.application.map(|name| format!(" of application {name}")).unwrap_or_default();
+                let of = program
+                    .application
+                    .map(|name| format!(" of application {name}"))
+                    .unwrap_or_default();
                 BackupError::new(BackupCause::NotRunning, format!("no job{of} runs on this host"))
             })
         })
