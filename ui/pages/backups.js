@@ -63,7 +63,7 @@ function more({ deployment, cluster, host, newest, state: own }) {
       async run() {
         const { items } = await call(method, { resource: resource(`deployments/${deployment}`), cluster, host });
         const rejection = items.find((item) => item.rejection)?.rejection;
-        return rejection ? problem({ ...rejection, reason: rejection.code }) : h("p", null, "The host has the request. The list will show the result.");
+        return rejection ? problem(rejection) : h("p", null, "The host has the request. The list will show the result.");
       },
     });
   offer(title, [
