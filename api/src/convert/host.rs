@@ -45,9 +45,8 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         enrolled_for: _,
         readmission,
     } = host;
-    let key = Key::Host(tenant.clone(), meta.name.clone());
     v1::Host {
-        meta: Some(meta::to_proto(&key, meta)),
+        meta: Some(meta::to_proto(&Key::Host(tenant.clone(), meta.name.clone()), meta)),
         site: site.as_ref().map(Name::to_string),
         zone: zone.as_ref().map(Name::to_string),
         state: match state {
