@@ -8,8 +8,8 @@ use super::{
     web::{add_host, image, run},
 };
 use serde_json::{Value, json};
-use std::{fs, path::PathBuf, process::Command};
-use tests::{Cluster, CommandOutput, job_port_flags, until, until_some};
+use std::{fs, path::PathBuf};
+use tests::{Cluster, job_port_flags, until, until_some};
 
 const VOLUME: &str = "shop/north/web/0";
 
@@ -85,10 +85,9 @@ fn lost_data_is_a_problem_until_it_is_accepted() {
     waits_for_its_data(&cluster);
     steps.done("its host returns with a wiped data folder, and the job waits");
 
-    let mut console = Command::new("python3");
-    console.args(["-B", "backups.py", muster(&cluster, "ui").trim()]);
-    console.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/browser"));
-    CommandOutput::of(&console.output().unwrap()).ok();
+    let mut console = browser::script(&cluster, "backups.py");
+    console.arg(muster(&cluster, "ui").trim());
+    browser::run(console, &mut steps);
     write_data(&cluster);
     steps.done("the console shows the backup and the loss, and accepts it");
 
