@@ -236,6 +236,7 @@ mod tests {
             "PeerRelay/Exec",
             "Raft/Snapshot",
             "Tasks/SendInput",
+            "Volumes/ImportDocker",
             "Volumes/Upload",
         ];
         assert_eq!(streams, wanted.map(|method| format!("/muster.v1.{method}")));

@@ -35,19 +35,18 @@ pub(crate) async fn exec_driver_passes_conformance() {
 /// Process ids of the complete process tree: the job, a child, an orphan and one in its own
 /// session.
 async fn family(mark: &str) -> Vec<u32> {
-    // The tree is complete when four processes are left that are not about to exit.
-    let members = || {
-        let all = marked(mark);
-        let words =
-            |pid: &u32| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        all.into_iter()
-            .filter(|pid| !words(pid).contains("again-") || words(pid).contains("member"))
-            .collect::<Vec<_>>()
+    // The member with a session of its own comes last, after the middle generation has exited.
+    let is_last = |pid: &u32| {
+        let words = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        words.contains("member\0session")
     };
     // Not read again: a process has no command line while it starts its program.
     let found = std::sync::OnceLock::new();
     wait("a family of four", || {
-        Some(members()).filter(|all| all.len() == 4).is_some_and(|all| found.set(all).is_ok())
+        marked(mark).iter().any(is_last)
+            && Some(marked(mark))
+                .filter(|all| all.len() == 4)
+                .is_some_and(|all| found.set(all).is_ok())
     })
     .await;
     found.into_inner().unwrap()
