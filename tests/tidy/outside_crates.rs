@@ -42,7 +42,7 @@ const ALLOWED_IN: &[(&str, &[&str])] = &[
     ("wasmtime-wasi", &["guard"]),
     // Control nodes never speak SQL.
     ("tokio-postgres", &["agent"]),
-    ("landlock", &["guard"]),
+    ("landlock", &["guard", "storage/restic"]),
     // Agent and guard use it, `api` for sockets, and `muster dev` to stop the processes that it started: those are
     // children of the binary, not of an agent.
     ("nix", &["agent", "guard", "api", "bench", "muster"]),

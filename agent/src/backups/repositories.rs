@@ -59,15 +59,18 @@ impl ResticRepositories {
     async fn open(&self, access: &RepositoryAccess) -> Result<Arc<Repository>, BackupError> {
         let address = RepositoryAddress::parse(&access.address)
             .map_err(|rule| BackupError::new(BackupCause::Other, format!("the address {rule}")))?;
+        let mut top = None;
         if let Some(folder) = address.folder().map(PathBuf::from) {
             let (data, allowed) = (self.data.clone(), self.host_paths.clone());
-            blocking(move || Ok(check_repository(&data, &allowed, &folder))).await??;
+            top = Some(blocking(move || Ok(check_repository(&data, &allowed, &folder))).await??);
         }
         let program = find_restic().ok_or_else(|| {
             BackupError::new(BackupCause::NoRestic, "it is not in the agent's PATH")
         })?;
         let mut hasher = Hasher::new();
-        hasher.update(format!("{address} {} {program:?}", access.bytes_per_second).as_bytes());
+        hasher.update(
+            format!("{address} {} {program:?} {top:?}", access.bytes_per_second).as_bytes(),
+        );
         for (key, value) in access.login.iter().chain([(&String::new(), &access.password)]) {
             hasher.update(format!("\n{key} {}\n", value.expose().len()).as_bytes());
             hasher.update(value.expose());
@@ -82,7 +85,7 @@ impl ResticRepositories {
         let text = |value: &Secret<Vec<u8>>| {
             Secret::new(String::from_utf8_lossy(value.expose()).into_owned())
         };
-        let repository = Arc::new(Repository::new(Settings {
+        let repository = Repository::new(Settings {
             program,
             work_folder: self.data.join("restic"),
             address,
@@ -90,7 +93,8 @@ impl ResticRepositories {
             login: access.login.iter().map(|(key, value)| (key.clone(), text(value))).collect(),
             writer: access.host.to_string(),
             bytes_per_second: access.bytes_per_second,
-        })?);
+        })?;
+        let repository = Arc::new(repository.confined_to(top));
         *storage::lock(&self.last) = Some((digest, repository.clone()));
         Ok(repository)
     }
@@ -188,16 +192,20 @@ async fn receive(
     Ok(Digest(*hasher.finish().as_bytes()))
 }
 
-/// Fails unless the folder lies below an allowed one on a mounted disk. Containers may write there too, so a link on the
+/// The allowed folder that has the repository, which has to be on a mounted disk. Containers may write there too, so a link on the
 /// way to it or among its files must not lead restic elsewhere.
-fn check_repository(data: &Path, allowed: &[String], folder: &Path) -> Result<(), BackupError> {
+fn check_repository(
+    data: &Path,
+    allowed: &[String],
+    folder: &Path,
+) -> Result<PathBuf, BackupError> {
     let existing = folder.ancestors().find(|above| above.symlink_metadata().is_ok());
     let real = existing.and_then(|existing| fs::canonicalize(existing).ok());
     let mut allowed = allowed.iter().filter_map(|path| fs::canonicalize(path).ok());
     let not_allowed = |message| Err(BackupError::new(BackupCause::NotAllowed, message));
-    if !real.is_some_and(|real| allowed.any(|top| real.starts_with(top))) {
+    let Some(top) = real.and_then(|real| allowed.find(|top| real.starts_with(top))) else {
         return not_allowed(format!("{} is not below an existing, allowed path", folder.display()));
-    }
+    };
     check_folder(data, folder)
         .map_err(|error| BackupError::new(BackupCause::Unreachable, error.to_string()))?;
     let mut folders = vec![folder.to_owned()];
@@ -215,7 +223,7 @@ fn check_repository(data: &Path, allowed: &[String], folder: &Path) -> Result<()
             }
         }
     }
-    Ok(())
+    Ok(top)
 }
 
 /// Fails if a repository shares its disk with the system or the volumes, and these files might fill that.
@@ -249,6 +257,7 @@ impl From<restic::Error> for BackupError {
             Kind::Damaged => BackupCause::Damaged,
             Kind::Locked => BackupCause::Locked,
             Kind::NotFound => BackupCause::NotFound,
+            Kind::Failed if error.detail.contains("no space left") => BackupCause::NoSpace,
             Kind::Failed => BackupCause::Other,
         };
         Self::new(cause, error.detail)
@@ -285,7 +294,7 @@ mod tests {
         let allowed = ["usb", "absent"].map(|path| at(path).display().to_string());
         let check =
             |path| check_repository(root.path(), &allowed, &at(path)).map_err(|error| error.cause);
-        assert_eq!(check("usb/backups/north"), Ok(()));
+        assert_eq!(check("usb/backups/north"), Ok(at("usb").canonicalize().unwrap()));
         for path in
             ["usb-2/north", "absent/north", "usb/out/north", "usb/dangling/north", "usb/planted"]
         {

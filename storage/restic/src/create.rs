@@ -4,7 +4,7 @@
 //! loser's key, and never open the repository again. So each machine uses a first password of its own. Only the winner's
 //! opens the repository, and the winner changes it to the real one.
 
-use crate::{Error, Kind, Repository, login::MemoryFile, process::Call};
+use crate::{Error, Kind, Repository, process::Call};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use sha2::{Digest, Sha256};
 use std::{
@@ -81,10 +81,9 @@ impl Repository {
 
     /// Does nothing if another machine has created the repository.
     async fn replace_password(&self, first_password: &str) -> Result<(), Error> {
-        let file = MemoryFile::new(self.settings.password.expose())?;
-        let arguments = ["key", "passwd", "--new-password-file", &file.path()];
-        let changed =
-            self.run_locking(Call { password: Some(first_password), ..Call::of(&arguments) });
+        let call = Call::of(&["key", "passwd", "--new-password-file=/proc/self/fd/0"]);
+        let (password, input) = (Some(first_password), self.settings.password.expose());
+        let changed = self.run_locking(Call { password, input, ..call });
         match changed.await.map_err(|error| (error.kind, error)) {
             Ok(_) => {}
             Err((Kind::Full | Kind::Locked | Kind::Unreachable, error)) => return Err(error),

@@ -3,8 +3,9 @@
 //! Dropping a future interrupts its process. Secrets reach restic in its environment or in files in memory.
 //!
 //! Reading order: `sets` (the operations), `create` (a new repository), `locks`, `login` (arguments and environment),
-//! `process` (time limits), `error` (restic's messages).
+//! `process` (time limits), `confine` (folders that others write), `error` (restic's messages).
 
+mod confine;
 mod create;
 mod error;
 mod locks;
@@ -51,6 +52,8 @@ pub struct Repository {
     settings: Settings,
     /// Set once the server has answered only without the proxy.
     bypasses_proxy: AtomicBool,
+    /// See [`Self::confined_to`].
+    writable: Option<PathBuf>,
 }
 
 impl Repository {
@@ -71,7 +74,7 @@ impl Repository {
             return Err(Kind::Login.because(format!("it lacks the key {key}")));
         }
         settings.work_folder = std::path::absolute(&settings.work_folder)?;
-        Ok(Self { settings, bypasses_proxy: AtomicBool::new(false) })
+        Ok(Self { settings, bypasses_proxy: AtomicBool::new(false), writable: None })
     }
 }
 

@@ -228,7 +228,7 @@ impl Repository {
         let command =
             prepared.command.args(call.arguments).current_dir(call.folder.unwrap_or(work));
         command.stdin(MemoryFile::new(call.input)?.0).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let started = command.kill_on_drop(true).spawn();
+        let started = self.start(command.kill_on_drop(true));
         let child = started.map_err(|error| Error::of_start(&self.settings.program, &error))?;
         let (pid, mut running) = (child.id().unwrap_or_default(), Running(None));
         let child = running.0.insert(child);

@@ -24,6 +24,29 @@ async fn save(repository: &Repository, root: &Path, record: &str) -> Result<Save
 }
 
 #[tokio::test]
+async fn link_in_a_repository_does_not_lead_a_confined_restic_outside() {
+    use landlock::{AccessFs, CompatLevel, Compatible, Ruleset, RulesetAttr};
+    let rules = Ruleset::default().set_compatibility(CompatLevel::HardRequirement);
+    let has_landlock = rules.handle_access(AccessFs::MakeReg).is_ok();
+    if !prerequisites::require_programs(&["restic"])
+        || !prerequisites::require(has_landlock, "Landlock")
+    {
+        return;
+    }
+    let root = tempfile::tempdir().unwrap();
+    let [disk, index, outside] =
+        ["disk", "disk/site/index", "outside"].map(|at| root.path().join(at));
+    [&disk, &outside].into_iter().for_each(|folder| fs::create_dir(folder).unwrap());
+    let settings = settings(root.path(), disk.join("site").to_str().unwrap(), "one");
+    let repository = Repository::new(settings).unwrap().confined_to(Some(disk));
+    save(&repository, root.path(), "1").await.unwrap();
+    fs::remove_dir_all(&index).unwrap();
+    std::os::unix::fs::symlink(&outside, &index).unwrap();
+    save(&repository, root.path(), "2").await.unwrap_err();
+    assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
+}
+
+#[tokio::test]
 async fn machines_that_create_a_repository_at_once_share_it() {
     if !prerequisites::require_programs(&["restic"]) {
         return;
