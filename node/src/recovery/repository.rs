@@ -18,6 +18,8 @@ use tokio::fs;
 /// The folder in which a backup is assembled or unpacked, below the data folder. It is beside the registry's files,
 /// because they may have a disk of their own, and are linked or moved instead of copied.
 const STAGE: &str = "blobs/backup";
+/// The file in the data folder of a restored node that names the repository.
+pub(super) const RESTORED_FROM: &str = "restic/restored-from";
 /// The parts of a backup, below [`STAGE`].
 const STATE: &str = "state.backup";
 const FILES: &str = "sha256";

@@ -5,7 +5,7 @@
 //! `node.json` is written last.
 
 use super::repository::{
-    RepositoryError,
+    RESTORED_FROM, RepositoryError,
     download::{self, Downloaded},
 };
 use crate::{
@@ -146,9 +146,8 @@ async fn fetch_and_create<D: Disk>(
             let given = authority.as_deref().map(load).transpose()?;
             let own = given.as_ref().map(|authority| authority.cluster().as_str());
             let files = download::download(config, address, snapshot.as_deref(), own).await?;
-            if config.backups.repository.is_empty() {
-                tracing::warn!("this node uploads no backups until backups.repository is set");
-            }
+            let note = tokio::fs::write(config.node.data.join(RESTORED_FROM), address.to_string());
+            note.await.map_err(RepositoryError::from)?;
             let authority = given.map_or_else(|| load(&files.authority()), Ok)?;
             create(disk, config, sources, (&files.state(), authority), Some(&files)).await
         }

@@ -99,6 +99,9 @@ fn backup_health(
 fn uploads(context: &NodeContext, now: Timestamp) -> Option<Finding> {
     let (last, problem) = context.backups.uploads().clone();
     let every_ms = context.config.backups.uploads_every_ms();
+    if context.config.backups.repository.is_empty() && !problem.is_empty() {
+        return Some((Health::Degraded, "uploads no backups".to_owned(), problem));
+    }
     let health = backup_health(context, every_ms, (last, &problem), now)?;
     let newest = last.map_or_else(
         || "It knows no backup there.".to_owned(),

@@ -122,7 +122,14 @@ impl Downloaded {
         // A copy that the operator has put there may be newer.
         let audit = folders.audit().join(cluster_id);
         if !fs::try_exists(&audit).await? {
-            link_audit_log(&from.join(AUDIT).join(cluster_id), &audit).await?;
+            // The next attempt would take a part of the log for such a copy.
+            let partial = folders.audit().join("partial");
+            drop(fs::remove_dir_all(&partial).await);
+            link_audit_log(&from.join(AUDIT).join(cluster_id), &partial).await?;
+            if fs::try_exists(&partial).await? {
+                sync_disk(&partial).await?;
+                fs::rename(&partial, &audit).await?;
+            }
         }
         clear_stage(folders).await?;
         sync_disk(&blobs).await?;

@@ -4,8 +4,8 @@
 //! before it, and then finds that one's backup. Two uploads at once are harmless.
 
 use super::{
-    RepositoryError, clear_stage, complete,
-    upload::{open_own, remove_old, upload},
+    RESTORED_FROM, RepositoryError, clear_stage, complete,
+    upload::{open_own, read_back, remove_old, upload},
 };
 use consensus::Ledger;
 use node_core::NodeContext;
@@ -26,8 +26,27 @@ pub(crate) fn start(artifacts: &Artifacts) {
             "backups.include_authority_key is set: the repository's password gives full control of this control plane"
         );
     }
+    let is_restored = context.folders.data().join(RESTORED_FROM).exists();
     if context.config.backups.uploads_every_ms() > 0 {
         context.background("backup-uploads").start(artifacts, run);
+    } else if is_restored && context.config.backups.every_ms > 0 {
+        context.background("backup-uploads").start(context, miss_repository);
+    }
+}
+
+/// A node that was restored from a repository does not upload there by itself: it may be a rehearsal, whose backups would
+/// displace the real ones.
+async fn miss_repository(context: NodeContext) {
+    let note = context.folders.data().join(RESTORED_FROM);
+    loop {
+        let problem = tokio::fs::read_to_string(&note).await.map(|address| {
+            format!(
+                "It was restored from {address}. Set backups.repository as docs/backups.md shows, or delete {}.",
+                note.display()
+            )
+        });
+        context.backups.uploads().1 = problem.unwrap_or_default();
+        sleep(Duration::from_secs(10)).await;
     }
 }
 
@@ -71,9 +90,10 @@ async fn look(artifacts: &Artifacts, has_failed: bool) -> Result<Option<String>,
     };
     let now = context.clock.now();
     // A backup that a wrong clock has dated in the future does not count.
-    let mut newest = complete(&sets).into_iter().map(|(_, record)| record).find(|record| {
+    let newest = complete(&sets).into_iter().find(|(_, record)| {
         record.control_plane == context.cluster_id.as_str() && record.time() <= now.plus_ms(60_000)
     });
+    let (id, mut newest) = newest.unzip();
     if let Some(record) = &newest {
         context.backups.uploads().0 = Some(record.time());
     }
@@ -89,6 +109,8 @@ async fn look(artifacts: &Artifacts, has_failed: bool) -> Result<Option<String>,
         let (_, record, _) = upload(artifacts, &repository).await?;
         context.backups.uploads().0 = Some(record.time());
         newest = Some(record);
+    } else if let Some(id) = id {
+        read_back(&repository, id).await?;
     }
     let gap = newest.as_ref().and_then(super::Record::gap);
     if is_due || (has_failed && gap.is_none()) {

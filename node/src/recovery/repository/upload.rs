@@ -91,8 +91,20 @@ async fn stage_and_save(
     let text = text.map_err(std::io::Error::other)?;
     let set = NewSet { folder: context.folders.data(), names: &names, tags: &tags, record: &text };
     let saved = repository.save(set).await?;
+    read_back(repository, &saved.id).await?;
     tracing::info!(id = saved.id, revision = record.revision, "uploaded a backup");
     Ok((saved.id, record, saved.bytes_added))
+}
+
+/// Downloads the state of a backup, whose digests restic checks.
+pub(super) async fn read_back(repository: &Repository, id: &str) -> Result<(), RepositoryError> {
+    let read = repository.read(id, &format!("{STAGE}/{STATE}"), &mut tokio::io::sink()).await;
+    read.map(drop).map_err(|error| {
+        RepositoryError::new(
+            format!("backup {id} cannot be read back: {error}"),
+            error.kind.remedy(),
+        )
+    })
 }
 
 fn tag_of(control_plane: &str) -> String {
