@@ -58,7 +58,7 @@ pub struct Backup {
     pub id: String,
     /// Identifies the copy of the data. Data that began empty again has another one.
     pub copy: String,
-    /// Counts up within the copy, so that the order of backups depends on no clock.
+    /// Counts up within the copy, so that the order of backups depends on no clock. A restored backup has the highest number.
     pub number: u64,
     /// The instant of its data.
     pub time: Timestamp,

@@ -212,8 +212,15 @@ pub enum Event {
     NodeRemoved { id: NodeId },
     /// The feature level rose.
     FeatureLevelRaised { level: u32 },
-    /// The agent with this key is the only one that speaks for a host from now on.
-    HostEnrolled { tenant: Name, host: Name, agent_key: Digest, machine: crate::Added<1671, u64> },
+    /// The agent with this key is the only one that speaks for a host from now on. `issued_at` is the time of its
+    /// certificate, if it has joined in a history that a restore has lost.
+    HostEnrolled {
+        tenant: Name,
+        host: Name,
+        agent_key: Digest,
+        machine: crate::Added<1671, u64>,
+        issued_at: crate::Added<1686, Option<crate::Timestamp>>,
+    },
     /// The failed or waiting copies of a job are retried now, with their attempts counted from 1.
     JobRetried { key: JobKey },
     /// A resource of a simple kind was created or changed.

@@ -51,7 +51,7 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         }
         Event::HostReplaced { tenant, host, replaced } => write.change_host(tenant, host, |row| {
             (row.agent_key, row.fingerprint.0, row.readmission.0) = (None, 0, None);
-            row.replaced.0 = Some(replaced.clone());
+            (row.replaced.0, row.outages) = (Some(replaced.clone()), Default::default());
         }),
         Event::HostDistrusted { tenant, host, reason } => {
             write.host_distrusted(tenant, host, reason);
@@ -59,8 +59,8 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::HostConnected { tenant, host, node, session, profile } => {
             write.host_connected(tenant, host, (*node, *session), profile.as_deref());
         }
-        Event::HostEnrolled { tenant, host, agent_key, machine } => {
-            write.host_enrolled(tenant, host, *agent_key, machine.0);
+        Event::HostEnrolled { tenant, host, agent_key, machine, issued_at } => {
+            write.host_enrolled(tenant, host, *agent_key, (machine.0, issued_at.0));
         }
         Event::HostLost { tenant, host } => write.host_lost(tenant, host),
         Event::ReadmissionStored { tenant, host, readmission } => {
@@ -175,14 +175,12 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::JobRetired { key } => write.job_retired(key),
         Event::PlacementRetired { key, assignment, why: _ } => {
             let revision = write.context.revision;
-            write.state.note_unused_copies(key, *assignment, write.context);
             write.change_placement(key, *assignment, |placement| {
                 placement.scheduled.active = false;
                 placement.scheduled.revision = revision;
             });
         }
         Event::PlacementRemoved { key, assignment, why: _ } => {
-            write.state.note_unused_copies(key, *assignment, write.context);
             write.placement_removed(key, *assignment);
         }
         Event::JobRemoved { key } => write.state.put_job(key, None),

@@ -188,9 +188,8 @@ pub use volume::loss::{DataLoss, LossCause};
 pub use volume::marks::{
     CopyConflict, DataConflict, DataMark, DataReport, FoundCopy, RunningCopy, data_doubt,
 };
-pub use volume::replacement::{ReplacedVolume, VolumeFate};
+pub use volume::replacement::{ReplaceHost, Replaced, ReplacedVolume, Succession, VolumeFate};
 pub use volume::restore::{
-    ReplaceHost, Replaced, Restore, RestoreCommand, RestoreProgress, RestoreSet, RestoreSource,
-    RestoreStep,
+    Restore, RestoreCommand, RestoreProgress, RestoreSet, RestoreSource, RestoreStep,
 };
 pub use volume::{DataOwner, StoredVolume, VolumeCommand, VolumeId, VolumeKey};

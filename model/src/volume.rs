@@ -74,8 +74,10 @@ pub struct StoredVolume {
     pub loss: Added<1644, Option<Box<crate::DataLoss>>>,
     /// The restore that is about to fill it.
     pub restore: Added<1680, Option<Arc<crate::Restore>>>,
-    /// Whether it is known never to have had data: its first job did not start, or an operator wants it to begin empty.
+    /// Whether an operator wants it to begin empty, and no job has been placed on it since.
     pub awaits_first_use: Added<1683, bool>,
+    /// The restore that has failed and ended without changing it, until an operator has dealt with that.
+    pub failed_restore: Added<1687, Option<Arc<crate::Restore>>>,
 }
 
 /// A deployment that was deleted, and whose volumes stay.
@@ -367,7 +369,10 @@ impl State {
         let on = (key.tenant.clone(), key.host.clone());
         for (index, is_in) in [
             (&mut self.index.losses, row.as_ref().is_some_and(|row| row.loss.is_some())),
-            (&mut self.index.restoring, row.as_ref().is_some_and(|row| row.restore.is_some())),
+            (
+                &mut self.index.restoring,
+                row.as_ref().is_some_and(|row| row.shown_restore().is_some()),
+            ),
         ] {
             if is_in {
                 index.insert(key.clone());

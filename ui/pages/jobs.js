@@ -126,7 +126,7 @@ export function volumes() {
       method: "Volumes/AcceptLoss",
       name: deployment,
       destroys: () => true,
-      text: `Its job ${state === "lost" ? "starts" : "goes on"} without the data, and backups resume. If it has a backup, restore that instead:`,
+      text: `Its job ${state === "lost" ? "starts" : "continues"} without the data, and backups resume. If it has a backup, restore that instead:`,
       fields: () => command(muster("volume", "restore", `${deployment}/${cluster}`)),
       change: () => ({ calls: [step("Volumes/AcceptLoss", { resource: own, host })], command: muster("volume", "accept-loss", name, `--host=${host}`) }),
     });

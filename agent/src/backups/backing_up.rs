@@ -165,7 +165,7 @@ impl<D: Disk> BackupRunner<D> {
 
     fn repository_work(&self, entry: &Entry, kind: Kind) -> Work {
         let (host, order) = (self.host.clone(), entry.order.clone());
-        let newest = entry.report.newest.as_ref().map(|own| own.id.clone()).unwrap_or_default();
+        let newest = entry.report.newest.as_ref().map_or(&entry.restored_id, |own| &own.id).clone();
         match (kind, entry.waiting.first().cloned(), order.retention) {
             (Kind::Upload, Some(set), _) => Box::pin(async move {
                 if !host.are_intact(&set.archives).await {

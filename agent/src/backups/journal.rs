@@ -68,6 +68,8 @@ pub(super) struct Entry {
     /// The sets that wait for their upload, oldest first.
     pub(super) waiting: Vec<WaitingSet>,
     pub(super) report: BackupReport,
+    /// The backup that was restored last. Control names it as the newest while the report has none.
+    pub(super) restored_id: String,
     pub(super) needs_retention: bool,
     /// Whether sets were removed since the last prune.
     pub(super) needs_prune: bool,
@@ -149,6 +151,7 @@ impl Entry {
             origins: BTreeMap::new(),
             waiting: Vec::new(),
             report: BackupReport::default(),
+            restored_id: String::new(),
             needs_retention: false,
             needs_prune: false,
             pruned_at: None,
@@ -295,7 +298,7 @@ impl Entry {
     }
 
     /// Notes that the data was restored. `inherited` are the copies of a machine whose place this host has taken.
-    pub(super) fn restored(&mut self, inherited: impl Iterator<Item = String>) {
+    pub(super) fn restored(&mut self, id: &str, inherited: impl Iterator<Item = String>) {
         for copy in inherited {
             if !self.copies.contains(&copy) {
                 self.copies.push(copy);
@@ -303,7 +306,7 @@ impl Entry {
         }
         self.copies.truncate(COPIES_MAX);
         self.origins.clear();
-        self.report.newest = None;
+        (self.report.newest, self.restored_id) = (None, id.to_owned());
         self.waiting.iter_mut().for_each(|set| set.is_superseded = true);
         // Until the next backup, another restore would begin from the data that this one has replaced.
         self.is_due = true;

@@ -64,6 +64,10 @@ impl BackupHost {
             let message = format!("the control plane has not sent the secret {}", order.password);
             BackupError::new(BackupCause::Secret, message)
         })?;
+        if password.expose().is_empty() {
+            let message = format!("the password in the secret {} is empty", order.password);
+            return Err(BackupError::new(BackupCause::Secret, message));
+        }
         let mut login = BTreeMap::new();
         if let Some(name) = &order.credentials {
             for key in &order.login_keys {

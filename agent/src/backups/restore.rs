@@ -138,6 +138,10 @@ impl SavedRestore {
     ) -> Option<v1::RestoreReport> {
         let (state, message) = match (&self.stage, failure) {
             _ if !self.is_open() => (State::Done, String::new()),
+            // A control plane that was restored does not know that the volumes have changed.
+            (stage, _) if *stage != Stage::Untouched && order.step() == RestoreStep::Fetch => {
+                (State::Emptied, String::new())
+            }
             (Stage::Broken(reason), _) => (State::Failed, reason.clone()),
             (_, Some(error)) if error.cause == BackupCause::NotEmpty => {
                 (State::NotEmpty, error.message.clone())
@@ -174,9 +178,8 @@ fn with_remedy(error: &BackupError) -> String {
     let failure = error.failure();
     match error.cause {
         BackupCause::Damaged => format!("{failure}; `muster backup list` shows the other backups"),
-        BackupCause::NoSpace => format!("{error}; make room, and the host tries again"),
-        BackupCause::NotFound => format!("{failure}; {}", error.cause.remedy()),
-        cause => format!("{failure}; {}, and the host tries again", cause.remedy()),
+        BackupCause::NoSpace => format!("{error}; make room on the host's disk"),
+        cause => format!("{failure}; {}", cause.remedy()),
     }
 }
 

@@ -51,11 +51,13 @@ pub(super) enum Progress {
     Loaded,
 }
 
-/// The failures in a row that control does not hear of, because their cause tends to pass on a new machine.
-fn quiet_failures(error: &BackupError) -> u32 {
+/// The failures in a row that control does not hear of, because their cause tends to pass. A reported one may end the
+/// restore, so a download outlasts about half an hour without a link.
+fn quiet_failures(error: &BackupError, is_downloading: bool) -> u32 {
     match error.cause {
-        BackupCause::NoRestic | BackupCause::Secret | BackupCause::NotRunning => 4,
-        BackupCause::Unreachable => 1,
+        BackupCause::Secret | BackupCause::NotRunning => 4,
+        BackupCause::Unreachable if is_downloading => 11,
+        BackupCause::Unreachable | BackupCause::NoRestic => 1,
         _ => 0,
     }
 }
@@ -181,7 +183,7 @@ impl<D: Disk> BackupRunner<D> {
         match &result {
             Err(error) => {
                 open.is_failure_of_data = !matches!(running.step, Step::Choose | Step::Reconnect)
-                    && quiet_failures(error) == 0;
+                    && quiet_failures(error, false) == 0;
                 open.failure = Some(error.clone());
             }
             Ok(Progress::Chosen(_)) if open.is_failure_of_data => {}
@@ -214,7 +216,7 @@ impl<D: Disk> BackupRunner<D> {
                     [&record.copy].into_iter().chain(&record.earlier_copies).cloned()
                 });
                 if let Some(entry) = self.journal.entries.get_mut(&key) {
-                    entry.restored(copies);
+                    entry.restored(backup, copies);
                 }
                 let first = Attempt { at: Instant::now() + FIRST_BACKUP_AFTER, failures: 0 };
                 self.attempts.insert((key.clone(), Kind::Capture), first);
@@ -247,8 +249,10 @@ impl<D: Disk> BackupRunner<D> {
         for (key, open) in &mut self.restores {
             let attempt = self.attempts.get(&(key.clone(), Kind::Restore));
             let failures = attempt.map_or(0, |attempt| attempt.failures);
-            let failure = open.failure.as_ref().filter(|error| failures > quiet_failures(error));
             let saved = self.journal.restores.get(key);
+            let is_downloading = saved.is_some_and(|own| own.set().is_some());
+            let is_loud = |error: &&BackupError| failures > quiet_failures(error, is_downloading);
+            let failure = open.failure.as_ref().filter(is_loud);
             let report = saved.and_then(|own| own.report(&self.host, &open.order, failure));
             if let Some(report) = report.filter(|report| open.told.as_ref() != Some(report)) {
                 let Ok(place) = out.urgent.try_reserve() else { return };

@@ -227,7 +227,8 @@ async fn replacement_takes_the_newest_of_the_same_copy_and_restores_only_once() 
 
 #[tokio::test(start_paused = true)]
 async fn backups_of_the_replaced_data_are_not_reported_after_a_restore() {
-    let mut site = backed_up(hourly()).await;
+    let mut site =
+        backed_up(BackupOrder { retention: Retention::parse("last=1"), ..hourly() }).await;
     let order = v1::RestoreOrder { overwrite: true, copy: String::new(), ..site.replacement() };
     site.world().failures.insert("save", BackupCause::Unreachable);
     site.write_and_pass_an_hour("wrong!").await;
@@ -235,7 +236,8 @@ async fn backups_of_the_replaced_data_are_not_reported_after_a_restore() {
     assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Done);
     site.world().failures.remove("save");
     site.pass_minutes(20).await;
-    assert_eq!((site.stored().pop().unwrap(), &site.report.newest), ("wrong!".to_owned(), &None));
+    assert_eq!(site.report.newest, None);
+    assert_eq!(site.stored(), ["rows 1", "wrong!"], "the restored backup stays until the next one");
 }
 
 #[tokio::test(start_paused = true)]
@@ -256,11 +258,13 @@ async fn failed_restore_changes_nothing_and_never_takes_an_older_backup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_of_a_restore_ends_when_the_download_goes_on() {
+async fn broken_download_fails_late_and_only_until_it_continues() {
     let mut site = backed_up(hourly()).await;
     let order = v1::RestoreOrder { overwrite: true, ..site.replacement() };
     site.world().failures.insert("download", BackupCause::Unreachable);
-    assert_eq!(site.allow(&order, RestoreStep::Fetch).await, State::Failed);
+    assert_eq!(site.allow(&order, RestoreStep::Fetch).await, State::Fetching);
+    site.pass_minutes(60).await;
+    assert_eq!(site.restore_report.state(), State::Failed);
     site.world().failures.clear();
     site.world().minutes.insert("download", 60);
     site.pass_minutes(10).await;

@@ -160,7 +160,9 @@ impl DiskBackups {
         let name = request.set.clone();
         let set = self.run(move |own, _| own.new_set(&name)).await?;
         let dump = match &request.method {
-            CaptureMethod::Dump(program) if self.has_job(&request.owner, program).await? => {
+            CaptureMethod::Dump(program)
+                if self.count_jobs(&request.owner, program).await? == 1 =>
+            {
                 Some(self.dump(&request.owner, program, &set.0).await?)
             }
             CaptureMethod::Dump(_) | CaptureMethod::Pause | CaptureMethod::Live => None,

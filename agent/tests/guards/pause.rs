@@ -217,6 +217,15 @@ pub(crate) async fn dump_stands_only_for_the_volumes_of_its_application() {
     let files = captured.archives.iter().map(|local| local.path.file_name().unwrap());
     assert_eq!(Vec::from_iter(files), ["dump", "pages.tar", "uploads.tar"]);
     assert_eq!(captured.origins.len(), 3);
+
+    // With two jobs, a dump would not say whose data it is.
+    let mut spec = container::job(&fixture, &["run"], serde_json::Value::Null);
+    spec.data_dir = fixture.path(&DATA.replace("till/2", "db/3"));
+    fixture.up(&name("second"), spec).await;
+    let (local, again) =
+        (fixture.driver.local_backups().unwrap(), CaptureRequest { set: "2".to_owned(), ..dump });
+    let captured = local.capture(&again).await.unwrap();
+    assert!(captured.archives.iter().all(|own| own.archive.volume.is_some()), "{captured:?}");
 }
 
 pub(crate) async fn dump_counts_only_if_its_command_succeeds() {

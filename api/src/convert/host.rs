@@ -42,7 +42,7 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         forwards: _,
         outages: _,
         replaced: _,
-        enrolled_for: _,
+        succession: _,
         readmission,
     } = host;
     v1::Host {

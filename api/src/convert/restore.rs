@@ -20,14 +20,15 @@ fn step_to_proto(step: RestoreStep) -> v1::RestoreStep {
     }
 }
 
-/// The restore that is about to fill a copy.
+/// The restore that is about to fill a copy, or has failed to.
 pub(super) fn pending(
     state: &State,
     key: &VolumeKey,
     copy: &StoredVolume,
 ) -> Option<v1::PendingRestore> {
-    let restore = copy.restore.as_deref()?;
-    let set = RestoreSet { key: BackupKey::of(key), restore, volumes: vec![key] };
+    let restore = copy.shown_restore()?;
+    let has_ended = copy.restore.is_none();
+    let set = RestoreSet { key: BackupKey::of(key), restore, volumes: vec![key], has_ended };
     Some(v1::PendingRestore {
         step: step_to_proto(restore.step).into(),
         backup: restore.source.id.clone(),

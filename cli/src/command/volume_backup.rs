@@ -73,7 +73,7 @@ pub enum Verb {
         muster backup run shop\n  \
         muster backup run shop/north --wait=10m\n\
         \n\
-        A backup policy has to name the deployment. The backup goes on if you stop waiting.")]
+        A backup policy has to name the deployment. The backup continues if you stop waiting.")]
     Run(request::Arguments),
     /// Read a backup back from its repository, and compare its digests
     #[command(after_help = "Examples:\n  \
@@ -130,8 +130,9 @@ fn name(row: &Value) -> String {
     format!("{}/{}", word(&row["deployment"]), word(&row["cluster"]))
 }
 
+/// Control does not know the size of an earlier backup that was restored.
 fn size(value: &Value) -> String {
-    if value.is_null() { "-".to_owned() } else { bytes(number(value)) }
+    if number(value) == 0 { "-".to_owned() } else { bytes(number(value)) }
 }
 
 fn state(row: &Value) -> String {

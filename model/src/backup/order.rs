@@ -57,7 +57,7 @@ pub struct BackupTarget<'a> {
     pub meta: &'a Meta,
     /// The policy.
     pub policy: &'a BackupPolicy,
-    /// The method on this host. Where the application of a dump does not run, the jobs are paused.
+    /// The method on this host. Where the application of a dump does not run, or shares a volume, the jobs are paused.
     pub method: &'a BackupMethod,
     /// See [`BackupOrder::volumes`].
     pub volumes: Vec<VolumeId>,
@@ -121,8 +121,10 @@ impl State {
             let is_here = jobs.any(|(job, row)| {
                 job.application == dump.application && row.last_host() == Some(&key.host)
             });
+            let can_dump =
+                is_here && self.other_writer(tenant, &key.deployment, &dump.application).is_none();
             // A restore needs the load command before its job has a host.
-            if !is_here && !self.volumes_to_back_up(&key).any(|(_, copy)| copy.restore.is_some()) {
+            if !can_dump && !self.volumes_to_back_up(&key).any(|(_, copy)| copy.restore.is_some()) {
                 method = &BackupMethod::Pause;
             }
         }
@@ -197,7 +199,7 @@ impl State {
     /// See [`BackupOrder::hold`].
     pub fn holds_backups(&self, key: &BackupKey) -> bool {
         let mut all = self.volumes_to_back_up(key);
-        all.any(|(_, copy)| copy.doubt.is_some() || copy.loss.is_some() || copy.restore.is_some())
+        all.any(|(_, copy)| copy.doubt.is_some() || copy.lack().is_some() || copy.restore.is_some())
     }
 
     /// Whether data of a deployment is lost or being restored on any host of a cluster.

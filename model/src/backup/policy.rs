@@ -230,20 +230,53 @@ impl State {
                 .map(|((.., own), _)| own.as_str())
                 .collect();
             let (own, known) = (dump.application.as_str(), all.join(", "));
-            (!all.contains(&own))
-                .then(|| format!("{name} has no application {own} for its dump, only {known}"))
+            if !all.contains(&own) {
+                return Some(format!("{name} has no application {own} for its dump, only {known}"));
+            }
+            let (volume, other) = self.other_writer(tenant, name, &dump.application)?;
+            Some(format!(
+                "{name} is backed up as files and not by its dump, because {other} writes to the volume {volume} of \
+                 {own} too; mount it read-only there"
+            ))
         };
         let other_user = || {
-            let users = self.users_with(tenant, Some(&policy.password)).remove(&policy.password)?;
-            let user = users.into_iter().find(|user| !user.starts_with("backuppolicies/"))?;
+            let (secret, user) = (&policy.password, self.other_user_of_password(tenant, policy)?);
             Some(format!(
-                "{user} uses the secret {} too, so hosts may get the password of all clusters",
-                policy.password
+                "{user} names the secret {secret} too, but does not get the password of the backups; give it another secret"
             ))
         };
         self.missing_backup_secret(tenant, policy)
             .or_else(|| policy.deployments.iter().find_map(problem))
             .or_else(other_user)
+    }
+
+    /// A volume of an application that another one writes too, and that one. A dump cannot stand for such a volume, and
+    /// would be loaded on top of its files.
+    pub(super) fn other_writer(
+        &self,
+        tenant: &Name,
+        deployment: &Name,
+        application: &Name,
+    ) -> Option<(Name, Name)> {
+        let revision = self.deployment(tenant, deployment)?.workload_revision;
+        let all =
+            self.workloads_of(tenant, deployment, revision).flat_map(|((.., own), workload)| {
+                let writable = workload.process.volumes.iter().filter(|volume| !volume.read_only);
+                writable.filter_map(move |volume| Some((volume.name.as_ref()?, own)))
+            });
+        let (own, others): (Vec<_>, Vec<_>) = all.partition(|(_, writer)| *writer == application);
+        let shared = others.into_iter().find(|(name, _)| own.iter().any(|(own, _)| own == name));
+        shared.map(|(volume, writer)| (volume.clone(), writer.clone()))
+    }
+
+    /// A resource that names the secret with a policy's password, from which those of all clusters derive.
+    pub(crate) fn other_user_of_password(
+        &self,
+        tenant: &Name,
+        policy: &BackupPolicy,
+    ) -> Option<String> {
+        let users = self.users_with(tenant, Some(&policy.password)).remove(&policy.password)?;
+        users.into_iter().find(|user| !user.starts_with("backuppolicies/"))
     }
 
     /// The value that a policy needs and the tenant lacks, in words.

@@ -79,6 +79,15 @@ impl Decision<'_> {
             let rejection = Code::InUse.reject(message).at(field).with("by", by);
             return Err(Rejection { remedy: remedy.to_owned(), ..rejection });
         }
+        let mut known = self.state.backup_policies(tenant);
+        if !known.any(|(_, own)| own.password == policy.password)
+            && let Some(user) = self.state.other_user_of_password(tenant, policy)
+        {
+            let message = format!("{user} uses the secret {} too", policy.password);
+            let rejection = Code::InUse.reject(message).at("spec.password").with("by", user);
+            let remedy = "give the password a secret of its own".to_owned();
+            return Err(Rejection { remedy, ..rejection });
+        }
         let orphan = self.state.backups_of(tenant, None, None).find(|(key, record)| {
             record.password.as_ref().is_some_and(|secret| *secret != policy.password)
                 && record
@@ -90,6 +99,24 @@ impl Decision<'_> {
             let message = format!("the repository has backups of {key} with another password");
             Err(orphans(message, key).at("spec.password"))
         })
+    }
+
+    /// Rejects a deployment whose jobs would get the password from which those of all clusters derive.
+    pub(super) fn check_no_backup_password(&self, tenant: &Name, deployment: &Name) -> CheckResult {
+        let Some(row) = self.state.deployment(tenant, deployment) else { return Ok(()) };
+        for (meta, policy) in self.state.backup_policies(tenant) {
+            let password = (policy.password.clone(), BackupPolicy::PASSWORD_KEY.to_owned());
+            if self.state.secrets_at(tenant, row, row.workload_revision).contains(&password) {
+                let user = format!("backuppolicies/{}", meta.name);
+                let message = format!("the secret {} has the password of {user}", policy.password);
+                let rejection = Code::InUse.reject(message).at("spec").with("by", user);
+                return Err(Rejection {
+                    remedy: "give the jobs another secret".to_owned(),
+                    ..rejection
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Rejects a change or the deletion of a secret if backups or a policy need its values.

@@ -117,8 +117,7 @@ impl Decision<'_> {
         let same = is_known(row, profile);
         check_profile(profile)?;
         if known.is_none() {
-            let (tenant, host) = (tenant.clone(), host.clone());
-            self.emit(Event::HostEnrolled { tenant, host, agent_key, machine: Default::default() });
+            self.emit_enrolment((tenant, host), agent_key, 0, None);
         }
         self.excuse_absence(tenant, host);
         self.emit(Event::HostConnected {
@@ -204,9 +203,20 @@ impl Decision<'_> {
         }
         // Before the event, which drops the reports that show which jobs have started.
         self.question_copies(tenant, host);
-        let (tenant, host) = (tenant.clone(), host.clone());
-        self.emit(Event::HostEnrolled { tenant, host, agent_key, machine: machine.into() });
+        self.emit_enrolment((tenant, host), agent_key, machine, None);
         Ok(())
+    }
+
+    pub(super) fn emit_enrolment(
+        &mut self,
+        (tenant, host): (&Name, &Name),
+        agent_key: Digest,
+        machine: u64,
+        issued_at: Option<crate::Timestamp>,
+    ) {
+        let (tenant, host) = (tenant.clone(), host.clone());
+        let (machine, issued_at) = (machine.into(), issued_at.into());
+        self.emit(Event::HostEnrolled { tenant, host, agent_key, machine, issued_at });
     }
 
     /// Whether an unreachable host may still run a job that must not run twice.

@@ -3,6 +3,7 @@
 mod loss;
 mod replace;
 mod restore;
+mod restore_end;
 mod restored;
 
 use super::{Decided, Decision, done, package::in_use};
@@ -128,8 +129,10 @@ impl Decision<'_> {
             loss: Added::default(),
             restore: Added::default(),
             awaits_first_use: Added::default(),
+            failed_restore: Added::default(),
         });
         change(&mut volume);
+        volume.failed_restore.0.take_if(|_| volume.restore.is_some() || volume.deleting);
         volume.revision = self.context.revision;
         self.emit(Event::VolumeStored { key, volume });
     }

@@ -188,6 +188,7 @@ impl fmt::Display for Event {
             Self::DeploymentFlagged { tenant, deployment, text } => write!(f, "flag of {tenant}/{deployment}: {}", text.as_deref().unwrap_or("none")),
             Self::JobExecuted { key, host, command } => write!(f, "command run in job {key} on {host}: {command}"),
             Self::PortForwarded { tenant, host, to, .. } => write!(f, "port-forward through host {tenant}/{host} to {to}"),
+            Self::VolumeStored { key, volume } if let Some(restore) = &*volume.failed_restore => write!(f, "volume {key} on {} was not restored from {}: {}", key.host, restore.source.id, restore.failure.as_deref().unwrap_or_default()),
             Self::VolumeStored { key, volume } if let Some(restore) = &*volume.restore => write!(f, "volume {key} on {} is restored from {}: {}", key.host, restore.source.id, restore.failure.as_deref().unwrap_or(restore.step.as_str())),
             Self::VolumeStored { key, volume } if volume.deleting => write!(f, "deletion of volume {key} on {} requested", key.host),
             Self::VolumeStored { key, volume } => match (*volume.doubt, &volume.left_on) {

@@ -3,8 +3,8 @@
 use super::StateWriter;
 use crate::{
     Assignment, Cluster, ClusterSpec, Contact, Digest, Host, HostProfile, HostState, Indicator,
-    JobKey, Meta, Name, NodeId, PlantedBug, Resources, Status, Tenant, Timestamp, Tombstone,
-    event::WrittenMeta,
+    JobKey, Meta, Name, NodeId, PlantedBug, Resources, Revision, Status, Tenant, Timestamp,
+    Tombstone, event::WrittenMeta,
 };
 
 impl StateWriter<'_> {
@@ -162,6 +162,7 @@ impl StateWriter<'_> {
             row.state = HostState::Onboarded;
             row.declared_lost = false;
             row.replaced.0 = None;
+            row.succession.0.iter_mut().for_each(|own| own.is_awaited = false);
             row.replaceable = false;
         };
         self.change_host_profile(tenant, host, connect, profile);
@@ -185,13 +186,20 @@ impl StateWriter<'_> {
         tenant: &Name,
         host: &Name,
         agent_key: Digest,
-        machine: u64,
+        (machine, issued_at): (u64, Option<Timestamp>),
     ) {
         let before = self.state.host(tenant, host).and_then(|row| row.agent_key);
-        let globals = &self.state.globals;
-        let restored_at = globals.restored_from.map(|_| *globals.restored_at).unwrap_or_default();
+        let (is_restored, now) = (self.state.globals.restored_from.is_some(), self.context.time);
         self.change_host(tenant, host, |row| {
-            row.enrolled_for.0 = restored_at;
+            let mut former_keys = Vec::new();
+            if issued_at.is_some() {
+                let earlier = row.succession.0.take().into_iter().flat_map(|own| own.former_keys);
+                former_keys.extend(earlier.chain(before));
+                row.reported_for.0 = Revision(0);
+            }
+            let (since, is_awaited) = (issued_at.unwrap_or(now), issued_at.is_some());
+            let succession = crate::Succession { since, former_keys, is_awaited };
+            row.succession.0 = is_restored.then(|| Box::new(succession));
             row.agent_key = Some(agent_key);
             row.fingerprint.0 = machine;
             row.readmission.0 = None;
@@ -295,7 +303,7 @@ fn new_host(meta: Meta) -> Host {
         readmission: Default::default(),
         outages: Default::default(),
         replaced: Default::default(),
-        enrolled_for: Default::default(),
+        succession: Default::default(),
         waited_ms: Default::default(),
     }
 }

@@ -262,8 +262,8 @@ pub struct Host {
     pub outages: Added<1603, crate::Streak>,
     /// Set from the replacement of its machine until a new one connects.
     pub replaced: Added<1681, Option<crate::Replaced>>,
-    /// The restore after which its machine has joined: see [`Globals::restored_at`](crate::Globals).
-    pub enrolled_for: Added<1685, Revision>,
+    /// Set if its machine has changed after a restore of the control plane.
+    pub succession: Added<1685, Option<Box<crate::Succession>>>,
 }
 
 impl Host {

@@ -92,7 +92,7 @@ impl Obstacle {
             Self::DeviceNotAllowed => "CDI device not allowed",
             Self::NoDevice => "CDI device not found",
             Self::DataElsewhere => "its data is on another host",
-            Self::DataInDoubt => "its data is in doubt since the restore",
+            Self::DataInDoubt => "its data is lost or in doubt",
             Self::Restoring => "waiting for a restore",
             Self::VolumeDeleting => "volume being deleted",
             Self::Waits => "waiting for another application",

@@ -4,10 +4,7 @@
 //! A job that an operator or its policy has moved starts nevertheless. A job whose own host lacks the data waits.
 
 use super::{StoredVolume, VolumeId, VolumeKey};
-use crate::{
-    Assignment, Context, CopyConflict, JobKey, Name, Phase, Placement, ReplicaMode, Revision, Slot,
-    State, Timestamp,
-};
+use crate::{CopyConflict, Name, Phase, Placement, ReplicaMode, Revision, Slot, State, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The note on a copy that lacks its job's data.
@@ -30,6 +27,8 @@ pub enum LossCause {
     Moved,
     /// The host was deleted.
     HostDeleted,
+    /// After a restore of the control plane, the replaced machine was the host until its successor returned.
+    Displaced,
 }
 
 impl std::fmt::Display for DataLoss {
@@ -39,6 +38,10 @@ impl std::fmt::Display for DataLoss {
             LossCause::Missing => write!(f, "its data is missing on host {host}"),
             LossCause::Moved => write!(f, "its data stayed on host {host}"),
             LossCause::HostDeleted => write!(f, "its data was on the deleted host {host}"),
+            LossCause::Displaced => write!(
+                f,
+                "after the restore of the control plane, its job ran on the replaced machine of host {host}"
+            ),
         }
     }
 }
@@ -47,6 +50,18 @@ impl StoredVolume {
     /// Whether the copy is known not to exist.
     pub fn is_lost(&self) -> bool {
         *self.doubt == Some(CopyConflict::Lost)
+    }
+
+    /// Its loss, unless the copy is the right one and lacks only the writes of a displaced machine.
+    pub(crate) fn lack(&self) -> Option<&DataLoss> {
+        self.loss.as_deref().filter(|loss| loss.cause != LossCause::Displaced)
+    }
+
+    /// Notes a loss, unless the copy lacks older data already.
+    pub(crate) fn add_loss(&mut self, loss: DataLoss) {
+        if self.lack().is_none() {
+            self.loss.0 = Some(Box::new(loss));
+        }
     }
 }
 
@@ -106,36 +121,6 @@ impl State {
             && users().all(|job| {
                 job.data_on.as_ref() != Some(&key.host) && job.placements.iter().all(is_early)
             })
-    }
-
-    /// Notes the copies that a placement ends without having created, because it still fetches its image.
-    pub(crate) fn note_unused_copies(
-        &mut self,
-        key: &JobKey,
-        ending: Assignment,
-        context: &Context,
-    ) {
-        let is_fetching = |copy: &&Placement| {
-            context.feature_level >= crate::LEVEL_LOSSES
-                && copy.assignment == ending
-                // Out of contact, the job may have started since its last report.
-                && self.host(&key.tenant, &copy.host).is_some_and(crate::state::index::in_contact)
-                && copy.current.as_ref().is_some_and(|now| now.phase == Phase::Downloading)
-        };
-        let job = self.jobs.get(key);
-        let Some(copy) = job.and_then(|job| job.placements.iter().find(is_fetching)) else {
-            return;
-        };
-        let ids = self.volumes_of_job(key, &copy.scheduled.workload).into_iter();
-        for volume in ids.map(|id| VolumeKey::of(key, id, &copy.host)).collect::<Vec<_>>() {
-            let is_new = |row: &&StoredVolume| {
-                row.left_on.is_none() && row.restore.is_none() && self.is_unwritten(&volume, row)
-            };
-            let Some(row) = self.volumes.get(&volume).filter(is_new) else { continue };
-            let (awaits_first_use, revision) = (true.into(), context.revision);
-            let row = StoredVolume { awaits_first_use, revision, ..row.clone() };
-            self.put_volume(volume, Some(row.into()));
-        }
     }
 
     /// Whether a host with volumes has lost orders that it once had, as with a wiped folder or an older image of its disk.

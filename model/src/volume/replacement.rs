@@ -1,13 +1,53 @@
 //! Plans the replacement of a dead machine: the fate of each of its volumes.
 
-use super::restore::{ReplaceHost, RestoreSource};
+use super::restore::RestoreSource;
 use crate::{
-    BackupKey, Name, Rejection, Revision, Slot, State, StoredVolume, VolumeId, VolumeKey,
-    deployment::versions::is_lower, rejection::Code,
+    BackupKey, Contact, HostState, Name, Rejection, Revision, Slot, State, StoredVolume, Timestamp,
+    VolumeId, VolumeKey, deployment::versions::is_lower, rejection::Code,
 };
+use serde::{Deserialize, Serialize};
 
 /// Volumes that a rejection names.
 const NAMED_MAX: usize = 8;
+
+/// The mark of a host whose machine was given up and barred. It ends when a new machine connects.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Replaced {
+    /// The host that has taken its place; `None` if it waits for a new machine.
+    pub by: Option<Name>,
+    /// Revision of the replacement.
+    pub at: Revision,
+}
+
+/// The order of the machines that have had a host: see [`State::is_lost_successor`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Succession {
+    /// A time at which the present machine had the host.
+    pub since: Timestamp,
+    /// The keys of the machines from which successors have taken it.
+    pub former_keys: Vec<crate::Digest>,
+    /// Whether the present machine has yet to connect, so that a report of data is that of the machine before it.
+    pub is_awaited: bool,
+}
+
+/// A request to replace the dead machine of a host.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ReplaceHost {
+    /// Tenant.
+    pub tenant: Name,
+    /// Host.
+    pub host: Name,
+    /// The host that takes its place; `None`: a new machine joins under its name.
+    pub spare: Option<Name>,
+    /// The volumes that are not restored, by name.
+    pub empty: Vec<String>,
+    /// Whether to restore also the volumes whose jobs have written to another copy since.
+    pub overwrite: bool,
+    /// See [`Restore::allow_newer`](crate::Restore::allow_newer).
+    pub allow_newer: bool,
+    /// Whether the operator vouches that the machine is off, which ends the wait for its `stop` jobs.
+    pub powered_off: bool,
+}
 
 /// The fate of a volume of a dead machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,16 +182,17 @@ impl State {
         &self,
         (tenant, host): (&Name, &Name),
         key: crate::Digest,
-        issued_at: crate::Timestamp,
+        issued_at: Timestamp,
     ) -> bool {
-        let is_free =
-            |own: &crate::Replaced| own.by.is_none() && own.at < *self.globals.restored_at;
+        let is_free = |own: &Replaced| own.by.is_none() && own.at < *self.globals.restored_at;
+        // A renewal gives a new certificate too, so a machine that has lost the host never gets it back.
+        let is_later = |own: &Succession| issued_at > own.since && !own.former_keys.contains(&key);
         self.globals.restored_from.is_some_and(|from| issued_at > from)
-            && self.is_unreported(tenant, host)
             && self.host(tenant, host).is_some_and(|row| {
-                // A renewal gives a new certificate too, so a host is taken over at most once.
                 row.agent_key != Some(key)
-                    && *row.enrolled_for < *self.globals.restored_at
+                    && row.contact != Contact::Never
+                    && row.state != HostState::Untrusted
+                    && row.succession.as_deref().is_none_or(is_later)
                     && row.replaced.as_ref().is_none_or(is_free)
             })
     }
@@ -193,6 +234,17 @@ impl State {
         other.filter(|(at, own)| at.host != key.host && !own.is_lost()).map(|(at, _)| &at.host)
     }
 
+    /// Whether the data that a copy lacks has stayed on the spare that takes its place.
+    pub(crate) fn is_on_spare(
+        &self,
+        (key, copy): (&VolumeKey, &StoredVolume),
+        spare: &Name,
+    ) -> bool {
+        let there = self.volumes.get(&key.moved_to(spare)).filter(|_| key.host != *spare);
+        copy.lack().is_some_and(|loss| loss.host == *spare)
+            && there.is_some_and(|own| !own.deleting && own.doubt.is_none())
+    }
+
     /// The fates of a host's volumes.
     ///
     /// # Errors
@@ -210,6 +262,12 @@ impl State {
                 VolumeFate::Dropped
             } else if *copy.awaits_first_use || empty.contains(&key.to_string()) {
                 VolumeFate::Empty
+            } else if self.is_on_spare((key, copy), target) {
+                let message = format!(
+                    "host {target} has the data of {key}, without what was written on host {host}"
+                );
+                let remedy = format!("add --empty {key} to continue with the copy on {target}");
+                return Err(Rejection { remedy, ..Code::WrittenSince.reject(message).at("empty") });
             } else if let Some(source) = &source {
                 self.check_repository(&BackupKey::of(key), source)?;
                 if !request.allow_newer && !copy.restore.as_ref().is_some_and(|own| own.allow_newer)
@@ -245,7 +303,7 @@ impl State {
                 listed(keys(), "", ", ")
             );
             let remedy = format!(
-                "add --overwrite to return to the backup, which keeps that copy too, or {} to go on with it",
+                "add --overwrite to return to the backup, which keeps that copy too, or {} to continue with it",
                 listed(keys(), "--empty ", " ")
             );
             return Err(Rejection { remedy, ..Code::WrittenSince.reject(message).at("overwrite") });

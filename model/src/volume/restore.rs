@@ -2,9 +2,10 @@
 //!
 //! All volumes that one backup fills have the same [`Restore`] in their rows. The host first downloads and checks the
 //! backup, so a wrong password stops no job. Control then stops the jobs, and the host exchanges all volumes at once.
-//! A restore ends only with the host's report or an operator's command, so a failure never starts a job on other data.
+//! A failure never starts a job on other data: the host keeps trying. Only a download that fails beside data in use ends the
+//! restore, which would otherwise replace that data at a time that nobody has chosen.
 
-use super::{StoredVolume, VolumeId, VolumeKey};
+use super::{StoredVolume, VolumeId, VolumeKey, replacement::ReplaceHost};
 use crate::{
     BackupKey, DatabaseServer, JobKey, Name, PlantedBug, Revision, Slot, State, Timestamp, Version,
     Workload, state::index::in_contact,
@@ -50,7 +51,7 @@ pub struct RestoreSource {
     pub host: Option<Name>,
 }
 
-/// A restore that has not ended.
+/// A restore that has not succeeded yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Restore {
     /// Revision of the request.
@@ -80,34 +81,8 @@ pub struct RestoreSet<'a> {
     pub restore: &'a Restore,
     /// Its volumes; at least one.
     pub volumes: Vec<&'a VolumeKey>,
-}
-
-/// The mark of a host whose machine was given up and barred. It ends when a new machine connects.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Replaced {
-    /// The host that has taken its place; `None` if it waits for a new machine.
-    pub by: Option<Name>,
-    /// Revision of the replacement.
-    pub at: Revision,
-}
-
-/// A request to replace the dead machine of a host.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ReplaceHost {
-    /// Tenant.
-    pub tenant: Name,
-    /// Host.
-    pub host: Name,
-    /// The host that takes its place; `None`: a new machine joins under its name.
-    pub spare: Option<Name>,
-    /// The volumes that are not restored, by name.
-    pub empty: Vec<String>,
-    /// Whether to restore also the volumes whose jobs have written to another copy since.
-    pub overwrite: bool,
-    /// See [`Restore::allow_newer`].
-    pub allow_newer: bool,
-    /// Whether the operator vouches that the machine is off, which ends the wait for its `stop` jobs.
-    pub powered_off: bool,
+    /// See [`StoredVolume::failed_restore`].
+    pub has_ended: bool,
 }
 
 /// The result of a host's last step. Variants are appended only.
@@ -134,7 +109,7 @@ pub enum RestoreProgress {
     Failed(String),
     /// A volume has files, which the restore may not replace.
     NotEmpty,
-    /// The download goes on, so an earlier failure has passed.
+    /// The download continues, so an earlier failure has passed.
     Fetching,
 }
 
@@ -176,15 +151,30 @@ pub enum RestoreCommand {
     },
 }
 
-/// The restores among these rows.
-fn sets<'a>(rows: impl Iterator<Item = (&'a VolumeKey, &'a StoredVolume)>) -> Vec<RestoreSet<'a>> {
-    let mut all = BTreeMap::new();
-    for (volume, restore) in rows.filter_map(|(key, row)| Some((key, row.restore.as_deref()?))) {
-        let key = BackupKey::of(volume);
-        let set = RestoreSet { key: key.clone(), restore, volumes: Vec::new() };
-        all.entry(key).or_insert(set).volumes.push(volume);
+impl StoredVolume {
+    /// Its restore, also if that has failed and ended.
+    pub fn shown_restore(&self) -> Option<&Restore> {
+        self.restore.as_deref().or(self.failed_restore.as_deref())
     }
-    all.into_values().collect()
+}
+
+/// The restores among these rows, with those that have ended.
+fn all_sets<'a>(
+    rows: impl Iterator<Item = (&'a VolumeKey, &'a StoredVolume)>,
+) -> impl Iterator<Item = RestoreSet<'a>> {
+    let mut all = BTreeMap::new();
+    for (volume, row) in rows {
+        let Some(restore) = row.shown_restore() else { continue };
+        let (key, has_ended) = (BackupKey::of(volume), row.restore.is_none());
+        let set = RestoreSet { key: key.clone(), restore, volumes: Vec::new(), has_ended };
+        all.entry((key, has_ended)).or_insert(set).volumes.push(volume);
+    }
+    all.into_values()
+}
+
+/// The restores among these rows that are under way.
+fn sets<'a>(rows: impl Iterator<Item = (&'a VolumeKey, &'a StoredVolume)>) -> Vec<RestoreSet<'a>> {
+    all_sets(rows).filter(|set| !set.has_ended).collect()
 }
 
 impl State {
@@ -223,13 +213,13 @@ impl State {
         sets(keys.filter_map(|key| Some((key, self.volumes.get(key)?))))
     }
 
-    /// The restores of a tenant, or of one of its deployments.
+    /// The restores of a tenant, or of one of its deployments, with those that have failed and ended.
     pub fn restores_of(&self, tenant: &Name, deployment: Option<&Name>) -> Vec<RestoreSet<'_>> {
         let keys = self.index.restoring.range(VolumeKey::first(tenant, deployment)..);
         let keys = keys.take_while(|key| {
             key.tenant == *tenant && deployment.is_none_or(|name| key.deployment == *name)
         });
-        sets(keys.filter_map(|key| Some((key, self.volumes.get(key)?))))
+        all_sets(keys.filter_map(|key| Some((key, self.volumes.get(key)?)))).collect()
     }
 
     /// The restore of a deployment on one host.
@@ -349,7 +339,8 @@ impl State {
         let subject = format!("the restore of {deployment}/{cluster} on {host}");
         let row = self.host(tenant, host);
         if let Some(failure) = &set.restore.failure {
-            return format!("{subject} failed: {failure}");
+            let end = if set.has_ended { ", and has changed nothing" } else { "" };
+            return format!("{subject} failed{end}: {failure}");
         }
         let state = if row.is_some_and(|row| row.replaced.is_some()) {
             "waits for the new machine"

@@ -57,6 +57,10 @@ impl NodeContext {
         while let Some(shorter) = key.strip_suffix(b"\n") {
             key = shorter;
         }
+        // The host rejects an empty password, and reports that.
+        if key.trim_ascii().is_empty() {
+            return Some(Secret::new(Vec::new()));
+        }
         let derived = identity::hmac_sha256(key, cluster.as_str().as_bytes());
         Some(Secret::new(hex::encode(derived).into_bytes()))
     }

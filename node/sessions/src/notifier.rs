@@ -2,7 +2,9 @@
 
 use super::{EndReason, Sessions};
 use consensus::{Ledger, WatchEvent};
-use model::{Job, Key, Name, ObjectKind, Row, RowChange, changes_endpoints, session_status};
+use model::{
+    Job, Key, Name, ObjectKind, Row, RowChange, SessionStatus, changes_endpoints, session_status,
+};
 use node_core::rows::HostKey;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -210,9 +212,17 @@ impl Sessions {
         let context = self.context();
         let entries = self.entries();
         let Some(entry) = entries.get(host) else { return };
-        let status = context
-            .ledger
-            .read(|state| session_status(state.host(tenant, name), context.node_id, entry.session));
+        let status = context.ledger.read(|state| {
+            match session_status(state.host(tenant, name), context.node_id, entry.session) {
+                // After a restore of the control plane, the machine's successor has returned.
+                SessionStatus::InForce
+                    if !state.is_enrolled_as(tenant, name, entry.renewals.key()) =>
+                {
+                    SessionStatus::Distrusted
+                }
+                status => status,
+            }
+        });
         entry.end.send_if_modified(|said| {
             // `Distrusted` is not final: the host is lost later.
             let said_last = said.is_some_and(|end| end != EndReason::Distrusted);

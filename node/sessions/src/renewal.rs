@@ -29,6 +29,11 @@ impl OutsideRenewals {
         Self { agent: (agent_key, incarnation), first: None, last: None, is_closed: false }
     }
 
+    /// The key of the session's agent.
+    pub(crate) fn key(&self) -> Digest {
+        self.agent.0
+    }
+
     /// Notes a renewal, if it is allowed.
     fn accept(&mut self, agent: &(Digest, String), ttl: Duration) -> bool {
         let is_allowed = (self.agent == *agent || PlantedBug::RenewForOtherAgent.is_planted())

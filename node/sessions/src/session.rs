@@ -205,7 +205,8 @@ impl Session {
             Disconnect::Ended(EndReason::Distrusted) => {
                 // An error means that the agent has disconnected.
                 drop(self.send_orders(true).await);
-                self.send_goodbye("REFUSED", "this host is distrusted").await;
+                self.send_goodbye("REFUSED", "this host is distrusted, or is another machine now")
+                    .await;
             }
             Disconnect::Stopped => {
                 self.send_goodbye("SHUTDOWN", "this control node is stopping").await

@@ -54,7 +54,10 @@ fn fails(cluster: &Cluster, reason: &str) {
     let failed = muster(cluster, "volume restore shop --yes --wait=2m");
     assert!(failed.code == 4 && failed.stderr.contains(reason), "{failed:?}");
     assert!(muster(cluster, "status").stdout.contains("The restore of shop failed"));
+    assert!(failed.stderr.contains("has changed nothing"), "{failed:?}");
+    assert!(!muster(cluster, "get backups").ok().contains("held"), "the restore has ended");
     muster(cluster, "volume restore shop --cancel").ok();
+    assert!(!muster(cluster, "status").stdout.contains("restore"));
     assert_eq!((cluster.job_pids(0), orders(cluster, 0)), before);
 }
 
@@ -103,7 +106,7 @@ fn backups_return_to_their_host_and_to_a_spare() {
     fs::write(&file, policy.to_string()).unwrap();
     muster(&cluster, &format!("apply -f {}", file.display())).ok();
     let first = back_up(&cluster, "1 loaf");
-    back_up(&cluster, "2 loaves");
+    let second = back_up(&cluster, "2 loaves");
     fs::write(data_folder(&cluster, 0).unwrap().join("orders"), "3 loaves").unwrap();
 
     unreadable_repositories(&cluster, &repository);
@@ -112,6 +115,7 @@ fn backups_return_to_their_host_and_to_a_spare() {
     assert!(muster(&cluster, &restore).stderr.contains("NOT_CONFIRMED"));
     muster(&cluster, &format!("{restore} --yes")).ok();
     assert_eq!(orders(&cluster, 0), "1 loaf");
+    assert!(!muster(&cluster, "get backups").ok().contains(&second), "it has the replaced data");
     let kept = until_some("the replaced data is listed", 60, || {
         let names = muster(&cluster, "get volumes").ok();
         names.split_whitespace().find(|name| name.contains("/replaced-")).map(str::to_owned)
@@ -123,9 +127,11 @@ fn backups_return_to_their_host_and_to_a_spare() {
     back_up(&cluster, "4 loaves");
     assert!(muster(&cluster, "host replace h1 --with h2").stderr.contains("HOST_CONNECTED"));
     cluster.kill_agent(0);
-    until("the host is replaced", 60, || {
-        muster(&cluster, "host replace h1 --with h2 --yes --wait=2m").code == 0
+    let replaced = until_some("the host is replaced", 60, || {
+        Some(muster(&cluster, "host replace h1 --with h2 --yes --wait=2m"))
+            .filter(|own| own.code == 0)
     });
+    assert!(replaced.stderr.contains("needs that disk or share"), "{replaced:?}");
     assert_eq!(orders(&cluster, 1), "4 loaves");
     until("the job runs on the spare", 60, || !cluster.job_pids(1).is_empty());
     assert!(!cluster.job_pids(0).is_empty());
@@ -148,10 +154,21 @@ fn machine_that_joined_after_the_backup_keeps_its_host() {
     let successor = key(&cluster);
     assert!(successor.is_string());
 
+    cluster.kill_agent(1);
     cluster.kill_node(0);
     fs::rename(&cluster.nodes[0].folder, &lost).unwrap();
     let (backup, authority) = (backup.display(), lost.join("identity"));
     let flags = format!("--restore {backup} --authority {}", authority.display());
     cluster.launch_node(0, &flags.split(' ').map(str::to_owned).collect::<Vec<_>>());
-    until("the new machine is the host again", 60, || key(&cluster) == successor);
+    // The host is listed as connected from the start, so only a new session shows that a machine has returned.
+    let sessions = |cluster: &Cluster| cluster.node_log(0).matches("session open").count();
+    let before = until_some("the node serves", 60, || {
+        (muster(&cluster, "get hosts").code == 0).then(|| sessions(&cluster))
+    });
+    cluster.start_agent(0);
+    until("the old machine is the host", 60, || sessions(&cluster) > before);
+    assert_ne!(key(&cluster), successor);
+    cluster.start_agent(1);
+    until("the new machine is the host again", 90, || sessions(&cluster) > before + 1);
+    assert_eq!(key(&cluster), successor);
 }

@@ -1,5 +1,6 @@
 //! Runs the commands that write and load a dump, in a job as `muster exec` does.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -82,15 +83,17 @@ impl DiskBackups {
         .await
     }
 
-    /// Whether the program's application is on this host. It is not if its deployment is stopped, or runs it elsewhere.
-    pub(super) async fn has_job(
+    /// The number of jobs of the program's application on this host. A dump needs exactly one: nothing in it says whose
+    /// data it is.
+    pub(super) async fn count_jobs(
         &self,
         owner: &DataOwner,
         program: &JobProgram,
-    ) -> Result<bool, BackupError> {
+    ) -> Result<usize, BackupError> {
         let cluster = self.cluster(owner);
         let jobs = self.run(move |own, _| Ok(own.store.prepared(&cluster)?)).await?;
-        Ok(jobs.iter().any(|job| runs(job, program)))
+        let keys = jobs.iter().filter(|job| runs(job, program)).map(|job| &job.key);
+        Ok(keys.collect::<BTreeSet<_>>().len())
     }
 
     /// Writes the output of a command into a set.
@@ -129,6 +132,11 @@ impl DiskBackups {
         program: &JobProgram,
         dump: &Path,
     ) -> Result<(), BackupError> {
+        if self.count_jobs(owner, program).await? > 1 {
+            return Err(failed(
+                "the dump is of one job, but its application has several on this host",
+            ));
+        }
         let job = self.job_of(owner, program).await?.user;
         let mut file = BufReader::with_capacity(PART_BYTES, File::open(dump).await?);
         let send = |mut input: Input, mut output: Output| async move {
@@ -143,7 +151,14 @@ impl DiskBackups {
             let mut nowhere = tokio::io::sink();
             Ok(tokio::try_join!(write, tokio::io::copy(&mut output, &mut nowhere))?.0)
         };
-        self.execute(&job, ("load", program), send).await
+        self.execute(&job, ("load", program), send).await?;
+        // The command may not have synced its files, and the download is deleted next.
+        let cluster = self.cluster(owner);
+        self.run(move |_, _| {
+            let folder = std::fs::File::open(cluster)?;
+            Ok(nix::unistd::syncfs(folder).map_err(io::Error::from)?)
+        })
+        .await
     }
 
     /// Runs a command. `talk` serves its input and output, and returns a flaw that even the exit code 0 does not mend.

@@ -111,10 +111,22 @@ async fn install_line(
 ) -> Result<String, Failure> {
     match add::install_line(session, tenant, allow).await {
         // Without a web port the program has to be on the machine already.
-        Err(failure) if failure.reason == "NO_REGISTRY" => Ok(format!(
-            "muster agent run --data /var/lib/muster-agent --server {} --host {host} --join @TOKEN@",
-            session.client.addresses().join(",")
-        )),
+        Err(failure) if failure.reason == "NO_REGISTRY" => {
+            let grants = allow.iter().filter_map(|text| text.parse::<model::Grant>().ok());
+            let words = grants.map(|grant| grant.shell_word()).collect::<Vec<_>>().join(" ");
+            let run = "muster agent run --data /var/lib/muster-agent";
+            let start = match words.as_str() {
+                "" => run.to_owned(),
+                _ => format!(
+                    "mkdir -p /etc/muster && touch /etc/muster/agent.toml && muster agent allow -- {words} && \
+                     {run} --config /etc/muster/agent.toml"
+                ),
+            };
+            Ok(format!(
+                "{start} --server {} --host {host} --join @TOKEN@",
+                session.client.addresses().join(",")
+            ))
+        }
         line => line,
     }
 }

@@ -57,7 +57,7 @@ pub(super) async fn accept(session: &Session, arguments: Arguments) -> Result<()
         };
         session.client.change(rpc::volumes::AcceptLoss, request).await
     };
-    let what = format!("this goes on without the data of {}", count(rows.len() as u64, "volume"));
+    let what = format!("this continues without the data of {}", count(rows.len() as u64, "volume"));
     // A rejection comes before the question.
     let mut revisions = Vec::new();
     for row in &rows {

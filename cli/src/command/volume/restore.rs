@@ -187,8 +187,7 @@ pub(in crate::command) async fn wait(
         let pending: Vec<&Value> =
             rows.iter().map(|row| &row["restore"]).filter(|own| own.is_object()).collect();
         if let Some(failed) = pending.iter().find(|own| own["failed"] == true) {
-            let remedy = "the host keeps trying, and replaces the data once it succeeds; `muster volume restore` \
-                ends that with --cancel, or takes another backup with --backup";
+            let remedy = "`muster volume restore` begins again, with --backup from another backup; --cancel gives up";
             return Err(Failure::of(exit::FAILED, "RESTORE_FAILED", word(&failed["text"]), remedy));
         }
         for text in pending.iter().map(|own| word(&own["text"])) {
@@ -201,7 +200,7 @@ pub(in crate::command) async fn wait(
         };
         if Instant::now() >= deadline {
             let message = format!("after {} s, {}", span.as_secs(), word(&first["text"]));
-            let remedy = "the restore goes on, and `muster get volumes` shows it";
+            let remedy = "the restore continues, and `muster get volumes` shows it";
             return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy));
         }
         session.client.renew().await;

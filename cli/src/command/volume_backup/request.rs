@@ -131,7 +131,7 @@ pub(super) async fn run(
             &answers_of(requested, || Answer::Done("requested".to_owned())),
         );
     }
-    let waiting = || Answer::Open("not finished yet, and goes on");
+    let waiting = || Answer::Open("not finished yet, and continues");
     let mut answers = answers_of(requested, waiting);
     let deadline = Instant::now() + wait;
     loop {

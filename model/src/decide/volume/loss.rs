@@ -87,7 +87,7 @@ impl Decision<'_> {
             let was_lost = self.state.volumes.get(&key).is_some_and(|copy| {
                 let is_own =
                     |loss: &DataLoss| loss.host == key.host && loss.since >= copy.created_at;
-                copy.loss.as_deref().is_some_and(is_own)
+                copy.lack().is_some_and(is_own)
             });
             // A folder of the right name does not show that lost data is back. Its mark does.
             match found.get(&key).filter(|copy| !was_lost || copy.mark.revision > Revision(0)) {
@@ -150,7 +150,53 @@ impl Decision<'_> {
         let loss = DataLoss { since: self.context.time, host: key.host.clone(), cause };
         self.store_volume(key, |copy| {
             (copy.doubt.0, copy.exported.0) = (Some(CopyConflict::Lost), None);
-            copy.loss.0.get_or_insert(Box::new(loss));
+            copy.add_loss(loss);
+        });
+    }
+
+    /// Notes that the data which jobs have written since a restore stays on a machine that loses its host.
+    pub(super) fn note_displaced(&mut self, tenant: &Name, host: &Name) {
+        let all = self.state.volumes_on(tenant, host).filter(|(key, copy)| {
+            is_expected(copy) && self.state.is_live_copy(key) && !key.id.is_replaced()
+        });
+        let (since, cause) = (self.context.time, LossCause::Displaced);
+        for key in all.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.store_volume(key, |copy| {
+                copy.add_loss(DataLoss { since, host: host.clone(), cause });
+            });
+        }
+        self.question_copies(tenant, host);
+    }
+
+    /// Notes that a job uses an older copy than the one on a host outside its cluster. After a restore no job waits for such
+    /// a host, although it may have been a member since the backup. `is_news`: the mark of `key` was not known.
+    pub(super) fn note_missed_copy(&mut self, key: &VolumeKey, is_news: bool) {
+        let (state, restored_at) = (&self.state, *self.state.globals.restored_at);
+        if self.context.feature_level < LEVEL_LOSSES || state.is_per_host(key) {
+            return;
+        }
+        let all = state.copies_of(key.clone()).filter(|(_, own)| is_expected(own));
+        let (inside, outside): (Vec<_>, Vec<_>) =
+            all.partition(|(at, _)| state.cluster_of(&at.tenant, &at.host) == Some(&at.cluster));
+        let missed = outside.into_iter().filter(|(_, own)| own.doubt.is_none());
+        let Some((from, missed)) = missed.max_by_key(|(_, own)| own.used) else { return };
+        let is_running = |at: &VolumeKey| {
+            let mut jobs = state.users_of_volume(at).filter_map(|job| state.jobs.get(job));
+            let is_here = |own: &Placement| own.host == at.host && own.scheduled.active;
+            !state.is_unreported(&at.tenant, &at.host)
+                && jobs.any(|job| job.placements.iter().any(is_here))
+        };
+        let used = inside.into_iter().filter(|(at, own)| {
+            let is_settled = own.used > restored_at;
+            is_settled && is_news && from == key
+                || !is_settled && own.used < missed.used && is_running(at)
+        });
+        let Some((at, _)) = used.max_by_key(|(_, own)| own.used) else { return };
+        let (at, host, used) = (at.clone(), from.host.clone(), self.context.revision);
+        let loss = DataLoss { since: self.context.time, host, cause: LossCause::Moved };
+        self.store_volume(at, |copy| {
+            (copy.used, copy.left_on) = (used, Some(loss.host.clone()));
+            copy.add_loss(loss);
         });
     }
 
@@ -180,7 +226,8 @@ impl Decision<'_> {
         let left = VolumeKey { host: from.clone(), ..to.clone() };
         let has_returned =
             |loss: &DataLoss| loss.host == to.host && self.state.volumes.contains(to);
-        let open = self.state.open_loss(&left).filter(|loss| !has_returned(loss)).cloned();
+        let is_open = |loss: &&DataLoss| loss.cause != LossCause::Displaced && !has_returned(loss);
+        let open = self.state.open_loss(&left).filter(is_open).cloned();
         let is_unused = self.state.volumes.get(&left).is_some_and(|copy| *copy.awaits_first_use);
         self.end_loss(&left);
         if is_unused && open.is_none() && !self.state.volumes.contains(to) {

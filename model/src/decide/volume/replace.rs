@@ -70,8 +70,10 @@ impl Decision<'_> {
     ) -> Decided {
         let changed = self.state.is_lost_successor((tenant, host), agent_key, issued_at);
         if changed {
-            let (tenant, host, machine) = (tenant.clone(), host.clone(), Default::default());
-            self.emit(Event::HostEnrolled { tenant, host, agent_key, machine });
+            if !self.state.is_unreported(tenant, host) {
+                self.note_displaced(tenant, host);
+            }
+            self.emit_enrolment((tenant, host), agent_key, 0, Some(issued_at));
         }
         done(format!("tenants/{tenant}/hosts/{host}"), changed)
     }
@@ -234,7 +236,7 @@ impl Decision<'_> {
             copy.restore.0 = Some(restore.clone());
             if !is_in_use {
                 (copy.used, copy.left_on, copy.exported.0) = (old.used, None, None);
-                copy.loss.0 = old.loss.0.clone().or(Some(Box::new(lost)));
+                copy.loss.0 = Some(Box::new(old.lack().cloned().unwrap_or(lost)));
                 copy.doubt.0 = Some(CopyConflict::Lost);
             }
         });
@@ -271,6 +273,7 @@ impl Decision<'_> {
             && !self.state.is_per_host(key)
             && self.state.copies_of(key.clone()).count() > 1;
         if is_needed {
+            let is_older = has_copy && !self.state.is_on_spare((key, old), &new.host);
             let older = DataLoss {
                 since: self.context.time,
                 host: key.host.clone(),
@@ -280,7 +283,7 @@ impl Decision<'_> {
                 (copy.used, copy.left_on, copy.restore.0) = (old.used, None, None);
                 (copy.doubt.0, copy.exported.0) = (None, None);
                 // The spare's older copy is not the empty one that the operator has accepted.
-                copy.loss.0 = has_copy.then(|| Box::new(older));
+                copy.loss.0 = is_older.then(|| Box::new(older));
                 copy.awaits_first_use.0 = !has_copy;
             });
         }
@@ -301,9 +304,10 @@ impl Decision<'_> {
         let Some((_, policy)) = policy else { return };
         let from = BackupKey { host: host.as_ref().unwrap_or(&key.host).clone(), ..key.clone() };
         let known = self.state.backups.get(&from).and_then(|record| record.newest.clone());
+        let replaced_copy = known.as_ref().map(|own| own.copy.clone()).unwrap_or_default();
         let mut backup = known.filter(|own| own.id == *id).unwrap_or_else(|| Backup {
             id: id.clone(),
-            copy: String::new(),
+            copy: replaced_copy,
             number: 0,
             time: (*time).min(self.context.time),
             mode: match restore.dump_application {
@@ -317,6 +321,8 @@ impl Decision<'_> {
             version: version.clone(),
             repository: policy.repository_of(&key.cluster),
         });
+        // Later backups of that copy have the data which the restore has replaced.
+        backup.number = u64::MAX;
         for volume in &mut backup.volumes {
             volume.id = from.volume(volume.id.clone()).moved_to(&key.host).id;
         }

@@ -1,9 +1,9 @@
-//! Begins, advances and ends restores. `volume::restore` has the rules.
+//! Begins and advances restores. `volume::restore` has the rules.
 
 use crate::{
     Backup, BackupKey, DataLoss, DriverKind, Event, LossCause, Placement, Rejection, Restore,
-    RestoreCommand, RestoreProgress, RestoreSource, RestoreStep, RetireReason, Revision, VolumeId,
-    VolumeKey,
+    RestoreCommand, RestoreProgress, RestoreSource, RestoreStep, RetireReason, Revision, Slot,
+    VolumeId, VolumeKey,
     decide::{Decided, Decision, check, check::CheckResult, done},
     limits::{HOST_VOLUMES_MAX, TEXT_MAX_BYTES},
     rejection::Code,
@@ -58,7 +58,10 @@ impl Decision<'_> {
         Err(Rejection { remedy, ..Code::Restoring.reject(message).at("volume") })
     }
 
-    fn restore_with_volumes(&self, key: &BackupKey) -> Option<(Restore, Vec<VolumeKey>)> {
+    pub(super) fn restore_with_volumes(
+        &self,
+        key: &BackupKey,
+    ) -> Option<(Restore, Vec<VolumeKey>)> {
         let set = self.state.restore_at(key)?;
         Some((set.restore.clone(), set.volumes.into_iter().cloned().collect()))
     }
@@ -189,31 +192,6 @@ impl Decision<'_> {
         done(resource(key), true)
     }
 
-    /// Returns whether there was a restore.
-    pub(super) fn cancel_restore(&mut self, key: &BackupKey) -> bool {
-        let Some((restore, volumes)) = self.restore_with_volumes(key) else { return false };
-        for volume in volumes {
-            if restore.step != RestoreStep::Fetch {
-                // The host may have exchanged it already.
-                self.data_replaced(&volume);
-            }
-            self.leave_restore(volume, &restore);
-        }
-        true
-    }
-
-    /// Takes a volume out of its restore. A row that the restore has made goes with it.
-    fn leave_restore(&mut self, key: VolumeKey, restore: &Restore) {
-        let is_made = self.state.volumes.get(&key).is_some_and(|copy| {
-            copy.used == Revision(0) && copy.loss.is_none() && copy.created_at == restore.since
-        });
-        if is_made {
-            self.emit(Event::VolumeRemoved { key });
-        } else {
-            self.store_volume(key, |copy| copy.restore.0 = None);
-        }
-    }
-
     fn report_restore(
         &mut self,
         key: &BackupKey,
@@ -242,6 +220,7 @@ impl Decision<'_> {
             }
             RestoreProgress::Emptied if restore.step == RestoreStep::Fetch => {
                 restore.failure = Some(format!("its progress was lost; `{again}` begins anew"));
+                volumes.iter().for_each(|volume| self.open_loss_of(volume));
             }
             RestoreProgress::Fetched { .. }
             | RestoreProgress::Emptied
@@ -256,7 +235,8 @@ impl Decision<'_> {
                 ));
             }
         }
-        if restore != before {
+        let is_untouched = *progress != RestoreProgress::Emptied;
+        if restore != before && !(is_untouched && self.end_failed_restore(&restore, &volumes)) {
             let has_begun =
                 before.step == RestoreStep::Fetch && restore.step == RestoreStep::Exchange;
             self.store_restore(&volumes, restore);
@@ -296,6 +276,23 @@ impl Decision<'_> {
                 "{newer}; `{again} --backup {backup} --allow-newer` restores it nevertheless"
             ));
         }
+        let jobs =
+            self.state.jobs_of_deployment_cluster(&key.tenant, &key.deployment, &key.cluster);
+        let loaders = jobs.filter(|(job, row)| {
+            // A job follows its volumes to a spare.
+            let follows = || {
+                let own = self.state.volumes_of_job(job, &row.workload);
+                !matches!(job.slot, Slot::Host(_)) && volumes.iter().any(|at| own.contains(&at.id))
+            };
+            dump_application.as_ref() == Some(&job.application)
+                && row.active
+                && (row.last_host() == Some(&key.host) || follows())
+        });
+        if loaders.count() > 1 {
+            return Err(
+                "the dump is of one job; scale its application to one job on this host".to_owned()
+            );
+        }
         let is_unknown =
             |id: &&VolumeId| self.state.copies_of(key.volume((*id).clone())).next().is_none();
         let unknown = ids.iter().filter(is_unknown).map(|id| key.volume(id.clone()));
@@ -327,10 +324,8 @@ impl Decision<'_> {
             cause: LossCause::Missing,
         };
         let earlier =
-            self.state.current_copy(key.clone()).and_then(|(_, copy)| copy.loss.0.clone());
-        self.store_volume(key.clone(), |copy| {
-            copy.loss.0.get_or_insert(earlier.unwrap_or(Box::new(loss)));
-        });
+            self.state.current_copy(key.clone()).and_then(|(_, copy)| copy.lack().cloned());
+        self.store_volume(key.clone(), |copy| copy.add_loss(earlier.unwrap_or(loss)));
     }
 
     /// Makes an emptied copy the one on which the server starts. Its loss stays open until the dump is loaded.
@@ -366,19 +361,5 @@ impl Decision<'_> {
         for (key, assignment) in all {
             self.emit(Event::PlacementRetired { key, assignment, why: RetireReason::Unfit });
         }
-    }
-
-    fn finish_restore(&mut self, key: &BackupKey, restore: &Restore, volumes: &[VolumeKey]) {
-        for volume in volumes {
-            self.data_replaced(volume);
-            let used = self.context.revision;
-            self.store_volume(volume.clone(), |copy| {
-                (copy.used, copy.left_on, copy.restore.0, copy.loss.0) = (used, None, None, None);
-                (copy.doubt.0, copy.exported.0) = (None, None);
-                copy.awaits_first_use.0 = false;
-            });
-            self.end_other_losses(volume);
-        }
-        self.record_restored(key, restore, volumes);
     }
 }

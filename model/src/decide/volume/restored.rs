@@ -16,9 +16,9 @@ use std::collections::BTreeSet;
 impl Decision<'_> {
     pub(super) fn report_data(&mut self, report: &DataReport) -> Decided {
         let DataReport { tenant, host, copies, running } = report;
-        self.need_trusted_host(tenant, host)?;
+        let succession = self.need_trusted_host(tenant, host)?.succession.as_deref();
         let resource = format!("tenants/{tenant}/hosts/{host}");
-        if !self.state.owes_data(tenant, host) {
+        if succession.is_some_and(|own| own.is_awaited) || !self.state.owes_data(tenant, host) {
             return done(resource, false);
         }
         let running: Vec<_> = running.iter().filter(|copy| copy.key.tenant == *tenant).collect();
@@ -32,8 +32,13 @@ impl Decision<'_> {
         let copies: Vec<_> = copies.iter().filter(is_own).collect();
         self.note_missing((tenant, host), &copies, &running);
         let mut room = HOST_VOLUMES_MAX.saturating_sub(self.state.volumes_on(tenant, host).count());
+        let mut news = BTreeSet::new();
         for found in copies.iter().filter(|copy| copy.mark.revision > Revision(0)) {
-            let is_new = !self.state.volumes.contains(&found.key);
+            let known = self.state.volumes.get(&found.key).map(|copy| copy.used);
+            if known < Some(found.mark.revision) {
+                news.insert(&found.key);
+            }
+            let is_new = known.is_none();
             if !is_new || room > 0 && !found.is_empty && has_valid_path(&found.key) {
                 room -= usize::from(is_new);
                 self.take_mark(found, &running);
@@ -44,6 +49,9 @@ impl Decision<'_> {
             self.state.jobs_on(tenant, host).map(|job| job.0.clone()).collect();
         for job in &placed {
             self.review_copy(job, host, running.iter().any(|copy| copy.key == *job));
+        }
+        for FoundCopy { key, .. } in copies {
+            self.note_missed_copy(key, news.contains(key));
         }
         done(resource, true)
     }

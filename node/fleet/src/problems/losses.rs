@@ -3,7 +3,7 @@
 use super::ProblemGroup;
 use crate::{FleetView, counted, rows::ListItem};
 use api::v1::Health;
-use model::{Contact, DataLoss, Deployment, Name, StoredVolume, VolumeKey};
+use model::{Contact, DataLoss, Deployment, LossCause, Name, StoredVolume, VolumeKey};
 use std::collections::BTreeMap;
 
 impl<'a> FleetView<'a> {
@@ -38,6 +38,12 @@ impl<'a> FleetView<'a> {
 
     fn loss_text(self, key: &VolumeKey, copy: &StoredVolume, loss: &DataLoss) -> String {
         let VolumeKey { deployment, cluster, host, .. } = key;
+        if loss.cause == LossCause::Displaced && !copy.is_lost() {
+            return format!(
+                "The volume {key} may lack some writes: {loss}. Copy them from that machine's disk, \
+                 and then run `muster volume accept-loss {key}`."
+            );
+        }
         let state = if copy.is_lost() {
             "is lost".to_owned()
         } else {
@@ -60,7 +66,7 @@ impl<'a> FleetView<'a> {
         let policy = self.state.backup_policy_of(self.tenant, deployment);
         let backups = policy.map_or("", |_| " Until then it is not backed up.");
         format!(
-            "The volume {key} {state}: {loss}. {way_back}, or go on without the data: \
+            "The volume {key} {state}: {loss}. {way_back}, or continue without the data: \
              `muster volume accept-loss {key}`.{backups}"
         )
     }

@@ -31,7 +31,13 @@ impl<'a> FleetView<'a> {
             }
             if found.needs_text_of(&first.cluster) {
                 let BackupKey { cluster, host, .. } = &set.key;
-                let remedy = if has_failed {
+                let remedy = if set.has_ended {
+                    let (command, id) =
+                        (format!("muster volume restore {name}/{cluster}"), &set.restore.source.id);
+                    format!(
+                        "`{command} --backup {id}` tries again, and `{command} --cancel` ends this problem."
+                    )
+                } else if has_failed {
                     format!(
                         "The host keeps trying until `muster volume restore {name}/{cluster} --cancel`; --backup takes another backup."
                     )
@@ -42,7 +48,7 @@ impl<'a> FleetView<'a> {
                 {
                     format!("`muster host replace {host}` prints a new install line.")
                 } else {
-                    "Its jobs start once the data is back.".to_owned()
+                    "Its jobs start on that data once it is in place.".to_owned()
                 };
                 let text = self.state.restore_text(&set);
                 found.text = format!(

@@ -229,6 +229,13 @@ impl Session {
         if !is_copy() {
             return Ok(None);
         }
+        let is_successor = |state: &State| {
+            let row = state.hosts.get(&self.host);
+            row.and_then(|row| row.succession.as_deref()).is_some_and(|own| own.is_awaited)
+        };
+        if context.ledger.read(is_successor) {
+            return Err(Status::unavailable("the lease of the replaced machine has not ended yet"));
+        }
         self.sessions.inner.copies.reject(&self.host, facts);
         let (tenant, host) = &self.host;
         let message = format!("another machine with the same key is in contact as host {host}");

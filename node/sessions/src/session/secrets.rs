@@ -94,6 +94,12 @@ pub(super) fn named_by(
             Some(((key, None), value))
         }));
     }
+    // It would open the backups of all clusters.
+    for (_, policy) in state.backup_policies(tenant) {
+        if let Some((values, _)) = found.get_mut(&policy.password) {
+            values.retain(|(key, _), _| key != BackupPolicy::PASSWORD_KEY);
+        }
+    }
     found.retain(|_, (values, _)| !values.is_empty());
     found
 }

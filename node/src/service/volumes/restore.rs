@@ -129,6 +129,9 @@ impl ResourceApi {
             .warnings
             .extend(spare.and_then(|spare| lacks_permissions(&asked.resource, spare, &allow)));
         let volumes = before.replacement(&request).unwrap_or_default();
+        outcome
+            .warnings
+            .extend(volumes.iter().find_map(|own| in_folder(&before, &asked.resource, own)));
         Ok(v1::HostReplacement {
             outcome: Some(outcome),
             volumes: volumes.iter().map(restore::replaced_to_proto).collect(),
@@ -154,6 +157,20 @@ fn newer_copy(state: &State, volume: &model::VolumeKey) -> Option<v1::Warning> {
         message: format!(
             "host {0} has a copy of {volume} that may be newer than the backup: `muster volume export {volume} --host {0}` reads it",
             left.host
+        ),
+    })
+}
+
+/// Warns of a backup in a folder, which may have died with the machine.
+fn in_folder(state: &State, resource: &str, volume: &model::ReplacedVolume) -> Option<v1::Warning> {
+    let key = Some(&volume.key).filter(|_| volume.fate == model::VolumeFate::Restored)?;
+    let folder =
+        state.backup_policy_of(&key.tenant, &key.deployment)?.1.repository_of(&key.cluster);
+    folder.starts_with('/').then(|| v1::Warning {
+        resource: resource.to_owned(),
+        code: "LOCAL_REPOSITORY".to_owned(),
+        message: format!(
+            "the backups are in the folder {folder} of the old machine: the new one needs that disk or share at the same path"
         ),
     })
 }

@@ -212,7 +212,9 @@ impl BackupOracle {
             // Only faults keep the simulation from looking at the state for a whole restore.
             return promised.map_or(Ok(()), |_| Err(format!("{subject} was never ordered")));
         };
-        if let Some((copy, _)) = &asked.source.or_later
+        // Later backups of a copy that was restored have the data which that restore has replaced.
+        if let Some((copy, number)) = &asked.source.or_later
+            && *number != u64::MAX
             && let Some((id, _)) = self.complete.iter().find(|(_, own)| {
                 own.copy == *copy && own.write > content && own.seen_at.is_some_and(|at| at < order)
             })
