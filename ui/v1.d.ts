@@ -795,6 +795,12 @@ export type Deletion = {
   keep_releases: boolean;
 };
 
+export type DeltaRequest = {
+  bases: string[];
+  digest: string;
+  offset: number;
+};
+
 export type DeployLoss = {
   kind?: LossKind;
   names: string[];
@@ -1027,6 +1033,7 @@ export type DownloadChunk = {
   is_selection: boolean;
   is_deflated: boolean;
   is_continued: boolean;
+  delta_digest: string;
 };
 
 export type DownloadRequest = {
@@ -1035,6 +1042,7 @@ export type DownloadRequest = {
   offset: number;
   size_bytes_max: number;
   selection?: ImageSelection;
+  delta?: DeltaRequest;
 };
 
 export type DownloadVolumeRequest = {

@@ -4,10 +4,11 @@
 //! A download resumes where the last one stopped, from any node (`transfer`). An unpacked image has passed
 //! validation and has the ordered digest. The description of its modules lies beside it, so
 //! starting a job does not read the image. A container image consists of several parts, whose unpacked
-//! layers are shared (`container`, `layer`). [`FakeImages`] is for simulation.
+//! layers are shared (`container`, `layer`) and arrive as `deltas` if they can. [`FakeImages`] is for simulation.
 
 mod checksum;
 mod container;
+mod deltas;
 pub(crate) mod distribution;
 pub(crate) mod layer;
 mod modules;

@@ -103,6 +103,7 @@ async fn discard(
         offset: 0,
         size_bytes_max: 0,
         selection: Some(v1::ImageSelection { files: files.into(), offset: 0 }),
+        delta: None,
     };
     let mut chunks = source.open(image, asked).await?;
     let (is_first, is_selection) = (list.get().is_none(), chunks.is_selection());

@@ -64,6 +64,7 @@ pub const DECODERS: &[(&str, Decoder)] = &[
     ("id-tokens", id_tokens::id_tokens),
     ("trees", files::trees),
     ("file-lists", images::file_lists),
+    ("deltas", images::deltas),
 ];
 
 /// Feeds the decoder of this name.

@@ -7,10 +7,12 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, atomic::AtomicBool};
 use std::time::Duration;
 
 use artifact::container::{
-    ContainerError, DOCUMENT_BYTES_MAX, ImageConfig, OciDocument, OciManifest, for_architecture,
+    ContainerError, DOCUMENT_BYTES_MAX, ImageConfig, ImageProcess, OciDocument, OciManifest,
+    for_architecture,
 };
 use guard::files::removed;
 use guard::layout::{ContainerImage, DESCRIPTION, LAYERS};
@@ -22,7 +24,7 @@ use super::layer::unpack;
 use super::modules::UnpackedImage;
 use super::stored::{StoredImages, blocking, digest_in_store, disk_error, store_error};
 use super::transfer::Fetch;
-use super::{ImageError, checksum};
+use super::{ImageError, checksum, deltas};
 
 /// The file with the archive of a chart.
 pub(super) const CHART: &str = "chart.tgz";
@@ -32,6 +34,36 @@ const PARTIAL: &str = ".partial";
 const LAYER_NAME_CHARS: usize = 24;
 /// A repair holds up other repairs, so it leaves the rest of a longer download to its next attempt.
 const REPAIR_DOWNLOAD_MAX: Duration = Duration::from_secs(1_800);
+
+/// The layers and the program of an image, as its documents describe them.
+pub(super) struct DescribedImage {
+    pub(super) layers: Vec<DescribedLayer>,
+    pub(super) process: ImageProcess,
+}
+
+pub(super) struct DescribedLayer {
+    pub(super) packed: Digest,
+    pub(super) size_bytes: u64,
+    pub(super) diff_id: artifact::Digest,
+    /// The name of its folder.
+    pub(super) name: String,
+}
+
+impl DescribedImage {
+    /// `None` if the two documents list different layers.
+    fn of(manifest: &OciManifest, config: ImageConfig) -> Option<Self> {
+        let ids = config.rootfs.diff_ids;
+        let all = manifest.layers.iter().zip(&ids).zip(layer_names(&ids));
+        let layers = all.map(|((layer, diff_id), name)| DescribedLayer {
+            packed: digest_of_model(&layer.digest),
+            size_bytes: layer.size_bytes,
+            diff_id: *diff_id,
+            name,
+        });
+        let described = Self { layers: layers.collect(), process: config.config };
+        (ids.len() == manifest.layers.len()).then_some(described)
+    }
+}
 
 impl<D: Disk> StoredImages<D> {
     /// Whether a stored blob is the manifest of a container image, not an application image.
@@ -80,40 +112,46 @@ impl<D: Disk> StoredImages<D> {
             let message = format!("image {image} is built for {built}, this host is {here}");
             return Err(ImageError::permanent(message));
         }
-        let ids = &config.rootfs.diff_ids;
-        if ids.len() != manifest.layers.len() {
+        let described = DescribedImage::of(&manifest, config).ok_or_else(|| {
             let message =
                 format!("image {image}: its manifest and configuration list different layers");
-            return Err(ImageError::permanent(message));
+            ImageError::permanent(message)
+        })?;
+        let is_needed = |layer: &DescribedLayer| {
+            damaged.contains(&layer.name) || !self.layers.join(&layer.name).exists()
+        };
+        for layer in described.layers.iter().filter(|layer| is_needed(layer)) {
+            self.fetches.part(fetch, layer.packed).announce(layer.size_bytes);
         }
-        let names = layer_names(ids);
-        let is_needed = |name: &String| damaged.contains(name) || !self.layers.join(name).exists();
-        for (layer, _) in manifest.layers.iter().zip(&names).filter(|(_, name)| is_needed(name)) {
-            self.fetches.part(fetch, digest_of_model(&layer.digest)).announce(layer.size_bytes);
-        }
-        for (at, (layer, diff_id)) in manifest.layers.iter().zip(ids).enumerate() {
+        let is_patient = AtomicBool::new(true);
+        for (at, layer) in described.layers.iter().enumerate() {
             // An update must not wait for the repair of a layer that it shares.
-            if !is_needed(&names[at]) {
+            if !is_needed(layer) {
                 continue;
             }
-            let packed = digest_of_model(&layer.digest);
             // Another image may be unpacking the same layer.
-            let turn = self.turn(fetch, packed).await;
-            if is_needed(&names[at]) {
-                let download = Box::pin(self.ensure_blob(fetch, packed));
-                if damaged.is_empty() {
-                    download.await?;
-                } else {
-                    let ended = tokio::time::timeout(REPAIR_DOWNLOAD_MAX, download).await;
-                    ended.map_err(|_| {
-                        ImageError::transient(format!("layer {packed} has not arrived yet"))
-                    })??;
-                }
-                let locks = (turn, fetch.working());
-                self.unpack_layer(packed, (*diff_id, &names[at]), &names[..at], locks).await?;
+            let (packed, turn) = (layer.packed, Arc::new(self.turn(fetch, layer.packed).await));
+            let layers = &described.layers[..=at];
+            if !is_needed(layer)
+                || damaged.is_empty()
+                    && Box::pin(self.try_delta(fetch, (&described, at), &is_patient, turn.clone()))
+                        .await?
+            {
+                continue;
             }
+            let download = Box::pin(self.ensure_blob(fetch, packed));
+            if damaged.is_empty() {
+                download.await?;
+            } else {
+                let ended = tokio::time::timeout(REPAIR_DOWNLOAD_MAX, download).await;
+                ended.map_err(|_| {
+                    ImageError::transient(format!("layer {packed} has not arrived yet"))
+                })??;
+            }
+            self.unpack_layer((packed, None), layers, (turn, fetch.working())).await?;
         }
-        Ok(ContainerImage { layers: names, process: config.config })
+        let layers = described.layers.into_iter().map(|layer| layer.name).collect();
+        Ok(ContainerImage { layers, process: described.process })
     }
 
     /// The manifest for this host's architecture.
@@ -155,21 +193,28 @@ impl<D: Disk> StoredImages<D> {
         Ok(read.map_err(|fault| disk_error(&fault))?.to_vec())
     }
 
-    /// The thread holds the `locks`, because it goes on when the fetch is dropped.
-    async fn unpack_layer(
+    /// Unpacks the last of `layers` from a blob, which is a delta if it has bases. The thread holds the `locks`, because
+    /// it goes on when the fetch is dropped.
+    pub(super) async fn unpack_layer(
         &self,
-        packed: Digest,
-        (diff_id, name): (artifact::Digest, &str),
-        lower: &[String],
+        (source, bases): (Digest, Option<Vec<PathBuf>>),
+        layers: &[DescribedLayer],
         locks: impl Send + 'static,
     ) -> Result<(), ImageError> {
-        let blob = artifact::blobs_folder(&self.images).join(hex::encode(packed.0));
-        let (layers, to) = (self.layers.clone(), self.layers.join(name));
-        let lower: Vec<PathBuf> = lower.iter().map(|name| layers.join(name)).collect();
+        let [lower @ .., DescribedLayer { packed, diff_id, name, .. }] = layers else {
+            return Ok(());
+        };
+        let blob = artifact::blobs_folder(&self.images).join(hex::encode(source.0));
+        let (layers, to, diff_id) = (self.layers.clone(), self.layers.join(name), *diff_id);
+        let lower: Vec<PathBuf> = lower.iter().map(|own| layers.join(&own.name)).collect();
         let unpack_here = move || {
             let part = to.with_extension(&PARTIAL[1..]);
             remove_folder(&part)?;
-            unpack(&blob, &diff_id, &part, &lower).inspect_err(|_| drop(remove_folder(&part)))?;
+            let archive: Box<dyn io::Read> = match bases {
+                Some(bases) => Box::new(deltas::applied(File::open(blob)?, &bases)?),
+                None => Box::new(File::open(blob)?),
+            };
+            unpack(archive, &diff_id, &part, &lower).inspect_err(|_| drop(remove_folder(&part)))?;
             if to.exists() {
                 syncfs(File::open(&part)?)?;
                 return checksum::mend(&to, &part);
@@ -185,17 +230,24 @@ impl<D: Disk> StoredImages<D> {
             let message = format!("layer {packed}: {error}");
             match error.kind() {
                 io::ErrorKind::InvalidData => ImageError::permanent(message),
-                _ => ImageError::transient(message),
+                kind => ImageError {
+                    is_disk_full: kind == io::ErrorKind::StorageFull,
+                    ..ImageError::transient(message)
+                },
             }
         })?;
-        let deleted = self.store.delete(&digest_in_store(packed)).await;
+        let deleted = self.store.delete(&digest_in_store(source)).await;
         deleted.map(drop).map_err(|error| store_error(&error))
     }
 
-    /// The parts of an image that is being fetched, as far as its documents are here: content, and names of layers.
-    pub(super) async fn parts(&self, image: Digest) -> (BTreeSet<Digest>, Vec<String>) {
-        let (mut parts, mut layers) = (BTreeSet::new(), Vec::new());
-        let mut next = Some(image);
+    /// The parts of a container image and its description, as far as its documents are here.
+    pub(super) async fn documents(
+        &self,
+        image: Digest,
+    ) -> (BTreeSet<Digest>, Option<DescribedImage>) {
+        let (mut parts, mut described) = (BTreeSet::new(), None);
+        // The zip of an application image may have megabytes.
+        let mut next = (self.is_container(image).await == Ok(true)).then_some(image);
         while let Some(document) = next.take() {
             let Ok(text) = self.document(document).await else { break };
             match OciDocument::read(&text) {
@@ -204,9 +256,7 @@ impl<D: Disk> StoredImages<D> {
                     parts.extend(all.map(|descriptor| digest_of_model(&descriptor.digest)));
                     let config = self.document(digest_of_model(&manifest.config.digest)).await;
                     let config = config.ok().and_then(|text| ImageConfig::read(&text).ok());
-                    layers = config
-                        .map(|config| layer_names(&config.rootfs.diff_ids))
-                        .unwrap_or_default();
+                    described = config.and_then(|config| DescribedImage::of(&manifest, config));
                 }
                 Ok(OciDocument::Index(index)) if parts.is_empty() => {
                     let own = for_architecture(&index, std::env::consts::ARCH, &machine()).ok();
@@ -216,7 +266,7 @@ impl<D: Disk> StoredImages<D> {
                 Ok(OciDocument::Index(_)) | Err(_) => {}
             }
         }
-        (parts, layers)
+        (parts, described)
     }
 }
 

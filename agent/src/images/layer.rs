@@ -5,7 +5,6 @@
 //!
 //! The archive of a volume is unpacked by the same rules, without whiteouts and devices.
 
-mod compression;
 mod folders;
 mod sparse;
 
@@ -16,6 +15,7 @@ use std::path::{Component, Path, PathBuf};
 
 use artifact::{
     Digest, Hasher,
+    compression::decompressed,
     tar_file::{self, TarEntry as LayerEntry},
 };
 use guard::files::{ImageRoot, ResolvedPath, copy_permissions};
@@ -26,7 +26,6 @@ use nix::sys::time::TimeSpec;
 use nix::unistd::{geteuid, mkfifo};
 use tar::EntryType;
 
-use self::compression::decompressed;
 use self::folders::PendingFolders;
 
 /// Marks a folder that hides those of lower layers.
@@ -43,12 +42,12 @@ pub(crate) const ATTRIBUTE: &str = "SCHILY.xattr.";
 /// # Errors
 /// When the archive is damaged, has another digest before compression, or names files outside of the layer.
 pub(super) fn unpack(
-    blob: &Path,
+    archive: impl Read,
     diff_id: &Digest,
     to: &Path,
     lower: &[PathBuf],
 ) -> io::Result<()> {
-    let mut hashed = HashingReader::new(decompressed(File::open(blob)?)?);
+    let mut hashed = HashingReader::new(decompressed(archive)?);
     Layer::create(to, lower, false)?.fill(&mut hashed)?;
     // An archive ends in padding, which its digest covers.
     io::copy(&mut hashed, &mut io::sink())?;

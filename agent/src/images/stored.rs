@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use artifact::app_image::{Manifest, files::FileCache};
+use artifact::app_image::Manifest;
 use artifact::{BlobCheck, ImageLimits, InspectError, Inspector, Store, StoreError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -17,20 +17,23 @@ use model::{Digest, Name};
 use storage::{Disk, with_causes};
 use tokio::sync::OwnedMutexGuard;
 
+use super::deltas::PendingDelta;
 use super::modules::{UnpackedImage, digest_of_file, lone_module, spec_of};
-use super::prune::prune;
 use super::transfer::{Fetch, Fetches};
 use super::{DownloadProgress, Downloader, HostImages, ImageError, WithoutLink};
 use crate::config::AgentConfig;
 use crate::control::nodes::ControlNodePool;
 use crate::driver::guarded::CACHE;
 
+mod cleanup;
 mod download;
 mod files;
 mod repair;
 #[cfg(test)]
 mod tests;
 mod values;
+
+pub(super) use download::Ask;
 
 /// Maximum size of an image's description, in bytes.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
@@ -41,7 +44,7 @@ pub struct StoredImages<D: Disk> {
     pub(super) store: Store<D>,
     inspector: Inspector,
     limits: ImageLimits,
-    downloader: Downloader,
+    pub(super) downloader: Downloader,
     pub(super) fetches: Fetches,
     /// The folder of the blob store.
     pub(super) images: PathBuf,
@@ -59,6 +62,8 @@ pub struct StoredImages<D: Disk> {
     fetching: Mutex<BTreeMap<Digest, Arc<tokio::sync::Mutex<()>>>>,
     /// Programs whose digest this agent has checked. A power cut may leave zeros in a file of the right size.
     verified: Mutex<BTreeSet<PathBuf>>,
+    /// By the digest of their packed layer.
+    pub(super) deltas: Mutex<BTreeMap<Digest, PendingDelta>>,
     /// Held during a repair.
     repairing: tokio::sync::Mutex<()>,
 }
@@ -97,11 +102,12 @@ impl<D: Disk> StoredImages<D> {
             kept: config.work.images_kept,
             fetching: Mutex::default(),
             verified: Mutex::default(),
+            deltas: Mutex::default(),
             repairing: tokio::sync::Mutex::default(),
         })
     }
 
-    fn folder(&self, image: Digest) -> PathBuf {
+    pub(super) fn folder(&self, image: Digest) -> PathBuf {
         self.unpacked.join(hex::encode(image.0))
     }
 
@@ -211,7 +217,7 @@ impl<D: Disk> StoredImages<D> {
                 self.fetches.part(fetch, digest).set(blob.size_bytes, blob.size_bytes);
                 Ok(())
             }
-            None => Box::pin(self.download(fetch, digest, None)).await,
+            None => Box::pin(self.download(fetch, digest, Ask::Whole)).await,
         }
     }
 
@@ -319,39 +325,9 @@ impl<D: Disk> HostImages for StoredImages<D> {
 
     fn retain(
         &self,
-        mut in_use: BTreeSet<Digest>,
+        in_use: BTreeSet<Digest>,
     ) -> BoxFuture<'_, Result<BTreeSet<Digest>, ImageError>> {
-        async move {
-            let Some(_held) = self.fetches.hold() else { return self.present().await };
-            let ((fetched, mut needed), mut layers) = (self.fetches.digests(), BTreeSet::new());
-            in_use.extend(fetched);
-            needed.extend(&in_use);
-            for image in &in_use {
-                let (parts, names) = self.parts(*image).await;
-                needed.extend(parts);
-                layers.extend(names);
-            }
-            for upload in self.store.uploads() {
-                if !needed.contains(&Digest(*upload.digest.as_bytes())) {
-                    tracing::info!(image = %upload.digest, "dropped a download that no job needs");
-                    self.store.abort(&upload.id).await.map_err(|error| store_error(&error))?;
-                }
-            }
-            let mut keep: BTreeSet<_> = needed.into_iter().map(digest_in_store).collect();
-            let (unpacked, compiled) = (self.unpacked.clone(), self.compiled.clone());
-            let kept = self.kept;
-            let left = blocking(move || prune(&unpacked, &compiled, (&in_use, layers), kept)).await;
-            let left = left.map_err(|error| ImageError::transient(error.to_string()))?;
-            keep.extend(left.into_iter().map(digest_in_store));
-            for image in self.store.evict(&keep).await.map_err(|error| store_error(&error))? {
-                tracing::info!(%image, "removed an unused image");
-            }
-            let files = self.files.clone();
-            let pruned = blocking(move || FileCache::retain(&files, &keep)).await;
-            pruned.map_err(|error| ImageError::transient(error.to_string()))?;
-            self.present().await
-        }
-        .boxed()
+        self.remove_unused(in_use).boxed()
     }
 }
 

@@ -132,7 +132,7 @@ impl Artifacts {
         Ok(Reference { registry: None, repository, tag: String::new(), digest })
     }
 
-    async fn register_described(
+    pub(crate) async fn register_described(
         &self,
         tenant: &Name,
         described: &ImageDescription,

@@ -9,7 +9,8 @@
 //! Reading order: `local_store` (this node's disk), `peers` (copies on other nodes), `upload`,
 //! `finish`, `content` (what clients of the registry push), `resolve` and `describe` (images by
 //! name), `charts` (of classic repositories), `containers` (of application images),
-//! `file_lists` and `selection` (the files that a host lacks), `paced` (downloads of agents),
+//! `file_lists` and `selection` (the files that a host lacks), `deltas` (of layers), `derived` (the cache of both),
+//! `paced` (downloads of agents),
 //! `repair` (fetches missing content, removes unused content).
 
 #![expect(missing_docs, reason = "items are public only for the other layers of the node")]
@@ -19,6 +20,8 @@ mod architectures;
 mod charts;
 mod containers;
 mod content;
+mod deltas;
+mod derived;
 mod describe;
 mod download;
 mod errors;
@@ -104,7 +107,8 @@ struct Inner {
     pushes: Arc<Semaphore>,
     downloads: Arc<FairPool>,
     agent_downloads: agent_downloads::AgentDownloads,
-    file_lists: file_lists::FileLists,
+    file_lists: derived::Derived<file_lists::Listing>,
+    deltas: deltas::Deltas,
     compression: selection::CompressionBudget,
     /// Known offset of an upload on another node, while this node pushes to it.
     pushing: KeyedLocks<(model::NodeId, artifact::UploadId), u64>,
@@ -145,7 +149,8 @@ impl Artifacts {
             pushes: slots(config.pushes_max),
             downloads: FairPool::new(config.downloads_max),
             agent_downloads: agent_downloads::AgentDownloads::new(config.downloads_max),
-            file_lists: file_lists::FileLists::default(),
+            file_lists: derived::Derived::default(),
+            deltas: deltas::Deltas::default(),
             compression: selection::CompressionBudget::default(),
             pushing: KeyedLocks::default(),
             fetching: KeyedLocks::default(),

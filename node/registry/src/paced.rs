@@ -4,13 +4,17 @@
 //! The node reads and compresses whole chunks, and cuts them into messages of the size that the credit names.
 
 use super::{
-    Artifacts, Item, agent_downloads::Turn, errors, selection::Selection, service::DOWNLOAD_BYTES,
+    Artifacts, Item, agent_downloads::Turn, deltas::Delta, errors, selection::Selection,
+    service::DOWNLOAD_BYTES,
 };
 use api::{BoxStream, v1};
 use futures::StreamExt;
 use node_core::access::Further;
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 use tokio::{
@@ -34,6 +38,7 @@ type Answer = Result<v1::DownloadChunk, Status>;
 pub(crate) enum Wanted {
     Whole { item: Item, offset: u64 },
     Selection(Box<Selection>),
+    Delta { delta: Arc<Delta>, offset: u64 },
 }
 
 impl Wanted {
@@ -41,6 +46,7 @@ impl Wanted {
         match self {
             Self::Whole { item, offset } => item.size_bytes - offset,
             Self::Selection(chosen) => chosen.left_bytes(),
+            Self::Delta { delta, offset } => delta.size_bytes - offset,
         }
     }
 }
@@ -78,7 +84,7 @@ impl PacedCall<'_> {
             let data = chunk.data.split_to(bytes as usize);
             let is_last = chunk.data.is_empty();
             let is_continued = chunk.is_deflated && !is_last;
-            let message = v1::DownloadChunk { data, is_continued, ..chunk };
+            let message = v1::DownloadChunk { data, is_continued, ..chunk.clone() };
             if self.due > Instant::now() + PAUSE_MIN {
                 sleep_until(self.due).await;
             }
@@ -134,6 +140,7 @@ impl Artifacts {
             let chunk = match &mut wanted {
                 Wanted::Whole { item, offset } => self.next_of_whole(item, offset, bytes).await?,
                 Wanted::Selection(chosen) => self.next_chunk(chosen, bytes).await?,
+                Wanted::Delta { delta, offset } => delta.clone().chunk(offset, bytes).await?,
             };
             if call.send(chunk).await.is_none() || wanted.left_bytes() == 0 {
                 break;

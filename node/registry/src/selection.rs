@@ -136,8 +136,15 @@ impl Artifacts {
         };
         let is_deflated = packed.is_some();
         let data = packed.map_or(plain, Bytes::from);
-        let (is_selection, is_continued) = (true, false);
-        Ok(v1::DownloadChunk { offset, data, size_bytes, is_selection, is_deflated, is_continued })
+        let is_selection = true;
+        Ok(v1::DownloadChunk {
+            offset,
+            data,
+            size_bytes,
+            is_selection,
+            is_deflated,
+            ..Default::default()
+        })
     }
 
     /// Reads the next `bytes` of the chosen files, and returns whether most of them are compressible.

@@ -187,9 +187,15 @@ impl Service for Artifacts {
         let (call, credits) = self.0.context().granted_by_first(request).await?;
         let asked = call.request.download.clone().unwrap_or_default();
         let (tenant, digest) = named(&asked.tenant, &asked.digest)?;
-        let wanted = match self.find((&tenant, digest), &asked, call.deadline).await? {
-            (_, Some(selection)) => Wanted::Selection(Box::new(selection)),
-            (item, None) => Wanted::Whole { item, offset: asked.offset },
+        let (item, selection) = self.find((&tenant, digest), &asked, call.deadline).await?;
+        let delta = match &asked.delta {
+            Some(delta) => Box::pin(self.0.delta(&item, delta)).await?,
+            None => None,
+        };
+        let wanted = match (delta, selection) {
+            (Some((delta, offset)), _) => Wanted::Delta { delta, offset },
+            (None, Some(selection)) => Wanted::Selection(Box::new(selection)),
+            (None, None) => Wanted::Whole { item, offset: asked.offset },
         };
         let turn = self.0.agent_downloads().paced(wanted.left_bytes()).await?;
         let chunks = self.0.send_paced(wanted, (call.request.clone(), credits), turn);

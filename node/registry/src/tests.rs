@@ -3,6 +3,7 @@
 
 mod cluster;
 mod containers;
+mod deltas;
 mod files;
 
 use super::{Item, errors};

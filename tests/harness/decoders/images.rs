@@ -7,11 +7,12 @@ use artifact::{
         files::{FileList, ListedImage},
         pack, validate,
     },
+    delta::DeltaReader,
 };
 use std::{
     collections::BTreeSet,
     fs,
-    io::{Cursor, Write},
+    io::{self, Cursor, Read, Write},
     path::{Component, Path, PathBuf},
     sync::LazyLock,
 };
@@ -76,6 +77,12 @@ pub(super) fn file_lists(bytes: &[u8]) -> bool {
         assert!(path.components().all(|part| matches!(part, Component::Normal(_))), "{path:?}");
     }
     true
+}
+
+/// The first megabyte of a layer from its delta. Each old file has the same bytes.
+pub(super) fn deltas(bytes: &[u8]) -> bool {
+    let layer = DeltaReader::new(bytes, |_, _: &Path| Ok(Cursor::new([b'a'; 100])));
+    layer.and_then(|layer| io::copy(&mut layer.take(1 << 20), &mut io::sink())).is_ok()
 }
 
 /// A folder in memory, if the machine has one.

@@ -42,9 +42,8 @@ impl Test {
         digest: &Digest,
         lower: &[PathBuf],
     ) -> io::Result<PathBuf> {
-        let (blob, to) = (self.folder.path().join("blob"), self.folder.path().join(name));
-        fs::write(&blob, bytes).unwrap();
-        unpack(&blob, digest, &to, lower).map(|()| to)
+        let to = self.folder.path().join(name);
+        unpack(bytes, digest, &to, lower).map(|()| to)
     }
 }
 

@@ -15,27 +15,42 @@ use tokio::{sync::Mutex, time::Instant};
 /// Over a slow link bytes are written after this time, so that a reboot loses few of them.
 const WRITE_EVERY: Duration = Duration::from_secs(5);
 
+/// Begins the id of a delta's download, which no document of its image names.
+pub(super) const DELTA: &str = "delta-";
+
+/// The way in which a node is asked for a blob.
+#[derive(Clone, Copy)]
+pub(in crate::images) enum Ask<'a> {
+    Whole,
+    /// A node may send the list of the image's files instead, which goes into this cache.
+    List(&'a FileCache),
+    /// The blob is the delta that this request has found. Its progress is that of this layer.
+    Delta(Digest, &'a v1::DownloadRequest),
+}
+
 impl<D: Disk> StoredImages<D> {
-    /// Continues where the last download stopped. With a `cache`, a node may send the list of the image's files instead.
-    pub(super) async fn download(
+    /// Continues where the last download stopped.
+    pub(in crate::images) async fn download(
         &self,
         fetch: &Fetch,
         image: Digest,
-        cache: Option<&FileCache>,
+        ask: Ask<'_>,
     ) -> Result<(), ImageError> {
-        let id: UploadId = hex::encode(image.0)
+        let (kind, part) =
+            if let Ask::Delta(layer, _) = ask { (DELTA, layer) } else { ("", image) };
+        let id: UploadId = format!("{kind}{}", hex::encode(image.0))
             .parse()
             .map_err(|error: artifact::UploadIdError| ImageError::permanent(error.to_string()))?;
         let (offset, buffer, written_at) = (None, BytesMut::new(), Instant::now());
         let mut download = Download { images: self, id, image, offset, buffer, written_at };
-        let progress = self.fetches.part(fetch, image);
+        let progress = self.fetches.part(fetch, part);
         if let Some(size_bytes) = download.resume().await? {
             progress.set(download.next_offset(), size_bytes);
         }
         // The attempts share the bytes that are too few for the store.
         let download = &Mutex::new(download);
         let attempt = |source| async move {
-            Box::pin(download.lock().await.attempt(source, &fetch.tenant, cache)).await
+            Box::pin(download.lock().await.attempt(source, &fetch.tenant, ask)).await
         };
         fetch.wait_for(self.downloader.download(&progress, fetch.without_link, attempt)).await
     }
@@ -57,7 +72,7 @@ impl<D: Disk> Download<'_, D> {
         &mut self,
         source: DownloadSource,
         tenant: &Name,
-        cache: Option<&FileCache>,
+        ask: Ask<'_>,
     ) -> Result<(), NodeError> {
         // Another image with the same configuration may have got it meanwhile.
         let blob = self.images.store.blob(&digest_in_store(self.image)).await;
@@ -67,18 +82,32 @@ impl<D: Disk> Download<'_, D> {
         if self.resume().await? == Some(self.next_offset()) {
             return Ok(self.finish().await?);
         }
-        // A zip that has begun to arrive is completed.
-        let cache = cache.filter(|_| self.offset.is_none());
-        let asked = v1::DownloadRequest {
-            tenant: tenant.to_string(),
-            digest: self.image.to_string(),
-            offset: self.next_offset(),
-            size_bytes_max: 0,
-            selection: cache.map(files::list_selection),
+        let (digest, offset) = (self.image.to_string(), self.next_offset());
+        let asked = match ask {
+            Ask::Delta(_, found) => {
+                let delta =
+                    found.delta.clone().map(|own| v1::DeltaRequest { digest, offset, ..own });
+                v1::DownloadRequest { delta, ..found.clone() }
+            }
+            Ask::Whole | Ask::List(_) => {
+                let selection = match ask {
+                    // A zip that has begun to arrive is completed.
+                    Ask::List(cache) if self.offset.is_none() => Some(files::list_selection(cache)),
+                    _ => None,
+                };
+                let tenant = tenant.to_string();
+                v1::DownloadRequest { tenant, digest, offset, selection, ..Default::default() }
+            }
         };
         let mut chunks = source.open(self.image, asked).await?;
-        if let Some(cache) = cache.filter(|_| chunks.is_selection()) {
-            return files::receive_list(cache.clone(), &mut chunks).await;
+        match (ask, chunks.is_selection()) {
+            (Ask::List(cache), true) => {
+                return files::receive_list(cache.clone(), &mut chunks).await;
+            }
+            (Ask::Delta(..), false) => {
+                return Err(ImageError::permanent("the control node has another delta").into());
+            }
+            _ => {}
         }
         let received = self.receive(&mut chunks).await;
         // The other downloads get its share of the link while the digest is checked.

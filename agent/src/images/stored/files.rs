@@ -16,7 +16,7 @@ use bytes::Bytes;
 use model::{Digest, Name};
 use storage::{Disk, Fault, with_causes};
 
-use super::{StoredImages, blocking, digest_in_store, disk_error, store_error};
+use super::{Ask, StoredImages, blocking, digest_in_store, disk_error, store_error};
 use crate::images::transfer::Fetch;
 use crate::images::{DownloadSource, DownloadStream, ImageError, NodeError, PartProgress};
 
@@ -118,7 +118,7 @@ impl<D: Disk> StoredImages<D> {
         if let Some(list) = self.stored_list(cache).await? {
             return Ok(Some(list));
         }
-        Box::pin(self.download(fetch, image, Some(cache))).await?;
+        Box::pin(self.download(fetch, image, Ask::List(cache))).await?;
         self.stored_list(cache).await
     }
 
@@ -146,6 +146,7 @@ async fn files_from(
         offset: missing.list.zip_bytes.saturating_sub(1),
         size_bytes_max: 0,
         selection: Some(v1::ImageSelection { files, offset: receiver.offset() }),
+        delta: None,
     };
     let mut chunks = source.open(missing.image, asked).await?;
     if !chunks.is_selection() {

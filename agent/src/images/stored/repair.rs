@@ -63,7 +63,7 @@ impl<D: Disk> StoredImages<D> {
     }
 
     async fn drop_damaged_blobs(&self, image: Digest) -> Result<(), ImageError> {
-        let (mut parts, _) = self.parts(image).await;
+        let (mut parts, _) = self.documents(image).await;
         parts.insert(image);
         for part in parts {
             let digest = digest_in_store(part);

@@ -55,6 +55,12 @@ impl DownloadStream {
         self.is_selection
     }
 
+    /// The digest and the size of the requested delta, if the first chunk names one.
+    pub(in crate::images) fn delta(&self) -> Option<(Digest, u64)> {
+        let first = self.first.as_ref()?;
+        Some((first.delta_digest.parse().ok()?, first.size_bytes))
+    }
+
     /// The bytes of all chunks so far, as they travelled.
     pub fn received_bytes(&self) -> u64 {
         self.received_bytes

@@ -30,7 +30,7 @@ const PROGRAM_BYTES: usize = 400_000;
 const OVERHEAD_BYTES: usize = 12_000;
 
 /// Bytes that do not compress.
-fn noise(seed: u8, bytes: usize) -> Vec<u8> {
+pub(super) fn noise(seed: u8, bytes: usize) -> Vec<u8> {
     let (mut digest, mut noise) = (Digest::of(&[seed]), Vec::new());
     while noise.len() < bytes {
         noise.extend_from_slice(digest.as_bytes());
@@ -40,7 +40,7 @@ fn noise(seed: u8, bytes: usize) -> Vec<u8> {
 }
 
 /// An image for two architectures, with these static files.
-fn shop(pages: &[(&str, &[u8])]) -> Vec<u8> {
+pub(super) fn shop(pages: &[(&str, &[u8])]) -> Vec<u8> {
     let program = |seed| [b"#!/bin/sh\n".to_vec(), noise(seed, PROGRAM_BYTES)].concat();
     let (intel, arm) = (program(1), program(2));
     let application = r#"{"schema_version": 1, "name": "shop", "version": "1.0.0"}"#;
@@ -57,15 +57,15 @@ fn shop(pages: &[(&str, &[u8])]) -> Vec<u8> {
 
 /// The calls and the received bytes of a host.
 #[derive(Default)]
-struct Link {
+pub(super) struct Link {
     calls: AtomicUsize,
-    bytes: AtomicUsize,
+    pub(super) bytes: AtomicUsize,
     /// The nodes fail when this many bytes have arrived; 0: never.
     breaks_at: AtomicUsize,
     /// The connection of each call is reset after this many bytes; 0: never.
-    resets_after: AtomicUsize,
+    pub(super) resets_after: AtomicUsize,
     /// Whether the nodes know only the calls of an earlier release.
-    is_earlier: AtomicBool,
+    pub(super) is_earlier: AtomicBool,
 }
 
 fn counted(channel: Channel, link: Arc<Link>) -> RpcChannel {
@@ -95,15 +95,15 @@ fn counted(channel: Channel, link: Arc<Link>) -> RpcChannel {
     }))
 }
 
-struct Site {
-    three: ThreeNodeCluster,
-    images: StoredImages<RealDisk>,
-    link: Arc<Link>,
-    data: tempfile::TempDir,
+pub(super) struct Site {
+    pub(super) three: ThreeNodeCluster,
+    pub(super) images: StoredImages<RealDisk>,
+    pub(super) link: Arc<Link>,
+    pub(super) data: tempfile::TempDir,
 }
 
 impl Site {
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         let three = ThreeNodeCluster::start(ArtifactsConfig::default()).await;
         let (link, data) = (Arc::<Link>::default(), tempfile::tempdir().unwrap());
         let channels = [1, 2, 3].map(|id| three.channel(id, agent("acme", "h1")));
@@ -143,7 +143,7 @@ impl Site {
         (fetched, self.link.calls.swap(0, Relaxed), self.link.bytes.swap(0, Relaxed))
     }
 
-    async fn fetch(&self, image: model::Digest) -> (usize, usize) {
+    pub(super) async fn fetch(&self, image: model::Digest) -> (usize, usize) {
         let (fetched, calls, bytes) = self.try_fetch(image, 0).await;
         fetched.unwrap();
         (calls, bytes)

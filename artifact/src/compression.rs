@@ -2,15 +2,20 @@
 
 use std::io::{self, BufReader, Read};
 
-use super::invalid;
-
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// Bytes 1 to 3 of a frame that zstd skips. Chunked layers have their index in such frames.
 const ZSTD_SKIPPABLE: [u8; 3] = [0x2a, 0x4d, 0x18];
 
+fn invalid(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
+}
+
 /// The plain bytes of an archive that may be compressed.
-pub(super) fn decompressed<'a>(mut archive: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+///
+/// # Errors
+/// If it cannot be read, or has another compression than gzip or zstd.
+pub fn decompressed<'a>(mut archive: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut begin = Vec::new();
     archive.by_ref().take(4).read_to_end(&mut begin)?;
     if begin == *b"\xfd7zX"

@@ -1,0 +1,233 @@
+//! Fetches a layer as a delta against layers that this host has. Whatever goes wrong, the whole layer comes instead.
+
+#[cfg(test)]
+mod tests;
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
+
+use api::v1;
+use artifact::delta::{BASES_MAX, DeltaReader, time_limit};
+use guard::files::ImageRoot;
+use model::Digest;
+use storage::{Disk, lock};
+use tokio::time::Instant;
+
+use super::container::{DescribedImage, DescribedLayer};
+use super::stored::{Ask, StoredImages, digest_in_store};
+use super::transfer::Fetch;
+use super::{DownloadSource, HostImages, ImageError, NodeError};
+
+/// A smaller layer costs less than the further call.
+const LAYER_BYTES_MIN: u64 = 64 << 10;
+/// A node reads all bases, so those after the first may have only this many times the size of the layer.
+const BASES_FACTOR: u64 = 8;
+/// Attempts while the nodes answer with errors, and the pause between them. The whole layer costs far more.
+const ATTEMPTS_MAX: u32 = 5;
+const FAILED_PAUSE: Duration = Duration::from_secs(10);
+
+/// A delta that has not been applied yet. The cleanup spares it and its bases while any layer is missing.
+pub(super) struct PendingDelta {
+    pub(super) digest: Option<Digest>,
+    /// The names of the folders of its bases.
+    pub(super) bases: Vec<String>,
+}
+
+/// The layers that most likely have the files of layer `at`, the likeliest first. `old` has the newest image last.
+fn bases_of<'a>(
+    new: &DescribedImage,
+    at: usize,
+    old: &'a [DescribedImage],
+) -> Vec<&'a DescribedLayer> {
+    let layer = &new.layers[at];
+    let mut all = old.iter().flat_map(|image| &image.layers);
+    if let Some(same) = all.find(|own| own.diff_id == layer.diff_id) {
+        return vec![same];
+    }
+    let is_kept =
+        |own: &&DescribedLayer| new.layers.iter().any(|layer| layer.diff_id == own.diff_id);
+    let size = |image: &DescribedImage| {
+        image.layers.iter().fold(0_u64, |sum, layer| sum.saturating_add(layer.size_bytes))
+    };
+    // Images have no names here, so the previous version is the one that is most alike.
+    let likeness = |image: &DescribedImage| {
+        let (one, other) = (&image.process, &new.process);
+        let runs_alike = (&one.entrypoint, &one.cmd) == (&other.entrypoint, &other.cmd);
+        let kept = image.layers.iter().filter(is_kept).count();
+        let is_related = (runs_alike || kept > 0) && kept < image.layers.len();
+        is_related.then(|| (runs_alike, kept, size(image).abs_diff(size(new)) <= size(new) / 4))
+    };
+    let related = old.iter().filter_map(|image| Some((likeness(image)?, image)));
+    let Some((_, previous)) = related.max_by_key(|(likeness, _)| *likeness) else {
+        return Vec::new();
+    };
+    let mut replaced: Vec<_> = previous.layers.iter().enumerate().collect();
+    replaced.retain(|(_, own)| !is_kept(own));
+    replaced.sort_by_key(|(position, _)| position.abs_diff(at));
+    let (mut bases, mut room) = (Vec::new(), layer.size_bytes.saturating_mul(BASES_FACTOR));
+    for (_, base) in replaced {
+        if bases.is_empty() || bases.len() < BASES_MAX && base.size_bytes <= room {
+            room = room.saturating_sub(base.size_bytes);
+            bases.push(base);
+        }
+    }
+    bases
+}
+
+/// The plain stream of a layer, from its delta and the folders of its bases.
+pub(super) fn applied(delta: File, bases: &[PathBuf]) -> io::Result<impl Read + use<>> {
+    let roots = bases.iter().map(|base| ImageRoot::open(base)).collect::<io::Result<Vec<_>>>()?;
+    DeltaReader::new(BufReader::new(delta), move |number, path: &Path| {
+        let found = roots.get(number).ok_or(io::ErrorKind::NotFound)?.find(path)?;
+        // A layer may have devices and pipes.
+        if !fs::metadata(found.path())?.is_file() {
+            return Err(io::Error::other(format!("{} is not a file", path.display())));
+        }
+        File::open(found.path())
+    })
+}
+
+impl<D: Disk> StoredImages<D> {
+    /// Returns whether layer `at` has come as a delta. It fails only if the whole layer would fail too. `is_patient` ends
+    /// when a node has kept the host waiting in vain.
+    pub(super) async fn try_delta(
+        &self,
+        fetch: &Fetch,
+        (image, at): (&DescribedImage, usize),
+        is_patient: &AtomicBool,
+        turn: impl Send + 'static,
+    ) -> Result<bool, ImageError> {
+        let DescribedLayer { packed: layer, size_bytes: layer_bytes, .. } = image.layers[at];
+        let Some((asked, bases)) = self.delta_request(fetch, image, at).await? else {
+            self.discard_delta(layer).await;
+            return Ok(false);
+        };
+        let folders = bases.iter().map(|name| self.layers.join(name)).collect();
+        lock(&self.deltas)
+            .entry(layer)
+            .or_insert(PendingDelta { digest: None, bases: Vec::new() })
+            .bases = bases;
+        let mut attempts = 1;
+        let fetched = loop {
+            match Box::pin(self.fetch_delta(fetch, &image.layers[at], &asked, is_patient)).await {
+                Err(error)
+                    if !error.permanent && !error.is_disk_full && attempts < ATTEMPTS_MAX =>
+                {
+                    attempts += 1;
+                    fetch.wait_for(tokio::time::sleep(FAILED_PAUSE)).await;
+                }
+                fetched => break fetched,
+            }
+        };
+        let applied = match fetched {
+            Ok(Some((delta, bytes))) => {
+                let (source, locks) = ((delta, Some(folders)), (turn, fetch.working()));
+                self.unpack_layer(source, &image.layers[..=at], locks).await.map(|()| Some(bytes))
+            }
+            other => other.map(|_| None),
+        };
+        match &applied {
+            Ok(Some(bytes)) => {
+                tracing::info!(%layer, bytes, layer_bytes, "fetched a layer as a delta")
+            }
+            Ok(None) => {}
+            Err(error) if error.is_disk_full => return Err(error.clone()),
+            Err(error) => {
+                tracing::warn!(%layer, %error, "a delta has failed, so the whole layer is fetched")
+            }
+        }
+        self.discard_delta(layer).await;
+        let has_come = matches!(applied, Ok(Some(_)));
+        if !has_come {
+            self.fetches.part(fetch, layer).set(0, layer_bytes);
+        }
+        Ok(has_come)
+    }
+
+    /// Frees the room of a layer's delta, which the whole layer may need. After a fault the cleanup does that.
+    async fn discard_delta(&self, layer: Digest) {
+        let pending = lock(&self.deltas).remove(&layer);
+        let Some(delta) = pending.and_then(|own| own.digest).map(digest_in_store) else { return };
+        for upload in self.store.uploads().iter().filter(|upload| upload.digest == delta) {
+            drop(self.store.abort(&upload.id).await);
+        }
+        drop(self.store.delete(&delta).await);
+    }
+
+    /// The request for the delta of layer `at`, and the names of its bases; `None` if the host has no use for one.
+    async fn delta_request(
+        &self,
+        fetch: &Fetch,
+        new: &DescribedImage,
+        at: usize,
+    ) -> Result<Option<(v1::DownloadRequest, Vec<String>)>, ImageError> {
+        let layer = &new.layers[at];
+        let packed = digest_in_store(layer.packed);
+        let has_begun = self.store.uploads().iter().any(|upload| upload.digest == packed)
+            || !matches!(self.store.blob(&packed).await, Ok(None));
+        if layer.size_bytes < LAYER_BYTES_MIN || has_begun {
+            return Ok(None);
+        }
+        let (mut present, mut old) = (Vec::from_iter(self.present().await?), Vec::new());
+        present.sort_by_cached_key(|image| {
+            self.folder(*image).metadata().and_then(|own| own.modified()).ok()
+        });
+        for image in present {
+            old.extend(self.documents(image).await.1);
+        }
+        let bases = bases_of(new, at, &old);
+        // The node may have deleted the image that had the same layer.
+        let known =
+            bases.iter().map(|base| if base.diff_id == layer.diff_id { layer } else { *base });
+        let digests = known.map(|base| base.packed.to_string()).collect();
+        let asked = v1::DownloadRequest {
+            tenant: fetch.tenant.to_string(),
+            digest: layer.packed.to_string(),
+            // A node without a delta sends one byte.
+            offset: layer.size_bytes - 1,
+            delta: Some(v1::DeltaRequest { bases: digests, ..Default::default() }),
+            ..Default::default()
+        };
+        Ok((!bases.is_empty())
+            .then(|| (asked, bases.iter().map(|base| base.name.clone()).collect())))
+    }
+
+    /// Waits until a node has made the delta, and downloads it. Returns its digest and its size.
+    async fn fetch_delta(
+        &self,
+        fetch: &Fetch,
+        layer: &DescribedLayer,
+        asked: &v1::DownloadRequest,
+        is_patient: &AtomicBool,
+    ) -> Result<Option<(Digest, u64)>, ImageError> {
+        let (found, busy_since) = (&OnceLock::new(), &Mutex::new(None));
+        let attempt = |source: DownloadSource| async move {
+            let opened = Box::pin(source.open(layer.packed, asked.clone())).await;
+            let since = lock(busy_since).take().unwrap_or_else(Instant::now);
+            match opened {
+                Ok(chunks) => _ = found.set(chunks.delta()),
+                Err(NodeError::Busy) => {
+                    let has_time = since.elapsed() < time_limit(layer.size_bytes);
+                    if is_patient.fetch_and(has_time, Ordering::Relaxed) && has_time {
+                        *lock(busy_since) = Some(since);
+                        return Err(NodeError::Busy);
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+            Ok(())
+        };
+        let progress = self.fetches.part(fetch, layer.packed);
+        fetch.wait_for(self.downloader.download(&progress, fetch.without_link, attempt)).await?;
+        let Some((delta, bytes)) = found.get().copied().flatten() else { return Ok(None) };
+        lock(&self.deltas).entry(layer.packed).and_modify(|own| own.digest = Some(delta));
+        progress.set(0, bytes);
+        Box::pin(self.download(fetch, delta, Ask::Delta(layer.packed, asked))).await?;
+        progress.set(bytes, bytes);
+        Ok(Some((delta, bytes)))
+    }
+}

@@ -1,0 +1,128 @@
+//! The image store of a real agent fetches layers as deltas.
+
+use super::{
+    files::{Site, noise},
+    *,
+};
+use ::agent::images::HostImages;
+use serde_json::json;
+use std::{collections::BTreeSet, fs, path::PathBuf, sync::atomic::Ordering::Relaxed};
+
+const FILE_BYTES: usize = 400_000;
+/// Enough for the documents of an image, and a delta without new files.
+const OVERHEAD_BYTES: usize = 4_000;
+
+fn layer(files: &[(&str, &[u8])]) -> Vec<u8> {
+    let entry = |(path, content): &(&str, &[u8])| {
+        let (before, after) = artifact::archive::frame(path, content.len() as u64).unwrap();
+        [before, content.to_vec(), after].concat()
+    };
+    files.iter().flat_map(entry).chain(artifact::archive::END).collect()
+}
+
+/// Gives a tenant a container image with these layers. The first feature level lets any agent download, but knows no parts
+/// of images, so each part is registered by itself.
+async fn store(site: &Site, tenant: &str, layers: &[&[u8]]) -> model::Digest {
+    let descriptor = |bytes: &&[u8]| json!({ "digest": Digest::of(bytes), "size": bytes.len() });
+    let diff_ids = Vec::from_iter(layers.iter().map(|layer| Digest::of(layer)));
+    let config =
+        json!({ "architecture": "", "os": "", "rootfs": { "diff_ids": diff_ids } }).to_string();
+    let manifest = json!({
+        "config": descriptor(&config.as_bytes()), "layers": Vec::from_iter(layers.iter().map(descriptor)),
+    });
+    let (manifest, images, tenant) =
+        (manifest.to_string(), &site.three.nodes[0].images, name(tenant));
+    let zip = std::io::Cursor::new(super::files::shop(&[]));
+    let any = artifact::app_image::validate(zip, &Default::default()).unwrap().manifest;
+    for bytes in layers.iter().copied().chain([config.as_bytes(), manifest.as_bytes()]) {
+        let blob = images.keep_bytes(&tenant, bytes).await.unwrap();
+        let (application, _) = of_app_image(&any, Digest::of(bytes), &Default::default()).unwrap();
+        let described = crate::ImageDescription { blob, application, parts: Default::default() };
+        images.register_described(&tenant, &described).await.unwrap();
+    }
+    model::Digest(*Digest::of(manifest.as_bytes()).as_bytes())
+}
+
+/// The copies of a file in all layers of the host.
+fn copies(site: &Site, path: &str) -> Vec<PathBuf> {
+    let layers = fs::read_dir(site.data.path().join("layers")).unwrap();
+    layers.map(|layer| layer.unwrap().path().join(path)).filter(|path| path.exists()).collect()
+}
+
+fn has(site: &Site, path: &str, content: &[u8]) -> bool {
+    copies(site, path).iter().any(|path| fs::read(path).unwrap() == content)
+}
+
+/// A site that has an image with one large file, and that file with a small change.
+async fn running() -> (Site, model::Digest, Vec<u8>) {
+    let (site, mut program) = (Site::start().await, noise(1, FILE_BYTES));
+    let first = store(&site, "acme", &[&layer(&[("app", &program)])]).await;
+    assert!(site.fetch(first).await.1 > FILE_BYTES);
+    program[1_000] ^= 1;
+    (site, first, program)
+}
+
+#[tokio::test]
+async fn update_sends_only_the_change_and_never_a_layer_that_the_host_has() {
+    let (site, _, program) = running().await;
+    let top = layer(&[("app", &program)]);
+    let second = store(&site, "acme", &[&top]).await;
+    assert!(site.fetch(second).await.1 < OVERHEAD_BYTES);
+    assert!(has(&site, "app", &program));
+
+    site.images.retain([second].into()).await.unwrap();
+    let rebased = store(&site, "acme", &[&layer(&[("base", b"patched")]), &top]).await;
+    assert!(site.fetch(rebased).await.1 < 2 * OVERHEAD_BYTES);
+    assert_eq!(copies(&site, "app").len(), 2);
+}
+
+#[tokio::test]
+async fn damaged_base_and_earlier_node_cost_only_the_whole_layer() {
+    let (site, _, mut program) = running().await;
+    fs::write(&copies(&site, "app")[0], vec![0; FILE_BYTES]).unwrap();
+    for is_earlier in [false, true] {
+        site.link.is_earlier.store(is_earlier, Relaxed);
+        program[2_000] = program[2_000].wrapping_add(1);
+        let next = store(&site, "acme", &[&layer(&[("app", &program)])]).await;
+        let (_, bytes) = site.fetch(next).await;
+        assert!((FILE_BYTES..FILE_BYTES + 3 * OVERHEAD_BYTES).contains(&bytes), "{bytes}");
+        assert!(has(&site, "app", &program));
+    }
+}
+
+#[tokio::test]
+async fn delta_continues_after_breaks_and_a_cleanup() {
+    let (site, first, program) = running().await;
+    let added = noise(2, FILE_BYTES);
+    let second = store(&site, "acme", &[&layer(&[("app", &program), ("added", &added)])]).await;
+    let (tenant, link) = (name("acme"), &site.link);
+    link.resets_after.store(FILE_BYTES / 4, Relaxed);
+    let half = until("half of the delta is here", || async {
+        (link.bytes.load(Relaxed) > FILE_BYTES / 2).then_some(())
+    });
+    tokio::select! {
+        fetched = site.images.fetch(&tenant, second) => panic!("it ended too early: {fetched:?}"),
+        () = half => {}
+    }
+    site.images.retain(BTreeSet::from([first, second])).await.unwrap();
+    link.resets_after.store(0, Relaxed);
+    let before = link.bytes.swap(0, Relaxed);
+    let (_, bytes) = site.fetch(second).await;
+    assert!(bytes < FILE_BYTES - 50_000, "{before} and {bytes}");
+    assert!(has(&site, "added", &added) && has(&site, "app", &program));
+}
+
+#[tokio::test]
+async fn layer_of_another_tenant_is_no_base() {
+    let site = Site::start().await;
+    let [theirs, own] = ["a", "b"].map(|path| layer(&[(path, &noise(1, FILE_BYTES))]));
+    store(&site, "other", &[&theirs]).await;
+    store(&site, "acme", &[&own]).await;
+    let asked =
+        v1::DeltaRequest { bases: vec![Digest::of(&theirs).to_string()], ..Default::default() };
+    let item = Item::copy(&name("acme"), Digest::of(&own), own.len() as u64).unwrap();
+    let images = &site.three.nodes[0].images;
+    assert!(images.delta(&item, &asked).await.unwrap().is_none());
+    store(&site, "acme", &[&theirs]).await;
+    assert!(images.delta(&item, &asked).await.unwrap().is_some());
+}
