@@ -90,7 +90,12 @@ const BACKUPS = [
   ["Deployment", ({ deployment, cluster, host }) => [h("b", null, deployment), h("p.note", null, `${cluster}, host ${host}`)]],
   ["State", (row) => state(TONES[row.state ?? "pending"], row.state === "ok" ? "up to date" : (row.state ?? ""))],
   ["Age", ({ newest }) => (newest?.time ? h("span", { title: moment(newest.time) }, age(newest.time)) : "none yet"), "num"],
-  ["Size", ({ newest }) => newest && [Number(newest.size_bytes) > 0 && bytes(newest.size_bytes), newest.mode === "live" && h("p.note.warn", null, "may be inconsistent")], "num roomy"],
+  [
+    "Size",
+    ({ newest }) =>
+      newest && [Number(newest.size_bytes) > 0 && bytes(newest.size_bytes), newest.mode === "live" && h("p.note.warn", null, "may be inconsistent")],
+    "num roomy",
+  ],
   ["Uploaded", ({ newest }) => newest && bytes(newest.sent_bytes), "num roomy"],
   ["Detail", detail, "dim text roomy"],
   [
