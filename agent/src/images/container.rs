@@ -194,7 +194,7 @@ impl<D: Disk> StoredImages<D> {
     }
 
     /// Unpacks the last of `layers` from a blob, which is a delta if it has bases. The thread holds the `locks`, because
-    /// it goes on when the fetch is dropped.
+    /// it continues when the fetch is dropped.
     pub(super) async fn unpack_layer(
         &self,
         (source, bases): (Digest, Option<Vec<PathBuf>>),
