@@ -116,6 +116,7 @@ impl Decision<'_> {
         let session = row.contact.session() + step;
         let same = is_known(row, profile);
         check_profile(profile)?;
+        self.state.check_displaced_machine(tenant, host)?;
         if known.is_none() {
             self.emit_enrolment((tenant, host), agent_key, 0, None);
         }

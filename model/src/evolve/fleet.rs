@@ -162,7 +162,10 @@ impl StateWriter<'_> {
             row.state = HostState::Onboarded;
             row.declared_lost = false;
             row.replaced.0 = None;
-            row.succession.0.iter_mut().for_each(|own| own.is_awaited = false);
+            row.succession
+                .0
+                .iter_mut()
+                .for_each(|own| (own.is_awaited, own.follows_orders) = (false, false));
             row.replaceable = false;
         };
         self.change_host_profile(tenant, host, connect, profile);
@@ -190,15 +193,18 @@ impl StateWriter<'_> {
     ) {
         let before = self.state.host(tenant, host).and_then(|row| row.agent_key);
         let (is_restored, now) = (self.state.globals.restored_from.is_some(), self.context.time);
+        let has_reported = !self.state.is_unreported(tenant, host);
         self.change_host(tenant, host, |row| {
-            let mut former_keys = Vec::new();
+            let (mut former_keys, mut follows_orders) = (Vec::new(), false);
             if issued_at.is_some() {
+                follows_orders =
+                    has_reported || row.succession.as_ref().is_some_and(|own| own.follows_orders);
                 let earlier = row.succession.0.take().into_iter().flat_map(|own| own.former_keys);
                 former_keys.extend(earlier.chain(before));
                 row.reported_for.0 = Revision(0);
             }
             let (since, is_awaited) = (issued_at.unwrap_or(now), issued_at.is_some());
-            let succession = crate::Succession { since, former_keys, is_awaited };
+            let succession = crate::Succession { since, former_keys, is_awaited, follows_orders };
             row.succession.0 = is_restored.then(|| Box::new(succession));
             row.agent_key = Some(agent_key);
             row.fingerprint.0 = machine;

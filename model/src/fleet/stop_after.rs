@@ -10,7 +10,7 @@
 //!    [`StopWait`]. That names the loss, so it is rejected if the host has returned since.
 //! 4. While [`Host::may_still_run`] holds, the copy's row is neither evicted nor dropped. The row
 //!    keeps the job from getting another host, and holds up the deletion of its host and its
-//!    deployment. No other machine joins as the host, and volumes stay bound to it.
+//!    deployment. No other machine joins or connects as the host, and volumes stay bound to it.
 //!
 //! A restore or recovery breaks rule 2, because it loses updates. A copy then counts as having the
 //! longest `stopAfter` until its host confirms it. An operator who declares the host lost ends
@@ -20,7 +20,7 @@
 mod tests;
 
 use crate::{
-    Application, Contact, Host, Name, OnDisconnect, Placement, State, Uid,
+    Application, Contact, Host, Name, OnDisconnect, Placement, Rejection, State, Uid,
     decide::check::CheckResult, deployment::workload::has_stopped, limits::STOP_AFTER_MAX_MS,
     rejection::Code,
 };
@@ -81,6 +81,26 @@ impl State {
         let waited_ms = running.map(Placement::stop_after_ms).min()?;
         let (uid, session) = (row.meta.uid, row.contact.session());
         Some(StopWait { tenant: tenant.clone(), host: host.clone(), uid, session, waited_ms })
+    }
+
+    /// Rejects a successor while the machine that it has displaced may run a `stop` job. That machine was stopped for its
+    /// replacement, so it can have one only if it has got orders since the restore.
+    pub(crate) fn check_displaced_machine(&self, tenant: &Name, host: &Name) -> CheckResult {
+        let Some(row) = self.host(tenant, host) else { return Ok(()) };
+        let is_displaced = row.succession.as_deref().is_some_and(|own| own.follows_orders);
+        let may_run = |copy: &Placement| match row.contact {
+            Contact::Connected { .. } => copy.stop_after_ms() > 0,
+            Contact::Lost { .. } | Contact::Never => row.may_still_run(copy),
+        };
+        let mut copies = self.jobs_on(tenant, host).flat_map(|(_, job)| &job.placements);
+        if !is_displaced || !copies.any(|copy| copy.host == *host && may_run(copy)) {
+            return Ok(());
+        }
+        let message = format!("the replaced machine of host {host} may still run a `stop` job");
+        let remedy = format!(
+            "wait for its stopAfter, at most 24 hours, or run `muster host declare-lost {host}` if that machine is off"
+        );
+        Err(Rejection { remedy, ..Code::HostEnrolled.reject(message).at("host") })
     }
 }
 
