@@ -52,13 +52,21 @@ fn main() -> Result<(), Failure> {
     config.boxed(".muster.v1.LogRequest.search");
     config.boxed(".muster.v1.Orders.routing_changes");
     config.boxed(".muster.v1.AgentMessage.message.backup_report");
-    tonic_prost_build::configure()
-        .btree_map(".")
-        .bytes(".")
-        .codec_path("crate::codec::SmallBufferCodec")
-        .skip_debug(SECRETIVE)
-        .emit_rerun_if_changed(false)
-        .compile_fds_with_config(descriptors, config)?;
+    let builder = || {
+        tonic_prost_build::configure()
+            .btree_map(".")
+            .bytes(".")
+            .codec_path("crate::codec::SmallBufferCodec")
+            .emit_rerun_if_changed(false)
+    };
+    builder().skip_debug(SECRETIVE).compile_fds_with_config(descriptors, config)?;
+    // Agents serve these calls, so they are in none of the tables.
+    let (site, mut config) = (
+        protox::compile(["muster/site/v1/site.proto"], ["proto"])?,
+        tonic_prost_build::Config::new(),
+    );
+    config.enable_type_names();
+    builder().compile_fds_with_config(site, config)?;
     Ok(())
 }
 

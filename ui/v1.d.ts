@@ -592,6 +592,7 @@ export type ClusterOverride = {
 export type ClusterSpec = {
   environment?: string;
   members: string[];
+  peers: boolean;
 };
 
 export type CommitState = "rejected" | "waiting" | "updating" | "running" | "held" | "superseded";
@@ -879,6 +880,7 @@ export type DeploymentCluster = {
   waiting: string;
   waits_until?: string;
   slow: boolean;
+  images?: ImageTransfer;
 };
 
 export type DeploymentDraft = {
@@ -1473,6 +1475,12 @@ export type ImageContainers = {
 export type ImageSelection = {
   files: string;
   offset: number;
+};
+
+export type ImageTransfer = {
+  ready: boolean;
+  sent_bytes: number;
+  saved_bytes: number;
 };
 
 export type ImageWarning = {

@@ -92,7 +92,7 @@ impl ActorFixture {
             self.connect(host).await;
         }
         let members = BTreeSet::from([name("h1"), name("h2")]);
-        let spec = ClusterSpec { environment: None, members };
+        let spec = ClusterSpec::of(members);
         self.propose(Command::ApplyCluster { tenant: tenant.clone(), draft: draft("north"), spec })
             .await;
         let digest = Digest([7; 32]);
@@ -241,7 +241,7 @@ async fn host_change_wakes_only_its_cluster() {
     let fixture = ActorFixture::new();
     fixture.acme().await;
     let (tenant, draft) = (name("acme"), draft("south"));
-    let spec = ClusterSpec { environment: None, members: BTreeSet::new() };
+    let spec = ClusterSpec::of(BTreeSet::new());
     fixture.propose(Command::ApplyCluster { tenant, draft, spec }).await;
     let actors = fixture.actors().await;
     fixture.deploy().await;

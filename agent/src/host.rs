@@ -4,6 +4,7 @@ pub(crate) mod addresses;
 pub(crate) mod cdi;
 pub(crate) mod data_gc;
 pub mod discover;
+pub(crate) mod folder_id;
 pub(crate) mod interpreters;
 pub mod local;
 pub mod naming;

@@ -1,8 +1,7 @@
 //! Runs an agent on a real machine: data folder, identity, driver and network.
 
-use std::collections::BTreeSet;
 use std::fs::Permissions;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,7 +13,6 @@ use model::{
     AgentCapabilities, Clock, Component, DriverKind, FEATURE_LEVEL_MAX, HostProfile, Resources,
 };
 use outbound::ControlNetwork;
-use sha2::{Digest, Sha256};
 use storage::Disk;
 use storage::disk::real::{RealDisk, RealDiskConfig};
 use tokio::task::JoinSet;
@@ -32,10 +30,12 @@ use crate::driver::guarded::{GuardedConfig, GuardedDriver};
 use crate::driver::helm::{HelmDriver, Kubernetes, PullSecrets};
 use crate::host::addresses::addresses;
 use crate::host::discover::{HostFacts, discover};
+use crate::host::folder_id::folder_id;
 use crate::host::route::LastPeer;
 use crate::images::distribution::DistributionSource;
 use crate::images::{HostImages, StoredImages};
 use crate::machine::{AgentUpgrade, HostKubernetes, OperationRunner};
+use crate::peers::PeerNetwork;
 use crate::run::{AgentDependencies, RunError, run_with_notices};
 use crate::usage::UsageHandle;
 
@@ -184,7 +184,7 @@ async fn run_identities(
     mut until: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<AgentUpgrade>, RunError> {
     let distributions: Arc<dyn DistributionSource> = images.clone();
-    let images: Arc<dyn HostImages> = images;
+    let (peers, images): (_, Arc<dyn HostImages>) = (images.peers.clone(), images);
     let kubernetes = local.map(|local| (local, distributions));
     loop {
         let (tenant, host) =
@@ -212,21 +212,23 @@ async fn run_identities(
             secrets: (Arc::new(secrets_key), renewal.entropy.clone()),
             run_id: u64::from(std::process::id()),
             backups: BackupParts::of_host(&renewal.config, &*driver, &renewal.certificate),
+            peers: Some(peers.clone()),
         };
         let owner = renewal.certificate.current().identity().to_string();
         let usage = UsageHandle::start(&renewal.config, &owner, renewal.clock.clone()).await;
         // Dropping the set aborts the tasks.
         let mut tasks = JoinSet::new();
         tasks.spawn(renewal.clone().run());
+        tasks.spawn(Box::pin(peers.clone().run(peer_network(&renewal, last_peer.clone()))));
         let (notices, joined) = renewal.watch_acceptance(&mut tasks).await;
         let (mut rejoined, mut handover) = (false, None);
         let ends = async {
             tokio::select! {
-                            biased;
-                            () = &mut until => {}
-                            Ok(()) = joined => rejoined = true,
-            next = operator.run() => handover = Some(next),
-                        }
+                biased;
+                () = &mut until => {}
+                Ok(()) = joined => rejoined = true,
+                next = operator.run() => handover = Some(next),
+            }
         };
         let (config, parts) = (renewal.config.clone(), (deps, notices, Some(link)));
         Box::pin(run_with_notices(config, parts, usage.clone(), ends)).await?;
@@ -243,6 +245,18 @@ async fn run_identities(
             renewal.certificate.replace(bundle);
             renewal.control_nodes.reset(known_addresses(&renewal.disk, &renewal.config).await);
         }
+    }
+}
+
+fn peer_network(
+    renewal: &CertificateRenewal<ControlNetwork, RealDisk>,
+    last_peer: LastPeer,
+) -> PeerNetwork {
+    let (address, nodes) = (renewal.config.network.address.clone(), renewal.control_nodes.clone());
+    PeerNetwork {
+        certificate: renewal.certificate.clone(),
+        listen: PeerNetwork::all_interfaces(),
+        addresses: Box::new(move || addresses(&address, last_peer.peer(), &nodes.known())),
     }
 }
 
@@ -363,23 +377,6 @@ pub(crate) fn add_component(facts: &mut model::Facts, kind: &str, name: &str, de
     facts.components.truncate(model::limits::COMPONENTS_MAX);
 }
 
-/// Identifies an agent's folder as `INODE-BOOT-CARDS`: its inode, the machine's boot and its network cards. A copy
-/// on another machine differs, although it has the same key. After a restart or a reboot two parts are the same.
-fn folder_id(data: &Path, net: &Path) -> String {
-    let short = |hash: Sha256| hex::encode(&hash.finalize()[..8]);
-    let inode = std::fs::metadata(data).map_or(0, |folder| folder.ino());
-    let boot = std::fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    let boot = short(Sha256::new_with_prefix(boot));
-    let mut hash = Sha256::new();
-    let cards = std::fs::read_dir(net).into_iter().flatten().flatten().map(|card| card.path());
-    // Virtual cards have no device, and another address after each start of a container.
-    let cards = cards.filter(|card| card.join("device").exists());
-    let addresses: BTreeSet<_> =
-        cards.filter_map(|card| std::fs::read(card.join("address")).ok()).collect();
-    addresses.iter().for_each(|address| hash.update(address));
-    format!("{inode:x}-{boot}-{}", short(hash))
-}
-
 /// Shortens a text to the length that control accepts.
 fn cut(text: &str) -> String {
     let end = text.floor_char_boundary(model::limits::FACT_MAX_BYTES);
@@ -421,23 +418,5 @@ mod tests {
         std::fs::set_permissions(&data, Permissions::from_mode(0o755)).unwrap();
         run_briefly(&data).await;
         assert_eq!(mode(&data), 0o700, "an older one is made so");
-    }
-
-    #[test]
-    fn copied_folder_is_distinguished_from_the_original() {
-        let root = tempfile::tempdir().unwrap();
-        let (net, data) = (root.path().join("net"), root.path().join("data"));
-        let id = |data: &Path| folder_id(data, &net);
-        for dir in [&data, &net.join("eth0/device"), &net.join("veth1")] {
-            std::fs::create_dir_all(dir).unwrap();
-        }
-        let original = id(&data);
-        std::fs::write(net.join("veth1/address"), "02:42:ac:11:00:02").unwrap();
-        assert_eq!(id(&data), original, "a container started again");
-        std::fs::write(net.join("eth0/address"), "52:54:00:12:34:56").unwrap();
-        assert_ne!(id(&data), original, "the disk's copy is in another machine");
-        let copy = root.path().join("copy");
-        std::fs::create_dir(&copy).unwrap();
-        assert_ne!(id(&copy), id(&data));
     }
 }

@@ -4,16 +4,22 @@
 //! A download resumes where the last one stopped, from any node (`transfer`). An unpacked image has passed
 //! validation and has the ordered digest. The description of its modules lies beside it, so
 //! starting a job does not read the image. A container image consists of several parts, whose unpacked
-//! layers are shared (`container`, `layer`) and arrive as `deltas` if they can. [`FakeImages`] is for simulation.
+//! layers are shared (`container`, `layer`) and arrive as `deltas` if they can. Content from an
+//! `import` or for peers is in `local`. [`FakeImages`] is for simulation.
 
 mod checksum;
 mod container;
 mod deltas;
 pub(crate) mod distribution;
+pub mod import;
 pub(crate) mod layer;
+pub(crate) mod local;
 mod modules;
 mod prune;
+mod room;
 pub mod stored;
+#[cfg(test)]
+pub(crate) mod testing;
 mod transfer;
 
 use std::collections::BTreeSet;
@@ -24,7 +30,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use guard::spec::ModuleSpec;
-use model::{Digest, Name, Workload};
+use model::{Digest, ImageTransfer, Name, Workload};
 
 pub use stored::StoredImages;
 pub use transfer::{
@@ -87,6 +93,20 @@ pub trait HostImages: Send + Sync + 'static {
         tenant: &'a Name,
         image: Digest,
     ) -> BoxFuture<'a, Result<(), ImageError>>;
+
+    /// Like [`HostImages::fetch`] for an image that no job needs yet. It fails unless the disk has ample room.
+    fn fetch_ahead<'a>(
+        &'a self,
+        tenant: &'a Name,
+        image: Digest,
+    ) -> BoxFuture<'a, Result<(), ImageError>> {
+        self.fetch(tenant, image)
+    }
+
+    /// The cost of a present image on the link, if these images count it.
+    fn transfer(&self, _image: Digest) -> Option<ImageTransfer> {
+        None
+    }
 
     /// The progress of an image while [`HostImages::fetch`] waits for the link, downloads or unpacks it.
     fn progress(&self, _image: Digest) -> Option<DownloadProgress> {

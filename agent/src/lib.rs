@@ -6,7 +6,8 @@
 //!
 //! `control` talks to control nodes. `executor`, `images`, `volumes` and `host` do the work on the machine. `host_agent`
 //! assembles an agent on a real machine, and `credentials` manages its certificate and secrets.
-//! `usage` measures the host and its jobs, and `backups` saves and restores their volumes.
+//! `usage` measures the host and its jobs, and `backups` saves and restores their volumes. `peers` talks to the other
+//! hosts of the cluster.
 
 pub mod agent_state;
 pub mod backups;
@@ -22,6 +23,7 @@ pub mod host_agent;
 pub mod images;
 mod last_lines;
 pub mod machine;
+pub mod peers;
 mod port_forward;
 pub mod reconcile;
 mod routes;

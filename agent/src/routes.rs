@@ -1,11 +1,12 @@
 //! Keeps the routing table of the host's cluster in files, which proxies and other jobs read.
 //!
 //! Control sends the table. For the copies on this host the agent's own knowledge replaces it, so those entries are
-//! current without a link. The files outlast the agent and a reboot.
+//! current without a link. Peers do the same for theirs (`site`). The files outlast the agent and a reboot.
 
 mod folder;
 pub(crate) mod listeners;
 mod nginx;
+mod site;
 #[cfg(test)]
 mod tests;
 mod traefik;
@@ -15,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{JobKey, Name, RoutingTable};
 
 pub(crate) use folder::RouteFolder;
+pub(crate) use site::{Corrections, PeerNews};
 
 /// Longer than any useful time to drain.
 const REMEMBERED_MS: u64 = 3_600_000;
@@ -35,6 +37,7 @@ pub(crate) struct HostRoutes {
     host: Name,
     table: RoutingTable,
     own: ReadyCopies,
+    pub(crate) corrections: Corrections,
     /// Whether the files have the table.
     is_written: bool,
     /// The own copies that the files last had in a route, beside another copy. Without that one, waiting would only
@@ -46,8 +49,8 @@ pub(crate) struct HostRoutes {
 
 impl HostRoutes {
     pub(crate) fn new(host: Name, table: RoutingTable) -> Self {
-        let (routed, left) = Default::default();
-        Self { host, table, own: ReadyCopies::new(), is_written: false, routed, left }
+        let (routed, left, corrections) = Default::default();
+        Self { host, table, own: ReadyCopies::new(), corrections, is_written: false, routed, left }
     }
 
     /// Takes a table from control. [`HostRoutes::set_own`] has to follow.
@@ -108,14 +111,20 @@ impl HostRoutes {
         (self.own, self.is_written) = (own, false);
     }
 
+    pub(crate) fn correct(&mut self, corrections: Corrections) {
+        self.is_written &= corrections == self.corrections;
+        self.corrections = corrections;
+    }
+
     /// The table, if the files lack it. The caller writes it.
     pub(crate) fn take_unwritten(&mut self, now_ms: u64) -> Option<RoutingTable> {
         if std::mem::replace(&mut self.is_written, true) {
             return None;
         }
-        let mut routed = BTreeSet::new();
-        for route in self.table.routes.values() {
-            let backends = self.table.backends(route);
+        let (table, mut routed) =
+            (self.corrections.apply(&self.host, &self.table), BTreeSet::new());
+        for route in table.routes.values() {
+            let backends = table.backends(route);
             let own =
                 backends.iter().filter(|(copy, _)| backends.len() > 1 && copy.host == self.host);
             let application = RoutingTable::key(&route.deployment, route.application());
@@ -124,7 +133,7 @@ impl HostRoutes {
         self.left.retain(|_, at| now_ms.saturating_sub(*at) < REMEMBERED_MS);
         self.left.extend(self.routed.difference(&routed).map(|place| (place.clone(), now_ms)));
         self.routed = routed;
-        Some(self.table.clone())
+        Some(table)
     }
 
     pub(crate) fn mark_unwritten(&mut self) {

@@ -23,6 +23,7 @@ mod host;
 mod last_lines;
 mod machine;
 mod networks;
+mod peers;
 mod rechecks;
 mod repairs;
 mod rest;
@@ -198,6 +199,7 @@ struct AgentLoop<D: Disk> {
     network_members: Option<guard::network::OrderedMembers>,
     certificates: certificates::Certificates,
     machine: machine::MachineWork,
+    peers: peers::PeerWork,
     usage: usage::UsageWork,
 }
 
@@ -252,6 +254,7 @@ impl<D: Disk> AgentLoop<D> {
             folder_scans: JoinSet::new(),
             machine: Default::default(),
             usage: Default::default(),
+            peers: peers::PeerWork::new(deps.peers.as_ref()),
             routes_untold: None,
             network_members: None,
             certificates: Default::default(),
@@ -318,6 +321,7 @@ impl<D: Disk> AgentLoop<D> {
                 }
                 Some(done) = backups::finished(&mut self.backups) => self.take_backup_result(done),
                 () = self.rest.news(&mut self.machine, &mut self.usage, &mut self.forwarding) => {}
+                Some(()) = self.peers.changed() => {}
                 () = sleep_until(next) => {}
             }
             let now = Instant::now();

@@ -52,3 +52,14 @@ pub use network::{
 pub mod v1 {
     tonic::include_proto!("muster.v1");
 }
+
+/// The calls between the agents of a cluster, from package `muster.site.v1`.
+#[expect(
+    clippy::allow_attributes,
+    clippy::allow_attributes_without_reason,
+    clippy::too_many_lines,
+    reason = "generated code"
+)]
+pub mod site {
+    tonic::include_proto!("muster.site.v1");
+}

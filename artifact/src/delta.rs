@@ -1,19 +1,22 @@
-//! A recipe for the plain tar stream of a layer, from the files of layers that a host has unpacked.
+//! A recipe for a plain tar stream, from files that a host has unpacked. The stream is a layer, or has the files that a
+//! host lacks of an application image.
 //!
 //! A delta has [`MAGIC`], the size of the stream, and segments. Each segment has the sizes of its two zstd frames, and
 //! those frames: a [`Plan`] in JSON, and the new bytes. The new bytes are compressed with the files that they replace as
 //! a prefix. Numbers are big-endian. The limits of a segment bound the memory on both ends, whatever the size of a file.
 //!
-//! Nothing in a delta is trusted: the host compares the stream with the digest that the image names.
+//! Nothing in a delta is trusted: the host compares the stream with the digests that the image names.
 
 mod make;
 mod matches;
 mod read;
+mod sources;
 #[cfg(test)]
 mod tests;
 
 pub use make::make;
 pub use read::DeltaReader;
+pub use sources::Source;
 
 use serde::{Deserialize, Serialize};
 use std::{io, time::Duration};

@@ -233,6 +233,12 @@ impl<D: Disk> Store<D> {
         Ok(removed)
     }
 
+    /// The file with the bytes of an upload so far.
+    #[must_use]
+    pub fn upload_path(&self, id: &UploadId) -> std::path::PathBuf {
+        self.inner.layout.upload(id)
+    }
+
     /// Opens the file of a blob, if it exists.
     pub(crate) async fn file(&self, digest: &Digest) -> Result<Option<D::File>, Fault> {
         match self.inner.disk.open(&self.inner.layout.blob(digest)).await {

@@ -70,7 +70,7 @@ impl Fleet {
             fleet.apply(&Command::ApplyCluster {
                 tenant: fleet.tenant.clone(),
                 draft: Draft { labels: chain(), ..self::draft(cluster_name(cluster)) },
-                spec: ClusterSpec { environment: None, members: hosts.collect() },
+                spec: ClusterSpec::of(hosts.collect()),
             });
         }
         fleet

@@ -17,6 +17,7 @@ mod entropy;
 mod error;
 mod file;
 mod id_token;
+mod listed_keys;
 mod login;
 mod mask;
 mod pass;
@@ -43,6 +44,7 @@ pub use crate::error::{Error, PEM_BYTES_MAX};
 pub use crate::id_token::{
     ExpectedToken, ID_TOKEN_BYTES_MAX, IdToken, IdTokenError, KeySet, TestSigner, is_same_issuer,
 };
+pub use crate::listed_keys::ListedKeys;
 pub use crate::login::{login_code, read_login_code, request_key_sha256};
 pub use crate::mask::Mask;
 pub use crate::principal::{IDENTITY_BYTES_MAX, Identity, Principal, PrincipalError};

@@ -298,7 +298,7 @@ fn people(state: &State, [what, a, b, c, d, _]: RandomInput) -> Command {
         50..=52 | 55 | 56 => {
             let members = (0..4).filter(|n| b >> n & 1 == 0).map(host).collect();
             let environment = (c % 2 == 0).then(|| name("production"));
-            let spec = ClusterSpec { environment, members };
+            let spec = ClusterSpec { environment, members, ..Default::default() };
             Command::ApplyCluster { tenant, draft: draft(cluster(a), c), spec }
         }
         57 => Command::ApplyHost {
@@ -476,7 +476,7 @@ pub(crate) fn stage() -> Vec<(Stamp, Command)> {
         let (node, agent_key) = (NodeId(1), agent_key(0));
         log.push(Command::ConnectHost { tenant, host: host(n), node, agent_key, profile });
     }
-    let north = ClusterSpec { environment: None, members: [host(0), host(1), host(2)].into() };
+    let north = ClusterSpec::of([host(0), host(1), host(2)].into());
     log.push(Command::ApplyCluster {
         tenant: acme.clone(),
         draft: draft(cluster(0), 1),

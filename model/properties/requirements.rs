@@ -103,7 +103,7 @@ fn command([what, a, b, c, d, e]: RandomInput) -> Option<Command> {
         5 => Command::Batch(vec![deploy([a, b, c]), deploy([a.wrapping_add(d % 2), d, e])]),
         6 | 7 => Command::DeleteDeployment { tenant, deployment, force: b % 4 == 0 },
         8 | 9 => {
-            let spec = ClusterSpec { environment: None, members: [host(member)].into() };
+            let spec = ClusterSpec::of([host(member)].into());
             Command::ApplyCluster { tenant, draft: draft(name(cluster), b % 3), spec }
         }
         10 if b % 4 == 0 => Command::DeleteCluster {

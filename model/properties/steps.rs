@@ -34,7 +34,7 @@ fn site(own: &str, region: &str) -> Command {
 }
 
 fn cluster(number: u32, color: u32) -> Command {
-    let spec = ClusterSpec { environment: None, members: [host(number)].into() };
+    let spec = ClusterSpec::of([host(number)].into());
     let draft = draft(name(pick(number, &CLUSTERS)), color);
     Command::ApplyCluster { tenant: name("acme"), draft, spec }
 }

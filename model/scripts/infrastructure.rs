@@ -106,6 +106,10 @@ fn hosts_of(state: &State, tenant: &model::Name, operation: &model::Name) -> Str
     format!("{operation}: [{}]\n", runs.collect::<Vec<_>>().join(" | "))
 }
 
+fn peers_of(state: &State, tenant: &model::Name, host: &model::Name) -> Option<Vec<String>> {
+    Some(state.peers_of(tenant, host)?.map(|row| row.meta.name.to_string()).collect())
+}
+
 pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> ParseResult<String> {
     let (tenant, name) = words.pair()?;
     Ok(match what {
@@ -144,6 +148,8 @@ pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> ParseR
             format!("{:?}\n", state.obstacle_in_cluster(&tenant, operation, host, now))
         }
         "download-rate" => format!("{name}: {:?}\n", state.download_rate_of(&tenant, &name)),
+        "prefetch" => format!("{name}: {} images\n", state.upcoming_images(&tenant, &name).len()),
+        "peers" => format!("{name}: {:?}\n", peers_of(state, &tenant, &name)),
         "hosts-of" => hosts_of(state, &tenant, &name),
         "loss" => {
             let host = state.host(&tenant, &name).ok_or("no host")?;

@@ -1,5 +1,6 @@
 //! `show <what>`: parts of the state, in short.
 
+use crate::infrastructure::show as fleet;
 use crate::{
     ScriptRunner,
     parse::{ParseResult, ScriptWords},
@@ -16,7 +17,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
     match words.next()?.as_str() {
         "orders" => out = orders(state, words)?,
         what @ ("labels" | "runs-of" | "admission" | "progress" | "obstacle" | "hosts-of"
-        | "loss" | "download-rate") => out = crate::infrastructure::show(state, what, words)?,
+        | "loss" | "download-rate" | "prefetch" | "peers") => out = fleet(state, what, words)?,
         "urls" => out = crate::group::urls(state, words)?,
         "updates" => out = crate::group::update_rules(state, words)?,
         "sizes" => out = crate::group::sizes(state, words)?,

@@ -129,7 +129,8 @@ fn person(words: &mut ScriptWords) -> ParseResult<Command> {
             let members = members.split(',').filter(|member| !member.is_empty()).map(parse::name);
             let members = members.collect::<ParseResult<BTreeSet<Name>>>()?;
             let environment = words.take("env").map(|text| parse::name(&text)).transpose()?;
-            let (draft, spec) = (draft(name, words)?, ClusterSpec { environment, members });
+            let peers = words.flag("peers").into();
+            let (draft, spec) = (draft(name, words)?, ClusterSpec { environment, members, peers });
             Command::ApplyCluster { tenant, draft, spec }
         }
         "package" => package(words)?,

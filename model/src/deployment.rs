@@ -2,6 +2,7 @@
 
 pub(crate) mod generation;
 pub(crate) mod labels;
+pub(crate) mod prefetch;
 pub(crate) mod progress;
 pub(crate) mod queue;
 pub(crate) mod remaining;

@@ -5,6 +5,7 @@ pub(crate) mod forward;
 pub(crate) mod host;
 pub(crate) mod lease;
 mod metered;
+mod peers;
 pub(crate) mod readmission;
 pub(crate) mod stop_after;
 pub(crate) mod tenant;

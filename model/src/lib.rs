@@ -105,6 +105,7 @@ pub use deployment::generation::{
     FailedChange, GenerationEvidence, GenerationNote, NOW_ANNOTATION, REASON_ANNOTATION,
 };
 pub use deployment::labels::PinnedEntries;
+pub use deployment::prefetch::ImageTransfer;
 pub use deployment::progress::RolloutProgress;
 pub use deployment::remaining::RemainingJobs;
 pub use deployment::requirements::Dependencies;

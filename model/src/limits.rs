@@ -66,6 +66,8 @@ pub const DISPLAY_NAME_MAX: usize = 40;
 pub const VERSION_MAX_BYTES: usize = 40;
 /// Most members of a cluster.
 pub const MEMBERS_MAX: usize = 10_000;
+/// Most hosts of a cluster with `peers`, each of which connects to all others.
+pub const PEERS_MAX: usize = 16;
 /// Most clusters a deployment lists.
 pub const TARGETS_MAX: usize = 50;
 /// Most pairs of a selector.

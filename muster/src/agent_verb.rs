@@ -2,6 +2,7 @@
 //! connection.
 
 mod allow;
+mod import;
 pub(crate) mod on_site;
 pub(crate) mod settings;
 mod status;
@@ -84,6 +85,13 @@ enum Verb {
     #[command(after_help = "Examples:\n  \
         muster agent volumes --data /var/lib/muster-agent")]
     Volumes(AgentFolder),
+    /// Take container images from an archive, so that this host need not download them; works offline
+    #[command(after_help = "Examples:\n  \
+        muster agent import /media/usb/shop.tar\n\
+        \n\
+        Write the archive with `docker save` or `skopeo copy ... oci-archive:FILE`.\n\
+        Nothing starts until the control plane orders one of its images.")]
+    Import(import::Arguments),
     /// Allow containers paths, privileges or devices of this host, from the agent's next start
     #[command(after_help = "Examples:\n  \
         muster agent allow host_paths=/srv/media capabilities=NET_ADMIN\n  \
@@ -194,6 +202,7 @@ pub(crate) fn run(arguments: Arguments, global: &cli::GlobalFlags) -> ExitCode {
         Verb::Inspect(job) => inspect(&job, global),
         Verb::Stop(stop) => stop_jobs(&stop, global),
         Verb::Volumes(folder) => list_volumes(&folder.data, global),
+        Verb::Import(import) => import::run(&import, global),
         Verb::Allow(allow) => allow::run(&allow, global),
         Verb::Wait(wait) => wait::run(&wait, global),
         Verb::Uninstall(uninstall) => uninstall::run(&uninstall, global),

@@ -32,6 +32,7 @@ mod restore;
 mod routes;
 mod secrets;
 mod sign_on;
+mod site;
 mod tasks;
 mod upgrade;
 mod web;

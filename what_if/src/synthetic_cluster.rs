@@ -76,7 +76,7 @@ impl SyntheticCluster {
         for number in 0..clusters {
             let of = |host: &u32| host % clusters == number;
             let members = (0..self.hosts).filter(of).map(|host| name(&format!("host-{host}")));
-            let spec = ClusterSpec { environment: None, members: members.collect() };
+            let spec = ClusterSpec::of(members.collect());
             let draft = draft(&format!("cluster-{number}"));
             put(Command::ApplyCluster { tenant: tenant.clone(), draft, spec })?;
         }

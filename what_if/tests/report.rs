@@ -193,7 +193,7 @@ fn convergence_after_removed_hosts_counts_from_the_change() {
         let mut what_if = planned(synthetic(20), script, 60, 1);
         // Four of ten hosts stay, and each deployment has copies on five.
         let members = [0, 2, 4, 6].map(|host| name(&format!("host-{host}")));
-        let spec = ClusterSpec { environment: None, members: BTreeSet::from(members) };
+        let spec = ClusterSpec::of(BTreeSet::from(members));
         let (tenant, draft) = (name(SyntheticCluster::TENANT), draft("cluster-0"));
         let change = Command::ApplyCluster { tenant, draft, spec };
         what_if.changes.push((Duration::from_secs(40 * 60), change));

@@ -16,7 +16,7 @@ async fn fleet() -> ActorFixture {
     for number in 0..CLUSTERS {
         let mut draft = draft(&format!("c{number}"));
         draft.labels = shops();
-        let spec = ClusterSpec { environment: None, members: BTreeSet::new() };
+        let spec = ClusterSpec::of(BTreeSet::new());
         fixture.propose(Command::ApplyCluster { tenant: name("acme"), draft, spec }).await;
     }
     fixture
@@ -80,7 +80,7 @@ async fn actor_takes_the_steps_of_a_change_before_it_creates_jobs() {
     fixture.propose_as(Caller::Node(id), Command::RaiseFeatureLevel { level }).await;
     for number in 0..5 {
         let draft = Draft { labels: shops(), ..draft(&format!("c{number}")) };
-        let spec = ClusterSpec { environment: None, members: BTreeSet::new() };
+        let spec = ClusterSpec::of(BTreeSet::new());
         fixture.propose(Command::ApplyCluster { tenant: name("acme"), draft, spec }).await;
     }
     let command = Box::new(ActorFixture::deployment_on(Targets::Selector(shops())));

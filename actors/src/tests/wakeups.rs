@@ -15,7 +15,7 @@ async fn at_highest_level() -> ActorFixture {
     let node = Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: level };
     fixture.propose_as(Caller::Node(id), node).await;
     fixture.propose_as(Caller::System, Command::RaiseFeatureLevel { level }).await;
-    let spec = ClusterSpec { environment: None, members: BTreeSet::new() };
+    let spec = ClusterSpec::of(BTreeSet::new());
     fixture
         .propose(Command::ApplyCluster { tenant: name("acme"), draft: draft("south"), spec })
         .await;

@@ -19,6 +19,7 @@ use guard::layout::{ContainerImage, DESCRIPTION, LAYERS};
 use model::Digest;
 use nix::unistd::syncfs;
 use storage::Disk;
+use tokio::sync::OwnedMutexGuard;
 
 use super::layer::unpack;
 use super::modules::UnpackedImage;
@@ -89,7 +90,7 @@ impl<D: Disk> StoredImages<D> {
         let archive = digest_of_model(&chart.digest);
         let _turn = self.turn(fetch, archive).await;
         self.ensure_blob(fetch, archive).await?;
-        let blob = artifact::blobs_folder(&self.images).join(hex::encode(archive.0));
+        let blob = self.blob_path(archive);
         let written = blocking(move || describe(&folder, CHART, &fs::read(blob)?)).await;
         written.map_err(transient)?;
         Ok(UnpackedImage::Chart { chart: CHART.to_owned() })
@@ -130,28 +131,74 @@ impl<D: Disk> StoredImages<D> {
                 continue;
             }
             // Another image may be unpacking the same layer.
-            let (packed, turn) = (layer.packed, Arc::new(self.turn(fetch, layer.packed).await));
-            let layers = &described.layers[..=at];
-            if !is_needed(layer)
-                || damaged.is_empty()
-                    && Box::pin(self.try_delta(fetch, (&described, at), &is_patient, turn.clone()))
-                        .await?
-            {
+            let turn = Arc::new(self.turn(fetch, layer.packed).await);
+            if !is_needed(layer) {
                 continue;
             }
-            let download = Box::pin(self.ensure_blob(fetch, packed));
-            if damaged.is_empty() {
-                download.await?;
-            } else {
-                let ended = tokio::time::timeout(REPAIR_DOWNLOAD_MAX, download).await;
-                ended.map_err(|_| {
-                    ImageError::transient(format!("layer {packed} has not arrived yet"))
-                })??;
-            }
-            self.unpack_layer((packed, None), layers, (turn, fetch.working())).await?;
+            // No layer shrinks when it is unpacked.
+            let later = described.layers[at..].iter().filter(|layer| is_needed(layer));
+            let room_bytes = later.fold(0_u64, |sum, layer| sum.saturating_add(layer.size_bytes));
+            let is_patient = damaged.is_empty().then_some(&is_patient);
+            let fetched = self.fetch_layer(fetch, (&described, at), (room_bytes, is_patient), turn);
+            let sent_bytes = Box::pin(fetched).await?;
+            self.note_transfer(fetch, sent_bytes, layer.size_bytes).await;
         }
         let layers = described.layers.into_iter().map(|layer| layer.name).collect();
         Ok(ContainerImage { layers, process: described.process })
+    }
+
+    /// Unpacks layer `at` from an import, a delta or a download, and returns the bytes that control has sent.
+    /// `room_bytes` is the least that the rest of the image takes. A repair has no `is_patient`, because it cannot rely on the old files.
+    async fn fetch_layer(
+        &self,
+        fetch: &Fetch,
+        (image, at): (&DescribedImage, usize),
+        (room_bytes, is_patient): (u64, Option<&AtomicBool>),
+        turn: Arc<OwnedMutexGuard<()>>,
+    ) -> Result<u64, ImageError> {
+        let DescribedLayer { packed, size_bytes, diff_id, .. } = image.layers[at];
+        let (layers, progress) = (&image.layers[..=at], self.fetches.part(fetch, packed));
+        let imported = self.local.layer(&diff_id);
+        if imported.exists() && self.check_room(fetch, room_bytes).is_err() {
+            self.discard_downloads(packed).await;
+        }
+        self.check_room(fetch, room_bytes)?;
+        if imported.exists() {
+            progress.set(size_bytes, size_bytes);
+            let locks = (turn.clone(), fetch.working());
+            match self.unpack_layer((imported.clone(), None), layers, locks).await {
+                Err(error) if error.is_disk_full => return Err(error),
+                Err(error) => {
+                    tracing::warn!(%error, "could not unpack an imported layer");
+                    drop(error.permanent.then(|| fs::remove_file(imported)));
+                }
+                Ok(()) => {
+                    self.discard_downloads(packed).await;
+                    return Ok(0);
+                }
+            }
+            progress.restart(size_bytes);
+        }
+        if let Some(is_patient) = is_patient
+            && Box::pin(self.try_delta(fetch, (image, at), is_patient, turn.clone())).await?
+        {
+            return Ok(progress.sent_bytes());
+        }
+        let left_bytes = size_bytes.saturating_sub(self.stored_bytes(packed));
+        self.check_room(fetch, size_bytes.saturating_add(left_bytes))?;
+        let download = Box::pin(self.ensure_blob(fetch, packed));
+        if is_patient.is_some() {
+            download.await?;
+        } else {
+            let ended = tokio::time::timeout(REPAIR_DOWNLOAD_MAX, download).await;
+            ended.map_err(|_| {
+                ImageError::transient(format!("layer {packed} has not arrived yet"))
+            })??;
+        }
+        self.unpack_layer((self.blob_path(packed), None), layers, (turn.clone(), fetch.working()))
+            .await?;
+        self.store.delete(&digest_in_store(packed)).await.map_err(|error| store_error(&error))?;
+        Ok(progress.sent_bytes())
     }
 
     /// The manifest for this host's architecture.
@@ -188,23 +235,21 @@ impl<D: Disk> StoredImages<D> {
     }
 
     async fn document(&self, digest: Digest) -> Result<Vec<u8>, ImageError> {
-        let path = artifact::blobs_folder(&self.images).join(hex::encode(digest.0));
-        let read = self.disk.read_file(&path, DOCUMENT_BYTES_MAX).await;
+        let read = self.disk.read_file(&self.blob_path(digest), DOCUMENT_BYTES_MAX).await;
         Ok(read.map_err(|fault| disk_error(&fault))?.to_vec())
     }
 
-    /// Unpacks the last of `layers` from a blob, which is a delta if it has bases. The thread holds the `locks`, because
+    /// Unpacks the last of `layers` from a file, which is a delta if it has bases. The thread holds the `locks`, because
     /// it continues when the fetch is dropped.
     pub(super) async fn unpack_layer(
         &self,
-        (source, bases): (Digest, Option<Vec<PathBuf>>),
+        (blob, bases): (PathBuf, Option<Vec<PathBuf>>),
         layers: &[DescribedLayer],
         locks: impl Send + 'static,
     ) -> Result<(), ImageError> {
         let [lower @ .., DescribedLayer { packed, diff_id, name, .. }] = layers else {
             return Ok(());
         };
-        let blob = artifact::blobs_folder(&self.images).join(hex::encode(source.0));
         let (layers, to, diff_id) = (self.layers.clone(), self.layers.join(name), *diff_id);
         let lower: Vec<PathBuf> = lower.iter().map(|own| layers.join(&own.name)).collect();
         let unpack_here = move || {
@@ -226,7 +271,7 @@ impl<D: Disk> StoredImages<D> {
             File::open(&layers)?.sync_all()
         };
         let unpacked = blocking(move || unpack_here().map(|()| locks));
-        let _locks = unpacked.await.map_err(|error| {
+        unpacked.await.map(drop).map_err(|error| {
             let message = format!("layer {packed}: {error}");
             match error.kind() {
                 io::ErrorKind::InvalidData => ImageError::permanent(message),
@@ -235,9 +280,7 @@ impl<D: Disk> StoredImages<D> {
                     ..ImageError::transient(message)
                 },
             }
-        })?;
-        let deleted = self.store.delete(&digest_in_store(source)).await;
-        deleted.map(drop).map_err(|error| store_error(&error))
+        })
     }
 
     /// The parts of a container image and its description, as far as its documents are here.

@@ -1,4 +1,5 @@
-//! Fetches a layer as a delta against layers that this host has. Whatever goes wrong, the whole layer comes instead.
+//! Fetches a layer, or files of an application image, as a delta against what this host has. Whatever goes wrong, they
+//! come as a whole instead.
 
 #[cfg(test)]
 mod tests;
@@ -22,15 +23,16 @@ use super::stored::{Ask, StoredImages, digest_in_store};
 use super::transfer::Fetch;
 use super::{DownloadSource, HostImages, ImageError, NodeError};
 
-/// A smaller layer costs less than the further call.
-const LAYER_BYTES_MIN: u64 = 64 << 10;
+/// Smaller content costs less than the further call.
+pub(super) const DELTA_BYTES_MIN: u64 = 64 << 10;
 /// A node reads all bases, so those after the first may have only this many times the size of the layer.
 const BASES_FACTOR: u64 = 8;
 /// Attempts while the nodes answer with errors, and the pause between them. The whole layer costs far more.
 const ATTEMPTS_MAX: u32 = 5;
 const FAILED_PAUSE: Duration = Duration::from_secs(10);
 
-/// A delta that has not been applied yet. The cleanup spares it and its bases while any layer is missing.
+/// A delta that has not been applied yet. The cleanup spares it and its bases while any image is incomplete.
+#[derive(Default)]
 pub(super) struct PendingDelta {
     pub(super) digest: Option<Digest>,
     /// The names of the folders of its bases.
@@ -78,11 +80,17 @@ fn bases_of<'a>(
     bases
 }
 
-/// The plain stream of a layer, from its delta and the folders of its bases.
+/// The plain stream of a delta. Each base is a folder, or the only file that the delta needs of it.
 pub(super) fn applied(delta: File, bases: &[PathBuf]) -> io::Result<impl Read + use<>> {
-    let roots = bases.iter().map(|base| ImageRoot::open(base)).collect::<io::Result<Vec<_>>>()?;
+    let open = |base: &PathBuf| {
+        Ok((base.clone(), (!base.is_file()).then(|| ImageRoot::open(base)).transpose()?))
+    };
+    let roots = bases.iter().map(open).collect::<io::Result<Vec<_>>>()?;
     DeltaReader::new(BufReader::new(delta), move |number, path: &Path| {
-        let found = roots.get(number).ok_or(io::ErrorKind::NotFound)?.find(path)?;
+        let found = match roots.get(number).ok_or(io::ErrorKind::NotFound)? {
+            (_, Some(root)) => root.find(path)?,
+            (file, None) => return File::open(file),
+        };
         // A layer may have devices and pipes.
         if !fs::metadata(found.path())?.is_file() {
             return Err(io::Error::other(format!("{} is not a file", path.display())));
@@ -107,13 +115,25 @@ impl<D: Disk> StoredImages<D> {
             return Ok(false);
         };
         let folders = bases.iter().map(|name| self.layers.join(name)).collect();
-        lock(&self.deltas)
-            .entry(layer)
-            .or_insert(PendingDelta { digest: None, bases: Vec::new() })
-            .bases = bases;
+        lock(&self.deltas).entry(layer).or_default().bases = bases;
+        let apply = |delta| async move {
+            let (source, locks) = ((delta, Some(folders)), (turn, fetch.working()));
+            self.unpack_layer(source, &image.layers[..=at], locks).await
+        };
+        self.with_delta(fetch, (layer, layer_bytes), (&asked, is_patient), apply).await
+    }
+
+    /// Downloads the delta for a layer or an image, and has the path of its file applied. Returns whether both succeeded.
+    pub(super) async fn with_delta<F: Future<Output = Result<(), ImageError>>>(
+        &self,
+        fetch: &Fetch,
+        (part, whole_bytes): (Digest, u64),
+        (asked, is_patient): (&v1::DownloadRequest, &AtomicBool),
+        apply: impl FnOnce(PathBuf) -> F,
+    ) -> Result<bool, ImageError> {
         let mut attempts = 1;
         let fetched = loop {
-            match Box::pin(self.fetch_delta(fetch, &image.layers[at], &asked, is_patient)).await {
+            match Box::pin(self.fetch_delta(fetch, (part, whole_bytes), asked, is_patient)).await {
                 Err(error)
                     if !error.permanent && !error.is_disk_full && attempts < ATTEMPTS_MAX =>
                 {
@@ -125,37 +145,49 @@ impl<D: Disk> StoredImages<D> {
         };
         let applied = match fetched {
             Ok(Some((delta, bytes))) => {
-                let (source, locks) = ((delta, Some(folders)), (turn, fetch.working()));
-                self.unpack_layer(source, &image.layers[..=at], locks).await.map(|()| Some(bytes))
+                Box::pin(apply(self.blob_path(delta))).await.map(|()| Some(bytes))
             }
             other => other.map(|_| None),
         };
         match &applied {
             Ok(Some(bytes)) => {
-                tracing::info!(%layer, bytes, layer_bytes, "fetched a layer as a delta")
+                tracing::info!(digest = %part, bytes, whole_bytes, "applied a delta")
             }
             Ok(None) => {}
             Err(error) if error.is_disk_full => return Err(error.clone()),
             Err(error) => {
-                tracing::warn!(%layer, %error, "a delta has failed, so the whole layer is fetched")
+                tracing::warn!(digest = %part, %error, "a delta has failed, so the whole content is fetched")
             }
         }
-        self.discard_delta(layer).await;
+        self.discard_delta(part).await;
         let has_come = matches!(applied, Ok(Some(_)));
         if !has_come {
-            self.fetches.part(fetch, layer).set(0, layer_bytes);
+            self.fetches.part(fetch, part).restart(whole_bytes);
         }
         Ok(has_come)
     }
 
-    /// Frees the room of a layer's delta, which the whole layer may need. After a fault the cleanup does that.
+    /// Frees the room of a layer's delta, which the whole layer may need.
     async fn discard_delta(&self, layer: Digest) {
         let pending = lock(&self.deltas).remove(&layer);
-        let Some(delta) = pending.and_then(|own| own.digest).map(digest_in_store) else { return };
-        for upload in self.store.uploads().iter().filter(|upload| upload.digest == delta) {
+        if let Some(delta) = pending.and_then(|own| own.digest) {
+            self.discard_blob(delta).await;
+        }
+    }
+
+    /// Frees the room of all that has been downloaded for a layer.
+    pub(super) async fn discard_downloads(&self, layer: Digest) {
+        self.discard_delta(layer).await;
+        self.discard_blob(layer).await;
+    }
+
+    /// After a fault the cleanup removes it.
+    async fn discard_blob(&self, blob: Digest) {
+        let blob = digest_in_store(blob);
+        for upload in self.store.uploads().iter().filter(|upload| upload.digest == blob) {
             drop(self.store.abort(&upload.id).await);
         }
-        drop(self.store.delete(&delta).await);
+        drop(self.store.delete(&blob).await);
     }
 
     /// The request for the delta of layer `at`, and the names of its bases; `None` if the host has no use for one.
@@ -169,14 +201,14 @@ impl<D: Disk> StoredImages<D> {
         let packed = digest_in_store(layer.packed);
         let has_begun = self.store.uploads().iter().any(|upload| upload.digest == packed)
             || !matches!(self.store.blob(&packed).await, Ok(None));
-        if layer.size_bytes < LAYER_BYTES_MIN || has_begun {
+        if layer.size_bytes < DELTA_BYTES_MIN
+            || has_begun
+            || self.peers.is_at_site(layer.packed).await
+        {
             return Ok(None);
         }
-        let (mut present, mut old) = (Vec::from_iter(self.present().await?), Vec::new());
-        present.sort_by_cached_key(|image| {
-            self.folder(*image).metadata().and_then(|own| own.modified()).ok()
-        });
-        for image in present {
+        let mut old = Vec::new();
+        for image in self.present_by_age().await? {
             old.extend(self.documents(image).await.1);
         }
         let bases = bases_of(new, at, &old);
@@ -196,22 +228,31 @@ impl<D: Disk> StoredImages<D> {
             .then(|| (asked, bases.iter().map(|base| base.name.clone()).collect())))
     }
 
+    /// The images of this host, the newest last.
+    pub(super) async fn present_by_age(&self) -> Result<Vec<Digest>, ImageError> {
+        let mut present = Vec::from_iter(self.present().await?);
+        present.sort_by_cached_key(|image| {
+            self.folder(*image).metadata().and_then(|own| own.modified()).ok()
+        });
+        Ok(present)
+    }
+
     /// Waits until a node has made the delta, and downloads it. Returns its digest and its size.
     async fn fetch_delta(
         &self,
         fetch: &Fetch,
-        layer: &DescribedLayer,
+        (part, whole_bytes): (Digest, u64),
         asked: &v1::DownloadRequest,
         is_patient: &AtomicBool,
     ) -> Result<Option<(Digest, u64)>, ImageError> {
         let (found, busy_since) = (&OnceLock::new(), &Mutex::new(None));
         let attempt = |source: DownloadSource| async move {
-            let opened = Box::pin(source.open(layer.packed, asked.clone())).await;
+            let opened = Box::pin(source.open(part, asked.clone())).await;
             let since = lock(busy_since).take().unwrap_or_else(Instant::now);
             match opened {
                 Ok(chunks) => _ = found.set(chunks.delta()),
                 Err(NodeError::Busy) => {
-                    let has_time = since.elapsed() < time_limit(layer.size_bytes);
+                    let has_time = since.elapsed() < time_limit(whole_bytes);
                     if is_patient.fetch_and(has_time, Ordering::Relaxed) && has_time {
                         *lock(busy_since) = Some(since);
                         return Err(NodeError::Busy);
@@ -221,12 +262,14 @@ impl<D: Disk> StoredImages<D> {
             }
             Ok(())
         };
-        let progress = self.fetches.part(fetch, layer.packed);
+        let progress = self.fetches.part(fetch, part);
         fetch.wait_for(self.downloader.download(&progress, fetch.without_link, attempt)).await?;
         let Some((delta, bytes)) = found.get().copied().flatten() else { return Ok(None) };
-        lock(&self.deltas).entry(layer.packed).and_modify(|own| own.digest = Some(delta));
-        progress.set(0, bytes);
-        Box::pin(self.download(fetch, delta, Ask::Delta(layer.packed, asked))).await?;
+        lock(&self.deltas).entry(part).or_default().digest = Some(delta);
+        progress.restart(bytes);
+        if !self.blob_path(delta).exists() {
+            Box::pin(self.download(fetch, delta, Ask::Delta(part, asked))).await?;
+        }
         progress.set(bytes, bytes);
         Ok(Some((delta, bytes)))
     }

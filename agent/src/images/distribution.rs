@@ -47,7 +47,7 @@ impl<D: Disk> DistributionSource for StoredImages<D> {
                     self.store.delete(&digest).await.map_err(|error| store_error(&error))?;
                     self.ensure_blob(&fetch, id).await?;
                 }
-                let blob = artifact::blobs_folder(&self.images).join(digest.to_hex());
+                let blob = self.blob_path(id);
                 let file = folder.join(&name);
                 let linked = blocking(move || link_program(&blob, &file)).await;
                 linked.map_err(|error| ImageError::transient(format!("{name}: {error}")))?;

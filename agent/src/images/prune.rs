@@ -14,15 +14,6 @@ use super::stored::digest_of;
 
 /// Suffix of a folder into which an image is being unpacked.
 const PARTIAL: &str = ".partial";
-/// No unused image stays on a disk with less room than this, and less than a tenth of its size.
-const ROOM_BYTES: u64 = 256 << 20;
-
-fn lacks_room(folder: &Path) -> bool {
-    rustix::fs::statvfs(folder).is_ok_and(|disk| {
-        let is_small = disk.f_bavail.saturating_mul(disk.f_frsize) < ROOM_BYTES;
-        (is_small && disk.f_bavail < disk.f_blocks / 10) || disk.f_ffree < disk.f_files / 100
-    })
-}
 
 /// Removes folders of unused images, except the newest `kept` of each application, and compiled
 /// code that no remaining image needs. `layers` are those of images that are being fetched. Returns the remaining images. Do not unpack images
@@ -33,7 +24,6 @@ pub(super) fn prune(
     (in_use, mut layers): (&BTreeSet<Digest>, BTreeSet<String>),
     kept: usize,
 ) -> io::Result<BTreeSet<Digest>> {
-    let kept = if lacks_room(unpacked) { 0 } else { kept };
     let mut left = BTreeMap::new();
     let mut unused = BTreeMap::<String, Vec<_>>::new();
     for entry in fs::read_dir(unpacked)? {

@@ -1,9 +1,9 @@
 //! The real images: a blob store, the downloaded files of application images, and one folder per unpacked image.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,24 +11,29 @@ use artifact::app_image::Manifest;
 use artifact::{BlobCheck, ImageLimits, InspectError, Inspector, Store, StoreError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use guard::layout::{DESCRIPTION, LAYERS, UNPACKED};
+use guard::layout::{LAYERS, UNPACKED};
 use guard::spec::ModuleSpec;
-use model::{Digest, Name};
+use model::{Digest, ImageTransfer, Name};
 use storage::{Disk, with_causes};
 use tokio::sync::OwnedMutexGuard;
 
 use super::deltas::PendingDelta;
-use super::modules::{UnpackedImage, digest_of_file, lone_module, spec_of};
+use super::local::{FILES, LocalContent};
+use super::modules::UnpackedImage;
 use super::transfer::{Fetch, Fetches};
 use super::{DownloadProgress, Downloader, HostImages, ImageError, WithoutLink};
 use crate::config::AgentConfig;
 use crate::control::nodes::ControlNodePool;
 use crate::driver::guarded::CACHE;
+use crate::peers::Peers;
 
+mod accounts;
 mod cleanup;
 mod download;
 mod files;
+mod programs;
 mod repair;
+mod shortcuts;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -37,6 +42,8 @@ pub(super) use download::Ask;
 
 /// Maximum size of an image's description, in bytes.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
+/// The time in which a fetch notices an import.
+const IMPORT_NOTICED: Duration = Duration::from_secs(2);
 
 /// The images of this host.
 pub struct StoredImages<D: Disk> {
@@ -64,6 +71,12 @@ pub struct StoredImages<D: Disk> {
     verified: Mutex<BTreeSet<PathBuf>>,
     /// By the digest of their packed layer.
     pub(super) deltas: Mutex<BTreeMap<Digest, PendingDelta>>,
+    pub(super) local: LocalContent,
+    /// The hosts with which this one shares its downloads.
+    pub(crate) peers: Peers,
+    transfers: Mutex<BTreeMap<Digest, ImageTransfer>>,
+    /// Whether an ordered image has not fitted since the last cleanup. The next one makes all the room that it can.
+    is_short: AtomicBool,
     /// Held during a repair.
     repairing: tokio::sync::Mutex<()>,
 }
@@ -87,13 +100,17 @@ impl<D: Disk> StoredImages<D> {
         let idle = Duration::from_millis(config.work.download_idle_ms);
         let artifact::StoreConfig { chunk_bytes_min, chunk_bytes_max, .. } = config.store;
         Ok(Self {
+            transfers: Mutex::new(accounts::read(&disk, &root).await),
+            is_short: AtomicBool::new(false),
+            local: LocalContent::new(&root),
+            peers: Peers::new(&root),
             disk,
             store,
             inspector: Inspector::new(config.image_limits.clone()),
             limits: config.image_limits.clone(),
             downloader: Downloader::new(control_nodes, idle),
             fetches: Fetches::default(),
-            files: root.join("files"),
+            files: root.join(FILES),
             images: root,
             unpacked,
             layers,
@@ -109,6 +126,10 @@ impl<D: Disk> StoredImages<D> {
 
     pub(super) fn folder(&self, image: Digest) -> PathBuf {
         self.unpacked.join(hex::encode(image.0))
+    }
+
+    pub(super) fn blob_path(&self, digest: Digest) -> PathBuf {
+        artifact::blobs_folder(&self.images).join(hex::encode(digest.0))
     }
 
     fn manifest_path(&self, image: Digest) -> PathBuf {
@@ -130,19 +151,46 @@ impl<D: Disk> StoredImages<D> {
         }
     }
 
-    async fn ensure_present(&self, tenant: &Name, image: Digest) -> Result<(), ImageError> {
-        let fetch = self.fetches.begin(tenant, image, WithoutLink::Wait).await;
-        let _turn = self.turn(&fetch, image).await;
-        if self.is_present(image).await? {
-            return Ok(());
+    async fn ensure_present(
+        &self,
+        tenant: &Name,
+        image: Digest,
+        is_ahead: bool,
+    ) -> Result<(), ImageError> {
+        loop {
+            let attempt = Box::pin(async {
+                let fetch = self.fetches.begin(tenant, image, WithoutLink::Wait).await;
+                fetch.is_ahead.store(is_ahead, Ordering::Relaxed);
+                let _turn = self.turn(&fetch, image).await;
+                if self.is_present(image).await? {
+                    return Ok(());
+                }
+                self.fetch_and_unpack(&fetch, image).await
+            });
+            let before = self.local.last_import();
+            let imported = async {
+                while self.local.last_import() == before {
+                    tokio::time::sleep(IMPORT_NOTICED).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                fetched = attempt => {
+                    let is_short = fetched.as_ref().is_err_and(|error| error.is_disk_full && !is_ahead);
+                    self.is_short.fetch_or(is_short, Ordering::Relaxed);
+                    return fetched;
+                }
+                () = imported => {}
+            }
         }
-        self.fetch_and_unpack(&fetch, image).await
     }
 
     async fn fetch_and_unpack(&self, fetch: &Fetch, image: Digest) -> Result<(), ImageError> {
         let description = match Box::pin(self.fetch_files_of(fetch, image)).await? {
             Some(manifest) => UnpackedImage::Application(manifest),
             None => {
+                // The size so far was that of a list or of files.
+                self.fetches.part(fetch, image).restart(0);
                 self.ensure_blob(fetch, image).await?;
                 if self.is_container(image).await? {
                     self.unpack_parts(fetch, image, self.folder(image)).await?
@@ -156,43 +204,6 @@ impl<D: Disk> StoredImages<D> {
             .map_err(|error| ImageError::permanent(format!("image {image}: {error}")))?;
         let written = self.disk.replace_file(&self.manifest_path(image), text.into()).await;
         written.map_err(|fault| disk_error(&fault))
-    }
-
-    /// The only module of an image, whose file and layers are there.
-    async fn lone(
-        &self,
-        image: Digest,
-        file: &str,
-        layers: &[String],
-    ) -> Result<Vec<ModuleSpec>, ImageError> {
-        let module = lone_module(&self.folder(image), file);
-        let mut layers = layers.iter().map(|name| self.layers.join(name));
-        if module.path.exists() && layers.all(|layer| layer.exists()) {
-            return Ok(vec![module]);
-        }
-        // Without its description the image counts as missing.
-        let removed = self.disk.remove(&self.manifest_path(image)).await;
-        removed.map_err(|fault| disk_error(&fault))?;
-        Err(ImageError::transient(format!("image {image} has to be unpacked again")))
-    }
-
-    async fn is_intact(&self, path: &Path, file: &artifact::app_image::File) -> bool {
-        let verified = || storage::lock(&self.verified);
-        if fs::metadata(path).map_or(0, |found| found.len()) != file.size_bytes {
-            return false;
-        }
-        if verified().contains(path) {
-            return true;
-        }
-        let program = path.to_owned();
-        let is_intact = blocking(move || digest_of_file(&program))
-            .await
-            .is_ok_and(|found| found == file.digest);
-        if is_intact {
-            verified().retain(|other| other.exists());
-            verified().insert(path.to_owned());
-        }
-        is_intact
     }
 
     /// Takes the lock of an image or a layer.
@@ -264,7 +275,19 @@ impl<D: Disk> HostImages for StoredImages<D> {
         tenant: &'a Name,
         image: Digest,
     ) -> BoxFuture<'a, Result<(), ImageError>> {
-        self.ensure_present(tenant, image).boxed()
+        self.ensure_present(tenant, image, false).boxed()
+    }
+
+    fn fetch_ahead<'a>(
+        &'a self,
+        tenant: &'a Name,
+        image: Digest,
+    ) -> BoxFuture<'a, Result<(), ImageError>> {
+        self.ensure_present(tenant, image, true).boxed()
+    }
+
+    fn transfer(&self, image: Digest) -> Option<ImageTransfer> {
+        Some(storage::lock(&self.transfers).get(&image).copied().unwrap_or_default())
     }
 
     fn progress(&self, image: Digest) -> Option<DownloadProgress> {
@@ -288,31 +311,7 @@ impl<D: Disk> HostImages for StoredImages<D> {
     }
 
     fn modules(&self, image: Digest) -> BoxFuture<'_, Result<Vec<ModuleSpec>, ImageError>> {
-        async move {
-            let damaged =
-                || ImageError::transient(format!("image {image} has to be unpacked again"));
-            let folder = self.folder(image);
-            let manifest = match self.manifest(image).await?.ok_or_else(damaged)? {
-                UnpackedImage::Application(manifest) => manifest,
-                UnpackedImage::Container { container } => {
-                    return self.lone(image, DESCRIPTION, &container.layers).await;
-                }
-                UnpackedImage::Chart { chart } => return self.lone(image, &chart, &[]).await,
-            };
-            let mut modules = Vec::new();
-            for module in &manifest.modules {
-                let (file, spec) = spec_of(module, &manifest, &folder)?;
-                if !self.is_intact(&spec.path, file).await {
-                    // Without its description the image counts as missing.
-                    let removed = self.disk.remove(&self.manifest_path(image)).await;
-                    removed.map_err(|fault| disk_error(&fault))?;
-                    return Err(damaged());
-                }
-                modules.push(spec);
-            }
-            Ok(modules)
-        }
-        .boxed()
+        self.modules_of(image).boxed()
     }
 
     fn values<'a>(

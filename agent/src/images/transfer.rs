@@ -105,6 +105,11 @@ impl Downloader {
         self.pacer.limit_rate(bytes_per_second);
     }
 
+    /// Whether a download could begin now.
+    pub(super) fn has_link(&self) -> bool {
+        self.nodes.session_calls().is_some() || !self.uses_sessions.load(Ordering::Relaxed)
+    }
+
     /// Keeps few bytes on their way, so that the lease survives a sudden fall of the link's rate.
     pub fn protect_lease(&self, is_needed: bool) {
         self.pacer.protect_lease(is_needed);

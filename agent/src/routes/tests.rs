@@ -114,3 +114,53 @@ fn own_port_keeps_the_address_on_which_it_is_published() {
     assert_eq!(addresses(&mut routes).unwrap(), ["10.0.0.0:81", "10.0.0.1:80"]);
     assert_eq!(routes.routed_ports(&job()), [("10.0.0.0", 81)].into());
 }
+
+fn replica(slot: &str, address: &str) -> api::site::ReadyReplica {
+    let (application, ports) = ("shop/web".to_owned(), [("http".to_owned(), 81)].into());
+    api::site::ReadyReplica { application, slot: slot.into(), address: address.into(), ports }
+}
+
+#[test]
+fn peer_corrects_only_its_own_slots_and_only_while_it_has_news() {
+    let mut routes = HostRoutes::new(name("h0"), table());
+    let mut with = |news: Option<PeerNews>| {
+        let peers = news.map(|replicas| (name("h1"), replicas)).into_iter().collect();
+        routes.correct(Corrections { peers, ..Default::default() });
+        addresses(&mut routes).unwrap()
+    };
+    assert_eq!(with(Some(PeerNews::Dead)), ["10.0.0.0:80"]);
+    assert_eq!(with(Some(PeerNews::Doubtful)), ["10.0.0.0:80"]);
+    assert_eq!(with(None), ["10.0.0.0:80", "10.0.0.1:80"]);
+    let claims = vec![replica("0", "10.0.0.9"), replica("1", "10.0.0.9"), replica("2", "10.0.0.9")];
+    assert_eq!(with(Some(PeerNews::Ready(claims))), ["10.0.0.0:80", "10.0.0.9:81"]);
+    for wrong in ["a; include /etc/passwd", "unknown.example", "127.0.0.1"] {
+        assert_eq!(with(Some(PeerNews::Ready(vec![replica("1", wrong)]))), ["10.0.0.0:80"]);
+    }
+}
+
+#[test]
+fn peer_brings_back_a_replica_only_while_control_is_away() {
+    let mut table = table();
+    table.applications.get_mut("shop/web").unwrap().copies[1].ready = false;
+    let is_ready = |news: fn(Vec<_>) -> PeerNews| {
+        let peers = [(name("h1"), news(vec![replica("1", "10.0.0.1")]))].into();
+        let corrected = Corrections { peers, ..Default::default() }.apply(&name("h0"), &table);
+        corrected.applications["shop/web"].copies[1].ready
+    };
+    assert!(is_ready(PeerNews::Ready) && !is_ready(PeerNews::AtMost));
+}
+
+#[test]
+fn own_copies_follow_a_new_address_unless_their_ports_are_bound() {
+    let first = |addresses: &[&str], bound: &[&str]| {
+        let texts = |all: &[&str]| Vec::from_iter(all.iter().map(ToString::to_string));
+        let (addresses, bound) = (texts(addresses), texts(bound).into_iter().collect());
+        let corrections = Corrections { addresses, bound, ..Default::default() };
+        let own = corrections.own_replicas(&name("h0"), &corrections.apply(&name("h0"), &table()));
+        own.into_iter().map(|replica| replica.address).collect::<Vec<_>>().concat()
+    };
+    assert_eq!(first(&["10.0.0.7"], &[]), "10.0.0.7");
+    assert_eq!(first(&["10.0.0.7"], &["10.0.0.0"]), "10.0.0.0");
+    assert_eq!(first(&["10.0.0.7", "10.0.0.0"], &[]), "10.0.0.0");
+    assert_eq!(first(&[], &[]), "10.0.0.0");
+}

@@ -64,4 +64,6 @@ pub struct AgentDependencies<D: Disk> {
     pub run_id: u64,
     /// The means for backups; `None` if this host makes none.
     pub backups: Option<crate::backups::BackupParts>,
+    /// The other hosts of its cluster; `None` if this host cannot talk to any.
+    pub peers: Option<crate::peers::Peers>,
 }

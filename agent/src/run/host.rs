@@ -50,6 +50,7 @@ impl<D: Disk> AgentLoop<D> {
     pub(super) async fn recover(&mut self) -> Result<(), RunError> {
         self.restore_download_rate().await;
         self.images = self.deps.images.present().await?;
+        Box::pin(self.restore_peers()).await;
         let mut attempts = 0;
         loop {
             match self.deps.driver.recover().await {
@@ -255,6 +256,8 @@ impl<D: Disk> AgentLoop<D> {
             add_component(&mut profile.facts, Component::PROBLEM, name, &detail);
         }
         self.machine.add_facts(&mut profile.facts);
+        self.peers.add_facts(&mut profile.facts);
+        self.add_images(&mut profile.facts);
         self.add_sink_problems(&mut profile.facts);
         self.hello.send_if_modified(|hello_info| {
             let changed = hello_info.profile != profile;

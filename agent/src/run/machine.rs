@@ -1,9 +1,9 @@
-//! Connects the main loop with the operator of the machine, and downloads images before their window.
+//! Connects the main loop with the operator of the machine, and downloads images before their update.
 
 use super::AgentLoop;
 use crate::download_watch::{Contact, DownloadState, DownloadWatch};
 use crate::host_agent::add_component;
-use crate::images::HostImages;
+use crate::images::{HostImages, needed_by};
 use crate::machine::{OperationHandle, OperationInput, OperationOrder, OperationOutput};
 use crate::reconcile::LeaseState;
 use api::v1::{self, agent_message::Message};
@@ -32,6 +32,8 @@ pub(super) struct MachineWork {
     download: JoinSet<Option<Digest>>,
     /// The image of `download`.
     fetched: Option<Digest>,
+    /// The images that the host had when it last described itself.
+    described: BTreeSet<Digest>,
     /// Follows the download of the ordered operation.
     watch: Option<DownloadWatch>,
     /// Whether this process has had orders.
@@ -121,6 +123,14 @@ impl<D: Disk> AgentLoop<D> {
     /// Runs after each event.
     pub(super) fn follow_machine(&mut self) {
         self.prefetch();
+        // Each profile costs an entry in the log, so one names all images of an update.
+        let is_done = self.downloads.running.is_empty() && self.machine.download.is_empty();
+        let named = self.named_images();
+        if is_done && !named.is_subset(&self.machine.described) {
+            self.refresh_profile();
+        }
+        self.machine.described.retain(|image| named.contains(image));
+        self.machine.described.extend(named.into_iter().filter(|_| is_done));
         let situation = self.situation();
         let Some(link) = &self.machine.link else { return };
         let findings = link.findings.borrow().clone();
@@ -195,19 +205,37 @@ impl<D: Disk> AgentLoop<D> {
         situation
     }
 
+    /// The ordered and the upcoming images that are here.
+    fn named_images(&self) -> BTreeSet<Digest> {
+        let ordered = self.log.state().jobs().filter_map(|(_, job)| job.order.as_ref());
+        let all = ordered.flat_map(|order| needed_by(&order.scheduled.workload));
+        let all = all.chain(self.machine.upcoming.iter().copied());
+        let is_counted = |image: &Digest| self.deps.images.transfer(*image).is_some();
+        let is_known = self.control_level >= model::LEVEL_FALLBACK;
+        all.filter(|image| is_known && self.images.contains(image) && is_counted(image)).collect()
+    }
+
+    /// Tells control which images are here, and what they have cost.
+    pub(super) fn add_images(&self, facts: &mut Facts) {
+        let room = model::limits::COMPONENTS_MAX.saturating_sub(facts.components.len());
+        let described = |image| Some(self.deps.images.transfer(image)?.component(image));
+        facts.components.extend(self.named_images().into_iter().filter_map(described).take(room));
+    }
+
     fn prefetch(&mut self) {
         let work = &mut self.machine;
         self.images.extend(work.download.try_join_next().and_then(Result::ok).flatten());
-        let Some(&image) =
-            work.upcoming.difference(&self.images).next().filter(|_| work.download.is_empty())
-        else {
-            return;
-        };
-        let executor = self.executor.clone();
+        // The images that jobs wait for get the link first.
+        let is_free = work.download.is_empty() && self.downloads.running.is_empty();
+        // After a failure the next one has its turn.
+        let mut missing = work.upcoming.difference(&self.images);
+        let next = missing.clone().find(|image| Some(**image) > work.fetched);
+        let Some(&image) = next.or_else(|| missing.next()).filter(|_| is_free) else { return };
+        let (images, tenant) = (self.deps.images.clone(), self.deps.tenant.clone());
         work.fetched = Some(image);
         work.download.spawn(async move {
-            if let Err(failure) = executor.fetch(image).await {
-                tracing::warn!(%image, error = failure.text, "could not download an image before its window");
+            if let Err(error) = images.fetch_ahead(&tenant, image).await {
+                tracing::warn!(%image, %error, "could not download an image before its update");
                 sleep(PREFETCH_PAUSE).await;
                 return None;
             }

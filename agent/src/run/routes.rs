@@ -26,11 +26,14 @@ impl<D: Disk> AgentLoop<D> {
 
     /// Writes the files if the table or a copy on this host has changed.
     pub(super) async fn publish_routes(&mut self) {
+        self.hear_peers();
         if self.routes.has_copies() {
             self.routes.set_own(self.ready_copies());
         }
         let unwritten = self.routes.take_unwritten(self.deps.driver.boottime_ms());
         self.rest.awaits_listeners |= unwritten.is_some();
+        unwritten.iter().for_each(|table| self.announce_replicas(table));
+        Box::pin(self.follow_peers()).await;
         if let Some(table) = unwritten
             && let Err(error) = self.deps.driver.write_routes(table, self.certificates.mark()).await
         {

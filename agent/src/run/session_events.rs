@@ -17,6 +17,9 @@ use crate::host::naming::DataFolder;
 impl<D: Disk> AgentLoop<D> {
     /// Handles one session event.
     pub(super) async fn on_session_event(&mut self, event: SessionEvent) -> Result<(), RunError> {
+        if matches!(event, SessionEvent::Received(_)) && self.orders_received {
+            self.peers.control_heard_at = Some(Instant::now());
+        }
         match event {
             SessionEvent::Opened(out, peers) => {
                 self.out = Some(out);
@@ -85,7 +88,7 @@ impl<D: Disk> AgentLoop<D> {
 
     /// Drops what was true only within the last session.
     fn forget_session(&mut self) {
-        self.orders_received = false;
+        (self.orders_received, self.peers.control_heard_at) = (false, None);
         self.executor.start_validity.session(false);
         self.data_gc.pause();
         self.volumes.reset();
@@ -192,6 +195,7 @@ impl<D: Disk> AgentLoop<D> {
         }
         if let Some(machine) = machine.filter(|_| !set_refused) {
             self.machine.accept(&machine);
+            self.peers.accept(machine.peers.as_ref());
             Box::pin(self.accept_download_rate(machine.download_bytes_per_second)).await;
         }
         if let Some(routing) = routing.filter(|_| !set_refused) {

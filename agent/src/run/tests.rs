@@ -55,6 +55,7 @@ impl Bench {
         let host = FakeHost::new();
         let clock: Arc<dyn Clock> = Arc::new(FixedClock);
         let deps = AgentDependencies {
+            peers: None,
             backups: None,
             disk: RealDisk::start(&RealDiskConfig::new()).unwrap(),
             driver: Arc::new(host.driver()),

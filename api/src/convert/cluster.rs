@@ -24,6 +24,7 @@ pub(crate) fn spec_to_proto(spec: &ClusterSpec) -> v1::ClusterSpec {
     v1::ClusterSpec {
         environment: spec.environment.as_ref().map(Name::to_string),
         members: spec.members.iter().map(Name::to_string).collect(),
+        peers: *spec.peers,
     }
 }
 
@@ -33,5 +34,6 @@ pub(crate) fn spec_from_proto(spec: Option<v1::ClusterSpec>) -> FieldResult<Clus
         environment: field::optional_name("environment", spec.environment.as_deref())
             .within("spec")?,
         members: field::name_set("members", &spec.members).within("spec")?,
+        peers: spec.peers.into(),
     })
 }

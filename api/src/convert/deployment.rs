@@ -124,6 +124,7 @@ pub fn part_to_proto(
         runs: runs.0.0,
         awaited: **awaited,
         slow: **slow,
+        images: None,
         generation: 0,
         wave: **wave,
         waiting: queued.as_ref().map(|wait| wait.text.clone()).unwrap_or_default(),

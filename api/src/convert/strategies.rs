@@ -422,8 +422,9 @@ fn update() -> impl Strategy<Value = UpdateStrategy> {
 }
 
 fn cluster_spec() -> impl Strategy<Value = ClusterSpec> {
-    (option::of(name()), btree_set(name(), 0..4))
-        .prop_map(|(environment, members)| ClusterSpec { environment, members })
+    (option::of(name()), btree_set(name(), 0..4), any::<bool>()).prop_map(
+        |(environment, members, peers)| ClusterSpec { environment, members, peers: peers.into() },
+    )
 }
 
 fn application() -> BoxedStrategy<Application> {

@@ -1,7 +1,7 @@
 //! Writes a delta.
 
 use super::{
-    MAGIC, NEW_BYTES_MAX, PLAN_BYTES_MAX, Plan, Range, SOURCE_BYTES_MAX,
+    MAGIC, NEW_BYTES_MAX, PLAN_BYTES_MAX, Plan, Range, SOURCE_BYTES_MAX, Source,
     matches::{Match, Matches, OldFile, Plain},
     of_zstd,
 };
@@ -9,7 +9,6 @@ use std::{
     fs::File,
     io::{self, Read, Write},
     os::unix::fs::FileExt,
-    path::{Path, PathBuf},
 };
 use zstd::zstd_safe::{CCtx, CParameter, compress_bound};
 
@@ -22,7 +21,7 @@ const MARGIN_BYTES: u64 = (SOURCE_BYTES_MAX - NEW_BYTES_MAX) as u64 / 2;
 /// Bytes of a delta from which its final size is estimated.
 const SAMPLE_BYTES: u64 = 64 << 20;
 
-/// Writes the delta for a packed layer. `bases` are the packed layers that the host has, as far as they are here, and
+/// Writes the delta for a layer or for files. `bases` are those that the host has, as far as they are here, and
 /// `spool` is an empty file for temporary data. `check` is called often, and its error ends the work.
 ///
 /// Returns `false` if the delta would save less than a fifth. The same layers always give the same bytes.
@@ -30,7 +29,7 @@ const SAMPLE_BYTES: u64 = 64 << 20;
 /// # Errors
 /// If a layer is no tar archive, or a file cannot be read or written.
 pub fn make(
-    (layer, bases): (&Path, &[Option<PathBuf>]),
+    (layer, bases): (&Source, &[Option<Source>]),
     spool: &File,
     mut out: impl Write,
     check: &dyn Fn() -> io::Result<()>,
@@ -42,7 +41,7 @@ pub fn make(
     }
     out.write_all(MAGIC)?;
     out.write_all(&all.plain_bytes.to_be_bytes())?;
-    let (plain, bytes_max) = (Plain::open(layer, check)?, layer.metadata()?.len() / 5 * 4);
+    let (plain, bytes_max) = (Plain::open(layer, check)?, layer.packed_bytes()? / 5 * 4);
     let equal = matched().filter(|(_, old)| matches!(old, Match::Equal(_)));
     // With few equal files, the beginning tells enough about a large layer, such as a model that was trained anew.
     let is_uniform = equal.map(|(file, _)| file.size).sum::<u64>() < all.plain_bytes / 5;

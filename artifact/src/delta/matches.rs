@@ -1,8 +1,8 @@
 //! Finds for each file of a new layer an old one: with its content, with its path, or with its path but another version.
 
+use super::Source;
 use crate::{
     Digest, Hasher,
-    compression::decompressed,
     tar_file::{self, TarEntry},
 };
 use model::retry::stable_hash;
@@ -11,7 +11,7 @@ use std::{
     fs::File,
     io::{self, Read},
     os::unix::fs::FileExt,
-    path::{Component, Path, PathBuf},
+    path::{Component, PathBuf},
 };
 
 /// A smaller file costs less than its name in a plan.
@@ -26,14 +26,14 @@ pub(super) type Check<'a> = &'a dyn Fn() -> io::Result<()>;
 
 /// The plain bytes of a layer.
 pub(super) struct Plain<'a> {
-    bytes: Box<dyn Read>,
+    bytes: Box<dyn Read + 'a>,
     pub(super) position: u64,
     check: Check<'a>,
 }
 
 impl<'a> Plain<'a> {
-    pub(super) fn open(layer: &Path, check: Check<'a>) -> io::Result<Self> {
-        Ok(Self { bytes: decompressed(File::open(layer)?)?, position: 0, check })
+    pub(super) fn open(layer: &'a Source, check: Check<'a>) -> io::Result<Self> {
+        Ok(Self { bytes: layer.open()?, position: 0, check })
     }
 }
 
@@ -121,8 +121,8 @@ fn digest_of(
 impl Matches {
     /// Reads each layer once. `spool` gets the old files that new ones have replaced.
     pub(super) fn find(
-        layer: &Path,
-        bases: &[Option<PathBuf>],
+        layer: &Source,
+        bases: &[Option<Source>],
         spool: &File,
         check: Check<'_>,
     ) -> io::Result<Self> {

@@ -31,7 +31,8 @@ fn delta(old: &Files, new: &Files) -> Option<Vec<u8>> {
     let [old_path, new_path] = ["old", "new"].map(|name| folder.path().join(name));
     fs::write(&old_path, layer(old)).and_then(|()| fs::write(&new_path, layer(new))).unwrap();
     let (spool, mut delta) = (tempfile::tempfile().unwrap(), Vec::new());
-    let is_worth = make((&new_path, &[None, Some(old_path)]), &spool, &mut delta, &|| Ok(()));
+    let [new_layer, old_layer] = [new_path, old_path].map(Source::Layer);
+    let is_worth = make((&new_layer, &[None, Some(old_layer)]), &spool, &mut delta, &|| Ok(()));
     is_worth.unwrap().then_some(delta)
 }
 

@@ -22,6 +22,7 @@ pub enum Verb {
     #[command(after_help = "Examples:\n  \
         muster cluster create north --members h1,h2 --environment production\n  \
         muster cluster create north --label color=blue\n  \
+        muster cluster create north --peers\n  \
         muster cluster create north --unset environment --unset label.color")]
     Create {
         /// Name of the cluster
@@ -32,6 +33,9 @@ pub enum Verb {
         /// Environment, such as production
         #[arg(long)]
         environment: Option<String>,
+        /// Let its hosts share downloads, and correct their routes without the uplink
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+        peers: Option<bool>,
         /// Label for selectors; repeat for more
         #[arg(long = "label", value_name = "K=V", value_parser = parse::pair)]
         labels: Vec<(String, String)>,
@@ -140,10 +144,11 @@ pub(super) async fn change_labels(
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Create { name, members, environment, labels, unset } => {
+        Verb::Create { name, members, environment, peers, labels, unset } => {
             let patch = Patch::new(ResourceKind::Cluster, &name)
                 .set("members", Some(members).filter(|members| !members.is_empty()))
                 .set("environment", environment)
+                .set("peers", peers)
                 .labels(&labels);
             patch.unset(&unset, &["members", "environment"])?.create_or_update(session).await
         }

@@ -90,6 +90,9 @@ const CLUSTERS: &[Column] = &[
     column("RUNNING", |cluster| {
         format!("{}/{}", number(&cluster["counts"]["running"]), number(&cluster["counts"]["total"]))
     }),
+    column("IMAGES", |cluster| {
+        if cluster["images"]["ready"] == true { "ready" } else { "-" }.to_owned()
+    }),
     column("STATUS", |cluster| word(&cluster["status"]["text"])),
 ];
 
@@ -110,10 +113,22 @@ async fn show(session: &Session, name: &str) -> Result<(), Failure> {
     if session.printer.is_structured() {
         return session.printer.document(&json!({ "deployment": found, "clusters": clusters }));
     }
-    for line in [summary(&found)].into_iter().chain(details(&found)) {
+    for line in [summary(&found)].into_iter().chain(details(&found)).chain(transfers(&clusters)) {
         session.printer.text(&format!("{line}\n"))?;
     }
     if clusters.is_empty() { Ok(()) } else { session.printer.table(CLUSTERS, &clusters) }
+}
+
+/// Says how many clusters have the newest images, and what those have cost.
+fn transfers(clusters: &[Value]) -> Option<String> {
+    let targeted = || clusters.iter().filter(|cluster| cluster["targeted"] == true);
+    let all = || targeted().map(|cluster| &cluster["images"]).filter(|own| own.is_object());
+    all().next()?;
+    let [sent, saved] = ["sent_bytes", "saved_bytes"].map(|field| {
+        render::bytes(all().map(|own| number(&own[field])).fold(0, u64::saturating_add))
+    });
+    let (ready, total) = (all().filter(|own| own["ready"] == true).count(), targeted().count());
+    Some(format!("its images are on {ready} of {total} clusters: {sent} sent, {saved} saved"))
 }
 
 /// A deployment on each of its clusters.

@@ -80,7 +80,7 @@ impl Process {
     }
 
     /// The address of the host on which a port is published, if it is a single one.
-    pub(crate) fn bound_address(&self, port: &Name) -> Option<IpAddr> {
+    pub fn bound_address(&self, port: &Name) -> Option<IpAddr> {
         self.published(port)?.address.parse().ok().filter(|ip: &IpAddr| !ip.is_unspecified())
     }
 

@@ -228,12 +228,7 @@ impl Decision<'_> {
             annotations: Default::default(),
             if_revision: None,
         };
-        self.apply_cluster(
-            tenant,
-            &draft,
-            &crate::ClusterSpec { environment: None, members: [host.clone()].into() },
-        )
-        .map(drop)
+        self.apply_cluster(tenant, &draft, &crate::ClusterSpec::of([host.clone()].into())).map(drop)
     }
 
     /// Registers a joining host if it is unknown.

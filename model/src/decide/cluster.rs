@@ -2,7 +2,8 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    Cluster, ClusterSpec, Draft, Event, HostState, Key, Name, Rejection, limits::MEMBERS_MAX,
+    Cluster, ClusterSpec, Draft, Event, HostState, Key, Name, Rejection,
+    limits::{MEMBERS_MAX, PEERS_MAX},
     rejection::Code,
 };
 
@@ -19,6 +20,11 @@ impl Decision<'_> {
         check::envelope(self.context, meta, draft, "cluster")?;
         if spec.members.len() > MEMBERS_MAX {
             return Err(check::too_many("spec.members", spec.members.len(), MEMBERS_MAX));
+        }
+        if *spec.peers && spec.members.len() > PEERS_MAX {
+            let too_many = check::too_many("spec.members", spec.members.len(), PEERS_MAX);
+            let remedy = "turn `peers` off, or divide the cluster".to_owned();
+            return Err(Rejection { remedy, ..too_many });
         }
         for (position, host) in spec.members.iter().enumerate() {
             self.check_member(tenant, &draft.name, host)

@@ -2,8 +2,8 @@
 
 use super::rollout::{is_affected, is_reachable};
 use crate::{
-    Deployment, DeploymentCluster, Digest, LEVEL_ROLLOUTS, Maintenance, Name, RolloutPhase,
-    RolloutStep, State, Timestamp, WindowWait, state::index::DeploymentClusterKey,
+    Deployment, DeploymentCluster, LEVEL_ROLLOUTS, Maintenance, Name, RolloutStep, State,
+    Timestamp, WindowWait, state::index::DeploymentClusterKey,
 };
 use std::collections::BTreeSet;
 
@@ -120,36 +120,6 @@ impl State {
         let is_due = runs != newest
             && (part.pinned.contains_key(&runs) || self.brings_values((&at, part), newest));
         is_due.then(|| WindowQueue::new(self, (tenant, row), *rollout.now, now).wait(cluster))?
-    }
-
-    /// The images that a host's jobs get with updates that wait for a window, so that it can download them before.
-    pub fn upcoming_images(&self, tenant: &Name, host: &Name) -> BTreeSet<Digest> {
-        let Some(cluster) = self.cluster_of(tenant, host) else { return BTreeSet::new() };
-        let mut images = BTreeSet::new();
-        for deployment in self.deployments_on(tenant, cluster) {
-            let part = self.deployment_clusters.get(&(
-                tenant.clone(),
-                deployment.clone(),
-                cluster.clone(),
-            ));
-            let Some(row) =
-                part.filter(|part| part.queued.is_some()).and(self.deployment(tenant, deployment))
-            else {
-                continue;
-            };
-            let is_stopped =
-                row.rollout.as_ref().is_none_or(|rollout| rollout.phase == RolloutPhase::Held);
-            for ((.., application), workload) in
-                self.workloads_of(tenant, deployment, row.workload_revision).filter(|_| !is_stopped)
-            {
-                if self.jobs_on(tenant, host).any(|(key, _)| {
-                    key.deployment == *deployment && key.application == *application
-                }) {
-                    images.insert(workload.image);
-                }
-            }
-        }
-        images
     }
 }
 

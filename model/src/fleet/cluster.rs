@@ -12,6 +12,15 @@ pub struct ClusterSpec {
     pub environment: Option<Name>,
     /// Hosts in it. A host is in at most one cluster.
     pub members: BTreeSet<Name>,
+    /// Whether its hosts connect to each other, to share downloads and correct their routes.
+    pub peers: crate::Added<1689, bool>,
+}
+
+impl ClusterSpec {
+    /// A cluster of these hosts, without further settings.
+    pub fn of(members: BTreeSet<Name>) -> Self {
+        Self { members, ..Self::default() }
+    }
 }
 
 /// A cluster.

@@ -105,7 +105,14 @@ impl Host {
     /// Its address in routing tables. An agent may report any text, and other hosts write it into their files.
     pub fn routed_address(&self) -> Option<String> {
         let address = self.agent.addresses.first()?.to_ascii_lowercase();
-        Some(address).filter(|text| text.parse::<IpAddr>().is_ok() || is_host_name(text))
+        Some(address).filter(|text| Endpoint::is_address(text))
+    }
+}
+
+impl Endpoint {
+    /// Whether a text may stand in the files as an address.
+    pub fn is_address(text: &str) -> bool {
+        text.parse::<IpAddr>().is_ok() || is_host_name(text)
     }
 }
 

@@ -46,7 +46,7 @@ impl Fleet {
             fleet.user(Command::ApplyCluster {
                 tenant: name("acme"),
                 draft: cluster,
-                spec: ClusterSpec { environment: None, members: [name(&own)].into() },
+                spec: ClusterSpec::of([name(&own)].into()),
             });
         }
         fleet

@@ -1,6 +1,6 @@
-//! Deltas for the layers of container images. A node makes each when the first host asks, one at a time.
+//! Deltas for the layers of container images and the files of application images.
 //!
-//! They are files without a name, so they are in no backup and end with the process. Every node makes the same bytes.
+//! A node makes each when the first host asks, one at a time. They are files without a name, so they are in no backup and end with the process. Every node makes the same bytes.
 
 use super::{
     Artifacts, Item,
@@ -8,7 +8,13 @@ use super::{
     field,
 };
 use api::{status::overloaded, v1};
-use artifact::{Digest, Hasher, delta};
+use artifact::{
+    Digest, Hasher,
+    app_image::files::{FileList, ListedFile, Place, selection},
+    delta::{self, Source},
+};
+use bytes::Bytes;
+use consensus::Ledger;
 use node_core::blocking::aside;
 use std::{
     fs::File,
@@ -26,6 +32,8 @@ use tonic::Status;
 const FREE_BYTES_MIN: u64 = 512 << 20;
 /// Deltas that may wait for their turn.
 const WAITING_MAX: usize = 64;
+/// The newest images of an application among which a program is looked for.
+const SEARCHED_MAX: usize = 8;
 
 /// The time until a delta is tried again, as after a full disk.
 const FAILURE_STAYS: Duration = Duration::from_secs(60);
@@ -74,7 +82,7 @@ impl Default for Deltas {
 
 impl Delta {
     fn make(
-        (layer, bases): (&Path, &[Option<PathBuf>]),
+        (layer, bases): (&Source, &[Option<Source>]),
         folder: &Path,
         (stop, deadline): (&CancellationToken, Instant),
     ) -> io::Result<Option<Self>> {
@@ -118,29 +126,35 @@ impl Delta {
 }
 
 impl Artifacts {
-    /// The delta that a host asks for, and the offset at which to begin. `None` if the layer has none, or another one.
+    /// The delta that a host asks for, and the offset at which to begin. `None` if there is none, or another one.
+    /// `files` has a bit for each file of an application image.
     pub(crate) async fn delta(
         &self,
-        layer: &Item,
+        (layer, files): (&Item, Option<&Bytes>),
         asked: &v1::DeltaRequest,
     ) -> Result<Option<(Arc<Delta>, u64)>, Status> {
         let invalid = || {
-            let message = format!("a delta has up to {} bases, each a digest", delta::BASES_MAX);
+            let message = format!(
+                "a delta has up to {} bases, each a digest, and one with a selection",
+                delta::BASES_MAX
+            );
             field("delta.bases", &message, "name layers that the host has")
         };
-        if asked.bases.len() > delta::BASES_MAX {
+        if asked.bases.len() > if files.is_some() { 1 } else { delta::BASES_MAX } {
             return Err(invalid());
         }
-        let (mut bases, mut key) = (Vec::new(), Hasher::new());
+        let bases = asked.bases.iter().map(|base| base.parse().map_err(|_| invalid()));
+        let bases: Vec<Digest> = bases.collect::<Result<_, _>>()?;
+        // The size of a delta would tell about the content of another tenant.
+        let mut key = Hasher::new();
+        key.update(Digest::of(layer.tenant.as_str().as_bytes()).as_bytes());
         key.update(layer.digest.as_bytes());
-        for base in &asked.bases {
-            let digest = base.parse().map_err(|_| invalid())?;
-            // The size of a delta would tell about the content of another tenant.
-            let size = self.owned(&layer.tenant, &digest);
-            key.update(&size.map_or([0; 32], |_| *digest.as_bytes()));
-            bases.push(size.and_then(|size| Item::copy(&layer.tenant, digest, size)));
+        key.update(files.map_or([0; 32], |files| *Digest::of(files).as_bytes()).as_slice());
+        for base in &bases {
+            key.update(base.as_bytes());
+            key.update(&[u8::from(self.owned(&layer.tenant, base).is_some())]);
         }
-        let make = Box::pin(self.clone().make_delta(layer.clone(), bases));
+        let make = Box::pin(self.clone().make_delta((layer.clone(), files.cloned()), bases));
         let made = self.derived((|inner| &inner.deltas.made, key.finish()), make).await?;
         let Made::Delta(delta) = made else { return Ok(None) };
         let (is_asked, end) = (asked.digest == delta.digest.to_string(), delta.size_bytes);
@@ -148,21 +162,94 @@ impl Artifacts {
         Ok((is_asked || asked.digest.is_empty()).then_some((delta, offset)))
     }
 
-    async fn make_delta(self, layer: Item, bases: Vec<Option<Item>>) -> Result<Made, Status> {
-        let (deltas, folder) = (&self.inner.deltas, self.context().folders.blobs());
-        let path = |item: &Item| artifact::blobs_folder(&folder).join(item.digest.to_hex());
-        let _place = deltas.waiting.try_acquire().map_err(|_| overloaded())?;
-        if bases.iter().all(Option::is_none) {
-            return Ok(Made::Whole);
-        }
-        for base in bases.iter().flatten() {
-            if self.ensure(base).await.is_err() {
-                return Ok(Made::Failed(Instant::now()));
+    fn path_of(&self, item: &Item) -> PathBuf {
+        artifact::blobs_folder(&self.context().folders.blobs()).join(item.digest.to_hex())
+    }
+
+    /// The chosen files of an application image; `None` if there are none.
+    async fn files_of(
+        &self,
+        image: &Item,
+        is_chosen: impl Fn(usize, &ListedFile) -> bool,
+    ) -> Result<Option<Source>, Status> {
+        self.ensure(image).await?;
+        let Some(listed) = self.file_list(image).await? else { return Ok(None) };
+        let text = listed.list.clone();
+        let list = aside(move || FileList::decode(&text, &Default::default())).await?;
+        let all = list.map(|list| list.files).unwrap_or_default().into_iter();
+        let chosen = all.zip(listed.places.iter().copied()).enumerate();
+        let chosen = chosen.filter(|(number, (file, _))| is_chosen(*number, file));
+        let files: Vec<(ListedFile, Place)> = chosen.map(|(_, file)| file).collect();
+        Ok((!files.is_empty()).then(|| Source::Files(self.path_of(image), files)))
+    }
+
+    /// A file with this content, from the tenant's other images of the same application.
+    async fn program(&self, image: &Item, program: Digest) -> Result<Option<Source>, Status> {
+        let own = (image.tenant.clone(), model::Digest(*image.digest.as_bytes()));
+        let mut others = self.context().ledger.read(|state| {
+            let name = state.images.get(&own).map(|row| &row.meta.name);
+            let all = state.images.range((own.0.clone(), model::Digest([0; 32]))..);
+            let rows = all.take_while(|(at, _)| at.0 == own.0).map(|(_, row)| row);
+            let rows = rows.filter(|row| Some(&row.meta.name) == name && row.digest != own.1);
+            Vec::from_iter(rows.map(|row| (row.meta.uid, row.digest, row.size_bytes)))
+        });
+        others.sort_unstable();
+        for (_, digest, bytes) in others.into_iter().rev().take(SEARCHED_MAX) {
+            let other = Item::copy(&image.tenant, Digest::from_bytes(digest.0), bytes);
+            let Some(other) = other else { continue };
+            let found = self.files_of(&other, |_, listed| listed.file.digest == program).await?;
+            if found.is_some() {
+                return Ok(found);
             }
         }
-        let paths: Vec<_> = bases.iter().map(|base| base.as_ref().map(path)).collect();
+        Ok(None)
+    }
+
+    /// A base as this node has it; `None` unless it belongs to the tenant of `new`.
+    async fn base(
+        &self,
+        new: &Item,
+        digest: Digest,
+        has_files: bool,
+    ) -> Result<Option<Source>, Status> {
+        let size = self.owned(&new.tenant, &digest);
+        match (size.and_then(|size| Item::copy(&new.tenant, digest, size)), has_files) {
+            (Some(image), true) => self.files_of(&image, |_, _| true).await,
+            (None, true) => self.program(new, digest).await,
+            (Some(layer), false) => {
+                self.ensure(&layer).await?;
+                Ok(Some(Source::Layer(self.path_of(&layer))))
+            }
+            (None, false) => Ok(None),
+        }
+    }
+
+    async fn make_delta(
+        self,
+        (layer, files): (Item, Option<Bytes>),
+        bases: Vec<Digest>,
+    ) -> Result<Made, Status> {
+        let (deltas, folder) = (&self.inner.deltas, self.context().folders.blobs());
+        let _place = deltas.waiting.try_acquire().map_err(|_| overloaded())?;
+        let mut paths = Vec::new();
+        for base in bases {
+            match self.base(&layer, base, files.is_some()).await {
+                Ok(source) => paths.push(source),
+                Err(busy) if busy.code() == tonic::Code::ResourceExhausted => return Err(busy),
+                Err(_) => return Ok(Made::Failed(Instant::now())),
+            }
+        }
+        let new = match files {
+            Some(files) => {
+                self.files_of(&layer, |number, _| selection::contains(&files, number)).await?
+            }
+            None => Some(Source::Layer(self.path_of(&layer))),
+        };
+        let Some(new) = new.filter(|_| paths.iter().any(Option::is_some)) else {
+            return Ok(Made::Whole);
+        };
         let turn = deltas.making.clone().acquire_owned().await;
-        let (new, stop, began) = (path(&layer), self.context().stop.clone(), Instant::now());
+        let (stop, began) = (self.context().stop.clone(), Instant::now());
         let Item { digest, size_bytes, .. } = layer;
         let deadline = began + delta::time_limit(size_bytes);
         let make = move || (Delta::make((&new, &paths), &folder, (&stop, deadline)), turn);

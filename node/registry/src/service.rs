@@ -188,14 +188,17 @@ impl Service for Artifacts {
         let asked = call.request.download.clone().unwrap_or_default();
         let (tenant, digest) = named(&asked.tenant, &asked.digest)?;
         let (item, selection) = self.find((&tenant, digest), &asked, call.deadline).await?;
+        let files = asked.selection.as_ref().map(|chosen| &chosen.files);
         let delta = match &asked.delta {
-            Some(delta) => Box::pin(self.0.delta(&item, delta)).await?,
+            Some(delta) => Box::pin(self.0.delta((&item, files), delta)).await?,
             None => None,
         };
         let wanted = match (delta, selection) {
             (Some((delta, offset)), _) => Wanted::Delta { delta, offset },
-            (None, Some(selection)) => Wanted::Selection(Box::new(selection)),
-            (None, None) => Wanted::Whole { item, offset: asked.offset },
+            (None, Some(selection)) if asked.delta.is_none() => {
+                Wanted::Selection(Box::new(selection))
+            }
+            (None, _) => Wanted::Whole { item, offset: asked.offset },
         };
         let turn = self.0.agent_downloads().paced(wanted.left_bytes()).await?;
         let chunks = self.0.send_paced(wanted, (call.request.clone(), credits), turn);

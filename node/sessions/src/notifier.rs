@@ -64,6 +64,7 @@ impl Sessions {
                     let host = (tenant.clone(), host.clone());
                     self.check_status(&host);
                     self.wake(&host);
+                    self.wake_peers(&host);
                     let (was, is) = (site_share(&change.before), site_share(&change.after));
                     for site in was.into_iter().chain(is).filter(|_| was != is) {
                         self.wake_site(tenant, site, false);
@@ -97,6 +98,11 @@ impl Sessions {
                 Key::Backup(key) => self.wake(&(key.tenant.clone(), key.host.clone())),
                 Key::Object(tenant, ObjectKind::Site, site) => self.wake_site(tenant, site, true),
                 Key::Cluster(tenant, _) => self.wake_members(tenant, change),
+                Key::Deployment(tenant, name)
+                    if prefetched(&change.before) != prefetched(&change.after) =>
+                {
+                    self.wake_later_waves(tenant, name);
+                }
                 _ => {}
             }
         }
@@ -113,13 +119,41 @@ impl Sessions {
         hosts.into_iter().for_each(|host| self.wake(&(tenant.clone(), host)));
     }
 
-    /// Wakes the hosts that get or lose a cluster or its labels, on which backups and log sinks depend.
+    fn wake_peers(&self, (tenant, host): &HostKey) {
+        let peers: Vec<Name> = self.context().ledger.read(|state| {
+            state
+                .peers_of(tenant, host)
+                .into_iter()
+                .flatten()
+                .map(|row| row.meta.name.clone())
+                .collect()
+        });
+        peers.into_iter().for_each(|peer| self.wake(&(tenant.clone(), peer)));
+    }
+
+    /// Wakes the hosts of the clusters that have to download an update, or to end that download.
+    fn wake_later_waves(&self, tenant: &Name, deployment: &Name) {
+        let state = self.context().ledger.read(model::State::clone);
+        let Some(row) = state.deployment(tenant, deployment) else { return };
+        let parts = state.deployment_clusters_of(tenant, deployment);
+        let later = parts.filter(|(_, part)| {
+            !row.fetches_ahead() || row.revision_on(part) != row.workload_revision
+        });
+        for cluster in later.filter_map(|((.., cluster), _)| state.cluster(tenant, cluster)) {
+            cluster.spec.members.iter().for_each(|host| self.wake(&(tenant.clone(), host.clone())));
+        }
+    }
+
+    /// Wakes the hosts that get or lose a cluster, its labels or their peers. Backups and log sinks depend on the labels.
     fn wake_members(&self, tenant: &Name, change: &RowChange) {
         let matters = |state: &model::State| {
             state.log_sinks(tenant).any(|(_, sink)| !sink.selector.is_empty())
                 || state.backup_policies(tenant).next().is_some()
         };
-        if !self.context().ledger.read(matters) {
+        let has_peers =
+            |row: &Option<Row>| matches!(row, Some(Row::Cluster(own)) if *own.spec.peers);
+        let has_peers = has_peers(&change.before) || has_peers(&change.after);
+        if !has_peers && !self.context().ledger.read(matters) {
             return;
         }
         let has_same_labels = matches!(
@@ -127,7 +161,7 @@ impl Sessions {
             (Some(Row::Cluster(was)), Some(Row::Cluster(is))) if was.labels().eq(is.labels())
         );
         let (was, is) = (members_of(&change.before), members_of(&change.after));
-        for host in if has_same_labels { &was ^ &is } else { &was | &is } {
+        for host in if has_same_labels && !has_peers { &was ^ &is } else { &was | &is } {
             self.wake(&(tenant.clone(), host.clone()));
         }
     }
@@ -253,6 +287,13 @@ fn site_share(row: &Option<Row>) -> Option<&Name> {
 /// Whether an update waits for a window, so that its hosts download its images.
 fn is_queued(row: &Option<Row>) -> bool {
     matches!(row, Some(Row::DeploymentCluster(part)) if part.queued.is_some())
+}
+
+/// The spec that later waves download. Each wave counts, because the gate may have admitted the version for it.
+fn prefetched(row: &Option<Row>) -> Option<(model::Revision, u32)> {
+    let Some(Row::Deployment(row)) = row else { return None };
+    let wave = row.rollout.as_ref().filter(|_| row.fetches_ahead())?.wave;
+    Some((row.workload_revision, wave))
 }
 
 fn routed_by(row: &Option<Row>) -> Option<&Name> {

@@ -232,8 +232,13 @@ fn parts<'a>(
             message.generation = deployment.spec_at(deployment.revision_on(row)).0;
         }
         add_upcoming(&mut message.status, &upcoming.of(name, Some(cluster)), now);
+        let at = (tenant.clone(), name.clone(), cluster.clone());
+        message.images = state.transfer_to(&at).map(|(ready, cost)| v1::ImageTransfer {
+            ready,
+            sent_bytes: cost.sent_bytes,
+            saved_bytes: cost.saved_bytes,
+        });
         if let Some(status) = &mut message.status {
-            let at = (tenant.clone(), name.clone(), cluster.clone());
             status.text = state.with_download(&at, row, std::mem::take(&mut status.text));
         }
         let is_ending = message.state == i32::from(v1::DeploymentState::Terminating);

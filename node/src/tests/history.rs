@@ -123,7 +123,7 @@ impl World {
         let mut draft = draft(&format!("c{number}"));
         let labels = [("kind", "shop"), ("ring", ring)];
         draft.labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-        let spec = ClusterSpec { environment: None, members: [own].into() };
+        let spec = ClusterSpec::of([own].into());
         self.user(Command::ApplyCluster { tenant: name("acme"), draft, spec }).await;
     }
 

@@ -169,7 +169,7 @@ impl TestState {
         self.must(Command::ApplyCluster {
             tenant: tenant(),
             draft: draft(cluster),
-            spec: ClusterSpec { environment: None, members },
+            spec: ClusterSpec::of(members),
         });
     }
 

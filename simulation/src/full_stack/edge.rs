@@ -179,6 +179,7 @@ impl EdgeMachine {
         let secrets_key = SealingKeys::of(&key_of(self.number)).key(&[]);
         let has_volumes = self.volumes.is_some();
         let parts = AgentDependencies {
+            peers: None,
             backups: self.volumes.as_ref().map(VolumeDisk::backup_parts),
             disk: self.disk_of(common, life),
             driver: Arc::new(CheckedDriver::new(self, common)),

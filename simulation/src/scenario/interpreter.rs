@@ -238,7 +238,11 @@ impl<S: Simulation> Interpreter<'_, S> {
             UserCommand::Cluster { cluster, members, environment } => Command::ApplyCluster {
                 tenant,
                 draft: draft(cluster.as_str()),
-                spec: ClusterSpec { environment, members: members.into_iter().collect() },
+                spec: ClusterSpec {
+                    environment,
+                    members: members.into_iter().collect(),
+                    ..Default::default()
+                },
             },
             UserCommand::Tenant(tenant) => {
                 let display_name = tenant.to_string();

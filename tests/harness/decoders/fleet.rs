@@ -85,6 +85,7 @@ pub(super) fn commands() -> Vec<Command> {
             spec: ClusterSpec {
                 environment: Some(name("production")),
                 members: [host, name("edge-2")].into(),
+                ..Default::default()
             },
         },
         Command::RegisterImage {

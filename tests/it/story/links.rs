@@ -4,7 +4,7 @@ use super::{Steps, browser};
 use std::{env, path::Path, process::Command};
 
 /// Runs a script in namespaces of its own. All processes that it starts end with it.
-fn run(story: &'static str, file: &str, programs: &[&str]) {
+pub(super) fn run(story: &'static str, file: &str, programs: &[&str]) {
     let has_network = nix::unistd::geteuid().is_root() && Path::new("/dev/net/tun").exists();
     if !prerequisites::require(has_network, "run as root, on a kernel with tun devices")
         || !prerequisites::require_programs(&[&["unshare", "nsenter", "ip"], programs].concat())

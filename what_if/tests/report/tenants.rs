@@ -42,7 +42,7 @@ fn two_tenants() -> State {
         profile: Box::new(HostProfile::default()),
     };
     put(&mut state, connect);
-    let spec = ClusterSpec { environment: None, members: BTreeSet::from([host]) };
+    let spec = ClusterSpec::of(BTreeSet::from([host]));
     put(&mut state, Command::ApplyCluster { tenant, draft: draft("cluster-0"), spec });
     state
 }

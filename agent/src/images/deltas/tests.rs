@@ -111,7 +111,8 @@ proptest! {
             unpack(&bytes[..], &artifact::Digest::of(bytes), &at(name), &[]).unwrap();
         }
         let (spool, delta) = (tempfile::tempfile().unwrap(), File::create(at("delta")).unwrap());
-        let layers = (&*at("new.tar"), &[Some(at("old.tar"))][..]);
+        let source = |name| artifact::delta::Source::Layer(at(name));
+        let layers = (&source("new.tar"), &[Some(source("old.tar"))][..]);
         prop_assert!(artifact::delta::make(layers, &spool, delta, &|| Ok(())).unwrap());
         let plain = applied(File::open(at("delta")).unwrap(), &[at("old")]).unwrap();
         unpack(plain, &artifact::Digest::of(&new), &at("patched"), &[]).unwrap();

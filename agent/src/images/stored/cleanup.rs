@@ -1,6 +1,7 @@
 //! Removes the images, downloads and files that no job needs.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use artifact::app_image::files::FileCache;
 use model::Digest;
@@ -9,7 +10,8 @@ use storage::Disk;
 use super::{StoredImages, blocking, digest_in_store, download::DELTA, store_error};
 use crate::images::container::transient;
 use crate::images::prune::prune;
-use crate::images::{HostImages, ImageError};
+use crate::images::room::Room;
+use crate::images::{HostImages, ImageError, import};
 
 impl<D: Disk> StoredImages<D> {
     /// See [`HostImages::retain`].
@@ -21,32 +23,64 @@ impl<D: Disk> StoredImages<D> {
         let ((fetched, mut needed), mut layers) = (self.fetches.digests(), BTreeSet::new());
         in_use.extend(fetched);
         needed.extend(&in_use);
+        // The layers of ordered images that have not been unpacked yet.
+        let mut awaited = BTreeSet::new();
         for image in &in_use {
             let (parts, described) = self.documents(*image).await;
             needed.extend(parts);
-            layers.extend(described.into_iter().flat_map(|own| own.layers).map(|own| own.name));
+            for layer in described.into_iter().flat_map(|own| own.layers) {
+                awaited.extend((!self.layers.join(&layer.name).exists()).then_some(layer.diff_id));
+                layers.insert(layer.name);
+            }
         }
-        let lacks_layers = layers.iter().any(|name| !self.layers.join(name).exists());
+        let lacks_files = |image: &Digest| {
+            self.files.join(hex::encode(image.0)).exists() && !self.folder(*image).exists()
+        };
+        let is_incomplete = !awaited.is_empty() || in_use.iter().any(lacks_files);
+        let room = Room::of(&self.images);
+        // Somebody has travelled for an import, so it gives way only to an order.
+        let blocks_order = self.is_short.swap(false, Ordering::Relaxed);
+        let is_short = blocks_order || room.is_nearly_full();
         storage::lock(&self.deltas).retain(|layer, delta| {
-            let is_pending = lacks_layers && needed.contains(layer);
+            let is_pending = is_incomplete && needed.contains(layer);
             needed.extend(delta.digest.filter(|_| is_pending));
             layers.extend(delta.bases.iter().filter(|_| is_pending).cloned());
             is_pending
         });
         for upload in self.store.uploads() {
             let is_needed = needed.contains(&Digest(*upload.digest.as_bytes()))
-                || lacks_layers && upload.id.as_str().starts_with(DELTA);
+                || is_incomplete && upload.id.as_str().starts_with(DELTA);
             if !is_needed {
                 tracing::info!(image = %upload.digest, "dropped a download that no job needs");
                 self.store.abort(&upload.id).await.map_err(|error| store_error(&error))?;
             }
         }
-        let (unpacked, compiled, kept) = (self.unpacked.clone(), self.compiled.clone(), self.kept);
+        let (unpacked, compiled) = (self.unpacked.clone(), self.compiled.clone());
+        let kept = if is_short { 0 } else { self.kept };
         let left = blocking(move || prune(&unpacked, &compiled, (&in_use, layers), kept)).await;
+        let mut unpacked = BTreeSet::new();
         for image in left.map_err(transient)? {
             // The documents of an unused image name the bases of deltas.
-            needed.extend(self.documents(image).await.0.into_iter().chain([image]));
+            let (parts, described) = self.documents(image).await;
+            needed.extend(parts.into_iter().chain([image]));
+            unpacked
+                .extend(described.into_iter().flat_map(|own| own.layers).map(|own| own.diff_id));
         }
+        storage::lock(&self.transfers).retain(|image, _| needed.contains(image));
+        let (local, shares) = (self.local.clone(), self.peers.is_enabled() && !is_short);
+        let tidied = blocking(move || {
+            import::remove_remains(&local);
+            local.end_imports(|layer| {
+                !awaited.contains(layer) && (blocks_order || unpacked.contains(layer))
+            });
+            if shares {
+                local.trim(room)
+            } else {
+                local.unshare()
+            }
+            Ok(())
+        });
+        tidied.await.map_err(transient)?;
         let keep: BTreeSet<_> = needed.into_iter().map(digest_in_store).collect();
         for image in self.store.evict(&keep).await.map_err(|error| store_error(&error))? {
             tracing::info!(%image, "removed an unused image");

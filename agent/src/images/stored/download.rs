@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use super::{StoredImages, digest_in_store, disk_error, files, store_error};
 use crate::images::transfer::Fetch;
-use crate::images::{DownloadSource, DownloadStream, ImageError, NodeError};
+use crate::images::{
+    DownloadSource, DownloadStream, ImageError, NodeError, PartProgress, WithoutLink,
+};
+use crate::peers::{PeerSource, Wish};
 use api::v1;
 use artifact::{UploadId, UploadStart, app_image::files::FileCache};
 use bytes::{Bytes, BytesMut};
@@ -47,12 +50,45 @@ impl<D: Disk> StoredImages<D> {
         if let Some(size_bytes) = download.resume().await? {
             progress.set(download.next_offset(), size_bytes);
         }
+        // Only control tells the size, which bounds what a peer may send.
+        let (_, size_bytes) = progress.bytes();
+        let is_list = matches!(ask, Ask::List(_));
+        let mut wish = self.peers.want(image, size_bytes, &progress).filter(|_| !is_list);
         // The attempts share the bytes that are too few for the store.
         let download = &Mutex::new(download);
         let attempt = |source| async move {
             Box::pin(download.lock().await.attempt(source, &fetch.tenant, ask)).await
         };
-        fetch.wait_for(self.downloader.download(&progress, fetch.without_link, attempt)).await
+        let from_control = || self.downloader.download(&progress, fetch.without_link, &attempt);
+        let Some(wish) = &mut wish else { return fetch.wait_for(from_control()).await };
+        let shared = Box::pin(async {
+            loop {
+                if let Some(peer) = self.next_peer(fetch, wish).await {
+                    let mut download = download.lock().await;
+                    match Box::pin(download.copy_from(&peer, size_bytes, &progress)).await {
+                        Err(error) if !error.is_disk_full => {
+                            tracing::warn!(peer = %peer.name, digest = %image, %error, "could not copy from a peer");
+                            continue;
+                        }
+                        copied => return copied,
+                    }
+                }
+                tokio::select! {
+                    biased;
+                    downloaded = Box::pin(from_control()) => return downloaded,
+                    () = wish.until_holder() => {}
+                }
+            }
+        });
+        fetch.wait_for(shared).await?;
+        self.local.share_blob(image, &self.blob_path(image));
+        Ok(())
+    }
+
+    /// See [`Wish::next_source`]. A repair does not wait for a link, also not for that of a peer.
+    pub(super) async fn next_peer(&self, fetch: &Fetch, wish: &mut Wish) -> Option<PeerSource> {
+        let has_link = || fetch.without_link == WithoutLink::Fail || self.downloader.has_link();
+        Box::pin(wish.next_source(has_link)).await
     }
 }
 
@@ -119,6 +155,30 @@ impl<D: Disk> Download<'_, D> {
                 Err(error)
             }
         }
+    }
+
+    /// Continues with the bytes of a peer. The store drops all if their digest is wrong.
+    async fn copy_from(
+        &mut self,
+        peer: &PeerSource,
+        size_bytes: u64,
+        progress: &PartProgress,
+    ) -> Result<(), ImageError> {
+        if self.resume().await?.is_none() {
+            self.begin(size_bytes).await?;
+        }
+        let mut chunks = peer.open(self.image, None, self.next_offset()).await?;
+        while let Some(left_bytes @ 1..) = size_bytes.checked_sub(self.next_offset()) {
+            let data = chunks.next().await?.map(|chunk| chunk.data);
+            let data = data.filter(|data| data.len() as u64 <= left_bytes);
+            let data = data.ok_or_else(|| ImageError::transient("its copy has another size"))?;
+            progress.note_local(data.len() as u64, left_bytes - data.len() as u64, size_bytes);
+            let offset = self.next_offset();
+            self.add(&v1::DownloadChunk { offset, data, ..Default::default() }).await?;
+        }
+        self.finish().await.inspect_err(|_| progress.restart(size_bytes))?;
+        tracing::info!(peer = %peer.name, digest = %self.image, size_bytes, "copied from a peer");
+        Ok(())
     }
 
     /// Follows the store, which drops an upload after a fault. Returns the size if the download has begun.

@@ -21,30 +21,49 @@ use crate::images::transfer::Fetch;
 use crate::images::{DownloadSource, DownloadStream, ImageError, NodeError, PartProgress};
 
 /// The files of an image that this host lacks.
-struct Missing {
-    image: Digest,
-    cache: FileCache,
-    list: Arc<FileList>,
-    numbers: Vec<usize>,
+pub(super) struct Missing {
+    pub(super) image: Digest,
+    pub(super) cache: FileCache,
+    pub(super) list: Arc<FileList>,
+    pub(super) numbers: Vec<usize>,
     /// Whether a node has offered only the zip.
     is_zip_offered: AtomicBool,
     received_bytes: AtomicU64,
-    progress: Arc<PartProgress>,
+    pub(super) progress: Arc<PartProgress>,
+}
+
+/// The size of some files in the zip.
+pub(super) fn stored_bytes(list: &FileList, numbers: &[usize]) -> u64 {
+    numbers.iter().map(|number| list.files[*number].stored_bytes).sum()
 }
 
 impl Missing {
     /// Prepares for the files that have not arrived yet, and returns their numbers.
-    async fn resume(self: Arc<Self>) -> Result<(Vec<usize>, FileReceiver), ImageError> {
-        on_disk(move || {
-            let (numbers, receiver) = self.cache.receive(&self.list, &self.numbers);
-            let bytes = |numbers: &[usize]| -> u64 {
-                numbers.iter().map(|number| self.list.files[*number].stored_bytes).sum()
-            };
-            let total_bytes = bytes(&self.numbers);
-            self.progress.set(total_bytes - bytes(&numbers) + receiver.offset(), total_bytes);
-            Ok((numbers, receiver))
-        })
-        .await
+    async fn resume(&self) -> Result<(Vec<usize>, FileReceiver), ImageError> {
+        let (cache, list, all) = (self.cache.clone(), self.list.clone(), self.numbers.clone());
+        let (numbers, receiver) = on_disk(move || Ok(cache.receive(&list, &all))).await?;
+        let total_bytes = stored_bytes(&self.list, &self.numbers);
+        let left_bytes = stored_bytes(&self.list, &numbers) - receiver.offset();
+        self.progress.set(total_bytes - left_bytes, total_bytes);
+        Ok((numbers, receiver))
+    }
+
+    /// Asks for these files, from an offset in them.
+    pub(super) fn request(
+        &self,
+        tenant: &Name,
+        numbers: &[usize],
+        offset: u64,
+    ) -> v1::DownloadRequest {
+        let files = selection::of(numbers, self.list.files.len()).into();
+        v1::DownloadRequest {
+            tenant: tenant.to_string(),
+            digest: self.image.to_string(),
+            // A node that ignores the selection sends one byte.
+            offset: self.list.zip_bytes.saturating_sub(1),
+            selection: Some(v1::ImageSelection { files, offset }),
+            ..Default::default()
+        }
     }
 }
 
@@ -65,7 +84,10 @@ impl<D: Disk> StoredImages<D> {
             let unpacked = self.unpacked.clone();
             on_disk(move || cache.gather(&list, &needed, &unpacked)).await?
         };
-        let missing = Arc::new(Missing {
+        let (missing_files, whole_bytes) = (numbers.len(), stored_bytes(&list, &numbers));
+        let unpacked_bytes: u64 =
+            needed.iter().map(|number| list.files[*number].file.size_bytes).sum();
+        let mut missing = Missing {
             image,
             cache: cache.clone(),
             list: list.clone(),
@@ -73,21 +95,38 @@ impl<D: Disk> StoredImages<D> {
             is_zip_offered: AtomicBool::new(false),
             received_bytes: AtomicU64::new(0),
             progress: self.fetches.part(fetch, image),
-        });
-        if !missing.numbers.is_empty() {
-            missing.clone().resume().await?;
+        };
+        let begun_bytes = missing.resume().await?.1.offset();
+        self.check_room(fetch, unpacked_bytes + whole_bytes.saturating_sub(begun_bytes))?;
+        let mut wish = self.peers.want(image, whole_bytes, &missing.progress);
+        if let Some(wish) = &mut wish {
+            Box::pin(fetch.wait_for(self.copy_files(fetch, wish, &mut missing))).await?;
+        }
+        let sent_bytes = if missing.numbers.is_empty() {
+            0
+        } else if begun_bytes == 0
+            && Box::pin(self.try_file_delta(fetch, &missing, unpacked_bytes)).await?
+        {
+            missing.progress.sent_bytes()
+        } else {
+            let missing = Arc::new(missing);
             let attempt = |source| Box::pin(files_from(source, &fetch.tenant, missing.clone()));
             let download = self.downloader.download(&missing.progress, fetch.without_link, attempt);
             let downloaded = fetch.wait_for(download).await;
+            let received_bytes = missing.received_bytes.load(Ordering::Relaxed);
             // A download that has made progress is worth another attempt.
             if downloaded.is_err()
                 && missing.is_zip_offered.load(Ordering::Relaxed)
-                && missing.received_bytes.load(Ordering::Relaxed) == 0
+                && received_bytes == 0
             {
                 return on_disk(move || cache.remove()).await.map(|()| None);
             }
             downloaded?;
-        }
+            begun_bytes + received_bytes
+        };
+        self.local.share_files(image);
+        drop(wish);
+        self.note_transfer(fetch, sent_bytes, whole_bytes).await;
         let folder = self.free_folder(image).await?;
         // After a failure the next attempt finds the damaged files, and downloads only those again.
         let unpacked = self.inspector.unpack_files(cache, (list.clone(), needed), folder).await;
@@ -96,8 +135,8 @@ impl<D: Disk> StoredImages<D> {
         })?;
         tracing::info!(
             %image,
-            files = missing.numbers.len(),
-            bytes = missing.received_bytes.load(Ordering::Relaxed),
+            files = missing_files,
+            bytes = sent_bytes,
             zip_bytes = list.zip_bytes,
             "fetched the missing files of an image"
         );
@@ -134,20 +173,11 @@ async fn files_from(
     tenant: &Name,
     missing: Arc<Missing>,
 ) -> Result<(), NodeError> {
-    let (numbers, receiver) = missing.clone().resume().await?;
+    let (numbers, receiver) = missing.resume().await?;
     if receiver.is_complete() {
         return Ok(());
     }
-    let files = selection::of(&numbers, missing.list.files.len()).into();
-    let asked = v1::DownloadRequest {
-        tenant: tenant.to_string(),
-        digest: missing.image.to_string(),
-        // A node that ignores the selection sends one byte.
-        offset: missing.list.zip_bytes.saturating_sub(1),
-        size_bytes_max: 0,
-        selection: Some(v1::ImageSelection { files, offset: receiver.offset() }),
-        delta: None,
-    };
+    let asked = missing.request(tenant, &numbers, receiver.offset());
     let mut chunks = source.open(missing.image, asked).await?;
     if !chunks.is_selection() {
         missing.is_zip_offered.store(true, Ordering::Relaxed);
@@ -190,7 +220,7 @@ fn incomplete() -> ImageError {
 }
 
 /// Works with a cache on another thread. Its faults read like those of the blob store.
-async fn on_disk<T: Send + 'static>(
+pub(super) async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Fault> + Send + 'static,
 ) -> Result<T, ImageError> {
     let done = blocking(move || Ok(work())).await;

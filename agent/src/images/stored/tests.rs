@@ -2,22 +2,14 @@
 
 use std::io::Cursor;
 
-use api::network::{AddressError, RpcChannel};
 use artifact::{UploadId, app_image::pack};
 use bytes::Bytes;
-use storage::disk::real::{RealDisk, RealDiskConfig};
+use storage::disk::real::RealDisk;
 
 use super::*;
-use std::path::Path;
-
-/// Opens the images of an agent without control nodes.
-async fn open(data: &Path) -> StoredImages<RealDisk> {
-    let disk = RealDisk::start(&RealDiskConfig::new()).unwrap();
-    let nowhere =
-        |_: &str| -> Result<RpcChannel, AddressError> { unreachable!("no node is known") };
-    let control_nodes = Arc::new(ControlNodePool::with_dial(nowhere, (Vec::new(), 1)));
-    StoredImages::open(disk, &AgentConfig::new(data.to_owned()), control_nodes).await.unwrap()
-}
+use crate::images::import::import;
+use crate::images::testing::{TestImage, open, tar};
+use std::{fs, path::Path};
 
 fn id(digest: artifact::Digest) -> UploadId {
     digest.to_hex().parse().unwrap()
@@ -162,4 +154,64 @@ async fn repair_needs_no_link_and_loses_nothing_when_it_fails() {
     images.repair(&tenant(), image).await.unwrap_err();
     assert_eq!(images.present().await.unwrap(), BTreeSet::from([image]));
     assert!(program.exists());
+}
+
+/// An archive as `docker save` writes it, with a layer that is compressed unlike the one in the registry.
+fn saved(image: &TestImage) -> Vec<u8> {
+    let packed = zstd::encode_all(&image.layer[..], 1).unwrap();
+    let name = format!("blobs/sha256/{}", artifact::Digest::of(&packed).to_hex());
+    tar(&[(&name, &packed), ("config.json", image.config.as_bytes()), ("manifest.json", b"[]")])
+}
+
+fn imported_files(data: &Path) -> usize {
+    fs::read_dir(data.join("images/imported")).unwrap().count()
+}
+
+#[tokio::test]
+async fn import_outlasts_cleanups_and_replaces_the_download() {
+    let (data, image) = (tempfile::tempdir().unwrap(), TestImage::new(1));
+    let images = open(data.path()).await;
+    assert_eq!(import(data.path(), &saved(&image)[..]).unwrap().layers, 1);
+    images.retain(BTreeSet::new()).await.unwrap();
+    let digest = image.describe(data.path(), 5_000);
+    images.fetch(&tenant(), digest).await.unwrap();
+    images.retain([digest].into()).await.unwrap();
+    assert_eq!(imported_files(data.path()), 1, "only the mark is left");
+    drop(images);
+    let expected = ImageTransfer { sent_bytes: 0, saved_bytes: 5_000 };
+    assert_eq!(open(data.path()).await.transfer(digest), Some(expected));
+}
+
+#[test]
+fn bad_archive_is_named_and_leaves_nothing() {
+    let (data, image) = (tempfile::tempdir().unwrap(), TestImage::new(1));
+    let (good, config) = (saved(&image), ("config.json", image.config.as_bytes()));
+    let (mut damaged, foreign) = (good.clone(), image.config.replace("64\"", "\""));
+    damaged[530] ^= 1;
+    for (archive, reason) in [
+        (damaged, "is damaged"),
+        (good[..540].to_vec(), "it is truncated"),
+        (tar(&[config]), "is missing or damaged"),
+        (tar(&[("layer", &image.layer), ("config", foreign.as_bytes())]), "no container image for"),
+        (b"not an archive\n".repeat(100), "it is no tar archive"),
+    ] {
+        let said = import(data.path(), &archive[..]).unwrap_err().to_string();
+        assert!(said.contains(reason), "{said}");
+        assert_eq!(imported_files(data.path()), 0, "{reason}");
+    }
+}
+
+#[tokio::test]
+async fn image_that_does_not_fit_is_not_downloaded_and_unused_ones_make_room() {
+    let (data, small) = (tempfile::tempdir().unwrap(), TestImage::new(1));
+    let images = open(data.path()).await;
+    import(data.path(), &saved(&small)[..]).unwrap();
+    let unused = small.describe(data.path(), 5_000);
+    images.fetch(&tenant(), unused).await.unwrap();
+    let large = TestImage::new(2).describe(data.path(), 1 << 60);
+    assert!(images.fetch_ahead(&tenant(), large).await.unwrap_err().is_disk_full);
+    assert_eq!(images.retain([large].into()).await.unwrap(), [unused].into());
+    let error = images.fetch(&tenant(), large).await.unwrap_err();
+    assert!(error.message.contains("it takes at least") && !error.permanent, "{error}");
+    assert_eq!(images.retain([large].into()).await.unwrap(), BTreeSet::new());
 }

@@ -4,7 +4,7 @@
 //! parts that it has found.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, Weak, atomic::AtomicBool};
 use std::time::Duration;
 
 use model::{Digest, Name};
@@ -29,6 +29,8 @@ struct Counts {
     total_bytes: u64,
     /// The bytes that have arrived since the part was added.
     arrived_bytes: u64,
+    /// The bytes that have not come from a control node.
+    local_bytes: u64,
     /// The bytes of each recent second, with its beginning.
     recent: VecDeque<(Instant, u64)>,
     /// When a node last sent something, or asked for patience.
@@ -37,7 +39,7 @@ struct Counts {
 
 impl PartProgress {
     /// Notes the size, and the bytes that are on the disk.
-    pub(in crate::images) fn set(&self, received_bytes: u64, total_bytes: u64) {
+    pub(crate) fn set(&self, received_bytes: u64, total_bytes: u64) {
         let mut counts = lock(&self.0);
         (counts.received_bytes, counts.total_bytes) = (received_bytes, total_bytes);
     }
@@ -62,6 +64,40 @@ impl PartProgress {
         }
     }
 
+    /// Notes a chunk from a peer.
+    pub(in crate::images) fn note_local(&self, bytes: u64, left_bytes: u64, size_bytes: u64) {
+        self.note_chunk(bytes, left_bytes, size_bytes);
+        self.note_life();
+        lock(&self.0).local_bytes += bytes;
+    }
+
+    /// Shows the download of the peer for which this host waits.
+    pub(crate) fn follow(&self, received_bytes: u64, total_bytes: u64) {
+        let received_bytes = received_bytes.min(total_bytes.saturating_sub(1));
+        let bytes = received_bytes.saturating_sub(self.received_bytes());
+        self.set(received_bytes, total_bytes);
+        self.note_chunk(bytes, total_bytes - received_bytes, total_bytes);
+        self.note_life();
+    }
+
+    /// Begins anew with content of this size.
+    pub(in crate::images) fn restart(&self, total_bytes: u64) {
+        self.set(0, total_bytes);
+        lock(&self.0).local_bytes = 0;
+    }
+
+    /// The bytes that are here, and all.
+    pub(crate) fn bytes(&self) -> (u64, u64) {
+        let counts = lock(&self.0);
+        (counts.received_bytes, counts.total_bytes)
+    }
+
+    /// The bytes of a finished download that control nodes have sent.
+    pub(in crate::images) fn sent_bytes(&self) -> u64 {
+        let counts = lock(&self.0);
+        counts.total_bytes.saturating_sub(counts.local_bytes)
+    }
+
     /// Notes that the download is not stalled.
     pub(super) fn note_life(&self) {
         lock(&self.0).heard_at = Some(Instant::now());
@@ -75,7 +111,7 @@ impl PartProgress {
         lock(&self.0).arrived_bytes
     }
 
-    pub(super) fn heard_at(&self) -> Option<Instant> {
+    pub(crate) fn heard_at(&self) -> Option<Instant> {
         lock(&self.0).heard_at
     }
 }
@@ -85,7 +121,9 @@ impl PartProgress {
 pub(in crate::images) struct Fetch {
     pub(in crate::images) tenant: Name,
     pub(in crate::images) without_link: WithoutLink,
-    image: Digest,
+    pub(in crate::images) image: Digest,
+    /// Whether no job needs the image yet.
+    pub(in crate::images) is_ahead: AtomicBool,
     began: Instant,
     parts: Mutex<BTreeMap<Digest, Arc<PartProgress>>>,
     disk: Arc<RwLock<()>>,
@@ -143,7 +181,9 @@ impl Fetches {
         let (tenant, began, parts) = (tenant.clone(), Instant::now(), Mutex::default());
         let disk = self.disk.clone();
         let working = Mutex::new(Some(Arc::new(disk.clone().read_owned().await)));
-        let fetch = Arc::new(Fetch { tenant, without_link, image, began, parts, disk, working });
+        let is_ahead = AtomicBool::new(false);
+        let fetch =
+            Arc::new(Fetch { tenant, without_link, image, is_ahead, began, parts, disk, working });
         let mut running = lock(&self.running);
         running.retain(|other| other.strong_count() > 0);
         running.push(Arc::downgrade(&fetch));

@@ -127,7 +127,7 @@ impl FileCache {
         let (mut numbers, mut files) = (Vec::new(), Vec::new());
         for &number in missing {
             let ListedFile { file, stored_bytes, is_deflated } = &list.files[number];
-            let path = self.folder.join(name(file, *is_deflated));
+            let path = self.path_of(&file.digest, *is_deflated);
             if !path.exists() {
                 numbers.push(number);
                 files.push((path, *stored_bytes));
@@ -136,6 +136,42 @@ impl FileCache {
         let begun = files.first().map(|(path, bytes)| (received(path), *bytes));
         let written = begun.map_or(0, |(written, bytes)| if written < bytes { written } else { 0 });
         (numbers, FileReceiver::new(files, written))
+    }
+
+    /// The path of a file that has arrived, and whether it is compressed.
+    #[must_use]
+    pub fn find(&self, digest: &Digest) -> Option<(PathBuf, bool)> {
+        let forms = [false, true].map(|form| (self.path_of(digest, form), form));
+        forms.into_iter().find(|(path, _)| path.exists())
+    }
+
+    /// The place of a file. Call [`FileCache::is_intact`] after writing there.
+    #[must_use]
+    pub fn path_of(&self, digest: &Digest, is_deflated: bool) -> PathBuf {
+        self.folder.join(digest.to_hex() + if is_deflated { ".deflate" } else { "" })
+    }
+
+    /// Takes the `missing` files from a tar archive that has exactly those.
+    ///
+    /// # Errors
+    /// If it has other content, or a file cannot be written. The cache then has no wrong file.
+    pub fn add_archive(
+        &self,
+        list: &FileList,
+        missing: &[usize],
+        archive: impl Read,
+    ) -> io::Result<()> {
+        let other = || io::Error::new(io::ErrorKind::InvalidData, "it has other files");
+        let mut files = missing.iter().map(|number| &list.files[*number].file);
+        crate::tar_file::each(archive, u64::MAX, |entry| {
+            let file = files.next().filter(|file| file.size_bytes == entry.size());
+            let file = file.ok_or_else(other)?;
+            let written = fs::File::create_new(self.path_of(&file.digest, false))
+                .and_then(|mut output| io::copy(entry, &mut output));
+            let is_intact = self.is_intact(file).map_err(io::Error::other)?;
+            written.and_then(|_| if is_intact { Ok(()) } else { Err(other()) })
+        })?;
+        if files.next().is_none() { Ok(()) } else { Err(other()) }
     }
 
     /// Writes the `needed` files to `destination`, as [`extract`](crate::app_image::extract()) does from a zip.
@@ -160,28 +196,32 @@ impl FileCache {
         if file.size_bytes == 0 {
             return Ok(Box::new(io::empty()));
         }
-        if let Ok(plain) = fs::File::open(self.folder.join(name(file, false))) {
+        if let Ok(plain) = fs::File::open(self.path_of(&file.digest, false)) {
             return Ok(Box::new(plain));
         }
-        Ok(Box::new(DeflateDecoder::new(fs::File::open(self.folder.join(name(file, true)))?)))
+        Ok(Box::new(DeflateDecoder::new(fs::File::open(self.path_of(&file.digest, true))?)))
     }
 
     /// Whether this cache has the content of a file. Other content under its name is removed.
-    fn is_intact(&self, file: &File) -> Result<bool, Fault> {
+    ///
+    /// # Errors
+    /// A fault of the disk.
+    pub fn is_intact(&self, file: &File) -> Result<bool, Fault> {
         if self.open(file).is_ok_and(|mut content| has_digest(&mut content, file)) {
             return Ok(true);
         }
         for is_deflated in [false, true] {
-            let path = self.folder.join(name(file, is_deflated));
+            let path = self.path_of(&file.digest, is_deflated);
             removed(fs::remove_file(&path), &path)?;
         }
         Ok(false)
     }
 
     fn link_from(&self, caches: &[(Digest, PathBuf)], file: &File) -> Result<bool, Fault> {
-        for stored in [name(file, false), name(file, true)] {
-            for (_, other) in caches {
-                let linked = fs::hard_link(other.join(&stored), self.folder.join(&stored));
+        for is_deflated in [false, true] {
+            for (image, _) in caches {
+                let other = Self::new(&self.root, image).path_of(&file.digest, is_deflated);
+                let linked = fs::hard_link(other, self.path_of(&file.digest, is_deflated));
                 if linked.is_ok() && self.is_intact(file)? {
                     return Ok(true);
                 }
@@ -197,7 +237,7 @@ impl FileCache {
             let found = fs::symlink_metadata(&source);
             if found.is_ok_and(|found| found.is_file() && found.len() == file.size_bytes) {
                 // After a failure the file is downloaded, which reports a fault of the disk.
-                _ = copy(&source, &self.folder.join(name(file, false)), file.size_bytes);
+                _ = copy(&source, &self.path_of(&file.digest, false), file.size_bytes);
                 if self.is_intact(file)? {
                     return Ok(true);
                 }
@@ -205,10 +245,6 @@ impl FileCache {
         }
         Ok(false)
     }
-}
-
-fn name(file: &File, is_deflated: bool) -> String {
-    file.digest.to_hex() + if is_deflated { ".deflate" } else { "" }
 }
 
 /// The folders below `root` that are named after a digest.

@@ -74,7 +74,7 @@ impl ImportFlags {
             .map(str::to_owned)
             .collect();
         let Self { name, environment, labels, .. } = self;
-        Ok(Verb::Create { name, members, environment, labels, unset: Vec::new() })
+        Ok(Verb::Create { peers: None, name, members, environment, labels, unset: Vec::new() })
     }
 
     fn kubectl(&self, arguments: &[&str]) -> Command {

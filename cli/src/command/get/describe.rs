@@ -290,6 +290,7 @@ fn cluster_state(cluster: &Value) -> Vec<Fact> {
 fn cluster_spec(cluster: &Value) -> Vec<Fact> {
     vec![
         ("Environment", word(&cluster["spec"]["environment"])),
+        ("Peers", if cluster["spec"]["peers"] == true { "yes" } else { "no" }.to_owned()),
         ("Labels", pairs(&cluster["meta"]["labels"])),
         ("Inherited", machine::inherited(cluster)),
         ("Created", format!("{} ago", age(&cluster["meta"]["created_at"]))),

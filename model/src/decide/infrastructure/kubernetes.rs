@@ -118,7 +118,7 @@ impl Decision<'_> {
             annotations: Default::default(),
             if_revision: None,
         };
-        let spec = ClusterSpec { environment: None, members: [host.clone()].into() };
+        let spec = ClusterSpec::of([host.clone()].into());
         self.apply_cluster(tenant, &draft, &spec).map(|_| None)
     }
 

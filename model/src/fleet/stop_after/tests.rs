@@ -71,7 +71,7 @@ impl Site {
         });
         site.join(1).unwrap();
         site.connect();
-        let spec = ClusterSpec { environment: None, members: [name("edge")].into() };
+        let spec = ClusterSpec::of([name("edge")].into());
         site.must(Command::ApplyCluster { tenant: name("acme"), draft: draft("north"), spec });
         site.must(Command::RegisterImage {
             tenant: name("acme"),

@@ -36,7 +36,7 @@ pub fn large_host(tenant: &str, host: &str, bytes: usize) -> Command {
 }
 
 pub fn cluster(tenant: &str, cluster: &str) -> Command {
-    let spec = ClusterSpec { environment: None, members: BTreeSet::new() };
+    let spec = ClusterSpec::of(BTreeSet::new());
     Command::ApplyCluster { tenant: name(tenant), draft: draft(cluster), spec }
 }
 

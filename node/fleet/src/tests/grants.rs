@@ -86,10 +86,7 @@ fn hosts_are_told_exactly_what_they_lack() {
 fn one_fitting_host_is_enough_for_a_cluster() {
     let mut fleet = needing(&["/srv"]);
     for (cluster, members) in [("c02", &[][..]), ("c01", &["h01", "h02"])] {
-        let spec = ClusterSpec {
-            environment: None,
-            members: members.iter().map(|own| name(own)).collect(),
-        };
+        let spec = ClusterSpec::of(members.iter().map(|own| name(own)).collect());
         let mut draft = draft(cluster);
         draft.labels.insert("own".to_owned(), cluster.to_owned());
         fleet.user(Command::ApplyCluster { tenant: name("acme"), draft, spec });

@@ -36,8 +36,7 @@ pub(super) fn newest() -> Fleet {
 }
 
 fn members(hosts: &[&str]) -> Command {
-    let spec =
-        ClusterSpec { environment: None, members: hosts.iter().map(|own| name(own)).collect() };
+    let spec = ClusterSpec::of(hosts.iter().map(|own| name(own)).collect());
     Command::ApplyCluster { tenant: name("acme"), draft: draft("data"), spec }
 }
 
@@ -59,7 +58,7 @@ fn place(fleet: &mut Fleet) {
 fn before_placing() -> Fleet {
     let mut fleet = newest();
     for cluster in ["c01", "c02"] {
-        let spec = ClusterSpec { environment: None, members: [].into() };
+        let spec = ClusterSpec::of([].into());
         fleet.user(Command::ApplyCluster { tenant: name("acme"), draft: draft(cluster), spec });
     }
     let keys = model::expected_jobs(&fleet.state, &name("acme"), &name("shop"));
@@ -259,7 +258,7 @@ fn changes_that_a_plan_does_not_depend_on_do_not_reject_it() {
     let cluster = |own: &str, kind: &str| {
         let mut draft = draft(own);
         draft.labels.insert("kind".to_owned(), kind.to_owned());
-        let spec = ClusterSpec { environment: None, members: [].into() };
+        let spec = ClusterSpec::of([].into());
         Command::ApplyCluster { tenant: name("acme"), draft, spec }
     };
     let mut fleet = with_data();

@@ -1,7 +1,7 @@
 //! The image store of a real agent fetches layers as deltas.
 
 use super::{
-    files::{Site, noise},
+    files::{Site, noise, shop},
     *,
 };
 use ::agent::images::HostImages;
@@ -32,7 +32,7 @@ async fn store(site: &Site, tenant: &str, layers: &[&[u8]]) -> model::Digest {
     });
     let (manifest, images, tenant) =
         (manifest.to_string(), &site.three.nodes[0].images, name(tenant));
-    let zip = std::io::Cursor::new(super::files::shop(&[]));
+    let zip = std::io::Cursor::new(shop(&[]));
     let any = artifact::app_image::validate(zip, &Default::default()).unwrap().manifest;
     for bytes in layers.iter().copied().chain([config.as_bytes(), manifest.as_bytes()]) {
         let blob = images.keep_bytes(&tenant, bytes).await.unwrap();
@@ -97,15 +97,18 @@ async fn delta_continues_after_breaks_and_a_cleanup() {
     let second = store(&site, "acme", &[&layer(&[("app", &program), ("added", &added)])]).await;
     let (tenant, link) = (name("acme"), &site.link);
     link.resets_after.store(FILE_BYTES / 4, Relaxed);
+    // The limit keeps the messages so small that some arrive before each reset.
+    site.images.limit_rate(Some(200_000));
     let half = until("half of the delta is here", || async {
-        (link.bytes.load(Relaxed) > FILE_BYTES / 2).then_some(())
+        site.images.progress(second).filter(|now| now.received_bytes > FILE_BYTES as u64 * 5 / 8)
     });
     tokio::select! {
         fetched = site.images.fetch(&tenant, second) => panic!("it ended too early: {fetched:?}"),
-        () = half => {}
+        _ = half => {}
     }
     site.images.retain(BTreeSet::from([first, second])).await.unwrap();
     link.resets_after.store(0, Relaxed);
+    site.images.limit_rate(None);
     let before = link.bytes.swap(0, Relaxed);
     let (_, bytes) = site.fetch(second).await;
     assert!(bytes < FILE_BYTES - 50_000, "{before} and {bytes}");
@@ -122,7 +125,57 @@ async fn layer_of_another_tenant_is_no_base() {
         v1::DeltaRequest { bases: vec![Digest::of(&theirs).to_string()], ..Default::default() };
     let item = Item::copy(&name("acme"), Digest::of(&own), own.len() as u64).unwrap();
     let images = &site.three.nodes[0].images;
-    assert!(images.delta(&item, &asked).await.unwrap().is_none());
+    assert!(images.delta((&item, None), &asked).await.unwrap().is_none());
     store(&site, "acme", &[&theirs]).await;
-    assert!(images.delta(&item, &asked).await.unwrap().is_some());
+    assert!(images.delta((&item, None), &asked).await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn changed_file_of_an_application_comes_as_a_delta_unless_the_old_one_is_damaged() {
+    let (site, mut film) = (Site::start().await, noise(3, FILE_BYTES));
+    let (path, mut before) = (format!("web/{}", "long".repeat(40)), None::<PathBuf>);
+    for (version, bytes_max) in [(1, 3 * FILE_BYTES), (2, 3 * OVERHEAD_BYTES), (3, 2 * FILE_BYTES)]
+    {
+        before
+            .iter()
+            .filter(|_| version == 3)
+            .for_each(|old| fs::write(old, noise(4, FILE_BYTES)).unwrap());
+        film[version] ^= 1;
+        let image = site.push(&shop(&[(&path, &film)])).await;
+        let (_, bytes) = site.fetch(image).await;
+        let counted = site.images.transfer(image).unwrap().sent_bytes as usize;
+        assert!(
+            bytes < bytes_max && bytes.abs_diff(counted) < 5 * OVERHEAD_BYTES,
+            "{bytes}, {counted}"
+        );
+        let file = site.paths(image).await.1.join(&path[4..]);
+        assert!(fs::read(&file).unwrap() == film);
+        before = Some(file);
+    }
+}
+
+#[tokio::test]
+async fn installed_program_is_a_base_if_the_tenant_has_an_image_with_it() {
+    let (site, old) = (Site::start().await, noise(3, FILE_BYTES));
+    let zip = shop(&[("web/film", &[&old[..], b"more"].concat())]);
+    site.push(&zip).await;
+    let item = Item::copy(&name("acme"), Digest::of(&zip), zip.len() as u64).unwrap();
+    let images = &site.three.nodes[0].images;
+    let list = images.file_list(&item).await.unwrap().unwrap();
+    let list =
+        artifact::app_image::files::FileList::decode(&list.list, &Default::default()).unwrap();
+    let film = list.files.iter().position(|listed| listed.file.path == "web/film").unwrap();
+    let files = artifact::app_image::files::selection::of(&[film], list.files.len()).into();
+    let size = async |program: &[u8]| {
+        let asked =
+            v1::DeltaRequest { bases: vec![Digest::of(program).to_string()], ..Default::default() };
+        let delta = images.delta((&item, Some(&files)), &asked).await.unwrap();
+        delta.map(|(delta, _)| delta.size_bytes as usize)
+    };
+    let theirs = [&old[..], b"theirs"].concat();
+    push(&mut site.three.client(1, operator("root")), "other", &shop(&[("web/film", &theirs)]))
+        .await;
+    site.push(&shop(&[("web/film", &old)])).await;
+    assert!(size(&old).await.is_some_and(|bytes| bytes < OVERHEAD_BYTES));
+    assert_eq!(size(&theirs).await, None);
 }

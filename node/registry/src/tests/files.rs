@@ -120,7 +120,7 @@ impl Site {
         Self { three, images, link, data }
     }
 
-    async fn push(&self, zip: &[u8]) -> model::Digest {
+    pub(super) async fn push(&self, zip: &[u8]) -> model::Digest {
         push(&mut self.three.client(1, operator("root")), "acme", zip).await;
         model::Digest(*Digest::of(zip).as_bytes())
     }
@@ -150,7 +150,7 @@ impl Site {
     }
 
     /// The paths of an image's program, which is intact, and of its static files.
-    async fn paths(&self, image: model::Digest) -> (PathBuf, PathBuf) {
+    pub(super) async fn paths(&self, image: model::Digest) -> (PathBuf, PathBuf) {
         let module = self.images.modules(image).await.unwrap().remove(0);
         (module.path, module.static_dir.unwrap())
     }

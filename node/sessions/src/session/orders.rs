@@ -151,6 +151,17 @@ impl Session {
     }
 }
 
+/// `None` until the host listens.
+fn peer(row: &model::Host) -> Option<v1::HostPeer> {
+    Some(v1::HostPeer {
+        name: row.meta.name.to_string(),
+        key: row.agent_key?.0.to_vec().into(),
+        addresses: row.agent.addresses.clone(),
+        port: row.peer_port()?.into(),
+        in_contact: matches!(row.contact, model::Contact::Connected { .. }),
+    })
+}
+
 fn machine_orders(
     state: &State,
     (tenant, host): (&Name, &Name),
@@ -175,6 +186,9 @@ fn machine_orders(
         download_bytes_per_second: state.download_rate_of(tenant, host).unwrap_or(0),
         kubernetes: operation
             .and_then(|own| api::convert::operation::kubernetes_order(state, (tenant, host), own)),
+        peers: state
+            .peers_of(tenant, host)
+            .map(|all| v1::HostPeers { hosts: all.filter_map(peer).collect() }),
         prefetch: state.upcoming_images(tenant, host).iter().map(ToString::to_string).collect(),
         run: row.present_run().map(|run| v1::HostRun {
             text: String::new(),

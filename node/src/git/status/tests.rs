@@ -233,7 +233,11 @@ fn commit_at_the_production_gate_does_not_run() {
         let mut draft = draft(cluster);
         draft.labels.insert("kind".to_owned(), "shop".to_owned());
         let members = members.iter().copied().map(name).collect();
-        let spec = model::ClusterSpec { environment: Some(name("production")), members };
+        let spec = model::ClusterSpec {
+            environment: Some(name("production")),
+            members,
+            ..Default::default()
+        };
         Command::ApplyCluster { tenant: name("acme"), draft, spec }
     };
     let mut fleet = following();

@@ -76,7 +76,11 @@ async fn vendor_gets_the_shared_production_lines_of_a_version_that_no_longer_run
     }
     for own in ENVIRONMENTS {
         node.decide(host("east", own)).await;
-        let spec = ClusterSpec { environment: Some(name(own)), members: [name(own)].into() };
+        let spec = ClusterSpec {
+            environment: Some(name(own)),
+            members: [name(own)].into(),
+            ..Default::default()
+        };
         node.decide(Command::ApplyCluster { tenant: name("east"), draft: draft(own), spec }).await;
     }
     for version in ["1", "2", "3"] {

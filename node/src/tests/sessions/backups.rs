@@ -91,7 +91,7 @@ async fn host_with_data_gets_only_its_own_password_and_repeated_failures_stay_ou
     for (members, expected) in
         [(Vec::new(), "0 orders, 0 to run"), (vec![name("edge")], "1 orders, 0 to run")]
     {
-        let spec = model::ClusterSpec { environment: None, members: members.into_iter().collect() };
+        let spec = model::ClusterSpec::of(members.into_iter().collect());
         let command = Command::ApplyCluster {
             tenant: name("acme"),
             draft: node_core::testing::draft("north"),

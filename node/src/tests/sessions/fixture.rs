@@ -257,7 +257,7 @@ impl SessionFixture {
         self.asks(tenant("acme")).await;
         self.asks(host("acme", "edge")).await;
         let members = BTreeSet::from([name("edge")]);
-        let cluster = ClusterSpec { environment: None, members };
+        let cluster = ClusterSpec::of(members);
         let (of, draft_of) = (name("acme"), draft("north"));
         self.asks(Command::ApplyCluster { tenant: of, draft: draft_of, spec: cluster }).await;
         self.as_node(image("acme", digest(1))).await;
@@ -337,6 +337,7 @@ impl SessionFixture {
         let data = PathBuf::from("/agent");
         machine.disk.create_dir(&data).await.unwrap();
         let parts = AgentDependencies {
+            peers: None,
             backups: None,
             disk: machine.disk.clone(),
             driver: Arc::new(machine.host.driver()),

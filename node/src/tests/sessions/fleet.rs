@@ -50,7 +50,7 @@ pub(super) async fn south(fixture: &SessionFixture, hosts: usize) -> Vec<RawSess
         report_address(fixture, own, &format!("10.0.0.{}", number + 1)).await;
     }
     let members = names.iter().map(|own| name(own)).collect();
-    let spec = ClusterSpec { environment: None, members };
+    let spec = ClusterSpec::of(members);
     operate(fixture, Command::ApplyCluster { tenant: name("acme"), draft: draft("south"), spec })
         .await;
     sessions

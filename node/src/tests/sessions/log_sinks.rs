@@ -26,7 +26,11 @@ async fn set_token(fixture: &SessionFixture, token: &str) {
 }
 
 async fn set_environment(fixture: &SessionFixture, environment: &str) {
-    let spec = ClusterSpec { environment: Some(name(environment)), members: [name("edge")].into() };
+    let spec = ClusterSpec {
+        environment: Some(name(environment)),
+        members: [name("edge")].into(),
+        ..Default::default()
+    };
     let command = Command::ApplyCluster { tenant: name("acme"), draft: draft("north"), spec };
     fixture.decide(Caller::Operator(name("ann")), command).await;
 }

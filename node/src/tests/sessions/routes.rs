@@ -66,7 +66,7 @@ async fn change_is_built_once_for_a_cluster_and_sent_as_a_difference() {
     assert_current(&fixture, &tables);
 
     let (tenant, host) = (name("acme"), name("h1"));
-    let spec = model::ClusterSpec { environment: None, members: [host].into() };
+    let spec = model::ClusterSpec::of([host].into());
     let command = Command::ApplyCluster { tenant, draft: node_core::testing::draft("south"), spec };
     fleet::operate(&fixture, command).await;
     follow(&mut sessions, &mut tables).await;

@@ -155,7 +155,7 @@ impl FullSimulation {
         }
         let clusters = CLUSTERS.map(|(cluster, members)| {
             let members = members.iter().copied().map(name).collect();
-            let spec = ClusterSpec { environment: None, members };
+            let spec = ClusterSpec::of(members);
             Command::ApplyCluster { tenant: tenant(), draft: draft(cluster), spec }
         });
         let deployments = [PAUSED, DUMPED].map(|own| {

@@ -223,7 +223,7 @@ impl ModelSimulation {
         let cluster = |cluster: &str, members| Command::ApplyCluster {
             tenant: name(TENANT),
             draft: draft(cluster),
-            spec: ClusterSpec { environment: None, members },
+            spec: ClusterSpec::of(members),
         };
         let site = Site { region: Some(name("north")), ..Site::default() };
         let mut all =

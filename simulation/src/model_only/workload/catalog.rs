@@ -13,7 +13,7 @@ pub(crate) fn cluster_of(cluster: &str, members: BTreeSet<Name>) -> Command {
     Command::ApplyCluster {
         tenant: name(if cluster == "east" { "beta" } else { "acme" }),
         draft: draft(cluster),
-        spec: ClusterSpec { environment, members },
+        spec: ClusterSpec { environment, members, ..Default::default() },
     }
 }
 

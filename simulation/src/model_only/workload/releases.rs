@@ -58,7 +58,7 @@ impl ModelSimulation {
                         .permille(500)
                         .then(|| ("environment".to_owned(), PRODUCTION.to_owned())),
                 );
-                let spec = ClusterSpec { environment: None, members: self.home_members(cluster) };
+                let spec = ClusterSpec::of(self.home_members(cluster));
                 Command::ApplyCluster { tenant: key.tenant, draft, spec }
             }
         }

@@ -22,7 +22,7 @@ fn host(number: u32, labels: Labels, site: Option<&str>) -> Command {
 fn cluster(number: u32, labels: Labels, hosts: &[u32]) -> Command {
     let members = hosts.iter().map(|host| name(&format!("h{host}"))).collect();
     let draft = Draft { labels, ..draft(&format!("c{number}")) };
-    let spec = ClusterSpec { environment: None, members };
+    let spec = ClusterSpec::of(members);
     Command::ApplyCluster { tenant: name("acme"), draft, spec }
 }
 

@@ -1,0 +1,68 @@
+//! Counts what images take: room on the disk before a download, and bytes on the link after it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use model::{Digest, ImageTransfer};
+use storage::{Disk, lock};
+
+use super::{StoredImages, digest_in_store};
+use crate::images::room::Room;
+use crate::images::transfer::Fetch;
+use crate::images::{ImageError, WithoutLink};
+
+const TRANSFERS: &str = "transfers.json";
+
+/// The counts that an earlier run has saved.
+pub(super) async fn read<D: Disk>(disk: &D, images: &Path) -> BTreeMap<Digest, ImageTransfer> {
+    let text = disk.read_file(&images.join(TRANSFERS), 16 << 20).await.unwrap_or_default();
+    serde_json::from_slice::<Vec<_>>(&text).unwrap_or_default().into_iter().collect()
+}
+
+impl<D: Disk> StoredImages<D> {
+    /// Fails unless the disk has this many bytes free.
+    pub(in crate::images) fn check_room(
+        &self,
+        fetch: &Fetch,
+        bytes: u64,
+    ) -> Result<(), ImageError> {
+        let room = Room::of(&self.images);
+        let is_ahead = fetch.is_ahead.load(Ordering::Relaxed);
+        let needed = if is_ahead { room.ample_for(bytes) } else { bytes };
+        let Some(shortage) = room.shortage(needed, &self.images) else { return Ok(()) };
+
+        let error = ImageError::transient(format!("image {}: {shortage}", fetch.image));
+        Err(ImageError { is_disk_full: true, ..error })
+    }
+
+    /// The bytes of a blob that are on the disk already.
+    pub(in crate::images) fn stored_bytes(&self, digest: Digest) -> u64 {
+        let uploads = self.store.uploads();
+        let upload = uploads.iter().find(|upload| upload.digest == digest_in_store(digest));
+        let path =
+            upload.map_or_else(|| self.blob_path(digest), |own| self.store.upload_path(&own.id));
+        path.metadata().map_or(0, |file| file.len())
+    }
+
+    /// Adds a part of an image, which has `whole_bytes` without deltas, peers and imports.
+    pub(in crate::images) async fn note_transfer(
+        &self,
+        fetch: &Fetch,
+        sent_bytes: u64,
+        whole_bytes: u64,
+    ) {
+        // A repair belongs to no update.
+        if fetch.without_link == WithoutLink::Fail {
+            return;
+        }
+        let text = {
+            let (mut all, saved_bytes) =
+                (lock(&self.transfers), whole_bytes.saturating_sub(sent_bytes));
+            *all.entry(fetch.image).or_default() += ImageTransfer { sent_bytes, saved_bytes };
+            serde_json::to_vec(&Vec::from_iter(all.iter())).unwrap_or_default()
+        };
+        // The counts are not worth a failed update.
+        drop(self.disk.replace_file(&self.images.join(TRANSFERS), text.into()).await);
+    }
+}

@@ -1,0 +1,138 @@
+//! The images that hosts download before their update, and the bytes that an update has cost.
+
+use crate::{
+    Component, Deployment, Digest, Host, LEVEL_FALLBACK, Name, RolloutPhase, State, Workload,
+    deployment::workload::on_one_cluster, state::index::DeploymentClusterKey,
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::AddAssign,
+};
+
+/// The cost of images on the link to a site.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageTransfer {
+    /// The bytes that control nodes have sent.
+    pub sent_bytes: u64,
+    /// The bytes that deltas, peers and imports have saved.
+    pub saved_bytes: u64,
+}
+
+impl AddAssign for ImageTransfer {
+    fn add_assign(&mut self, other: Self) {
+        self.sent_bytes = self.sent_bytes.saturating_add(other.sent_bytes);
+        self.saved_bytes = self.saved_bytes.saturating_add(other.saved_bytes);
+    }
+}
+
+impl ImageTransfer {
+    /// The component by which a host says that it has an image.
+    pub fn component(self, image: Digest) -> Component {
+        let detail = format!("{} bytes sent, {} saved", self.sent_bytes, self.saved_bytes);
+        Component { kind: Component::IMAGE.to_owned(), name: image.to_string(), detail }
+    }
+
+    fn on(host: &Host, image: Digest) -> Option<Self> {
+        let (name, mut all) = (image.to_string(), host.facts.components.iter());
+        let own = all.find(|own| own.kind == Component::IMAGE && own.name == name)?;
+        let mut numbers = own.detail.split(' ').filter_map(|word| word.parse().ok());
+        Some(Self { sent_bytes: numbers.next()?, saved_bytes: numbers.next()? })
+    }
+}
+
+impl Component {
+    /// Kind of an image that the host has. The name is its digest.
+    pub const IMAGE: &str = "image";
+}
+
+impl Deployment {
+    /// Whether the first wave of its update runs, so that the later ones may download it.
+    pub fn fetches_ahead(&self) -> bool {
+        self.rollout.as_deref().is_some_and(|rollout| {
+            let has_run =
+                rollout.began.len() > 1 || matches!(rollout.phase, RolloutPhase::Soaking(_));
+            has_run && !rollout.has_failed() && self.meta.deletion.is_none()
+        })
+    }
+}
+
+fn images_of(workload: &Workload) -> impl Iterator<Item = Digest> + '_ {
+    std::iter::once(workload.image).chain(workload.process.contents())
+}
+
+impl State {
+    /// The images that a host's jobs will get and have no order for yet, so that it can download them before.
+    pub fn upcoming_images(&self, tenant: &Name, host: &Name) -> BTreeSet<Digest> {
+        let mut images = BTreeSet::new();
+        let Some(cluster) = self.cluster_of(tenant, host) else { return images };
+        // An earlier agent does not look at its disk first.
+        let checks_room =
+            self.host(tenant, host).is_some_and(|row| row.agent.feature_level >= LEVEL_FALLBACK);
+        for deployment in self.deployments_on(tenant, cluster) {
+            let Some(row) = self.deployment(tenant, deployment) else { continue };
+            let Some(rollout) = row.rollout.as_deref() else { continue };
+            let Some(part) = self.target(tenant, row, cluster) else { continue };
+            let at = (tenant.clone(), deployment.clone(), cluster.clone());
+            let is_queued = part.queued.is_some() && rollout.phase != RolloutPhase::Held;
+            if !(is_queued || checks_room && row.fetches_ahead())
+                || self.updates_production(row, (&at, part))
+                    && self.is_barred(tenant, Some(row), &row.spec)
+            {
+                continue;
+            }
+            let own = self.jobs_on(tenant, host).filter(|(key, _)| key.deployment == *deployment);
+            let mut ordered: BTreeMap<&Name, BTreeSet<Digest>> = BTreeMap::new();
+            for (key, job) in own {
+                let copies = job.placements.iter().filter(|copy| copy.host == *host);
+                let theirs = copies.flat_map(|copy| images_of(&copy.scheduled.workload));
+                ordered.entry(&key.application).or_default().extend(theirs);
+            }
+            let is_alone = self.only_member(tenant, cluster).is_some();
+            for (application, workload) in on_one_cluster(self, &at, (row, row.workload_revision)) {
+                let known = ordered.get(&application);
+                if is_alone || known.is_some() {
+                    let is_new = |image: &Digest| known.is_none_or(|own| !own.contains(image));
+                    images.extend(images_of(&workload).filter(is_new));
+                }
+            }
+        }
+        images
+    }
+
+    /// The host of a cluster that has no other, and so gets each application that an update adds.
+    fn only_member(&self, tenant: &Name, cluster: &Name) -> Option<&Name> {
+        let members = &self.cluster(tenant, cluster)?.spec.members;
+        members.first().filter(|_| members.len() == 1)
+    }
+
+    /// Whether the hosts of a cluster have all images of a deployment's newest spec, and the cost of those that they
+    /// have. `None` if they have reported none.
+    pub fn transfer_to(&self, at: &DeploymentClusterKey) -> Option<(bool, ImageTransfer)> {
+        let (tenant, deployment, cluster) = at;
+        let row = self.deployment(tenant, deployment)?;
+        let mut hosts: BTreeMap<&Name, BTreeSet<&Name>> = BTreeMap::new();
+        let only = BTreeSet::from_iter(self.only_member(tenant, cluster));
+        let (mut wanted, mut is_ready) = (BTreeSet::new(), true);
+        for (key, job) in self.jobs_of_deployment_cluster(tenant, deployment, cluster) {
+            let own = job.placements.iter().map(|copy| &copy.host);
+            hosts.entry(&key.application).or_default().extend(own);
+            is_ready &= !job.placements.is_empty() || !only.is_empty();
+        }
+        for (application, workload) in on_one_cluster(self, at, (row, row.workload_revision)) {
+            let own = hosts.get(&application).filter(|own| !own.is_empty()).unwrap_or(&only);
+            is_ready &= !own.is_empty();
+            for image in images_of(&workload) {
+                wanted.extend(own.iter().map(|host| (*host, image)));
+            }
+        }
+        let mut sum: Option<ImageTransfer> = None;
+        for (host, image) in wanted {
+            match self.host(tenant, host).and_then(|row| ImageTransfer::on(row, image)) {
+                Some(own) => *sum.get_or_insert_default() += own,
+                None => is_ready = false,
+            }
+        }
+        Some((is_ready, sum?))
+    }
+}
