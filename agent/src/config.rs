@@ -267,19 +267,9 @@ impl AgentConfig {
             kubernetes: None,
             tuning: Tuning::default(),
             agent_state: AgentStateConfig::default(),
-            // Data in flight delays the lease: by 4 s over a link of 1 Mbit/s.
-            wire: GrpcConfig {
-                stream_window_bytes: 512 << 10,
-                connection_window_bytes: 512 << 10,
-                ..GrpcConfig::default()
-            },
+            wire: GrpcConfig::default(),
             session: SessionConfig::default(),
-            store: StoreConfig {
-                // Layers of container images may be large; application images have their own limits.
-                blob_bytes_max: 64 << 30,
-                uploads_bytes_max: 128 << 30,
-                ..StoreConfig::default()
-            },
+            store: StoreConfig::default(),
             image_limits: ImageLimits::default(),
             work: WorkConfig::default(),
             logs: LogSendConfig::default(),

@@ -60,9 +60,9 @@ impl Default for StoreConfig {
         Self {
             chunk_bytes_max: 1 << 20,
             chunk_bytes_min: 1 << 16,
-            blob_bytes_max: 1 << 30,
+            blob_bytes_max: 64 << 30,
             uploads_max: 32,
-            uploads_bytes_max: 1 << 32,
+            uploads_bytes_max: 128 << 30,
             upload_idle_ms: 3_600_000,
         }
     }

@@ -129,6 +129,19 @@ mod tests {
     }
 
     #[test]
+    fn program_has_the_defaults_that_the_agent_is_tested_with() {
+        let loaded = |flags| AgentSettings::load(None, [], pairs(flags)).unwrap();
+        let [unset, partly] =
+            [&[][..], &[("store.uploads_max", "32"), ("wire.streams_max", "256")]]
+                .map(|flags| loaded(flags).into_config(PathBuf::new(), Vec::new()));
+        let tested = AgentConfig::new(PathBuf::new());
+        assert!(tested.store.blob_bytes_max >= 15_000_000_000, "a layer with a large model fits");
+        for config in [unset, partly] {
+            assert_eq!(format!("{config:?}"), format!("{tested:?}"));
+        }
+    }
+
+    #[test]
     fn example_for_k3s_is_valid() {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/k3s/agent.toml");
         let kubernetes = AgentSettings::load(Some(&file), [], []).unwrap().host.kubernetes;
