@@ -26,7 +26,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::images::local::LocalContent;
 pub(crate) use sharing::{PeerSource, Wish};
-pub(crate) use watch::UNREACHED;
 
 /// The port on which agents listen for their peers, unless another program has it.
 pub const PORT: u16 = 7403;

@@ -126,7 +126,7 @@ with world():
     stick, before = push("3", os.urandom(LARGE)), uplink_bytes()
     update = begin("deploy", "shop:3", "--wait=3m")
     until("the download has begun", 60, lambda: "is downloading" in muster("rollout", "status", "shop"))
-    assert muster("agent", "import", stick, "--data", "h2") == "imported 1 image with 2 layers\n"
+    assert muster("agent", "import", stick, "--data", "h2").startswith("imported 2 layers of the image ")
     finish(update)
     sent = uplink_bytes() - before
     assert sent < LARGE / 8, sent

@@ -173,8 +173,9 @@ impl<D: Disk> StoredImages<D> {
                     drop(error.permanent.then(|| fs::remove_file(imported)));
                 }
                 Ok(()) => {
+                    let sent_bytes = self.stored_bytes(packed);
                     self.discard_downloads(packed).await;
-                    return Ok(0);
+                    return Ok(sent_bytes);
                 }
             }
             progress.restart(size_bytes);

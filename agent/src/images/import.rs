@@ -21,10 +21,10 @@ use super::room::{ROOM_BYTES, Room};
 const FILES_MAX: usize = 10_000;
 
 /// The result of an import.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Imported {
-    /// The images for this host's architecture.
-    pub images: usize,
+    /// The IDs of the images for this host's architecture, which are the digests of their configurations.
+    pub images: Vec<Digest>,
     /// Their layers.
     pub layers: usize,
     /// The size of those.
@@ -91,17 +91,19 @@ impl Unpacked {
     /// Moves the layers of the images for this host to their places.
     fn keep(&self, content: &LocalContent) -> io::Result<Imported> {
         let here = std::env::consts::ARCH;
-        let own =
-            self.configs.values().filter(|config| config.platform.architecture() == Some(here));
-        let (mut images, mut layers) = (0, BTreeMap::new());
-        for config in own {
-            images += 1;
+        let own = self.configs.iter().filter(|(_, own)| own.platform.architecture() == Some(here));
+        let (mut images, mut layers) = (Vec::new(), BTreeMap::new());
+        for (id, config) in own {
+            images.push(*id);
             for diff_id in &config.rootfs.diff_ids {
                 let lacks = || invalid(format!("its layer {diff_id} is missing or damaged"));
                 layers.insert(diff_id, self.layers.get(diff_id).ok_or_else(lacks)?);
             }
         }
-        if images == 0 {
+        if self.configs.is_empty() {
+            return Err(invalid("it has no container image".to_owned()));
+        }
+        if images.is_empty() {
             return Err(invalid(format!("it has no container image for {here}")));
         }
         for (diff_id, (digest, _)) in &layers {
@@ -111,7 +113,7 @@ impl Unpacked {
             fs::hard_link(&file, layer)?;
             fs::rename(file, content.imported.join(digest.to_hex()))?;
         }
-        fs::write(content.import_mark(), images.to_string())?;
+        fs::write(content.import_mark(), images.len().to_string())?;
         File::open(&content.imported)?.sync_all()?;
         let bytes = layers.values().map(|(_, bytes)| bytes).sum();
         Ok(Imported { images, layers: layers.len(), bytes })
@@ -132,9 +134,12 @@ pub fn import(data: &Path, archive: impl Read) -> io::Result<Imported> {
     fs::create_dir(&unpacked.folder)?;
     let read = decompressed(archive).and_then(|plain| {
         tar_file::each(plain, u64::MAX, |entry| unpacked.add(entry)).map_err(|error| {
-            // The library's message would quote the bytes.
-            let is_foreign = unpacked.files == 0;
-            if is_foreign { invalid("it is no tar archive".to_owned()) } else { error }
+            match error.kind() {
+                io::ErrorKind::UnexpectedEof => invalid("it is truncated".to_owned()),
+                // The library's message would quote the bytes.
+                _ if unpacked.files == 0 => invalid("it is no tar archive".to_owned()),
+                _ => error,
+            }
         })
     });
     let imported = read.and_then(|()| unpacked.keep(&content));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -75,8 +75,8 @@ pub struct StoredImages<D: Disk> {
     /// The hosts with which this one shares its downloads.
     pub(crate) peers: Peers,
     transfers: Mutex<BTreeMap<Digest, ImageTransfer>>,
-    /// Whether an ordered image has not fitted since the last cleanup. The next one makes all the room that it can.
-    is_short: AtomicBool,
+    /// The ordered images that have not fitted since the last cleanup. The next one makes all the room that it can.
+    too_large: Mutex<BTreeSet<Digest>>,
     /// Held during a repair.
     repairing: tokio::sync::Mutex<()>,
 }
@@ -101,7 +101,7 @@ impl<D: Disk> StoredImages<D> {
         let artifact::StoreConfig { chunk_bytes_min, chunk_bytes_max, .. } = config.store;
         Ok(Self {
             transfers: Mutex::new(accounts::read(&disk, &root).await),
-            is_short: AtomicBool::new(false),
+            too_large: Mutex::default(),
             local: LocalContent::new(&root),
             peers: Peers::new(&root),
             disk,
@@ -176,8 +176,10 @@ impl<D: Disk> StoredImages<D> {
             tokio::select! {
                 biased;
                 fetched = attempt => {
-                    let is_short = fetched.as_ref().is_err_and(|error| error.is_disk_full && !is_ahead);
-                    self.is_short.fetch_or(is_short, Ordering::Relaxed);
+                    let mut too_large = storage::lock(&self.too_large);
+                    too_large.remove(&image);
+                    let is_short = fetched.as_ref().is_err_and(|error| error.is_disk_full);
+                    too_large.extend((is_short && !is_ahead).then_some(image));
                     return fetched;
                 }
                 () = imported => {}

@@ -77,23 +77,12 @@ pub(crate) struct PeerSource {
     pub(crate) name: Name,
     key: PeerKey,
     link: Link,
+    /// The bytes that it has sent of [`COPIED_BYTES_MIN`], and the time that is left for the rest.
+    pace: Mutex<(usize, Duration)>,
 }
 
 /// The chunks of a peer's answer.
-pub(crate) struct PeerChunks {
-    chunks: Streaming<site::ContentChunk>,
-    /// The bytes since the time began for [`COPIED_BYTES_MIN`], and the rest of that time.
-    bytes: usize,
-    patience: Duration,
-}
-
-fn failure(status: &tonic::Status) -> ImageError {
-    ImageError::transient(format!("it has answered {:?}", status.code()))
-}
-
-fn stalled() -> ImageError {
-    ImageError::transient("it is too slow")
-}
+pub(crate) struct PeerChunks<'a>(&'a PeerSource, Streaming<site::ContentChunk>);
 
 impl PeerSource {
     /// Asks for a blob, or for a file of an application `image`.
@@ -102,28 +91,35 @@ impl PeerSource {
         digest: Digest,
         image: Option<Digest>,
         offset: u64,
-    ) -> Result<PeerChunks, ImageError> {
+    ) -> Result<PeerChunks<'_>, ImageError> {
         let image = image.map(|image| image.to_string()).unwrap_or_default();
         let asked = site::ContentRequest { digest: digest.to_string(), image, offset };
         let mut client = self.link.downloads.clone();
-        let answer =
-            timeout(STALL, Box::pin(client.download(asked))).await.map_err(|_| stalled())?;
-        let chunks = answer.map_err(|status| failure(&status))?.into_inner();
-        Ok(PeerChunks { chunks, bytes: 0, patience: STALL })
+        let answer = self.wait_for(Box::pin(client.download(asked))).await?;
+        Ok(PeerChunks(self, answer.into_inner()))
+    }
+
+    async fn wait_for<T>(
+        &self,
+        answer: impl Future<Output = Result<T, tonic::Status>>,
+    ) -> Result<T, ImageError> {
+        let (asked_at, (_, left)) = (Instant::now(), *lock(&self.pace));
+        let answer = timeout(left, answer).await;
+        lock(&self.pace).1 = left.saturating_sub(asked_at.elapsed());
+        let answer = answer.map_err(|_| ImageError::transient("it is too slow"))?;
+        answer
+            .map_err(|status| ImageError::transient(format!("it has answered {:?}", status.code())))
     }
 }
 
-impl PeerChunks {
+impl PeerChunks<'_> {
     /// The next chunk, which is not empty; `None` after the last one.
     pub(crate) async fn next(&mut self) -> Result<Option<site::ContentChunk>, ImageError> {
-        let asked_at = Instant::now();
-        let message = timeout(self.patience, self.chunks.message()).await.map_err(|_| stalled())?;
-        let chunk =
-            message.map_err(|status| failure(&status))?.filter(|chunk| !chunk.data.is_empty());
-        self.bytes += chunk.as_ref().map_or(0, |chunk| chunk.data.len());
-        self.patience = self.patience.saturating_sub(asked_at.elapsed());
-        if self.bytes >= COPIED_BYTES_MIN {
-            (self.bytes, self.patience) = (0, STALL);
+        let chunk = self.0.wait_for(self.1.message()).await?.filter(|chunk| !chunk.data.is_empty());
+        let mut pace = lock(&self.0.pace);
+        pace.0 += chunk.as_ref().map_or(0, |chunk| chunk.data.len());
+        if pace.0 >= COPIED_BYTES_MIN {
+            *pace = (0, STALL);
         }
         Ok(chunk)
     }
@@ -175,7 +171,7 @@ impl Peers {
     async fn offers(&self, digest: Digest) -> Vec<(PeerSource, Offer)> {
         let source = |peer: super::ListedPeer| {
             let link = lock(&self.0.known).get(&peer.key)?.link.clone()?;
-            Some(PeerSource { name: peer.name, key: peer.key, link })
+            Some(PeerSource { name: peer.name, key: peer.key, link, pace: Mutex::new((0, STALL)) })
         };
         let mut sources = Vec::from_iter(self.all_listed().into_iter().filter_map(source));
         sources.sort_by_cached_key(|source| rank(digest, &source.name));

@@ -163,6 +163,7 @@ async fn peer_is_silent_once_its_machine_is_gone_but_not_while_only_its_agent_is
         peer.running.shutdown().await;
     }
     (restarting.listed.was_heard, dead.listed.was_heard) = (true, true);
+    restarting.listed.addresses = vec!["127.0.0.1:1".to_owned()];
     dead.listed.addresses.clone_from(&other_machine.listed.addresses);
     blocked.listed.addresses.clone_from(&other_machine.listed.addresses);
     host.list(&[&restarting, &blocked, &dead]);

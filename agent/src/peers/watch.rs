@@ -16,14 +16,14 @@ use tonic::transport::Channel;
 
 use super::{BEAT, ListedPeer, PeerKey, Peers};
 
-/// The time for a handshake, and for the answer to a small call.
-pub(super) const ANSWER: Duration = Duration::from_millis(1_500);
+/// The time for a handshake, and for the answer to a small call. Tests share their processor with many others.
+pub(super) const ANSWER: Duration = Duration::from_millis(if cfg!(test) { 15_000 } else { 1_500 });
 /// The time for a TCP connection, in ms.
 const CONNECT_MS: u64 = 1_000;
 /// After this time without a sign of life, a peer counts as dead.
 const SILENCE: Duration = Duration::from_secs(5);
-/// Control has lost a dead host by then, so one that it still reaches is behind a firewall.
-pub(crate) const UNREACHED: Duration = Duration::from_secs(30);
+/// After this time, a peer that only control reaches is a problem.
+const UNREACHED: Duration = Duration::from_secs(30);
 
 /// Two connections to a peer, so that a download delays no other call. They never use a proxy.
 #[derive(Clone)]

@@ -23,7 +23,7 @@ pub(crate) enum PeerNews {
     Ready(Vec<ReadyReplica>),
     /// The same while control is in contact with this host. No replica returns that control has taken out.
     AtMost(Vec<ReadyReplica>),
-    /// It is silent, but control has not lost it yet. Its replicas are the last resort.
+    /// It is silent, but control reaches it or has not lost it yet. Its replicas are the last resort.
     Doubtful,
     Dead,
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::AgentLoop;
 use crate::host_agent::add_component;
-use crate::peers::{ListedPeer, Peers, SiteView, UNREACHED};
+use crate::peers::{ListedPeer, Peers, SiteView};
 use crate::routes::{Corrections, PeerNews};
 
 const LIST_FILE: &str = "peers.json";
@@ -57,16 +57,13 @@ impl PeerWork {
     fn corrections(&self) -> Corrections {
         let news = self.list.iter().flatten().filter_map(|peer| {
             let state = self.view.peers.get(&peer.name)?;
-            let vouches_after = |lag| {
-                peer.in_contact && self.control_heard_at.is_some_and(|at| at >= state.since + lag)
-            };
+            let has_vouched = peer.in_contact
+                && self.control_heard_at.is_some_and(|at| at >= state.since + CONTROL_LAG);
             let news = match &state.replicas {
-                Some(_) if vouches_after(CONTROL_LAG) => return None,
+                Some(_) if has_vouched => return None,
                 Some(all) if self.control_heard_at.is_some() => PeerNews::AtMost(all.clone()),
                 Some(all) => PeerNews::Ready(all.clone()),
-                // It is only behind a firewall.
-                None if vouches_after(UNREACHED) => return None,
-                None if vouches_after(CONTROL_LAG) => PeerNews::Doubtful,
+                None if has_vouched => PeerNews::Doubtful,
                 None => PeerNews::Dead,
             };
             Some((peer.name.clone(), news))
@@ -182,10 +179,10 @@ mod tests {
             work.view.peers.insert(model::Name::new(&name).unwrap(), state);
             work.corrections().peers.into_values().next()
         };
-        assert_eq!(news(true, Some(since + UNREACHED)), None);
+
         assert_eq!(news(true, Some(since + CONTROL_LAG)), Some(PeerNews::Doubtful));
         for (in_contact, heard_at) in
-            [(true, Some(since)), (true, None), (false, Some(since + UNREACHED))]
+            [(true, Some(since)), (true, None), (false, Some(since + CONTROL_LAG))]
         {
             assert_eq!(news(in_contact, heard_at), Some(PeerNews::Dead));
         }

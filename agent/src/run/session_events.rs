@@ -17,9 +17,7 @@ use crate::host::naming::DataFolder;
 impl<D: Disk> AgentLoop<D> {
     /// Handles one session event.
     pub(super) async fn on_session_event(&mut self, event: SessionEvent) -> Result<(), RunError> {
-        if matches!(event, SessionEvent::Received(_)) && self.orders_received {
-            self.peers.control_heard_at = Some(Instant::now());
-        }
+        let is_message = matches!(event, SessionEvent::Received(_));
         match event {
             SessionEvent::Opened(out, peers) => {
                 self.out = Some(out);
@@ -82,6 +80,9 @@ impl<D: Disk> AgentLoop<D> {
             SessionEvent::Received(
                 Message::Welcome(_) | Message::Goodbye(_) | Message::ExecRequest(_),
             ) => {}
+        }
+        if is_message && self.orders_received {
+            self.peers.control_heard_at = Some(Instant::now());
         }
         Ok(())
     }

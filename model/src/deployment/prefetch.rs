@@ -49,11 +49,8 @@ impl Component {
 impl Deployment {
     /// Whether the first wave of its update runs, so that the later ones may download it.
     pub fn fetches_ahead(&self) -> bool {
-        self.rollout.as_deref().is_some_and(|rollout| {
-            let has_run =
-                rollout.began.len() > 1 || matches!(rollout.phase, RolloutPhase::Soaking(_));
-            has_run && !rollout.has_failed() && self.meta.deletion.is_none()
-        })
+        let rollout = self.rollout.as_deref().filter(|_| self.meta.deletion.is_none());
+        rollout.is_some_and(|rollout| *rollout.has_run && !rollout.has_failed())
     }
 }
 

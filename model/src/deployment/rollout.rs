@@ -94,6 +94,8 @@ pub struct Rollout {
     pub waiting: crate::Added<1312, String>,
     /// The cause of a pause or hold; `None` below feature level 16.
     pub halt: crate::Added<1690, Option<HaltCause>>,
+    /// Whether its first wave has run it; `false` below feature level 16.
+    pub has_run: crate::Added<1688, bool>,
 }
 
 /// The cause for which a rollout is paused or held.
@@ -163,6 +165,18 @@ pub enum RolloutStep {
     /// It no longer waits for windows and freezes.
     #[serde(rename = "Hurry")]
     IgnoreWindows,
+}
+
+impl RolloutStep {
+    /// Whether a rollout takes this step only when a cluster runs its update.
+    pub(crate) fn follows_proof(&self, rollout: &Rollout) -> bool {
+        match self {
+            Self::Begin { wave, .. } | Self::Queue { wave, .. } => {
+                (1..*wave).contains(&rollout.wave)
+            }
+            step => matches!(step, Self::Soak { .. }),
+        }
+    }
 }
 
 /// The waves of a strategy without any: one cluster, then all others.

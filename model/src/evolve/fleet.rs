@@ -193,12 +193,15 @@ impl StateWriter<'_> {
     ) {
         let before = self.state.host(tenant, host).and_then(|row| row.agent_key);
         let (is_restored, now) = (self.state.globals.restored_from.is_some(), self.context.time);
-        let has_reported = !self.state.is_unreported(tenant, host);
+        let mut copies = self.state.jobs_on(tenant, host).flat_map(|(_, job)| &job.placements);
+        let may_outlast = !self.state.is_unreported(tenant, host)
+            && copies.any(|copy| copy.host == *host && copy.stop_after_ms() > 0);
+        drop(copies);
         self.change_host(tenant, host, |row| {
             let (mut former_keys, mut follows_orders) = (Vec::new(), false);
             if issued_at.is_some() {
                 follows_orders =
-                    has_reported || row.succession.as_ref().is_some_and(|own| own.follows_orders);
+                    may_outlast || row.succession.as_ref().is_some_and(|own| own.follows_orders);
                 let earlier = row.succession.0.take().into_iter().flat_map(|own| own.former_keys);
                 former_keys.extend(earlier.chain(before));
                 row.reported_for.0 = Revision(0);

@@ -53,6 +53,7 @@ impl StateWriter<'_> {
                 now: Added::default(),
                 waiting: Added::default(),
                 halt: Added::default(),
+                has_run: Added::default(),
             }));
         }
         let (mut urgent, mut others) = (Vec::new(), Vec::new());
@@ -90,6 +91,8 @@ impl StateWriter<'_> {
         let Some(row) = self.state.deployment(tenant, deployment).cloned() else { return };
         let Some(mut rollout) = row.rollout.as_deref().cloned() else { return };
         let mut changes = Changes::new();
+        rollout.has_run.0 |=
+            self.context.feature_level >= crate::LEVEL_FALLBACK && step.follows_proof(&rollout);
         match step {
             RolloutStep::Begin { wave, clusters } => {
                 (rollout.wave, rollout.phase) = (*wave, RolloutPhase::Updating);
@@ -254,7 +257,7 @@ fn begun(state: &State, (tenant, row): (&Name, &Deployment), wave: u32, names: &
 fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Rollout) -> Changes {
     let runs = row.workload_revision;
     if rollout.phase == RolloutPhase::Held {
-        (rollout.wave, rollout.began) = Default::default();
+        (rollout.wave, rollout.began, rollout.has_run) = Default::default();
     }
     rollout.phase = RolloutPhase::Updating;
     // The operator has seen the failures that paused it.

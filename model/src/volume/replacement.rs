@@ -28,7 +28,7 @@ pub struct Succession {
     pub former_keys: Vec<crate::Digest>,
     /// Whether the present machine has yet to connect, so that a report of data is that of the machine before it.
     pub is_awaited: bool,
-    /// Whether it is awaited, and a machine before it has got orders since the restore.
+    /// Whether it is awaited, and a machine before it has got orders with `stopAfter` since the restore.
     pub follows_orders: bool,
 }
 

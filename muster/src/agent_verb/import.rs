@@ -2,9 +2,13 @@
 
 use super::{AgentFolder, on_site::become_owner, print};
 use agent::{host::local::LocalError, images::import::import};
-use anyhow::{Context, Result};
-use cli::Failure;
-use std::{fs::File, io::ErrorKind, path::PathBuf};
+use anyhow::Result;
+use cli::{Failure, exit};
+use std::{
+    fs::File,
+    io::{self, ErrorKind},
+    path::PathBuf,
+};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -14,29 +18,46 @@ pub(super) struct Arguments {
     file: PathBuf,
 }
 
+const WRITE_AGAIN: &str =
+    "write an archive with `docker save` or `skopeo copy ... oci-archive:FILE`";
+
 pub(super) fn run(arguments: &Arguments, global: &cli::GlobalFlags) -> Result<()> {
     let (data, name) = (&arguments.folder.data, arguments.file.display());
+    let refused = |why: String, remedy: &str| {
+        Failure::usage(format!("{name} cannot be imported: {why}"), remedy).at("file")
+    };
+    let failed = |error: io::Error| {
+        let remedy = match error.kind() {
+            ErrorKind::InvalidData | ErrorKind::InvalidInput => {
+                return refused(error.to_string(), WRITE_AGAIN);
+            }
+            ErrorKind::PermissionDenied => "run the command as root",
+            ErrorKind::StorageFull => "make room for the whole archive",
+            _ => "check the medium and the disk of this host",
+        };
+        Failure::of(exit::ERROR, "FAILED", format!("could not import {name}: {error}"), remedy)
+    };
+    if arguments.file.is_dir() {
+        return Err(refused("it is a folder".to_owned(), WRITE_AGAIN).into());
+    }
     // The agent's user may be unable to read the medium.
-    let archive = File::open(&arguments.file).with_context(|| format!("open {name}"))?;
+    let archive = File::open(&arguments.file).map_err(|error| {
+        refused(
+            error.to_string(),
+            "check the path, its permissions, and that the medium is mounted",
+        )
+    })?;
     become_owner(data)?;
-    if !data.join("images").try_exists().with_context(|| format!("read {}", data.display()))? {
+    if !data.join("images").try_exists().map_err(failed)? {
         return Err(LocalError::Foreign { path: data.clone() }.into());
     }
-    let imported = import(data, archive).map_err(|error| match error.kind() {
-        ErrorKind::InvalidData
-        | ErrorKind::InvalidInput
-        | ErrorKind::IsADirectory
-        | ErrorKind::UnexpectedEof => {
-            let remedy =
-                "write the archive again, with `docker save` or `skopeo copy ... oci-archive:FILE`";
-            Failure::usage(format!("{name} cannot be imported: {error}"), remedy).at("file").into()
-        }
-        _ => anyhow::Error::new(error).context(format!("import {name}")),
-    })?;
+    let imported = import(data, archive).map_err(failed)?;
     if global.output().is_structured() {
         return Ok(cli::print(&serde_json::to_value(imported)?, global)?);
     }
-    let count = |number, noun| format!("{number} {noun}{}", if number == 1 { "" } else { "s" });
-    let (images, layers) = (count(imported.images, "image"), count(imported.layers, "layer"));
-    print(&format!("imported {images} with {layers}"))
+    let ids = Vec::from_iter(imported.images.iter().map(|id| id.to_hex()[..12].to_owned()));
+    let (ids, layers) = (ids.join(", "), imported.layers);
+    let [images, plural] =
+        [imported.images.len(), layers].map(|count| if count == 1 { "" } else { "s" });
+    print(&format!("imported {layers} layer{plural} of the image{images} {ids}"))
 }

@@ -32,7 +32,9 @@ impl<D: Disk> StoredImages<D> {
         let needed = if is_ahead { room.ample_for(bytes) } else { bytes };
         let Some(shortage) = room.shortage(needed, &self.images) else { return Ok(()) };
 
-        let error = ImageError::transient(format!("image {}: {shortage}", fetch.image));
+        let error = ImageError::transient(format!(
+            "{shortage}; unpacking the image may take three times as much"
+        ));
         Err(ImageError { is_disk_full: true, ..error })
     }
 

@@ -1,7 +1,6 @@
 //! Removes the images, downloads and files that no job needs.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 
 use artifact::app_image::files::FileCache;
 use model::Digest;
@@ -39,7 +38,8 @@ impl<D: Disk> StoredImages<D> {
         let is_incomplete = !awaited.is_empty() || in_use.iter().any(lacks_files);
         let room = Room::of(&self.images);
         // Somebody has travelled for an import, so it gives way only to an order.
-        let blocks_order = self.is_short.swap(false, Ordering::Relaxed);
+        let blocks_order =
+            !std::mem::take(&mut *storage::lock(&self.too_large)).is_disjoint(&in_use);
         let is_short = blocks_order || room.is_nearly_full();
         storage::lock(&self.deltas).retain(|layer, delta| {
             let is_pending = is_incomplete && needed.contains(layer);
