@@ -85,9 +85,10 @@ impl DownloadWatch {
         now: Instant,
     ) {
         let passed = now - std::mem::replace(&mut self.looked_at, now);
-        // Unpacking belongs to the start, so that a disk that hangs meets the deadline.
-        let is_open =
-            |own: &DownloadProgress| own.total_bytes == 0 || own.received_bytes < own.total_bytes;
+        // Unpacking belongs to the start, so that a disk that hangs meets the deadline. Only large layers get more time.
+        let is_open = |own: &DownloadProgress| {
+            own.total_bytes == 0 || own.received_bytes < own.total_bytes || own.idle < own.unpacking
+        };
         let Some(progress) = progress.filter(is_open) else {
             (self.state, self.quiet) = (None, Duration::ZERO);
             return;
@@ -98,7 +99,7 @@ impl DownloadWatch {
             self.due = self.due.max(now + QUICK);
             return;
         }
-        self.quiet = (self.quiet + passed).min(progress.idle);
+        self.quiet = (self.quiet + passed).min(progress.idle.saturating_sub(progress.unpacking));
         let DownloadProgress { received_bytes, total_bytes, bytes_per_second, .. } = progress;
         let download = Download { received_bytes, total_bytes, bytes_per_second };
         let had_stalled = matches!(self.state, Some(DownloadState::Stalled(_)));
@@ -171,5 +172,24 @@ mod tests {
             watch.update(Some(progress), Contact::AmongFew, began + QUICK);
             assert_eq!(watch.state().is_some(), is_reported);
         }
+    }
+
+    #[test]
+    fn large_layer_gets_time_for_its_unpacking_but_not_for_ever() {
+        let (began, unpacking) = (Instant::now(), 10 * STALL);
+        let mut watch = DownloadWatch::new(began);
+        let mut after = |idle| {
+            let progress = DownloadProgress {
+                received_bytes: 9,
+                total_bytes: 9,
+                bytes_per_second: 0,
+                idle,
+                unpacking,
+            };
+            watch.update(Some(progress), Contact::AmongFew, began + idle);
+            watch.state()
+        };
+        assert!(matches!(after(9 * STALL), Some(DownloadState::Advancing(_))));
+        assert_eq!(after(unpacking), None);
     }
 }

@@ -72,6 +72,8 @@ pub struct DownloadProgress {
     pub bytes_per_second: u64,
     /// The time since the last byte arrived, a busy node answered, or the download began.
     pub idle: Duration,
+    /// The time that a slow disk may take for the large layers that have arrived.
+    pub unpacking: Duration,
 }
 
 /// The images that have to be on this host before a workload starts: its own, and the contents of its volumes.

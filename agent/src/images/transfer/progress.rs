@@ -18,6 +18,9 @@ use crate::images::DownloadProgress;
 /// The rate is the mean of this time.
 const RECENT: Duration = Duration::from_secs(20);
 const SECOND: Duration = Duration::from_secs(1);
+/// A memory card checks and unpacks a layer at this rate. Smaller layers fit into any deadline.
+const UNPACKED_BYTES_PER_SECOND: u64 = 5_000_000;
+const LARGE_BYTES: u64 = 256 << 20;
 
 /// The progress of one blob, or of the missing files of an image.
 #[derive(Debug, Default)]
@@ -29,6 +32,8 @@ struct Counts {
     total_bytes: u64,
     /// The bytes that have arrived since the part was added.
     arrived_bytes: u64,
+    /// The size of the layer, also if it travels as a delta.
+    layer_bytes: u64,
     /// The bytes that have not come from a control node.
     local_bytes: u64,
     /// The bytes of each recent second, with its beginning.
@@ -46,7 +51,8 @@ impl PartProgress {
 
     /// Notes the size of a part that another fetch may be downloading.
     pub(in crate::images) fn announce(&self, total_bytes: u64) {
-        lock(&self.0).total_bytes = total_bytes;
+        let mut counts = lock(&self.0);
+        (counts.total_bytes, counts.layer_bytes) = (total_bytes, total_bytes);
     }
 
     /// Notes a chunk of an answer of `size_bytes`. After a break that may be less than the whole part.
@@ -153,6 +159,10 @@ impl Fetch {
             let counts = lock(&part.0);
             sum.received_bytes += counts.received_bytes.min(counts.total_bytes);
             sum.total_bytes = sum.total_bytes.saturating_add(counts.total_bytes);
+            if counts.received_bytes >= counts.total_bytes && counts.layer_bytes >= LARGE_BYTES {
+                let seconds = counts.layer_bytes / UNPACKED_BYTES_PER_SECOND;
+                sum.unpacking = sum.unpacking.saturating_add(Duration::from_secs(seconds));
+            }
             heard_at = counts.heard_at.map_or(heard_at, |at| at.max(heard_at));
             let recent = counts.recent.iter().filter(|(at, _)| *at >= self.began);
             let recent = recent.filter(|(at, _)| now - *at < RECENT);
@@ -242,7 +252,13 @@ mod tests {
         let idle = Duration::from_secs(4);
         tokio::time::advance(idle).await;
         let (received_bytes, total_bytes, bytes_per_second) = (6_000, 10_500, 500);
-        let expected = DownloadProgress { received_bytes, total_bytes, bytes_per_second, idle };
+        let expected = DownloadProgress {
+            received_bytes,
+            total_bytes,
+            bytes_per_second,
+            idle,
+            ..Default::default()
+        };
         assert_eq!(fetches.progress(api), Some(expected));
 
         drop(first);
@@ -253,5 +269,12 @@ mod tests {
         assert!(fetches.hold().is_none());
         tokio::time::advance(RECENT).await;
         assert_eq!(fetches.progress(api).unwrap().bytes_per_second, 0);
+
+        let (model, unpacking) =
+            (fetches.part(&second, web), || fetches.progress(api).unwrap().unpacking);
+        model.announce(10_000_000_000);
+        assert_eq!(unpacking(), Duration::ZERO);
+        model.set(9, 9);
+        assert_eq!(unpacking(), Duration::from_secs(2_000), "a small delta takes as long");
     }
 }
