@@ -137,7 +137,7 @@ pub fn import(data: &Path, archive: impl Read) -> io::Result<Imported> {
             match error.kind() {
                 io::ErrorKind::UnexpectedEof => invalid("it is truncated".to_owned()),
                 // The library's message would quote the bytes.
-                _ if unpacked.files == 0 => invalid("it is no tar archive".to_owned()),
+                _ if unpacked.files == 0 => invalid("it is not a tar file".to_owned()),
                 _ => error,
             }
         })

@@ -77,7 +77,7 @@ impl Peers {
 }
 
 fn digest(text: &str) -> Result<Digest, Status> {
-    text.parse().map_err(|_| Status::invalid_argument("that is no digest"))
+    text.parse().map_err(|_| Status::invalid_argument("not a valid digest"))
 }
 
 #[tonic::async_trait]

@@ -193,7 +193,7 @@ fn bad_archive_is_named_and_leaves_nothing() {
         (good[..540].to_vec(), "it is truncated"),
         (tar(&[config]), "is missing or damaged"),
         (tar(&[("layer", &image.layer), ("config", foreign.as_bytes())]), "no container image for"),
-        (b"not an archive\n".repeat(100), "it is no tar archive"),
+        (b"not an archive\n".repeat(100), "it is not a tar file"),
     ] {
         let said = import(data.path(), &archive[..]).unwrap_err().to_string();
         assert!(said.contains(reason), "{said}");
