@@ -162,6 +162,30 @@ impl CommitInfo {
         let Self { id, subject, author, .. } = self.stored();
         CommitCause { id, subject, author, resources: Vec::new() }
     }
+
+    /// The cause of changes that this commit or one before it has made. It names no author.
+    pub fn unknown_cause(&self) -> CommitCause {
+        let subject = "or an earlier commit".to_owned();
+        CommitCause { subject, author: String::new(), ..self.as_cause() }
+    }
+
+    /// The commits that have changed a resource. One that changes only because of others, such as a deployment whose secret
+    /// is new, has the causes of all changes.
+    pub fn causes_of(&self, key: &ManagedKey) -> Vec<CommitCause> {
+        let of = |key: &ManagedKey| -> Vec<CommitCause> {
+            self.causes.iter().filter(|cause| cause.resources.contains(key)).cloned().collect()
+        };
+        // The package of a Compose project has the name and the files of its deployment.
+        let of_project = match key {
+            ManagedKey::Package(name, _) => of(&ManagedKey::Deployment(name.clone())),
+            _ => Vec::new(),
+        };
+        let listed: usize = self.causes.iter().map(|cause| cause.resources.len()).sum();
+        let may_be_cut = listed >= COMMIT_CHANGES_KEPT;
+        let of_others = if may_be_cut { vec![self.unknown_cause()] } else { self.causes.0.clone() };
+        let mut known = [of(key), of_project, of_others].into_iter();
+        known.find(|causes| !causes.is_empty()).unwrap_or_else(|| vec![self.as_cause()])
+    }
 }
 
 impl CommitError {
@@ -210,5 +234,40 @@ impl fmt::Display for SeenCommit {
         };
         let separator = if detail.is_empty() { "" } else { ": " };
         write!(f, "commit {} {result}{separator}{detail}", short_id(&self.info.id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn deployment(name: &str) -> ManagedKey {
+        ManagedKey::Deployment(Name::new(name).unwrap())
+    }
+
+    /// The authors of a resource after the commit of Zed, if Bob has changed `tills` deployments and Cleo `shop`.
+    fn authors(tills: usize, key: &ManagedKey) -> Vec<String> {
+        let cause = |author: &str, resources| CommitCause {
+            author: author.to_owned(),
+            resources,
+            ..CommitInfo::default().as_cause()
+        };
+        let tills = (0..tills).map(|number| deployment(&format!("till-{number}"))).collect();
+        let causes = Added(vec![cause("Bob", tills), cause("Cleo", vec![deployment("shop")])]);
+        let commit = CommitInfo { author: "Zed".to_owned(), causes, ..Default::default() };
+        commit.stored().causes_of(key).into_iter().map(|own| own.author).collect()
+    }
+
+    #[test]
+    fn resource_without_a_commit_of_its_own_is_not_credited_to_the_newest_one() {
+        let package = ManagedKey::Package(Name::new("shop").unwrap(), "1".to_owned());
+        assert_eq!(authors(1, &package), ["Cleo"]);
+        assert_eq!(authors(1, &deployment("other")), ["Bob", "Cleo"]);
+    }
+
+    #[test]
+    fn resource_beyond_the_stored_ones_has_no_author() {
+        assert_eq!(authors(COMMIT_CHANGES_KEPT, &deployment("till-0")), ["Bob"]);
+        assert_eq!(authors(COMMIT_CHANGES_KEPT, &deployment("shop")), [""]);
     }
 }

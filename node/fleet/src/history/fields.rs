@@ -206,21 +206,7 @@ pub(super) fn causes_of(entry: &JournalEntry, key: &Key) -> Vec<CommitCause> {
     let (Some(commit), Some(key)) = (commit_of(entry), ManagedKey::of(key)) else {
         return Vec::new();
     };
-    causes_in(commit, &key)
-}
-
-/// A resource that changes only because of others, such as a deployment whose secret is new, has the causes of all changes.
-fn causes_in(commit: &CommitInfo, key: &ManagedKey) -> Vec<CommitCause> {
-    let of = |key: &ManagedKey| -> Vec<CommitCause> {
-        commit.causes.iter().filter(|cause| cause.resources.contains(key)).cloned().collect()
-    };
-    // The package of a Compose project has the name and the files of its deployment.
-    let of_project = match key {
-        ManagedKey::Package(name, _) => of(&ManagedKey::Deployment(name.clone())),
-        _ => Vec::new(),
-    };
-    let known = [of(key), of_project, commit.causes.0.clone()];
-    known.into_iter().find(|causes| !causes.is_empty()).unwrap_or_else(|| vec![commit.as_cause()])
+    commit.causes_of(&key)
 }
 
 fn reason_in_git(entry: &JournalEntry, key: &Key) -> String {
@@ -248,27 +234,4 @@ pub(super) fn new_images(
     let mut all = manifest::history::between_specs(schema, state, (tenant, row), specs, FIELDS_MAX);
     all.retain(|own| own.field.starts_with("package.") && own.field.ends_with(".image"));
     all
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use node_core::testing::name;
-
-    #[test]
-    fn resource_without_a_commit_of_its_own_is_not_credited_to_the_newest_one() {
-        let cause = |author: &str, deployment: &str| CommitCause {
-            id: "b".repeat(40),
-            subject: "Edit".to_owned(),
-            author: author.to_owned(),
-            resources: vec![ManagedKey::Deployment(name(deployment))],
-        };
-        let causes = model::Added(vec![cause("Bob", "till"), cause("Cleo", "shop")]);
-        let commit = CommitInfo { author: "Zed".to_owned(), causes, ..Default::default() };
-        let authors = |key: ManagedKey| -> Vec<String> {
-            causes_in(&commit, &key).into_iter().map(|own| own.author).collect()
-        };
-        assert_eq!(authors(ManagedKey::Package(name("shop"), "1".to_owned())), ["Cleo"]);
-        assert_eq!(authors(ManagedKey::Deployment(name("other"))), ["Bob", "Cleo"]);
-    }
 }

@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 const REQUESTS_MAX: usize = 8;
 
 /// A commit since the applied one.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct PastCommit {
     pub(crate) info: CommitInfo,
     /// The files that it has changed, from the top of the repository.
@@ -30,6 +30,11 @@ pub(crate) struct PastCommit {
 }
 
 impl PastCommit {
+    /// A history that could not be read: it has more than one commit, and their files are unknown.
+    pub(crate) fn unread() -> Vec<Self> {
+        vec![Self::default(); 2]
+    }
+
     fn touches(&self, paths: &BTreeSet<&str>) -> bool {
         let mut files = self.files.iter();
         files.any(|file| {
@@ -61,7 +66,8 @@ fn package_of<'a>(
 /// The causes of all changes, the newest first.
 pub(super) fn of(schema: &Schema, work: &Work, selection: &Selection) -> Vec<CommitCause> {
     // A history without the applied commit, as after a force push, may go back to changes that were applied long ago.
-    let most = if work.history.iter().any(|past| past.follows_applied) { usize::MAX } else { 1 };
+    let is_whole = work.history.iter().any(|past| past.follows_applied);
+    let most = if is_whole { usize::MAX } else { 1 };
     let mut all: Vec<_> = work.history.iter().map(|past| past.info.as_cause()).collect();
     let mut add = |key: &ManagedKey, paths: BTreeSet<&str>| {
         let touching = work.history.iter().zip(&mut all).filter(|(past, _)| past.touches(&paths));
@@ -78,21 +84,23 @@ pub(super) fn of(schema: &Schema, work: &Work, selection: &Selection) -> Vec<Com
     for missing in &selection.missing {
         add(&missing.key, BTreeSet::from([missing.file.as_str()]));
     }
+    let is_known = |key: &ManagedKey| {
+        selection.undone.contains(key) || all.iter().any(|cause| cause.resources.contains(key))
+    };
+    let mut unknown = work.info.unknown_cause();
+    if work.history.len() > 1 && (!is_whole || all.iter().all(|cause| cause.resources.is_empty())) {
+        let removed = selection.missing.iter().map(|missing| &missing.key);
+        let changed = selection.chosen().map(|(.., key)| key).chain(removed);
+        unknown.resources = changed.filter(|key| !is_known(key)).cloned().collect();
+    }
     let reset = CommitCause {
         id: work.info.id.clone(),
         subject: "reset of manual changes".to_owned(),
         author: String::new(),
         resources: selection.undone.iter().cloned().collect(),
     };
-    all.insert(0, reset);
-    all.retain(|cause| !cause.resources.is_empty());
-    if all.is_empty() && work.history.len() > 1 {
-        let resources: Vec<_> = selection.chosen().map(|(.., key)| key.clone()).collect();
-        let (id, subject) = (work.info.id.clone(), "or an earlier commit".to_owned());
-        let unknown = CommitCause { id, subject, author: String::new(), resources };
-        all.extend(Some(unknown).filter(|cause| !cause.resources.is_empty()));
-    }
-    all
+    let all = [reset].into_iter().chain(all).chain([unknown]);
+    all.filter(|cause| !cause.resources.is_empty()).collect()
 }
 
 impl Work {
@@ -132,16 +140,9 @@ impl Work {
 
     /// The reason in the history of a deployment.
     pub(super) fn reason(&self, selection: &Selection, deployment: &Name) -> String {
-        let key = ManagedKey::Deployment(deployment.clone());
-        let own = selection.causes.iter().filter(|cause| cause.resources.contains(&key));
-        let mut reason = own.map(CommitCause::to_string).collect::<Vec<_>>().join("; ");
-        if reason.is_empty() {
-            let all = selection.causes.iter().map(CommitCause::to_string);
-            reason = all.collect::<Vec<_>>().join("; ");
-        }
-        if reason.is_empty() {
-            reason = self.info.as_cause().to_string();
-        }
+        let commit = CommitInfo { causes: Added(selection.causes.clone()), ..self.info.clone() };
+        let causes = commit.causes_of(&ManagedKey::Deployment(deployment.clone()));
+        let mut reason = Vec::from_iter(causes.iter().map(CommitCause::to_string)).join("; ");
         reason.truncate(reason.floor_char_boundary(REASON_MAX_BYTES));
         reason
     }

@@ -40,13 +40,16 @@ impl Remote<'_> {
             .read(|state| state.source_sync(&source.tenant, &source.name)?.applied.clone());
         let ends = [applied.unwrap_or_default(), id.to_owned()];
         if known.ends != ends {
-            let commits = Box::pin(self.look_up(target, &ends[0], id)).await.unwrap_or_default();
+            let commits = Box::pin(self.look_up(target, &ends[0], id)).await.unwrap_or_else(|| {
+                tracing::warn!(source = %source.name, commit = id, "could not read the commits before this one, so its changes have no author");
+                PastCommit::unread()
+            });
             *known = KnownHistory { ends, commits };
         }
         known.commits.clone()
     }
 
-    /// `None` if `id` follows the applied commit directly, or if the look-up fails.
+    /// Empty if `id` follows the applied commit directly; `None` if the look-up fails.
     async fn look_up(&self, target: &Target, applied: &str, id: &str) -> Option<Vec<PastCommit>> {
         let (context, source) = (self.context, self.source);
         let commit = self.workspace.read(&["cat-file", "commit", id], &[], BYTES_MAX).await.ok()?;
@@ -54,7 +57,7 @@ impl Remote<'_> {
         let head = commit.lines().take_while(|line| !line.is_empty());
         let parents: Vec<&str> = head.filter_map(|line| line.strip_prefix("parent ")).collect();
         if id == applied || parents.iter().all(|parent| *parent == applied) {
-            return None;
+            return Some(Vec::new());
         }
         let (depth, url) = (format!("--depth={DEPTH}"), source.spec.url.as_str());
         let fetch = [

@@ -92,6 +92,11 @@ async fn history_names_the_commit_that_changed_the_manifest() {
         assert_eq!(fleet.finish(commit).await.unwrap(), Applied);
         assert_eq!(fleet.shop().unwrap().note.reason.contains("Bob"), blames_bob);
     }
+
+    let mut commit = fleet.fetch("stores", "f", &shop(1, "store"));
+    commit.history = PastCommit::unread();
+    assert_eq!(fleet.finish(commit).await.unwrap(), Applied);
+    assert_eq!(fleet.shop().unwrap().note.reason, "fffffff or an earlier commit");
 }
 
 #[tokio::test]
