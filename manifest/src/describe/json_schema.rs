@@ -12,6 +12,9 @@ use api::json::Schema;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
+/// Only a Git source reads this kind.
+const SECRET: Kind = Kind::Simple(model::ObjectKind::Secret);
+
 /// The schema of one manifest of any kind.
 pub fn json_schema(schema: &Schema) -> Value {
     let mut kinds = Vec::new();
@@ -20,21 +23,41 @@ pub fn json_schema(schema: &Schema) -> Value {
         let manifest = shape::manifest(schema, kind);
         root = of_message(&manifest);
         let spec = root["properties"]["spec"].take();
-        kinds.push(json!({
-            "if": { "properties": { "kind": { "const": kind.name() } }, "required": ["kind"] },
-            "then": { "properties": { "spec": spec }, "required": root["required"] },
-        }));
+        kinds.push(of_kind(kind, json!({ "spec": spec }), &root));
     }
-    // All kinds have the same fields beside `spec`.
+    // All kinds have the same fields beside their own.
+    root["required"] = json!([]);
+    kinds.push(of_kind(SECRET, secret_fields(), &root));
     let properties = &mut root["properties"];
     properties["spec"] = json!({});
     properties["apiVersion"]["enum"] = json!(["muster/v1"]);
-    properties["kind"]["enum"] = Kind::applicable().map(Kind::name).collect();
+    properties["kind"]["enum"] = Kind::applicable().chain([SECRET]).map(Kind::name).collect();
     json!({
         "$schema": "http://json-schema.org/draft-07/schema#", "title": "muster manifest",
         // A file may end with `---`.
         "type": ["object", "null"], "required": ["apiVersion", "kind", "metadata"],
-        "properties": properties, "additionalProperties": false, "allOf": kinds,
+        "properties": properties, "allOf": kinds,
+    })
+}
+
+/// The rule for one kind, which has its `own` fields and those that `root` has beside `spec`.
+fn of_kind(kind: Kind, mut own: Value, root: &Value) -> Value {
+    let shared = root["properties"].as_object().into_iter().flat_map(Map::keys);
+    shared.filter(|name| *name != "spec").for_each(|name| own[name] = json!({}));
+    json!({
+        "if": { "properties": { "kind": { "const": kind.name() } }, "required": ["kind"] },
+        "then": { "properties": own, "required": root["required"], "additionalProperties": false },
+    })
+}
+
+/// The fields that [`SecretManifest`](crate::sops::SecretManifest) reads, before and after their encryption.
+fn secret_fields() -> Value {
+    let values = |description: &str| json!({ "description": description, "type": ["object", "null"], "additionalProperties": { "type": "string" } });
+    json!({
+        "stringData": values("The values by key. SOPS has to encrypt them."),
+        "data": values("The values by key, in Base64. SOPS has to encrypt them."),
+        "memoryOnly": { "description": "Whether agents keep it only in memory.", "type": ["boolean", "null"] },
+        "sops": { "description": "The data that SOPS adds.", "type": "object" },
     })
 }
 

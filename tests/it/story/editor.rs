@@ -22,9 +22,7 @@ fn collect(path: &Path, manifests: &mut Vec<String>) {
         _ => Vec::new(),
     };
     let documents = files.into_iter().flat_map(|file| file.split("\n---\n"));
-    // The schema has the kinds of `muster apply`. Only a Git source reads a Secret.
-    let is_applied = |text: &&str| text.contains("muster/v1") && !text.contains("\nkind: Secret\n");
-    manifests.extend(documents.filter(is_applied).map(str::to_owned));
+    manifests.extend(documents.filter(|text| text.contains("muster/v1")).map(str::to_owned));
 }
 
 /// Whether `check-jsonschema` accepts the manifests, and its report.
@@ -66,5 +64,10 @@ fn schema_accepts_the_manual_and_the_examples_and_rejects_mistakes() {
     ] {
         let (is_valid, report) = validate(folder.path(), &[package.replace(right, wrong)]);
         assert!(!is_valid && report.contains(error), "{wrong}: {report}");
+    }
+    let secret = manifests.iter().find(|text| text.contains("kind: Secret\n")).unwrap();
+    for wrong in [secret.replace("stringData", "spec"), format!("{package}\nstringData: {{}}")] {
+        let (is_valid, report) = validate(folder.path(), &[wrong]);
+        assert!(!is_valid && report.contains("was unexpected"), "{report}");
     }
 }
