@@ -4,6 +4,7 @@
 //! current without a link. Peers do the same for theirs (`site`). The files outlast the agent and a reboot.
 
 mod folder;
+mod kept;
 pub(crate) mod listeners;
 mod nginx;
 mod site;
@@ -13,9 +14,10 @@ mod traefik;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{JobKey, Name, RoutingTable, Service};
+use model::{JobKey, Name, RoutingTable};
 
 pub(crate) use folder::RouteFolder;
+use kept::KeptRoutes;
 pub(crate) use site::{Corrections, PeerNews};
 
 /// Longer than any useful time to drain.
@@ -38,8 +40,7 @@ pub(crate) struct HostRoutes {
     table: RoutingTable,
     own: ReadyCopies,
     pub(crate) corrections: Corrections,
-    /// The deployments whose jobs are newer than a restored backup, so that control may lack their entries.
-    pub(crate) kept: BTreeSet<Name>,
+    pub(crate) kept: KeptRoutes,
     /// Whether the files have the table.
     is_written: bool,
     /// The own copies that the files last had in a route, beside another copy. Without that one, waiting would only
@@ -57,22 +58,7 @@ impl HostRoutes {
 
     /// Takes a table from control. [`HostRoutes::set_own`] has to follow.
     pub(crate) fn receive(&mut self, mut table: RoutingTable) {
-        let routes =
-            self.table.routes.iter().filter(|(_, own)| self.kept.contains(&own.deployment));
-        for (name, own) in routes {
-            table.routes.retain(|_, other| (&other.host, &other.path) != (&own.host, &own.path));
-            table.routes.insert(name.clone(), own.clone());
-        }
-        let places = |service: &Service| {
-            Vec::from_iter(service.copies.iter().map(|own| (own.host.clone(), own.ports.clone())))
-        };
-        for (key, own) in &self.table.applications {
-            let is_kept = self.kept.iter().any(|name| key.split('/').next() == Some(name.as_str()));
-            // With the same copies, control knows better which of them are ready.
-            if is_kept && table.applications.get(key).is_none_or(|new| places(new) != places(own)) {
-                table.applications.insert(key.clone(), own.clone());
-            }
-        }
+        self.kept.carry_over(&self.table, &mut table);
         (self.table, self.is_written) = (table, false);
     }
 

@@ -39,8 +39,9 @@ fn report(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<(Caller,
     let lost = *world.state.globals.lost.last().ok_or("no restore")?;
     let mut orders = world.other_history.orders(&tenant, &host);
     orders.retain(|order| lost.contains(order.scheduled.revision));
-    let newer =
-        orders.iter().filter_map(|own| NewerJob::of(&own.key, own.assignment, &own.scheduled));
+    let newer = orders
+        .iter()
+        .filter_map(|own| NewerJob::of(&own.key, own.assignment, &own.scheduled, &own.rules));
     let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
     let newer = Vec::from_iter(newer).into();
     let report = DataReport { tenant, host, copies: None, running: Vec::new(), newer };

@@ -148,7 +148,7 @@ pub use job::feasible::{Obstacle, feasible, waits_for};
 pub use job::group::{Group, Misfit};
 pub use job::newer::{LostRevisions, NewerJob, REDEPLOY_ANNOTATION};
 pub use job::resolve::interpolate;
-pub use job::rules::{GroupVersion, GuardTimes, UpdateRules};
+pub use job::rules::{GroupVersion, GuardTimes, UpdateRules, fixed_secrets};
 pub use job::update::update_obstacle;
 pub use job::{
     CurrentState, ExecRecord, HeldUpdate, Job, JobError, JobKey, JobProblem, Phase, Placement,

@@ -66,7 +66,8 @@ impl AgentState {
         let newer = self.jobs().filter_map(|(key, job)| {
             let order = job.order.as_ref()?;
             let is_lost = lost.iter().any(|lost| lost.contains(order.scheduled.revision));
-            NewerJob::of(key, order.assignment, &order.scheduled).filter(|_| is_lost)
+            NewerJob::of(key, order.assignment, &order.scheduled, &job.update.rules)
+                .filter(|_| is_lost)
         });
         newer.collect()
     }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use api::v1;
 use identity::{Entropy, SealingKey, Secret};
-use model::{Name, Revision, Workload, named_secrets};
+use model::{Name, Revision, Workload, fixed_secrets, named_secrets};
 use storage::Disk;
 
 use crate::driver::JobId;
@@ -46,12 +46,6 @@ impl CachedSecret {
             Some(format!("{key}={spec_revision}")).filter(|own| self.values.contains_key(own));
         kept.or(then.map(|until| format!("{key}@{until}"))).unwrap_or_else(|| key.to_owned())
     }
-}
-
-/// The secrets and keys whose values change only with an update. Certificates are renewed without one.
-fn fixed_secrets(env: &BTreeMap<String, model::Value>) -> impl Iterator<Item = (&Name, &str)> {
-    let values = env.iter().filter(|(name, value)| !value.is_certificate_file(name));
-    named_secrets(values.map(|(_, value)| value))
 }
 
 /// The file's content: values in hexadecimal by secret and key.

@@ -132,7 +132,7 @@ fn silent_peer_with_the_only_replica_stays_in_the_route() {
 #[test]
 fn routes_of_kept_jobs_outlast_the_table_of_a_backup() {
     let mut routes = HostRoutes::new(name("h0"), table());
-    routes.kept = [name("shop")].into();
+    routes.kept.deployments = [name("shop")].into();
     routes.receive(model::RoutingTable::default());
     assert_eq!(addresses(&mut routes).unwrap(), ["10.0.0.0:80", "10.0.0.1:80"]);
 
@@ -143,9 +143,34 @@ fn routes_of_kept_jobs_outlast_the_table_of_a_backup() {
     routes.receive(backup.clone());
     assert_eq!(routes.take_unwritten(0), Some(table()));
 
-    routes.kept.clear();
+    routes.kept.deployments.clear();
     routes.receive(backup.clone());
     assert_eq!(routes.take_unwritten(0), Some(backup));
+}
+
+#[test]
+fn route_to_a_host_that_has_not_reported_stays_unless_it_is_deleted() {
+    let mut routes = HostRoutes::new(name("proxy"), table());
+    routes.kept.unreported_hosts = [name("h1")].into();
+    for _ in 0..2 {
+        routes.receive(RoutingTable::default());
+        assert_eq!(addresses(&mut routes).unwrap(), ["10.0.0.1:80"]);
+    }
+
+    // Once control has a ready replica, the host may be dead.
+    let mut replaced = table();
+    replaced.applications.values_mut().for_each(|service| service.copies.truncate(1));
+    routes.receive(replaced);
+    assert_eq!(addresses(&mut routes).unwrap(), ["10.0.0.0:80"]);
+
+    routes.receive(table());
+    routes.receive(RoutingTable::default());
+    assert_eq!(routes.take_unwritten(0), Some(RoutingTable::default()));
+
+    // The host has reported no newer job.
+    let mut routes = HostRoutes::new(name("proxy"), table());
+    routes.receive(RoutingTable::default());
+    assert_eq!(routes.take_unwritten(0), Some(RoutingTable::default()));
 }
 
 #[test]

@@ -14,6 +14,7 @@ use crate::control::session::message;
 impl<D: Disk> AgentLoop<D> {
     /// Tells control which data this host has, which jobs run on it, and which of its orders a restore has lost.
     pub(super) async fn report_data(&mut self, asked: &v1::DataRequest) {
+        self.routes.kept.forget_sent();
         let state = self.log.state();
         let running =
             self.found.iter().filter(|(_, found)| found.is_up()).filter_map(|(key, found)| {
@@ -42,12 +43,14 @@ impl<D: Disk> AgentLoop<D> {
     }
 
     /// Takes the jobs and the routes that have to stay as they are.
-    pub(super) fn note_kept(&mut self, jobs: &[JobKey], deployments: &[String]) {
+    pub(super) fn note_kept(&mut self, jobs: &[JobKey], [deployments, hosts]: [Vec<String>; 2]) {
+        let names = |all: Vec<String>| all.iter().filter_map(|name| Name::new(name).ok()).collect();
         self.newer_jobs = jobs.iter().cloned().collect();
-        self.routes.kept = deployments.iter().filter_map(|name| Name::new(name).ok()).collect();
+        self.routes.kept.deployments = names(deployments);
+        self.routes.kept.unreported_hosts = names(hosts);
     }
 
-    /// Makes a newer job restart if its first order names the same secrets with other values. Control cannot compare them.
+    /// Makes a newer job restart if its first order names the same secrets with other values, which its workload does not show.
     pub(super) async fn restart_for_other_secrets(
         &mut self,
         records: &[StateRecord],

@@ -156,7 +156,8 @@ impl<D: Disk> AgentLoop<D> {
         let log_sinks = orders.log_sinks.take().or(orders.full.then(Default::default));
         let backups = orders.backups.take().or(orders.full.then(Default::default));
         let restores = std::mem::take(&mut orders.restores);
-        let kept_deployments = std::mem::take(&mut orders.kept_deployments);
+        let kept_routes =
+            [&mut orders.kept_deployments, &mut orders.unreported_hosts].map(std::mem::take);
         let orders = match order_set_of(orders) {
             Ok(orders) => orders,
             Err(rejection) => {
@@ -178,7 +179,7 @@ impl<D: Disk> AgentLoop<D> {
         self.orders_received |= orders.full && !set_refused;
         self.volumes.order(if set_refused { Vec::new() } else { deletions });
         if orders.full && !set_refused {
-            self.note_kept(&orders.kept, &kept_deployments);
+            self.note_kept(&orders.kept, kept_routes);
         }
         if !set_refused {
             self.volumes.supersede(superseded);

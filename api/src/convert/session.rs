@@ -37,6 +37,7 @@ fn rules_to_proto(rules: &UpdateRules) -> v1::UpdateRules {
         start_period_ms: rules.times.start_period_ms,
         stop_lead_ms: rules.times.stop_lead_ms,
         database_variables: rules.database_variables.clone(),
+        secrets_mark: rules.secrets_mark,
         group: rules.group.as_ref().map(|group| v1::GroupVersion {
             spec_revision: group.spec_revision.0,
             members: group.members.iter().map(ToString::to_string).collect(),
@@ -55,6 +56,7 @@ fn rules_from_proto(rules: v1::UpdateRules) -> FieldResult<UpdateRules> {
         standby,
         times: GuardTimes { start_period_ms, stop_lead_ms },
         database_variables: rules.database_variables,
+        secrets_mark: rules.secrets_mark,
         group: rules.group.map(group_from_proto).transpose().within("group")?.map(Into::into),
     })
 }

@@ -350,6 +350,7 @@ pub(super) fn order() -> impl Strategy<Value = Order> {
         |(key, assignment, scheduled, data_elsewhere, deployment)| Order {
             rules: model::UpdateRules {
                 deadline_ms: assignment / 2,
+                secrets_mark: assignment / 5,
                 pauses: data_elsewhere,
                 standby: !scheduled.active,
                 times: model::GuardTimes { start_period_ms: assignment / 3, stop_lead_ms: 7 },

@@ -102,6 +102,7 @@ pub fn lost_order_to_proto(job: &model::NewerJob) -> v1::LostOrder {
         ports: super::serving::numbers_to_proto(&job.ports),
         logins: job.logins.clone(),
         fingerprint: job.fingerprint,
+        secrets_mark: job.secrets_mark,
     }
 }
 
@@ -123,6 +124,7 @@ fn lost_order_from_proto(order: v1::LostOrder) -> Option<model::NewerJob> {
         ports: super::serving::numbers_from_proto(order.ports).ok()?,
         logins: order.logins,
         fingerprint: order.fingerprint,
+        secrets_mark: order.secrets_mark,
     })
 }
 

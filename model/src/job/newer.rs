@@ -9,9 +9,10 @@
 
 use crate::{
     Assignment, Deployment, DeploymentCluster, Digest, HostState, JobKey, Meta, Name, OnDisconnect,
-    Placement, PortNumbers, ReplicaMode, Revision, ScheduledState, Slot, State, Version, Workload,
+    Placement, PortNumbers, ReplicaMode, Revision, ScheduledState, Slot, State, UpdateRules,
+    Version, Workload,
     deployment::workload::{copies, on_one_cluster, overridden},
-    job::{first_key, ports},
+    job::{first_key, ports, rules::secrets_mark},
     named_secrets,
     state::{hash::portable_hash, index::DeploymentClusterKey},
 };
@@ -59,11 +60,18 @@ pub struct NewerJob {
     pub logins: Vec<String>,
     /// Equal for workloads that [run alike](Workload::runs_like).
     pub fingerprint: u64,
+    /// The [`UpdateRules::secrets_mark`] that came with it.
+    pub secrets_mark: u64,
 }
 
 impl NewerJob {
     /// Describes an order that a host has. `None` for a `stop` job, which must not outlive control's knowledge of it.
-    pub fn of(key: &JobKey, assignment: Assignment, order: &ScheduledState) -> Option<Self> {
+    pub fn of(
+        key: &JobKey,
+        assignment: Assignment,
+        order: &ScheduledState,
+        rules: &UpdateRules,
+    ) -> Option<Self> {
         let workload = &order.workload;
         let logins = named_secrets(workload.env.values()).filter(|(_, key)| key.contains('/'));
         (workload.on_disconnect != OnDisconnect::Stop).then(|| Self {
@@ -75,6 +83,7 @@ impl NewerJob {
             ports: order.ports.0.clone(),
             logins: logins.map(|(_, key)| key.to_owned()).collect(),
             fingerprint: fingerprint(workload),
+            secrets_mark: rules.secrets_mark,
         })
     }
 }
@@ -214,13 +223,21 @@ impl State {
     /// Whether another host of a host's cluster is about to report after a restore. Until then, an order could start the
     /// backup's version of a job that has moved there, or take away its routes.
     pub fn awaits_neighbours(&self, tenant: &Name, host: &Name) -> bool {
-        let cluster = self.cluster_of(tenant, host).and_then(|name| self.cluster(tenant, name));
-        let is_expected = |other: &Name| {
-            self.is_unreported(tenant, other)
-                && self.host(tenant, other).is_some_and(crate::state::index::in_contact)
-        };
-        !self.globals.lost.is_empty()
-            && cluster.is_some_and(|row| row.spec.members.iter().any(is_expected))
+        self.unreported_on(tenant, self.cluster_of(tenant, host))
+            .any(|other| self.host(tenant, other).is_some_and(crate::state::index::in_contact))
+    }
+
+    /// The hosts of a cluster that may have newer jobs, because they have not reported since the restore.
+    pub fn unreported_on<'a>(
+        &'a self,
+        tenant: &'a Name,
+        cluster: Option<&Name>,
+    ) -> impl Iterator<Item = &'a Name> + use<'a> {
+        let row = cluster
+            .filter(|_| !self.globals.lost.is_empty())
+            .and_then(|name| self.cluster(tenant, name));
+        let members = row.into_iter().flat_map(|row| &row.spec.members);
+        members.filter(move |host| self.is_unreported(tenant, host))
     }
 
     /// The workload revision from which on a deployment's specs were chosen after the last restore.
@@ -285,7 +302,13 @@ impl State {
         let key = &job.key;
         let workload = self.workload_under(key, row, revision).filter(|own| own.image == job.image);
         let is_member = self.cluster_of(&key.tenant, host) == Some(&key.cluster);
-        let Some(workload) = workload.filter(|_| is_member) else { return false };
+        // A control node of an earlier release sent no mark.
+        let has_same_secrets = |own: &Arc<Workload>| {
+            job.secrets_mark == 0 || job.secrets_mark == secrets_mark(self, &key.tenant, own)
+        };
+        let Some(workload) = workload.filter(|own| is_member && has_same_secrets(own)) else {
+            return false;
+        };
         let Some(ports) = ports::choose(self, (key, host), &workload, (&job.ports, false)) else {
             return false;
         };
@@ -330,9 +353,17 @@ impl State {
     pub(crate) fn newer_obstacle(&self, key: &JobKey, workload: &Workload) -> Option<String> {
         let is_concerned = !matches!(key.slot, Slot::Run(_))
             && workload.on_disconnect != OnDisconnect::Stop
-            && self.has_newer_jobs(&key.tenant, &key.deployment, Some(&key.cluster));
+            && self.has_newer_jobs(&key.tenant, &key.deployment, None);
         let at = is_concerned.then(|| part_of(key))?;
         let row = self.deployment(&at.0, &at.1)?;
+        if !self.has_newer_jobs(&at.0, &at.1, Some(&at.2)) {
+            // The update that other clusters have may also have reached this one.
+            let host = self.unreported_on(&at.0, Some(&at.2)).next();
+            let host = host.filter(|_| self.awaits_redeployment(&at.0, row))?;
+            return Some(format!(
+                "host {host} may run a newer version than the restored backup has"
+            ));
+        }
         let revision = row.revision_on(self.deployment_clusters.get(&at)?);
         (workload.spec_revision != revision || self.is_held_by_newer(&at))
             .then(|| "the cluster runs a newer version than the restored backup has".to_owned())

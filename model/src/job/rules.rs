@@ -4,7 +4,8 @@
 
 use crate::{
     Digest, JobKey, LEVEL_FALLBACK, Name, OnDisconnect, OnFailure, Placement, Revision, State,
-    Value, Workload, job::standby::neighbours, task::database::named_databases,
+    Value, Workload, job::standby::neighbours, named_secrets, state::hash::portable_hash,
+    task::database::named_databases,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
@@ -24,6 +25,8 @@ pub struct UpdateRules {
     pub database_variables: BTreeMap<String, String>,
     /// The version of its group that the cluster should run.
     pub group: Option<Arc<GroupVersion>>,
+    /// Differs if its secrets have other values; 0: it has none. The host returns it after a restore.
+    pub secrets_mark: u64,
 }
 
 /// Times that a guard gets beside the workload.
@@ -107,8 +110,23 @@ impl RulesReader {
             },
             database_variables: database_variables(state, key, workload),
             group: group.map(|group| group.version.clone()),
+            secrets_mark: secrets_mark(state, &key.tenant, workload),
         }
     }
+}
+
+/// [`UpdateRules::secrets_mark`]. It hashes keyed digests, so it tells nothing about the values.
+pub(crate) fn secrets_mark(state: &State, tenant: &Name, workload: &Workload) -> u64 {
+    let values = fixed_secrets(&workload.env)
+        .filter_map(|secret| state.secret_value(tenant, secret, workload.spec_revision));
+    let digests = Vec::from_iter(values.map(|value| value.digest));
+    if digests.is_empty() { 0 } else { portable_hash(&digests) }
+}
+
+/// The secrets and keys whose values change only with an update. Certificates are renewed without one.
+pub fn fixed_secrets(env: &BTreeMap<String, Value>) -> impl Iterator<Item = (&Name, &str)> {
+    let values = env.iter().filter(|(name, value)| !value.is_certificate_file(name));
+    named_secrets(values.map(|(_, value)| value))
 }
 
 fn database_variables(

@@ -65,7 +65,7 @@ impl Sessions {
                     self.check_status(&host);
                     self.wake(&host);
                     self.wake_peers(&host);
-                    if newer_jobs(&change.before) != newer_jobs(&change.after) {
+                    if data_report(&change.before) != data_report(&change.after) {
                         self.wake_neighbours(&host);
                     }
                     let (was, is) = (site_share(&change.before), site_share(&change.after));
@@ -288,9 +288,10 @@ fn job_of(row: &Option<Row>) -> Option<&Job> {
     }
 }
 
-fn newer_jobs(row: &Option<Row>) -> &[model::NewerJob] {
-    let Some(Row::Host(host)) = row else { return &[] };
-    &host.newer_jobs
+/// What a host has told since a restore.
+fn data_report(row: &Option<Row>) -> (model::Revision, &[model::NewerJob]) {
+    let Some(Row::Host(host)) = row else { return Default::default() };
+    (*host.reported_for, &host.newer_jobs)
 }
 
 /// The site of whose `downloadRate` a host takes a share.

@@ -19,8 +19,14 @@ const NEIGHBOURS_WAIT: Duration = Duration::from_secs(45);
 /// The time between two looks at their reports.
 pub(super) const RECHECK: Duration = Duration::from_millis(500);
 
-/// The jobs and the deployments that a host keeps after a restore. When a job gets a copy, its agent has to report it again.
-pub(super) type Kept = (Vec<(JobKey, Option<Assignment>)>, Vec<Name>);
+/// What a host keeps after a restore.
+#[derive(Default, PartialEq)]
+pub(super) struct Kept {
+    /// When a job gets a copy, its agent has to report it again.
+    jobs: Vec<(JobKey, Option<Assignment>)>,
+    deployments: Vec<Name>,
+    unreported_hosts: Vec<Name>,
+}
 
 /// The parts of an order whose change the agent has to get. Default rules are left out.
 pub(super) type OrderMark = (Assignment, Revision, bool, Option<Box<UpdateRules>>);
@@ -67,8 +73,14 @@ impl Session {
         let mut secrets = secrets::named_by(state, &self.host, &orders, &tasks);
         secrets::add_of_backups(state, tenant, &backups, &mut secrets);
         self.objects.set(secrets::used_by(state, &self.host, (&orders, &tasks), &backups));
-        let kept = (state.kept_copies(tenant, host), state.kept_deployments(tenant, host));
+        let unreported = state.unreported_on(tenant, state.cluster_of(tenant, host));
+        let kept = Kept {
+            jobs: state.kept_copies(tenant, host),
+            deployments: state.kept_deployments(tenant, host),
+            unreported_hosts: unreported.cloned().collect(),
+        };
         let full = full || kept != self.kept_sent;
+        let names = |all: &[Name]| all.iter().filter(|_| full).map(Name::to_string).collect();
         let sent = (self.sinks_sent.as_slice(), full);
         let (marks, log_sinks) = log_sinks::since(state, &self.host, sent, now);
         let whole = v1::Orders {
@@ -78,10 +90,11 @@ impl Session {
             superseded_volumes: volumes::superseded(state, &self.host),
             restores: restores::orders(state, &self.host),
             log_sinks,
-            kept_jobs: (kept.0.iter().filter(|_| full))
+            kept_jobs: (kept.jobs.iter().filter(|_| full))
                 .map(|(key, _)| api::convert::job::key_to_proto(key))
                 .collect(),
-            kept_deployments: kept.1.iter().filter(|_| full).map(Name::to_string).collect(),
+            kept_deployments: names(&kept.deployments),
+            unreported_hosts: names(&kept.unreported_hosts),
             ..Default::default()
         };
         let machine = machine_orders(state, (tenant, host), state.time_at(now));
