@@ -12,6 +12,7 @@ pub(crate) mod ports;
 pub(crate) mod resolve;
 pub(crate) mod rules;
 pub(crate) mod standby;
+mod unreported;
 pub(crate) mod update;
 
 use crate::{

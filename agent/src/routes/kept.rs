@@ -1,8 +1,8 @@
 //! The entries of a routing table that stay although a restored control plane lacks them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Name, RoutingTable, Service};
+use model::{Endpoint, Name, RoutingTable, Service};
 
 /// Selects those entries.
 #[derive(Default)]
@@ -13,6 +13,8 @@ pub(crate) struct KeptRoutes {
     pub(crate) unreported_hosts: BTreeSet<Name>,
     /// The routes and applications in control's last table. If the next one lacks them, they were deleted, not lost.
     sent: (BTreeSet<Name>, BTreeSet<String>),
+    /// The copies on `unreported_hosts`, by application.
+    away: BTreeMap<String, Service>,
 }
 
 impl KeptRoutes {
@@ -25,7 +27,12 @@ impl KeptRoutes {
     pub(super) fn carry_over(&mut self, old: &RoutingTable, new: &mut RoutingTable) {
         let sent =
             (new.routes.keys().cloned().collect(), new.applications.keys().cloned().collect());
-        self.keep_unreported(old, new);
+        if self.unreported_hosts.is_empty() {
+            self.away.clear();
+        } else {
+            self.note_away(old, new);
+            self.keep_unreported(old, new);
+        }
         self.keep_deployments(old, new);
         self.sent = sent;
     }
@@ -50,21 +57,33 @@ impl KeptRoutes {
         }
     }
 
+    /// Follows the copies on unreported hosts. They are kept apart, because a backup's copy may hide them for a while.
+    fn note_away(&mut self, old: &RoutingTable, new: &RoutingTable) {
+        for (key, own) in &old.applications {
+            self.away.entry(key.clone()).or_insert_with(|| own.clone());
+        }
+        self.away.retain(|key, own| {
+            own.copies.retain(|copy| self.unreported_hosts.contains(&copy.host));
+            let is_deleted = self.sent.1.contains(key) && !new.applications.contains_key(key);
+            !own.copies.is_empty() && !is_deleted
+        });
+    }
+
     /// Only fills gaps, because such a host may never return, and control has to stay able to change routes.
     fn keep_unreported(&self, old: &RoutingTable, new: &mut RoutingTable) {
-        let mut served = BTreeSet::new();
-        for (key, own) in &old.applications {
-            let away = own.copies.iter().filter(|copy| self.unreported_hosts.contains(&copy.host));
-            let mut away = Vec::from_iter(away.cloned());
-            if away.is_empty() || self.sent.1.contains(key) && !new.applications.contains_key(key) {
-                continue;
-            }
-            served.insert(key);
+        for (key, own) in &self.away {
             let entry = new.applications.entry(key.clone());
             let entry = entry.or_insert_with(|| Service { copies: Vec::new(), ..own.clone() });
-            if !entry.copies.iter().any(|copy| copy.ready) {
-                away.retain(|copy| entry.copies.iter().all(|known| known.host != copy.host));
-                entry.copies.extend(away);
+            let is_missing = |copy: &&Endpoint| {
+                let mut known = entry.copies.iter().filter(|known| known.slot == copy.slot);
+                !known.any(|known| known.host == copy.host || known.ready && !known.host_lost)
+            };
+            for copy in Vec::from_iter(own.copies.iter().filter(is_missing)) {
+                let is_before = |known: &Endpoint| {
+                    (known.slot.len(), &known.slot) <= (copy.slot.len(), &copy.slot)
+                };
+                let position = entry.copies.iter().take_while(|known| is_before(known)).count();
+                entry.copies.insert(position, copy.clone());
             }
         }
         for (name, own) in old.routes.iter().filter(|(name, _)| !self.sent.0.contains(*name)) {
@@ -72,7 +91,8 @@ impl KeptRoutes {
                 .routes
                 .values()
                 .any(|other| (&other.host, &other.path) == (&own.host, &own.path));
-            if !is_taken && served.contains(&RoutingTable::key(&own.deployment, own.application()))
+            if !is_taken
+                && self.away.contains_key(&RoutingTable::key(&own.deployment, own.application()))
             {
                 new.routes.entry(name.clone()).or_insert_with(|| own.clone());
             }

@@ -157,11 +157,16 @@ fn route_to_a_host_that_has_not_reported_stays_unless_it_is_deleted() {
         assert_eq!(addresses(&mut routes).unwrap(), ["10.0.0.1:80"]);
     }
 
-    // Once control has a ready replica, the host may be dead.
-    let mut replaced = table();
-    replaced.applications.values_mut().for_each(|service| service.copies.truncate(1));
-    routes.receive(replaced);
-    assert_eq!(addresses(&mut routes).unwrap(), ["10.0.0.0:80"]);
+    // A ready replica takes the place of the host's, but the backup may be wrong about it.
+    for (ready, address) in [(true, "10.0.0.0:80"), (false, "10.0.0.1:80")] {
+        let mut moved = table();
+        for service in moved.applications.values_mut() {
+            let slot = service.copies[1].slot.clone();
+            service.copies = vec![model::Endpoint { slot, ready, ..service.copies[0].clone() }];
+        }
+        routes.receive(moved);
+        assert_eq!(addresses(&mut routes).unwrap(), [address]);
+    }
 
     routes.receive(table());
     routes.receive(RoutingTable::default());

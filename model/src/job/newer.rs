@@ -116,6 +116,10 @@ fn fingerprint(workload: &Workload) -> u64 {
     portable_hash(&(identity, env, serving, process))
 }
 
+pub(super) fn can_be_newer(key: &JobKey, workload: &Workload) -> bool {
+    !matches!(key.slot, Slot::Run(_)) && workload.on_disconnect != OnDisconnect::Stop
+}
+
 pub(crate) fn part_of(key: &JobKey) -> DeploymentClusterKey {
     (key.tenant.clone(), key.deployment.clone(), key.cluster.clone())
 }
@@ -218,26 +222,6 @@ impl State {
             && !is_leaving
             && (self.newer_job(key, host).is_some()
                 || order.is_some_and(|own| self.newer_obstacle(key, &own.workload).is_some()))
-    }
-
-    /// Whether another host of a host's cluster is about to report after a restore. Until then, an order could start the
-    /// backup's version of a job that has moved there, or take away its routes.
-    pub fn awaits_neighbours(&self, tenant: &Name, host: &Name) -> bool {
-        self.unreported_on(tenant, self.cluster_of(tenant, host))
-            .any(|other| self.host(tenant, other).is_some_and(crate::state::index::in_contact))
-    }
-
-    /// The hosts of a cluster that may have newer jobs, because they have not reported since the restore.
-    pub fn unreported_on<'a>(
-        &'a self,
-        tenant: &'a Name,
-        cluster: Option<&Name>,
-    ) -> impl Iterator<Item = &'a Name> + use<'a> {
-        let row = cluster
-            .filter(|_| !self.globals.lost.is_empty())
-            .and_then(|name| self.cluster(tenant, name));
-        let members = row.into_iter().flat_map(|row| &row.spec.members);
-        members.filter(move |host| self.is_unreported(tenant, host))
     }
 
     /// The workload revision from which on a deployment's specs were chosen after the last restore.
@@ -351,19 +335,11 @@ impl State {
 
     /// Why a job or its migration must not start with this workload: it is the backup's, beside newer jobs.
     pub(crate) fn newer_obstacle(&self, key: &JobKey, workload: &Workload) -> Option<String> {
-        let is_concerned = !matches!(key.slot, Slot::Run(_))
-            && workload.on_disconnect != OnDisconnect::Stop
-            && self.has_newer_jobs(&key.tenant, &key.deployment, None);
-        let at = is_concerned.then(|| part_of(key))?;
-        let row = self.deployment(&at.0, &at.1)?;
-        if !self.has_newer_jobs(&at.0, &at.1, Some(&at.2)) {
-            // The update that other clusters have may also have reached this one.
-            let host = self.unreported_on(&at.0, Some(&at.2)).next();
-            let host = host.filter(|_| self.awaits_redeployment(&at.0, row))?;
-            return Some(format!(
-                "host {host} may run a newer version than the restored backup has"
-            ));
+        if !self.has_newer_jobs(&key.tenant, &key.deployment, Some(&key.cluster)) {
+            return self.absent_host_obstacle(key, workload);
         }
+        let at = can_be_newer(key, workload).then(|| part_of(key))?;
+        let row = self.deployment(&at.0, &at.1)?;
         let revision = row.revision_on(self.deployment_clusters.get(&at)?);
         (workload.spec_revision != revision || self.is_held_by_newer(&at))
             .then(|| "the cluster runs a newer version than the restored backup has".to_owned())

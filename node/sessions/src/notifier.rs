@@ -288,10 +288,14 @@ fn job_of(row: &Option<Row>) -> Option<&Job> {
     }
 }
 
-/// What a host has told since a restore.
-fn data_report(row: &Option<Row>) -> (model::Revision, &[model::NewerJob]) {
+/// What a host has told since a restore, and whether it is given up.
+fn data_report(row: &Option<Row>) -> (model::Revision, &[model::NewerJob], bool) {
     let Some(Row::Host(host)) = row else { return Default::default() };
-    (*host.reported_for, &host.newer_jobs)
+    (
+        *host.reported_for,
+        &host.newer_jobs,
+        host.declared_lost || host.state == model::HostState::Untrusted,
+    )
 }
 
 /// The site of whose `downloadRate` a host takes a share.

@@ -170,7 +170,8 @@ impl Decision<'_> {
             && doubt_about(state, key, &workload).is_none_or(|doubt| !doubt.is_certain())
             && feasible::able(state, key, &workload, host).is_ok()
             && state.label_obstacle_on(key, &workload, host).is_none()
-            && state.task_obstacle(key, &workload).is_none();
+            // A job that runs here does not run on an absent host.
+            && state.task_obstacle(key, &workload).is_none_or(|why| Some(why) == state.absent_host_obstacle(key, &workload));
         if belongs_here {
             self.move_here((key, host), *assignment, Some(running));
         }

@@ -73,7 +73,7 @@ impl Session {
         let mut secrets = secrets::named_by(state, &self.host, &orders, &tasks);
         secrets::add_of_backups(state, tenant, &backups, &mut secrets);
         self.objects.set(secrets::used_by(state, &self.host, (&orders, &tasks), &backups));
-        let unreported = state.unreported_on(tenant, state.cluster_of(tenant, host));
+        let unreported = state.awaited_on(tenant, state.cluster_of(tenant, host));
         let kept = Kept {
             jobs: state.kept_copies(tenant, host),
             deployments: state.kept_deployments(tenant, host),

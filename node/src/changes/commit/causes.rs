@@ -7,8 +7,8 @@ use api::{
     v1::{self, document::Draft},
 };
 use model::{
-    Added, CommitCause, CommitInfo, Key, LEVEL_FALLBACK, ManagedKey, Name, Revision, Row, State,
-    limits::REASON_MAX_BYTES,
+    Added, CommitCause, CommitInfo, Key, LEVEL_FALLBACK, ManagedKey, Name, ObjectKind, Revision,
+    Row, State, limits::REASON_MAX_BYTES,
 };
 use node_core::{
     NodeContext,
@@ -84,11 +84,18 @@ pub(super) fn of(schema: &Schema, work: &Work, selection: &Selection) -> Vec<Com
     for missing in &selection.missing {
         add(&missing.key, BTreeSet::from([missing.file.as_str()]));
     }
-    let is_known = |key: &ManagedKey| {
-        selection.undone.contains(key) || all.iter().any(|cause| cause.resources.contains(key))
+    let has_cause = |key: &ManagedKey| all.iter().any(|cause| cause.resources.contains(key));
+    let mut touched = all.iter().flat_map(|cause| &cause.resources);
+    let has_secret = touched.any(|key| matches!(key, ManagedKey::Object(ObjectKind::Secret, _)));
+    // The change of any other resource is in a merge, or in a commit that was not read.
+    let is_known = |key: &ManagedKey| match key {
+        _ if has_cause(key) || selection.undone.contains(key) => true,
+        ManagedKey::Package(name, _) => has_cause(&ManagedKey::Deployment(name.clone())),
+        ManagedKey::Deployment(_) => is_whole && has_secret,
+        _ => false,
     };
     let mut unknown = work.info.unknown_cause();
-    if work.history.len() > 1 && (!is_whole || all.iter().all(|cause| cause.resources.is_empty())) {
+    if work.history.len() > 1 {
         let removed = selection.missing.iter().map(|missing| &missing.key);
         let changed = selection.chosen().map(|(.., key)| key).chain(removed);
         unknown.resources = changed.filter(|key| !is_known(key)).cloned().collect();
