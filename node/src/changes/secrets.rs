@@ -4,10 +4,11 @@ mod certificate;
 
 pub(crate) use certificate::check_certificate;
 
+use api::v1;
 use identity::AgeKey;
 use model::{
-    Command, Draft, Key, Name, Object, ObjectKind, ObjectSpec, PASSWORD_SEED, Revision, Secret,
-    State,
+    Command, Deployment, Draft, Key, Name, Object, ObjectKind, ObjectSpec, PASSWORD_SEED, Revision,
+    Secret, State,
 };
 use node_core::{NodeContext, grpc_status::rejected, rows::unknown, sealed_values::SecretPath};
 use std::collections::BTreeSet;
@@ -140,4 +141,77 @@ pub(crate) fn new_seed(
     let mut seed = [0; 32];
     context.entropy.fill(&mut seed).map_err(|error| Status::internal(error.to_string()))?;
     set_command(context, state, (tenant, secret), &[(PASSWORD_SEED, &hex::encode(seed))])
+}
+
+/// Names the deployments whose jobs do not get the values of a secret yet, because they are newer than a restored backup.
+pub(crate) fn held_users(state: &State, (tenant, secret): (&Name, &Name)) -> Vec<v1::Warning> {
+    let is_held = |row: &&Deployment| {
+        let mut jobs =
+            state.newer_jobs(tenant).filter(|(_, job)| job.key.deployment == row.meta.name);
+        state.awaits_redeployment(tenant, row)
+            && state.secrets_of(tenant, row).iter().any(|(name, _)| name == secret)
+            && jobs.any(|(host, job)| !state.would_run_on(job, host, (row, row.workload_revision)))
+    };
+    let warning = |name: &Name| v1::Warning {
+        resource: format!("tenants/{tenant}/deployments/{name}"),
+        code: "NEWER_JOBS".to_owned(),
+        message: format!(
+            "jobs of {name} are newer than the restored backup, and keep their values of secret {secret} until you deploy {name} again"
+        ),
+    };
+    state.deployments_of(tenant).filter(is_held).map(|row| warning(&row.meta.name)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::{Caller, DataReport, NewerJob, SealedValue, Value, VolumeCommand};
+    use node_core::testing::{digest, draft, name};
+    use node_fleet::testing::{Fleet, shop};
+
+    fn set(fleet: &mut Fleet, value: u8) {
+        let value = SealedValue { digest: digest(value), ..Default::default() };
+        let secret = Secret { values: [("password".to_owned(), value)].into(), memory_only: false };
+        let (tenant, spec) = (name("acme"), Box::new(ObjectSpec::Secret(secret)));
+        fleet.user(Command::ApplyObject { tenant, draft: draft("db"), spec });
+    }
+
+    #[test]
+    fn value_that_newer_jobs_do_not_get_has_a_warning() {
+        let (mut fleet, tenant, host) = (Fleet::running(), name("acme"), name("h01"));
+        (fleet.level, fleet.state.globals.feature_level) = (16, 16);
+        set(&mut fleet, 1);
+        let mut deploy = shop("one");
+        let Command::ApplyDeployment { spec, .. } = &mut deploy else { unreachable!() };
+        let (file, path) = Default::default();
+        let password =
+            Value::SecretRef { name: name("db"), key: "password".to_owned(), file, path };
+        spec.overrides
+            .values_mut()
+            .for_each(|own| own.env = [("PW".to_owned(), password.clone())].into());
+        fleet.user(deploy);
+        (0..4).for_each(|_| fleet.settle(|_| false));
+        let backup = fleet.state.clone();
+        set(&mut fleet, 2);
+        (0..4).for_each(|_| fleet.settle(|_| false));
+        let order = fleet.state.orders(&tenant, &host).remove(0);
+        let job = NewerJob::of(&order.key, order.assignment, &order.scheduled, &order.rules);
+
+        for (value, warnings) in [(2, 0), (3, 1)] {
+            fleet.state = backup.clone();
+            fleet.state.begin_history(Revision(5_000));
+            let (newer, running) = (Vec::from_iter(job.clone()).into(), Vec::new());
+            let report = DataReport {
+                tenant: tenant.clone(),
+                host: host.clone(),
+                copies: None,
+                running,
+                newer,
+            };
+            let agent = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+            fleet.must(agent, Command::Volume(Box::new(VolumeCommand::ReportData(report))));
+            set(&mut fleet, value);
+            assert_eq!(held_users(&fleet.state, (&tenant, &name("db"))).len(), warnings, "{value}");
+        }
+    }
 }

@@ -195,7 +195,13 @@ impl Service for Secrets {
             return self.0.changed(&call, command, options).await;
         }
         let outcome = self.change(&call, (at, call.request.now), merge).await?;
-        let answer = convert::outcome::outcome(&outcome);
+        let ledger = &self.0.context.ledger;
+        if ledger.read(|state| state.newer_jobs(&tenant).next().is_some()) {
+            // The secret is set also if this node is late.
+            drop(ledger.wait_for(outcome.revision, call.deadline).await);
+        }
+        let warnings = ledger.read(|state| crate::changes::secrets::held_users(state, at));
+        let answer = convert::outcome::outcome(&outcome).map(|own| v1::Outcome { warnings, ..own });
         answer.map(Response::new).map_err(|rejection| grpc_status::of_decision(&rejection))
     }
 
