@@ -20,6 +20,8 @@ const SLOT_BYTES: u64 = BLOCK_BYTES as u64;
 const SLOTS_MAX: u64 = 4_096;
 /// The file does not grow on a disk with room for fewer slots than this.
 const SPARE_SLOTS: u64 = 16;
+/// Free slots that the file keeps while it grows, so that a full disk is recorded.
+const SLOTS_AHEAD: u64 = 4;
 
 /// The open file. A slot is the place of a block in it.
 pub(super) struct Ring {
@@ -90,7 +92,8 @@ impl Ring {
     pub(super) fn reserve(&mut self) {
         let Ok(disk) = fstatvfs(&self.file) else { return };
         let room = disk.f_bavail.saturating_mul(disk.f_frsize) / SLOT_BYTES;
-        let slots = (self.slots + (room / 100).max(2)).min(self.slots_wanted);
+        let wanted = self.slots_wanted.min(self.blocks.len() as u64 + SLOTS_AHEAD);
+        let slots = (self.slots + (room / 100).max(2)).min(wanted);
         if room < SPARE_SLOTS || slots <= self.slots {
             return;
         }
@@ -141,9 +144,7 @@ impl Ring {
     fn begin_block(&mut self) -> io::Result<()> {
         self.newest = None;
         let sequence = self.blocks.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
-        if self.blocks.len() as u64 >= self.slots {
-            self.reserve();
-        }
+        self.reserve();
         let free = self.free_slots().first().copied();
         let slot = free.or_else(|| self.blocks.pop_first().map(|(_, slot)| slot));
         let slot = slot.ok_or(io::ErrorKind::StorageFull)?;

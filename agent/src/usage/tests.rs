@@ -130,6 +130,17 @@ fn ring_keeps_the_newest_records_across_restarts_and_changes_of_its_size() {
 }
 
 #[test]
+fn ring_grows_a_few_blocks_ahead_of_its_records() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("usage");
+    let (mut ring, blocks) = (open(&path, 256), || fs::metadata(&path).unwrap().len() / BLOCK);
+    assert_eq!(blocks(), 4);
+    (1..=1_100).for_each(|minute| ring.append(&record(minute, 20)).unwrap());
+    assert_eq!(minutes(&ring).len(), 1_100);
+    assert!((6..16).contains(&blocks()), "{}", blocks());
+}
+
+#[test]
 fn records_of_many_jobs_are_longer() {
     for (jobs, length) in [(0, 1), (20, 1), (21, 2), (300, 10)] {
         let (mut open, sample) = (OpenRecord::default(), sample(0, 1, jobs));
