@@ -1,6 +1,6 @@
 //! Sends the list of an image's files, or the files that a host has chosen from it, as one stream.
 
-use super::{Artifacts, Item, errors};
+use super::{Artifacts, Item, errors, service::DOWNLOAD_BYTES};
 use api::{BoxStream, v1};
 use artifact::app_image::files::{ListedImage, selection};
 use bytes::Bytes;
@@ -54,7 +54,7 @@ pub struct Selection {
     offset: u64,
     /// The number of a file, and the distance from its beginning to the next chunk among the chosen bytes.
     next: (usize, u64),
-    /// A part of the zip, with its position. One read serves many small files.
+    /// A part of the zip, with its position. One read serves many small files, or several chunks of a large one.
     ahead: (u64, Bytes),
 }
 
@@ -153,7 +153,7 @@ impl Artifacts {
         chosen: &mut Selection,
         bytes: u64,
     ) -> Result<(Bytes, bool), Status> {
-        let (mut data, mut compressible) = (Vec::with_capacity(bytes as usize), 0_u64);
+        let (mut data, mut compressible) = (Vec::new(), 0_u64);
         while (data.len() as u64) < bytes {
             let (number, within) = chosen.next;
             let place = *chosen.image.places.get(number).ok_or_else(api::status::fault)?;
@@ -165,18 +165,25 @@ impl Artifacts {
             let at = place.offset + within;
             let ahead_end = chosen.ahead.0 + chosen.ahead.1.len() as u64;
             if !(chosen.ahead.0..ahead_end).contains(&at) {
-                let read = self.inner.local.bytes(&chosen.item, at, bytes).await;
+                // Slow downloads have smaller chunks, and are too many for a block each.
+                let is_fast = bytes >= DOWNLOAD_BYTES / 2;
+                let wanted = if is_fast { bytes.max(length - within) } else { bytes };
+                let read = self.inner.local.bytes(&chosen.item, at, wanted).await;
                 chosen.ahead = (at, read.map_err(errors::of_store)?);
             }
-            let ahead = &chosen.ahead.1[(at - chosen.ahead.0) as usize..];
+            let ahead = chosen.ahead.1.slice((at - chosen.ahead.0) as usize..);
             let count = (length - within).min(bytes - data.len() as u64).min(ahead.len() as u64);
             if count == 0 {
                 let why = "the image on disk is smaller than its registered size";
                 return Err(Status::data_loss(why));
             }
+            chosen.next = (number, within + count);
+            if count == bytes {
+                return Ok((ahead.slice(..count as usize), place.is_compressible));
+            }
+            data.reserve_exact(bytes as usize - data.len());
             data.extend_from_slice(&ahead[..count as usize]);
             compressible += if place.is_compressible { count } else { 0 };
-            chosen.next = (number, within + count);
         }
         Ok((Bytes::from(data), compressible > bytes / 2))
     }
