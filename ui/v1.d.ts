@@ -671,6 +671,8 @@ export type ControlPlaneStatus = {
   history_since?: string;
   history_revision: number;
   problems: Problem[];
+  lease_ms: number;
+  lost_after_ms: number;
 };
 
 export type CordonHostRequest = {

@@ -252,6 +252,7 @@ fn command(state: &State, [what, a, b, c, d, _]: RandomInput) -> Command {
                 tenant,
                 host,
                 session: session - u64::from(b % 8 == 7 && session > 0),
+                lease_ms: Default::default(),
             }
         }
         43..=45 => {

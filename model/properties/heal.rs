@@ -34,7 +34,10 @@ pub(crate) fn heal(
             if state.host(&tenant, &host).is_some_and(|row| row.state == HostState::Untrusted) {
                 let session = state.host(&tenant, &host).unwrap().contact.session();
                 let (tenant, host) = (tenant.clone(), host.clone());
-                apply(state, Command::LoseHost { tenant, host, session });
+                apply(
+                    state,
+                    Command::LoseHost { tenant, host, session, lease_ms: Default::default() },
+                );
                 continue;
             }
             let known = state.host(&tenant, &host).and_then(|row| row.agent_key);

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 /// The kinds without a case, each with the reason.
 pub(crate) const EXEMPT: &[(&str, &str)] = &[
     ("Command::RaiseFeatureLevel", "it reads all tenants, once for each release"),
+    ("InfrastructureCommand::SetLease", "it reads no table"),
     (
         "InfrastructureCommand::AcceptBackup",
         "it reads the newer jobs of a deployment, once for each restore",
@@ -53,7 +54,8 @@ kinds! {
     CatalogCommand: SetSource Sync ReplaceContent;
     TaskCommand: Cancel Retry DropDatabase Report Repeat;
     InfrastructureCommand: SetCalendar UpdateNow AdvanceOperation RetryOperation Report Restart
-        ConfirmRoutes SetPrograms RestartJob RequestReadmission ApproveReadmission AcceptBackup;
+        ConfirmRoutes SetPrograms RestartJob RequestReadmission ApproveReadmission AcceptBackup
+        SetLease;
     AlertCommand: Step RemoveSilences;
     SourceStep: Apply Reject Wait Poll Approve Request;
 }

@@ -10,6 +10,14 @@ use model::{
     ObjectKind, State,
 };
 
+/// `lease 90s ended=13` sets the lease of the fleet.
+pub(crate) fn lease(words: &mut ScriptWords) -> ParseResult<(Caller, Command)> {
+    let ttl_ms = parse::duration_ms(words.next()?)?;
+    let ended = words.take("ended").map(|text| text.parse().map(model::Revision)).transpose()?;
+    let command = InfrastructureCommand::SetLease { ttl_ms, ended };
+    Ok((control(), Command::Infrastructure(Box::new(command))))
+}
+
 /// `calendar acme/night from=1h to=2h` counts from now. `host-report acme/h1 failed` is about the present run.
 pub(crate) fn command(
     world: &ScriptRunner,

@@ -12,6 +12,7 @@ use std::fmt::Write as _;
 
 /// `lost backup` notes the state, and `lost restore 1000` returns to it. Then `lost report acme/h1` names the orders that
 /// the host had before, `lost accept acme/shop` accepts the backup, and `lost show acme` lists what hosts get and keep.
+/// With the flag `running`, a report also has the jobs that ran.
 pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseResult<String> {
     let (caller, command) = match words.next()?.as_str() {
         "backup" => {
@@ -38,19 +39,29 @@ fn report(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<(Caller,
     let (tenant, host) = words.pair()?;
     let lost = *world.state.globals.lost.last().ok_or("no restore")?;
     let mut orders = world.other_history.orders(&tenant, &host);
+    let is_running = words.flag("running");
+    let running = orders.iter().filter(|own| is_running && own.scheduled.active).map(|own| {
+        let (key, image) = (own.key.clone(), own.scheduled.workload.image);
+        model::RunningCopy { key, assignment: own.assignment, image }
+    });
+    let running = running.collect();
     orders.retain(|order| lost.contains(order.scheduled.revision));
     let newer = orders
         .iter()
         .filter_map(|own| NewerJob::of(&own.key, own.assignment, &own.scheduled, &own.rules));
     let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
     let newer = Vec::from_iter(newer).into();
-    let report = DataReport { tenant, host, copies: None, running: Vec::new(), newer };
+    let report = DataReport { tenant, host, copies: is_running.then(Vec::new), running, newer };
     Ok((caller, Command::Volume(Box::new(VolumeCommand::ReportData(report)))))
 }
 
 fn show(state: &State, tenant: &model::Name) -> ParseResult<String> {
     let mut out = String::new();
     for ((_, host), _) in state.hosts.iter().filter(|((own, _), _)| own == tenant) {
+        if state.awaits_lost_leases(tenant, host) {
+            writeln!(out, "{host} gets no orders")?;
+            continue;
+        }
         for (key, _) in state.kept_copies(tenant, host) {
             writeln!(out, "{host} keeps {key}")?;
         }

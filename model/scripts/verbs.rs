@@ -36,6 +36,7 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         | "confirm-routes" | "programs" | "readmit" | "approve" => {
             crate::infrastructure::command(world, words)?
         }
+        "lease" => crate::infrastructure::lease(words)?,
         "return" => (operator(), return_to(world, words)?),
         "waited" => (control(), stop_wait(world, words)?),
         "restore" => {
@@ -597,7 +598,8 @@ fn node(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<Command> {
                     row.map_or(Contact::Never, |row| row.contact).session()
                 }
             };
-            Command::LoseHost { tenant, host, session }
+            let lease_ms = words.take("lease").map_or(Ok(0), parse::duration_ms)?.into();
+            Command::LoseHost { tenant, host, session, lease_ms }
         }
         "advance-time" => Command::AdvanceTime { tenant: words.name()? },
         "advance-rollout" => {

@@ -84,6 +84,8 @@ pub enum Command {
         host: Name,
         /// Session that ended. Rejected as stale when a newer one is in force.
         session: u64,
+        /// The [`longest_ms`](crate::FleetLease::longest_ms) that the proposer has waited for.
+        lease_ms: Added<1698, u64>,
     },
     /// Facts of a connected host changed.
     ReportHost {

@@ -213,7 +213,7 @@ impl<'a> Decision<'a> {
             Command::DeclareHostLost { tenant, host, lost } => self.declare_host_lost(tenant, host, *lost),
             Command::DeleteHost { tenant, host, force } => self.delete_host(tenant, host, *force),
             Command::ConnectHost { tenant, host, node, agent_key, profile } => self.connect_host((tenant, host), *node, *agent_key, profile),
-            Command::LoseHost { tenant, host, session } => self.require_session_holder((tenant, host), *session).and_then(|()| self.lose_host(tenant, host, *session)),
+            Command::LoseHost { tenant, host, session, lease_ms } => self.require_session_holder((tenant, host), *session).and_then(|()| self.lose_host((tenant, host), *session, **lease_ms)),
             Command::EndStopWait(wait) => self.end_stop_wait(wait),
             Command::ReportHost { tenant, host, profile } => self.report_host(tenant, host, profile),
             Command::ApplyCluster { tenant, draft, spec } => self.with_urgency((tenant, draft), labels::Labelled::Cluster, |decider, draft| decider.apply_cluster(tenant, draft, spec)),

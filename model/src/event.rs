@@ -339,4 +339,6 @@ pub enum Event {
     NewerJobReleased { key: JobKey, host: Name },
     /// A person has chosen the version of a deployment for the first time since a restore.
     Redeployed { tenant: Name, deployment: Name },
+    /// The default lease has changed, or earlier leases have ended.
+    LeaseSet { lease: crate::FleetLease },
 }

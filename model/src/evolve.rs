@@ -132,6 +132,7 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::DeploymentExplained { tenant, deployment, reason } => {
             write.change_deployment(tenant, deployment, |row| row.note.0.reason.clone_from(reason));
         }
+        Event::LeaseSet { lease } => write.state.globals.lease.0 = *lease,
         Event::HostProgramsSet { programs } => {
             write.state.globals.host_programs.0 = programs.clone().map(Box::new)
         }

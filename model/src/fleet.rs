@@ -1,6 +1,7 @@
 //! The fleet: tenants, their hosts and clusters, and the leases of hosts.
 
 pub(crate) mod cluster;
+pub(crate) mod fleet_lease;
 pub(crate) mod forward;
 pub(crate) mod host;
 pub(crate) mod lease;

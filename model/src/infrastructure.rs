@@ -64,6 +64,8 @@ pub enum InfrastructureCommand {
     ApproveReadmission { tenant: Name, host: Name },
     /// Replace the jobs of a deployment that are newer than a restored backup by its spec, or stop them if it has none.
     AcceptBackup { tenant: Name, deployment: Name },
+    /// Set the [lease of the fleet](crate::FleetLease). All leases from before the revision `ended` are over.
+    SetLease { ttl_ms: u64, ended: Option<Revision> },
 }
 
 impl InfrastructureCommand {
@@ -78,6 +80,7 @@ impl InfrastructureCommand {
                 crate::common::feature_level::LEVEL_READMISSION
             }
             Self::AcceptBackup { .. } => crate::LEVEL_LOSSES,
+            Self::SetLease { .. } => crate::LEVEL_FLEET_LEASE,
             _ => crate::LEVEL_INFRASTRUCTURE,
         }
     }

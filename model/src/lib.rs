@@ -81,10 +81,10 @@ pub use common::expression::{LabelExpression, LabelTerm};
 pub use common::feature_level::LEVEL_JOURNAL_STORE;
 pub use common::feature_level::{
     FEATURE_LEVEL_MAX, LEVEL_BOUNDS, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_DATA,
-    LEVEL_EXEC, LEVEL_FALLBACK, LEVEL_FORWARD_BATCHES, LEVEL_GATE, LEVEL_GIT, LEVEL_GROUPS,
-    LEVEL_INFRASTRUCTURE, LEVEL_LOSSES, LEVEL_NPM, LEVEL_REQUEST_HASH, LEVEL_RESERVATIONS,
-    LEVEL_ROLLOUTS, LEVEL_ROUTES, LEVEL_SCALE, LEVEL_SIDECARS, LEVEL_SIGN_ON, LEVEL_STOP_AFTER,
-    LEVEL_TASKS, LEVEL_VALUES, LEVEL_VOLUMES,
+    LEVEL_EXEC, LEVEL_FALLBACK, LEVEL_FLEET_LEASE, LEVEL_FORWARD_BATCHES, LEVEL_GATE, LEVEL_GIT,
+    LEVEL_GROUPS, LEVEL_INFRASTRUCTURE, LEVEL_LOSSES, LEVEL_NPM, LEVEL_REQUEST_HASH,
+    LEVEL_RESERVATIONS, LEVEL_ROLLOUTS, LEVEL_ROUTES, LEVEL_SCALE, LEVEL_SIDECARS, LEVEL_SIGN_ON,
+    LEVEL_STOP_AFTER, LEVEL_TASKS, LEVEL_VALUES, LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::json::{JsonCount, JsonTooLarge, check_json_size};
@@ -130,6 +130,7 @@ pub use deployment::{
 pub use event::{Event, RemovalReason, RetireReason, Summary, WrittenMeta};
 pub use evolve::evolve;
 pub use fleet::cluster::{Cluster, ClusterSpec};
+pub use fleet::fleet_lease::FleetLease;
 pub use fleet::forward::{
     ForwardRecord, ForwardRoute, ForwardTarget, PortForward, agent_cannot_forward,
 };

@@ -165,6 +165,8 @@ bugs! {
     HideLaterCase = "hide-later-case",
     /// A new owner of a tenant does not resolve an alert whose cases have ended before it took over.
     ForgetFiringAlert = "forget-firing-alert",
+    /// After a reduction of the default lease, losses wait only for the shorter one.
+    ForgetLongerLease = "forget-longer-lease",
 }
 
 impl std::fmt::Display for PlantedBug {

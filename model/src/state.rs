@@ -58,6 +58,8 @@ pub struct Globals {
     pub pinned_since: Added<1614, Revision>,
     /// The programs that hosts get from the install script and by upgrades.
     pub host_programs: Added<1525, Option<Box<crate::HostPrograms>>>,
+    /// The default lease of a large fleet.
+    pub lease: Added<1697, crate::FleetLease>,
 }
 
 impl Default for Globals {
@@ -77,6 +79,7 @@ impl Default for Globals {
             typed_since: Added::default(),
             pinned_since: Added::default(),
             host_programs: Added::default(),
+            lease: Added::default(),
         }
     }
 }

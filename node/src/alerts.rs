@@ -138,10 +138,13 @@ async fn evaluate(
         let _turn = turn;
         let routes = RouteFacts::of(&node, &state, &tenant);
         let control = node.control_problems();
+        let view = FleetView::new(&state, &tenant, now);
+        let facts = node_fleet::FleetFacts::kept(&node, view);
         let view = FleetView {
             routes: Some(&routes),
             control: Some(&control),
-            ..FleetView::new(&state, &tenant, now)
+            facts: Some(&facts),
+            ..view
         };
         let commands = own.evaluate(view, &node.config.alerts);
         (own, commands)

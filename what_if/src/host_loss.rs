@@ -46,7 +46,11 @@ impl Engine {
             .state
             .jobs_on(&tenant, &name)
             .any(|(_, job)| job.placements.iter().any(|copy| copy.stop_after_ms() > 0));
-        self.propose_without_reply(caller, Command::LoseHost { tenant, host: name, session });
+        let lease_ms = self.state.globals.lease.longest_ms.into();
+        self.propose_without_reply(
+            caller,
+            Command::LoseHost { tenant, host: name, session, lease_ms },
+        );
         if waits {
             self.check_loss_later(host, session);
         }

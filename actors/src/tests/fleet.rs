@@ -131,7 +131,12 @@ async fn host_wakes_its_cluster_when_it_returns_but_not_with_each_session() {
         woken.tenants.into_values().flat_map(|tenant| tenant.clusters).collect::<Vec<_>>()
     };
     assert_eq!(woken_by_session().await, []);
-    let lose = Command::LoseHost { tenant: name("acme"), host: name("h1"), session: 2 };
+    let lose = Command::LoseHost {
+        tenant: name("acme"),
+        host: name("h1"),
+        session: 2,
+        lease_ms: Default::default(),
+    };
     fixture.propose_as(Caller::Node(NodeId(1)), lose).await;
     assert_eq!(woken_by_session().await, [name("north")]);
 }

@@ -102,7 +102,7 @@ impl Bench {
         let sequence = self.renewals;
         let at_boot_ms = self.core.deps.driver.boottime_ms();
         self.core.on_session_event(SessionEvent::Renewing { sequence, at_boot_ms }).await.unwrap();
-        let granted = v1::LeaseGranted { sequence, ttl_ms, time_ms: 0 };
+        let granted = v1::LeaseGranted { sequence, ttl_ms, ..Default::default() };
         self.core
             .on_session_event(SessionEvent::Received(Message::LeaseGranted(granted)))
             .await

@@ -360,6 +360,14 @@ fn summary(status: &Value) -> Vec<String> {
     });
     let mut lines = vec![first, leader, format!("{up} of {voters} voters up, {bears}")];
     lines.extend(leaving);
+    let [lease, lost_after] =
+        ["lease_ms", "lost_after_ms"].map(|name| number(&status[name]).div_ceil(1_000));
+    // A node of an earlier release does not tell them.
+    if lease > 0 {
+        lines.push(format!(
+            "leases last {lease} s; a silent host counts as lost after {lost_after} s, and its stop jobs then fail over"
+        ));
+    }
     let members = status["members"].as_array().into_iter().flatten();
     let uploads = members.map(|member| &member["last_upload_at"]).filter(|at| at.is_string());
     if let Some(newest) = uploads.max_by_key(|at| at.as_str()) {

@@ -183,7 +183,7 @@ impl TestCluster {
         let mut cluster = Self { net, config, machines, clock: TestClock::start() };
         for id in (1..=nodes).map(NodeId) {
             cluster.add_machine(id).await;
-            cluster.boot(id).await;
+            Box::pin(cluster.boot(id)).await;
             if id == NodeId(1) {
                 cluster.ledger(id).bootstrap(peer(id)).await.unwrap();
             } else {

@@ -148,3 +148,6 @@ pub(crate) const LEVEL_CDI: u32 = 16;
 
 /// From this level on lost data is recorded, and each volume of a job is settled by itself after a restore.
 pub const LEVEL_LOSSES: u32 = 16;
+
+/// The default lease grows with the fleet, and `stop` jobs wait for the leases that a restore has lost.
+pub const LEVEL_FLEET_LEASE: u32 = 16;

@@ -228,7 +228,12 @@ impl Decision<'_> {
         })
     }
 
-    pub(super) fn lose_host(&mut self, tenant: &Name, host: &Name, session: u64) -> Decided {
+    pub(super) fn lose_host(
+        &mut self,
+        (tenant, host): (&Name, &Name),
+        session: u64,
+        lease_ms: u64,
+    ) -> Decided {
         let in_force = match self.need_host(tenant, host)?.contact {
             Contact::Connected { session, .. } => session,
             Contact::Lost { session: last, .. } if last == session => {
@@ -241,6 +246,13 @@ impl Decision<'_> {
             return Err(Code::StaleSession
                 .reject(format!("session {session} of host {host} is not in force"))
                 .at("session")
+                .with("current", in_force));
+        }
+        if lease_ms < self.state.globals.lease.longest_ms {
+            let message = format!("session {session} of host {host} may have got a longer lease");
+            return Err(Code::StaleSession
+                .reject(message)
+                .at("lease_ms")
                 .with("current", in_force));
         }
         self.emit(Event::HostLost { tenant: tenant.clone(), host: host.clone() });

@@ -66,6 +66,14 @@ impl Decision<'_> {
             InfrastructureCommand::AcceptBackup { tenant, deployment } => {
                 self.accept_backup(tenant, deployment)
             }
+            InfrastructureCommand::SetLease { ttl_ms, ended } => {
+                let lease = self.state.next_lease(*ttl_ms, *ended, self.context.revision);
+                let changed = lease != *self.state.globals.lease;
+                if changed {
+                    self.emit(Event::LeaseSet { lease });
+                }
+                done(String::new(), changed)
+            }
         }
     }
 

@@ -146,6 +146,7 @@ fn infrastructure_owner(command: &InfrastructureCommand) -> (Owner<'_>, &'static
         }
         InfrastructureCommand::SetCalendar { .. }
         | InfrastructureCommand::RequestReadmission { .. }
+        | InfrastructureCommand::SetLease { .. }
         | InfrastructureCommand::AdvanceOperation { .. } => (Owner::Control, "status"),
         InfrastructureCommand::UpdateNow { .. }
         | InfrastructureCommand::AcceptBackup { .. }

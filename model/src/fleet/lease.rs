@@ -43,6 +43,20 @@
 //! Another node may pass such a renewal on, with the key that the agent has proved to it. It grants
 //! nothing itself, and its delay is harmless, because the agent counts from when it sent the request.
 //!
+//! In a large fleet the log has a longer TTL ([`FleetLease`](crate::FleetLease)):
+//!
+//! 8. A node grants that TTL only while its state has it, and reads that state after the
+//!    confirmation. A loss names the TTL that it has waited for, and `decide` rejects it if the log
+//!    has a longer one. So a loss either waits for a rise, or precedes it in the log. Then a node
+//!    that grants the longer lease has seen the loss.
+//! 9. After a reduction, the log keeps the longer TTL for losses. By 2, a longer lease counts from
+//!    a confirmation that began before the reduction was committed. The leader removes that TTL once
+//!    it has seen the reduction for TTL + grace on its monotonic clock.
+//! 10. The history that a restore has lost may have granted any default TTL. The leader waits in the
+//!     same way for the longest one. Meanwhile losses wait for it too, and a host with a `stop` job
+//!     gets no orders until all hosts of its cluster have reported. A `stop` job that one of them
+//!     still runs stays there.
+//!
 //! The grace allows for clocks that run at different speeds. `stop_after` extends the argument to
 //! jobs that outlive the lease.
 

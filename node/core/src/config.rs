@@ -14,6 +14,7 @@ pub mod foreign;
 mod git;
 mod kv;
 mod last_seen;
+mod lease;
 mod mail;
 mod pages;
 mod sessions;
@@ -29,6 +30,7 @@ pub use egress::EgressConfig;
 pub use git::GitConfig;
 pub use kv::KvConfig;
 pub use last_seen::LastSeenConfig;
+pub use lease::LeaseConfig;
 pub use mail::{MailConfig, MailTls};
 pub use pages::PagesConfig;
 pub use sessions::SessionsConfig;
@@ -223,38 +225,6 @@ impl Default for ServerConfig {
     }
 }
 
-/// Leases of hosts. All control nodes need the same values; agents get them at the start of a
-/// session.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct LeaseConfig {
-    /// Duration of a lease, in ms, counted from when the agent sent the renewal.
-    pub ttl_ms: u64,
-    /// Time between two renewals, in ms; 0 means a quarter of the TTL.
-    pub renew_every_ms: u64,
-    /// A host is declared lost this long after its last lease ended, in ms; 0 means a quarter of
-    /// the TTL.
-    pub grace_ms: u64,
-}
-
-impl Default for LeaseConfig {
-    fn default() -> Self {
-        Self { ttl_ms: 20_000, renew_every_ms: 0, grace_ms: 0 }
-    }
-}
-
-impl LeaseConfig {
-    /// Time between two renewals, in ms: 5 s with the default TTL.
-    pub fn renew_every_ms(&self) -> u64 {
-        if self.renew_every_ms == 0 { self.ttl_ms / 4 } else { self.renew_every_ms }
-    }
-
-    /// Time between the end of a host's last lease and its loss, in ms: 5 s with the default TTL.
-    pub fn grace_ms(&self) -> u64 {
-        if self.grace_ms == 0 { self.ttl_ms / 4 } else { self.grace_ms }
-    }
-}
-
 /// An error in the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -371,7 +341,8 @@ impl Config {
                 &format!("it must be at least {least}, the size of the largest message"),
             ));
         }
-        if self.lease.ttl_ms < 4 || self.lease.renew_every_ms() * 2 > self.lease.ttl_ms {
+        let ttl_ms = self.lease.base_ttl_ms();
+        if ttl_ms < 4 || self.lease.renew_every_ms() * 2 > ttl_ms {
             return Err(refused("lease.ttl_ms", "it must be at least 4, and twice renew_every_ms"));
         }
         if self.server.token_ttl_ms > self.server.token_ttl_max_ms {

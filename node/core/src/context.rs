@@ -57,6 +57,8 @@ pub struct NodeContext {
     pub actor_statuses: actors::ActorStatuses,
     /// The newest usage of the hosts that this node has heard from.
     pub usage: crate::usage::UsageStore,
+    /// The health of clusters at the last view.
+    pub health: crate::health::KeptHealth,
     /// Cancelled when the node stops. Long-running tasks and streams then end.
     pub stop: CancellationToken,
     /// When the node started.
@@ -72,7 +74,7 @@ pub struct NodeContext {
 }
 
 model::thread_safe!(NodeContext: ledger clock entropy node_id cluster_id folders config last_seen
-    audit peers authority actor_statuses usage stop started_at web backups vitals turns);
+    audit peers authority actor_statuses usage health stop started_at web backups vitals turns);
 
 impl NodeContext {
     /// A supervised loop that ends when the node stops.

@@ -54,6 +54,7 @@ pub fn context(config: Config, state: State, clock: Arc<dyn Clock>, folder: &Pat
         config: Arc::new(config),
         peers: Peers::none(),
         actor_statuses: Default::default(),
+        health: Default::default(),
         usage: Default::default(),
         audit: Default::default(),
         stop: Default::default(),

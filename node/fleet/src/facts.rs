@@ -1,45 +1,106 @@
-//! Facts about all clusters of a tenant, for a view that would read them again for each deployment.
+//! The health of all clusters of a tenant. A node keeps it, and computes it again only for clusters whose rows change.
 
-use super::{FleetView, health::HostContacts};
-use model::Name;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use super::FleetView;
+use api::v1::Health;
+use model::{Cluster, DeploymentState, Name};
+use node_core::{
+    NodeContext,
+    cluster_changes::changed_clusters,
+    health::{ClusterHealth, TenantHealth},
+};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
 
-/// The facts about one cluster.
-pub(crate) struct ClusterFacts {
-    name: Name,
-    pub(crate) reach: HostContacts,
-    /// Whether any of its jobs has an error, or keeps failing.
-    pub(crate) has_errors: bool,
-}
+/// One pass over all rows is as fast as looking up those of one cluster in this many.
+const LOOKUP_COST: usize = 4;
+/// So many clusters or revisions are always read singly.
+const FEW: usize = 64;
 
-/// The facts in the order of [`FleetView::clusters`].
+/// The clusters in the order of [`FleetView::clusters`].
 pub struct FleetFacts {
-    clusters: Vec<ClusterFacts>,
+    pub(crate) clusters: Arc<[ClusterHealth]>,
     /// The position that was found last. The rows of a deployment come in the same order, so most need no search.
     last: AtomicUsize,
 }
 
 impl FleetFacts {
-    pub(crate) fn of(view: FleetView<'_>) -> Self {
-        let clusters = view.clusters().map(|cluster| ClusterFacts {
-            name: cluster.meta.name.clone(),
-            reach: view.reach(cluster),
-            has_errors: false,
+    fn new(clusters: Arc<[ClusterHealth]>) -> Self {
+        Self { clusters, last: AtomicUsize::new(0) }
+    }
+
+    /// Brings the health that a node keeps up to a view of its present state.
+    pub fn kept(context: &NodeContext, view: FleetView<'_>) -> Self {
+        let (FleetView { state, tenant, now, .. }, revision) = (view, view.state.globals.revision);
+        let known = context.health.get(tenant).filter(|known| {
+            let behind = revision.0.checked_sub(known.revision.0);
+            known.now <= now
+                && behind.is_some_and(|behind| behind <= (FEW + known.clusters.len()) as u64)
         });
-        let mut facts = Self { clusters: clusters.collect(), last: AtomicUsize::new(0) };
-        for row in view.state.deployments_of(view.tenant) {
-            let (state, name) = (view.state, &row.meta.name);
-            let recurring = state.recurring_jobs(view.tenant, name, None, view.now);
-            for (key, _) in state.jobs_with_errors(view.tenant, name, None).chain(recurring) {
-                if let Some(position) = facts.position(&key.cluster) {
-                    facts.clusters[position].has_errors = true;
-                }
-            }
-        }
+        let updated = known.and_then(|known| {
+            let changed = changed_clusters(&context.ledger, state, tenant, known.revision)?;
+            Some(Self::new(known.clusters).updated(view, &changed))
+        });
+        let facts = updated.unwrap_or_else(|| Self::of(view));
+        context.health.keep(
+            state,
+            tenant,
+            TenantHealth { revision, now, clusters: facts.clusters.clone() },
+        );
         facts
     }
 
-    pub(crate) fn position(&self, cluster: &Name) -> Option<usize> {
+    /// These facts of an earlier view, after the rows of some clusters have changed.
+    pub(crate) fn updated(self, view: FleetView<'_>, changed: &BTreeSet<Name>) -> Self {
+        let due = changed.len() + self.clusters.iter().filter(|own| own.is_volatile()).count();
+        if due == 0 {
+            return self;
+        }
+        if due > FEW.max(self.clusters.len() / LOOKUP_COST) {
+            return Self::of(view);
+        }
+        let view = FleetView { facts: None, ..view };
+        let all = view.clusters().map(|cluster| {
+            let name = &cluster.meta.name;
+            let known = self.get(name).filter(|own| !own.is_volatile() && !changed.contains(name));
+            known.cloned().unwrap_or_else(|| of_one(view, cluster))
+        });
+        Self::new(all.collect())
+    }
+
+    /// Reads the rows of each deployment in their order.
+    pub(crate) fn of(view: FleetView<'_>) -> Self {
+        let (FleetView { state, tenant, now, .. }, view) =
+            (view, FleetView { facts: None, ..view });
+        let mut all = Vec::from_iter(view.clusters().map(|cluster| by_hosts(view, cluster)));
+        let of_hosts = Self::new(all.as_slice().into());
+        for name in state.deployments_of(tenant).map(|row| &row.meta.name) {
+            let recurring = state.recurring_jobs(tenant, name, None, now);
+            for (key, _) in state.jobs_with_errors(tenant, name, None).chain(recurring) {
+                let at = || (tenant.clone(), name.clone(), key.cluster.clone());
+                if let Some(position) = of_hosts.position(&key.cluster) {
+                    let own = &mut all[position];
+                    own.has_errors = own.has_errors || state.deployment_clusters.contains(&at());
+                }
+            }
+        }
+        let of_jobs = Self::new(all.as_slice().into());
+        let view = FleetView { facts: Some(&of_jobs), ..view };
+        for name in state.deployments_of(tenant).map(|row| &row.meta.name) {
+            for ((.., cluster), part) in state.deployment_clusters_of(tenant, name) {
+                if let Some(position) = of_jobs.position(cluster) {
+                    add_part(&mut all[position], part.state, view.of_part(name, cluster, part));
+                }
+            }
+        }
+        Self::new(all.into())
+    }
+
+    fn position(&self, cluster: &Name) -> Option<usize> {
         let last = self.last.load(Relaxed);
         let is_at = |at: &usize| self.clusters.get(*at).is_some_and(|own| own.name == *cluster);
         let search = || self.clusters.binary_search_by(|own| own.name.cmp(cluster)).ok();
@@ -48,7 +109,42 @@ impl FleetFacts {
         Some(position)
     }
 
-    pub(crate) fn get(&self, cluster: &Name) -> Option<&ClusterFacts> {
+    pub(crate) fn get(&self, cluster: &Name) -> Option<&ClusterHealth> {
         self.clusters.get(self.position(cluster)?)
     }
+}
+
+/// A cluster without its deployments.
+fn by_hosts<'a>(view: FleetView<'a>, cluster: &'a Cluster) -> ClusterHealth {
+    let reach = view.reach(cluster);
+    ClusterHealth {
+        name: cluster.meta.name.clone(),
+        health: view.of_members(cluster, reach),
+        reach,
+        has_errors: false,
+        may_fail: false,
+        flaps: view.members(cluster).any(|host| host.outages.is_recurring(view.now)),
+    }
+}
+
+fn add_part(own: &mut ClusterHealth, state: DeploymentState, health: Health) {
+    let is_in_contact = own.reach.connected > 0;
+    own.may_fail |= own.has_errors && (is_in_contact || state == DeploymentState::Running);
+    // The hosts alone decide about a cluster without contact.
+    if is_in_contact && health != Health::Idle {
+        own.health = own.health.min(health);
+    }
+}
+
+fn of_one<'a>(view: FleetView<'a>, cluster: &'a Cluster) -> ClusterHealth {
+    let (FleetView { state, tenant, now, .. }, name) = (view, &cluster.meta.name);
+    let has_errors = view.parts_on(name).any(|(deployment, _)| {
+        let recurring = state.recurring_jobs(tenant, deployment, Some(name), now);
+        state.jobs_with_errors(tenant, deployment, Some(name)).chain(recurring).next().is_some()
+    });
+    let mut own = ClusterHealth { has_errors, ..by_hosts(view, cluster) };
+    for (deployment, part) in view.parts_on(name) {
+        add_part(&mut own, part.state, view.of_part(deployment, name, part));
+    }
+    own
 }

@@ -6,6 +6,7 @@ use model::{
     Cluster, Component, Contact, Deployment, DeploymentCluster, DeploymentState, HeldUpdate, Host,
     HostState, Job, JobKey, Name, Phase, RolloutPhase, Streak, Timestamp,
 };
+pub(crate) use node_core::health::HostContacts;
 use std::collections::BTreeMap;
 
 /// A program may take this long to become ready before that is a problem, in ms.
@@ -41,15 +42,6 @@ pub(crate) struct ProblemCause<'a> {
     pub(crate) since: Timestamp,
     /// The series of failures, if the job keeps failing for this reason.
     pub(crate) streak: Option<Streak>,
-}
-
-/// The hosts of a cluster by contact.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct HostContacts {
-    pub(crate) connected: usize,
-    pub(crate) lost: usize,
-    /// When the last of the lost ones was lost.
-    pub(crate) lost_at: Timestamp,
 }
 
 /// The problems that the agent of a host reports.
@@ -263,7 +255,7 @@ impl<'a> FleetView<'a> {
     }
 
     /// The health of a cluster by its hosts alone.
-    fn of_members(self, cluster: &'a Cluster, reach: HostContacts) -> Health {
+    pub(crate) fn of_members(self, cluster: &'a Cluster, reach: HostContacts) -> Health {
         let has_problem =
             || self.members(cluster).any(|host| troubles(host, self.now).next().is_some());
         match (reach.connected, reach.lost) {
@@ -288,34 +280,15 @@ impl<'a> FleetView<'a> {
     }
 
     pub fn of_cluster(self, cluster: &'a Cluster) -> Health {
-        self.verdict(cluster).0
+        let known = self.facts.and_then(|facts| facts.get(&cluster.meta.name));
+        known.map_or_else(|| self.verdict(cluster).0, |known| known.health)
     }
 
-    /// [`Self::of_cluster`] for all clusters. It reads the rows of each deployment in their order, which is several times
-    /// faster than looking them up.
+    /// [`Self::of_cluster`] for all clusters.
     pub fn of_clusters(self) -> Vec<(&'a Cluster, Health)> {
-        let own;
-        let facts = if let Some(facts) = self.facts {
-            facts
-        } else {
-            own = FleetFacts::of(self);
-            &own
-        };
-        let view = FleetView { facts: Some(facts), ..self };
-        let by_hosts = |cluster| view.of_members(cluster, view.reach(cluster));
-        let mut all: Vec<Health> = view.clusters().map(by_hosts).collect();
-        for row in self.state.deployments_of(self.tenant) {
-            let name = &row.meta.name;
-            for ((.., cluster), part) in self.state.deployment_clusters_of(self.tenant, name) {
-                let Some(position) = facts.position(cluster) else { continue };
-                let health = view.of_part(name, cluster, part);
-                // The hosts alone decide about a cluster without contact.
-                if health != Health::Idle && !matches!(all[position], Health::Idle | Health::Lost) {
-                    all[position] = all[position].min(health);
-                }
-            }
-        }
-        self.clusters().zip(all).collect()
+        let all =
+            self.facts.map_or_else(|| FleetFacts::of(self).clusters, |own| own.clusters.clone());
+        self.clusters().zip(all.iter().map(|own| own.health)).collect()
     }
 
     /// The health of a cluster with its reason.

@@ -26,6 +26,7 @@ pub mod testing;
 mod usage;
 mod versions;
 
+pub use facts::FleetFacts;
 pub use health::word;
 pub(crate) use problems::scope::ProblemScope;
 pub use problems::{Case, Causes, HiddenCase, Place, RouteFacts, notifier_key};
@@ -45,7 +46,7 @@ pub struct FleetView<'a> {
     pub control: Option<&'a ControlProblems>,
     /// Limits problems to these cases, so that the title and the numbers of an alert fit its notifier.
     pub only: Option<&'a problems::CaseNames>,
-    /// Saves lookups in a view that reads each deployment on each cluster.
+    /// The health of all clusters. Without it, a view computes what it needs.
     pub facts: Option<&'a facts::FleetFacts>,
 }
 

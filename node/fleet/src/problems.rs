@@ -137,6 +137,7 @@ impl<'a> FleetView<'a> {
         all.extend(self.of_newer_jobs(only));
         if only.is_none() {
             all.extend(self.of_lost_clusters());
+            all.extend(self.of_lost_leases());
             all.extend(self.of_hosts());
             all.extend(self.of_flapping_hosts());
             all.extend(self.of_overcommitted_hosts());

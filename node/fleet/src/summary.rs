@@ -37,11 +37,9 @@ pub(crate) fn group(name: String, selector: String, all: &[Health]) -> v1::Clust
 
 impl FleetView<'_> {
     pub fn summary(self, group_by: Option<&str>) -> v1::FleetSummary {
-        let facts = FleetFacts::of(self);
-        FleetView { facts: Some(&facts), ..self }.summarize(group_by)
-    }
-
-    fn summarize(self, group_by: Option<&str>) -> v1::FleetSummary {
+        if self.facts.is_none() {
+            return FleetView { facts: Some(&FleetFacts::of(self)), ..self }.summary(group_by);
+        }
         let clusters = self.of_clusters();
         let healthy: Vec<_> = clusters
             .iter()

@@ -19,6 +19,8 @@ pub struct Fleet {
     pub crashed: Phase,
     /// The feature level of its commands.
     pub level: u32,
+    /// The rows that its commands have changed.
+    pub changed: Vec<model::Key>,
 }
 
 impl Fleet {
@@ -29,6 +31,7 @@ impl Fleet {
             now: Timestamp(1_000_000),
             crashed: Phase::Failing,
             level: LEVEL_CONSOLE,
+            changed: Vec::new(),
         };
         fleet.state.globals.feature_level = LEVEL_CONSOLE;
         fleet.user(tenant("acme"));
@@ -89,12 +92,10 @@ impl Fleet {
     }
 
     pub fn apply(&mut self, caller: Caller, command: &Command) -> Outcome {
-        self.state
-            .apply(
-                &Stamp { time: self.now, feature_level: self.level, caller, request_id: None },
-                command,
-            )
-            .outcome
+        let stamp = Stamp { time: self.now, feature_level: self.level, caller, request_id: None };
+        let applied = self.state.apply(&stamp, command);
+        self.changed.extend(applied.changes.iter().map(|change| change.key.clone()));
+        applied.outcome
     }
 
     pub fn must(&mut self, caller: Caller, command: Command) {
@@ -159,7 +160,12 @@ impl Fleet {
         let session = self.state.host(&self.tenant, &name(host)).unwrap().contact.session();
         self.must(
             Caller::Node(NodeId(1)),
-            Command::LoseHost { tenant: name("acme"), host: name(host), session },
+            Command::LoseHost {
+                tenant: name("acme"),
+                host: name(host),
+                session,
+                lease_ms: Default::default(),
+            },
         );
     }
 

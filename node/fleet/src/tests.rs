@@ -2,6 +2,7 @@
 
 mod backups;
 mod grants;
+mod kept;
 mod plans;
 mod recurring;
 mod reservations;
@@ -266,4 +267,24 @@ fn reported_problem_has_the_remedy_of_its_first_host_and_no_age() {
     assert_eq!((problem.text.as_str(), problem.since), ("On h02: free up space in /h02", None));
     let content = api::convert::alert::content_of(problem, model::AlertHealth::Degraded);
     assert_eq!(api::convert::alert::problem_of(&content).since, None);
+}
+
+#[test]
+fn stop_job_that_waits_after_a_restore_is_a_problem_until_the_lost_leases_have_ended() {
+    let mut fleet = Fleet::running();
+    (fleet.level, fleet.state.globals.feature_level) = (16, 16);
+    let (key, job) = fleet.state.jobs.iter().next().unwrap();
+    let (key, mut job) = (key.clone(), job.clone());
+    let workload = std::sync::Arc::make_mut(&mut job.placements[0].scheduled.workload);
+    workload.on_disconnect = model::OnDisconnect::Stop;
+    fleet.state.jobs.put(key, job);
+    fleet.state.begin_history(model::Revision(5_000));
+    let titles = |fleet: &Fleet| {
+        Vec::from_iter(fleet.view().summary(None).problems.into_iter().map(|own| own.title))
+    };
+    assert_eq!(titles(&fleet), ["Stop jobs wait after the restore on c01"]);
+    let ended =
+        model::InfrastructureCommand::SetLease { ttl_ms: 0, ended: Some(model::Revision(5_000)) };
+    fleet.must(Caller::System, Command::Infrastructure(Box::new(ended)));
+    assert_eq!(titles(&fleet), [""; 0]);
 }

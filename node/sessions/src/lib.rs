@@ -13,6 +13,7 @@
 mod admission;
 mod duplicate_agents;
 mod exec;
+mod fleet_lease;
 pub mod last_lines;
 mod logs;
 mod notifier;
@@ -126,7 +127,7 @@ model::thread_safe!(Sessions: inner);
 impl Sessions {
     /// Starts without sessions, and with the tasks for all of them, which end with the node.
     pub fn start(context: NodeContext) -> Self {
-        context.ledger.leases().set_ttl(Duration::from_millis(context.config.lease.ttl_ms));
+        context.ledger.leases().set_ttl(Duration::from_millis(context.config.lease.base_ttl_ms()));
         let config = &context.config.sessions;
         let permits = |max: usize| Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
         // Each relayed forward takes a connection of the peer port, and Raft needs that port too.
@@ -200,19 +201,19 @@ impl Sessions {
         &self.inner.context.config.sessions
     }
 
-    /// Duration of this node's leases.
+    /// Duration of this node's leases in a small fleet.
     fn times(&self) -> LeaseTimes {
         let config = &self.inner.context.config.lease;
-        let (ttl, grace) = (config.ttl_ms, config.grace_ms());
+        let (ttl, grace) = (config.base_ttl_ms(), config.grace_ms(config.base_ttl_ms()));
         LeaseTimes { ttl: Duration::from_millis(ttl), grace: Duration::from_millis(grace) }
     }
 
     /// Time from the last renewal until a host is declared lost.
     fn lost_after(&self) -> Duration {
-        self.times().ttl + self.times().grace
+        self.loss_wait(false).silence
     }
 
-    /// The time that a session may be silent for beyond [`Sessions::lost_after`].
+    /// The time that a metered session may be silent for beyond [`Sessions::times`].
     fn longer_silence(&self, metered: bool) -> Duration {
         if metered { self.times().ttl * (Host::METERED_FACTOR - 1) } else { Duration::ZERO }
     }

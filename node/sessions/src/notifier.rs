@@ -288,7 +288,7 @@ fn job_of(row: &Option<Row>) -> Option<&Job> {
     }
 }
 
-/// What a host has told since a restore, and whether it is given up.
+/// A host's report since a restore, and whether it is given up.
 fn data_report(row: &Option<Row>) -> (model::Revision, &[model::NewerJob], bool) {
     let Some(Row::Host(host)) = row else { return Default::default() };
     (

@@ -11,15 +11,15 @@ pub(crate) async fn run(sessions: Sessions) {
     let context = sessions.context();
     let pause = Duration::from_millis(sessions.config().sweep_ms.max(1));
     let old = Duration::from_millis(context.config.lease.renew_every_ms() / 10);
-    // A node that is seconds behind the log has to get its confirmation all the same: it grants shorter leases.
-    let patience = pause.max(sessions.times().ttl / 2);
     let confirm = async {
         loop {
             sleep(pause).await;
             // Also without sessions: the hosts of a failed node need a lease at once.
             let has_hosts = context.ledger.read(|state| !state.hosts.is_empty());
             if has_hosts && sessions.unconfirmed_for() >= old {
-                let deadline = Instant::now() + patience;
+                // A node that is seconds behind the log has to get its confirmation all the same: it grants shorter leases.
+                let ttl_ms = context.ledger.read(|state| context.config.lease.ttl_ms_in(state));
+                let deadline = Instant::now() + pause.max(Duration::from_millis(ttl_ms / 2));
                 // Without a majority this node grants no lease, and agents connect to another node.
                 drop(timeout_at(deadline, context.ledger.linearize(deadline)).await);
             }

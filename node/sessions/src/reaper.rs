@@ -10,7 +10,7 @@
 //! (`model::LeaseTimes` has the argument), and an agent that connected to another node has a newer
 //! session.
 
-use super::Sessions;
+use super::{Sessions, fleet_lease::LossWait};
 use consensus::{Leadership, Ledger};
 use futures::future::join_all;
 use model::{
@@ -66,7 +66,9 @@ pub(crate) async fn run(sessions: Sessions) {
             let is_metered =
                 |state: &State| state.hosts.get(&contact.0).is_some_and(|row| *row.metered);
             let metered = sessions.context().ledger.read(is_metered);
-            let longer = sessions.longer_silence(metered) + sessions.inner.admission.patience();
+            // It covers the lease of a large fleet and the pace of a metered host.
+            let (wait, own) = (sessions.loss_wait(metered), sessions.times());
+            let longer = wait.silence - (own.ttl + own.grace) + sessions.inner.admission.patience();
             let (times, silence) = match silence {
                 Some(silence) if PlantedBug::LoseNewcomer.is_planted() => (others, silence),
                 Some(silence) => (others, silence.min(ages.age(&contact))),
@@ -76,16 +78,16 @@ pub(crate) async fn run(sessions: Sessions) {
                 }
             };
             if times.is_over(silence.saturating_sub(longer)) {
-                due.push(contact);
+                due.push((contact, wait));
             }
         }
         if due.len() > LOSSES_MAX {
             pass_at = Instant::now();
         }
-        let declare = async |(key, session): &(HostKey, u64)| {
+        let declare = async |((key, session), wait): &((HostKey, u64), LossWait)| {
             tracing::info!(tenant = %key.0, host = %key.1, session, "no node holds the session of a host");
             // The next pass retries after an error.
-            drop(sessions.declare_lost(key, *session).await);
+            drop(sessions.declare_lost(key, *session, *wait).await);
         };
         join_all(due.iter().take(LOSSES_MAX).map(declare)).await;
     }
@@ -151,6 +153,7 @@ impl Sessions {
         &self,
         (tenant, host): &HostKey,
         session: u64,
+        waited: LossWait,
     ) -> Result<(), tonic::Status> {
         let context = self.context();
         let now = context
@@ -160,14 +163,19 @@ impl Sessions {
         if is_over && !PlantedBug::LoseReplaced.is_planted() {
             return Ok(());
         }
-        let command = Command::LoseHost { tenant: tenant.clone(), host: host.clone(), session };
+        let command = Command::LoseHost {
+            tenant: tenant.clone(),
+            host: host.clone(),
+            session,
+            lease_ms: waited.lease_ms.into(),
+        };
         let time = self.config().propose_ms.min(context.config.raft.node_lost_ms);
         let deadline = Instant::now() + Duration::from_millis(time);
         let caller = Caller::Node(context.node_id);
         let outcome = context.propose(caller, None, command, deadline).await?;
         match outcome.result {
             Ok(_) => tracing::info!(%tenant, %host, session, "a host is out of contact"),
-            // The host has a newer session or was deleted, so there is nothing to do.
+            // The host has a newer session or was deleted. Or the lease has grown, and a later pass ends the contact.
             Err(rejection) => {
                 let code = rejection.code;
                 tracing::debug!(%tenant, %host, session, code, "host not declared lost");

@@ -47,16 +47,38 @@ impl OutsideRenewals {
     }
 }
 
+/// A lease.
+pub(crate) struct Grant {
+    pub(crate) ttl_ms: u64,
+    /// Its duration if the confirmation were new.
+    pub(crate) full_ms: u64,
+}
+
 impl Sessions {
-    /// The lease that this node may grant now for a session, in ms.
-    pub(crate) fn may_grant(&self, (tenant, host): &HostKey, session: u64) -> Option<u64> {
+    /// The lease that this node may grant now for a session.
+    pub(crate) fn may_grant(&self, key @ (tenant, host): &HostKey, session: u64) -> Option<Grant> {
         let context = self.context();
         // Read the quorum confirmation first: the state may only be newer than it.
         let support = context.ledger.leases().confirmation()?;
-        let may = |state: &State| state.may_renew(context.node_id, (tenant, host), session);
-        let times = LeaseTimes { ttl: support.ttl, ..self.times() };
-        let granted = times.grant(Some(support.age(context.clock.now())))?;
-        context.ledger.read(may).then(|| u64::try_from(granted.as_millis()).unwrap_or(u64::MAX))
+        let ttl = context.ledger.read(|state| {
+            let metered = state.hosts.get(key).is_some_and(|row| *row.metered);
+            let may = state.may_renew(context.node_id, (tenant, host), session);
+            may.then(|| self.full_ttl(state, support.ttl, metered))
+        })?;
+        let granted =
+            LeaseTimes { ttl, ..self.times() }.grant(Some(support.age(context.clock.now())))?;
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        Some(Grant { ttl_ms: ms(granted), full_ms: ms(ttl) })
+    }
+
+    /// The TTL of a lease if the leader has `confirmed` one of the settings.
+    pub(crate) fn full_ttl(&self, state: &State, confirmed: Duration, metered: bool) -> Duration {
+        let follows_fleet = self.context().config.lease.follows_fleet() && !metered;
+        confirmed.max(Duration::from_millis(if follows_fleet {
+            state.globals.lease.ttl_ms
+        } else {
+            0
+        }))
     }
 
     /// Renews the lease of a session outside its stream, and returns its duration in ms. `agent` is the caller's key
@@ -76,7 +98,7 @@ impl Sessions {
         if !is_accepted {
             return Err(Status::failed_precondition("this node no longer holds the session"));
         }
-        let granted = self.may_grant(host, session);
+        let granted = self.may_grant(host, session).map(|grant| grant.ttl_ms);
         granted.ok_or_else(|| Status::unavailable("this node cannot grant a lease now"))
     }
 

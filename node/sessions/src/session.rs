@@ -71,6 +71,8 @@ pub(crate) struct Session {
     inbound: Streaming<v1::AgentMessage>,
     out: AgentSender,
     renewed_at: Instant,
+    /// The full duration of a lease as the agent knows it from a grant, in ms.
+    full_ms_sent: u64,
     /// Whether the agent answers requests for its usage.
     keeps_usage: bool,
     began_at: Instant,
@@ -145,6 +147,7 @@ impl Session {
             inbound,
             out,
             renewed_at: Instant::now(),
+            full_ms_sent: 0,
             keeps_usage: false,
             began_at: Instant::now(),
             watches_lease: false,

@@ -1,9 +1,9 @@
-//! Ends the wait for `stop` jobs that outlive the lease of a lost host.
+//! Ends the wait for `stop` jobs that outlive the lease of a lost host, and takes the steps of `fleet_lease`.
 //!
 //! The leader counts on its monotonic clock from when it first saw the loss, so the time of the
 //! state plays no part. A new leader counts anew.
 
-use super::{Sessions, reaper::PAUSE_PER_HOST};
+use super::{Sessions, fleet_lease::LeaseKeeper, reaper::PAUSE_PER_HOST};
 use consensus::Ledger;
 use futures::future::join_all;
 use model::{Caller, Command, Contact, State, StopWait, Uid};
@@ -24,8 +24,10 @@ pub(crate) async fn run(sessions: Sessions) {
     let mut pause = shortest;
     let mut seen: BTreeMap<Loss, Instant> = BTreeMap::new();
     let mut found_nothing_at = None;
+    let mut lease = LeaseKeeper::default();
     loop {
         sleep(pause).await;
+        lease.step(context).await;
         let before = std::mem::take(&mut seen);
         let revision = Some(context.ledger.read(|state| state.globals.revision));
         if revision == found_nothing_at {

@@ -86,6 +86,7 @@ pub(super) fn node_context<F: Network, H: KvFactory>(
         peers,
         authority: node_identity.authority.clone(),
         actor_statuses,
+        health: Default::default(),
         usage: Default::default(),
         audit: Default::default(),
         stop: CancellationToken::new(),

@@ -24,7 +24,7 @@ use node_core::{
     past::Moment,
     rows::unknown,
 };
-use node_fleet::{FleetView, RouteFacts};
+use node_fleet::{FleetFacts, FleetView, RouteFacts};
 use node_sessions::Sessions;
 use std::{
     sync::{Arc, OnceLock},
@@ -158,8 +158,11 @@ impl Fleet {
             return Ok(summary);
         }
         // The work continues if its caller leaves, and its result serves the others.
+        let context = self.context.clone();
         let computed = self.compute(tenant, deadline, move |view, _| {
-            let summary = view.summary(need.group_by.as_deref());
+            let facts = FleetFacts::kept(&context, view);
+            let summary =
+                FleetView { facts: Some(&facts), ..view }.summary(need.group_by.as_deref());
             shared.keep(need.group_by, view.now, summary.clone());
             Ok(summary)
         });
@@ -265,9 +268,13 @@ impl Service for Fleet {
         if asked.with_usage || UsageOrder::parse(&asked.order_by).is_some() {
             return Box::pin(self.list_with_usage(asked, call.deadline)).await.map(Response::new);
         }
-        self.look(&call.request.tenant, call.deadline, move |view, _| view.list(&asked))
-            .await
-            .map(Response::new)
+        let context = self.context.clone();
+        let list = self.look(&call.request.tenant, call.deadline, move |view, _| {
+            let has_health = matches!(asked.kind.as_str(), "clusters" | "deployments");
+            let facts = has_health.then(|| FleetFacts::kept(&context, view));
+            FleetView { facts: facts.as_ref(), ..view }.list(&asked)
+        });
+        list.await.map(Response::new)
     }
 
     async fn list_labels(

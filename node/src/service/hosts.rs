@@ -80,8 +80,9 @@ impl Hosts {
         if error.reason != code.as_str() {
             return status;
         }
-        let lease = &self.0.context.config.lease;
-        let seconds = (lease.ttl_ms + lease.grace_ms()).div_ceil(1_000);
+        let context = &self.0.context;
+        let seconds =
+            context.ledger.read(|state| context.config.lease.lost_after_ms(state)).div_ceil(1_000);
         let mut rejection = code.reject(error.message).at(error.field);
         rejection.remedy = format!(
             "if the machine is dead, wait until `muster get hosts` says LOST, at most {seconds} s after its end, \

@@ -120,7 +120,7 @@ impl Web {
             }
             scrape.write_totals(&mut out);
             scrape.write_deployments(&mut out);
-            scrape.write_clusters(&mut out);
+            scrape.write_clusters(&mut out, &context);
             scrape.write_backups(&mut out);
             scrape.write_problems(&mut out, &context);
             scrape.write_usage(&mut out, &usage, node);

@@ -199,7 +199,12 @@ impl TestState {
     pub fn lose(&mut self, host: &Name) {
         let Some(row) = self.state.host(&tenant(), host) else { return };
         if let Contact::Connected { session, .. } = row.contact {
-            self.must(Command::LoseHost { tenant: tenant(), host: host.clone(), session });
+            self.must(Command::LoseHost {
+                tenant: tenant(),
+                host: host.clone(),
+                session,
+                lease_ms: Default::default(),
+            });
         }
     }
 

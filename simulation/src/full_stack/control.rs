@@ -292,6 +292,7 @@ impl ControlMachine {
             peers: Peers::none(),
             authority: common.authority.clone(),
             actor_statuses: actors.statuses().clone(),
+            health: Default::default(),
             usage: Default::default(),
             audit: Default::default(),
             stop: stop.clone(),

@@ -141,7 +141,7 @@ impl FaultKind {
 impl FullSimulation {
     pub(super) async fn happen(&mut self, at: Instant, due: ScheduledAction) {
         match due {
-            ScheduledAction::Fault => self.fault(at).await,
+            ScheduledAction::Fault => Box::pin(self.fault(at)).await,
             ScheduledAction::NodeBack(number) => self.start_node(number).await,
             ScheduledAction::AgentBack(number) => self.edges[number].start(&self.common).await,
             ScheduledAction::Mend => self.common.net.mend_due(),

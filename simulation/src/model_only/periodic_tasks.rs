@@ -227,7 +227,8 @@ impl ModelSimulation {
     fn propose_losses(&mut self, via: usize, losses: Vec<(model::Name, model::Name, u64)>) {
         for (tenant, host, session) in losses {
             if self.may_repeat(via, &format!("{tenant}/{host} {session}")) {
-                let command = Command::LoseHost { tenant, host, session };
+                let command =
+                    Command::LoseHost { tenant, host, session, lease_ms: Default::default() };
                 let caller = Caller::Node(self.nodes[via].id);
                 self.propose(via, (caller, command), Proposer::Background);
             }

@@ -70,6 +70,15 @@ impl LeaseProgress {
         (self.opened_at, self.is_granted) = (Instant::now(), false);
     }
 
+    /// Follows a change of the lease during a session; 0 means none. After a reduction, each grant would otherwise look
+    /// like that of a failing node.
+    pub(super) fn note_full_ttl(&mut self, full_ms: u64) {
+        if full_ms > 0 {
+            self.ttl = Duration::from_millis(full_ms);
+            self.longest = self.ttl;
+        }
+    }
+
     /// Notes the grant for a renewal that was sent at `sent_at`.
     pub(super) fn note_grant(&mut self, sent_at: Instant, ttl_ms: u64) {
         let granted = Duration::from_millis(ttl_ms);
@@ -205,5 +214,21 @@ mod tests {
         tokio::time::advance(Duration::from_secs(7)).await;
         lease.note_grant(at(5_000), 20_000);
         assert_eq!(lease.overdue_at(), at(11_500));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reduced_lease_is_no_reason_to_leave_the_node() {
+        let mut lease = LeaseProgress::at_start();
+        lease.begin_session(&v1::Welcome {
+            lease_ttl_ms: 90_000,
+            renew_every_ms: 5_000,
+            ..Default::default()
+        });
+        lease.note_grant(Instant::now(), 90_000);
+        tokio::time::advance(Duration::from_secs(5)).await;
+        lease.note_full_ttl(20_000);
+        lease.note_grant(Instant::now(), 20_000);
+        assert!(lease.overdue_at() > Instant::now() + Duration::from_secs(5));
+        assert_eq!(lease.ends_at(), Instant::now() + Duration::from_secs(20));
     }
 }

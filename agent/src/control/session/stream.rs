@@ -236,6 +236,7 @@ impl SessionClient {
 
     /// Notes the grant for a renewal that was sent at `sent_at`.
     fn note_grant(&self, sent_at: Instant, grant: &v1::LeaseGranted) {
+        self.lease().note_full_ttl(grant.full_ms);
         self.lease().note_grant(sent_at, grant.ttl_ms);
         if let Some(usage) = &self.usage
             && sent_at.elapsed() < TIME_TRIP_MAX

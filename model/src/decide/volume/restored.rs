@@ -156,17 +156,21 @@ impl Decision<'_> {
         }
     }
 
-    /// Lets a job run on where the lost history has put it, if its newest data is there.
+    /// Lets a job run on where the lost history has put it, if its newest data is there or it must not run twice.
     fn adopt(&mut self, host: &Name, found: &RunningCopy, running: &[&RunningCopy]) {
         let (state, RunningCopy { key, assignment, .. }) = (&self.state, found);
         let Some(job) = state.jobs.get(key) else { return };
         let workload = job.workload.clone();
         let is_older = |copy: &Placement| copy.host != *host && copy.assignment < *assignment;
+        let bound = bound_hosts(state, key, &workload);
+        // A `stop` job would otherwise start on the backup's host while it ends here.
+        let is_single = workload.on_disconnect == OnDisconnect::Stop
+            && self.context.feature_level >= crate::LEVEL_FLEET_LEASE;
         let belongs_here = job.active
             && assignment.0 < state.globals.restored_at.0.0
             && job.placements.iter().all(is_older)
             && expected_workload(state, key).is_some()
-            && bound_hosts(state, key, &workload).iter().eq([host])
+            && (bound.iter().eq([host]) || is_single && bound.is_empty())
             && doubt_about(state, key, &workload).is_none_or(|doubt| !doubt.is_certain())
             && feasible::able(state, key, &workload, host).is_ok()
             && state.label_obstacle_on(key, &workload, host).is_none()

@@ -136,7 +136,7 @@ impl Site {
     fn lose(&mut self) {
         let (tenant, host) = (name("acme"), name("edge"));
         let session = self.0.host(&tenant, &host).unwrap().contact.session();
-        self.must(Command::LoseHost { tenant, host, session });
+        self.must(Command::LoseHost { tenant, host, session, lease_ms: Default::default() });
     }
 
     fn deploy(&mut self, stop_after_ms: u64) {

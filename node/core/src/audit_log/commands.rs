@@ -335,6 +335,7 @@ fn infrastructure(command: &InfrastructureCommand) -> Option<Entry> {
         InfrastructureCommand::SetCalendar { .. }
         | InfrastructureCommand::AdvanceOperation { .. }
         | InfrastructureCommand::RequestReadmission { .. }
+        | InfrastructureCommand::SetLease { .. }
         | InfrastructureCommand::Report { .. }
         | InfrastructureCommand::ConfirmRoutes { .. } => return None,
     })

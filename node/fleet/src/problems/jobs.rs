@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const AFTER_UPDATE_MS: u64 = 24 * 3_600_000;
 /// Most characters of a job's message in a text that goes on after it.
 const MESSAGE_MAX: usize = 200;
+/// Beyond this many jobs with errors, the health of clusters is the faster way to those that fail.
+const JOBS_READ_MAX: usize = 500;
 
 /// The words for a cause between a deployment and its clusters.
 fn verb(cause: ProblemCause<'_>) -> String {
@@ -36,14 +38,28 @@ fn verb(cause: ProblemCause<'_>) -> String {
 }
 
 impl<'a> FleetView<'a> {
-    pub(super) fn of_jobs(self, row: &'a Deployment) -> Vec<ProblemGroup<'a>> {
-        let (name, mut groups) = (&row.meta.name, BTreeMap::new());
+    /// The clusters on which jobs of a deployment may fail.
+    fn clusters_with_errors(self, row: &'a Deployment) -> BTreeSet<&'a Name> {
+        let name = &row.meta.name;
         let jobs = (row.state != DeploymentState::Running)
             .then(|| self.state.jobs_with_errors(self.tenant, name, None));
         let recurring = self.state.recurring_jobs(self.tenant, name, None, self.now);
-        let clusters: BTreeSet<&Name> =
-            jobs.into_iter().flatten().chain(recurring).map(|(key, _)| &key.cluster).collect();
-        for cluster in clusters {
+        let mut jobs = jobs.into_iter().flatten().chain(recurring).map(|(key, _)| &key.cluster);
+        let mut all = BTreeSet::from_iter(jobs.by_ref().take(JOBS_READ_MAX));
+        match (jobs.next(), self.facts) {
+            (None, _) => {}
+            // Most of so many jobs wait on clusters without contact.
+            (Some(_), Some(facts)) => {
+                all.extend(facts.clusters.iter().filter(|own| own.may_fail).map(|own| &own.name));
+            }
+            (Some(next), None) => all.extend(jobs.chain([next])),
+        }
+        all
+    }
+
+    pub(super) fn of_jobs(self, row: &'a Deployment) -> Vec<ProblemGroup<'a>> {
+        let (name, mut groups) = (&row.meta.name, BTreeMap::new());
+        for cluster in self.clusters_with_errors(row) {
             let at = (self.tenant.clone(), name.clone(), cluster.clone());
             let Some(part) = self.state.deployment_clusters.get(&at) else { continue };
             // `of_labels` has the jobs that wait for a label, and `of_losses` those that wait for lost data.

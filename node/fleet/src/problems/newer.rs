@@ -1,4 +1,4 @@
-//! Jobs that keep running with a newer version than a restored backup has.
+//! Jobs that keep running with a newer version than a restored backup has, and `stop` jobs that wait after a restore.
 
 use super::ProblemGroup;
 use crate::{FleetView, counted, cut, rows::ListItem};
@@ -11,8 +11,7 @@ const LISTED_MAX: usize = 3;
 impl<'a> FleetView<'a> {
     /// One problem for each deployment with such jobs, also if the backup lacks it.
     pub(super) fn of_newer_jobs(self, only: Option<&'a Deployment>) -> Vec<ProblemGroup<'a>> {
-        // The first revision after a restore is its time in microseconds.
-        let since = Timestamp(self.state.globals.restored_at.0.0 / 1_000).min(self.now);
+        let since = self.restored_at();
         let mut groups: BTreeMap<&Name, (ProblemGroup<'a>, Vec<&NewerJob>)> = BTreeMap::new();
         for (host, job) in self.state.newer_jobs(self.tenant) {
             let name = &job.key.deployment;
@@ -46,6 +45,27 @@ impl<'a> FleetView<'a> {
             ProblemGroup { title, text, ..found }
         };
         groups.into_iter().filter(|(_, (_, jobs))| !jobs.is_empty()).map(described).collect()
+    }
+
+    /// The hosts that get no orders after a restore, because of their `stop` jobs.
+    pub(super) fn of_lost_leases(self) -> Option<ProblemGroup<'a>> {
+        let since = self.state.may_have_lost_leases().then(|| self.restored_at())?;
+        let mut found = ProblemGroup::new("leases".to_owned(), Health::Degraded, since);
+        for host in self.hosts() {
+            if self.state.awaits_lost_leases(self.tenant, &host.meta.name) {
+                found.add(self, ListItem::Host(host), since);
+            }
+        }
+        found.title = format!("Stop jobs wait after the restore on {}", found.places());
+        found.text = "A host that has not reported may still run them. They start when it reports, or when its lease has certainly \
+            ended, by default about two minutes after the start of the control plane."
+            .to_owned();
+        (!found.cases.is_empty()).then_some(found)
+    }
+
+    /// The first revision after a restore is its time in microseconds.
+    fn restored_at(self) -> Timestamp {
+        Timestamp(self.state.globals.restored_at.0.0 / 1_000).min(self.now)
     }
 
     fn remedy_for_newer(self, name: &Name) -> String {

@@ -319,12 +319,13 @@ impl Session {
         let context = self.sessions.context();
         let factor = if self.metered { u64::from(Host::METERED_FACTOR) } else { 1 };
         // An agent leaves a node whose grants are short, and a leader with other settings may confirm only a shorter lease.
-        let confirmed =
-            context.ledger.leases().confirmation().map(|support| support.ttl.as_millis());
-        let confirmed_ms = confirmed.and_then(|ms| u64::try_from(ms).ok()).unwrap_or(u64::MAX);
+        let support = context.ledger.leases().confirmation();
+        let confirmed = support.map_or(self.sessions.times().ttl, |support| support.ttl);
+        let ttl =
+            context.ledger.read(|state| self.sessions.full_ttl(state, confirmed, self.metered));
         v1::Welcome {
             session,
-            lease_ttl_ms: context.config.lease.ttl_ms.min(confirmed_ms).saturating_mul(factor),
+            lease_ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).saturating_mul(factor),
             renew_every_ms: context.config.lease.renew_every_ms().saturating_mul(factor),
             peers: peers_of(context),
             node_id: context.node_id.0,

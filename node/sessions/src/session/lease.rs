@@ -1,6 +1,7 @@
 //! The lease of a session: its renewals, its pace and its end.
 
 use super::{AgentGone, EndReason, Session, SessionChannels, begin::has_stop_jobs};
+use crate::renewal::Grant;
 use api::v1::{self, control_message};
 use consensus::Ledger;
 use model::{PlantedBug, State};
@@ -13,7 +14,7 @@ impl Session {
         self.renewed_at = Instant::now();
         let points = self.sessions.context().ledger.failpoints();
         points.pass(Failpoint::LeaseBeforeLookup).await;
-        let Some(ttl_ms) = self.sessions.may_grant(&self.host, session) else {
+        let Some(Grant { ttl_ms, full_ms }) = self.sessions.may_grant(&self.host, session) else {
             tracing::debug!(
                 host = %self.host.1,
                 "no lease granted: no quorum, or this host may not have one"
@@ -22,7 +23,10 @@ impl Session {
         };
         points.pass(Failpoint::LeaseBeforeGrant).await;
         let time_ms = if renew.usage.is_some() { self.sessions.context().clock.now().0 } else { 0 };
-        let grant = v1::LeaseGranted { sequence: renew.sequence, ttl_ms, time_ms };
+        let is_news =
+            !self.metered && std::mem::replace(&mut self.full_ms_sent, full_ms) != full_ms;
+        let full_ms = if is_news { full_ms } else { 0 };
+        let grant = v1::LeaseGranted { sequence: renew.sequence, ttl_ms, time_ms, full_ms };
         self.send(control_message::Message::LeaseGranted(grant)).await
     }
 
@@ -50,7 +54,7 @@ impl Session {
 
     /// The time at which the host is lost without another renewal.
     pub(super) fn silent_at(&self) -> Instant {
-        self.renewed_at + self.sessions.lost_after() + self.sessions.longer_silence(self.metered)
+        self.renewed_at + self.sessions.loss_wait(self.metered).silence
     }
 
     /// Whether the host has become metered, or is no longer. Only a new session gets another pace.
@@ -64,7 +68,7 @@ impl Session {
     /// makes that unnecessary.
     pub(super) async fn wait_for_lease_end(self, channels: &mut SessionChannels) {
         let silent_at = self.silent_at();
-        let Self { sessions, host, inbound, out, .. } = self;
+        let Self { sessions, host, inbound, out, renewed_at, metered, .. } = self;
         // This ends the stream for the agent.
         drop((inbound, out));
         let stop = sessions.context().stop.clone();
@@ -76,10 +80,11 @@ impl Session {
             loop {
                 let turn = admission.loss().await;
                 let patience = admission.patience();
-                let silence = sessions.lost_after() + patience;
-                let is_due = Instant::now() >= silent_at + patience
+                let (outside, wait) = (sessions.loss_wait(false), sessions.loss_wait(metered));
+                let silence = outside.silence + patience;
+                let is_due = renewed_at.elapsed() >= wait.silence + patience
                     && sessions.close_renewals(&host, channels.session, silence);
-                if is_due && sessions.declare_lost(&host, channels.session).await.is_ok() {
+                if is_due && sessions.declare_lost(&host, channels.session, outside).await.is_ok() {
                     return;
                 }
                 drop(turn);

@@ -19,7 +19,7 @@ const NEIGHBOURS_WAIT: Duration = Duration::from_secs(45);
 /// The time between two looks at their reports.
 pub(super) const RECHECK: Duration = Duration::from_millis(500);
 
-/// What a host keeps after a restore.
+/// The jobs and routes that a host keeps after a restore.
 #[derive(Default, PartialEq)]
 pub(super) struct Kept {
     /// When a job gets a copy, its agent has to report it again.
@@ -52,7 +52,8 @@ impl Session {
         let may_wait = (full || self.awaits_data) && self.began_at.elapsed() < NEIGHBOURS_WAIT;
         let (request, awaits_others) = self.sessions.context().ledger.read(|state| {
             let request = state.owes_data(tenant, host).then(|| data_request(state));
-            (request, may_wait && state.awaits_neighbours(tenant, host))
+            let awaits_others = may_wait && state.awaits_neighbours(tenant, host);
+            (request, awaits_others || state.awaits_lost_leases(tenant, host))
         });
         let has_waited = replace(&mut self.awaits_data, request.is_some() || awaits_others);
         let was_asked = replace(&mut self.was_asked_for_data, request.is_some());

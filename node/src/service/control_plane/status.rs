@@ -43,7 +43,12 @@ impl ControlPlane {
                 .to_owned(),
             ..v1::Problem::default()
         });
+        let lease = &self.context.config.lease;
+        let (lease_ms, lost_after_ms) =
+            self.context.ledger.read(|state| (lease.ttl_ms_in(state), lease.lost_after_ms(state)));
         v1::ControlPlaneStatus {
+            lease_ms,
+            lost_after_ms,
             cluster_id: self.context.cluster_id.to_string(),
             leader: leader.map(|id| id.0),
             term: leadership.term,

@@ -34,8 +34,11 @@ impl World {
             10 => {
                 let session =
                     self.state().host(&tenant, &host).map_or(0, |row| row.contact.session());
-                self.attempt(Caller::Node(NodeId(1)), Command::LoseHost { tenant, host, session })
-                    .await;
+                self.attempt(
+                    Caller::Node(NodeId(1)),
+                    Command::LoseHost { tenant, host, session, lease_ms: Default::default() },
+                )
+                .await;
             }
             _ => self.reconcile(number == 0).await,
         }

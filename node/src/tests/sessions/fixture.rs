@@ -154,7 +154,11 @@ impl Drop for SessionFixture {
 
 impl SessionFixture {
     pub(super) async fn start() -> Self {
-        let lease = LeaseConfig { ttl_ms: TTL_MS, renew_every_ms: 1_000, grace_ms: GRACE_MS };
+        Self::with_lease(LeaseConfig { ttl_ms: TTL_MS, renew_every_ms: 1_000, grace_ms: GRACE_MS })
+            .await
+    }
+
+    pub(super) async fn with_lease(lease: LeaseConfig) -> Self {
         let config = Config { lease, ..Config::default() };
         let clock: Arc<dyn Clock> = Arc::new(TestClock(Instant::now()));
         let context =
@@ -243,7 +247,7 @@ impl SessionFixture {
         outcome.result.unwrap_or_else(|rejection| panic!("{command:?}: {rejection:?}"))
     }
 
-    async fn asks(&self, command: Command) {
+    pub(super) async fn asks(&self, command: Command) {
         self.decide(Caller::Operator(name("ann")), command).await;
     }
 

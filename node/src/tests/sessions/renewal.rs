@@ -126,3 +126,62 @@ async fn node_without_a_majority_sends_an_earlier_agent_away() {
     assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
     assert!(fixture.is_connected(), "its lease has not ended");
 }
+
+/// A node with the default lease, and with a fleet that is just large enough for a longer one.
+async fn large_fleet(bug: Option<PlantedBug>) -> SessionFixture {
+    PlantedBug::plant_here(bug);
+    let fixture = SessionFixture::with_lease(Default::default()).await;
+    fixture.acme(OnDisconnect::Stop).await;
+    // From a later level on, a host has to join first.
+    drop(RawSession::open(&fixture).await);
+    let (id, level) = (NodeId(1), model::LEVEL_FLEET_LEASE);
+    let (peer_addr, client_addr) = ("node-1:7401".to_owned(), "node-1:7400".to_owned());
+    fixture
+        .as_node(Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: level })
+        .await;
+    fixture.as_node(Command::RaiseFeatureLevel { level }).await;
+    for number in 0..1_000 {
+        fixture.asks(node_core::testing::host("acme", &format!("h{number}"))).await;
+    }
+    fixture
+}
+
+fn lease_of(fixture: &SessionFixture) -> model::FleetLease {
+    fixture.context.ledger.read(|state| *state.globals.lease)
+}
+
+#[tokio::test(start_paused = true)]
+async fn host_is_lost_only_after_the_long_lease_that_it_got_before_the_fleet_shrank() {
+    for bug in without_and_with(PlantedBug::ForgetLongerLease) {
+        let fixture = large_fleet(bug).await;
+        until("the lease rises", 5_000, || lease_of(&fixture).ttl_ms == 40_000).await;
+        drop(RawSession::open(&fixture).await);
+        let (renewed_at, granted) = (Instant::now(), renew(&fixture, "").await.unwrap());
+        assert!(granted > Duration::from_secs(38), "{granted:?}");
+        for number in 0..101 {
+            let (tenant, host) = (name("acme"), name(&format!("h{number}")));
+            fixture.asks(Command::DeleteHost { tenant, host, force: true }).await;
+        }
+        until("the lease falls", 5_000, || lease_of(&fixture).ttl_ms == 0).await;
+        // The loss of a session's host is scheduled when the session ends, so a new one has to begin.
+        drop(RawSession::open(&fixture).await);
+        until("the host is lost", 60_000, || !fixture.is_connected()).await;
+        assert_eq!(renewed_at.elapsed() >= granted, bug.is_none(), "{bug:?}");
+        until("losses no longer wait", 60_000, || lease_of(&fixture).longest_ms == 0).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_job_of_a_large_fleet_outlasts_a_break_that_would_end_it_in_a_small_one() {
+    let (fixture, machine) = (large_fleet(None).await, TestMachine::new());
+    until("the lease rises", 5_000, || lease_of(&fixture).ttl_ms > 0).await;
+    let _agent = fixture.agent(&machine).await;
+    until("the host connects", 5_000, || fixture.is_connected()).await;
+    let key = fixture.deploy().await;
+    until("the job runs", 10_000, || fixture.phase(&key) == Some(Phase::Running)).await;
+    fixture.network.cut();
+    let runs_for = until("the job ends", 40_000, || !machine.runs()).await;
+    assert!(runs_for > Duration::from_secs(20), "{runs_for:?}");
+    assert!(fixture.is_connected());
+    until("the host is lost", 40_000, || !fixture.is_connected()).await;
+}

@@ -3,7 +3,7 @@
 use super::{Labels, Scrape, Series, labels};
 use model::{Contact, Deployment, Name, RolloutPhase};
 use node_core::{NodeContext, rows::of_tenant};
-use node_fleet::{FleetView, RouteFacts};
+use node_fleet::{FleetFacts, FleetView, RouteFacts};
 use std::collections::BTreeMap;
 
 impl<'a> Scrape<'a> {
@@ -79,13 +79,15 @@ impl<'a> Scrape<'a> {
         out.of("muster_deployment_cluster_status", help, parts);
     }
 
-    pub(super) fn write_clusters(self, out: &mut Series) {
+    pub(super) fn write_clusters(self, out: &mut Series, context: &NodeContext) {
         let all = self.tenants().flat_map(|tenant| {
-            let clusters = FleetView::new(self.state, tenant, self.now).of_clusters();
-            clusters.into_iter().map(move |(row, health)| {
+            let view = FleetView::new(self.state, tenant, self.now);
+            let facts = FleetFacts::kept(context, view);
+            let clusters = FleetView { facts: Some(&facts), ..view }.of_clusters();
+            Vec::from_iter(clusters.into_iter().map(|(row, health)| {
                 let labels = labels(tenant, "cluster", &row.meta.name);
                 (with(labels, "health", node_fleet::word(health)), 1.0)
-            })
+            }))
         });
         out.of("muster_cluster_health", "The health of each cluster, in the label health.", all);
     }
@@ -120,8 +122,9 @@ impl<'a> Scrape<'a> {
         let mut all = Vec::new();
         for tenant in self.tenants() {
             let routes = RouteFacts::of(context, self.state, tenant);
-            let view =
-                FleetView { routes: Some(&routes), ..FleetView::new(self.state, tenant, self.now) };
+            let view = FleetView::new(self.state, tenant, self.now);
+            let facts = FleetFacts::kept(context, view);
+            let view = FleetView { routes: Some(&routes), facts: Some(&facts), ..view };
             for ((kind, deployment, health), cases) in view.count_cases() {
                 let mut labels = vec![("tenant", tenant.to_string()), ("kind", kind)];
                 labels.extend(deployment.map(|name| ("deployment", name.to_string())));

@@ -21,7 +21,7 @@ impl FullSimulation {
     pub(in crate::full_stack) async fn drill(&mut self) {
         let Some(world) = self.common.backups.clone() else { return };
         self.recorder().line(format_args!("the operator repairs the data"));
-        self.restore_control_plane().await;
+        Box::pin(self.restore_control_plane()).await;
         world.end_faults();
         self.edges.iter().filter_map(|edge| edge.volumes.as_ref()).for_each(|disk| disk.calm());
         self.mend_everything().await;

@@ -346,7 +346,7 @@ impl ModelSimulation {
                 self.propose(node, (caller, command), Proposer::Background);
                 return;
             }
-            (4, _) => Command::LoseHost { tenant, host, session: 0 },
+            (4, _) => Command::LoseHost { tenant, host, session: 0, lease_ms: Default::default() },
             _ => Command::SyncJobs { keys: Vec::new() },
         };
         self.ask(command, false);
