@@ -80,7 +80,7 @@ pub(crate) struct Arguments {
     /// Download speed of images, in bytes per second
     #[arg(long, value_name = "BYTES", value_parser = cli::bytes, default_value = "10MiB", requires = "state")]
     fetch: u64,
-    /// Lifetime of a host's lease: `lease.ttl_ms` of the control nodes
+    /// Lifetime of a host's lease, as `muster control status` shows it
     #[arg(long, value_name = "DURATION", value_parser = api::duration::parse, default_value = "20s", requires = "state")]
     lease: Duration,
 }

@@ -54,9 +54,16 @@ impl State {
                     && order.workload.on_disconnect == OnDisconnect::Stop
             })
         };
+        // A backup of level 15 has no `lost` revisions, so `unreported_on` would name no host.
+        let has_unreported = || {
+            let cluster = self.cluster_of(tenant, host).and_then(|name| self.cluster(tenant, name));
+            cluster.is_some_and(|row| {
+                row.spec.members.iter().any(|own| self.is_unreported(tenant, own))
+            })
+        };
         self.may_have_lost_leases()
             && self.host(tenant, host).is_some_and(|row| row.state != crate::HostState::Untrusted)
-            && self.unreported_on(tenant, self.cluster_of(tenant, host)).next().is_some()
+            && has_unreported()
             && has_stop_job()
     }
 

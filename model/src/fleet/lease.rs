@@ -53,9 +53,10 @@
 //!    a confirmation that began before the reduction was committed. The leader removes that TTL once
 //!    it has seen the reduction for TTL + grace on its monotonic clock.
 //! 10. The history that a restore has lost may have granted any default TTL. The leader waits in the
-//!     same way for the longest one. Meanwhile losses wait for it too, and a host with a `stop` job
-//!     gets no orders until all hosts of its cluster have reported. A `stop` job that one of them
-//!     still runs stays there.
+//!     same way for the longest one. Meanwhile losses wait for it too, a host gets no lease before
+//!     it has reported, and a host with a `stop` job gets no orders until all hosts of its cluster
+//!     have. A reported job is adopted where it runs. That does not cover a job that cannot be
+//!     adopted, or a host that the backup lacks, so the operator still has to wait before a restore.
 //!
 //! The grace allows for clocks that run at different speeds. `stop_after` extends the argument to
 //! jobs that outlive the lease.

@@ -12,7 +12,7 @@ impl State {
     }
 
     /// The hosts of a cluster that may have newer jobs, because they have not reported since the restore.
-    pub fn unreported_on<'a>(
+    fn unreported_on<'a>(
         &'a self,
         tenant: &'a Name,
         cluster: Option<&Name>,
@@ -24,7 +24,7 @@ impl State {
         members.filter(move |host| self.is_unreported(tenant, host))
     }
 
-    /// Those of [`State::unreported_on`] that no operator has declared lost.
+    /// The hosts of a cluster that have not reported since the restore, and that no operator has declared lost.
     pub fn awaited_on<'a>(
         &'a self,
         tenant: &'a Name,

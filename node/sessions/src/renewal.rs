@@ -62,7 +62,9 @@ impl Sessions {
         let support = context.ledger.leases().confirmation()?;
         let ttl = context.ledger.read(|state| {
             let metered = state.hosts.get(key).is_some_and(|row| *row.metered);
-            let may = state.may_renew(context.node_id, (tenant, host), session);
+            // A `stop` job that only the lost history knows must end with the lease that it has.
+            let is_unknown = state.may_have_lost_leases() && state.owes_data(tenant, host);
+            let may = !is_unknown && state.may_renew(context.node_id, (tenant, host), session);
             may.then(|| self.full_ttl(state, support.ttl, metered))
         })?;
         let granted =
