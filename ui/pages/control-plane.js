@@ -101,7 +101,10 @@ export const controlPlane = () =>
             ],
             ["Term", number(status.term)],
             ["Feature level", String(status.rules)],
-            ["Lease", `${Math.ceil(status.lease_ms / 1000)} s; a silent host counts as lost after ${Math.ceil(status.lost_after_ms / 1000)} s, and its stop jobs then fail over`],
+            [
+              "Lease",
+              `${Math.ceil(status.lease_ms / 1000)} s; a silent host counts as lost after ${Math.ceil(status.lost_after_ms / 1000)} s, and its stop jobs then fail over`,
+            ],
             ["Add a node", command("muster control add HOST --systemd")],
           ]),
         ),
