@@ -117,6 +117,8 @@ struct ControlConnection {
     since_ms: u64,
     /// It requested a stop and gets its answer at the job's exit.
     waiting: bool,
+    /// It has its answer, and is closed with the next requests.
+    is_answered: bool,
 }
 
 /// The guard's side of the socket.
@@ -154,6 +156,7 @@ impl ControlSocket {
                     request,
                     since_ms: now_ms,
                     waiting: false,
+                    is_answered: false,
                 });
             }
         }
@@ -240,6 +243,9 @@ impl ControlConnection {
     }
 
     fn send(&mut self, answer: &str) {
+        if std::mem::replace(&mut self.is_answered, true) {
+            return;
+        }
         // A client that does not read this short line in time can ask again.
         let blocking = self.stream.set_nonblocking(false);
         let sent = blocking
@@ -289,6 +295,21 @@ mod tests {
         control.requests(1_003 + REQUEST_MS_MAX);
         control.requests(1_003 + REQUEST_MS_MAX);
         assert_eq!(control.connections.len(), 2, "a request that is too long is cut");
+    }
+
+    #[test]
+    fn request_just_before_the_exit_gets_one_answer() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut control = ControlSocket::open(dir.path()).unwrap();
+        let open = File::open(dir.path()).unwrap();
+        let mut client = UnixStream::connect(short_path(&open)).unwrap();
+        client.write_all(b"status\n").unwrap();
+        assert_eq!(control.requests(1_000), [(0, GuardRequest::Status)]);
+        control.answer(0, "running");
+        control.answer_all("exited");
+        let mut answers = String::new();
+        client.read_to_string(&mut answers).unwrap();
+        assert_eq!(answers, "running\n");
     }
 
     #[test]

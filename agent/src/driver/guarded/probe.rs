@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use guard::control::{ANSWER_BYTES_MAX, GuardRequest, short_path};
 use guard::{files, is_guarded, is_up};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
 
@@ -52,8 +52,8 @@ impl GuardedDriver {
             let mut stream = connect_to_guard(&dir).await?;
             stream.write_all(request.line().as_bytes()).await?;
             let mut answer = Vec::new();
-            let mut limited = (&mut stream).take(ANSWER_BYTES_MAX);
-            while !answer.ends_with(b"\n") && limited.read_buf(&mut answer).await? > 0 {}
+            // A guard of an earlier release sends a second line if its job has just exited.
+            BufReader::new(stream.take(ANSWER_BYTES_MAX)).read_until(b'\n', &mut answer).await?;
             if answer.is_empty() { Ok(None) } else { Ok(Some(serde_json::from_slice(&answer)?)) }
         };
         match timeout(Duration::from_millis(patience_ms), talk).await {
