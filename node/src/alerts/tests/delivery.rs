@@ -105,8 +105,9 @@ impl Plane {
             self.context.clock.clone(),
             state,
         ));
-        let context =
-            NodeContext { ledger, stop: CancellationToken::new(), ..self.context.clone() };
+        // The kept health belongs to the history of one ledger.
+        let (stop, health) = (CancellationToken::new(), Default::default());
+        let context = NodeContext { ledger, stop, health, ..self.context.clone() };
         Self { context, receiver: Arc::default() }
     }
 
