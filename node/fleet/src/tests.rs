@@ -275,8 +275,7 @@ fn stop_job_that_waits_after_a_restore_is_a_problem_until_the_lost_leases_have_e
     (fleet.level, fleet.state.globals.feature_level) = (16, 16);
     let (key, job) = fleet.state.jobs.iter().next().unwrap();
     let (key, mut job) = (key.clone(), job.clone());
-    let workload = std::sync::Arc::make_mut(&mut job.placements[0].scheduled.workload);
-    workload.on_disconnect = model::OnDisconnect::Stop;
+    std::sync::Arc::make_mut(&mut job.workload).on_disconnect = model::OnDisconnect::Stop;
     fleet.state.jobs.put(key, job);
     fleet.state.begin_history(model::Revision(5_000));
     let titles = |fleet: &Fleet| {

@@ -3,7 +3,7 @@
 use super::ProblemGroup;
 use crate::{FleetView, counted, cut, rows::ListItem};
 use api::v1::Health;
-use model::{Deployment, Name, NewerJob, Timestamp};
+use model::{Deployment, Host, Name, NewerJob, OnDisconnect, Timestamp};
 use std::collections::BTreeMap;
 
 const LISTED_MAX: usize = 3;
@@ -47,20 +47,28 @@ impl<'a> FleetView<'a> {
         groups.into_iter().filter(|(_, (_, jobs))| !jobs.is_empty()).map(described).collect()
     }
 
-    /// The hosts that get no orders after a restore, because of their `stop` jobs.
+    /// The hosts for whose reports `stop` jobs wait after a restore.
     pub(super) fn of_lost_leases(self) -> Option<ProblemGroup<'a>> {
         let since = self.state.may_have_lost_leases().then(|| self.restored_at())?;
         let mut found = ProblemGroup::new("leases".to_owned(), Health::Degraded, since);
-        for host in self.hosts() {
-            if self.state.awaits_lost_leases(self.tenant, &host.meta.name) {
-                found.add(self, ListItem::Host(host), since);
+        for cluster in self.clusters() {
+            let owes_data = |host: &&Host| self.state.owes_data(self.tenant, &host.meta.name);
+            let mut hosts = self.members(cluster).filter(owes_data).peekable();
+            let mut jobs = self.state.jobs_in(self.tenant, &cluster.meta.name);
+            if hosts.peek().is_some()
+                && jobs
+                    .any(|(_, job)| job.active && job.workload.on_disconnect == OnDisconnect::Stop)
+            {
+                hosts.for_each(|host| found.add(self, ListItem::Host(host), since));
             }
         }
-        found.title = format!("Stop jobs wait after the restore on {}", found.places());
-        found.text = "A host that has not reported may still run them. They start when it reports, or when its lease has certainly \
-            ended, by default about two minutes after the start of the control plane."
-            .to_owned();
-        (!found.cases.is_empty()).then_some(found)
+        let first = found.cases.first()?.name();
+        let title = format!("Stop jobs wait after the restore on {}", found.places());
+        let text = format!(
+            "Host {first} has not reported, and may still run them. They wait for its report, or until its lease has certainly \
+             ended: by default about two minutes after the start of the control plane."
+        );
+        Some(ProblemGroup { title, text, ..found })
     }
 
     /// The first revision after a restore is its time in microseconds.
