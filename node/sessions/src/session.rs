@@ -73,6 +73,8 @@ pub(crate) struct Session {
     renewed_at: Instant,
     /// The full duration of a lease as the agent knows it from a grant, in ms.
     full_ms_sent: u64,
+    /// The numbers of the last renewal and of its session, if it got no lease.
+    unanswered: Option<(u64, u64)>,
     /// Whether the agent answers requests for its usage.
     keeps_usage: bool,
     began_at: Instant,
@@ -148,6 +150,7 @@ impl Session {
             out,
             renewed_at: Instant::now(),
             full_ms_sent: 0,
+            unanswered: None,
             keeps_usage: false,
             began_at: Instant::now(),
             watches_lease: false,
@@ -204,7 +207,7 @@ impl Session {
         self.readers.end_all();
         // Requests that are still in the queue fail now, and not when the lease ends.
         channels.commands.close();
-        while channels.commands.try_recv().is_ok() {}
+        while channels.commands.recv().await.is_some() {}
         self.sessions.mark_disconnected(&self.host, session);
         match over {
             Disconnect::Ended(EndReason::Superseded) => {

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 impl Session {
     pub(super) async fn renew(&mut self, renew: &v1::Renew, session: u64) -> Result<(), AgentGone> {
         self.renewed_at = Instant::now();
+        self.unanswered = Some((renew.sequence, session));
         let points = self.sessions.context().ledger.failpoints();
         points.pass(Failpoint::LeaseBeforeLookup).await;
         let Some(Grant { ttl_ms, full_ms }) = self.sessions.may_grant(&self.host, session) else {
@@ -21,6 +22,7 @@ impl Session {
             );
             return Ok(());
         };
+        self.unanswered = None;
         points.pass(Failpoint::LeaseBeforeGrant).await;
         let time_ms = if renew.usage.is_some() { self.sessions.context().clock.now().0 } else { 0 };
         let is_news =
@@ -28,6 +30,12 @@ impl Session {
         let full_ms = if is_news { full_ms } else { 0 };
         let grant = v1::LeaseGranted { sequence: renew.sequence, ttl_ms, time_ms, full_ms };
         self.send(control_message::Message::LeaseGranted(grant)).await
+    }
+
+    /// Answers the renewal that has waited for the host's report after a restore. The next one may come too late.
+    pub(super) async fn renew_after_report(&mut self) -> Result<(), AgentGone> {
+        let Some((sequence, session)) = self.unanswered else { return Ok(()) };
+        self.renew(&v1::Renew { sequence, ..Default::default() }, session).await
     }
 
     /// Keeps the summary of a renewal. It follows the grant, and only writes to memory.

@@ -57,6 +57,9 @@ impl Session {
         });
         let has_waited = replace(&mut self.awaits_data, request.is_some() || awaits_others);
         let was_asked = replace(&mut self.was_asked_for_data, request.is_some());
+        if was_asked && request.is_none() {
+            Box::pin(self.renew_after_report()).await?;
+        }
         match request {
             Some(request) if !was_asked => {
                 self.send(control_message::Message::DataRequest(request)).await
