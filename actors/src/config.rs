@@ -19,7 +19,7 @@ pub struct ActorsConfig {
     pub partitions_max: usize,
     /// Most proposals in one run.
     pub proposals_max: usize,
-    /// A cluster with more jobs is planned on another thread than the one that serves sessions.
+    /// A cluster with more jobs is planned on another thread than that of the actors.
     pub plan_here_jobs: usize,
     /// Rows of hosts, clusters and deployments on clusters that one step of a change to a large fleet writes.
     pub step_rows: u32,

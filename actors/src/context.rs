@@ -67,8 +67,8 @@ impl<L: Ledger> ActorContext<L> {
     }
 
     /// Runs `make` on a fork of the state, which costs a few pointers and does not block writes. A
-    /// cluster with more than `plan_here_jobs` jobs is planned on another thread: this thread also
-    /// serves sessions and operators.
+    /// cluster with more than `plan_here_jobs` jobs is planned on another thread, so that the other
+    /// actors do not wait for it.
     #[expect(
         clippy::disallowed_methods,
         reason = "a plan is a pure function of a fork; no simulated cluster has so many jobs"
@@ -93,6 +93,7 @@ impl<L: Ledger> ActorContext<L> {
         let mut run = RunResult { proposed: 0, has_more, error: None };
         let timeout = Duration::from_millis(self.config.propose_timeout_ms);
         for command in commands.into_iter().take(self.config.proposals_max) {
+            let _turn = self.ledger.throttle().turn().await;
             let deadline = Instant::now() + timeout;
             let proposal = Proposal { command, caller: Caller::System, request_id: None, deadline };
             match self.ledger.propose(proposal).await {

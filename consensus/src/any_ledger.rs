@@ -68,6 +68,10 @@ impl Ledger for AnyLedger {
         delegate!(self.leases())
     }
 
+    fn throttle(&self) -> &crate::Throttle {
+        delegate!(self.throttle())
+    }
+
     fn node_id(&self) -> NodeId {
         delegate!(self.node_id())
     }

@@ -7,8 +7,9 @@
 pub(crate) mod leases;
 pub(crate) mod members;
 pub(crate) mod publish;
+pub(crate) mod throttle;
 
-use crate::{Error, Leases, WatchError, WatchStream};
+use crate::{Error, Leases, Throttle, WatchError, WatchStream};
 use model::{Caller, Command, NodeId, Outcome, RequestId, Revision, RowChange, State, Timestamp};
 use std::{future::Future, sync::Arc};
 use storage::Failpoints;
@@ -109,6 +110,9 @@ pub trait Ledger: Clone + Send + Sync + 'static {
     /// The quorum confirmation behind leases of hosts, and the leader's last contact with each
     /// node.
     fn leases(&self) -> &Leases;
+
+    /// The turns of reports and reconcilers, which give way to reads.
+    fn throttle(&self) -> &Throttle;
 
     /// The id of this node.
     fn node_id(&self) -> NodeId;

@@ -58,6 +58,7 @@ pub use ledger::{
     leases::{Leases, QuorumConfirmation},
     members::{Member, MemberChange, Peer},
     publish::WatchStream,
+    throttle::{Throttle, Turn},
 };
 pub use log::entry::rejected_by_level;
 pub use memory_ledger::MemoryLedger;

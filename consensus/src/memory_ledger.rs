@@ -33,6 +33,7 @@ struct Inner {
     published: Arc<PublishedState>,
     leadership: watch::Sender<Leadership>,
     leases: Leases,
+    throttle: crate::Throttle,
     leader_ttl: Mutex<Duration>,
     lag: Mutex<Duration>,
     wait_delay: Mutex<Duration>,
@@ -79,6 +80,7 @@ impl MemoryLedger {
             published,
             leadership,
             leases,
+            throttle: Default::default(),
             leader_ttl,
             lag: Mutex::default(),
             wait_delay: Mutex::default(),
@@ -224,6 +226,10 @@ impl Ledger for MemoryLedger {
 
     fn leases(&self) -> &Leases {
         &self.inner.leases
+    }
+
+    fn throttle(&self) -> &crate::Throttle {
+        &self.inner.throttle
     }
 
     fn node_id(&self) -> NodeId {

@@ -323,6 +323,10 @@ impl Ledger for RaftLedger {
         &self.inner.core.leases
     }
 
+    fn throttle(&self) -> &crate::Throttle {
+        &self.inner.core.throttle
+    }
+
     fn node_id(&self) -> NodeId {
         self.inner.core.node_id
     }

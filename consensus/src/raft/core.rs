@@ -5,7 +5,7 @@
 
 use crate::{
     CallTarget, Error, Leadership, Leases, LedgerConfig, Method, Peer, QuorumConfirmation,
-    StopReason, TrafficClass, Transport, TransportError,
+    StopReason, Throttle, TrafficClass, Transport, TransportError,
     log::{queue::ProposalQueue, raft_types::RaftTypes},
     raft::{
         clocks::ClusterClocks,
@@ -40,6 +40,7 @@ pub(crate) struct LedgerCore {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) leases: Leases,
+    pub(crate) throttle: Throttle,
     pub(crate) transfers: SnapshotTransfers,
     pub(crate) stopped: watch::Sender<Option<StopReason>>,
     /// Proposals that wait for an entry of this node.
@@ -50,6 +51,8 @@ pub(crate) struct LedgerCore {
     pub(crate) changes: Mutex<()>,
     /// The clocks of the voters.
     pub(crate) clocks: Arc<ClusterClocks>,
+    /// The runtime of Raft.
+    pub(crate) runtime: tokio::runtime::Handle,
     pub(crate) pace: Pace,
     pub(crate) stalls: StallDetector,
     /// Whether a peer said that this node was removed.
@@ -117,6 +120,9 @@ impl LedgerCore {
         loop {
             let (leadership, ended) = {
                 let seen = metrics.borrow_watched();
+                let [committed, applied] =
+                    [seen.cluster_committed, seen.last_applied].map(|id| id.map(|id| id.index));
+                self.throttle.observe(committed, applied);
                 (self.leadership_of(&seen), seen.running_state.clone().err())
             };
             self.leases.note_leadership(leadership.is_leader.then_some(leadership.term));

@@ -129,12 +129,8 @@ impl RaftLedger {
             config: config.clone(),
             transfers: transfers.clone(),
         };
-        let raft = Raft::new(node_id.0, raft_config, network, log_store, machine).await.map_err(
-            |fatal| match replica.halt_reason() {
-                Some(reason) => StartError::FeatureLevel(reason),
-                None => StartError::Raft(fatal.to_string()),
-            },
-        )?;
+        let raft = Raft::new(node_id.0, raft_config, network, log_store, machine).await;
+        let raft = raft.map_err(|fatal| not_started(&replica, fatal.to_string()))?;
         let clocks = Arc::new(ClusterClocks::new(node_id, clock, config.clock_skew_ms));
         let raft_log = Arc::new(RaftCommitter::new(raft.clone(), replica.clone(), clocks.clone()));
         let (queue, commits) = ProposalQueue::new(config.clone(), raft_log);
@@ -146,12 +142,14 @@ impl RaftLedger {
             transport,
             leadership: watch::Sender::new(Leadership::default()),
             leases: Leases::default(),
+            throttle: Default::default(),
             transfers,
             stopped: watch::Sender::new(None),
             queue: queue.clone(),
             batches: ForwardBatches::default(),
             changes: Mutex::default(),
             clocks,
+            runtime: tokio::runtime::Handle::current(),
             pace: Pace::new(&config),
             stalls: StallDetector::new(&config),
             removed,
@@ -163,6 +161,11 @@ impl RaftLedger {
         let inner = RunningLedger { core, queue, addresses, reads, tasks };
         Ok((Self { inner: Arc::new(inner) }, kv))
     }
+}
+
+/// The error for a start that openraft has ended. The replica may know a better reason.
+fn not_started(replica: &ReplicaState, fatal: String) -> StartError {
+    replica.halt_reason().map_or(StartError::Raft(fatal), StartError::FeatureLevel)
 }
 
 /// Adds the lookup of addresses and the detection of a removal to a transport.

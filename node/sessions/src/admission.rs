@@ -1,7 +1,8 @@
 //! Paces the work that sessions give to the log, so that renewals of leases and operators do not wait behind it.
 //!
 //! Renewals need no turn. Under overload, new sessions of hosts with `stop` jobs go first, then other new sessions, and
-//! then reports and losses. A report keeps its turn until this node has applied it, so a slow node adds no work.
+//! then reports and losses. A report also needs a turn of the ledger's [`consensus::Throttle`], and keeps both until this
+//! node has applied it, so a slow node adds no work.
 
 use std::{sync::Mutex, time::Duration};
 use storage::lock;

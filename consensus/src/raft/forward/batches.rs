@@ -94,7 +94,8 @@ pub(super) async fn propose(
     let (answer, outcome) = oneshot::channel();
     let command = WaitingCommand { blob: asked.blob.clone(), work: asked.work, until, answer };
     if core.batches.lane(asked.priority).push(command, core.config.queue_proposals_max)? {
-        tokio::spawn(send_waiting(core.clone(), asked.priority));
+        // The caller's thread may have a low priority, and the call and its connection also serve others.
+        core.runtime.spawn(send_waiting(core.clone(), asked.priority));
     }
     outcome.await.unwrap_or(Err(Error::Unknown))
 }

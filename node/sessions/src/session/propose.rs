@@ -150,7 +150,7 @@ async fn persist_now(sessions: &Sessions, caller: Caller, command: Command) -> O
     let (config, ledger) = (sessions.config(), &sessions.context().ledger);
     let timeout = Duration::from_millis(config.propose_ms);
     loop {
-        let turn = sessions.inner.admission.report().await;
+        let turn = (sessions.inner.admission.report().await, ledger.throttle().turn().await);
         let deadline = Instant::now() + timeout;
         let (caller, command) = (caller.clone(), command.clone());
         let result = ledger.propose(Proposal { command, caller, request_id: None, deadline }).await;
