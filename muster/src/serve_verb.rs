@@ -111,7 +111,7 @@ fn serve(arguments: Arguments, global: &cli::GlobalFlags) -> Result<()> {
     }
     let format = if arguments.log_format == "json" { LogFormat::Json } else { LogFormat::Text };
     node::start_logs(format, env::var(node::LOG_VARIABLE).ok().as_deref())?;
-    // Raft gets a thread of its own. For all else, one gives shorter tails than several.
+    // This thread serves the sessions, for which one gives shorter tails than several. The node starts the others.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     config.web.embedded = include!(concat!(env!("OUT_DIR"), "/console.rs"));
     runtime.block_on(node::serve(config, begin, Box::pin(node::asked_by_signal())))?;

@@ -55,4 +55,4 @@ pub use recovery::{
     repository::RepositoryError,
     restore::{RestoreError, RestoreSource},
 };
-pub use serve::{Environment, Node, ServeError, StartMode, prepare, serve};
+pub use serve::{Environment, Node, Runtimes, ServeError, StartMode, prepare, serve};

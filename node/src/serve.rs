@@ -11,10 +11,11 @@ mod open_files;
 mod parts;
 mod ports;
 mod prepare;
-mod raft_thread;
+mod threads;
 
 pub use error::ServeError;
 pub use prepare::prepare;
+pub use threads::Runtimes;
 
 use crate::{
     keys::{
@@ -47,10 +48,10 @@ use node_registry::Artifacts;
 use open_files::limit_connections;
 use parts::{check_certificate, client_tls, node_context, start_ledger, store_of};
 use ports::open_ports;
-use raft_thread::RaftThread;
 use std::{sync::Arc, time::Duration};
 use storage::{Disk, disk::real::RealDisk, kv::KvFactory};
-use tokio::{runtime::Handle, task::JoinHandle, time::timeout};
+use threads::{Threads, spawning_on};
+use tokio::{task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 /// How a node starts.
@@ -110,29 +111,31 @@ async fn run(
             restore(&disk, &config, (&*clock, &*entropy), source).await?;
         }
     }
-    let listening = listen(tcp, &config).await;
+    let (_threads, runtimes) =
+        Threads::start().map_err(|error| ServeError::Stopped { reason: error.to_string() })?;
+    let listening = spawning_on(&runtimes.operators, listen(tcp, &config)).await;
     let (client, peer) = listening.map_err(|source| ServeError::Listen {
         client: config.node.client_addr.clone(),
         peer: config.node.peer_addr.clone(),
         source,
     })?;
     let kv_home = store_of(&config, &folders);
-    let thread = RaftThread::start();
-    let thread = thread.map_err(|error| ServeError::Stopped { reason: error.to_string() })?;
     let addresses = (client.addr.clone(), peer.addr.clone());
     let named = config.node.clone();
-    let (network, raft) = (tcp, thread.handle.clone());
+    let (network, Runtimes { raft, operators, .. }) = (tcp, runtimes.clone());
     let audit_disk = bulk_disk.clone();
-    let env = Environment { network, disk: disk.clone(), bulk_disk, kv_home, clock, entropy, raft };
+    let env =
+        Environment { network, disk: disk.clone(), bulk_disk, kv_home, clock, entropy, runtimes };
     let mut node = Box::pin(Node::start(config, env, client, peer)).await?;
     let audit = node_core::audit::start(&node.context, audit_disk);
     {
-        let _on_raft_thread = thread.handle.enter();
+        let _on_raft_thread = raft.enter();
         let stalls = node.context.background("stalls");
         stalls.start(&node.ledger, RaftLedger::hold_elections_after_stalls);
     }
     // At once: a script that has reached the client port expects the web port too.
-    let (web_addr, mut web_port) = node.open_web(tcp).await.unzip();
+    let (web_addr, mut web_port) =
+        spawning_on(&operators, Box::pin(node.open_web(tcp))).await.unzip();
     if matches!(mode, StartMode::Bootstrap | StartMode::Restore(_)) {
         node.registered().await;
     }
@@ -181,8 +184,8 @@ pub struct Environment<F: Network, H: KvFactory> {
     pub clock: Arc<dyn Clock>,
     /// Randomness.
     pub entropy: Arc<dyn Entropy>,
-    /// The runtime of Raft and of the peer port.
-    pub raft: Handle,
+    /// The runtimes beside the current one.
+    pub runtimes: Runtimes,
 }
 
 /// A running control node.
@@ -202,7 +205,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts everything but Raft on the current runtime. The data folder must already contain an identity.
+    /// Starts a node whose sessions run on the current runtime. The data folder must already contain an identity.
     ///
     /// # Errors
     /// See [`ServeError`].
@@ -245,7 +248,8 @@ impl Node {
             }
         }
         let clock = env.clock.clone();
-        let actors = Actors::start(ledger.clone(), clock, config.actors.clone()).await;
+        let actors = Actors::start(ledger.clone(), clock, config.actors.clone());
+        let actors = spawning_on(&env.runtimes.actors, Box::pin(actors)).await;
         let actors = actors.map_err(|error| ServeError::Actors(error.to_string()))?;
         let context = node_context(
             config,
@@ -257,7 +261,7 @@ impl Node {
         let images =
             Artifacts::open(context.clone(), raft_group.clone(), env.bulk_disk.clone()).await?;
         let ports =
-            open_ports::<F>(&images, &raft_group, &node_identity, (client, peer), &env.raft)?;
+            open_ports::<F>(&images, &raft_group, &node_identity, (client, peer), &env.runtimes)?;
         let web = Arc::new(Web::new(images.clone(), ports.parts, ports.routes, ports.tunnels));
         let certificate = node_identity.certificate.clone();
         let (images, artifacts) = (images.start(), images);

@@ -248,7 +248,7 @@ impl ResourceApi {
     }
 
     /// Runs `work`, which reads a fork. Unless that is `small`, it takes another thread and a turn of the caller's party,
-    /// because this thread serves the sessions. Simulated states are small.
+    /// because this thread serves all operators. Simulated states are small.
     async fn walk<T, R: Send + 'static>(
         &self,
         call: &AuthorizedCall<T>,

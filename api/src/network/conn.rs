@@ -20,6 +20,11 @@ impl<T, P> CallerConnection<T, P> {
     pub fn new(io: T, caller: P) -> Self {
         Self { io, caller }
     }
+
+    /// The caller.
+    pub fn caller(&self) -> &P {
+        &self.caller
+    }
 }
 
 impl<T, P: Clone + Send + Sync + 'static> Connected for CallerConnection<T, P> {

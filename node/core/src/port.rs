@@ -8,18 +8,23 @@ use crate::{
 };
 use api::{
     BoxFuture, Incoming,
-    network::{ByteStream, GrpcConfig},
+    network::{ByteStream, CallerConnection, GrpcConfig},
 };
 use futures::StreamExt;
-use identity::{ServerConfig, ServerStream};
+use identity::{Principal, ServerConfig, ServerStream};
 use std::{
     io,
     sync::{Arc, Mutex},
     time::Duration,
 };
 use storage::lock;
-use tokio::{sync::Semaphore, task::JoinHandle, time::Instant};
-use tokio_util::sync::CancellationToken;
+use tokio::{
+    runtime::Handle,
+    sync::{Semaphore, mpsc},
+    task::JoinHandle,
+    time::Instant,
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::service::Routes;
 
 /// Shortest time between two messages about connections that were not accepted.
@@ -56,7 +61,54 @@ pub fn serve_port<Io: ByteStream + 'static>(
     routes: Routes,
     port: Port,
 ) -> JoinHandle<()> {
-    let Port { name, tls, wire, connections_max, stop } = port;
+    tokio::spawn(serve(context, accept(context, incoming, &port), routes, &port))
+}
+
+/// Like [`serve_port`], but only agents are served on the current runtime. Handshakes and all other callers get
+/// `operators`, so that they do not wait behind sessions and downloads.
+pub fn serve_apart<Io: ByteStream + 'static>(
+    context: &NodeContext,
+    incoming: Incoming<Io>,
+    routes: Routes,
+    port: Port,
+    operators: &Handle,
+) -> JoinHandle<()> {
+    let (to_agents, mut of_agents) = mpsc::channel(context.config.accept.handshakes_max.max(1));
+    let of_others = accept(context, incoming, &port).filter_map(move |connection| {
+        let to_agents = to_agents.clone();
+        async move {
+            if !connection.as_ref().is_ok_and(is_of_agent) {
+                return Some(connection);
+            }
+            // It fails when the port has been stopped.
+            drop(to_agents.send(connection).await);
+            None
+        }
+    });
+    let of_agents = futures::stream::poll_fn(move |task| of_agents.poll_recv(task));
+    let others = operators.spawn(serve(context, of_others.boxed(), routes.clone(), &port));
+    let agents = serve(context, of_agents.boxed(), routes, &port);
+    let others = AbortOnDropHandle::new(others);
+    tokio::spawn(async move {
+        // The end of the other server also ends the stream of this one.
+        agents.await;
+        drop(others.await);
+    })
+}
+
+type Connection<Io> = CallerConnection<ServerStream<Io>, ConnectionInfo>;
+
+fn is_of_agent<Io>(connection: &Connection<Io>) -> bool {
+    let peer = connection.caller().peer.as_deref();
+    peer.is_some_and(|peer| matches!(peer.principal, Principal::Agent { .. }))
+}
+
+fn accept<Io: ByteStream + 'static>(
+    context: &NodeContext,
+    incoming: Incoming<Io>,
+    port: &Port,
+) -> Incoming<Connection<Io>> {
+    let (name, tls, connections_max) = (port.name, port.tls.clone(), port.connections_max);
     let incoming = log_errors(incoming, name);
     let slots = Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS)));
     let full = Arc::new(LogLimit::default());
@@ -84,13 +136,22 @@ pub fn serve_port<Io: ByteStream + 'static>(
             }
         })
     };
-    let connections = api::network::accept(incoming, handshake, context.config.accept);
+    api::network::accept(incoming, handshake, context.config.accept).boxed()
+}
+
+fn serve<Io: ByteStream + 'static>(
+    context: &NodeContext,
+    connections: Incoming<Connection<Io>>,
+    routes: Routes,
+    port: &Port,
+) -> BoxFuture<'static, ()> {
     // `max_connection_age_grace` is not set: with it tonic does not notify the client and
     // interrupts running calls.
-    let server = api::network::server(wire).max_connection_age(context.config.connection_age());
+    let server =
+        api::network::server(port.wire).max_connection_age(context.config.connection_age());
     let server = server.layer(AccessLayer::new(context.clone())).add_routes(routes);
-    let ended = stop.cancelled_owned();
-    tokio::spawn(async move {
+    let (name, ended) = (port.name, port.stop.clone().cancelled_owned());
+    Box::pin(async move {
         let served = server.serve_with_incoming_shutdown(connections, ended).await;
         if let Err(error) = served {
             tracing::error!(port = name, %error, "the listener failed");

@@ -90,13 +90,6 @@ impl Artifacts {
         pulled.await
     }
 
-    /// Whether the tenant at the start of a pull's key may begin another one.
-    fn has_room_for_pull(&self, key: &str) -> bool {
-        let pulls = lock(&self.inner.pulls);
-        let own = pulls.keys().filter(|other| other.split('/').next() == key.split('/').next());
-        node_core::limits::is_fair(own.count() as u64, PULLS_MAX.saturating_sub(pulls.len()) as u64)
-    }
-
     /// Starts a pull unless it runs, and waits for it for a while. Its `key` begins with `TENANT/`.
     pub(crate) async fn pull_with<
         F: Future<Output = Result<Reference, Status>> + Send + 'static,
@@ -105,17 +98,16 @@ impl Artifacts {
         key: String,
         work: impl FnOnce(Arc<PullProgress>) -> F,
     ) -> Result<PullState, Status> {
-        let known = lock(&self.inner.pulls).get(&key).cloned();
-        let mut pull = match known {
-            Some(pull) => pull,
-            None if !self.has_room_for_pull(&key) => {
+        let mut pull = {
+            let mut pulls = lock(&self.inner.pulls);
+            let own = pulls.keys().filter(|other| other.split('/').next() == key.split('/').next());
+            let free = PULLS_MAX.saturating_sub(pulls.len());
+            if !pulls.contains_key(&key)
+                && !node_core::limits::is_fair(own.count() as u64, free as u64)
+            {
                 return Err(api::status::overloaded());
             }
-            None => {
-                let pull = self.begin_pull(work);
-                lock(&self.inner.pulls).insert(key.clone(), pull.clone());
-                pull
-            }
+            pulls.entry(key.clone()).or_insert_with(|| self.begin_pull(work)).clone()
         };
         let ended = timeout(WAIT_MAX, pull.ended.wait_for(Option::is_some)).await;
         let Ok(ended) = ended else {

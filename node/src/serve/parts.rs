@@ -1,6 +1,6 @@
 //! The parts of a node that follow from its settings, environment and identity.
 
-use super::{Environment, ServeError, raft_thread::spawning_on};
+use super::{Environment, ServeError, threads::spawning_on};
 use crate::keys::node_identity::NodeIdentity;
 use api::Network;
 use consensus::{GrpcTransport, Ledger, LedgerDependencies, RaftLedger};
@@ -33,7 +33,8 @@ pub(super) async fn start_ledger<F: Network, H: KvFactory>(
         transport: Arc::new(transport),
         clock: env.clock.clone(),
     };
-    let (ledger, _kv) = spawning_on(&env.raft, Box::pin(RaftLedger::start(dependencies))).await?;
+    let (ledger, _kv) =
+        spawning_on(&env.runtimes.raft, Box::pin(RaftLedger::start(dependencies))).await?;
     Ok(ledger)
 }
 

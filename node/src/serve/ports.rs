@@ -1,6 +1,6 @@
 //! Opens the client port and the peer port with their services.
 
-use super::ServeError;
+use super::{Runtimes, ServeError};
 use crate::{
     keys::node_identity::NodeIdentity,
     routes::{client_routes, peer_routes},
@@ -11,12 +11,12 @@ use api::{Incoming, Network, network::ByteStream};
 use futures::{StreamExt, TryStreamExt, future::ready, stream};
 use node_core::{
     clock::time,
-    port::{Listener, Port, serve_port},
+    port::{Listener, Port, serve_apart, serve_port},
     raft_group::RaftGroup,
 };
 use node_registry::Artifacts;
 use std::sync::Arc;
-use tokio::{runtime::Handle, sync::mpsc, task::JoinHandle};
+use tokio::{sync::mpsc, task::JoinHandle};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
@@ -39,7 +39,7 @@ pub(super) fn open_ports<F: Network>(
     raft_group: &Arc<dyn RaftGroup>,
     node_identity: &NodeIdentity,
     (client, peer): (Listener<F::Io>, Listener<F::Io>),
-    raft: &Handle,
+    runtimes: &Runtimes,
 ) -> Result<Ports, ServeError> {
     let context = images.context();
     let config = &context.config;
@@ -61,9 +61,9 @@ pub(super) fn open_ports<F: Network>(
     };
     let routes = client_routes(&parts, Some(images));
     let (incoming, tunnels) = with_tunnels(client.incoming);
-    let client = serve_port(context, incoming, routes.clone(), client_port);
+    let client = serve_apart(context, incoming, routes.clone(), client_port, &runtimes.operators);
     let of_peers = peer_routes(&parts, images);
-    let _on_raft_thread = raft.enter();
+    let _on_raft_thread = runtimes.raft.enter();
     let peer = serve_port(context, peer.incoming, of_peers, peer_port);
     Ok(Ports { client, peer, peer_stop, parts, routes, tunnels })
 }

@@ -338,7 +338,10 @@ async fn first_node(folder: &Path) -> (Node, RealDisk) {
         kv_home: SledKvFactory::new(SledConfig::new(folders.kv())),
         clock,
         entropy,
-        raft: tokio::runtime::Handle::current(),
+        runtimes: {
+            let here = tokio::runtime::Handle::current;
+            crate::Runtimes { raft: here(), operators: here(), actors: here() }
+        },
     };
     let mut node = Box::pin(Node::start(config, env, client, peer)).await.unwrap();
     node.registered().await;

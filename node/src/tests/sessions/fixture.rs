@@ -26,7 +26,7 @@ use node_core::{
     Config, NodeContext, Peers, SingleNodeGroup,
     clock::time,
     config::LeaseConfig,
-    port::{Port, serve_port},
+    port::{Port, serve_apart, serve_port},
     testing::{deployment, digest, draft, host, image, name, spec, tenant},
 };
 use node_sessions::{Sessions, service::with_agents};
@@ -163,16 +163,32 @@ impl SessionFixture {
         let clock: Arc<dyn Clock> = Arc::new(TestClock(Instant::now()));
         let context =
             node_core::testing::context(config, Default::default(), clock, "/node".as_ref());
-        let network = MemoryNetwork::default();
-        let raft_group = Arc::new(SingleNodeGroup(context.ledger.clone()));
-        let parts = NodeParts::start(context.clone(), raft_group);
-        let (routes, sessions) = (client_routes(&parts, None), parts.sessions);
-        let fixture = Self { context, network, sessions, bundles: Mutex::default() };
+        let fixture = Self::over(context, BTreeMap::new()).await;
         let (peer_addr, client_addr) = ("node-1:7401".to_owned(), ADDR.to_owned());
         let id = NodeId(1);
         fixture
             .as_node(Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: 1 })
             .await;
+        fixture
+    }
+
+    /// This node after a restore of its present state.
+    pub(super) async fn restored(self) -> Self {
+        let (mut state, _) = self.context.fork();
+        state.globals.restored_at = state.globals.revision.into();
+        let ledger =
+            consensus::MemoryLedger::with_state(NodeId(1), self.context.clock.clone(), state);
+        let (ledger, stop) = (consensus::AnyLedger::Memory(ledger), Default::default());
+        let bundles = self.bundles.lock().unwrap().clone();
+        Self::over(NodeContext { ledger, stop, ..self.context.clone() }, bundles).await
+    }
+
+    async fn over(context: NodeContext, bundles: BTreeMap<String, CertificateBundle>) -> Self {
+        let network = MemoryNetwork::default();
+        let raft_group = Arc::new(SingleNodeGroup(context.ledger.clone()));
+        let parts = NodeParts::start(context.clone(), raft_group);
+        let (routes, sessions) = (client_routes(&parts, None), parts.sessions);
+        let fixture = Self { context, network, sessions, bundles: Mutex::new(bundles) };
         let bundle = fixture.bundle(Principal::Node { id: 1 });
         let port = Port {
             name: "client",
@@ -228,6 +244,17 @@ impl SessionFixture {
         let incoming = self.network.listen("node-2:7400".to_owned()).await.unwrap();
         serve_port(&context, incoming, routes, port("client", tls));
         self.servers(principal).calls("node-2:7400").unwrap()
+    }
+
+    /// Opens a second client port, which serves agents on `sessions` and all others here.
+    pub(super) async fn open_apart(&self, addr: &str, sessions: &tokio::runtime::Handle) {
+        let (context, own) = (&self.context, self.bundle(Principal::Node { id: 1 }));
+        let tls = identity::client_port_config(&own, time(&context.clock)).unwrap();
+        let (wire, stop) = (GrpcConfig::default(), context.stop.clone());
+        let port = Port { name: "client", tls, wire, connections_max: 64, stop };
+        let incoming = self.network.listen(addr.to_owned()).await.unwrap();
+        let (here, _entered) = (tokio::runtime::Handle::current(), sessions.enter());
+        serve_apart(context, incoming, Routes::default(), port, &here);
     }
 
     fn servers_over(&self, network: MemoryNetwork, principal: Principal) -> ControlNodePool {

@@ -44,3 +44,19 @@ async fn report_of_unknown_outcome_is_repeated_only_when_the_node_has_caught_up(
         .await;
     assert!(began.elapsed() >= lag, "{:?}", began.elapsed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn operators_are_answered_while_the_thread_of_the_sessions_stands_still() {
+    let (fixture, addr) = (SessionFixture::start().await, "node-1:7500");
+    let never_run = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    fixture.open_apart(addr, never_run.handle()).await;
+    let mut answered = Vec::new();
+    for caller in [node_core::testing::agent("acme", "edge"), operator("root")] {
+        let mut client = AgentsClient::new(fixture.servers(caller).calls(addr).unwrap());
+        // A refusal is an answer too.
+        let call = client.renew(v1::RenewLeaseRequest::default());
+        answered.push(tokio::time::timeout(Duration::from_secs(1), call).await.is_ok());
+    }
+    never_run.shutdown_background();
+    assert_eq!(answered, [false, true]);
+}

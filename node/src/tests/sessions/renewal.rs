@@ -185,3 +185,27 @@ async fn stop_job_of_a_large_fleet_outlasts_a_break_that_would_end_it_in_a_small
     assert!(fixture.is_connected());
     until("the host is lost", 40_000, || !fixture.is_connected()).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn after_a_restore_the_first_lease_follows_the_report_at_once() {
+    use control_message::Message::{DataRequest, LeaseGranted};
+    let fixture = large_fleet(None).await.restored().await;
+    let is_confirmed = || fixture.context.ledger.leases().confirmation().is_some();
+    until("a majority confirms the node", 1_000, is_confirmed).await;
+    let mut profile = profile();
+    profile.agent.feature_level = model::LEVEL_DATA;
+    let mut session = RawSession::say_hello_as(&fixture, 0, &profile).await;
+    while !matches!(session.next_message().await.unwrap(), DataRequest(_)) {}
+    session
+        .say(agent_message::Message::Renew(v1::Renew { sequence: 7, ..Default::default() }))
+        .await;
+    let granted = async |session: &mut RawSession| loop {
+        if let LeaseGranted(grant) = session.next_message().await.unwrap() {
+            break grant.sequence;
+        }
+    };
+    let second = Duration::from_secs(1);
+    assert!(tokio::time::timeout(second, granted(&mut session)).await.is_err());
+    session.say(agent_message::Message::DataReport(Default::default())).await;
+    assert_eq!(tokio::time::timeout(second, granted(&mut session)).await, Ok(7));
+}
