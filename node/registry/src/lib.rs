@@ -38,6 +38,7 @@ pub mod peer_service;
 mod peers;
 pub mod programs;
 mod pull;
+mod read_ahead;
 mod repair;
 mod resolve;
 mod run_files;

@@ -4,8 +4,8 @@
 //! The node reads and compresses whole chunks, and cuts them into messages of the size that the credit names.
 
 use super::{
-    Artifacts, Item, agent_downloads::Turn, deltas::Delta, errors, selection::Selection,
-    service::DOWNLOAD_BYTES,
+    Artifacts, Item, agent_downloads::Turn, deltas::Delta, read_ahead::ReadAhead,
+    selection::Selection, service::DOWNLOAD_BYTES,
 };
 use api::{BoxStream, v1};
 use futures::StreamExt;
@@ -132,13 +132,16 @@ impl Artifacts {
     }
 
     async fn send_wanted(&self, mut wanted: Wanted, mut call: PacedCall<'_>) -> Result<(), Status> {
+        let mut ahead = ReadAhead::default();
         while let Some(message_bytes) = call.credit().await {
             let soon = call.credit.bytes_per_second.saturating_mul(CHUNK_SECONDS);
             let soon = soon.max(call.credit.credit_bytes);
             let bytes = soon.min(COMPRESSIBLE_BYTES).max(message_bytes).min(DOWNLOAD_BYTES);
             let bytes = bytes.min(u64::from(self.inner.config.chunk_bytes()));
             let chunk = match &mut wanted {
-                Wanted::Whole { item, offset } => self.next_of_whole(item, offset, bytes).await?,
+                Wanted::Whole { item, offset } => {
+                    self.next_of_whole(item, (offset, &mut ahead), bytes).await?
+                }
                 Wanted::Selection(chosen) => self.next_chunk(chosen, bytes).await?,
                 Wanted::Delta { delta, offset } => delta.clone().chunk(offset, bytes).await?,
             };
@@ -149,12 +152,17 @@ impl Artifacts {
         Ok(())
     }
 
-    async fn next_of_whole(&self, item: &Item, next: &mut u64, bytes_max: u64) -> Answer {
+    async fn next_of_whole(
+        &self,
+        item: &Item,
+        (next, ahead): (&mut u64, &mut ReadAhead),
+        bytes_max: u64,
+    ) -> Answer {
         let (offset, size_bytes) = (*next, item.size_bytes);
-        let read = self.inner.local.bytes(item, offset, bytes_max.min(size_bytes - offset)).await;
-        let data = read.map_err(errors::of_store)?;
-        if data.is_empty() && offset < size_bytes {
-            return Err(Status::data_loss("the image on disk is smaller than its registered size"));
+        let (left, mut data) = (size_bytes - offset, bytes::Bytes::new());
+        if left > 0 {
+            data = ahead.at((self, item), offset, (bytes_max.min(left), left)).await?;
+            data.truncate(bytes_max as usize);
         }
         *next += data.len() as u64;
         Ok(v1::DownloadChunk { offset, data, size_bytes, ..Default::default() })

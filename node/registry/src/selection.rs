@@ -1,6 +1,6 @@
 //! Sends the list of an image's files, or the files that a host has chosen from it, as one stream.
 
-use super::{Artifacts, Item, errors, service::DOWNLOAD_BYTES};
+use super::{Artifacts, Item, errors, read_ahead::ReadAhead};
 use api::{BoxStream, v1};
 use artifact::app_image::files::{ListedImage, selection};
 use bytes::Bytes;
@@ -54,8 +54,7 @@ pub struct Selection {
     offset: u64,
     /// The number of a file, and the distance from its beginning to the next chunk among the chosen bytes.
     next: (usize, u64),
-    /// A part of the zip, with its position. One read serves many small files, or several chunks of a large one.
-    ahead: (u64, Bytes),
+    ahead: ReadAhead,
 }
 
 impl Selection {
@@ -85,7 +84,7 @@ impl Artifacts {
         };
         // The list of another node may be shorter.
         let offset = if asked.offset < size_bytes { asked.offset } else { 0 };
-        let (item, next, ahead) = (item.clone(), (0, offset), (0, Bytes::new()));
+        let (item, next, ahead) = (item.clone(), (0, offset), ReadAhead::default());
         Ok(Some(Selection { item, image, files, size_bytes, offset, next, ahead }))
     }
 
@@ -162,21 +161,9 @@ impl Artifacts {
                 chosen.next = (number + 1, within - length);
                 continue;
             }
-            let at = place.offset + within;
-            let ahead_end = chosen.ahead.0 + chosen.ahead.1.len() as u64;
-            if !(chosen.ahead.0..ahead_end).contains(&at) {
-                // Slow downloads have smaller chunks, and are too many for a block each.
-                let is_fast = bytes >= DOWNLOAD_BYTES / 2;
-                let wanted = if is_fast { bytes.max(length - within) } else { bytes };
-                let read = self.inner.local.bytes(&chosen.item, at, wanted).await;
-                chosen.ahead = (at, read.map_err(errors::of_store)?);
-            }
-            let ahead = chosen.ahead.1.slice((at - chosen.ahead.0) as usize..);
+            let (at, sizes) = (place.offset + within, (bytes, length - within));
+            let ahead = chosen.ahead.at((self, &chosen.item), at, sizes).await?;
             let count = (length - within).min(bytes - data.len() as u64).min(ahead.len() as u64);
-            if count == 0 {
-                let why = "the image on disk is smaller than its registered size";
-                return Err(Status::data_loss(why));
-            }
             chosen.next = (number, within + count);
             if count == bytes {
                 return Ok((ahead.slice(..count as usize), place.is_compressible));
