@@ -76,9 +76,11 @@ impl State {
             if !part.targeted || row.spec.is_stopped_on(&at.2) {
                 continue;
             }
-            let (proof, is_reachable) =
-                (UpdateEvidence::of(self, row, (at, part)), is_reachable(self, at));
-            let is_absent = !is_reachable || proof.is_dark();
+            let proof = UpdateEvidence::of_counts(self, (at, part))
+                .filter(|_| row.meta.deletion.is_none())
+                .unwrap_or_else(|| UpdateEvidence::of(self, row, (at, part)));
+            // Only a job on a host in contact counts as running.
+            let is_absent = part.counts.running == 0 && !is_reachable(self, at) || proof.is_dark();
             let is_done = row.revision_on(part) == row.workload_revision
                 && part.state != DeploymentState::Error
                 && proof.is_settled()
@@ -91,7 +93,7 @@ impl State {
             runs |= is_done && proof.holds();
             is_open |= !is_done && !is_absent;
             is_open |= part.counts.unknown > 0 && self.has_download_break(at, now);
-            if !is_done && !is_absent {
+            if !is_done && !is_absent && part.state != DeploymentState::Running {
                 progress.downloads.extend(self.download_on(at).map(|download| (&at.2, download)));
             }
             let may_wait = may_wait || part.queued.is_some() || part.label_note.is_some();

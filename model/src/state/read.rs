@@ -69,6 +69,16 @@ impl State {
         self.index.usage.get(&at).copied().unwrap_or_default()
     }
 
+    /// [`State::usage`] of all hosts of a tenant that have jobs, in the order of their names.
+    pub fn usage_by_host(
+        &self,
+        tenant: &Name,
+    ) -> impl Iterator<Item = (&Name, Resources)> + use<'_> {
+        let (all, tenant) =
+            (self.index.usage.range((tenant.clone(), first_name())..), tenant.clone());
+        all.take_while(move |((own, _), _)| *own == tenant).map(|((_, host), usage)| (host, *usage))
+    }
+
     /// Number of jobs with a copy on a host.
     pub fn number_of_jobs_on(&self, tenant: &Name, host: &Name) -> u64 {
         let jobs = self.index.jobs_by_host.get(&(tenant.clone(), host.clone()));

@@ -29,6 +29,8 @@ pub struct ClusterHealth {
     pub may_fail: bool,
     /// Whether one of its hosts keeps losing contact.
     pub flaps: bool,
+    /// The earliest time since which one of its deployments has been on its way to run.
+    pub open_since: Option<Timestamp>,
 }
 
 impl ClusterHealth {

@@ -2,7 +2,7 @@
 
 use super::FleetView;
 use api::v1::Health;
-use model::{Cluster, DeploymentState, Name};
+use model::{Cluster, DeploymentCluster, DeploymentState, Name};
 use node_core::{
     NodeContext,
     cluster_changes::changed_clusters,
@@ -39,7 +39,9 @@ impl FleetFacts {
         let known = context.health.get(tenant).filter(|known| {
             let behind = revision.0.checked_sub(known.revision.0);
             known.now <= now
-                && behind.is_some_and(|behind| behind <= (FEW + known.clusters.len()) as u64)
+                && behind.is_some_and(|behind| {
+                    behind <= (FEW + known.clusters.len() / LOOKUP_COST) as u64
+                })
         });
         let updated = known.and_then(|known| {
             let changed = changed_clusters(&context.ledger, state, tenant, known.revision)?;
@@ -93,7 +95,7 @@ impl FleetFacts {
         for name in state.deployments_of(tenant).map(|row| &row.meta.name) {
             for ((.., cluster), part) in state.deployment_clusters_of(tenant, name) {
                 if let Some(position) = of_jobs.position(cluster) {
-                    add_part(&mut all[position], part.state, view.of_part(name, cluster, part));
+                    add_part(&mut all[position], part, view.of_part(name, cluster, part));
                 }
             }
         }
@@ -123,13 +125,25 @@ fn by_hosts<'a>(view: FleetView<'a>, cluster: &'a Cluster) -> ClusterHealth {
         reach,
         has_errors: false,
         may_fail: false,
+        open_since: None,
         flaps: view.members(cluster).any(|host| host.outages.is_recurring(view.now)),
     }
 }
 
-fn add_part(own: &mut ClusterHealth, state: DeploymentState, health: Health) {
+/// Whether a deployment is on its way to run on a cluster.
+pub(crate) fn is_open(part: &DeploymentCluster) -> bool {
+    matches!(
+        part.state,
+        DeploymentState::Updating | DeploymentState::Deploying | DeploymentState::Down
+    )
+}
+
+fn add_part(own: &mut ClusterHealth, part: &DeploymentCluster, health: Health) {
+    if is_open(part) {
+        own.open_since = own.open_since.into_iter().chain([part.status.since]).min();
+    }
     let is_in_contact = own.reach.connected > 0;
-    own.may_fail |= own.has_errors && (is_in_contact || state == DeploymentState::Running);
+    own.may_fail |= own.has_errors && (is_in_contact || part.state == DeploymentState::Running);
     // The hosts alone decide about a cluster without contact.
     if is_in_contact && health != Health::Idle {
         own.health = own.health.min(health);
@@ -144,7 +158,7 @@ fn of_one<'a>(view: FleetView<'a>, cluster: &'a Cluster) -> ClusterHealth {
     });
     let mut own = ClusterHealth { has_errors, ..by_hosts(view, cluster) };
     for (deployment, part) in view.parts_on(name) {
-        add_part(&mut own, part.state, view.of_part(deployment, name, part));
+        add_part(&mut own, part, view.of_part(deployment, name, part));
     }
     own
 }

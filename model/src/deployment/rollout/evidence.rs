@@ -43,9 +43,17 @@ impl UpdateEvidence {
         }
     }
 
-    /// The evidence of a cluster whose counts are current and say that all its copies run. It needs no other row. The
-    /// deployment must not be in steps.
+    /// [`Self::of_counts`] if all copies run.
     pub(super) fn of_running(
+        state: &State,
+        part: (&DeploymentClusterKey, &DeploymentCluster),
+    ) -> Option<Self> {
+        Self::of_counts(state, part).filter(|proof| proof.running == proof.total)
+    }
+
+    /// The evidence of a cluster whose counts are current, and whose copies are all in contact. It needs no other row.
+    /// The deployment must not be in steps.
+    pub(crate) fn of_counts(
         state: &State,
         (at, part): (&DeploymentClusterKey, &DeploymentCluster),
     ) -> Option<Self> {
@@ -53,7 +61,11 @@ impl UpdateEvidence {
         let is_current = state.globals.feature_level >= LEVEL_STEPS
             && state.dirty.all_clusters_of.is_empty()
             && !state.dirty.deployment_clusters.contains(at);
-        (is_current && total > 0 && running == total).then_some(Self { total, running, dark: 0 })
+        (is_current && total > 0 && part.counts.unknown == 0).then_some(Self {
+            total,
+            running,
+            dark: 0,
+        })
     }
 
     /// Whether no copy on a reachable host is left to wait for.

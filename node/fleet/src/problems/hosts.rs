@@ -167,9 +167,11 @@ impl<'a> FleetView<'a> {
     /// The hosts whose jobs reserve more than their capacity. All these jobs keep running.
     pub(super) fn of_overcommitted_hosts(self) -> Option<ProblemGroup<'a>> {
         let mut found = ProblemGroup::new("hosts/overcommitted".to_owned(), Health::Idle, self.now);
+        let mut reserved = self.state.usage_by_host(self.tenant).peekable();
         for host in self.hosts() {
-            let excess = self.state.usage(self.tenant, &host.meta.name).minus(host.capacity);
-            if excess != model::Resources::default() {
+            while reserved.next_if(|(name, _)| **name < host.meta.name).is_some() {}
+            let own = reserved.next_if(|(name, _)| **name == host.meta.name);
+            if own.is_some_and(|(_, own)| own.minus(host.capacity) != model::Resources::default()) {
                 found.add(self, ListItem::Host(host), self.now);
             }
         }

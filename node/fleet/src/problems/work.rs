@@ -1,11 +1,11 @@
 //! Problems of schedules, databases, migrations, operations on hosts, and updates that wait.
 
 use super::ProblemGroup;
-use crate::{FleetView, counted, rows::ListItem};
+use crate::{FleetFacts, FleetView, counted, facts::is_open, rows::ListItem};
 use api::v1::Health;
 use model::{
     Contact, Deployment, DeploymentState, HostRunState, Maintenance, Object, ObjectKind,
-    ObjectSpec, TaskOwner, TaskState, TaskTarget,
+    ObjectSpec, TaskOwner, TaskState, TaskTarget, Timestamp,
 };
 
 /// A change may wait this long before that is a problem, in ms.
@@ -87,13 +87,15 @@ impl<'a> FleetView<'a> {
     pub(super) fn of_waiting_update(self, row: &'a Deployment) -> Option<ProblemGroup<'a>> {
         let name = &row.meta.name;
         let mut found = ProblemGroup::new(format!("waiting/{name}"), Health::Degraded, self.now);
-        let parts = (row.state != DeploymentState::Running)
+        let is_long = |since: Timestamp| self.now.since_ms(since) > WAIT_MS;
+        let may_wait = |facts: &FleetFacts| {
+            facts.clusters.iter().any(|own| own.open_since.is_some_and(is_long))
+        };
+        let parts = (row.state != DeploymentState::Running && self.facts.is_none_or(may_wait))
             .then(|| self.state.deployment_clusters_of(self.tenant, name))?;
         for ((.., cluster), part) in parts {
-            let waits = matches!(
-                part.state,
-                DeploymentState::Updating | DeploymentState::Deploying | DeploymentState::Down
-            ) && self.now.since_ms(part.status.since) > WAIT_MS
+            let waits = is_open(part)
+                && is_long(part.status.since)
                 && part.label_note.as_ref().is_none_or(|note| note.is_kept)
                 && self.of_part(name, cluster, part) == Health::Updating;
             if waits {

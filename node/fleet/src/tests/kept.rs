@@ -127,6 +127,8 @@ fn kept_health_equals_the_computed_one() {
                 "seed {seed}, step {step}"
             );
             assert_eq!(with_kept.summary(None), view.summary(None), "seed {seed}, step {step}");
+            // A summary computes the facts that it lacks, but these counts read all rows.
+            assert_eq!(with_kept.count_cases(), view.count_cases(), "seed {seed}, step {step}");
             seen.extend(kept.clusters.iter().map(|own| own.health));
         }
     }
