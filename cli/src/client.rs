@@ -3,13 +3,14 @@
 //! The rules for retries are in `retry`. Each try sends the node its deadline, so that the node
 //! reports what is missing before the CLI gives up.
 
+mod tenant;
+
 use crate::{
     dial::{dial, within},
     failure::{Failure, exit},
     global::GlobalFlags,
     profile::ClientProfile,
     renewal::OperatorIdentity,
-    resource_kind::{ListFilter, ReadConsistency, ResourceKind},
     retry::{CallKind, TryResult, next_pause},
 };
 use api::{
@@ -43,9 +44,6 @@ const COMPUTED_TRY_TIMEOUT: Duration = Duration::from_secs(10);
 const LAST_TRY_MIN: Duration = Duration::from_secs(1);
 /// Bytes per second at which a busy node checks a file and copies it to the others.
 const READ_RATE_MIN: u64 = 1 << 20;
-
-/// The error for a missing --tenant names at most this many tenants.
-const TENANTS_SHOWN_MAX: usize = 5;
 
 /// Connections to the control nodes of one cluster, as one operator.
 ///
@@ -277,41 +275,6 @@ impl Client {
     /// Switches to the next server.
     pub(crate) fn next_server(&self) {
         self.current.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Returns the tenant to work in: the one named by flag or identity, else the only tenant.
-    pub(crate) async fn tenant(&self) -> Result<String, Failure> {
-        self.tenant_as(ReadConsistency::default()).await
-    }
-
-    /// Like [`Client::tenant`], read with the given consistency.
-    pub(crate) async fn tenant_as(&self, consistency: ReadConsistency) -> Result<String, Failure> {
-        if let Some(tenant) = &self.tenant {
-            return Ok(tenant.clone());
-        }
-        // The tenant is one of the present, also for a read of the past, which needs no leader.
-        let present = ReadConsistency { stale: true, ..ReadConsistency::default() };
-        let consistency = if consistency.at.is_some() { present } else { consistency };
-        let filter = ListFilter { consistency, ..ListFilter::default() };
-        let tenants = ResourceKind::Tenant.list(self, &filter).await?;
-        let names: Vec<_> =
-            tenants.iter().filter_map(|tenant| tenant["meta"]["name"].as_str()).collect();
-        match names.as_slice() {
-            [only] => Ok((*only).to_owned()),
-            [] => Err(Failure::usage(
-                "this operator has no access to any tenant".into(),
-                "create one with `muster tenant create NAME`, or ask an admin for a role in one",
-            )),
-            many => {
-                let (some, all) = (many.len().min(TENANTS_SHOWN_MAX), many.len());
-                let more =
-                    if some < all { format!(" and {} more", all - some) } else { String::new() };
-                Err(Failure::usage(
-                    format!("there are several tenants: {}{more}", many[..some].join(", ")),
-                    "name one with --tenant or MUSTER_TENANT; `muster get tenants` lists them",
-                ))
-            }
-        }
     }
 
     /// Converts a node's error to the failure that the user sees.

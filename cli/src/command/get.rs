@@ -296,7 +296,8 @@ pub(super) async fn rows(
     mut filter: ListFilter,
 ) -> Result<Vec<Value>, Failure> {
     if kind.has_tenant() {
-        filter.tenant = session.client.tenant_as(filter.consistency).await?;
+        (filter.tenant, filter.consistency) =
+            session.client.tenant_for_read(filter.consistency).await?;
     }
     let mut rows = kind.list(&session.client, &filter).await?;
     if kind != ResourceKind::Job && related::has_filter(&filter) {
@@ -346,10 +347,10 @@ async fn read_as(
     name: &str,
     consistency: ReadConsistency,
 ) -> Result<Value, Failure> {
-    let tenant = if kind.has_tenant() {
-        session.client.tenant_as(consistency).await?
+    let (tenant, consistency) = if kind.has_tenant() {
+        session.client.tenant_for_read(consistency).await?
     } else {
-        String::new()
+        (String::new(), consistency)
     };
     let resource = kind.resource(&tenant, name)?;
     match kind.get_as(&session.client, &resource, consistency).await {

@@ -153,6 +153,7 @@ pub(crate) async fn wait(
     let deadline = Instant::now() + span;
     let mut progress = DeploymentProgress::new(name);
     loop {
+        let began = Instant::now();
         let found = get::read(session, ResourceKind::Deployment, name).await?;
         progress.show(&found);
         progress.log_downloads(session, &found);
@@ -211,7 +212,9 @@ pub(crate) async fn wait(
             return Err(failure);
         }
         session.client.renew().await;
-        tokio::time::sleep(POLL_INTERVAL).await;
+        // The progress of a large fleet takes the node some time, which the rollout needs more.
+        let pause = (began.elapsed() * 10).min(deadline - Instant::now());
+        tokio::time::sleep(pause.clamp(POLL_INTERVAL, POLL_INTERVAL * 8)).await;
     }
 }
 
