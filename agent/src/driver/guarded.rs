@@ -94,7 +94,7 @@ impl GuardedDriver {
             logs::repair_all(&jobs);
             let cgroups = Cgroups::detect();
             cgroups.remove_unused(&parent, |name| jobs.join(name).exists());
-            cgroups.remove_abandoned(GuardedConfig::is_cgroup_parent, ABANDONED_AFTER);
+            cgroups.remove_abandoned(&parent, GuardedConfig::is_cgroup_parent, ABANDONED_AFTER);
             Ok(())
         })
         .await?;

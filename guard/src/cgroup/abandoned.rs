@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use super::{Cgroups, remove_dirs};
 
+/// Parents that one call looks at, so that a start takes no longer on a machine with many agents.
+const PARENTS_MAX: usize = 16;
+
 impl Cgroups {
-    /// Removes the empty groups below each parent whose name `is_parent` accepts. Groups that are younger than `age`
-    /// stay, because their job may be about to join them.
-    pub fn remove_abandoned(&self, is_parent: impl Fn(&str) -> bool, age: Duration) {
+    /// Removes the empty groups below some parents whose name `is_parent` accepts, beginning with `own`. Groups that are
+    /// younger than `age` stay, because their job may be about to join them.
+    pub fn remove_abandoned(&self, own: &str, is_parent: impl Fn(&str) -> bool, age: Duration) {
         let is_old = |dir: &PathBuf| {
             let made = fs::metadata(dir).and_then(|found| found.modified());
             made.is_ok_and(|made| made.elapsed().is_ok_and(|elapsed| elapsed >= age))
@@ -18,8 +21,11 @@ impl Cgroups {
         let is_named =
             |dir: &PathBuf| dir.file_name().and_then(|name| name.to_str()).is_some_and(&is_parent);
         for base in self.bases() {
-            for parent in groups_in(base).into_iter().filter(is_named) {
-                groups_in(&parent).into_iter().filter(is_old).for_each(|dir| remove_dirs(&dir));
+            let (mut parents, own) = (groups_in(base), base.join(own));
+            parents.retain(is_named);
+            parents.sort_by_cached_key(|parent| (*parent < own, parent.clone()));
+            for parent in parents.iter().take(PARENTS_MAX) {
+                groups_in(parent).into_iter().filter(is_old).for_each(|dir| remove_dirs(&dir));
             }
         }
     }
@@ -52,7 +58,11 @@ mod tests {
         }
         let mounts = format!("cgroup {} cgroup rw,memory 0 0\n", root.path().display());
         let cgroups = Cgroups::from_mounts(&mounts, |_| String::new());
-        cgroups.remove_abandoned(|name| name.starts_with("agent-"), Duration::from_secs(600));
+        cgroups.remove_abandoned(
+            "agent-2",
+            |name| name.starts_with("agent-"),
+            Duration::from_secs(600),
+        );
         assert_eq!(groups.map(|dir| dir.exists()), [false, true, true, true]);
         assert!(!root.path().join("agent-1").exists());
     }
