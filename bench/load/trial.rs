@@ -16,8 +16,11 @@ use identity::Entropy as _;
 use std::{os::unix::fs::PermissionsExt as _, path::Path, time::Duration};
 use tokio::time::{Instant, sleep};
 
-/// Pause between two reads of an operator during a rollout.
-const READ_PAUSE: Duration = Duration::from_millis(500);
+/// Time between two reads of one kind during a rollout.
+const READ_PAUSE: Duration = Duration::from_secs(1);
+
+/// Overviews whose processor time is measured.
+const OVERVIEWS: u32 = 10;
 
 /// The shape of a trial.
 #[derive(clap::Args)]
@@ -143,6 +146,7 @@ impl Trial<'_> {
         self.note_downloads().await?;
         self.note_reads();
         self.note_rest().await?;
+        self.note_overview().await?;
         self.figures.note(Measurement::Broken, self.control.logged("session ended")? as f64);
         let lapses = self.note_lapses(Measurement::Lapses, 0).await?;
         if !self.options.idle {
@@ -189,10 +193,26 @@ impl Trial<'_> {
         if let Some(median) = all.get(all.len() / 2) {
             self.figures.note(Measurement::Read, median.as_secs_f64() * 1e3);
         }
+        let samples = self.reads.iter().map(Vec::len).min().unwrap_or_default();
+        self.figures.note(Measurement::Samples, samples as f64);
         let figures = [Measurement::Get, Measurement::Status, Measurement::Overview];
         for (figure, times) in figures.into_iter().zip(&mut self.reads) {
             p99_ms(times).into_iter().for_each(|ms| self.figures.note(figure, ms));
         }
+    }
+
+    /// Notes the processor time of an overview at rest, beyond that of the rest itself.
+    async fn note_overview(&mut self) -> Result<()> {
+        let (began, cpu_s) = (Instant::now(), self.control.cpu_s()?);
+        for _ in 0..OVERVIEWS {
+            overview(&self.control).await?;
+            // Longer than a node shares a summary.
+            sleep(Duration::from_millis(1_100)).await;
+        }
+        let percent = self.figures.values.get(&Measurement::RestCpu).copied().unwrap_or_default();
+        let own_s = self.control.cpu_s()? - cpu_s - began.elapsed().as_secs_f64() * percent / 100.0;
+        self.figures.note(Measurement::OverviewCpu, own_s.max(0.0) * 1e3 / f64::from(OVERVIEWS));
+        Ok(())
     }
 
     /// Breaks the connections of all agents, while some sites also have a `stop` job.
@@ -317,21 +337,19 @@ async fn overview(control: &ControlCluster) -> Result<v1::FleetSummary> {
     Ok(client.get_summary(asked).await?.into_inner())
 }
 
-/// Reads like an operator, each time over a new connection. A failed read counts as one of a minute.
+/// Reads like three operators, each time over a new connection. A failed read counts as one of a minute.
 async fn read_on(control: &ControlCluster, times: &mut [Vec<Duration>; 3]) -> Result<()> {
     // `status` needs the deployment.
     while !control.try_cli(&["get", "deployment", "app0"]).await?.status.success() {
         sleep(READ_PAUSE).await;
     }
-    loop {
-        for (kind, times) in times.iter_mut().enumerate() {
-            // Like the console, it asks less often when answers take long.
-            sleep(
-                READ_PAUSE
-                    .max(times.last().map_or(READ_PAUSE, |last| *last * 4))
-                    .min(READ_PAUSE * 20),
-            )
-            .await;
+    let reader = async |(kind, times): (usize, &mut Vec<Duration>)| -> Result<()> {
+        // A reader that paused after slow answers would take fewer samples of them.
+        let mut pace =
+            tokio::time::interval_at(Instant::now() + READ_PAUSE * kind as u32 / 3, READ_PAUSE);
+        pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            pace.tick().await;
             let began = Instant::now();
             let is_answered = match kind {
                 0 => control.try_cli(&["get", "deployments"]).await?.status.success(),
@@ -341,5 +359,6 @@ async fn read_on(control: &ControlCluster, times: &mut [Vec<Duration>; 3]) -> Re
             };
             times.push(if is_answered { began.elapsed() } else { Duration::from_secs(60) });
         }
-    }
+    };
+    futures::future::try_join_all(times.iter_mut().enumerate().map(reader)).await.map(drop)
 }
