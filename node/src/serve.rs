@@ -251,12 +251,8 @@ impl Node {
         let actors = Actors::start(ledger.clone(), clock, config.actors.clone());
         let actors = spawning_on(&env.runtimes.actors, Box::pin(actors)).await;
         let actors = actors.map_err(|error| ServeError::Actors(error.to_string()))?;
-        let context = node_context(
-            config,
-            &env,
-            &node_identity,
-            (ledger.clone(), actors.statuses().clone()),
-        )?;
+        let statuses = actors.statuses().clone();
+        let context = node_context(config, &env, &node_identity, (ledger.clone(), statuses))?;
         let raft_group: Arc<dyn RaftGroup> = Arc::new(LedgerRaftGroup::new(ledger.clone()));
         let images =
             Artifacts::open(context.clone(), raft_group.clone(), env.bulk_disk.clone()).await?;
