@@ -4,8 +4,9 @@
 //! election timeout, or than an operator likes to. A look at the rollouts of a large fleet would delay them in turn.
 
 use rustix::process::{getpriority_process, setpriority_process};
-use std::{future::poll_fn, io, pin::pin, time::Duration};
-use tokio::runtime::{Builder, Handle, Runtime};
+use std::{future::poll_fn, io, pin::pin, thread, time::Duration};
+use tokio::runtime::{Builder, Handle};
+use tokio_util::sync::CancellationToken;
 
 /// As much as the main thread of a process has.
 const STACK_BYTES: usize = 8 << 20;
@@ -26,39 +27,47 @@ pub struct Runtimes {
     pub actors: Handle,
 }
 
-/// One thread for each of the [`Runtimes`]. They end when this is dropped.
-pub(super) struct Threads(Vec<Runtime>);
+/// The threads of the [`Runtimes`]. They end when this is dropped.
+#[derive(Default)]
+pub(super) struct Threads {
+    stop: CancellationToken,
+    running: Vec<thread::JoinHandle<()>>,
+}
 
 impl Threads {
     pub(super) fn start() -> io::Result<(Self, Runtimes)> {
-        let mut threads = Self(Vec::new());
-        let (raft, operators) = (threads.add("raft", 0)?, threads.add("operators", 0)?);
-        let actors = threads.add("actors", ACTORS_NICE)?;
+        let mut threads = Self::default();
+        // A worker thread runs the task that was woken last, which shortens each exchange with a peer. The other kind
+        // of runtime keeps their order, so under load many answers share one write.
+        let raft = threads.add("raft", Builder::new_multi_thread().worker_threads(1), 0)?;
+        let operators = threads.add("operators", &mut Builder::new_current_thread(), 0)?;
+        let actors = threads.add("actors", &mut Builder::new_current_thread(), ACTORS_NICE)?;
         Ok((threads, Runtimes { raft, operators, actors }))
     }
 
-    fn add(&mut self, name: &str, nice: i32) -> io::Result<Handle> {
-        let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(1).thread_name(name).thread_stack_size(STACK_BYTES);
-        let nice = getpriority_process(None).map(|own| own + nice);
-        // On Linux each thread has its own priority. If the system refuses, the thread keeps that of the process.
-        builder.on_thread_start(move || _ = nice.and_then(|nice| setpriority_process(None, nice)));
+    fn add(&mut self, name: &str, builder: &mut Builder, nice: i32) -> io::Result<Handle> {
+        builder.thread_name(name).thread_stack_size(STACK_BYTES);
         let runtime = builder.enable_all().build()?;
-        let handle = runtime.handle().clone();
-        self.0.push(runtime);
+        let (handle, stop) = (runtime.handle().clone(), self.stop.clone());
+        let run = move || {
+            // On Linux each thread has its own priority. If the system refuses, the thread keeps that of the process.
+            _ = getpriority_process(None).and_then(|own| setpriority_process(None, own + nice));
+            runtime.block_on(stop.cancelled());
+            runtime.shutdown_timeout(STOP_MAX);
+        };
+        let named = thread::Builder::new().name(name.to_owned());
+        self.running.push(named.stack_size(STACK_BYTES).spawn(run)?);
         Ok(handle)
     }
 }
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        // Their tasks must be dropped before the process ends, because that kills the programs that they run. A task of
-        // another runtime may not wait for that itself.
-        std::thread::scope(|scope| {
-            for runtime in self.0.drain(..) {
-                scope.spawn(move || runtime.shutdown_timeout(STOP_MAX));
-            }
-        });
+        // Their tasks must be dropped before the process ends, because that kills the programs that they run.
+        self.stop.cancel();
+        for thread in self.running.drain(..) {
+            drop(thread.join());
+        }
     }
 }
 

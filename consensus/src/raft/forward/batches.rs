@@ -3,8 +3,8 @@
 //! - A command goes at once unless a call is under way. Otherwise it waits for the end of that call, together with all
 //!   that arrive meanwhile, but only until that call is a few milliseconds old. So a slow call holds up nothing.
 //! - Each priority has its own turns, and commands share a call only if their tries end at nearly the same time.
-//! - A task of its own makes the call, so a caller that gives up does not cancel the others. The task runs on the
-//!   runtime of the callers, which spares each command two switches of threads.
+//! - A task of its own makes the call, so a caller that gives up does not cancel the others. For operators it runs on
+//!   their runtime, which spares each command two switches of threads, and makes calls larger when that is busy.
 
 use super::{EncodedProposal, send};
 use crate::{
@@ -94,8 +94,12 @@ pub(super) async fn propose(
     let (answer, outcome) = oneshot::channel();
     let command = WaitingCommand { blob: asked.blob.clone(), work: asked.work, until, answer };
     if core.batches.lane(asked.priority).push(command, core.config.queue_proposals_max)? {
-        // The caller's thread may have a low priority, and the call and its connection also serve others.
-        core.runtime.spawn(send_waiting(core.clone(), asked.priority));
+        let sending = send_waiting(core.clone(), asked.priority);
+        match asked.priority {
+            Priority::Operator => tokio::spawn(sending),
+            // The thread of the actors has a low priority, and this call also serves the sessions.
+            Priority::System => core.runtime.spawn(sending),
+        };
     }
     outcome.await.unwrap_or(Err(Error::Unknown))
 }
