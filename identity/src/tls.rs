@@ -10,6 +10,10 @@
 //! or a silent peer occupies its slot for ever. With TLS 1.3 a client's `connect` succeeds before
 //! the server has checked the client's certificate: a rejection shows at the first read.
 
+mod hello;
+
+pub use hello::{Hello, accept};
+
 use std::fmt;
 use std::io;
 use std::net::Ipv4Addr;
@@ -24,7 +28,7 @@ use rustls::time_provider::TimeProvider;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsConnector;
 
 use crate::error::Error;
 use crate::principal::{Identity, Principal};
@@ -221,21 +225,6 @@ pub fn client_config(
     dialling_config(TrustAnchor::Known(trust.roots()?), expected, certificate.map(Into::into), time)
 }
 
-/// Performs the server's side of a handshake. `None` is an anonymous caller (client port only). The
-/// caller sets the deadline.
-pub async fn accept<IO>(
-    io: IO,
-    config: Arc<ServerConfig>,
-) -> Result<(ServerStream<IO>, Option<Peer>), TlsError>
-where
-    IO: AsyncRead + AsyncWrite + Unpin,
-{
-    let stream = TlsAcceptor::from(config).accept(io).await.map_err(TlsError::Handshake)?;
-    let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
-    let peer = certificates.first().map(Peer::from_certificate).transpose()?;
-    Ok((stream, peer))
-}
-
 /// Opens one connection; returns the node that answered. The caller sets the deadline.
 pub async fn connect<IO>(
     io: IO,
@@ -361,11 +350,16 @@ fn dialling_config(
             expected,
             algorithms,
         }));
+    let is_operator = certificate.as_ref().is_some_and(|own| {
+        let own = own.current();
+        matches!(own.identity().principal, Principal::Operator { .. } | Principal::Person { .. })
+    });
     let mut config = match certificate {
         None => builder.with_no_client_auth(),
         Some(certificate) => builder.with_client_cert_resolver(Arc::new(certificate)),
     };
     config.alpn_protocols = vec![HTTP2.to_vec(), WEB_PORT.to_vec()];
+    config.alpn_protocols.extend(is_operator.then(|| hello::OPERATOR.to_vec()));
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }

@@ -2,33 +2,24 @@
 //!
 //! The number of connections is limited, and the TLS handshake identifies the caller before HTTP begins.
 
-use crate::{
-    Config, NodeContext,
-    access::{AccessLayer, ConnectionInfo},
-};
+mod handshakes;
+
+use crate::{Config, NodeContext, access::AccessLayer};
 use api::{
     BoxFuture, Incoming,
-    network::{ByteStream, CallerConnection, GrpcConfig},
+    network::{ByteStream, GrpcConfig},
 };
 use futures::StreamExt;
-use identity::{Principal, ServerConfig, ServerStream};
-use std::{
-    io,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
-use storage::lock;
+use handshakes::{Connection, accept};
+use identity::{Principal, ServerConfig};
+use std::{io, sync::Arc};
 use tokio::{
     runtime::Handle,
     sync::{Semaphore, mpsc},
     task::JoinHandle,
-    time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::service::Routes;
-
-/// Shortest time between two messages about connections that were not accepted.
-const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// An open port.
 pub struct Listener<Io> {
@@ -61,7 +52,7 @@ pub fn serve_port<Io: ByteStream + 'static>(
     routes: Routes,
     port: Port,
 ) -> JoinHandle<()> {
-    tokio::spawn(serve(context, accept(context, incoming, &port), routes, &port))
+    tokio::spawn(serve(context, accept(incoming, &port, context.config.accept), routes, &port))
 }
 
 /// Like [`serve_port`], but only agents are served on the current runtime. Handshakes and all other callers get
@@ -73,8 +64,11 @@ pub fn serve_apart<Io: ByteStream + 'static>(
     port: Port,
     operators: &Handle,
 ) -> JoinHandle<()> {
-    let (to_agents, mut of_agents) = mpsc::channel(context.config.accept.handshakes_max.max(1));
-    let of_others = accept(context, incoming, &port).filter_map(move |connection| {
+    // It has room for all connections, because a full queue would hold up the operators too.
+    let (to_agents, mut of_agents) =
+        mpsc::channel(port.connections_max.clamp(1, Semaphore::MAX_PERMITS));
+    let connections = accept(incoming, &port, context.config.accept);
+    let of_others = connections.filter_map(move |connection| {
         let to_agents = to_agents.clone();
         async move {
             if !connection.as_ref().is_ok_and(is_of_agent) {
@@ -96,47 +90,9 @@ pub fn serve_apart<Io: ByteStream + 'static>(
     })
 }
 
-type Connection<Io> = CallerConnection<ServerStream<Io>, ConnectionInfo>;
-
 fn is_of_agent<Io>(connection: &Connection<Io>) -> bool {
     let peer = connection.caller().peer.as_deref();
     peer.is_some_and(|peer| matches!(peer.principal, Principal::Agent { .. }))
-}
-
-fn accept<Io: ByteStream + 'static>(
-    context: &NodeContext,
-    incoming: Incoming<Io>,
-    port: &Port,
-) -> Incoming<Connection<Io>> {
-    let (name, tls, connections_max) = (port.name, port.tls.clone(), port.connections_max);
-    let incoming = log_errors(incoming, name);
-    let slots = Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS)));
-    let full = Arc::new(LogLimit::default());
-    let handshake = move |io: Io| -> BoxFuture<'static, Proven<Io>> {
-        let (tls, slots, full) = (tls.clone(), slots.clone(), full.clone());
-        Box::pin(async move {
-            let Ok(slot) = slots.try_acquire_owned() else {
-                if full.allows() {
-                    tracing::warn!(
-                        port = name,
-                        "closing connections, the port has reached its limit"
-                    );
-                }
-                return Err(io::ErrorKind::ConnectionRefused.into());
-            };
-            match identity::accept(io, tls).await {
-                Ok((stream, peer)) => {
-                    let peer = peer.map(Arc::new);
-                    Ok((stream, ConnectionInfo { peer, slot: Some(Arc::new(slot)) }))
-                }
-                Err(error) => {
-                    tracing::debug!(port = name, %error, "rejected a connection");
-                    Err(io::Error::other(error))
-                }
-            }
-        })
-    };
-    api::network::accept(incoming, handshake, context.config.accept).boxed()
 }
 
 fn serve<Io: ByteStream + 'static>(
@@ -158,36 +114,6 @@ fn serve<Io: ByteStream + 'static>(
         }
     })
 }
-
-/// Allows one message per [`LOG_EVERY`]: clients may open thousands of connections a second.
-#[derive(Default)]
-struct LogLimit(Mutex<Option<Instant>>);
-
-impl LogLimit {
-    fn allows(&self) -> bool {
-        let mut last = lock(&self.0);
-        let allows = last.is_none_or(|at| at.elapsed() >= LOG_EVERY);
-        if allows {
-            *last = Some(Instant::now());
-        }
-        allows
-    }
-}
-
-/// Logs connections that could not be accepted.
-fn log_errors<Io: Send + 'static>(incoming: Incoming<Io>, port: &'static str) -> Incoming<Io> {
-    let limit = LogLimit::default();
-    Box::pin(incoming.inspect(move |accepted| {
-        if let Err(error) = accepted
-            && limit.allows()
-        {
-            tracing::warn!(port, %error, "could not accept a connection");
-        }
-    }))
-}
-
-/// An encrypted connection with its caller.
-type Proven<Io> = io::Result<(ServerStream<Io>, ConnectionInfo)>;
 
 /// Opens both ports of a configuration over TCP.
 ///

@@ -202,7 +202,7 @@ impl SessionFixture {
         fixture
     }
 
-    fn bundle(&self, principal: Principal) -> CertificateBundle {
+    pub(super) fn bundle(&self, principal: Principal) -> CertificateBundle {
         let issued = || node_core::testing::bundle(&self.context, principal.clone());
         let mut bundles = self.bundles.lock().unwrap();
         bundles.entry(principal.to_string()).or_insert_with(issued).clone()
@@ -251,7 +251,7 @@ impl SessionFixture {
         let (context, own) = (&self.context, self.bundle(Principal::Node { id: 1 }));
         let tls = identity::client_port_config(&own, time(&context.clock)).unwrap();
         let (wire, stop) = (GrpcConfig::default(), context.stop.clone());
-        let port = Port { name: "client", tls, wire, connections_max: 64, stop };
+        let port = Port { name: "client", tls, wire, connections_max: 1_200, stop };
         let incoming = self.network.listen(addr.to_owned()).await.unwrap();
         let (here, _entered) = (tokio::runtime::Handle::current(), sessions.enter());
         serve_apart(context, incoming, Routes::default(), port, &here);

@@ -60,3 +60,36 @@ async fn operators_are_answered_while_the_thread_of_the_sessions_stands_still() 
     never_run.shutdown_background();
     assert_eq!(answered, [false, true]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn operators_are_answered_while_hosts_have_all_turns_for_handshakes() {
+    let (fixture, addr) = (SessionFixture::start().await, "node-1:7500");
+    fixture.open_apart(addr, &tokio::runtime::Handle::current()).await;
+    let dial = || api::Network::dial(&fixture.network, addr.to_owned());
+    let [of_host, of_operator] =
+        [node_core::testing::agent("acme", "edge"), operator("root")].map(|caller| {
+            let (own, time) =
+                (fixture.bundle(caller), node_core::clock::time(&fixture.context.clock));
+            identity::client_config(own.trust(), Some(&own), time).unwrap()
+        });
+    let (accept, second) = (fixture.context.config.accept, Duration::from_secs(1));
+    let mut stalled = Vec::new();
+    for _ in 0..accept.handshakes_max * 3 / 2 {
+        let mut handshake = Box::pin(identity::connect(dial().await.unwrap(), of_host.clone()));
+        // It sends its first message, and never reads the answer.
+        assert!(futures::poll!(tokio::task::unconstrained(&mut handshake)).is_pending());
+        stalled.push(handshake);
+    }
+    let mut late = Box::pin(identity::connect(dial().await.unwrap(), of_host.clone()));
+    assert!(tokio::time::timeout(second, &mut late).await.is_err());
+    // Together they are more than the port's connections. Those without a place in the queue are closed.
+    for _ in 0..accept.handshakes_max {
+        let mut handshake = Box::pin(identity::connect(dial().await.unwrap(), of_host.clone()));
+        drop(tokio::time::timeout(Duration::from_millis(1), &mut handshake).await);
+        stalled.push(handshake);
+    }
+    let urgent = Box::pin(identity::connect(dial().await.unwrap(), of_operator));
+    tokio::time::timeout(second, urgent).await.unwrap().unwrap();
+    let limit = Duration::from_millis(accept.handshake_timeout_ms);
+    tokio::time::timeout(limit, late).await.unwrap().unwrap();
+}

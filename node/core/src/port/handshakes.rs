@@ -1,0 +1,127 @@
+//! Limits the connections and handshakes of a port.
+//!
+//! When a large fleet reconnects, its handshakes take many seconds. So callers wait here and not in the kernel's queue,
+//! and operators have turns of their own.
+
+use super::Port;
+use crate::access::ConnectionInfo;
+use api::{
+    Incoming,
+    network::{AcceptConfig, ByteStream, CallerConnection},
+};
+use futures::{StreamExt, stream};
+use identity::{Hello, ServerConfig, ServerStream};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use storage::lock;
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::{Instant, timeout},
+};
+
+/// Shortest time between two messages about connections that were not accepted.
+const LOG_EVERY: Duration = Duration::from_secs(10);
+/// Callers that may wait for each turn. Further ones are closed, and try again later.
+const WAITING_PER_TURN: usize = 12;
+/// The same with those that have a turn or have not said yet who they are. Further ones stay in the kernel's queue.
+const CALLERS_PER_TURN: usize = WAITING_PER_TURN + 4;
+
+/// An encrypted connection with its caller.
+pub(super) type Connection<Io> = CallerConnection<ServerStream<Io>, ConnectionInfo>;
+
+struct Handshakes {
+    port: &'static str,
+    tls: Arc<ServerConfig>,
+    slots: Arc<Semaphore>,
+    operator_turns: Semaphore,
+    other_turns: Semaphore,
+    /// Places in the queue for `other_turns`. They leave slots for operators.
+    waiting: Semaphore,
+    /// The time for each step. The wait for a turn does not count, or a long queue would leave nobody enough time.
+    limit: Duration,
+    full_log: LogLimit,
+}
+
+/// The connections whose handshake has succeeded.
+pub(super) fn accept<Io: ByteStream + 'static>(
+    incoming: Incoming<Io>,
+    port: &Port,
+    config: AcceptConfig,
+) -> Incoming<Connection<Io>> {
+    let (name, error_log) = (port.name, LogLimit::default());
+    let turns = config.handshakes_max.clamp(1, Semaphore::MAX_PERMITS);
+    let slots = port.connections_max.min(Semaphore::MAX_PERMITS);
+    let handshakes = Arc::new(Handshakes {
+        port: name,
+        tls: port.tls.clone(),
+        slots: Arc::new(Semaphore::new(slots)),
+        operator_turns: Semaphore::new(turns),
+        other_turns: Semaphore::new(turns),
+        waiting: Semaphore::new(turns.saturating_mul(WAITING_PER_TURN).min(slots / 2)),
+        limit: Duration::from_millis(config.handshake_timeout_ms),
+        full_log: LogLimit::default(),
+    });
+    let begun = incoming.map(move |accepted| {
+        if let Err(error) = &accepted
+            && error_log.allows()
+        {
+            tracing::warn!(port = name, %error, "could not accept a connection");
+        }
+        let handshakes = handshakes.clone();
+        async move { handshakes.perform(accepted.ok()?).await.map(Ok) }
+    });
+    begun.buffer_unordered(turns.saturating_mul(CALLERS_PER_TURN)).flat_map(stream::iter).boxed()
+}
+
+impl Handshakes {
+    async fn perform<Io: ByteStream>(&self, io: Io) -> Option<Connection<Io>> {
+        let port = self.port;
+        let Ok(slot) = self.slots.clone().try_acquire_owned() else {
+            if self.full_log.allows() {
+                tracing::warn!(port, "closing connections, the port has reached its limit");
+            }
+            return None;
+        };
+        let proven = match timeout(self.limit, Hello::read(io)).await.ok()? {
+            Ok(hello) => {
+                let is_operator = hello.claims_operator();
+                let _turn = self.turn(is_operator).await?;
+                timeout(self.limit, Box::pin(hello.answer(self.tls.clone()))).await.ok()?
+            }
+            Err(error) => Err(error),
+        };
+        let proven =
+            proven.inspect_err(|error| tracing::debug!(port, %error, "rejected a connection"));
+        let (stream, peer) = proven.ok()?;
+        let caller = ConnectionInfo { peer: peer.map(Arc::new), slot: Some(Arc::new(slot)) };
+        Some(CallerConnection::new(stream, caller))
+    }
+
+    async fn turn(&self, is_operator: bool) -> Option<SemaphorePermit<'_>> {
+        if is_operator {
+            return self.operator_turns.acquire().await.ok();
+        }
+        if let Ok(turn) = self.other_turns.try_acquire() {
+            return Some(turn);
+        }
+        let _place = self.waiting.try_acquire().ok()?;
+        self.other_turns.acquire().await.ok()
+    }
+}
+
+/// Allows one message per [`LOG_EVERY`]: clients may open thousands of connections a second.
+#[derive(Default)]
+struct LogLimit(Mutex<Option<Instant>>);
+
+impl LogLimit {
+    fn allows(&self) -> bool {
+        let mut last = lock(&self.0);
+        let allows = last.is_none_or(|at| at.elapsed() >= LOG_EVERY);
+        if allows {
+            *last = Some(Instant::now());
+        }
+        allows
+    }
+}
