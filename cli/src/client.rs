@@ -25,7 +25,7 @@ use outbound::{ControlNetwork, DialError, find_cause};
 use serde_json::Value;
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -55,7 +55,7 @@ pub struct Client {
     /// The operator's certificate; `None` in tests.
     pub(crate) operator: Option<OperatorIdentity>,
     network: ControlNetwork,
-    servers: Vec<(String, Channel)>,
+    servers: Vec<(String, Mutex<Channel>)>,
     current: AtomicUsize,
     /// Deadline of one call, including its retries.
     pub(crate) timeout: Duration,
@@ -81,6 +81,7 @@ impl Client {
         let servers: Result<Vec<_>, _> = servers
             .into_iter()
             .map(|addr| dial(&network, addr, config.clone(), GrpcConfig::default()))
+            .map(|dialled| dialled.map(|(addr, channel)| (addr, Mutex::new(channel))))
             .collect();
         Ok(Self {
             operator: Some(operator),
@@ -244,14 +245,30 @@ impl Client {
     pub(crate) fn server(&self) -> (&str, Channel) {
         let index = self.current.load(Ordering::Relaxed) % self.servers.len();
         let (addr, channel) = &self.servers[index];
-        (addr, channel.clone())
+        (addr, channel.lock().unwrap_or_else(PoisonError::into_inner).clone())
+    }
+
+    /// Makes later calls use new connections, which present the current certificate. Running calls go on.
+    pub(crate) fn reconnect(&self) {
+        let Some(tls) = self.tls() else { return };
+        for (addr, channel) in &self.servers {
+            if let Ok((_, new)) =
+                dial(&self.network, addr.clone(), tls.clone(), GrpcConfig::default())
+            {
+                *channel.lock().unwrap_or_else(PoisonError::into_inner) = new;
+            }
+        }
+    }
+
+    fn tls(&self) -> Option<Arc<identity::ClientConfig>> {
+        let certificate = self.operator.as_ref()?.certificate();
+        let trust = certificate.current().trust().clone();
+        identity::client_config(&trust, Some(certificate), Arc::new(now_ms)).ok()
     }
 
     /// Returns a channel to the current server with a connection of its own, which survives a stall; `None` without a certificate.
     pub(crate) fn own_channel(&self) -> Option<Channel> {
-        let certificate = self.operator.as_ref()?.certificate();
-        let trust = certificate.current().trust().clone();
-        let config = identity::client_config(&trust, Some(certificate), Arc::new(now_ms)).ok()?;
+        let config = self.tls()?;
         dial(
             &self.network.patient(),
             self.server().0.to_owned(),

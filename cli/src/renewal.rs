@@ -103,6 +103,7 @@ impl Client {
             && renewed.save(&operator.folder).is_ok()
         {
             operator.certificate.replace(renewed);
+            self.reconnect();
         }
     }
 

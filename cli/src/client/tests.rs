@@ -13,10 +13,7 @@ use api::{
         watch_server::{Watch, WatchServer},
     },
 };
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::VecDeque;
 use tonic::{Request, Response};
 
 /// The next answer of a server.
@@ -137,7 +134,7 @@ impl Watch for ScriptedServer {
 pub(crate) fn client(addrs: &[String], timeout_ms: u64) -> Client {
     let dial = |addr: &String| {
         let channel = api::network::channel(&Tcp::default(), addr, plain, GrpcConfig::default());
-        (addr.clone(), channel.unwrap())
+        (addr.clone(), Mutex::new(channel.unwrap()))
     };
     Client {
         operator: None,
@@ -192,6 +189,47 @@ async fn change_is_retried_under_the_same_request_id() {
     let made: u64 = ids[0].split('-').next().unwrap().parse().unwrap();
     assert!(now_ms() - made < 60_000, "the id says when it was made");
     assert!(first.asked_with_deadline() && second.asked_with_deadline());
+}
+
+#[tokio::test]
+async fn calls_after_a_reconnect_present_the_renewed_certificate() {
+    use identity::{Authority, CertificateRequest, CertificateSpec, Name, Principal};
+    let name = Name::new("ann").unwrap();
+    let authority =
+        Authority::generate(name.clone(), now_ms(), &SystemEntropy::new(), Default::default())
+            .unwrap();
+    let issue = |principal: Principal, serial| {
+        let request = CertificateRequest::generate(&principal).unwrap();
+        let spec =
+            CertificateSpec { principal, serial, now_ms: now_ms(), server_names: Vec::new() };
+        let signed = authority.sign(request.request_pem(), &spec).unwrap();
+        request.complete(&signed, &authority.certificate_pem()).unwrap()
+    };
+    let node = issue(Principal::Node { id: 1 }, 1);
+    let tls = identity::client_port_config(&node, Arc::new(now_ms)).unwrap();
+    let (addr, incoming) = Tcp::default().bind("127.0.0.1:0").await.unwrap();
+    let (keys, mut presented) = tokio::sync::mpsc::channel(2);
+    let handshake = move |io| -> BoxFuture<'static, std::io::Result<_>> {
+        let (tls, keys) = (tls.clone(), keys.clone());
+        Box::pin(async move {
+            let (stream, peer) = identity::accept(io, tls).await.unwrap();
+            keys.try_send(peer.unwrap().key_sha256).unwrap();
+            Ok((stream, ()))
+        })
+    };
+    let answers = ScriptedServer::new([ScriptedAnswer::Done, ScriptedAnswer::Done]);
+    let serving = server(GrpcConfig::default()).add_service(TenantsServer::new(answers));
+    tokio::spawn(serving.serve_with_incoming(accept(incoming, handshake, AcceptConfig::default())));
+    let [first, renewed] =
+        [2, 3].map(|serial| issue(Principal::Operator { name: name.clone() }, serial));
+    let operator = Some(OperatorIdentity::new(first.clone(), Default::default()).unwrap());
+    let client = Client { operator, ..client(&[addr.to_string()], 10_000) };
+    for bundle in [first, renewed] {
+        client.operator.as_ref().unwrap().certificate().replace(bundle);
+        client.reconnect();
+        assert_eq!(apply(&client, CallKind::Idempotent).await, Ok(7));
+    }
+    assert_ne!(presented.try_recv().unwrap(), presented.try_recv().unwrap());
 }
 
 #[tokio::test]

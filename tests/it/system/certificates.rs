@@ -78,7 +78,7 @@ fn certificates_are_renewed_before_they_expire() {
         certificate_contains(&node, "localhost"),
         "other programs still know the node by its names"
     );
-    // One command with `--wait` could outlast its certificate, and only a new command renews that of an operator.
+    // With `--wait`, no command of `ann` would renew her certificate meanwhile.
     loss::deploy_with(&cluster, "more", &["--on-disconnect", "keep_running"]);
     until("another deployment runs", 120, || {
         cluster.run(&ann, &servers(&cluster), &["-t", "acme", "get", "hosts"]).ok();
