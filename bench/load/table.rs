@@ -32,12 +32,14 @@ pub(crate) enum Measurement {
     Reconnect,
     ReconnectLapses,
     Stopped,
+    ReconnectRead,
     Elections,
     Losses,
     Memory,
     Restart,
     RestartLosses,
     RestartLapses,
+    RestartStopped,
     Restarted,
 }
 
@@ -72,12 +74,14 @@ impl Measurement {
             Self::Reconnect => ("all agents reconnect: steady after, s", 1),
             Self::ReconnectLapses => ("all agents reconnect: leases that ran out", 0),
             Self::Stopped => ("all agents reconnect: `stop` jobs that ended", 0),
+            Self::ReconnectRead => ("all agents reconnect: slowest `get deployments`, s", 1),
             Self::Elections => ("from join to reconnect: elections", 0),
             Self::Losses => ("from join to reconnect: hosts declared lost", 0),
             Self::Memory => ("from join to reconnect: peak memory of a node, MiB", 0),
             Self::Restart => ("all control nodes restart: steady after, s", 1),
             Self::RestartLosses => ("all control nodes restart: hosts declared lost", 0),
             Self::RestartLapses => ("all control nodes restart: leases that ran out", 0),
+            Self::RestartStopped => ("all control nodes restart: `stop` jobs that ended", 0),
             Self::Restarted => ("other jobs started again", 0),
         }
     }
@@ -94,11 +98,11 @@ impl FleetResults {
         Self { sites, values: BTreeMap::new() }
     }
 
-    /// Keeps a figure, and shows it at once: a large fleet takes minutes.
+    /// Keeps a figure, and shows it at once: a large fleet takes minutes. Of several rounds the largest one counts.
     pub(crate) fn note(&mut self, figure: Measurement, value: f64) {
         let (title, digits) = figure.title();
         eprintln!("{value:>8.digits$}  {title}");
-        self.values.insert(figure, value);
+        self.values.entry(figure).and_modify(|kept| *kept = kept.max(value)).or_insert(value);
     }
 }
 

@@ -1,9 +1,9 @@
 //! Leads one fleet through its steps. Each site is a cluster of one host, with one job of each deployment.
 
+mod disruption;
 mod rest;
 
 use super::{
-    agents::DISCONNECT,
     control::{ControlCluster, Cores, TENANT},
     p99_ms,
     table::{FleetResults, Measurement},
@@ -17,7 +17,7 @@ use std::{os::unix::fs::PermissionsExt as _, path::Path, time::Duration};
 use tokio::time::{Instant, sleep};
 
 /// Time between two reads of one kind during a rollout.
-const READ_PAUSE: Duration = Duration::from_secs(1);
+const READ_PAUSE: Duration = Duration::from_millis(750);
 
 /// Overviews whose processor time is measured.
 const OVERVIEWS: u32 = 10;
@@ -38,6 +38,9 @@ pub(crate) struct TrialOptions {
     /// Only join, deploy and rest
     #[arg(long)]
     idle: bool,
+    /// Times that all agents reconnect and all control nodes restart. The table has the worst figures
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "idle")]
+    rounds: u32,
     /// Let the agents measure no usage, and send no summaries of it
     #[arg(long)]
     no_summaries: bool,
@@ -148,9 +151,11 @@ impl Trial<'_> {
         self.note_rest().await?;
         self.note_overview().await?;
         self.figures.note(Measurement::Broken, self.control.logged("session ended")? as f64);
-        let lapses = self.note_lapses(Measurement::Lapses, 0).await?;
+        let lapses = self.workers.count().await?.lapses;
+        self.figures.note(Measurement::Lapses, lapses as f64);
+        self.note_stability(first_term).await?;
         if !self.options.idle {
-            Box::pin(self.disrupt(jobs, first_term, lapses)).await?;
+            Box::pin(self.disrupt(jobs, first_term)).await?;
         }
         if self.options.metered {
             self.rest_metered().await?;
@@ -158,22 +163,6 @@ impl Trial<'_> {
         let restarted = self.workers.count().await?.starts - versions as u64 * jobs;
         self.figures.note(Measurement::Restarted, restarted as f64);
         ensure!(restarted == 0, "{restarted} jobs were started again");
-        Ok(())
-    }
-
-    /// Breaks all connections, and then restarts all nodes. `lapses` leases have run out before.
-    async fn disrupt(&mut self, jobs: u64, first_term: u64, lapses: u64) -> Result<()> {
-        self.reconnect(jobs).await?;
-        self.note_stability(first_term).await?;
-        self.figures.note(Measurement::Memory, self.control.memory_mib()?);
-        let lapses = self.note_lapses(Measurement::ReconnectLapses, lapses).await?;
-
-        let (began, losses) = (Instant::now(), self.control.losses()?);
-        self.control.restart().await?;
-        self.until_steady(jobs).await?;
-        self.figures.note(Measurement::Restart, began.elapsed().as_secs_f64());
-        self.figures.note(Measurement::RestartLosses, (self.control.losses()? - losses) as f64);
-        self.note_lapses(Measurement::RestartLapses, lapses).await?;
         Ok(())
     }
 
@@ -215,41 +204,13 @@ impl Trial<'_> {
         Ok(())
     }
 
-    /// Breaks the connections of all agents, while some sites also have a `stop` job.
-    async fn reconnect(&mut self, jobs: u64) -> Result<()> {
-        let flags = ["--selector", "till=yes", "--on-disconnect", "stop", "--cpu", "0"];
-        self.control.cli(&[&["deploy", "./image", "--name", "till"], &flags[..]].concat()).await?;
-        let tills = u64::from(tills(self.sites));
-        self.until_steady(jobs + tills).await?;
-        let (before, sessions) =
-            (self.workers.count().await?, self.control.logged("session open")?);
-
-        let began = Instant::now();
-        self.workers.tell(DISCONNECT).await?;
-        self.until_sessions(sessions).await?;
-        self.until_steady(jobs + tills).await?;
-        self.figures.note(Measurement::Reconnect, began.elapsed().as_secs_f64());
-        let stopped = self.workers.count().await?.stop_starts - before.stop_starts;
-        self.figures.note(Measurement::Stopped, stopped as f64);
-
-        // They would rightly end while all control nodes are down.
-        self.control.cli(&["delete", "deployment", "till", "--yes"]).await?;
-        self.until_steady(jobs).await
-    }
-
     fn limit(&self) -> Duration {
         Duration::from_secs(self.options.limit_s)
     }
 
-    /// Notes the leases that ran out since there were `before`, and returns all so far.
-    async fn note_lapses(&mut self, figure: Measurement, before: u64) -> Result<u64> {
-        let all = self.workers.count().await?.lapses;
-        self.figures.note(figure, (all - before) as f64);
-        Ok(all)
-    }
-
     async fn note_stability(&mut self, first_term: u64) -> Result<()> {
         self.figures.note(Measurement::Losses, self.control.losses()? as f64);
+        self.figures.note(Measurement::Memory, self.control.memory_mib()?);
         self.figures.note(
             Measurement::Elections,
             (self.control.term_and_sessions().await?.0 - first_term) as f64,

@@ -11,10 +11,10 @@ use tokio::{
     process::{Child, ChildStdout},
 };
 
-/// An agent has up to two connections, and a process may have 20,000 files.
-const AGENTS_PER_PROCESS: u32 = 5_000;
+/// Processes get equal shares of a busy core, so the agents of a larger one would starve first.
+const AGENTS_PER_PROCESS: u32 = 1_000;
 
-/// The number of sites that have a `stop` job when the agents reconnect. They are the first ones.
+/// The number of sites that have a `stop` job when the fleet is disrupted. They are the first ones.
 pub(crate) fn tills(sites: u32) -> u32 {
     sites.div_ceil(10)
 }
