@@ -92,11 +92,9 @@ pub(crate) async fn run(
     eprintln!("{sites} sites in {}", control.folder.path().display());
     register(&control, sites).await?;
     make_image(&control, options.image_mb).await?;
-    let token =
-        control.cli(&["token", "create", "--kind", "agent", "--uses", &sites.to_string()]).await?;
     let first_term = control.term_and_sessions().await?.0;
     let summary_every_s = if options.no_summaries { 0 } else { options.summary_every_s };
-    let workers = Workers::start(&control, sites, token.trim(), summary_every_s)?;
+    let workers = Workers::start(&control, sites, summary_every_s).await?;
     let figures = FleetResults::new(sites);
     let mut trial = Trial { options, sites, workers, control, figures, reads: Default::default() };
     let result = Box::pin(trial.steps(first_term)).await;

@@ -23,17 +23,16 @@ pub(crate) struct Workers(Vec<(Child, Lines<BufReader<ChildStdout>>)>);
 
 impl Workers {
     /// Starts the agents of the hosts `h0` and following. With 0 for `summary_every_s` they measure no usage.
-    pub(crate) fn start(
+    pub(crate) async fn start(
         control: &ControlCluster,
         sites: u32,
-        token: &str,
         summary_every_s: u64,
     ) -> Result<Self> {
-        let start = |(first, end): (u32, u32)| {
+        let start = |((first, end), token): ((u32, u32), String)| {
             let mut agents = command(std::env::current_exe()?, control.cores.others.as_ref());
             agents
                 .args(["agents", &first.to_string(), &end.to_string()])
-                .args([summary_every_s.to_string().as_str(), token])
+                .args([summary_every_s.to_string().as_str(), token.trim()])
                 .args(&control.addresses);
             let mut child = agents.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
             let answers = BufReader::new(child.stdout.take().context("no output")?).lines();
@@ -45,7 +44,13 @@ impl Workers {
                 let firsts = (from..to).step_by(AGENTS_PER_PROCESS as usize);
                 firsts.map(move |first| (first, to.min(first + AGENTS_PER_PROCESS)))
             });
-        parts.map(start).collect::<Result<_>>().map(Self)
+        // One token admits too few hosts for the largest fleets.
+        let (uses, mut tokens) = (AGENTS_PER_PROCESS.to_string(), Vec::new());
+        for _ in parts.clone() {
+            tokens
+                .push(control.cli(&["token", "create", "--kind", "agent", "--uses", &uses]).await?);
+        }
+        parts.zip(tokens).map(start).collect::<Result<_>>().map(Self)
     }
 
     /// Sends a line to all processes, and adds up their answers.
