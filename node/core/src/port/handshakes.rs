@@ -37,8 +37,10 @@ struct Handshakes {
     slots: Arc<Semaphore>,
     operator_turns: Semaphore,
     other_turns: Semaphore,
-    /// Places in the queue for `other_turns`. They leave slots for operators.
+    /// Places in the queue for `other_turns`.
     waiting: Semaphore,
+    /// The queue leaves this many slots for operators.
+    spare_slots: usize,
     /// The time for each step. The wait for a turn does not count, or a long queue would leave nobody enough time.
     limit: Duration,
     full_log: LogLimit,
@@ -59,7 +61,8 @@ pub(super) fn accept<Io: ByteStream + 'static>(
         slots: Arc::new(Semaphore::new(slots)),
         operator_turns: Semaphore::new(turns),
         other_turns: Semaphore::new(turns),
-        waiting: Semaphore::new(turns.saturating_mul(WAITING_PER_TURN).min(slots / 2)),
+        waiting: Semaphore::new(turns.saturating_mul(WAITING_PER_TURN).min(slots)),
+        spare_slots: slots / 8,
         limit: Duration::from_millis(config.handshake_timeout_ms),
         full_log: LogLimit::default(),
     });
@@ -106,7 +109,16 @@ impl Handshakes {
         if let Ok(turn) = self.other_turns.try_acquire() {
             return Some(turn);
         }
-        let _place = self.waiting.try_acquire().ok()?;
+        let has_room = self.slots.available_permits() >= self.spare_slots;
+        let Some(_place) = self.waiting.try_acquire().ok().filter(|_| has_room) else {
+            if self.full_log.allows() {
+                tracing::warn!(
+                    port = self.port,
+                    "closing connections, too many wait for a handshake"
+                );
+            }
+            return None;
+        };
         self.other_turns.acquire().await.ok()
     }
 }
