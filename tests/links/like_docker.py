@@ -221,7 +221,7 @@ def observe(engine):
 
 def documented():
     """The cells for Docker and muster, by observation."""
-    section = (HERE / "../../docs/compose.md").read_text().split("### Observed differences\n")[1].split("\n#")[0]
+    section = (HERE / "../../docs/compose-reference.md").read_text().split("### Behaviour at run time\n")[1].split("\n#")[0]
     rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in section.splitlines() if line.startswith("|")]
     return {name: cells for name, *cells in rows[2:]}
 
