@@ -10,14 +10,20 @@ theme:
   # It would be loaded from another server.
   highlightjs: false
 validation: {omitted_files: warn, absolute_links: warn, unrecognized_links: warn, anchors: warn}
+# The site's name leads to this page, which is the README.
+not_in_nav: /index.md
 nav:
-  - Start: [index.md, getting-started.md, concepts.md, cluster.md, onboarding.md, packaging.md, console.md]
-  - Guides:
-      [containers.md, compose.md, docker.md, groups.md, networks.md, rollouts.md, git.md, environments.md, secrets.md, volumes.md, routes.md, peers.md, tasks.md, databases.md, charts.md, catalog.md,
-       releases.md, images.md, building.md, registry.md, npm.md]
-  - Monitoring: [usage.md, alerting.md, logs.md, log-sinks.md, history.md, monitoring.md]
-  - Operations: [infrastructure.md, kubernetes.md, network-access.md, proxies.md, remote-access.md, roles.md, sign-on.md, audit.md, backups.md, upgrades.md, doctor.md, recovery.md, what-if.md]
+  - Start: [packaging.md, getting-started.md, concepts.md, console.md]
+  - Deploy:
+      [containers.md, compose.md, docker.md, charts.md, rollouts.md, git.md, environments.md, secrets.md, volumes.md, routes.md, networks.md, groups.md,
+       tasks.md, databases.md]
+  - Operate:
+      [cluster.md, onboarding.md, network-access.md, infrastructure.md, peers.md, kubernetes.md, proxies.md, remote-access.md, backups.md, upgrades.md,
+       recovery.md, what-if.md]
+  - Monitor: [troubleshooting.md, doctor.md, logs.md, log-sinks.md, usage.md, alerting.md, history.md, monitoring.md]
+  - Secure: [roles.md, sign-on.md, audit.md]
+  - Publish: [images.md, building.md, registry.md, npm.md, catalog.md, releases.md]
   - Reference:
-      [cli.md, cli-reference.md, manifests.md, rest.md, settings.md, limits.md, job-reasons.md, rejections.md, exit-codes.md,
-       image-violations.md, performance.md]
-  - Development: [architecture.md, testing.md]
+      [cli.md, cli-reference.md, manifests.md, settings.md, rest.md, permissions.md, compose-reference.md, image-format.md, monitoring-reference.md,
+       integrations.md, limits.md, job-reasons.md, rejections.md, exit-codes.md, image-violations.md, performance.md, guarantees.md, release-notes.md]
+  - Develop: [architecture.md, testing.md]
