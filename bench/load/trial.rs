@@ -316,8 +316,13 @@ async fn read_on(control: &ControlCluster, times: &mut [Vec<Duration>; 3]) -> Re
                 1 => !control.try_cli(&["status", "app0"]).await?.stdout.is_empty(),
                 _ => overview(control).await.is_ok(),
             };
-            times.push(if is_answered { began.elapsed() } else { Duration::from_secs(60) });
+            times.push(read_time(began, is_answered));
         }
     };
     futures::future::try_join_all(times.iter_mut().enumerate().map(reader)).await.map(drop)
+}
+
+/// The time of a read. A failure counts as a minute, or a quick error would improve the figures.
+fn read_time(began: Instant, is_answered: bool) -> Duration {
+    if is_answered { began.elapsed() } else { Duration::from_secs(60) }
 }

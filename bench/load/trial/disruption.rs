@@ -32,8 +32,8 @@ impl Trial<'_> {
         while self.control.logged("session open")? < sessions + self.sites as usize {
             anyhow::ensure!(began.elapsed() < self.limit(), "not all hosts connect again");
             let asked = Instant::now();
-            self.control.try_cli(&["get", "deployments"]).await?;
-            slowest = slowest.max(asked.elapsed());
+            let is_answered = self.control.try_cli(&["get", "deployments"]).await?.status.success();
+            slowest = slowest.max(super::read_time(asked, is_answered));
             sleep(READ_PAUSE).await;
         }
         self.until_steady(jobs).await?;
