@@ -266,6 +266,8 @@ impl Ledger for RaftLedger {
     async fn propose(&self, proposal: Proposal) -> Result<Outcome, Error> {
         let Proposal { command, caller, request_id, deadline } = proposal;
         let (priority, has_request_id) = (Priority::of(&caller), request_id.is_some());
+        let is_of_person =
+            matches!(caller, model::Caller::Operator(_) | model::Caller::Person { .. });
         let queued = QueuedCommand { caller, request_id, command };
         let blob = entry::encode(&queued).map_err(|fault| {
             tracing::error!(%fault, "cannot encode a command");
@@ -281,7 +283,7 @@ impl Ledger for RaftLedger {
         }
         let RunningLedger { core, queue, reads, .. } = &*self.inner;
         let work = self.read(|state| state.work_of(&queued.command));
-        let asked = forward::EncodedProposal { blob, work, priority, has_request_id };
+        let asked = forward::EncodedProposal { blob, work, priority, is_of_person, has_request_id };
         forward::propose(core, (queue, reads), &asked, deadline).await
     }
 

@@ -43,6 +43,8 @@ pub(crate) struct EncodedProposal {
     pub(crate) work: usize,
     /// The priority of its caller.
     pub(crate) priority: Priority,
+    /// Whether a person's call waits for it, which runs on the operators' runtime.
+    pub(crate) is_of_person: bool,
     /// Whether the state would recognise a repetition.
     pub(crate) has_request_id: bool,
 }

@@ -55,7 +55,9 @@ pub(crate) async fn propose(core: &Arc<LedgerCore>, reads: &ReadIndex, command: 
     let queued = QueuedCommand { caller: Caller::System, request_id: None, command };
     let Ok(blob) = entry::encode(&queued) else { return false };
     let deadline = core.try_until(Instant::now() + Duration::from_millis(core.config.propose_ms));
-    let asked = EncodedProposal { blob, work, priority: Priority::System, has_request_id: false };
+    let priority = Priority::System;
+    let asked =
+        EncodedProposal { blob, work, priority, is_of_person: false, has_request_id: false };
     let noted = forward::propose(core, (&core.queue, reads), &asked, deadline).await;
     match &noted {
         Ok(outcome) => {

@@ -95,11 +95,12 @@ pub(super) async fn propose(
     let command = WaitingCommand { blob: asked.blob.clone(), work: asked.work, until, answer };
     if core.batches.lane(asked.priority).push(command, core.config.queue_proposals_max)? {
         let sending = send_waiting(core.clone(), asked.priority);
-        match asked.priority {
-            Priority::Operator => tokio::spawn(sending),
-            // The thread of the actors has a low priority, and this call also serves the sessions.
-            Priority::System => core.runtime.spawn(sending),
-        };
+        if asked.is_of_person {
+            tokio::spawn(sending);
+        } else {
+            // The threads of actors and sessions may be busy, and this call also serves other callers.
+            core.runtime.spawn(sending);
+        }
     }
     outcome.await.unwrap_or(Err(Error::Unknown))
 }
