@@ -23,7 +23,12 @@ pub enum Step {
     Certificate,
     /// The server's certificate has expired by this machine's clock.
     Expiry,
+    /// The address of a client port was written like that of a web port.
+    Scheme,
 }
+
+/// The default client port.
+const CLIENT_PORT: u16 = 7400;
 
 impl Step {
     /// The remedy for a fault at this step.
@@ -44,6 +49,9 @@ impl Step {
                 "check the address; a proxy that ends or inspects TLS has to pass WebSockets to the web port: see docs/network-access.md"
             }
             Self::Expiry => "check the clocks of this machine and of the control node",
+            Self::Scheme => {
+                "7400 is usually the client port: write its address without https://, or name the web port, usually 7402"
+            }
         }
     }
 
@@ -100,7 +108,12 @@ impl DialError {
             named.clone().any(|(path, fault)| path.is_proxied && fault.step != Step::Proxy);
         let steps =
             named.filter(|(path, _)| path.is_proxied || !has_passed).map(|(_, fault)| fault.step);
-        let step = steps.max().unwrap_or(Step::Connection);
+        let step = match steps.max().unwrap_or(Step::Connection) {
+            Step::Tunnel | Step::Certificate if server.is_web && server.port == CLIENT_PORT => {
+                Step::Scheme
+            }
+            step => step,
+        };
         let has_proxy = faults.iter().any(|(path, _)| path.is_proxied);
         let (mut seen, mut parts) = (Vec::new(), Vec::new());
         for (path, Fault { step, text }) in faults {

@@ -130,3 +130,15 @@ async fn tunnel_carries_large_writes_in_both_directions() {
     assert!(back == sent);
     assert_eq!(network.way_to(&addr), Some("tunnel"));
 }
+
+#[test]
+fn client_port_with_a_scheme_is_not_blamed_on_a_proxy() {
+    for (addr, step) in [("https://a.test:7400", Step::Scheme), ("https://a.test", Step::Tunnel)] {
+        let server = api::network::ServerAddress::parse(addr).unwrap();
+        let path = Path { web_port: Some(server.port), is_proxied: false };
+        assert_eq!(
+            DialError::new(&server, vec![(path, Step::Tunnel.because("closed"))]).step,
+            step
+        );
+    }
+}
