@@ -11,6 +11,7 @@ import { authorLink } from "../parts/names.js";
 import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
 import { UsageHistory } from "../parts/usage/history.js";
 import { author, clock, count, defused, duration, number, sourceOf, span, sum } from "../text.js";
+import { plain } from "../wording.js";
 import { more, pause, retry, rollBack, rollBackButton } from "./deployment-actions.js";
 import { managedNotice } from "./git/managed.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
@@ -200,7 +201,7 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
           "Status",
           null,
           facts([
-            ["Jobs", found.status.text],
+            ["Jobs", plain(found.status.text)],
             ["Downloads", downloads(found)],
             ["Progress deadline", found.spec.strategy.progress_deadline_ms && span(found.spec.strategy.progress_deadline_ms)],
             ["After a failure", found.spec.strategy.on_failure === "pause" ? "The update pauses." : "The update is rolled back."],

@@ -5,6 +5,7 @@ import { app, closeDialog, obstacle, openDialog, toast } from "../app.js";
 import { h } from "../dom.js";
 import { finishDraft } from "../drafts.js";
 import { count, number, sentence, some } from "../text.js";
+import { withoutFlags } from "../wording.js";
 import { command, diff, mark, problem } from "./basics.js";
 import { field } from "./fields.js";
 import { reportsOf, reportView } from "./report.js";
@@ -477,5 +478,5 @@ export function offer(title, actions) {
  */
 function warningCheck({ code, message }) {
   const [first, ...lines] = code === "HOST_SETTINGS" ? message.split("\n  ") : [message];
-  return ["warn", sentence(first), lines.map((line) => (line.startsWith("# ") ? h("p.note", null, line.slice(2)) : command(line)))];
+  return ["warn", sentence(withoutFlags(first)), lines.map((line) => (line.startsWith("# ") ? h("p.note", null, line.slice(2)) : command(line)))];
 }

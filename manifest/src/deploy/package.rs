@@ -158,7 +158,7 @@ pub(super) fn with_image(
 fn check_partitions(image: &v1::Application, request: &v1::DeployRequest) -> Result<(), Rejection> {
     if image.driver() == v1::DriverKind::Helm && request.partitions.is_some_and(|number| number > 1)
     {
-        let remedy = "omit --partitions; the chart's own values set the number of its pods";
+        let remedy = "omit --replicas; the chart's own values set the number of its pods";
         return Err(invalid("partitions", "a chart has one release on each cluster", remedy));
     }
     Ok(())

@@ -174,10 +174,19 @@ impl Options {
         }
     }
 
-    /// Completes a remedy that names `--ship` or `--volume`, since a source has no flags.
-    fn path_remedy(&self, remedy: &str) -> String {
-        let in_git = "; in Git, write the path into the list `ship` or `volume` of spec.compose: docs/compose.md#deploy-from-git";
-        format!("{remedy}{}", if self.is_of_source { in_git } else { "" })
+    /// The name of the option `ship` or `volume`. A source has no flags.
+    fn name_of(&self, option: &str) -> String {
+        format!("{}{option}", if self.is_of_source { "spec.compose." } else { "--" })
+    }
+
+    /// The step that gives a path to the option `ship` or `volume`.
+    fn step(&self, option: &str, path: &str) -> String {
+        let option = self.name_of(option);
+        if self.is_of_source {
+            format!("add {path} to {option}")
+        } else {
+            format!("pass `{option} {path}`")
+        }
     }
 
     /// Whether `--ship` names a path, or has named it at an earlier deploy.

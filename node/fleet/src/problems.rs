@@ -194,10 +194,14 @@ impl<'a> FleetView<'a> {
                 Some(found("held", Health::Failing, title, &rollout.reason))
             }
             RolloutPhase::Held => {
-                let title = format!(
-                    "The update of {name} to {version} failed, and was rolled back to {}",
-                    row.spec_at(rollout.stable).1.version
-                );
+                let stable = &row.spec_at(rollout.stable).1.version;
+                let title = if *stable == row.spec.version {
+                    format!("The new settings of {name} failed, and were rolled back")
+                } else {
+                    format!(
+                        "The update of {name} to {version} failed, and was rolled back to {stable}"
+                    )
+                };
                 Some(found("held", Health::Failing, title, &rollout.reason))
             }
             RolloutPhase::Paused => Some(found(

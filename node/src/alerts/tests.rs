@@ -188,7 +188,7 @@ fn a_failed_update_and_its_rollback_are_one_alert() {
         lines,
         [
             "update/shop: shop 1 crashes on c01 and c02",
-            "update/shop: The update of shop to 1 failed, and was rolled back to 1"
+            "update/shop: The new settings of shop failed, and were rolled back"
         ]
     );
 }

@@ -72,17 +72,18 @@ impl<'a> Layout<'a> {
             }
         }
         let services = project.tree.get("services");
+        let (ship, volume) = (options.name_of("ship"), options.name_of("volume"));
         for path in options.ship.union(&options.volume) {
             if !uses.contains_key(path.as_str()) {
                 report.fail(
                     services,
                     format!("no service mounts {}", shown(path)),
-                    options.path_remedy("correct the path of --ship or --volume"),
+                    format!("correct the path of {ship} or {volume}"),
                 );
             } else if options.ship.contains(path) && options.volume.contains(path) {
                 report.fail(
                     services,
-                    format!("both --ship and --volume name {}", shown(path)),
+                    format!("both {ship} and {volume} name {}", shown(path)),
                     "keep one of them",
                 );
             }
@@ -161,8 +162,8 @@ impl<'a> Layout<'a> {
         };
         if kind == PathKind::Missing && choice == Choice::Ship {
             let remedy = format!(
-                "restore it, or pass `--volume {}` to ship it no longer",
-                shown(&at.shown())
+                "restore it, or {} to ship it no longer",
+                options.step("volume", &shown(&at.shown()))
             );
             report.fail(
                 &at,
@@ -170,7 +171,7 @@ impl<'a> Layout<'a> {
                     "{} is shipped with this deployment, but does not exist",
                     shown(&at.shown())
                 ),
-                options.path_remedy(&remedy),
+                remedy,
             );
         } else if kind == PathKind::Missing && given.is_none() && mounts.iter().any(must_exist) {
             report.fail(
@@ -183,7 +184,8 @@ impl<'a> Layout<'a> {
         {
             let path = shown(&at.shown());
             let message = format!(
-                "{path} becomes a folder, but seems to be meant as a file; create the file and pass `--ship {path}`"
+                "{path} becomes a folder, but seems to be meant as a file; create the file and {}",
+                options.step("ship", &path)
             );
             report.warn(DIFFERS, &at, &message);
         }

@@ -110,12 +110,12 @@ pub(super) fn no_version<'a>(
     let (message, remedy) = if versions.is_empty() {
         (
             format!("there is no chart {chart}"),
-            "correct the name; name a classic repository with --repo URL, or apply a Registry of type helm",
+            "correct the name; a classic repository needs a Registry of type helm, or `muster deploy --repo URL`",
         )
     } else {
         (
             format!("chart {chart} has no version {wanted}; it has {}", versions.join(", ")),
-            "choose one with --version",
+            "choose one of these versions",
         )
     };
     of_rejection(&Rejection {

@@ -131,7 +131,7 @@ impl ProjectSecret {
             let rejection = bad_field(
                 "name",
                 message,
-                "choose another name with --name, or delete that secret first",
+                "give the deployment another name, or delete that secret first",
             );
             return Err(rejected(Rejection { code: INVALID_OPTION.to_owned(), ..rejection }));
         }

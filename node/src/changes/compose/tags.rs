@@ -67,7 +67,7 @@ impl Stack {
             if let Some(moved) = known(name).filter(|tag| tag.digest != digest) {
                 let (kept, newer) = (field.text.as_str(), moved.digest.to_string());
                 messages.push(format!(
-                    "service {application} keeps {kept:.19}, although {name} is now {newer:.19}; deploy with --pull to update it"
+                    "service {application} keeps {kept:.19}, although {name} is now {newer:.19}; `muster deploy --pull` updates it"
                 ));
             }
         }

@@ -64,9 +64,11 @@ impl Layout<'_> {
         };
         if let Some(doubt) = doubt.filter(|_| !is_answered) {
             let remedy = format!(
-                "pass `--ship {name}` to upload it, or `--volume {name}` to begin with an empty volume"
+                "{} to upload it, or {} to begin with an empty volume",
+                options.step("ship", &name),
+                options.step("volume", &name)
             );
-            report.fail(at, format!("{name} {doubt}"), options.path_remedy(&remedy));
+            report.fail(at, format!("{name} {doubt}"), remedy);
         }
         let excluded = self.excluded(path, at);
         let shipped = Shipped { path: path.to_owned(), is_file, excluded, place: at.place() };

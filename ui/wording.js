@@ -1,0 +1,34 @@
+// Rewords the texts of control nodes for the console. Stored texts cannot change, and programs read the others.
+
+/**
+ * A status with replicas instead of partitions, and with a failure before its effect, as `cli/src/render/wording.rs` words it.
+ * @param {string} text
+ */
+export const plain = (text) =>
+  text
+    .replace(/held: generation (\d+) runs, since the update failed on /, "update failed, generation $1 keeps running: ")
+    .replace(/( of \d+) partitions running/g, "$1 replicas running")
+    .replace(/\b(app \S+) partition /g, "$1 replica ");
+
+/** @type {[RegExp, string][]} The flags in remedies, with the words for the same step in a form. */
+const FLAGS = [
+  [/pass `--ship ([^`]+)`/g, "add $1 to the paths to ship"],
+  [/pass `--volume ([^`]+)`/g, "add $1 to the paths that are volumes"],
+  [/--ship (or|and) --volume/g, "the paths to ship $1 those that are volumes"],
+  [/leave out --now/g, "do not ignore windows and freezes"],
+  [/with --now/g, "regardless of windows and freezes"],
+  [/with --override/g, "with an override"],
+  [/with --image/g, "with an image"],
+  [/with --env/g, "as overrides"],
+  [/unless --volumes is given/g, "unless you delete the volumes too"],
+  [/, and --keep-releases leaves all/g, ""],
+  [/with the `label` command and --now/g, "with the command `muster cluster label --now`"],
+  [/omit --replicas/g, "leave the number of replicas unset"],
+  [/ with --(app|host|name|to|unset var\.NAME)(?![\w-])/g, ""],
+];
+
+/**
+ * A remedy for somebody who has no command line. Whole commands stay as they are.
+ * @param {string} text
+ */
+export const withoutFlags = (text) => FLAGS.reduce((own, [flag, words]) => own.replace(flag, words), text);
