@@ -1,6 +1,11 @@
 //! The error of a verb, in one shape for people and programs.
 
-use crate::{global::Output, render::short};
+mod remedies;
+
+use crate::{
+    global::Output,
+    render::{plain, short},
+};
 use api::{
     reason::{COMMAND_TOO_LARGE, INVALID_MANIFEST, INVALID_OPTION},
     rest::code_word,
@@ -33,6 +38,8 @@ pub struct Failure {
     pub(crate) field: String,
     /// The message.
     pub(crate) message: String,
+    /// The message for people, if programs know another one.
+    pub(crate) plain_message: Option<String>,
     /// How to solve it; empty if unknown.
     pub(crate) remedy: String,
     /// Further facts, by name.
@@ -53,6 +60,7 @@ impl Failure {
             reason: "USAGE".into(),
             field: String::new(),
             message,
+            plain_message: None,
             remedy: remedy.into(),
             metadata: BTreeMap::new(),
             violations: Vec::new(),
@@ -90,6 +98,7 @@ impl Failure {
             reason: error.reason,
             field: error.field,
             message: error.message,
+            plain_message: None,
             remedy: error.remedy,
             metadata: error.metadata,
             violations: violations.collect(),
@@ -128,6 +137,12 @@ impl Failure {
     pub fn at(mut self, field: impl Into<String>) -> Self {
         self.field = field.into();
         self
+    }
+
+    /// Words the message differently for people. JSON keeps the original.
+    #[must_use]
+    pub(crate) fn for_people(self, message: String) -> Self {
+        Self { plain_message: Some(message), ..self }
     }
 
     /// Removes file and line from the error of a manifest that the user did not write.
@@ -214,12 +229,14 @@ impl Failure {
             );
         }
         // People know resources by kind and name.
+        let message = plain(self.plain_message.as_ref().unwrap_or(&self.message));
         let message = match self.metadata.get("resource") {
-            Some(resource) => self.message.replace(resource, &short(resource)),
-            None => self.message.clone(),
+            Some(resource) => message.replace(resource, &short(resource)),
+            None => message,
         };
         let mut text = match (self.reason.as_str(), &self.code) {
-            ("USAGE", _) => format!("error: {message}\n"),
+            // These reasons would only repeat the exit code, or the next line.
+            ("USAGE" | "FAILED" | "NOT_REACHED" | "FIELD", _) => format!("error: {message}\n"),
             ("", code) => format!("error: {code}: {message}\n"),
             (reason, _) => format!("error: {reason}: {message}\n"),
         };
@@ -227,20 +244,26 @@ impl Failure {
             for (field, description) in &self.violations {
                 text.push_str(&format!("  {field}: {description}\n"));
             }
-        } else if !self.field.is_empty() {
+        } else if !["", "resource"].contains(&self.field.as_str()) {
             text.push_str(&format!("  field: {}\n", self.field));
         }
+        // A short value, such as a number, may be in the message by chance.
+        let is_said = |name: &str, value: &str| {
+            (name == "reasons" || value.len() > 8)
+                && (self.message.contains(value) || message.contains(&short(value)))
+        };
         // The message already has the name of a chart, and the location in an invalid manifest.
         for (name, value) in self.metadata.iter().filter(|(name, value)| {
             !name.starts_with(PARAMETER_DETAIL)
                 && (*name != "line" || *value != "0")
                 && *name != "chart"
+                && !is_said(name, value)
                 && (self.errors.is_none() || self.exit != exit::USAGE)
         }) {
             text.push_str(&format!("  {name}: {value}\n"));
         }
         if !self.remedy.is_empty() {
-            text.push_str(&format!("  remedy: {}\n", self.remedy));
+            text.push_str(&format!("  remedy: {}\n", remedies::for_people(self)));
         }
         text
     }
@@ -304,6 +327,31 @@ mod tests {
             (&"spec.x".into(), &1.into())
         );
     }
+
+    #[test]
+    fn people_get_each_fact_once_and_a_command_while_json_stays() {
+        let (resource, remedy) =
+            ("tenants/acme/deployments/nope", "list the existing resources, or correct the name");
+        let missing = Failure {
+            metadata: BTreeMap::from([("resource".into(), resource.into())]),
+            ..Failure::of(
+                exit::ERROR,
+                "UNKNOWN_DEPLOYMENT",
+                format!("{resource} does not exist"),
+                remedy,
+            )
+            .at("resource")
+        };
+        let expected = "error: UNKNOWN_DEPLOYMENT: deployment/nope does not exist\n  \
+            remedy: `muster deployment list` shows the names that exist\n";
+        assert_eq!(missing.to_text(), expected);
+        assert_eq!(missing.to_json()["error"]["remedy"], remedy);
+        let taken = Failure::from_status(&api::status::rejected(
+            &model::rejection::Code::HostTaken.reject("taken"),
+        ));
+        assert!(taken.to_text().contains("`muster cluster remove-host"), "{}", taken.to_text());
+    }
+
     #[test]
     fn request_over_the_grpc_limit_is_command_too_large() {
         let failure = Failure::from_status(&tonic::Status::out_of_range("too large"));

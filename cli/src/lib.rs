@@ -49,7 +49,8 @@ pub use profile::{
     ClientFile, announce_dev, config_folder, identity_folder, read_client_file, retire_dev,
     running_dev,
 };
-pub use render::{bytes as bytes_text, duration as duration_text, number};
+pub use render::{bytes as bytes_text, duration as duration_text, number, short as short_name};
+pub use resource_kind::{LISTED_KINDS, kind_named};
 
 use std::{path::Path, process::ExitCode};
 

@@ -7,7 +7,7 @@ use jiff::{
     tz::{AmbiguousOffset, TimeZone},
 };
 use manifest::units::{digits, ms};
-use std::{fmt, sync::Once};
+use std::{fmt, sync::Once, time::Duration};
 
 const FORMS: &str = "write a duration such as 90m, a local time such as 03:12 or 2026-12-27T03:12, \
     a date, a time with its zone such as 2026-12-27T03:12:00Z, or a revision";
@@ -31,6 +31,66 @@ impl fmt::Display for Moment {
 /// Parses the value of a flag. Times without a zone are those of this machine.
 pub(crate) fn parse(text: &str) -> Result<Moment, String> {
     parse_in(text, of_ms(now_ms()), local_zone().as_ref())
+}
+
+/// An earlier time, for the flags that take no revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Past {
+    Ago(Duration),
+    /// Milliseconds since 1970.
+    At(u64),
+}
+
+impl Past {
+    pub(crate) fn ms(self, now_ms: u64) -> u64 {
+        match self {
+            Self::Ago(span) => now_ms.saturating_sub(ms(span)),
+            Self::At(ms) => ms,
+        }
+    }
+
+    /// The duration, if it was written as one.
+    pub(crate) fn ago(self) -> Option<Duration> {
+        match self {
+            Self::Ago(span) => Some(span),
+            Self::At(_) => None,
+        }
+    }
+
+    /// The time from then until now.
+    pub(crate) fn elapsed(self) -> Duration {
+        match self {
+            Self::Ago(span) => span,
+            Self::At(ms) => Duration::from_millis(now_ms().saturating_sub(ms)),
+        }
+    }
+}
+
+/// Like [`parse`], but a number means seconds ago.
+pub(crate) fn past(text: &str) -> Result<Past, String> {
+    api::duration::span(text).map(Past::Ago).or_else(|of_duration| match parse(text) {
+        Ok(Moment::Time(time)) => {
+            Ok(Past::At(time.as_millisecond().try_into().unwrap_or_default()))
+        }
+        Err(reason) if reason != FORMS => Err(reason),
+        Ok(Moment::Revision(_)) | Err(_) => Err(format!(
+            "{of_duration}, or give a time such as 03:12, 2026-12-27 or 2026-12-27T03:12:00Z"
+        )),
+    })
+}
+
+/// Parses a later time into the form that the API takes. A time of day means its next occurrence.
+pub(crate) fn future(text: &str) -> Result<String, String> {
+    // The control node keeps a time with its zone as it is written.
+    if text.parse::<Timestamp>().is_ok() {
+        return Ok(text.to_owned());
+    }
+    let tomorrow = of_ms(now_ms() + 24 * 3_600_000);
+    match parse_in(text, tomorrow, local_zone().as_ref()) {
+        Ok(Moment::Time(time)) if api::duration::parse(text).is_err() => Ok(time.to_string()),
+        Err(reason) if reason != FORMS => Err(reason),
+        _ => Err("write a time such as 18:00, 2027-01-15T18:00 or 2027-01-15T18:00:00Z".to_owned()),
+    }
 }
 
 /// Such as `2026-12-27 03:12:00 CET`.

@@ -5,6 +5,7 @@
 mod columns;
 mod table;
 mod text;
+mod wording;
 
 pub(crate) use api::job_reason::without_retry_note;
 pub(crate) use columns::{
@@ -14,6 +15,7 @@ pub(crate) use columns::{
 pub(crate) use table::cells;
 pub(crate) use text::{age, arguments, count_ages_from, pairs, shown_ago, time_left, word, words};
 pub use text::{bytes, duration, number};
+pub(crate) use wording::{held_update, plain};
 
 use crate::{
     failure::{Failure, exit},
@@ -30,8 +32,8 @@ fn to_manifests(kind: ResourceKind, rows: &[Value]) -> Result<Vec<Value>, Failur
     Ok(rows.iter().map(|row| manifest::export(&schema, kind, row)).collect())
 }
 
-/// Longest line of a table on a terminal. `-o wide` has no limit, and neither has output to programs.
-const LINE_MAX: usize = 120;
+/// The width of a terminal that does not tell its size.
+const DEFAULT_WIDTH: usize = 120;
 
 /// The output of `-o yaml` for a list without manifests. `muster apply` skips it, also between other manifests.
 pub(crate) const EMPTY_LIST: &str = "items: []";
@@ -81,6 +83,18 @@ impl Printer {
         self.output.is_structured()
     }
 
+    /// Whether the output is a table.
+    pub(crate) fn is_for_people(self) -> bool {
+        matches!(self.output, Output::Table | Output::Wide)
+    }
+
+    /// The width that a table must fit. `-o wide` has no limit, and neither has output to programs.
+    fn width(self) -> Option<usize> {
+        let size = rustix::termios::tcgetwinsize(io::stdout()).ok();
+        let columns = size.filter(|_| self.output != Output::Wide)?.ws_col;
+        Some(if columns == 0 { DEFAULT_WIDTH } else { columns.into() })
+    }
+
     /// Prints a list of resources of one kind.
     pub(crate) fn list(self, kind: ResourceKind, rows: &[Value]) -> Result<(), Failure> {
         match self.output {
@@ -103,14 +117,19 @@ impl Printer {
 
     /// Prints a table of values that are not resources.
     pub(crate) fn table(self, columns: &[Column], rows: &[Value]) -> Result<(), Failure> {
-        let is_cut = self.output != Output::Wide && io::stdout().is_terminal();
-        self.text(&table::table(columns, rows, self.headers, is_cut.then_some(LINE_MAX)))
+        let (headings, rows) = table::cells_of(columns, rows);
+        self.cells(&headings, rows)
     }
 
     /// Prints a table of finished cells.
     pub(crate) fn cells(self, headings: &[&str], rows: Vec<Vec<String>>) -> Result<(), Failure> {
-        let headings = self.headers.then(|| headings.to_vec());
-        self.text(&table::cells(headings, rows.into_iter()))
+        let mut table = table::Cells::new(headings, rows);
+        let hidden = self.width().map(|width| table.fit(width)).unwrap_or_default();
+        self.text(&table.text(self.headers))?;
+        if !hidden.is_empty() {
+            say(&format!("(-o wide also shows {})", hidden.join(", ")));
+        }
+        Ok(())
     }
 
     /// Prints one resource.
@@ -123,13 +142,19 @@ impl Printer {
         }
     }
 
-    /// Prints one resource above an error that repeats its status, so a table is cut also for files and pipes.
-    pub(crate) fn one_in_short(self, kind: ResourceKind, row: &Value) -> Result<(), Failure> {
+    /// Prints one resource above an error that repeats its status. A terminal shows only the error, and the status is cut
+    /// for files and pipes.
+    pub(crate) fn before_error(self, kind: ResourceKind, row: &Value) -> Result<(), Failure> {
         if self.output != Output::Table {
             return self.one(kind, row);
         }
-        let rows = std::slice::from_ref(row);
-        self.text(&table::table(&kind.columns(false), rows, self.headers, Some(LINE_MAX)))
+        if io::stdout().is_terminal() {
+            return Ok(());
+        }
+        let (headings, rows) = table::cells_of(&kind.columns(false), std::slice::from_ref(row));
+        let mut table = table::Cells::new(&headings, rows);
+        table.cut_texts(DEFAULT_WIDTH);
+        self.text(&table.text(self.headers))
     }
 
     /// Prints a JSON value; as YAML for tables.
@@ -211,7 +236,7 @@ pub(crate) fn count(number: u64, word: &str) -> String {
 }
 
 /// Shortens a resource name: `tenants/acme/deployments/shop` to `deployment/shop`.
-pub(crate) fn short(resource: &str) -> String {
+pub fn short(resource: &str) -> String {
     let parts: Vec<_> = resource.split('/').collect();
     match parts.as_slice() {
         ["tenants", _, "packages", name, "versions", version] => {

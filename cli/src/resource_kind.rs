@@ -1,5 +1,9 @@
 //! The kinds of resources: their names, how to read and list them, and the columns of their tables.
 
+mod words;
+
+pub use words::{LISTED_KINDS, kind_named};
+
 use crate::{
     client::Client,
     digest::with_whole_digest,
@@ -80,8 +84,16 @@ const KINDS: &[(ResourceKind, &[&str], v1::Kind)] = &[
     (ResourceKind::Package, &["package", "packages", "pkg"], v1::Kind::Package),
     (ResourceKind::Deployment, &["deployment", "deployments", "deploy"], v1::Kind::Deployment),
     (ResourceKind::Job, &["job", "jobs"], v1::Kind::Job),
-    (ResourceKind::RoleBinding, &["role", "roles", "binding", "bindings"], v1::Kind::RoleBinding),
-    (ResourceKind::Provider, &["provider", "providers"], v1::Kind::IdentityProvider),
+    (
+        ResourceKind::RoleBinding,
+        &["role", "roles", "binding", "bindings", "rolebinding", "rolebindings"],
+        v1::Kind::RoleBinding,
+    ),
+    (
+        ResourceKind::Provider,
+        &["provider", "providers", "identityprovider", "identityproviders"],
+        v1::Kind::IdentityProvider,
+    ),
     (ResourceKind::Token, &["token", "tokens"], v1::Kind::Token),
     (ResourceKind::Node, &["node", "nodes"], v1::Kind::ControlNode),
 ];
@@ -90,17 +102,6 @@ const KINDS: &[(ResourceKind, &[&str], v1::Kind)] = &[
 fn kinds() -> impl Iterator<Item = (ResourceKind, &'static [&'static str])> {
     let simple = SIMPLE_KINDS.iter().map(|kind| (ResourceKind::Simple(kind.words[0]), kind.words));
     KINDS.iter().map(|(kind, words, _)| (*kind, *words)).chain(simple)
-}
-
-impl std::str::FromStr for ResourceKind {
-    type Err = String;
-
-    fn from_str(word: &str) -> Result<Self, String> {
-        kinds().find(|(_, words)| words.contains(&word)).map(|(kind, _)| kind).ok_or_else(|| {
-            let all: Vec<_> = kinds().map(|(_, words)| words[0]).collect();
-            format!("unknown kind {word:?}; the kinds are {}", all.join(", "))
-        })
-    }
 }
 
 impl ResourceKind {

@@ -159,8 +159,8 @@ struct RunArguments {
     /// CPU available to jobs, in thousandths of a core [default: all of the machine]
     #[arg(long)]
     cpu_millis: Option<u64>,
-    /// Memory available to jobs, in bytes [default: all of the machine]
-    #[arg(long)]
+    /// Memory available to jobs, such as 2GiB [default: all of the machine]
+    #[arg(long, value_name = "SIZE", value_parser = cli::bytes)]
     memory_bytes: Option<u64>,
     /// Install Helm charts on the Kubernetes cluster of this file, instead of running jobs on this machine
     #[arg(long, value_name = "FILE")]

@@ -76,7 +76,7 @@ fn table(heading: &str, rows: impl Iterator<Item = [String; 2]>) -> String {
 
 #[test]
 fn reference_is_up_to_date() {
-    let mut muster = crate::command();
+    let mut muster = crate::command_line::command();
     muster.build();
     let page = INTRODUCTION.to_owned() + &section(&mut muster, true);
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/cli-reference.md");

@@ -31,5 +31,6 @@ mod tour;
 mod tunnel;
 mod updates;
 mod volume_restore;
+mod waits;
 mod watchers;
 mod what_if;

@@ -82,8 +82,8 @@ pub struct SilenceArguments {
     /// End the silence after this duration, such as 90m or 3d
     #[arg(long = "for", group = "end", value_name = "DURATION", conflicts_with = "until")]
     duration: Option<String>,
-    /// End the silence at this time, such as 2027-01-15T18:00:00Z
-    #[arg(long, group = "end", value_name = "TIME")]
+    /// End the silence at this time, such as 18:00 or 2027-01-15T18:00
+    #[arg(long, group = "end", value_name = "TIME", value_parser = crate::moment::future)]
     until: Option<String>,
     /// Silence only during this maintenance window
     #[arg(long, group = "end")]

@@ -10,7 +10,7 @@ pub(super) use plan::{Arguments as PlanArguments, run as plan};
 
 use crate::{
     client::request_id,
-    command::{Session, image},
+    command::{Session, image, wait::WaitFlag},
     failure::{Failure, exit},
     manifest_files::{ManifestFiles, joined, read_bytes},
     render::short,
@@ -31,7 +31,7 @@ use std::{
 /// Flags of `muster apply`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    muster apply -f shop.yaml\n  \
+    muster apply -f shop.yaml --wait\n  \
     muster apply -f ./site --dry-run\n  \
     muster apply -f packages/ -f shop.yaml\n  \
     cat shop.yaml | muster apply -f -\n  \
@@ -56,6 +56,8 @@ pub struct Arguments {
     /// Ignore maintenance windows and freezes
     #[arg(long)]
     now: bool,
+    #[command(flatten)]
+    wait: WaitFlag,
 }
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
@@ -66,6 +68,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         session.printer.say("nothing to apply: the list is empty");
         return Ok(());
     };
+    let rollouts = arguments.wait.before_change(session, &request.tenant).await?;
     let response = send_manifests(
         session,
         v1::ApplyManifestsRequest {
@@ -77,9 +80,11 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     )
     .await?;
     if session.printer.is_structured() {
-        return session.printer.document(&session.client.json(&response)?);
+        session.printer.document(&session.client.json(&response)?)?;
+    } else {
+        print(session, &response)?;
     }
-    print(session, &response)
+    rollouts.wait(session, &response).await
 }
 
 /// Applies manifests that were read from `path`. Prints the result, or returns it for output to programs.
@@ -347,11 +352,7 @@ pub(super) fn print_required(
     session: &Session,
     response: &v1::ApplyResponse,
 ) -> Result<(), Failure> {
-    let is_for_people = matches!(
-        session.printer.output,
-        crate::global::Output::Table | crate::global::Output::Wide
-    );
-    for required in response.required.iter().filter(|_| is_for_people) {
+    for required in response.required.iter().filter(|_| session.printer.is_for_people()) {
         let (name, package, users) =
             (short(&required.resource), &required.package, required.required_by.join(", "));
         let done = match required.change() {

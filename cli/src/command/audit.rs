@@ -97,7 +97,7 @@ fn resource(text: &str) -> Result<String, String> {
 
 /// Completes the list of kinds at the end of an error.
 fn with_own_kinds(error: String) -> String {
-    error + ", npm, release, repository, volume"
+    error + "; the audit log also has npm and repository"
 }
 
 /// A mistyped action must not look like a quiet day.
@@ -274,7 +274,7 @@ mod tests {
             assert_eq!(resource(typed).as_deref(), Ok(sent));
         }
         assert!(resource("shop").is_err() && resource("").is_err() && time("90").is_err());
-        assert!(resource("foo/bar").unwrap_err().ends_with("npm, release, repository, volume"));
+        assert!(resource("foo/bar").unwrap_err().ends_with("also has npm and repository"));
         assert!(
             action_hint("tokn", false).contains("-A") && !action_hint("tokn", true).contains("-A")
         );

@@ -28,7 +28,7 @@ pub enum Verb {
         /// Name of the cluster
         name: String,
         /// Names of all its hosts; `add-host` and `remove-host` change individual members
-        #[arg(long, value_delimiter = ',', value_name = "HOST,..")]
+        #[arg(long, aliases = ["host", "hosts"], value_delimiter = ',', value_name = "HOST,..")]
         members: Vec<String>,
         /// Environment, such as production
         #[arg(long)]
@@ -118,6 +118,8 @@ pub struct LabelArguments {
     /// Ignore maintenance windows and freezes in the updates that it causes
     #[arg(long)]
     now: bool,
+    #[command(flatten)]
+    wait: super::wait::WaitFlag,
 }
 
 /// Parses `key=value` to set a label, or `key-` to remove it.
@@ -138,6 +140,7 @@ pub(super) async fn change_labels(
     Patch::new(kind, &arguments.name)
         .labels(&arguments.labels)
         .now(arguments.now)
+        .wait(arguments.wait)
         .update(session)
         .await
 }

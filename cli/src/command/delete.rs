@@ -18,7 +18,7 @@ use crate::{
     failure::{Failure, exit},
     manifest_files::ManifestFiles,
     render::short,
-    resource_kind::ResourceKind,
+    resource_kind::{ResourceKind, kind_named},
 };
 use api::{rpc, v1};
 use serde_json::{Value, json};
@@ -28,21 +28,21 @@ use tokio::time::Instant;
 /// Flags of `muster delete`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    muster delete deployment shop\n  \
+    muster delete deployment/shop\n  \
     muster delete deployment shop --force\n  \
     muster delete deployment shop --volumes --yes\n  \
     muster delete volume shop/north/data --host edge-1 --yes\n  \
     muster delete database shop --drop --yes\n  \
     muster delete -f shop.yaml\n  \
-    muster delete -f shop.yaml --timeout 300\n\
+    muster delete -f shop.yaml --timeout 5m\n\
     \n\
     With -f the last manifest is deleted first. A resource that is still in use\n\
-    waits until its users are gone, for at most --timeout seconds. Resources that do\n\
+    waits until its users are gone, for at most --timeout. Resources that do\n\
     not exist are skipped. Volumes outlive their deployment unless --volumes is given.\n\
     \n\
     Exit codes: 0 deleted, 1 rejected, 3 a resource was still in use at the timeout")]
 pub struct Arguments {
-    /// Kind of the resource, such as deployment
+    /// Kind of the resource, such as deployment; or KIND/NAME
     #[arg(required_unless_present = "file", requires = "name")]
     kind: Option<Subject>,
     /// Name of the resource
@@ -75,11 +75,9 @@ impl FromStr for Subject {
     type Err = String;
 
     fn from_str(word: &str) -> Result<Self, String> {
-        match word {
-            "volume" | "volumes" | "vol" => Ok(Self::Volume),
-            word => {
-                word.parse().map(Self::Resource).map_err(|error: String| format!("{error}, volume"))
-            }
+        match kind_named(word) {
+            Some("volume") => Ok(Self::Volume),
+            _ => word.parse().map(Self::Resource),
         }
     }
 }
@@ -212,7 +210,7 @@ async fn until_gone(
 ) -> Result<(), Failure> {
     let name = short(resource);
     let left = deadline.saturating_duration_since(Instant::now()).as_secs();
-    session.printer.say(&format!("waiting up to {left} s until {name} is gone"));
+    session.printer.say(&format!("waiting up to {left}s until {name} is gone"));
     let progress = DeploymentProgress::new(&name);
     loop {
         let found = match kind.get(&session.client, resource).await {

@@ -2,6 +2,7 @@
 
 mod chart;
 mod container;
+mod errors;
 mod given;
 mod parameters;
 mod project;
@@ -20,6 +21,7 @@ use api::{
     rpc,
     v1::{self, deploy_request::Source},
 };
+use errors::with_suggestion;
 use settings::SettingsFlags;
 use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
 
@@ -31,7 +33,7 @@ use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
     muster deploy compose.yaml --cluster north            a Compose file\n  \
     muster deploy -f compose.yaml -f production.yaml --env-file site.env --selector kind=shop\n  \
     muster deploy ./ticker/image --name ticker --cluster north\n  \
-    muster deploy sha256:0123... --name ticker --selector color=blue --partitions 8 --wait\n  \
+    muster deploy sha256:0123... --name ticker --selector color=blue --replicas 8 --wait\n  \
     muster deploy web:1.0 --port 8080 --volume data:/data --cluster north -- --verbose\n  \
     muster deploy web:1.0 --cluster north --readiness-probe http:8080/health,period=5s\n  \
     muster deploy api:1.1 --name shop --app api           one of several applications\n  \
@@ -75,9 +77,9 @@ pub struct Arguments {
     #[arg(long, conflicts_with_all = ["where_required", "wait"])]
     stopped: bool,
     /// Number of replicas per cluster; only stateless applications can change it later
-    #[arg(long, value_name = "NUMBER", value_parser = parse::whole)]
+    #[arg(long = "replicas", alias = "partitions", value_name = "NUMBER", value_parser = parse::whole)]
     partitions: Option<u32>,
-    /// Environment variable of every partition; repeat for more
+    /// Environment variable of every replica; repeat for more
     #[arg(short = 'e', long = "env", value_name = "K=V", value_parser = parse::pair)]
     env: Vec<(String, String)>,
     /// Environment variable with a value from a secret; repeat for more
@@ -92,10 +94,10 @@ pub struct Arguments {
     /// How long a `stop` job keeps running after its host's lease expires, such as 1h; at most 24h
     #[arg(long, value_name = "DURATION", value_parser = parse::span)]
     stop_after: Option<std::time::Duration>,
-    /// Memory limit of each partition, such as 64MiB
+    /// Memory limit of each replica, such as 64MiB
     #[arg(long, value_parser = parse::memory)]
     memory: Option<u64>,
-    /// CPU limit of each partition, such as 250m
+    /// CPU limit of each replica, such as 250m
     #[arg(long, value_parser = parse::cpu_millis)]
     cpu: Option<u64>,
     /// Number of replicas that an update may stop at once [default: 1]
@@ -250,7 +252,10 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
     request.tenant = session.client.tenant().await?;
     if request.source.is_none() {
         let source = source_of(session, &request, &arguments);
-        request.source = Some(source.await.map_err(|failure| not_a_file(&arguments, failure))?);
+        request.source = Some(match source.await {
+            Ok(source) => source,
+            Err(failure) => return Err(with_suggestion(session, &arguments, failure).await),
+        });
     }
     let sent = async {
         parameters::ask_for_missing(session, &mut request).await?;
@@ -350,37 +355,4 @@ pub(super) async fn image_of(
     } else {
         image::local(session, tenant, Path::new(what), name, session.dry_run).await
     }
-}
-
-/// An unknown name may be a misspelled path, unless it was looked up as a chart or URL, or a registry refused the login.
-fn not_a_file(arguments: &Arguments, mut failure: Failure) -> Failure {
-    let Arguments { what, chart, .. } = arguments;
-    if failure.reason == "UNKNOWN_CONTENT"
-        && !what.contains("://")
-        && !failure.metadata.contains_key("chart")
-        && !failure.metadata.contains_key("login_failed")
-        && chart
-            .reference(what)
-            .is_ok_and(|name| !name.starts_with("http://") && !name.starts_with("https://"))
-    {
-        failure.message = format!("{}; there is no file {what} either", failure.message);
-    }
-    failure
-}
-
-/// Adds a suggestion for a misspelled package or cluster to an error.
-async fn with_suggestion(session: &Session, arguments: &Arguments, failure: Failure) -> Failure {
-    let (kind, names) = match failure.reason.as_str() {
-        "UNKNOWN_CLUSTER" => (ResourceKind::Cluster, arguments.clusters.as_slice()),
-        "UNKNOWN_PACKAGE" => (ResourceKind::Package, std::slice::from_ref(&arguments.what)),
-        _ if failure.field == "targets" => return failure.at("cluster"),
-        _ => return not_a_file(arguments, failure),
-    };
-    for name in names {
-        let better = kind.with_suggestion(&session.client, name, failure.clone()).await;
-        if better != failure {
-            return better;
-        }
-    }
-    failure
 }

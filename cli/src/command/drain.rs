@@ -27,7 +27,8 @@ pub struct Arguments {
     /// Name of the host
     name: String,
     /// Time to wait until the host is empty; 0s does not wait
-    #[arg(long, value_name = "DURATION", value_parser = parse::span, default_value = "10m")]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span, default_value = "10m", num_args = 0..=1,
+        default_missing_value = "10m", require_equals = true)]
     wait: Duration,
 }
 

@@ -28,7 +28,12 @@ pub(super) fn explain(arguments: &Arguments, printer: Printer) -> Result<(), Fai
     let (first, fields) = path.split_once('.').unwrap_or((path, ""));
     let kind = first.parse().ok().and_then(ResourceKind::manifest_kind);
     let path = kind.map_or(path.to_owned(), |kind| format!("{}.{fields}", kind.name()));
-    let explanation = describe::explain(&load_schema()?, &path)
+    let schema = load_schema()?;
+    // People often leave out `spec`.
+    let below_spec =
+        |error| describe::explain(&schema, &path.replacen('.', ".spec.", 1)).map_err(|_| error);
+    let explanation = describe::explain(&schema, &path)
+        .or_else(below_spec)
         .map_err(|rejection| Failure::usage(rejection.message, &rejection.remedy))?;
     if printer.is_structured() {
         return printer.document(&json!(explanation));

@@ -11,12 +11,12 @@ pub(super) use describe::{Arguments as DescribeArguments, details, run as descri
 use crate::{
     command::{Session, image, rollout, volume, volume_backup, watch},
     failure::Failure,
-    parse,
-    resource_kind::{ListFilter, ReadConsistency, ResourceKind},
+    moment::{self, Past},
+    resource_kind::{ListFilter, ReadConsistency, ResourceKind, kind_named},
 };
 use api::v1;
 use serde_json::Value;
-use std::{str::FromStr, time::Duration};
+use std::str::FromStr;
 
 /// Flags of `muster get`.
 #[derive(Debug, clap::Args)]
@@ -24,7 +24,7 @@ use std::{str::FromStr, time::Duration};
     muster get hosts\n  \
     muster get jobs --deployment shop -o wide\n  \
     muster get hosts --cluster north\n  \
-    muster get deployment shop -o yaml\n  \
+    muster get deployment/shop -o yaml\n  \
     muster get deployment shop -o yaml --export\n  \
     muster get volumes\n  \
     muster get backups\n  \
@@ -37,7 +37,7 @@ use std::{str::FromStr, time::Duration};
     muster get jobs --at 03:12\n  \
     muster get hosts --stale")]
 pub struct Arguments {
-    /// Kind, such as host, deployment, job or volume, or alert, event or endpoint; an unknown one lists all
+    /// Kind, such as host, deployment, job, volume, alert or event; or KIND/NAME
     kind: Subject,
     /// Name of one resource [default: list all]
     name: Option<String>,
@@ -56,9 +56,9 @@ pub struct Arguments {
     /// Keep printing changes after the list
     #[arg(short, long)]
     watch: bool,
-    /// List events newer than this duration instead of the latest 50
-    #[arg(long, value_name = "DURATION", value_parser = parse::span)]
-    since: Option<Duration>,
+    /// List the events after this time instead of the latest 50, such as 90m, 03:12 or 2026-12-27T03:12
+    #[arg(long, value_name = "TIME", value_parser = moment::past)]
+    since: Option<Past>,
     /// List only events that this operator caused; * for any operator
     #[arg(long, value_name = "OPERATOR")]
     by: Option<String>,
@@ -86,18 +86,14 @@ impl FromStr for Subject {
     type Err = String;
 
     fn from_str(word: &str) -> Result<Self, String> {
-        match word {
-            "alert" | "alerts" => Ok(Self::Alerts),
-            "event" | "events" | "ev" => Ok(Self::Events),
-            "endpoint" | "endpoints" | "ep" => Ok(Self::Endpoints),
-            "migration" | "migrations" => Ok(Self::Migrations),
-            "backup" | "backups" => Ok(Self::Backups),
-            "volume" | "volumes" | "vol" => Ok(Self::Volumes),
-            word => {
-                let kind = word.parse().map(Self::Resources);
-                let others = "volume, backup, migration, event, endpoint, alert";
-                kind.map_err(|error: String| format!("{error}, {others}"))
-            }
+        match kind_named(word) {
+            Some("alert") => Ok(Self::Alerts),
+            Some("event") => Ok(Self::Events),
+            Some("endpoint") => Ok(Self::Endpoints),
+            Some("migration") => Ok(Self::Migrations),
+            Some("backup") => Ok(Self::Backups),
+            Some("volume") => Ok(Self::Volumes),
+            _ => word.parse().map(Self::Resources),
         }
     }
 }
@@ -172,8 +168,10 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
                 ..Default::default()
             };
             // The node counts from its present.
-            let since =
-                arguments.since.map(|since| since.saturating_add(crate::render::shown_ago()));
+            let since = arguments.since.map(|since| match since {
+                Past::Ago(span) => span.saturating_add(crate::render::shown_ago()),
+                Past::At(_) => since.elapsed(),
+            });
             return events::run(session, request, since, arguments.watch).await;
         }
         (Subject::Events, Some(_)) => {

@@ -254,6 +254,16 @@ pub(super) fn digest_of(file: &mut File) -> std::io::Result<(Digest, u64)> {
 }
 
 fn layout_failure(path: &Path, all: &[Violation]) -> Failure {
+    if path.join("oci-layout").is_file() {
+        let path = path.display();
+        let remedy = format!(
+            "push it with `skopeo copy oci:{path} docker://REGISTRY/TENANT/NAME:TAG`; docs/registry.md shows the login"
+        );
+        let message = format!(
+            "{path} is a container image, and not an application image with application.json"
+        );
+        return Failure::of(exit::ERROR, "IMAGE_LAYOUT", message, &remedy);
+    }
     let message =
         format!("{} breaks {} for images", path.display(), count(all.len() as u64, "rule"));
     let mut failure = Failure::of(

@@ -14,10 +14,11 @@ mod source;
 use crate::{
     command::{Session, task},
     failure::Failure,
+    moment::Past,
     resource_kind::ResourceKind,
 };
 use merge::LogMerger;
-use search::{Moment, Search};
+use search::Search;
 pub(super) use selection::JobSelection;
 
 /// Flags of `muster logs`.
@@ -45,12 +46,12 @@ pub struct Arguments {
     /// Show only this many of the newest lines
     #[arg(long, value_name = "LINES")]
     tail: Option<u32>,
-    /// Show only lines newer than a duration such as 10m, or than a time such as 2026-01-31T12:00:00Z
-    #[arg(long, alias = "since-time", value_name = "TIME", value_parser = search::moment)]
-    since: Option<Moment>,
-    /// Show only lines older than a duration or a time
-    #[arg(long, value_name = "TIME", value_parser = search::moment, conflicts_with = "follow")]
-    until: Option<Moment>,
+    /// Show only lines after this time, such as 10m, 03:12 or 2026-12-27T03:12
+    #[arg(long, alias = "since-time", value_name = "TIME", value_parser = crate::moment::past)]
+    since: Option<Past>,
+    /// Show only lines before this time
+    #[arg(long, value_name = "TIME", value_parser = crate::moment::past, conflicts_with = "follow")]
+    until: Option<Past>,
     /// Show only lines that contain this text, in any case; it is not a regular expression
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     grep: Option<String>,
@@ -63,6 +64,9 @@ pub struct Arguments {
     /// Start each line with the time it was written, or - if unknown
     #[arg(long)]
     timestamps: bool,
+    /// Show only the deployment's jobs in this cluster, like DEPLOYMENT/CLUSTER
+    #[arg(long, conflicts_with_all = ["migrations", "target", "run"])]
+    cluster: Option<String>,
     /// Show only replicas on this host
     #[arg(long)]
     host: Option<String>,
@@ -82,10 +86,19 @@ pub struct Arguments {
 /// # Errors
 /// If it is neither a duration nor a time.
 pub fn log_time_ms(text: &str) -> Result<u64, String> {
-    search::moment(text).map(|moment| moment.ms(crate::client::now_ms()))
+    crate::moment::past(text).map(|moment| moment.ms(crate::client::now_ms()))
 }
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
+    let name = arguments.name.strip_prefix("deployment/").unwrap_or(&arguments.name);
+    let name = match &arguments.cluster {
+        Some(_) if name.contains('/') => {
+            let message = "--cluster applies to the name of a deployment".into();
+            return Err(Failure::usage(message, "omit it; for a task, use --target").at("cluster"));
+        }
+        Some(cluster) => format!("deployment/{name}/{cluster}"),
+        None => arguments.name.clone(),
+    };
     let tenant = session.client.tenant().await?;
     if let Some(resource) = task_owner(session, arguments, &tenant).await? {
         if arguments.previous {
@@ -116,7 +129,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         )
         .at("target"));
     }
-    let selection = JobSelection::parse(tenant, &arguments.name, arguments.host.clone())?;
+    let selection = JobSelection::parse(tenant, &name, arguments.host.clone())?;
     let search = Search::of(arguments, crate::client::now_ms())?;
     if arguments.previous {
         return Box::pin(previous::run(session, arguments, &selection)).await;

@@ -1,7 +1,7 @@
 //! Changes some fields of a resource. The control node merges the patch with the present resource.
 
 use crate::{
-    command::{Session, apply},
+    command::{Session, apply, wait::WaitFlag},
     failure::Failure,
     resource_kind::ResourceKind,
 };
@@ -14,22 +14,25 @@ pub(super) struct Patch {
     name: String,
     manifest: Value,
     now: bool,
+    wait: WaitFlag,
 }
 
 impl Patch {
     pub(super) fn new(kind: ResourceKind, name: &str) -> Self {
-        // Answers name resources like `deployment/shop`.
-        let name =
-            name.strip_prefix(kind.word()).and_then(|rest| rest.strip_prefix('/')).unwrap_or(name);
         let kind_name = kind.manifest_kind().map(manifest::Kind::name);
         let manifest =
             json!({ "apiVersion": "muster/v1", "kind": kind_name, "metadata": { "name": name } });
-        Self { kind, name: name.to_owned(), manifest, now: false }
+        Self { kind, name: name.to_owned(), manifest, now: false, wait: WaitFlag::default() }
     }
 
     /// Says whether the restarts that it causes ignore maintenance windows and freezes.
     pub(super) fn now(self, now: bool) -> Self {
         Self { now, ..self }
+    }
+
+    /// Says how long to wait for the rollouts that it causes.
+    pub(super) fn wait(self, wait: WaitFlag) -> Self {
+        Self { wait, ..self }
     }
 
     /// Sets a field of `spec`, if there is a value.
@@ -93,6 +96,7 @@ impl Patch {
             if self.kind.has_tenant() { session.client.tenant().await? } else { String::new() };
         let resource = api::resource::parse("resource", &self.kind.resource(&tenant, &self.name)?);
         resource.map_err(|rejection| Failure::from_status(&api::status::rejected(&rejection)))?;
+        let rollouts = self.wait.before_change(session, &tenant).await?;
         let files = vec![v1::ManifestFile { name: String::new(), text: self.manifest.to_string() }];
         let request = v1::ApplyManifestsRequest {
             tenant,
@@ -103,6 +107,7 @@ impl Patch {
         };
         let response =
             apply::send_manifests(session, request).await.map_err(Failure::without_location)?;
-        apply::print(session, &response)
+        apply::print(session, &response)?;
+        rollouts.wait(session, &response).await
     }
 }

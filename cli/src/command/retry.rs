@@ -5,6 +5,7 @@ use crate::{
     command::{
         Session, print_outcome,
         task::{self, TaskAction},
+        wait::WaitFlag,
     },
     failure::Failure,
     resource_kind::ResourceKind,
@@ -24,6 +25,8 @@ pub enum Verb {
         /// Retry only its jobs in this cluster
         #[arg(long)]
         cluster: Option<String>,
+        #[command(flatten)]
+        wait: WaitFlag,
     },
     /// Retry one failed or waiting job now
     #[command(after_help = "Examples:\n  \
@@ -93,7 +96,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Database { name, cluster } => {
             task::act(session, TaskAction::Retry, task::DATABASE, &name, cluster).await
         }
-        Verb::Deployment { name, cluster } => {
+        Verb::Deployment { name, cluster, wait } => {
             let request = v1::RetryDeploymentRequest {
                 resource: ResourceKind::Deployment.resource(&tenant, &name)?,
                 cluster,
@@ -101,7 +104,8 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 validate_only: session.dry_run,
             };
             let call = session.client.change(rpc::deployments::Retry, request);
-            print_outcome(session, ResourceKind::Deployment, &name, call.await, DONE).await
+            print_outcome(session, ResourceKind::Deployment, &name, call.await, DONE).await?;
+            wait.for_deployment(session, &name).await
         }
         Verb::Migration { deployment, migration, cluster } => {
             let kind = ResourceKind::Deployment;

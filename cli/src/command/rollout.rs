@@ -4,7 +4,7 @@ mod history;
 
 use crate::{
     client::request_id,
-    command::{Session, get, print_outcome, status},
+    command::{Session, get, print_outcome, status, wait::WaitFlag},
     failure::Failure,
     pages::all_pages,
     parse,
@@ -47,6 +47,8 @@ pub enum Verb {
         now: bool,
         /// Name of the deployment
         name: String,
+        #[command(flatten)]
+        wait: WaitFlag,
     },
     /// After a restore, replace the jobs that are newer than the backup by its version, or stop them if it has none
     #[command(after_help = "Examples:\n  \
@@ -54,6 +56,8 @@ pub enum Verb {
     AcceptBackup {
         /// Name of the deployment
         name: String,
+        #[command(flatten)]
+        wait: WaitFlag,
     },
     /// List the generations of a deployment
     #[command(after_help = "Examples:\n  \
@@ -67,7 +71,7 @@ pub enum Verb {
 /// Flags of `muster rollback`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    muster rollback shop\n  \
+    muster rollback shop --wait\n  \
     muster rollback shop --to 3")]
 pub struct RollbackArguments {
     /// Name of the deployment
@@ -78,6 +82,8 @@ pub struct RollbackArguments {
     /// Reason, for `muster rollout history`
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
+    #[command(flatten)]
+    wait: WaitFlag,
 }
 
 const CLUSTERS: &[Column] = &[
@@ -108,8 +114,14 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<ExitCode, Failu
         Verb::Status { name, wait: Some(span) } => return status::wait(session, &name, span).await,
         Verb::Status { name, wait: None } => show(session, &name).await?,
         Verb::Pause { name } => pause(session, &name, true, false).await?,
-        Verb::Resume { name, now } => pause(session, &name, false, now).await?,
-        Verb::AcceptBackup { name } => accept_backup(session, &name).await?,
+        Verb::Resume { name, now, wait } => {
+            pause(session, &name, false, now).await?;
+            wait.for_deployment(session, &name).await?;
+        }
+        Verb::AcceptBackup { name, wait } => {
+            accept_backup(session, &name).await?;
+            wait.for_deployment(session, &name).await?;
+        }
         Verb::History { name } => history::run(session, &name).await?,
     }
     Ok(ExitCode::SUCCESS)
@@ -136,7 +148,12 @@ fn transfers(clusters: &[Value]) -> Option<String> {
         render::bytes(all().map(|own| number(&own[field])).fold(0, u64::saturating_add))
     });
     let (ready, total) = (all().filter(|own| own["ready"] == true).count(), targeted().count());
-    Some(format!("its images are on {ready} of {total} clusters: {sent} sent, {saved} saved"))
+    let cost = if sent == "0B" && saved == "0B" {
+        String::new()
+    } else {
+        format!(": {sent} sent, {saved} saved")
+    };
+    Some(format!("its images are on {ready} of {total} clusters{cost}"))
 }
 
 /// A deployment on each of its clusters.
@@ -278,7 +295,7 @@ async fn accept_backup(session: &Session, name: &str) -> Result<(), Failure> {
 
 pub(super) async fn rollback(
     session: &Session,
-    RollbackArguments { name, to, reason }: RollbackArguments,
+    RollbackArguments { name, to, reason, wait }: RollbackArguments,
 ) -> Result<(), Failure> {
     let tenant = session.client.tenant().await?;
     let resource = ResourceKind::Deployment.resource(&tenant, &name)?;
@@ -308,11 +325,11 @@ pub(super) async fn rollback(
     if let Some(result) = result {
         session.printer.say(&result.text);
     }
-    if is_done {
+    if is_done && wait.span(session).is_none() {
         let now = get::read(session, ResourceKind::Deployment, &name).await?;
         session.printer.say(&after_rollback(&name, &now));
     }
-    Ok(())
+    wait.for_deployment(session, &name).await
 }
 
 /// Prints the ports of jobs with their addresses.

@@ -4,7 +4,7 @@ mod job;
 
 use crate::{
     client::request_id,
-    command::{Session, apply, get, patch::Patch, status},
+    command::{Session, apply, get, patch::Patch, status, wait::WaitFlag},
     failure::{Failure, exit},
     parse,
     render::word,
@@ -66,17 +66,22 @@ pub struct StopArguments {
 /// Flags of `muster scale`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    muster scale shop 5\n  \
+    muster scale shop --replicas 5 --wait\n  \
     muster scale shop web=5 worker=2\n\
     \n\
-    Only stateless applications can be scaled: each partition of the others has data\n\
+    Only stateless applications can be scaled: each replica of the others has data\n\
     of its own, so their number is fixed at the first deployment.")]
 pub struct ScaleArguments {
     /// Name of the deployment
     name: String,
     /// Number of replicas per cluster, or APPLICATION=NUMBER for one application
-    #[arg(required = true, value_name = "[APPLICATION=]NUMBER", value_parser = copies)]
+    #[arg(required_unless_present = "replicas", value_name = "[APPLICATION=]NUMBER", value_parser = copies)]
     copies: Vec<(Option<String>, u32)>,
+    /// The number of replicas per cluster as a flag
+    #[arg(long, value_name = "NUMBER", value_parser = number_of_copies, conflicts_with = "copies")]
+    replicas: Option<u32>,
+    #[command(flatten)]
+    wait: WaitFlag,
 }
 
 fn copies(text: &str) -> Result<(Option<String>, u32), String> {
@@ -115,7 +120,7 @@ async fn count_restart(session: &Session, arguments: &RestartArguments) -> Resul
     if cluster.is_none() && app.is_none() {
         return patch.set("restarts", Some(once_more)).update(session).await;
     }
-    let deployment = Some(name.trim_start_matches("deployment/").to_owned());
+    let deployment = Some(name.clone());
     let filter = ListFilter { deployment, cluster: cluster.clone(), ..ListFilter::default() };
     let jobs = get::rows(session, ResourceKind::Job, filter).await?;
     if !jobs.iter().any(|job| app.as_ref().is_none_or(|app| job["key"]["application"] == *app)) {
@@ -182,7 +187,7 @@ async fn until_stopped(
 ) -> Result<ExitCode, Failure> {
     let deadline = Instant::now() + span;
     loop {
-        let deployment = Some(name.trim_start_matches("deployment/").to_owned());
+        let deployment = Some(name.clone());
         let jobs = get::rows(
             session,
             ResourceKind::Job,
@@ -215,7 +220,8 @@ async fn until_stopped(
 pub(super) async fn scale(session: &Session, arguments: &ScaleArguments) -> Result<(), Failure> {
     let kind = ResourceKind::Deployment;
     let resource = kind.resource(&session.client.tenant().await?, &arguments.name)?;
-    let mut request = v1::ScaleRequest { resource, ..Default::default() };
+    let mut request =
+        v1::ScaleRequest { resource, replicas: arguments.replicas, ..Default::default() };
     for (application, number) in &arguments.copies {
         match application {
             Some(name) => _ = request.applications.insert(name.clone(), *number),
@@ -232,7 +238,10 @@ pub(super) async fn scale(session: &Session, arguments: &ScaleArguments) -> Resu
         session.client.change(rpc::deployments::Scale, request).await
     });
     match sent.await {
-        Ok(response) => apply::print(session, &response),
+        Ok(response) => {
+            apply::print(session, &response)?;
+            arguments.wait.for_deployment(session, &arguments.name).await
+        }
         Err(failure) if failure.field == "replicas" => Err(failure.at("copies")),
         Err(failure) => Err(kind.with_suggestion(&session.client, &arguments.name, failure).await),
     }

@@ -5,7 +5,7 @@ mod values;
 pub(super) use values::without_last_newline;
 
 use crate::{
-    command::{Session, delete, get},
+    command::{Session, delete, get, wait::WaitFlag},
     failure::Failure,
     resource_kind::{ListFilter, ResourceKind},
     retry::CallKind,
@@ -80,6 +80,8 @@ pub struct SetSecretArguments {
     /// Ignore maintenance windows and freezes in the restarts that it causes
     #[arg(long)]
     now: bool,
+    #[command(flatten)]
+    wait: WaitFlag,
 }
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
@@ -97,22 +99,37 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 }
 
 async fn set(session: &Session, arguments: SetSecretArguments) -> Result<(), Failure> {
-    let SetSecretArguments { name, values, from_file, from_env_file, remove, memory_only, now } =
-        arguments;
+    let SetSecretArguments {
+        name,
+        values,
+        from_file,
+        from_env_file,
+        remove,
+        memory_only,
+        now,
+        wait,
+    } = arguments;
     let values = values::read(&values, &from_file, &from_env_file)?;
     if values.is_empty() && remove.is_empty() && memory_only.is_none() {
         let remedy =
             "write KEY=VALUE, or KEY and pipe its value, or use --from-file or --from-env-file";
         return Err(Failure::usage("no value is given".into(), remedy).at("values"));
     }
-    let resource = SECRET.resource(&session.client.tenant().await?, &name)?;
+    let tenant = session.client.tenant().await?;
+    let resource = SECRET.resource(&tenant, &name)?;
     let values: BTreeMap<_, _> =
         values.into_iter().map(|(key, value)| (key, value.into())).collect();
     send(
         session,
         v1::SetSecretRequest { resource, values, remove, memory_only, now, ..Default::default() },
     )
-    .await
+    .await?;
+    let Some(span) = wait.span(session) else { return Ok(()) };
+    let secret = get::read(session, SECRET, &name).await?;
+    let users = secret["spec"]["used_by"].as_array().into_iter().flatten();
+    let users = users.filter_map(|user| user.as_str()?.strip_prefix("deployments/"));
+    let users: Vec<_> = users.map(|user| format!("tenants/{tenant}/deployments/{user}")).collect();
+    super::wait::for_deployments(session, &users, span).await
 }
 
 /// Sets a secret, and prints the outcome.

@@ -14,7 +14,7 @@ pub(super) use status::describe;
 
 use crate::{
     client::request_id,
-    command::{Session, patch::Patch, require_consent},
+    command::{Session, patch::Patch, require_consent, wait::WaitFlag},
     failure::{Failure, exit},
     parse,
     render::count,
@@ -76,6 +76,8 @@ pub enum Verb {
         /// Keep the resources that the commit lacks; the source no longer manages them
         #[arg(long)]
         keep: bool,
+        #[command(flatten)]
+        wait: WaitFlag,
     },
     /// Read the repository now, and wait for the result
     #[command(after_help = "Examples:\n  \
@@ -88,6 +90,8 @@ pub enum Verb {
         /// Also undo manual changes; shows the plan first
         #[arg(long)]
         reset: bool,
+        #[command(flatten)]
+        wait: WaitFlag,
     },
     /// Stop applying new commits
     #[command(after_help = "Examples:\n  \
@@ -102,6 +106,8 @@ pub enum Verb {
     Resume {
         /// Name of the source
         name: String,
+        #[command(flatten)]
+        wait: WaitFlag,
     },
 }
 
@@ -128,13 +134,37 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::List => status::list(session).await,
         Verb::Status { name, commit, wait } => {
-            status::run(session, &name, commit.as_deref(), wait).await
+            status::run(session, &name, commit.as_deref(), wait, true).await
         }
-        Verb::Approve { name, commit, keep } => approve(session, &name, commit, keep).await,
-        Verb::Sync { name, reset } => sync(session, &name, reset).await,
+        Verb::Approve { name, commit, keep, wait } => {
+            approve(session, &name, commit.clone(), keep).await?;
+            until_running(session, &name, commit.as_deref(), wait).await
+        }
+        Verb::Sync { name, reset, wait } => {
+            sync(session, &name, reset, true).await?;
+            until_running(session, &name, None, wait).await
+        }
         Verb::Pause { name } => pause(&name, true).update(session).await,
-        Verb::Resume { name } => pause(&name, false).update(session).await,
+        Verb::Resume { name, wait } => {
+            pause(&name, false).update(session).await?;
+            // The source has not seen the commits of its pause yet.
+            if wait.span(session).is_some() {
+                sync(session, &name, false, false).await?;
+            }
+            until_running(session, &name, None, wait).await
+        }
     }
+}
+
+async fn until_running(
+    session: &Session,
+    name: &str,
+    commit: Option<&str>,
+    wait: WaitFlag,
+) -> Result<(), Failure> {
+    let Some(span) = wait.span(session) else { return Ok(()) };
+    // Programs get one document, which is the answer to the change.
+    Box::pin(status::run(session, name, commit, Some(span), session.printer.is_for_people())).await
 }
 
 async fn read(session: &Session, name: &str) -> Result<v1::SourceStatus, Failure> {
@@ -278,7 +308,7 @@ fn waiting_commit<'a>(
     Err(Failure::of(exit::ERROR, "NOT_WAITING", message, &remedy).at("commit"))
 }
 
-async fn sync(session: &Session, name: &str, reset: bool) -> Result<(), Failure> {
+async fn sync(session: &Session, name: &str, reset: bool, prints: bool) -> Result<(), Failure> {
     let before = read(session, name).await?;
     let resource = before.resource.clone();
     // The plan of a paused or new source shows what it would do, before it does anything.
@@ -313,7 +343,9 @@ async fn sync(session: &Session, name: &str, reset: bool) -> Result<(), Failure>
     if !after.problem.is_empty() {
         return Err(unreadable(&after));
     }
-    status::print_result(session, &after, "")?;
+    if prints {
+        status::print_result(session, &after, "")?;
+    }
     check_applied(&after)
 }
 

@@ -144,78 +144,103 @@ fn check_restart(name: &str, deployment: &Value) -> Result<(), Failure> {
     }
 }
 
-/// Waits until the deployment runs its newest spec on all hosts in contact.
+/// Waits until the deployment runs its newest spec on all hosts in contact, and shows it.
 pub(crate) async fn wait(
     session: &Session,
     name: &str,
     span: Duration,
 ) -> Result<ExitCode, Failure> {
     let deadline = Instant::now() + span;
-    let mut progress = DeploymentProgress::new(name);
+    let found = get::read(session, ResourceKind::Deployment, name).await?;
+    match until_running(session, found, span, deadline).await {
+        Ok(found) => show(session, &found).map(|()| ExitCode::SUCCESS),
+        Err((Some(found), failure)) => {
+            session.printer.before_error(ResourceKind::Deployment, &found)?;
+            absent(&found).inspect(|text| session.printer.say(text));
+            Err(failure)
+        }
+        Err((None, failure)) => Err(failure),
+    }
+}
+
+/// Reads a deployment again until it runs. An error comes with the deployment, if its status explains the error.
+pub(super) async fn until_running(
+    session: &Session,
+    mut found: Value,
+    span: Duration,
+    deadline: Instant,
+) -> Result<Value, (Option<Value>, Failure)> {
+    let (name, resource) =
+        (render::word(&found["meta"]["name"]), render::word(&found["meta"]["resource"]));
+    let (mut progress, mut pause) = (DeploymentProgress::new(&name), POLL_INTERVAL);
     loop {
-        let began = Instant::now();
-        let found = get::read(session, ResourceKind::Deployment, name).await?;
         progress.show(&found);
         progress.log_downloads(session, &found);
         let state = found["state"].as_str().unwrap_or_default();
         let in_progress = found["in_progress"].as_bool().unwrap_or(false);
         // Control nodes of earlier releases report no progress.
         if found["progress"]["done"].as_bool().unwrap_or(state == "RUNNING" && !in_progress) {
-            progress.end();
-            show(session, &found)?;
-            return Ok(ExitCode::SUCCESS);
+            return Ok(found);
         }
-        check_restart(name, &found).inspect_err(|_| progress.end())?;
-        let paused = found["rollout"]["phase"] == "PAUSED";
-        if state == "STOPPED" || paused {
-            progress.end();
-            let (why, verb) = if paused {
-                ("its update is paused", "rollout resume")
-            } else {
-                ("it is stopped", "start")
-            };
-            let message = format!("deployment {name} is not progressing: {why}");
-            let remedy = format!("continue with `muster {verb} {name}`");
-            return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy));
-        }
-        let retryable = found["status"]["retryable"].as_bool().unwrap_or(false);
-        let failed = state == "ERROR" && !retryable;
-        if failed || Instant::now() >= deadline {
-            progress.end();
-            session.printer.one_in_short(ResourceKind::Deployment, &found)?;
-            absent(&found).inspect(|text| session.printer.say(text));
-            let text = found["status"]["text"].as_str().unwrap_or_default();
-            let mut failure = if failed {
-                let message = format!("deployment {name} failed: {text}");
-                Failure::of(
-                    exit::FAILED,
-                    "FAILED",
-                    message,
-                    &format!(
-                        "see the reason with `muster logs {name} --previous` or `muster describe deployment {name}`, then deploy a correction"
-                    ),
-                )
-            } else {
-                let text = with_downloads(text, &found);
-                let message =
-                    format!("deployment {name} is {state} after {} s: {text}", span.as_secs());
-                Failure::of(
-                    exit::NOT_REACHED,
-                    "NOT_REACHED",
-                    message,
-                    "see the reason with `muster describe deployment`, or raise --wait",
-                )
-            };
-            if let Some(reasons) = reasons(session, name).await {
+        check_restart(&name, &found)
+            .and_then(|()| check_progressing(&name, &found))
+            .map_err(|failure| (None, failure))?;
+        let has_failed = state == "ERROR" && found["status"]["retryable"] != true;
+        if has_failed || Instant::now() >= deadline {
+            let mut failure =
+                if has_failed { failed(&name, &found) } else { timed_out(&name, &found, span) };
+            if let Some(reasons) = reasons(session, &resource).await {
                 failure.metadata.insert("reasons".into(), reasons);
             }
-            return Err(failure);
+            return Err((Some(found), failure));
         }
         session.client.renew().await;
+        let left = deadline.saturating_duration_since(Instant::now());
+        tokio::time::sleep(pause.min(left).clamp(POLL_INTERVAL, POLL_INTERVAL * 8)).await;
+        let began = Instant::now();
+        let read = ResourceKind::Deployment.get(&session.client, &resource).await;
         // The progress of a large fleet takes the node some time, which the rollout needs more.
-        let pause = (began.elapsed() * 10).min(deadline - Instant::now());
-        tokio::time::sleep(pause.clamp(POLL_INTERVAL, POLL_INTERVAL * 8)).await;
+        (found, pause) = (read.map_err(|failure| (None, failure))?, began.elapsed() * 10);
     }
+}
+
+fn check_progressing(name: &str, deployment: &Value) -> Result<(), Failure> {
+    let (why, verb) = if deployment["rollout"]["phase"] == "PAUSED" {
+        ("its update is paused", "rollout resume")
+    } else if deployment["state"] == "STOPPED" {
+        ("it is stopped", "start")
+    } else {
+        return Ok(());
+    };
+    let message = format!("deployment {name} is not progressing: {why}");
+    let remedy = format!("continue with `muster {verb} {name}`");
+    Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy))
+}
+
+fn failed(name: &str, deployment: &Value) -> Failure {
+    let text = deployment["status"]["text"].as_str().unwrap_or_default();
+    let remedy = format!(
+        "see the reason with `muster logs {name} --previous` or `muster describe deployment {name}`, then deploy a correction"
+    );
+    let failure =
+        Failure::of(exit::FAILED, "FAILED", format!("deployment {name} failed: {text}"), &remedy);
+    let Some((generation, _)) = render::held_update(text) else { return failure };
+    let cause = render::word(&deployment["rollout"]["reason"]);
+    let cause = render::without_retry_note(&cause);
+    failure.for_people(format!(
+        "the update of deployment {name} failed on {cause}\n  generation {generation} keeps running"
+    ))
+}
+
+fn timed_out(name: &str, deployment: &Value, span: Duration) -> Failure {
+    let state = render::word(&deployment["state"]);
+    let text =
+        with_downloads(deployment["status"]["text"].as_str().unwrap_or_default(), deployment);
+    let message = format!("deployment {name} is {state} after {} s: {text}", span.as_secs());
+    let remedy = format!(
+        "the rollout continues; see the reason with `muster describe deployment {name}`, or wait longer with `muster status {name} --wait`"
+    );
+    Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy)
 }
 
 fn with_downloads(text: &str, deployment: &Value) -> String {
@@ -230,9 +255,10 @@ fn show(session: &Session, deployment: &Value) -> Result<(), Failure> {
 
 /// Returns the distinct reasons for which jobs of a deployment do not run; `None` if there are
 /// none.
-async fn reasons(session: &Session, name: &str) -> Option<String> {
-    let tenant = session.client.tenant().await.ok()?;
-    let filter = ListFilter { tenant, deployment: Some(name.to_owned()), ..ListFilter::default() };
+async fn reasons(session: &Session, resource: &str) -> Option<String> {
+    let (tenant, name) = resource.strip_prefix("tenants/")?.split_once("/deployments/")?;
+    let (tenant, deployment) = (tenant.to_owned(), Some(name.to_owned()));
+    let filter = ListFilter { tenant, deployment, ..ListFilter::default() };
     let jobs = ResourceKind::Job.list(&session.client, &filter).await.ok()?;
     let reasons: BTreeSet<_> = jobs.iter().filter_map(render::reason).collect();
     let reasons: Vec<_> = reasons.into_iter().collect();
@@ -246,7 +272,7 @@ impl DeploymentProgress {
     pub(super) fn new(name: &str) -> Self {
         let bar = indicatif::ProgressBar::new(0);
         let style =
-            indicatif::ProgressStyle::with_template("{prefix} [{bar:30}] {pos}/{len} {msg}");
+            indicatif::ProgressStyle::with_template("{prefix} [{bar:30}] {pos}/{len} {wide_msg}");
         if let Ok(style) = style {
             bar.set_style(style.progress_chars("=> "));
         }
@@ -260,7 +286,8 @@ impl DeploymentProgress {
         let state = deployment["state"].as_str().unwrap_or_default();
         let text = deployment["status"]["text"].as_str().unwrap_or_default();
         let downloads = downloads(deployment);
-        self.0.set_message(format!("{state} {}", downloads.as_deref().unwrap_or(text)));
+        let text = render::plain(downloads.as_deref().unwrap_or(text));
+        self.0.set_message(format!("{state} {}", render::visible(&text)));
     }
 
     /// Shows in the log of a pipeline why the wait takes long.
@@ -280,9 +307,16 @@ impl DeploymentProgress {
     }
 }
 
+impl Drop for DeploymentProgress {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
 /// Says how long a verb waits for a deployment.
 pub(crate) fn say_waiting(session: &Session, name: &str, span: Duration) {
-    session
-        .printer
-        .say(&format!("waiting up to {} s until deployment {name} runs", span.as_secs()));
+    session.printer.say(&format!(
+        "waiting up to {} until deployment {name} runs",
+        render::duration(parse::ms(span))
+    ));
 }

@@ -193,8 +193,16 @@ async fn make(session: &Session, create: CreateTokenArguments) -> Result<(), Fai
         }
         MemberKind::Api => Shape::Api(v1::ApiToken { name: create.name.unwrap_or_default() }),
     };
+    let is_for_operator = matches!(kind, Shape::Operator(_));
     let made = created(&session.client, kind, (create.ttl, create.uses)).await?;
-    print(session, &made)
+    print(session, &made)?;
+    if is_for_operator {
+        let servers = session.client.addresses().join(",");
+        session.printer.say(&format!(
+            "the operator logs in with `muster login --server {servers} --token TOKEN`"
+        ));
+    }
+    Ok(())
 }
 
 /// Prints a new token.

@@ -4,9 +4,8 @@ mod history;
 mod list;
 mod sparkline;
 
-use crate::{command::Session, failure::Failure, parse, resource_kind::ResourceKind};
+use crate::{command::Session, failure::Failure, moment, resource_kind::ResourceKind};
 use clap::builder::PossibleValuesParser;
-use std::time::Duration;
 
 /// Verbs of `muster top`.
 #[derive(Debug, clap::Subcommand)]
@@ -69,9 +68,9 @@ pub struct ListArguments {
 pub struct HistoryArguments {
     /// Its name, as `muster get` shows it
     name: String,
-    /// Length of the time before now
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse::span)]
-    since: Duration,
+    /// Start of the history, such as 3d, 03:12 or 2026-12-27
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = moment::past)]
+    since: moment::Past,
     /// Most points of a series, up to 500
     #[arg(long, value_name = "NUMBER", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=500))]
     points: u32,

@@ -4,8 +4,29 @@ use crate::render::Column;
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets::NOTHING};
 use serde_json::Value;
 
-/// Columns with free text, which may be cut.
-const TEXTS: [&str; 4] = ["STATUS", "DETAIL", "EVENT", "DESCRIPTION"];
+/// Columns with free text, which may be cut. Names, addresses and ids are never cut, because people copy them.
+const TEXTS: [&str; 14] = [
+    "STATUS",
+    "DETAIL",
+    "EVENT",
+    "DESCRIPTION",
+    "PROBLEM",
+    "REASON",
+    "MESSAGE",
+    "COMMENT",
+    "SUBJECT",
+    "NOTE",
+    "LABELS",
+    "WAITS FOR",
+    "NEXT",
+    "LAST ERROR",
+];
+
+/// Columns that a narrow terminal shows too, as it does the first one and those with free text.
+const ESSENTIAL: [&str; 14] = [
+    "NAME", "HOST", "STATE", "PHASE", "CONTACT", "HEALTH", "RESOURCE", "CHANGE", "ACTION",
+    "OUTCOME", "RESULT", "PLAN", "DIGEST", "RUNNING",
+];
 
 /// Free text keeps at least this many characters.
 const TEXT_MIN: usize = 24;
@@ -13,37 +34,82 @@ const TEXT_MIN: usize = 24;
 /// Space between two columns.
 const GAP: u16 = 3;
 
-/// Formats rows as a table. Cuts free text to keep the lines within `width` characters.
-pub(crate) fn table(
+/// The headings and the cells of rows.
+pub(super) fn cells_of(
     columns: &[Column],
     rows: &[Value],
-    headers: bool,
-    width: Option<usize>,
-) -> String {
-    let header = columns.iter().map(|column| column.header).collect();
+) -> (Vec<&'static str>, Vec<Vec<String>>) {
     let row = |row| columns.iter().map(|column| (column.cell)(row)).collect();
-    let mut rows: Vec<Vec<String>> = rows.iter().map(row).collect();
-    if let Some(width) = width {
-        cut_text(columns, &mut rows, width);
-    }
-    cells(headers.then_some(header), rows.into_iter())
+    (columns.iter().map(|column| column.header).collect(), rows.iter().map(row).collect())
 }
 
-fn cut_text(columns: &[Column], rows: &mut [Vec<String>], width: usize) {
-    let is_text = |column: &Column| TEXTS.contains(&column.header);
-    let Some(text) = columns.iter().position(is_text) else { return };
-    let length = |cell: &String| cell.chars().count();
-    let widest = |(at, column): (usize, &Column)| {
-        let cells = rows.iter().filter_map(|row| row.get(at)).map(length);
-        cells.chain([column.header.len()]).max().unwrap_or(0) + usize::from(GAP)
-    };
-    let others = columns.iter().enumerate().filter(|(at, _)| *at != text).map(widest);
-    let room = width.saturating_sub(others.sum()).max(TEXT_MIN);
-    for cell in rows.iter_mut().filter_map(|row| row.get_mut(text)) {
-        if length(cell) > room {
-            *cell = cell.chars().take(room - 1).chain(['…']).collect();
+/// A table that can be made narrower.
+pub(super) struct Cells<'a> {
+    headings: Vec<&'a str>,
+    rows: Vec<Vec<String>>,
+}
+
+impl<'a> Cells<'a> {
+    pub(super) fn new(headings: &[&'a str], mut rows: Vec<Vec<String>>) -> Self {
+        for row in &mut rows {
+            row.resize(headings.len().max(row.len()), String::new());
+            for cell in row {
+                *cell = super::visible(&super::plain(cell));
+            }
+        }
+        Self { headings: headings.to_vec(), rows }
+    }
+
+    /// Hides columns from the right and cuts free text, until the lines fit. Returns the hidden headings.
+    pub(super) fn fit(&mut self, width: usize) -> Vec<&'a str> {
+        let mut hidden = Vec::new();
+        while line_width(&self.widths(TEXT_MIN)) > width {
+            let is_kept = |heading: &&str| TEXTS.contains(heading) || ESSENTIAL.contains(heading);
+            let last = self.headings.iter().rposition(|heading| !is_kept(heading));
+            let Some(at) = last.filter(|at| *at > 0) else { break };
+            hidden.insert(0, self.headings.remove(at));
+            for row in &mut self.rows {
+                row.remove(at);
+            }
+        }
+        self.cut_texts(width);
+        hidden
+    }
+
+    /// Cuts free text as little as the width allows.
+    pub(super) fn cut_texts(&mut self, width: usize) {
+        let whole = self.widths(usize::MAX);
+        let line = |room: &usize| {
+            let cut = whole.iter().zip(&self.headings);
+            let cut = cut
+                .map(|(own, heading)| if TEXTS.contains(heading) { *own.min(room) } else { *own });
+            line_width(&cut.collect::<Vec<_>>())
+        };
+        let room = (TEXT_MIN / 2..=width).rfind(|room| line(room) <= width).unwrap_or(TEXT_MIN);
+        for row in &mut self.rows {
+            let texts = row.iter_mut().zip(&self.headings).filter(|(_, own)| TEXTS.contains(own));
+            for (cell, _) in texts.filter(|(cell, _)| cell.chars().count() > room) {
+                *cell = cell.chars().take(room - 1).chain(['…']).collect();
+            }
         }
     }
+
+    /// The width of each column, if free text has at most `room` characters.
+    fn widths(&self, room: usize) -> Vec<usize> {
+        let width = |(at, heading): (usize, &&str)| {
+            let widest = self.rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0);
+            if TEXTS.contains(heading) { widest.min(room) } else { widest }.max(heading.len())
+        };
+        self.headings.iter().enumerate().map(width).collect()
+    }
+
+    pub(super) fn text(self, with_headings: bool) -> String {
+        cells(with_headings.then_some(self.headings), self.rows.into_iter())
+    }
+}
+
+fn line_width(columns: &[usize]) -> usize {
+    columns.iter().sum::<usize>() + usize::from(GAP) * columns.len().saturating_sub(1)
 }
 
 /// Formats finished cells as a table. Each row is one line, whatever text its cells have.
@@ -76,18 +142,21 @@ pub(crate) fn cells(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+
+    fn jobs() -> Cells<'static> {
+        let row = |name: &str, detail: &str| {
+            [name, "RUNNING", "10.0.0.1:8080", detail, "5m"].map(str::to_owned).to_vec()
+        };
+        let rows = vec![row("shop/north/web/0", &"x".repeat(90)), row("b", "up")];
+        Cells::new(&["JOB", "PHASE", "ADDRESS", "DETAIL", "AGE"], rows)
+    }
 
     #[test]
     fn table_columns_are_aligned() {
-        let columns = [
-            Column { header: "NAME", cell: |row| row["n"].as_str().unwrap_or("-").to_owned() },
-            Column { header: "STATE", cell: |row| row["s"].as_str().unwrap_or("-").to_owned() },
-        ];
-        let rows = [json!({"n": "a-long-name", "s": "up"}), json!({"n": "b"})];
-        let expected = "NAME          STATE\na-long-name   up\nb             -\n";
-        assert_eq!(table(&columns, &rows, true, None), expected);
-        assert_eq!(table(&columns, &rows[1..], false, None), "b   -\n");
+        let rows = [["a-long-name", "up"], ["b", "-"]].map(|row| row.map(str::to_owned).to_vec());
+        let table = || Cells::new(&["NAME", "STATE"], rows.to_vec());
+        assert_eq!(table().text(true), "NAME          STATE\na-long-name   up\nb             -\n");
+        assert_eq!(table().text(false), "a-long-name   up\nb             -\n");
     }
 
     #[test]
@@ -97,15 +166,21 @@ mod tests {
     }
 
     #[test]
-    fn long_text_is_cut_to_the_width() {
-        let columns = [
-            Column { header: "STATUS", cell: |row| row["s"].as_str().unwrap_or("-").to_owned() },
-            Column { header: "AGE", cell: |_| "5m".to_owned() },
-        ];
-        let rows = [json!({"s": "x".repeat(90)}), json!({"s": "up"})];
-        let wide = table(&columns, &rows, false, Some(50));
-        assert_eq!(wide.lines().map(|line| line.chars().count()).max(), Some(49));
-        assert!(wide.contains("xx…   5m") && wide.contains("\nup "), "{wide}");
-        assert!(table(&columns, &rows, false, None).contains(&"x".repeat(90)));
+    fn table_fits_every_width_and_keeps_its_names_whole() {
+        for width in 1..200 {
+            let mut table = jobs();
+            let hidden = table.fit(width);
+            let expected: &[&str] = match width {
+                ..69 => &["ADDRESS", "AGE"],
+                69..75 => &["AGE"],
+                _ => &[],
+            };
+            assert_eq!(hidden, expected, "{width}");
+            let text = table.text(true);
+            let longest = text.lines().map(|line| line.chars().count()).max().unwrap();
+            assert!(longest <= width || width < 41, "{width}\n{text}");
+            assert!(text.contains("shop/north/web/0   RUNNING"), "{text}");
+            assert_eq!(text.contains('…'), width < 141, "{width}\n{text}");
+        }
     }
 }

@@ -29,7 +29,7 @@ fn shown_ms() -> u64 {
 /// Formats a scalar as one line; `-` if it is missing.
 pub(crate) fn word(value: &Value) -> String {
     match value {
-        Value::String(text) if !text.is_empty() => text.replace('\n', " "),
+        Value::String(text) if !text.is_empty() => super::plain(&text.replace('\n', " ")),
         Value::Number(number) => number.to_string(),
         Value::Bool(true) => "yes".to_owned(),
         Value::Bool(false) => "no".to_owned(),

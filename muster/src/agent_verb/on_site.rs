@@ -40,7 +40,7 @@ pub(super) struct LogsArguments {
     /// Show only this many of the newest lines
     #[arg(short = 'n', long, value_name = "LINES", default_value = "all", value_parser = line_count)]
     tail: u64,
-    /// Show only lines newer than a duration such as 10m, or than a time such as 2026-01-31T12:00:00Z
+    /// Show only lines after this time, such as 10m, 03:12 or 2026-12-27T03:12
     #[arg(long, value_name = "TIME", value_parser = cli::log_time_ms)]
     since: Option<u64>,
     /// Start each line with the time it was written; also -t
@@ -237,7 +237,7 @@ mod tests {
                 format!("muster agent {text}").split(' ').map(OsString::from).collect()
             };
             assert_eq!(with_long_flags(words(typed)), words(meant));
-            crate::command().try_get_matches_from(words(meant)).unwrap();
+            crate::command_line::command().try_get_matches_from(words(meant)).unwrap();
         }
     }
 

@@ -81,7 +81,13 @@ pub(in crate::command) async fn run(
                     Failure::usage(message, "omit them, and change the manifests").at("file")
                 );
             }
-            let arguments = super::Arguments { file: files, at_revision: 0, reason, now };
+            let arguments = super::Arguments {
+                file: files,
+                at_revision: 0,
+                reason,
+                now,
+                wait: crate::command::wait::WaitFlag::default(),
+            };
             return super::run(session, &arguments).await;
         }
         if files.len() == 1 && first.is_dir() {

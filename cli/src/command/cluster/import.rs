@@ -55,7 +55,8 @@ pub struct ImportFlags {
     #[arg(long)]
     host_network: bool,
     /// Wait at most this long for the agent
-    #[arg(long, value_name = "DURATION", value_parser = parse::span, default_value = "3m")]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span, default_value = "3m", num_args = 0..=1,
+        default_missing_value = "3m", require_equals = true)]
     wait: Duration,
 }
 

@@ -26,13 +26,13 @@ const JOBS_SHOWN: usize = 20;
 /// Flags of `muster describe`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    muster describe deployment shop\n  \
+    muster describe deployment/shop\n  \
     muster describe host till-17\n  \
     muster describe host till-17 --at 03:12\n  \
     muster describe package shop@1.2\n  \
     muster describe job shop/north/web/0")]
 pub struct Arguments {
-    /// Kind of the resource, such as deployment
+    /// Kind of the resource, such as deployment; or KIND/NAME
     kind: ResourceKind,
     /// Name of the resource
     name: String,
@@ -427,10 +427,7 @@ mod tests {
             lines[..3],
             ["Name:        shop", "State:       DOWN", "Running:     1 of 3, 2 pending"]
         );
-        assert!(
-            text.contains("Reason:      app web partition 0: CRASHED: exit code 1\n"),
-            "{text}"
-        );
+        assert!(text.contains("Reason:      app web replica 0: CRASHED: exit code 1\n"), "{text}");
         assert!(text.contains("Next:        attempt 5 in "), "{text}");
         deployment["state"] = "TERMINATING".into();
         deployment["status"] = json!({ "text": "deleting", "waits_for_lost_hosts": true });

@@ -9,7 +9,7 @@ use super::{
     Arguments,
     output::LogOutput,
     previous,
-    search::{Moment, Search},
+    search::Search,
     selection::{JobCopy, JobSelection},
     source::{LastLine, LogSource},
 };
@@ -156,7 +156,7 @@ impl<'a> LogMerger<'a> {
 
     async fn open(&self, copy: JobCopy) -> Result<LogSource, Failure> {
         let last = self.last_lines.get(&copy).cloned();
-        let since = match (&last, self.arguments.since.and_then(Moment::ago)) {
+        let since = match (&last, self.arguments.since.and_then(crate::moment::Past::ago)) {
             (Some(last), _) => Some(last.age() + MARGIN),
             (None, since) if !self.has_begun => since,
             // The newest lines have been printed. Only later ones follow.

@@ -1,46 +1,11 @@
 //! The flags that choose lines by their text and time.
 
 use super::Arguments;
-use crate::{failure::Failure, parse};
+use crate::{failure::Failure, moment::Past};
 use api::{
     log_search::{LineFilter, NEWEST_MAX, time_at},
     v1,
 };
-use std::time::Duration;
-
-/// The value of `--since` or `--until`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Moment {
-    Ago(Duration),
-    /// Milliseconds since 1970.
-    At(u64),
-}
-
-impl Moment {
-    pub(super) fn ms(self, now_ms: u64) -> u64 {
-        match self {
-            Self::Ago(span) => now_ms.saturating_sub(parse::ms(span)),
-            Self::At(ms) => ms,
-        }
-    }
-
-    pub(super) fn ago(self) -> Option<Duration> {
-        match self {
-            Self::Ago(span) => Some(span),
-            Self::At(_) => None,
-        }
-    }
-}
-
-/// Parses a duration, or a time with its zone.
-pub(super) fn moment(text: &str) -> Result<Moment, String> {
-    if let Ok(time) = text.parse::<jiff::Timestamp>() {
-        return Ok(Moment::At(u64::try_from(time.as_millisecond()).unwrap_or_default()));
-    }
-    parse::span(text).map(Moment::Ago).map_err(|reason| {
-        format!("{reason}, or give a time with its zone, such as 2026-01-31T12:00:00Z")
-    })
-}
 
 /// A search for the hosts. A control node of an earlier release drops it, so the command applies it too.
 pub(super) struct Search {
@@ -51,7 +16,7 @@ pub(super) struct Search {
 impl Search {
     /// `None` if the flags need no search. A duration in `--since` needs none: each host subtracts it from its clock.
     pub(super) fn of(arguments: &Arguments, now_ms: u64) -> Result<Option<Self>, Failure> {
-        let time = |moment: Moment| time_at(moment.ms(now_ms));
+        let time = |moment: Past| time_at(moment.ms(now_ms));
         let filter_of = |search: &v1::LogSearch| {
             LineFilter::of(search).map_err(|bad| {
                 let flag = if bad.field == "text" { "grep" } else { "until" };
@@ -65,7 +30,7 @@ impl Search {
             ..Default::default()
         };
         filter_of(&asked)?;
-        if arguments.since.and_then(Moment::ago).is_some() {
+        if arguments.since.and_then(Past::ago).is_some() {
             asked.since = None;
         }
         let filter = filter_of(&asked)?;
@@ -106,7 +71,7 @@ mod tests {
             ("--since-time 1970-01-01T01:01:00+01:00", "[Some(60), None]"),
             ("--since 5m --until 10m", "until"),
             ("--grep two\nlines", "grep"),
-            ("--since 1970-01-01T00:01:00", "usage"),
+            ("--since 1970-02-30T00:01:00", "usage"),
             ("--until 5m --follow", "usage"),
         ] {
             assert_eq!(range(flags), expected, "{flags}");

@@ -151,7 +151,7 @@ impl JobSelection {
 fn slot_of(text: &str) -> Result<Slot, Failure> {
     let bad = || {
         let message = format!("{text:?} is not a slot");
-        Failure::usage(message, "write the number of a partition, host-NAME or run-N").at("job")
+        Failure::usage(message, "write the number of a replica, host-NAME or run-N").at("job")
     };
     if let Some(host) = text.strip_prefix("host-") {
         return Ok(Slot::Host(host.to_owned()));

@@ -150,6 +150,7 @@ pub(super) async fn run(
     name: &str,
     commit: Option<&str>,
     wait: Option<Duration>,
+    prints: bool,
 ) -> Result<(), Failure> {
     let (wanted, mut said) = (commit.unwrap_or_default(), String::new());
     let is_done = |status: &v1::SourceStatus| {
@@ -161,7 +162,9 @@ pub(super) async fn run(
         false
     };
     let status = read_until(session, name, wait.unwrap_or_default(), is_done).await?;
-    print(session, &status, wanted)?;
+    if prints {
+        print(session, &status, wanted)?;
+    }
     match judge(&status, wanted) {
         _ if commit.is_none() && wait.is_none() => Ok(()),
         Verdict::Runs => Ok(()),

@@ -28,13 +28,13 @@ pub(super) async fn run(
     arguments: &HistoryArguments,
 ) -> Result<(), Failure> {
     let Session { client, printer, .. } = session;
-    if arguments.since.is_zero() {
+    if arguments.since.elapsed().is_zero() {
         return Err(Failure::usage("--since is 0".into(), "write it like 30m or 3d").at("since"));
     }
     let resource = kind.resource(&client.tenant().await?, &arguments.name)?;
     let request = v1::UsageHistoryRequest {
         resource: resource.clone(),
-        since_ms: u64::try_from(arguments.since.as_millis()).unwrap_or(u64::MAX),
+        since_ms: u64::try_from(arguments.since.elapsed().as_millis()).unwrap_or(u64::MAX),
         points: arguments.points,
         with_jobs: kind == ResourceKind::Host,
     };
