@@ -3,25 +3,26 @@
 /// Settings of the actor tree. Times are in milliseconds.
 #[derive(Clone, Debug)]
 pub struct ActorsConfig {
-    /// How long an actor gathers wakeups before it runs.
+    /// An actor gathers wake-ups for this time before it reads the state.
     pub debounce_ms: u64,
-    /// Time between two runs without a wakeup, jittered by ±10 %.
+    /// Without a wake-up, an actor reads the state at this interval, give or take 10 %.
     pub sweep_ms: u64,
-    /// Timeout of one proposal.
+    /// One proposal may take this long.
     pub propose_timeout_ms: u64,
-    /// Delay before the first restart of a crashed actor. It doubles with each further crash.
+    /// A crashed actor restarts after this delay, which doubles with each crash in a row.
     pub restart_min_ms: u64,
-    /// Longest restart delay.
+    /// The delay before a restart grows to this time.
     pub restart_max_ms: u64,
-    /// After this run time without a crash the restart delay starts at `restart_min_ms` again.
+    /// Earlier crashes are forgotten after an actor has run this long.
     pub steady_ms: u64,
-    /// Most job actors of a cluster at a time; further jobs wait.
+    /// A cluster has at most this many job actors, and a node at most 256. Other jobs are reconciled without one.
     pub partitions_max: usize,
-    /// Most proposals in one run.
+    /// An actor reads the state again after this many proposals.
     pub proposals_max: usize,
-    /// A cluster with more jobs is planned on another thread than that of the actors.
+    /// A cluster with more jobs is planned on a separate thread.
     pub plan_here_jobs: usize,
-    /// Rows of hosts, clusters and deployments on clusters that one step of a change to a large fleet writes.
+    /// One step of a large change writes this many hosts, clusters and deployments on clusters. Reads wait for one
+    /// step: docs/rollouts.md#changes-in-steps.
     pub step_rows: u32,
 }
 

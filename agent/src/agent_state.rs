@@ -31,11 +31,10 @@ pub use update::{Backoff, JobUpdate, Stage, Trial};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StateBounds {
-    /// Fences kept for jobs that are gone; the oldest are dropped first. Without a fence only the
-    /// order set's revision protects such a job.
+    /// The agent remembers this many deleted jobs, so that an outdated order does not start them again.
     pub tombstones_max: usize,
-    /// Unconfirmed reports kept. Over this limit, reports that a later one for the same job
-    /// replaces are dropped first, then the oldest.
+    /// This many reports are kept until the control plane confirms them. Beyond that, those that a later one replaces
+    /// are dropped first, then the oldest.
     pub unsent_max: usize,
 }
 

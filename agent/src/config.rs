@@ -88,9 +88,9 @@ pub struct KubernetesConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Capacity {
-    /// Thousandths of a CPU.
+    /// Jobs may use this many thousandths of a core. If it is unset, they may use all cores.
     pub cpu_millis: Option<u64>,
-    /// Bytes of memory.
+    /// Jobs may use this much memory. If it is unset, they may use all of it.
     pub memory_bytes: Option<u64>,
 }
 
@@ -98,11 +98,12 @@ pub struct Capacity {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NetworkConfig {
-    /// Address of this host for clients of its jobs. Empty: the one that reaches the control nodes.
+    /// Clients reach the jobs of this host at this address or name. If it is empty, the agent uses the address from
+    /// which it reaches the control nodes.
     pub address: String,
-    /// The first port that muster may give to jobs; 0: the default range.
+    /// This is the first port that muster may give to jobs. If it and `port_to` are 0, the range is 20000 to 32000.
     pub port_from: u16,
-    /// The last one.
+    /// This is the last such port. Set both or neither.
     pub port_to: u16,
 }
 
@@ -110,25 +111,23 @@ pub struct NetworkConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SessionConfig {
-    /// Timeout for the answer to Hello, in ms.
+    /// A control node has this long to answer the first message.
     pub welcome_ms: u64,
-    /// Pause before trying the next control node, in ms. Doubles after each round of all known
-    /// nodes.
+    /// The agent pauses this long before it tries the next control node. The pause doubles after each round.
     pub retry_first_ms: u64,
-    /// Maximum of this pause, in ms.
+    /// The pause grows to this time, which must be at least `retry_first_ms`.
     pub retry_max_ms: u64,
-    /// Timeout of a single call, such as enrolment, in ms.
+    /// A single call, such as a join, may take this long.
     pub call_ms: u64,
-    /// An agent with a join token of another control plane leaves its own after this long without a
-    /// session, in ms.
+    /// An agent with a join token of another control plane leaves its own after this time without an answer.
     pub abandoned_ms: u64,
-    /// Maximum length of the queues to and from control, in messages.
+    /// This many messages may wait to be sent or handled.
     pub queue_messages_max: usize,
-    /// Reports are collected for this long before they are sent, in ms.
+    /// Reports are gathered into one message for this time. Intermediate phases, such as `STARTING`, are held longer.
     pub gather_ms: u64,
-    /// Maximum number of reports in one message, up to 4,096.
+    /// One message has at most this many reports. The limit is 4,096.
     pub reports_max: usize,
-    /// Maximum number of control node addresses to remember.
+    /// The agent remembers this many control nodes.
     pub servers_max: usize,
 }
 
@@ -152,34 +151,33 @@ impl Default for SessionConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WorkConfig {
-    /// Concurrent starts.
+    /// The agent starts this many jobs at once.
     pub steps_max: usize,
-    /// Concurrent stops. Each may last for its job's whole grace period.
+    /// The agent stops this many jobs at once.
     pub stops_max: usize,
-    /// Concurrent kills and removals.
+    /// The agent kills or removes this many jobs at once.
     pub kills_max: usize,
-    /// Time reserved for killing a job before its lease ends, in ms.
+    /// This time is reserved for killing a job before the lease ends.
     pub kill_margin_ms: u64,
-    /// Maximum size of a log file, in bytes, for each of stdout and stderr. Its times need up to a
-    /// quarter of that in addition.
+    /// A job's log file for stdout or stderr grows to this size. Timestamps add up to 25 %.
     pub log_file_bytes_max: u64,
-    /// Log files to keep for each of stdout and stderr. The oldest is deleted first.
+    /// This many log files are kept for each of stdout and stderr. The oldest is deleted first.
     pub log_files_max: u32,
-    /// Concurrent image downloads. One that has taken 10 s no longer counts.
+    /// The agent downloads this many images at once. One that has taken 10 s no longer counts.
     pub fetches_max: usize,
-    /// Concurrent queries to guards.
+    /// The agent polls this many guards at once.
     pub probes_max: usize,
-    /// Interval between queries for the state of running jobs that announce no changes, in ms.
+    /// Charts, and jobs whose guards the agent does not watch, are checked at this interval.
     pub probe_every_ms: u64,
-    /// Interval between checks of the hardware, images, unused data and all guards, in ms.
+    /// The machine, its images, unused data and all guards are checked at this interval.
     pub discover_every_ms: u64,
-    /// Pause after a failed stop or a failed listing of jobs, in ms.
+    /// The agent pauses this long after a failed stop or a failed check of all jobs.
     pub retry_ms: u64,
-    /// A download is interrupted after this long without data, in ms.
+    /// A download is requested again when its node has sent nothing for this long.
     pub download_idle_ms: u64,
-    /// Unused images to keep per application.
+    /// This many images of an application are kept besides those in use.
     pub images_kept: usize,
-    /// Time between a copy leaving its routes and its stop, in ms.
+    /// A replica stops this long after it has left its routes.
     pub route_drain_ms: u64,
 }
 
@@ -208,15 +206,15 @@ impl Default for WorkConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogSendConfig {
-    /// Concurrent logs. Further requests are rejected.
+    /// The agent sends this many logs at once, and rejects further readers.
     pub logs_max: usize,
-    /// Maximum size of one part, in bytes.
+    /// A log is sent in parts of at most this size.
     pub part_bytes: usize,
-    /// Only this many bytes from the end of each stream are searched for the newest lines.
+    /// `muster logs --tail` searches this much from the end of each stream.
     pub tail_bytes_max: usize,
-    /// Pause between two parts, in ms, so that a log does not slow down its session.
+    /// The agent pauses this long between parts, so that a log does not crowd out the session.
     pub pause_ms: u64,
-    /// Interval between checks for new lines in a followed log, in ms.
+    /// A followed log is read at this interval.
     pub follow_every_ms: u64,
 }
 
@@ -236,12 +234,12 @@ impl Default for LogSendConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DataGcConfig {
-    /// Data of such a job is deleted this long after control withdrew its order, in ms. Only time in
-    /// contact with control counts. 0 deletes it at the next check.
+    /// The data of a stateless job is kept this long after the job is gone, counting only time in contact with the
+    /// control plane. With 0 it is deleted at the next check.
     pub data_keep_ms: u64,
-    /// Data folders deleted per check.
+    /// One check deletes at most this many data folders.
     pub removed_max: usize,
-    /// Unused data folders tracked at once. Others are tracked after one was deleted.
+    /// The agent tracks this many unused data folders at once.
     pub tracked_max: usize,
 }
 

@@ -106,13 +106,13 @@ impl ReconcileInput<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Tuning {
-    /// A program that has run for this long becomes the fallback of later updates, in ms.
+    /// A version that has run this long counts as good, and a failed update falls back to it.
     pub settle_ms: u64,
-    /// A program that has run for this long has its earlier failures cleared, in ms.
+    /// After a job has run this long, earlier failures no longer delay its restart.
     pub forgive_ms: u64,
-    /// After this many failed starts of an update the last good workload runs again.
+    /// The last good version is started again after this many failed starts of an update.
     pub fallback_after: u32,
-    /// Grace period for a job whose own is unknown, in ms.
+    /// A job whose own grace period is unknown has this long to stop.
     pub stop_grace_ms: u64,
 }
 

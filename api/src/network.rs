@@ -84,24 +84,22 @@ pub trait Network: Clone + Send + Sync + 'static {
 /// Limits of gRPC connections, for both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GrpcConfig {
-    /// Longest connection attempt with TLS handshake, in ms.
+    /// Connecting may take this long, including the TLS handshake.
     pub connect_timeout_ms: u64,
-    /// Time without a frame after which an HTTP/2 ping is sent, in ms; 0: 2 s, or that of [`GrpcConfig::for_agents`].
+    /// An idle connection is pinged after this time. 0 means 2 s between control nodes, and 40 s on the client port,
+    /// where the answer then has at least 5 minutes.
     pub keepalive_every_ms: u64,
-    /// Time without an answer to the ping after which the connection is closed, in ms. The ping waits
-    /// behind the data in flight, which takes long over a slow link. If the other machine is gone, TCP
-    /// closes the connection earlier.
+    /// The connection is dropped if a ping has no answer for this long. The ping waits behind the data in flight.
     pub keepalive_timeout_ms: u64,
-    /// Longest call of any kind, in ms; `None` for connections with sessions, watches or logs,
-    /// whose calls have their own deadlines.
+    /// Every call ends after this time. Leave it unset for connections that carry sessions, watches or logs.
     pub call_timeout_ms: Option<u64>,
-    /// Most concurrent calls on one connection (server side).
+    /// A server takes this many calls at once on one connection.
     pub streams_max: u32,
-    /// Bytes in flight per stream.
+    /// This many bytes may be in flight on one stream.
     pub stream_window_bytes: u32,
-    /// Bytes in flight per connection.
+    /// This many bytes may be in flight on one connection.
     pub connection_window_bytes: u32,
-    /// Most bytes of all headers of a message. Errors are sent in headers.
+    /// The headers of a message, which also carry errors, may be this large.
     pub headers_bytes_max: u32,
 }
 
@@ -278,12 +276,15 @@ pub fn server(config: GrpcConfig) -> Server {
     }
 }
 
-/// Limits of [`accept`].
+/// Limits of the handshakes of a port: of [`accept`], and of the client and peer ports of a control node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcceptConfig {
-    /// Most concurrent handshakes; further callers wait in the kernel's queue.
+    /// A port runs this many handshakes at once, and further callers wait. The client and peer ports run as many again
+    /// for operators, and close other callers when twelve times as many wait or less than an eighth of their
+    /// connections is free.
     pub handshakes_max: usize,
-    /// Longest handshake, in ms; then a silent caller loses its slot.
+    /// A handshake may take this long. The client and peer ports allow this time for the caller's first message and
+    /// again for the rest, and do not count the wait in between.
     pub handshake_timeout_ms: u64,
 }
 

@@ -6,30 +6,29 @@
 /// Limits on one application image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageLimits {
-    /// Size of the zip, in bytes.
+    /// The zip may be this large.
     pub image_bytes_max: u64,
-    /// Number of files and folders in the zip.
+    /// The zip may have this many files and folders.
     pub entries_max: usize,
-    /// Size of the zip's central directory in bytes. Validation keeps it in memory.
+    /// The zip's central directory may be this large.
     pub directory_bytes_max: u64,
-    /// Inflated size of one file, in bytes.
+    /// One file may inflate to this size.
     pub entry_bytes_max: u64,
-    /// Inflated size of all files together, in bytes.
+    /// All files together may inflate to this size.
     pub total_bytes_max: u64,
-    /// Ratio of the inflated size to the stored size of one file.
+    /// A file may inflate to this many times its stored size.
     pub ratio_max: u64,
-    /// Files up to this inflated size in bytes may exceed `ratio_max`: a small file of one repeated
-    /// letter is harmless.
+    /// Files that inflate to at most this size are exempt from `ratio_max`.
     pub ratio_free_bytes: u64,
-    /// Length of one path inside the image, in bytes.
+    /// A path may be this long.
     pub path_bytes_max: usize,
-    /// Size of one json descriptor, in bytes.
+    /// One JSON descriptor may be this large.
     pub descriptor_bytes_max: u64,
-    /// Size of all json descriptors together, in bytes.
+    /// All JSON descriptors together may be this large.
     pub descriptors_bytes_max: u64,
-    /// Size of the import or the export section of one wasm module, in bytes.
+    /// The import or export section of a WebAssembly module may be this large.
     pub wasm_section_bytes_max: u64,
-    /// Number of violations in a report. The rest is left out.
+    /// A report lists at most this many violations.
     pub violations_max: usize,
 }
 

@@ -41,17 +41,17 @@ use crate::{
 /// Limits of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreConfig {
-    /// Largest chunk that is written or read at once, in bytes.
+    /// A chunk that is read or written may be this large.
     pub chunk_bytes_max: u32,
-    /// Smallest chunk in bytes, except for the last one. It bounds the size of progress files.
+    /// Each chunk but the last must be at least this large.
     pub chunk_bytes_min: u32,
-    /// Largest blob, in bytes.
+    /// An image, or a layer of a container image, may be this large.
     pub blob_bytes_max: u64,
-    /// Number of simultaneous uploads.
+    /// This many images may be received at once.
     pub uploads_max: usize,
-    /// Announced sizes of all uploads together, in bytes.
+    /// The sizes of those images may add up to this.
     pub uploads_bytes_max: u64,
-    /// Uploads expire after this long without use, in milliseconds.
+    /// A partly received image may be deleted after this time without a chunk.
     pub upload_idle_ms: u64,
 }
 

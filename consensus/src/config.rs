@@ -11,99 +11,87 @@ use storage::log::LogConfig;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LedgerConfig {
-    /// Interval of the leader's heartbeats, milliseconds.
+    /// The leader sends heartbeats at this interval. It must be below `election_min_ms`.
     pub heartbeat_ms: u64,
-    /// Shortest election timeout, milliseconds; must exceed the heartbeat. It starts when the
-    /// leader's lease ends. A wider range makes it less likely that two nodes run for leader at
-    /// once and both fail.
+    /// A follower waits at least this long after the leader's lease has ended before it starts an election.
     pub election_min_ms: u64,
-    /// Longest election timeout, milliseconds. It is also the leader's lease. A follower answers
-    /// nothing while its disk stalls, so raise this where disks stall.
+    /// This is the longest such wait, and the length of the leader's lease. Raise it where disks stall, because a
+    /// follower does not answer during a stall.
     pub election_max_ms: u64,
-    /// Time for a follower to make entries durable and confirm them, milliseconds. After it the
-    /// leader drops the connection. Heartbeats have a shorter timeout of their own.
+    /// A follower has this long to store entries and answer. Then the leader drops the connection.
     pub append_ms: u64,
-    /// Time to send a whole snapshot to a follower and install it there, milliseconds.
+    /// A follower has this long to receive and install a snapshot.
     pub snapshot_transfer_ms: u64,
-    /// Timeout for one chunk of a snapshot, milliseconds.
+    /// One chunk of a snapshot may take this long.
     pub snapshot_chunk_ms: u64,
-    /// A follower drops a snapshot transfer that received no chunk for this long, milliseconds.
+    /// A transfer of a snapshot is dropped after this time without a chunk.
     pub snapshot_idle_ms: u64,
-    /// Entries in one replication message.
+    /// One replication message has at most this many entries.
     pub payload_entries_max: u64,
-    /// Entries in one write of the log.
+    /// One write of the log has at most this many entries.
     pub append_entries_max: u64,
-    /// Bytes that one read of the log for replication returns at most, but at least one entry.
+    /// Replication reads this much of the log at once, but at least one entry.
     pub replication_read_bytes_max: u64,
-    /// Number of entries after which the node makes a snapshot. After a slow snapshot it first
-    /// pauses for as long as that snapshot took.
+    /// The node takes a snapshot after this many entries. After a slow snapshot it first pauses for as long as that
+    /// took.
     pub snapshot_every_entries: u64,
-    /// Number of commands after which the node makes a snapshot, with the same pause. A start
-    /// applies the commands since the last snapshot again before the node serves.
+    /// The node takes a snapshot after this many commands. A starting node applies those since its last snapshot before
+    /// it serves.
     pub snapshot_every_commands: u64,
-    /// Number of changed rows after which the node makes a snapshot, with the same pause, from
-    /// feature level 15 on. It limits the time of a start after few but large commands.
+    /// The node takes a snapshot after this many changed rows, from feature level 15 on. A lower value shortens a
+    /// start.
     pub snapshot_every_rows: u64,
-    /// Bytes of entries after which the node makes a snapshot, without a pause.
+    /// The node takes a snapshot after this many bytes of entries, without a pause.
     pub snapshot_every_bytes: u64,
-    /// Entries kept in the log below the newest snapshot, so that a node can catch up after a short
-    /// outage without a snapshot. The log always keeps the entries since the snapshot before that
-    /// one.
+    /// The log keeps this many entries before the newest snapshot, so that a node that was away briefly needs no
+    /// snapshot.
     pub log_keep_entries: u64,
-    /// Limit for the bytes of entries kept below the newest snapshot, whatever their number. It
-    /// does not apply to the entries since the snapshot before that one.
+    /// Those entries may take this much space. The entries since the previous snapshot are always kept.
     pub log_keep_bytes: u64,
-    /// Limit for the bytes of entries that the leader keeps while a reachable node catches up or
-    /// receives a snapshot.
+    /// The leader keeps this many bytes of entries for a connected node that is catching up.
     pub log_hold_bytes: u64,
-    /// Largest size of the commands in one entry, bytes. A larger command has an entry of its own.
+    /// Commands are batched up to this size into one entry, or one call to the leader. A larger command gets its own
+    /// entry.
     pub batch_bytes_max: usize,
-    /// Largest number of commands in one entry, and in one call to the leader. The node applies an
-    /// entry as a whole, and every caller waits for that.
+    /// A batch has at most this many commands. It also ends when they concern about 512 jobs or clusters.
     pub batch_commands_max: usize,
-    /// Largest accepted command, encoded, bytes.
+    /// A larger command is rejected as `COMMAND_TOO_LARGE`. It must not exceed `queue_bytes_max`.
     pub command_bytes_max: usize,
-    /// Limit for entries that are proposed but not committed.
+    /// This many entries may be proposed and not yet committed.
     pub entries_in_flight_max: usize,
-    /// Limit for proposals in the queue. Further ones are rejected as overloaded.
+    /// The leader queues this many proposals, and rejects further ones as `OVERLOADED`.
     pub queue_proposals_max: usize,
-    /// Limit for the bytes of proposals in the queue. Further ones are rejected as overloaded.
+    /// The leader queues this many bytes of proposals, and rejects further ones as `OVERLOADED`.
     pub queue_bytes_max: usize,
-    /// Once the oldest proposal in the queue has waited this long, the leader rejects those of
-    /// operators as overloaded, milliseconds. It also rejects any proposal that has waited four
-    /// times as long.
+    /// While the oldest proposal has waited longer, new ones of operators are rejected as `OVERLOADED`. So is any
+    /// proposal that has waited four times as long.
     pub queue_wait_ms: u64,
-    /// Timeout for committing an entry, milliseconds. After it the outcome is unknown.
+    /// An entry that is not committed after this time is reported as `UNKNOWN_OUTCOME`.
     pub entry_ms: u64,
-    /// Deadline of proposals that have none of their own, milliseconds.
+    /// A proposal without a deadline of its own may take this long.
     pub propose_ms: u64,
-    /// Timeout for one try of a forwarded proposal or read, milliseconds.
+    /// One attempt to forward a write or read to the leader may take this long. A write gets 0.5 ms more for each host
+    /// and each cluster.
     pub forward_ms: u64,
-    /// Shortest pause before a failed try is repeated, milliseconds. It doubles with each try.
+    /// A failed attempt is repeated after this pause, which doubles each time.
     pub retry_min_ms: u64,
-    /// Longest pause before a failed try is repeated, milliseconds.
+    /// The pause between attempts grows to this time.
     pub retry_max_ms: u64,
-    /// Limit for linearizable reads that wait for the next quorum confirmation.
+    /// This many linearizable reads may wait for the leader's confirmation.
     pub queue_reads_max: usize,
-    /// Events kept in memory for watchers.
+    /// This many events are kept in memory for watches.
     pub watch_events_max: usize,
-    /// Limit for changed rows kept in memory for watchers, over all events. Each has the row before
-    /// and after; for a job that is half a kilobyte together.
+    /// Those events may have this many changed rows in all.
     pub watch_changes_max: usize,
-    /// Limit for the bytes of events kept in memory for watchers, as encoded in the journal. The
-    /// newest event is always kept. A changed row counts three times: before, after, and in its
-    /// command.
+    /// Those events may be this large in all. The newest is always kept.
     pub watch_bytes_max: usize,
-    /// Limit for revisions kept in the journal.
+    /// The journal keeps this many revisions. Watches resume from it, and the past is read from it: docs/history.md.
     pub journal_rows_max: u64,
-    /// Limit for the bytes of rows kept in the journal. The rows of the newest entry are always
-    /// kept.
+    /// The journal may be this large. The rows of the newest entry are always kept.
     pub journal_bytes_max: u64,
-    /// Nodes compare their state hashes every this many entries. It must be the same on all nodes.
+    /// Nodes compare their state hashes after this many entries. It must be the same on all nodes.
     pub hash_check_entries: u64,
-    /// Whether the leader raises the feature level as soon as every member knows the next one. Set
-    /// it to false on every node that may lead, to raise the level with `muster cluster
-    /// raise-rules` instead: until then the older release can be started again.
+    /// If true, the leader raises the feature level once every member supports it: docs/upgrades.md.
     pub raise_rules: bool,
     /// Newest feature level that this node can decide by. It comes from the build and is no
     /// setting; tests of upgrades change it.
@@ -113,26 +101,22 @@ pub struct LedgerConfig {
     /// have threads.
     #[serde(skip)]
     pub apply_thread: bool,
-    /// Interval of the leader's checks of its nodes, and of a follower's quorum confirmation,
-    /// milliseconds.
+    /// At this interval the leader checks its members, and a follower confirms that it belongs to a majority.
     pub duty_ms: u64,
-    /// Largest distance between the time in the state and the clocks of a majority of the voters,
-    /// milliseconds. It limits a leader whose own clock is wrong. Keep it well below the ten
-    /// minutes for which request ids are remembered.
+    /// The time in the state may differ this much from the clocks of a majority. Keep it well below the ten minutes for
+    /// which request ids are remembered.
     pub clock_skew_ms: u64,
-    /// The leader marks a node as lost after this long without contact, milliseconds.
+    /// The leader marks a node as lost after this time without contact.
     pub node_lost_ms: u64,
-    /// Largest number of entries that a learner may lack when it becomes a voter.
+    /// A learner may lack this many entries when it becomes a voter, and so may a voter when it becomes leader.
     pub learner_lag_entries: u64,
-    /// Time for the leader to finish its entries before it transfers leadership, and again for the
-    /// next leader to take over, milliseconds. Writes wait meanwhile, so it must not exceed
-    /// `forward_ms`.
+    /// A leader that hands over has this long to finish its work, and the next has as long to take over. Writes wait
+    /// meanwhile, so it must not exceed `forward_ms`.
     pub hand_over_ms: u64,
-    /// A leader removes a member for good after this long without contact, milliseconds. With 0
-    /// only operators remove members. The member can never return under its id, so choose a time
-    /// longer than any repair.
+    /// The leader removes a member for good after this time without contact, so choose more than `node_lost_ms` and
+    /// than any repair takes. With 0 only operators remove members.
     pub dead_node_cleanup_ms: u64,
-    /// Smallest number of voters that must remain when `dead_node_cleanup_ms` removes a member.
+    /// This many voters must remain after a removal by `dead_node_cleanup_ms`.
     pub min_voters: u64,
     /// The bug that a test planted.
     #[cfg(feature = "planted-bugs")]

@@ -43,13 +43,12 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Validity of certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuthorityConfig {
-    /// Validity of the authority's own certificate, in milliseconds. Default: 10 years of 365 days.
+    /// The certificate of the authority lasts this long.
     pub authority_validity_ms: u64,
-    /// Validity of signed certificates, in milliseconds; never beyond the authority's own. Default:
-    /// 365 days.
+    /// The certificates that it signs last this long, but never beyond its own. The minimum is 10 s and twice
+    /// `backdate_ms`.
     pub certificate_validity_ms: u64,
-    /// How far before its signing a certificate becomes valid, in milliseconds, so that a host with
-    /// a slow clock accepts it. Default: 1 hour.
+    /// A certificate is valid from this long before it was signed, for hosts with a slow clock.
     pub backdate_ms: u64,
 }
 

@@ -52,20 +52,19 @@ use crate::log::state::{LogOperation, LogState};
 /// The limits of a [`Log`].
 #[derive(Debug, Clone)]
 pub struct LogConfig {
-    /// Bytes of a segment file. A larger entry gets a larger file of its own.
+    /// A segment file has this size. A larger entry gets a file of its own.
     pub segment_bytes: u64,
-    /// Unused segment files to keep for reuse.
+    /// This many unused segment files are kept for reuse.
     pub spare_segments_max: usize,
-    /// Payload bytes that are written and synced together.
+    /// Up to this many bytes are written and synced together.
     pub batch_bytes_max: usize,
-    /// Payload bytes that may wait to be written; beyond them [`Log::append`] waits.
+    /// Further appends wait while this many bytes are not yet written.
     pub pending_bytes_max: usize,
-    /// Payload bytes of recent entries kept in memory.
+    /// This many bytes of recent entries are kept in memory.
     pub cache_bytes_max: usize,
-    /// Idle milliseconds after which the log writes a mark behind its last record, so that later
-    /// damage to that record is detected.
+    /// The end of the log is marked after this idle time, so that later damage to its last records is detected.
     pub idle_mark_ms: u64,
-    /// Milliseconds to wait for the lock of the directory.
+    /// The node waits this long for the lock of the directory.
     pub lock_wait_ms: u64,
 }
 

@@ -35,12 +35,11 @@ impl Versioned for Stored {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AgentStateConfig {
-    /// Limits of the state itself.
+    /// Limits of the agent's state.
     pub bounds: StateBounds,
-    /// The file is rewritten once it is larger than this and than twice its size after the last
-    /// rewrite.
+    /// The file is rewritten when it is larger than this, and than twice its size after the last rewrite.
     pub rewrite_at_bytes: u64,
-    /// Maximum size of the file in bytes.
+    /// The file may be this large.
     pub file_bytes_max: u64,
 }
 

@@ -8,21 +8,27 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ContainersConfig {
-    /// Paths of this host that containers may name as volumes and devices, with everything below them.
+    /// Containers may mount these paths and everything below them as volumes and devices, such as
+    /// `["/srv/media", "/dev/ttyUSB0"]`.
     pub host_paths: Vec<String>,
-    /// Docker's data folder and the folders of Compose projects, from which volumes may be imported.
+    /// Volumes may be imported from these folders of Docker and of Compose projects, such as
+    /// `["/var/lib/docker", "/opt/shop"]`. Containers get no access to them: docs/docker.md.
     pub docker_paths: Vec<String>,
-    /// Capabilities that containers may add, such as `NET_ADMIN`.
+    /// Containers may add these capabilities, such as `["NET_ADMIN"]`. `SYS_NICE` also allows higher priorities by
+    /// `ulimits`.
     pub capabilities: Vec<String>,
-    /// Further groups that containers may have, such as `dialout`.
+    /// Containers may have these supplementary groups, such as `["dialout"]`.
     pub groups: Vec<String>,
-    /// Whether containers may be privileged, which gives them the whole host.
+    /// If true, containers may be privileged, which gives them the whole host. It includes all capabilities and groups,
+    /// but no CDI devices.
     pub privileged: bool,
-    /// CDI devices that containers may have, such as `nvidia.com/gpu=all`. Their hooks run on this host.
+    /// Containers may have these CDI devices, such as `["nvidia.com/gpu=all"]`. Their hooks run on this host:
+    /// docs/containers.md#gpus.
     pub cdi_devices: Vec<String>,
-    /// Folders with CDI specifications. A later one wins.
+    /// CDI specifications are read from these folders. A later one wins.
     pub cdi_spec_dirs: Vec<PathBuf>,
-    /// The subnet of private networks that name none. Their containers cannot reach the site's addresses in it.
+    /// Private networks that name no subnet use this one. Their containers cannot reach addresses of the site that lie
+    /// in it.
     pub subnet: String,
 }
 

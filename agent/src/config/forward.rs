@@ -8,11 +8,12 @@ use crate::port_forward::allow::AllowEntry;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ForwardConfig {
-    /// The devices that they may reach. Jobs need no entry.
+    /// Operators may reach these devices through this host, such as `["10.0.4.0/24:443"]`. Jobs need no entry:
+    /// docs/remote-access.md#reach-a-device-at-a-site.
     pub allow: Vec<AllowEntry>,
-    /// Concurrent connections to jobs and devices. 0 allows none.
+    /// The host forwards this many connections to jobs and devices at once. 0 turns forwarding off.
     pub connections_max: usize,
-    /// Timeout for resolving a name and connecting, in ms.
+    /// Resolving a name and connecting may take this long.
     pub connect_ms: u64,
 }
 

@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GuardsConfig {
-    /// A guard must have started all modules within this time, in ms.
+    /// A guard has this long to start all modules of its job.
     pub start_ms_max: u64,
-    /// A guard must answer a query within this time, in ms.
+    /// A guard has this long to answer.
     pub answer_ms_max: u64,
-    /// A guard is killed if a stop takes this much longer than the grace period, in ms.
+    /// A guard is killed if a stop takes this much longer than the job's grace period.
     pub stop_extra_ms_max: u64,
-    /// Timeout for compiling one module, in ms.
+    /// Compiling one WebAssembly module may take this long.
     pub compile_ms_max: u64,
-    /// Maximum size of one read from a log, in bytes.
+    /// One read of a log returns at most this much.
     pub log_bytes_max: usize,
 }
 

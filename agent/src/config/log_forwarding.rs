@@ -6,17 +6,17 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogForwardingConfig {
-    /// Interval between checks for new lines, in ms.
+    /// The agent looks for new lines at this interval.
     pub every_ms: u64,
-    /// Longest pause after a failure, in ms. The pause begins at `every_ms` and doubles.
+    /// The pause after a failure begins at `every_ms` and doubles up to this time.
     pub retry_max_ms: u64,
-    /// Bytes that a host sends to one sink in a second, on average.
+    /// One sink gets at most this many bytes a second, on average. A line counts 200 bytes more than it has.
     pub bytes_per_second: u64,
-    /// Timeout for connecting, and for the delivery of one batch, in ms.
+    /// Delivering one batch may take this long.
     pub timeout_ms: u64,
-    /// A sink that has failed for this long is a problem of the host, in ms.
+    /// A sink that has failed for this long is a problem of the host.
     pub problem_after_ms: u64,
-    /// Interval at which the positions in the logs are synced to the disk, in ms.
+    /// The positions in the logs are saved at this interval. After a power cut, the lines since then are sent again.
     pub sync_every_ms: u64,
 }
 

@@ -7,27 +7,28 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MachineConfig {
-    /// Reboots the machine.
+    /// This command reboots the machine.
     pub reboot_command: String,
-    /// Installs the updates of the operating system.
+    /// This command installs the updates of the operating system.
     pub update_command: String,
-    /// Prints one line for each available update.
+    /// This command prints one line for each available update.
     pub check_command: String,
-    /// Interval between two such checks, in ms.
+    /// The agent runs `check_command` at this interval.
     pub check_every_ms: u64,
-    /// A file that exists when updates need a reboot.
+    /// This file exists when updates need a reboot.
     pub reboot_required_file: PathBuf,
-    /// A file whose content changes with each boot.
+    /// The content of this file changes with each boot.
     pub boot_id_file: PathBuf,
-    /// Whether control may replace the agent's program.
+    /// If true, control nodes may replace the agent's program.
     pub allow_upgrade: bool,
-    /// Time for a new program to reach a control node, in ms.
+    /// A new program of the agent has this long to reach a control node.
     pub handover_ms: u64,
-    /// Serial number for joining. Empty: that of the firmware.
+    /// The host joins with this serial number: docs/onboarding.md.
     pub serial: String,
-    /// The same for the UUID.
+    /// The host joins with this UUID. If it and `serial` are empty, the firmware's values are used.
     pub uuid: String,
-    /// Kubernetes on this machine.
+    /// Kubernetes on the machine. An empty command forbids its operation. Installing, upgrading and removing also need
+    /// `version_command` and `kubeconfig`. See docs/kubernetes.md.
     pub kubernetes: HostKubernetesConfig,
 }
 
@@ -35,21 +36,22 @@ pub struct MachineConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HostKubernetesConfig {
-    /// Installs and starts it.
+    /// This command installs and starts Kubernetes.
     pub install_command: String,
-    /// Replaces it with another version, and keeps its data.
+    /// This command replaces Kubernetes with another version, and keeps its data.
     pub upgrade_command: String,
-    /// Removes it with its data and its kubeconfig.
+    /// This command removes Kubernetes with its data and its kubeconfig.
     pub remove_command: String,
-    /// Prints the version of any Kubernetes on this machine, whether it runs or not, and otherwise nothing.
+    /// This command prints the version of any Kubernetes on this machine, running or not, and otherwise nothing.
     pub version_command: String,
-    /// The file in which the distribution gives access to its cluster.
+    /// The distribution writes its kubeconfig to this absolute path. Without it the host takes no charts.
     pub kubeconfig: PathBuf,
-    /// `host:port` of the control nodes' registries, for which namespaces with charts get a pull secret.
+    /// The namespaces of charts get a pull secret for these registries of the control nodes, each written as
+    /// `host:port`. See docs/charts.md#pull-images-from-musters-registry.
     pub registries: Vec<String>,
-    /// Time for the API server and the node to be ready after a command, in ms.
+    /// The API server and the node have this long to be ready after a command.
     pub ready_ms: u64,
-    /// Interval between two looks at the cluster, in ms.
+    /// The agent checks the version, the node and the volume claims at this interval.
     pub check_every_ms: u64,
 }
 

@@ -11,15 +11,16 @@ const INTERVAL_MS: std::ops::RangeInclusive<u64> = 50..=86_400_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct UsageConfig {
-    /// Interval between two measurements, in ms.
+    /// The agent measures at this interval.
     pub sample_every_ms: u64,
-    /// Time that one record of the history covers, in ms.
+    /// One record of the history covers this time for every 20 jobs.
     pub record_every_ms: u64,
-    /// Interval between two summaries for the control plane, in ms.
+    /// The control plane gets a summary at this interval, with a renewal of the lease.
     pub summary_every_ms: u64,
-    /// The same for a metered host.
+    /// A metered host sends its summaries at this interval instead. So does any host that renews its lease at most
+    /// every 30 s.
     pub metered_summary_every_ms: u64,
-    /// Size of the file with the history.
+    /// The history grows to this size on disk, from 128 KiB to 256 MiB.
     pub history_bytes: u64,
 }
 
@@ -59,21 +60,21 @@ impl UsageConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProblemsConfig {
-    /// A disk is nearly full when this share of its space or inodes is in use. 0: never.
+    /// A disk is nearly full when this share of its space or inodes is in use. 0 turns the check off.
     pub disk_full_percent: u32,
-    /// Time for which that has to last, in ms.
+    /// A disk has to be nearly full for this time to be a problem.
     pub disk_full_for_ms: u64,
     /// The problem ends this many percentage points lower.
     pub disk_full_margin_percent: u32,
-    /// Memory is short when less than this share is available. 0: never.
+    /// Memory is short when less than this share is available, or after an OOM kill of the host. 0 turns the check off.
     pub memory_short_percent: u32,
-    /// Time for which that has to last, and for which memory has to suffice again, in ms.
+    /// Memory has to be short for this time to be a problem, and to suffice for as long to end it.
     pub memory_short_for_ms: u64,
     /// The problem ends this many percentage points higher.
     pub memory_short_margin_percent: u32,
-    /// The clock is wrong when it differs more from that of the control nodes, in ms. 0: never.
+    /// The clock is wrong when it differs by more than this from that of the control nodes. 0 turns the check off.
     pub clock_wrong_ms: u64,
-    /// The problem ends at this difference, in ms.
+    /// The problem ends at this difference.
     pub clock_right_ms: u64,
 }
 

@@ -23,12 +23,11 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 /// Limits of [`Tcp`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TcpConfig {
-    /// Longest attempt to connect to all addresses of a name, in ms.
+    /// Trying all addresses of a name may take this long.
     pub connect_timeout_ms: u64,
-    /// Most connections that wait in the kernel to be accepted.
+    /// This many connections may wait in the kernel to be accepted.
     pub backlog_max: u32,
-    /// Pause after a failed accept, in ms. It avoids a busy loop when, for example, no file
-    /// descriptors are left.
+    /// A port pauses this long after a failed accept, such as when file descriptors run out.
     pub accept_pause_ms: u64,
 }
 

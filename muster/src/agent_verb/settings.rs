@@ -14,27 +14,50 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct AgentSettings {
+    /// Resources for jobs. The flags `--cpu-millis` and `--memory-bytes` set the same values.
     capacity: Capacity,
+    /// How jobs are reached.
     network: NetworkConfig,
+    /// Limits on what containers may use.
     containers: ContainersConfig,
+    /// Forwarded ports.
     forward: agent::config::ForwardConfig,
+    /// Operations on the machine. Commands are run by `/bin/sh`, and an empty one forbids its operation. The file
+    /// `packaging/agent.toml` has those for apt. See docs/infrastructure.md#operations-on-hosts.
     host: MachineConfig,
+    /// Measurements. Each interval is between 50 ms and one day. See docs/usage.md.
     usage: agent::config::UsageConfig,
+    /// Thresholds of a host's problems.
     problems: agent::config::ProblemsConfig,
+    /// Restarts and updates.
     tuning: Tuning,
+    /// Contact with control nodes.
     session: SessionConfig,
+    /// Jobs and images.
     work: WorkConfig,
+    /// Logs sent to control nodes.
     logs: LogSendConfig,
+    /// Logs sent to log sinks. See docs/log-sinks.md.
     log_forwarding: agent::config::LogForwardingConfig,
+    /// Guard processes. The agent watches each guard over a connection, and uses at most an eighth of its limit of open
+    /// files for that. It polls further guards every `work.probe_every_ms`. To watch more, raise `LimitNOFILE` in its
+    /// systemd unit. Jobs that run executables inherit that limit.
     guards: GuardsConfig,
+    /// Data of stateless jobs.
     #[serde(rename = "leftovers")]
     data_gc: DataGcConfig,
+    /// Connections to control nodes. After `connect_timeout_ms` the agent also tries the next node, while the slow
+    /// attempt continues.
     #[serde(with = "foreign::Wire")]
     wire: api::network::GrpcConfig,
+    /// The cache of images.
     #[serde(with = "foreign::Store")]
     store: artifact::StoreConfig,
+    /// Checks of images. The agent validates each image again with these limits. Control nodes and
+    /// `muster image validate` use the same defaults.
     #[serde(with = "foreign::ImageLimits")]
     image_limits: artifact::ImageLimits,
+    /// The agent's state on disk.
     #[serde(rename = "memory")]
     agent_state: AgentStateConfig,
 }

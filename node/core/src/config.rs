@@ -51,49 +51,53 @@ pub const AGENT_ENV_PREFIX: &str = "MUSTER_AGENT_";
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Data folder and addresses.
+    /// Directory and addresses. The flags `--data`, `--client-addr`, `--peer-addr`, `--advertise-client` and
+    /// `--advertise-peer` set the same values. A node keeps the addresses of its first start unless it is given others.
     pub node: NodeConfig,
-    /// Limits for callers.
+    /// Calls, connections and tokens.
     pub server: ServerConfig,
-    /// Leases of hosts.
+    /// Leases of hosts. All control nodes need the same values. See [Leases](#leases).
     pub lease: LeaseConfig,
     /// Sessions of agents.
     pub sessions: SessionsConfig,
-    /// The last lines of failed jobs, and the last usage of lost hosts.
+    /// Data of absent hosts. The directory `last-seen/` has the last lines of failed jobs and the last usage of lost
+    /// hosts. See docs/logs.md#where-the-lines-are-kept.
     pub last_seen: LastSeenConfig,
     /// Images.
     pub artifacts: ArtifactsConfig,
-    /// Automatic backups.
+    /// Automatic backups. See docs/backups.md#the-control-plane.
     pub backups: BackupsConfig,
-    /// The audit log.
+    /// The audit log. Give all control nodes the same values. See docs/audit.md#where-it-is-kept.
     pub audit: AuditConfig,
-    /// The pace of alerts.
+    /// The pace of alerts. Give all control nodes the same values. See docs/alerting.md.
     pub alerts: AlertsConfig,
-    /// Pages of lists.
+    /// Lists.
     pub pages: PagesConfig,
     /// Watches.
     pub watch: WatchConfig,
-    /// The web port.
+    /// The web port. It serves the console, the registry, the webhooks of Git sources, `/healthz`, `/readyz` and
+    /// `/metrics`.
     pub web: WebConfig,
-    /// The addresses that notifiers and registries may have.
+    /// Requests for tenants. Give all control nodes the same values. See
+    /// docs/alerting.md#receivers-in-private-networks.
     pub egress: EgressConfig,
-    /// Requests to Git servers.
+    /// Requests to Git servers. Give all control nodes the same values. See docs/git.md.
     pub git: GitConfig,
-    /// The relay for alerts by mail.
+    /// Alerts by mail. All tenants share one relay.
     pub mail: MailConfig,
-    /// Connections of clients and agents.
+    /// Connections of operators and agents.
     #[serde(with = "foreign::Wire")]
     pub client_wire: api::network::GrpcConfig,
     /// Connections between control nodes.
     #[serde(with = "foreign::Wire")]
     pub peer_wire: api::network::GrpcConfig,
-    /// Handshakes of both ports.
+    /// Handshakes. The limits apply to each port separately.
     #[serde(with = "foreign::Accept")]
     pub accept: api::network::AcceptConfig,
-    /// TCP.
+    /// Sockets.
     #[serde(with = "foreign::Tcp")]
     pub tcp: api::TcpConfig,
-    /// The replicated ledger.
+    /// Replication. Elections are fair only if all nodes have the same timings.
     pub raft: consensus::LedgerConfig,
     /// The Raft log.
     #[serde(with = "foreign::Log")]
@@ -104,12 +108,12 @@ pub struct Config {
     /// Threads for images and snapshots. They are separate, so that no vote waits behind an upload.
     #[serde(with = "foreign::Disk")]
     pub bulk_disk: storage::disk::real::RealDiskConfig,
-    /// The store with the materialised state.
+    /// The store of the journal. If it is damaged, the node rebuilds it from its newest snapshot on.
     pub kv: KvConfig,
-    /// The reconcilers.
+    /// Reconcilers.
     #[serde(with = "foreign::Actors")]
     pub actors: actors::ActorsConfig,
-    /// Validity of certificates.
+    /// Lifetimes of certificates. Holders renew them after two thirds of their lifetime, without a restart.
     #[serde(with = "foreign::Certificates")]
     pub certificates: identity::AuthorityConfig,
 }
@@ -118,17 +122,19 @@ pub struct Config {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeConfig {
-    /// Data folder.
+    /// The node keeps its data in this directory.
     pub data: PathBuf,
-    /// `host:port` to listen on for clients and agents; port 0 takes a free one.
+    /// The node listens on this `host:port` for operators and agents. Port 0 takes a free port.
     pub client_addr: String,
-    /// `host:port` to listen on for control nodes; port 0 takes a free one.
+    /// The node listens on this `host:port` for the other control nodes. Port 0 takes a free port.
     pub peer_addr: String,
-    /// `host:port` at which clients reach the node; empty means `client_addr`.
+    /// Operators and agents reach the node at this `host:port`, or at `client_addr` if it is empty. It is required if
+    /// the node listens on `0.0.0.0` or `[::]`.
     pub advertise_client: String,
-    /// `host:port` at which control nodes reach the node; empty means `peer_addr`.
+    /// Control nodes reach the node at this `host:port`, or at `peer_addr` if it is empty. It is required if the node
+    /// listens on `0.0.0.0` or `[::]`.
     pub advertise_peer: String,
-    /// Peer addresses of other control nodes, used if none of the known ones is still valid.
+    /// The node tries these peer addresses if none of those that it knows is still valid.
     pub peers: Vec<String>,
 }
 
@@ -149,53 +155,48 @@ impl Default for NodeConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServerConfig {
-    /// Time limit of a call, in ms. A call may ask for less. Streams have no limit.
+    /// A call fails after this time, but a stream has no limit. A large request may take longer to arrive, at 131
+    /// kbit/s or more.
     pub call_timeout_ms: u64,
-    /// Concurrent connections on the client port; further ones are closed at once.
+    /// The client port holds this many connections, and closes further ones.
     pub client_connections_max: usize,
-    /// Concurrent connections on the peer port; further ones are closed at once.
+    /// The peer port holds this many connections, and closes further ones.
     pub peer_connections_max: usize,
-    /// A connection takes new calls for this time, in ms. Then the client opens a new one, and
-    /// running calls continue on the old one. The limit is at most a sixth of the validity of
-    /// certificates.
+    /// A client reconnects after this time, while its running calls finish. At most a sixth of
+    /// `certificates.certificate_validity_ms` counts.
     pub connection_age_ms: u64,
-    /// Concurrent calls of operators and of callers without a certificate, over all connections of
-    /// a port; further ones are rejected. A stream counts until it begins. All calls share one
-    /// thread. With more calls than it can finish within a fraction of a second, every call waits
-    /// past its deadline.
+    /// Each port serves this many calls of operators and of callers without a certificate at once. Further calls are
+    /// rejected as `OVERLOADED`.
     pub calls_max: usize,
-    /// Limit of those calls for one tenant. It also applies to one operator's calls that concern no
-    /// tenant, and to all callers without a certificate together. At most three quarters of
-    /// `calls_max` take effect, so that one party cannot block all others.
+    /// One tenant may use this much of `calls_max`, but at most three quarters. The same limit applies to one
+    /// operator's calls that concern no tenant, and to all callers without a certificate together.
     pub calls_per_tenant_max: usize,
-    /// Concurrent calls of agents and control nodes; further ones are rejected.
+    /// Each port serves this many calls of agents and control nodes at once.
     pub agent_calls_max: usize,
-    /// Memory for requests of operators and of callers without a certificate, in bytes, over all
-    /// connections of a port. A request counts until its call ends. Requests over the limit are
-    /// rejected. A request must arrive within `call_timeout_ms`.
+    /// Each port has this much memory, at least 5 MiB, for requests of operators and of callers without a certificate.
+    /// Further requests are rejected as `OVERLOADED`.
     pub request_bytes_max: usize,
-    /// Memory for requests of agents and control nodes, in bytes. A stream counts with its last
-    /// message.
+    /// Each port has this much memory, at least 32 MiB, for requests of agents and control nodes.
     pub agent_request_bytes_max: usize,
-    /// Time between two authorization checks of an idle stream, in ms.
+    /// The permission of an idle stream is checked again at this interval.
     pub judge_ms: u64,
-    /// Default validity of a join token, in ms.
+    /// A join token lasts this long if its request names no lifetime.
     pub token_ttl_ms: u64,
-    /// Longest validity of a join token, in ms.
+    /// A join token lasts at most this long.
     pub token_ttl_max_ms: u64,
-    /// Default validity of an API token, in ms; at most 366 days.
+    /// An API token lasts this long if its request names no lifetime. The limit is 366 days.
     pub api_token_ttl_ms: u64,
-    /// Time for a graceful stop, in ms. Then open connections are closed.
+    /// A stopping node closes its open connections after this time.
     pub stop_ms: u64,
-    /// Pause between two attempts to join, in ms.
+    /// The node pauses this long between attempts to join a control plane.
     pub join_retry_ms: u64,
-    /// Timeout of one attempt to join, in ms. Catching up with the log may take several attempts.
+    /// One attempt to join may take this long, including catching up with the log.
     pub join_ms: u64,
-    /// Timeout for the answers of the other control nodes to a status or inspect request, in ms.
+    /// The other nodes have this long to answer when an operator asks about all nodes.
     pub status_ms: u64,
-    /// A read waits this long for the revision in `at_least`, in ms. Then clients ask another node.
+    /// A read with `--at-least` waits this long for its revision. Then the client asks another node.
     pub at_least_ms: u64,
-    /// Most entries in a response of `Inspect`.
+    /// One answer of `muster inspect` has at most this many entries.
     pub inspect_entries_max: usize,
 }
 

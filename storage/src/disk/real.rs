@@ -23,9 +23,9 @@ use crate::lock;
 /// The settings of a [`RealDisk`].
 #[derive(Debug, Clone)]
 pub struct RealDiskConfig {
-    /// Threads that run operations, and thus concurrent syncs. At least 1.
+    /// This many threads, at least one, run file operations. As many syncs can run at once.
     pub threads: usize,
-    /// Operations that may wait for a thread; further callers wait until there is space.
+    /// This many operations may be queued for a thread. Further callers wait.
     pub jobs_max: usize,
 }
 

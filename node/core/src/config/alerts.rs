@@ -7,17 +7,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AlertsConfig {
-    /// Time between two evaluations of a tenant's problems, in ms.
+    /// The problems of a tenant that has a notifier are evaluated at this interval.
     pub evaluate_every_ms: u64,
-    /// A case ends after it has been clear for this time, in ms.
+    /// A case ends after it has been clear for this time.
     pub resolve_after_ms: u64,
-    /// Pause before a node of an earlier release updates an alert of this one, in ms.
+    /// A node of release 0.15 waits this long before it updates an alert of this node. It has no effect from feature
+    /// level 16 on.
     pub update_every_ms: u64,
-    /// Longest clear time of a case that keeps returning, in ms.
+    /// A case that keeps returning has to be clear for up to this time, and for at most four times `resolve_after_ms`.
     pub update_every_max_ms: u64,
-    /// Shortest time between two messages of a notifier, in ms.
+    /// A notifier sends at most one message in this time. Alertmanager gets the firing alerts again at this interval,
+    /// and at least every minute.
     pub send_every_ms: u64,
-    /// Longest pause between two attempts to send a message, in ms, unless the receiver asks for more.
+    /// The pause between attempts to send a message grows to this time, unless the receiver asks for more.
     pub retry_max_ms: u64,
 }
 

@@ -10,48 +10,49 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ArtifactsConfig {
-    /// Largest image, in bytes. The image format allows at most 1 GiB.
+    /// An image may be this large. The limit is 1 GiB.
     pub image_bytes_max: u64,
-    /// Largest chunk of an upload or download, in bytes; at most 1 MiB.
+    /// A chunk of an upload or download may be this large. The limit is 1 MiB.
     pub chunk_bytes_max: u32,
-    /// Smallest chunk of an upload except its last one, in bytes.
+    /// Each chunk of an upload but the last must be at least this large.
     pub chunk_bytes_min: u32,
-    /// Concurrent uploads; further ones are rejected.
+    /// The node takes this many uploads at once.
     pub uploads_max: usize,
-    /// Total announced size of all uploads, in bytes.
+    /// The declared sizes of all uploads may add up to this.
     pub uploads_bytes_max: u64,
-    /// An upload without activity is removed after this time, in ms.
+    /// An upload that gets no chunk for this long is deleted.
     pub upload_idle_ms: u64,
-    /// Timeout for asking another node about its copies, in ms.
+    /// Another node has this long to report which images it has.
     pub ask_ms: u64,
-    /// Timeout for sending another node all bytes up to an acknowledged chunk, in ms. The transfer
-    /// continues after a majority has acknowledged the chunk.
+    /// Another node has this long to store a chunk.
     pub push_ms: u64,
-    /// Concurrent transfers to other nodes.
+    /// This many chunks may be in transit to other nodes.
     pub pushes_max: usize,
-    /// Timeout for verifying and registering an upload, in ms.
+    /// Validating and registering an upload may take this long.
     pub finish_ms: u64,
-    /// A transfer without progress is cancelled after this time, in ms.
+    /// A transfer without progress for this long is aborted.
     pub stall_ms: u64,
-    /// Concurrent downloads of agents, and as many of operators and nodes. Further agents wait; others are rejected.
+    /// The node serves this many downloads to agents at once, and as many to operators and nodes. Further agents wait,
+    /// and others are rejected: docs/images.md#slow-and-shared-links.
     pub downloads_max: usize,
-    /// Time between two comparisons of registered images with the disk, in ms.
+    /// Registered images are compared with the disk at this interval.
     pub sweep_ms: u64,
-    /// Delay between a state change and the search for missing images, in ms.
+    /// The node looks for missing images this long after the state has changed.
     pub settle_ms: u64,
-    /// Time between two digest checks of an image, in ms.
+    /// Each image is compared with its digest at this interval.
     pub verify_every_ms: u64,
-    /// An image that no tenant has registered is removed after this time, in ms.
+    /// An image that no tenant has registered is kept for this time.
     pub unused_grace_ms: u64,
-    /// Largest layer or other content of a repository, in bytes.
+    /// A layer or other blob of a repository may be this large.
     pub content_bytes_max: u64,
-    /// Content of a repository is removed after this time without a tag or a manifest that needs it, in ms.
+    /// Content of a repository is kept for this time if no tag or manifest refers to it.
     pub content_unused_ms: u64,
-    /// Registries, as `host[:port]`, that images may be fetched from without HTTPS.
+    /// Images may be fetched without HTTPS from these registries, each written as `host[:port]`.
     pub http_registries: Vec<String>,
-    /// Number of damaged images kept for inspection.
+    /// This many damaged images are kept for inspection.
     pub aside_max: usize,
-    /// Programs that give logins for other registries.
+    /// These programs renew the logins of other registries. Each has a `program`, its `tenants` (or `"*"`), its
+    /// `registries` and optionally `env`: docs/containers.md#renew-logins-that-expire.
     pub credential_helpers: Vec<CredentialHelperConfig>,
 }
 

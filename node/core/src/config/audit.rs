@@ -9,11 +9,12 @@ const BYTES_MIN: u64 = 1 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AuditConfig {
-    /// A record is kept for this many days.
+    /// A record is kept for this many days, at least one.
     pub keep_days: u64,
-    /// Size of all records, in bytes. An eighth is for denied calls and rejected commands.
+    /// The oldest records are removed above this size, which is at least 1 MiB. An eighth of it is set aside for denied
+    /// calls and rejected commands.
     pub bytes_max: u64,
-    /// Space that has to stay free on the disk, in bytes. Below it, no further file is begun.
+    /// With less free space on the disk, the node begins no further file and reports a problem.
     pub free_bytes_min: u64,
 }
 

@@ -9,21 +9,24 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BackupsConfig {
-    /// Time between two backups, in ms; 0 disables them.
+    /// Backups are made at this interval, the first within 10 minutes of the start. 0 turns them off.
     pub every_ms: u64,
-    /// Number of backups to keep.
+    /// This many backups are kept, at least one. Only files that this control plane has made are deleted.
     pub keep: usize,
-    /// Folder for backups. A relative path is resolved from the data folder.
+    /// Backups go into this directory, which nodes may share. A relative path starts at the data directory.
     pub folder: PathBuf,
-    /// A backup is skipped if it would leave less space on its disk.
+    /// A backup is skipped, with a warning, if it would leave less space on its disk.
     pub free_bytes_min: u64,
-    /// Address of a restic repository for the state, the registry's files and the audit log; empty means none.
+    /// This restic repository also gets the backups, with the registry's files and the audit log. There, a backup is
+    /// removed when `keep` newer ones exist and it is `keep` intervals old. For a local folder, the packaged unit needs
+    /// `ReadWritePaths=`.
     pub repository: String,
-    /// File with the repository's password. Settings are printed, so none holds it.
+    /// This file has the repository's password. It is read for each upload.
     pub password_file: PathBuf,
-    /// Folder with one file for each key of the repository's login.
+    /// This directory has one file for each key of the repository's login: docs/backups.md#back-up-volumes.
     pub login_folder: PathBuf,
-    /// Whether the repository also gets the key of the certificate authority.
+    /// If true, the repository also gets the key of the certificate authority. Its password then gives full control of
+    /// the control plane.
     pub include_authority_key: bool,
 }
 

@@ -13,12 +13,13 @@ const ALL_TENANTS: &str = "*";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct EgressConfig {
-    /// Time limit of one attempt to send a message of a notifier, in ms.
+    /// One attempt to send a notifier's message may take this long. A test also ends after `server.call_timeout_ms`.
     pub send_timeout_ms: u64,
-    /// Tenants, or `*`, whose registries are held to the same addresses as their notifiers.
+    /// The registries and Git servers of these tenants, or of all with `"*"`, may have only the addresses that their
+    /// notifiers may have.
     pub confine_registries: Vec<String>,
-    /// Permitted addresses beside the public ones, by tenant or `*`: `IP:PORT`, `IP`, `IP/PREFIX`, or
-    /// `NAME[:PORT]` for a receiver that only the proxy can look up.
+    /// This table lists the addresses beside the public ones that each tenant, or `"*"` for all, may reach. An entry is
+    /// `IP:PORT`, `IP`, `IP/PREFIX`, or `NAME[:PORT]` for a receiver that only the proxy can look up.
     pub allow: BTreeMap<String, Vec<String>>,
 }
 

@@ -7,13 +7,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GitConfig {
-    /// Time in which a server has to name the commit of a branch or tag, in ms.
+    /// A server has this long to name the commit of a branch or tag.
     pub answer_ms: u64,
-    /// Time limit for fetching a commit, in ms.
+    /// Fetching a commit may take this long.
     pub fetch_ms: u64,
-    /// Most bytes that a server may send for one commit.
+    /// A server may send this much for one commit. All its files count in compressed form, also those outside the
+    /// source's folder.
     pub fetch_bytes_max: u64,
-    /// A fetch is stopped when less space is free on the disk, in bytes.
+    /// A fetch of more than 1 MiB is stopped when less space is free on the disk of the data directory.
     pub free_bytes_min: u64,
 }
 

@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct KvConfig {
-    /// Memory for cached pages, in bytes.
+    /// The page cache has this size.
     pub cache_bytes: u64,
-    /// Most callers that wait for a sync.
+    /// This many callers may wait for a sync.
     pub sync_waiters_max: usize,
-    /// Number of damaged stores kept for inspection.
+    /// This many damaged stores are kept as `kv.aside-N` for inspection.
     pub aside_max: usize,
-    /// Timeout for the lock of the directory, in ms.
+    /// The node waits this long for the lock of the directory.
     pub lock_wait_ms: u64,
 }
 

@@ -6,17 +6,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LastSeenConfig {
-    /// An entry is kept for this time, in ms.
+    /// An entry is kept for this time.
     pub keep_ms: u64,
-    /// Size of all entries, in bytes. Above it, the tenant that has the most loses its oldest.
+    /// All entries may take this much space. Above it, the tenant that has the most loses its oldest.
     pub bytes_max: u64,
-    /// Space that has to stay free on the disk, in bytes. Below it, no entry is written and old ones are removed.
+    /// With less free space on the disk, the node writes no entries and removes old ones.
     pub free_bytes_min: u64,
-    /// Most failures of one host whose last lines are kept. Above it, the host loses its oldest.
+    /// The last lines of this many failures are kept for each host.
     pub failures_per_host_max: usize,
-    /// Timeout for storing the last lines of a failure, and the first pause before the agent is asked again, in ms.
+    /// Storing the last lines of a failure may take this long. It is also the first pause before the agent is asked
+    /// again.
     pub retry_ms: u64,
-    /// Time between two searches for expired entries and those of deleted tenants, in ms.
+    /// Expired entries and those of deleted tenants are removed at this interval.
     pub sweep_ms: u64,
 }
 

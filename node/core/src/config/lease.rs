@@ -7,12 +7,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LeaseConfig {
-    /// Duration of a lease, in ms, counted from when the agent sent the renewal; 0: it grows with the fleet.
+    /// A lease lasts this long from its renewal, and at least twice `renew_every_ms`. With 0 it grows with the fleet.
     pub ttl_ms: u64,
-    /// Time between two renewals, in ms; 0 means a quarter of the shortest TTL.
+    /// Agents renew their leases at this interval. 0 means a quarter of `ttl_ms`, or 5 s if that is 0 too.
     pub renew_every_ms: u64,
-    /// A host is declared lost this long after its last lease ended, in ms; 0 means a quarter of
-    /// the TTL.
+    /// A host counts as lost this long after its lease has ended. 0 means a quarter of the lease.
     pub grace_ms: u64,
 }
 

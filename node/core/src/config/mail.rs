@@ -22,19 +22,20 @@ pub enum MailTls {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MailConfig {
-    /// `host:port` of the relay; empty means that no mail is sent.
+    /// Mail is sent through the SMTP relay at this `host:port`. If it is empty, notifiers of the type `mail` fail.
     pub relay: String,
-    /// The sender: `alerts@example.com` or `muster <alerts@example.com>`.
+    /// Mail has this sender, such as `muster <alerts@example.com>`. It is required with `relay`.
     pub from: String,
-    /// The encryption.
+    /// The value `starttls` requires STARTTLS, `tls` encrypts from the first byte (port 465), and `none` does not
+    /// encrypt.
     pub tls: MailTls,
-    /// File with certificates (PEM) that are trusted beside those of the system.
+    /// The certificates in this file (PEM) are trusted beside those of the system.
     pub ca: PathBuf,
-    /// User name at the relay; empty means no login.
+    /// The node logs in with this name, unless it is empty. A login needs TLS, unless the relay is on loopback.
     pub username: String,
-    /// File with the password, which is read for each mail. Settings are printed, so none holds it.
+    /// This file has the password of `username`. It is read for each mail.
     pub password_file: PathBuf,
-    /// Domains that recipients must be in; empty means any.
+    /// Recipients must be in one of these domains. An empty list allows any.
     pub domains: Vec<String>,
 }
 

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PagesConfig {
-    /// Revisions whose state is kept for the next pages of lists.
+    /// This many revisions are kept, so that all pages of a list show the same one.
     pub forks_max: usize,
-    /// The state of a revision is kept this long after its last page, in ms.
+    /// A revision is kept this long after its last page was read.
     pub fork_ms: u64,
 }
 

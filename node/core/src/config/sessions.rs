@@ -6,26 +6,26 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SessionsConfig {
-    /// Concurrent sessions; further ones are rejected.
+    /// The node serves this many agents at once, and rejects further ones.
     pub sessions_max: usize,
-    /// Timeout for an agent's first message, in ms.
+    /// An agent has this long to send its first message.
     pub hello_ms: u64,
-    /// Most messages that wait for an agent.
+    /// This many messages may wait for an agent.
     pub queue_messages_max: usize,
-    /// A session ends if the agent accepts no message for this time, in ms.
+    /// An agent that reads nothing for this long is disconnected.
     pub send_ms: u64,
-    /// Timeout of one proposal for an agent, in ms.
+    /// A write on an agent's behalf may take this long.
     pub propose_ms: u64,
-    /// Most messages with reports that wait for the log. A session ends when its agent sends more.
+    /// This many messages with reports may wait for the log. An agent that sends more is disconnected.
     pub reports_waiting_max: usize,
-    /// Concurrent readers of job logs; further ones are rejected.
+    /// This many logs of jobs may be read at once. Each tenant has a share: docs/limits.md#shares-of-tenants.
     pub logs_max: usize,
-    /// Concurrent forwarded connections; further ones are rejected. At most half of `server.peer_connections_max` counts.
+    /// The node forwards this many connections at once, shared among tenants. At most half of
+    /// `server.peer_connections_max` counts.
     pub forwards_max: usize,
-    /// Most parts of a log that wait for its reader. The agent sends no more until some are read.
+    /// An agent pauses when this many parts of a log wait for their reader.
     pub log_parts_max: usize,
-    /// Time between two searches for hosts whose session no node holds, and between retries of
-    /// proposals, in ms.
+    /// At this interval the node looks for hosts whose session no node holds, and repeats failed writes.
     pub sweep_ms: u64,
 }
 

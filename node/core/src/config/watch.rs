@@ -6,23 +6,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WatchConfig {
-    /// Concurrent watches; further ones are rejected. One operator gets at most three quarters of
-    /// them, and so does one tenant.
+    /// The node serves this many watches at once, and as many streams of `Fleet.Watch` and `Logs.ReadLines` together.
+    /// One operator or tenant may have three quarters of them.
     pub watches_max: usize,
-    /// Most events that wait for a slow watcher. A revision with more events waits until the queue
-    /// is empty.
+    /// This many events may wait for a slow watcher. A revision with more has the queue to itself.
     pub queue_events_max: usize,
-    /// Most bytes of encoded events that wait for a watcher or are being sent to it. Small events
-    /// need several times as much memory until they are sent. A larger revision is sent in batches,
-    /// and a lagging watch may end in the middle of it. A single larger event waits until the queue
-    /// is empty.
+    /// This many bytes may wait for a watcher. A larger revision is sent in parts.
     pub queue_bytes_max: usize,
-    /// Most bytes of events for all watches together, up to 4 GiB; further events wait. One
-    /// operator gets at most three quarters, and so does one tenant.
+    /// This many bytes, at most 4 GiB, may wait for all watchers. One operator or tenant may use three quarters.
     pub bytes_max: usize,
-    /// A watch sends a bookmark after this time without an event, in ms.
+    /// A watch gets a bookmark after this time without an event.
     pub bookmark_ms: u64,
-    /// A watch ends if the client accepts nothing for this time, in ms.
+    /// A watcher that reads nothing for this long is disconnected.
     pub send_ms: u64,
 }
 

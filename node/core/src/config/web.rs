@@ -8,28 +8,29 @@ use std::{net::SocketAddr, path::PathBuf};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WebConfig {
-    /// `host:port` to listen on; empty means the host of `node.client_addr` and its port plus 2, `none` closes the
-    /// port.
+    /// The web port listens on this `host:port`, and `none` closes it. If it is empty, the node uses `node.client_addr`
+    /// with the port plus 2, so 7402.
     pub addr: String,
-    /// The address at which people and hosts reach the web port, such as that of a proxy; empty means the port's own.
+    /// Links, the install line and the registry use this address, such as `https://muster.example.com` behind a proxy.
+    /// If it is empty, they use the port's own.
     pub public_url: String,
-    /// File with a certificate chain (PEM), instead of the node's certificate.
+    /// This file has your own certificate chain (PEM). If it is empty, the port uses the node's certificate.
     pub certificate: PathBuf,
-    /// File with its key (PEM).
+    /// This file has the key of `certificate` (PEM).
     pub key: PathBuf,
-    /// HTTPS; false is allowed on loopback only.
+    /// If true, the port uses HTTPS. False is allowed only on loopback.
     pub tls: bool,
-    /// Operator of callers without credentials; allowed on loopback without HTTPS only.
+    /// Callers without credentials act as this operator. It is allowed only with `tls = false`.
     pub anonymous: String,
-    /// Concurrent connections; further ones are closed at once.
+    /// The port holds this many connections, and closes further ones.
     pub connections_max: usize,
-    /// Concurrent uploads to repositories; further ones are rejected.
+    /// The port takes this many uploads of blobs at once, and as many of npm packages.
     pub uploads_max: usize,
-    /// An idle connection is closed after this time, in ms.
+    /// An idle connection is closed after this time.
     pub idle_ms: u64,
-    /// Interval at which `certificate` and `key` are reloaded, in ms.
+    /// The files `certificate` and `key` are read again at this interval.
     pub reload_ms: u64,
-    /// Directory from which the web console is read at each request, instead of the program's own.
+    /// The web console is read from this directory at each request. If it is empty, the built-in console is served.
     pub ui: PathBuf,
     /// The program's own web console. It is not a setting.
     #[serde(skip)]
