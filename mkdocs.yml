@@ -13,7 +13,7 @@ validation: {omitted_files: warn, absolute_links: warn, unrecognized_links: warn
 # The site's name leads to this page, which is the README.
 not_in_nav: /index.md
 nav:
-  - Start: [packaging.md, getting-started.md, concepts.md, console.md]
+  - Start: [packaging.md, tour.md, getting-started.md, concepts.md, console.md]
   - Deploy:
       [containers.md, compose.md, docker.md, charts.md, rollouts.md, git.md, environments.md, secrets.md, volumes.md, routes.md, networks.md, groups.md,
        tasks.md, databases.md]

@@ -97,7 +97,7 @@ fn background_loops_are_supervised() {
 
 #[test]
 fn the_manual_has_the_role_of_each_call() {
-    let manual = std::fs::read_to_string(crate::tree::root().join("docs/roles.md")).unwrap();
+    let manual = std::fs::read_to_string(crate::tree::root().join("docs/permissions.md")).unwrap();
     let missing = api::access::TABLE.iter().filter(|(path, needs)| {
         let (service, method) = path.trim_start_matches("/muster.v1.").split_once('/').unwrap();
         let names = |row: &str| {
@@ -109,5 +109,5 @@ fn the_manual_has_the_role_of_each_call() {
         needs.callers.contains(&api::access::CallerKind::Operator) && !manual.lines().any(names)
     });
     let missing: Vec<_> = missing.map(|(path, _)| path.to_string()).collect();
-    compare("docs/roles.md names each call", &missing, &[]);
+    compare("docs/permissions.md names each call", &missing, &[]);
 }

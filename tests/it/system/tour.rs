@@ -1,4 +1,4 @@
-//! Runs every `$` line in the README's `console` blocks, against one cluster.
+//! Runs every `$` line in the `console` blocks of docs/tour.md, against one cluster.
 
 use crate::BINARY;
 use std::{
@@ -23,8 +23,8 @@ impl Drop for Dev {
 #[test]
 fn every_command_of_the_tour_works() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let readme = fs::read_to_string(root.join("README.md")).unwrap();
-    let commands = commands(&readme);
+    let tour = fs::read_to_string(root.join("docs/tour.md")).unwrap();
+    let commands = commands(&tour);
     assert!(commands.len() >= 8, "the tour has commands: {commands:?}");
 
     let folder = tempfile::tempdir().unwrap();
@@ -67,10 +67,10 @@ fn every_command_of_the_tour_works() {
 }
 
 /// Lines that begin with `$ muster` in blocks marked `console`.
-fn commands(readme: &str) -> Vec<String> {
+fn commands(page: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut inside = false;
-    for line in readme.lines() {
+    for line in page.lines() {
         if line.starts_with("```") {
             inside = line == "```console";
         } else if inside && let Some(command) = line.strip_prefix("$ ") {
