@@ -86,6 +86,8 @@ impl JobReconciler<'_> {
         }
         let restored_at = match self.job.stage() {
             Some(Stage::Restored { since }) if since <= self.input.now_boot_ms => Some(since),
+            // The fallback began before this boot, and goes on.
+            Some(Stage::Restored { .. }) => Some(0),
             _ => None,
         };
         let is_new = !is_restart && restored_at.is_none() && order.asks_for(workload);
