@@ -35,7 +35,7 @@ pub(crate) use alerts::mail_notifier;
 pub use breaking_change::ChangeKind;
 pub(crate) use catalog::{cluster_of, package_of};
 
-pub(super) use restores::accept_backup;
+pub(crate) use restores::accept_backup;
 
 use super::{event::SimEvent, ledger::EPOCH_MS, ledger::Proposer, simulation::ModelSimulation};
 use crate::names::operator;

@@ -4,6 +4,7 @@
 use super::{BackupWorld, Standing, sites};
 use crate::{
     full_stack::{faults::ScheduledAction, simulation::FullSimulation},
+    model_only::workload::accept_backup,
     names::{name, operator},
     oracle::DataSet,
     rng::Rng,
@@ -68,6 +69,10 @@ impl FullSimulation {
             let whim =
                 || whim(&world, &state, &set, &mut rng).filter(|_| conduct == Conduct::Restless);
             requests.extend(repair.or_else(whim).map(|command| (operator(), command)));
+        }
+        if conduct == Conduct::Repairing {
+            // Jobs that are newer than a restored backup hold their deployment until a person chooses a version.
+            requests.extend(accept_backup(&state).map(|command| (operator(), command)));
         }
         for (caller, command) in requests.iter().cloned() {
             let (users, recorder, seed) =
