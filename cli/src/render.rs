@@ -107,6 +107,11 @@ impl Printer {
             Output::Table | Output::Wide | Output::Markdown => {
                 if rows.is_empty() {
                     say(&format!("no {}", kind.plural()));
+                    if kind.word() == "site" {
+                        say(
+                            "sites are optional places of hosts; deployments run on clusters: `muster get clusters`",
+                        );
+                    }
                     return Ok(());
                 }
                 let columns = kind.columns(self.output == Output::Wide);
@@ -130,6 +135,15 @@ impl Printer {
             say(&format!("(-o wide also shows {})", hidden.join(", ")));
         }
         Ok(())
+    }
+
+    /// Prints a row of a table whose other rows are not known yet.
+    pub(crate) fn row(self, line: &str) -> Result<(), Failure> {
+        let mut line = visible(line.trim_end());
+        if let Some(width) = self.width() {
+            table::cut(&mut line, width);
+        }
+        self.text(&(line + "\n"))
     }
 
     /// Prints one resource.

@@ -48,6 +48,8 @@ enum Verb {
         (MUSTER_AGENT_WORK__STEPS_MAX=4), then from flags (--set work.steps_max=4). The\n\
         last one wins.\n\
         \n\
+        Behind a proxy, set HTTPS_PROXY, and HTTP_PROXY for http:// addresses.\n\
+        \n\
         Jobs keep running when the agent stops. The next start takes them over.")]
     Run(Box<RunArguments>),
     /// Show the jobs of this host, and why the control plane cannot be reached; works offline

@@ -304,7 +304,7 @@ function failure(found, problem, log) {
       ),
     ),
     facts([
-      ["Reason", h("code", null, problem.reason && h("span.fail", null, `${problem.reason} `), problem.text)],
+      ["Reason", h("code", null, problem.reason && h("span.fail", null, `${problem.reason} `), plain(problem.text))],
       ["In common", compared && [sharedLabels(problem), h("span.dim", null, compared)]],
       [
         "Effect",
@@ -341,7 +341,7 @@ const generation = ({ generation: own, package: version, note, result, changes }
       note?.reason && h("p.note", null, `“${defused(note.reason)}”`),
       note?.ran_at
         ? h("p.note", null, `Ran on all clusters after ${duration(Date.parse(note.ran_at) - Date.parse(note.at))}`)
-        : note?.failure && h("p.note.clamp", null, note.failure),
+        : note?.failure && h("p.note.clamp", null, plain(note.failure)),
       at < 2 ? diff(changes, 6) : changes.length > 0 && h("details", null, h("summary.note", null, count(changes.length, "change")), diff(changes, 50)),
     ),
   );

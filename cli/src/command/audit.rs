@@ -26,7 +26,9 @@ const PAGE_SIZE_MAX: usize = 1_000;
     muster audit --since 90d --by ann\n  \
     muster audit --resource deployment/shop\n  \
     muster audit -A --outcome denied\n  \
-    muster audit -A --after start -o json")]
+    muster audit -A --after start -o json\n\
+    \n\
+    `muster diff deployment/shop` shows the fields that have changed.")]
 pub struct Arguments {
     /// Only records from this time on, such as 90d, 03:12 or 2026-12-27T03:12
     #[arg(long, value_name = "TIME", value_parser = time)]

@@ -46,7 +46,8 @@ use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
     muster deploy shop@1.3 --name shop --env LEVEL=debug --unset env.REGION\n\
     \n\
     In an existing deployment, only the image and the given settings change.\n\
-    --port, --volume, --device, --values and --set replace the previous list.")]
+    --port, --volume, --device, --values and --set replace the previous list.\n\
+    An update goes to one cluster first. docs/rollouts.md shows how to choose that canary.")]
 pub struct Arguments {
     // First, because each later field takes its argument out of the matches.
     #[command(flatten)]

@@ -208,6 +208,9 @@ pub(super) fn summary(deployment: &Value) -> String {
             format!("{update} is on all clusters in contact")
         }
         None => format!("{update} is on all clusters"),
+        Some("PAUSED") if reason == "by an operator" => {
+            format!("{update} is paused by an operator")
+        }
         Some("PAUSED") => format!("{update} is paused: {reason}"),
         Some("HELD") => {
             let stable = number(&rollout["stable_revision"]);

@@ -317,6 +317,6 @@ impl Drop for DeploymentProgress {
 pub(crate) fn say_waiting(session: &Session, name: &str, span: Duration) {
     session.printer.say(&format!(
         "waiting up to {} until deployment {name} runs",
-        render::duration(parse::ms(span))
+        render::duration(parse::ms(span)).replace("m0s", "m")
     ));
 }

@@ -109,8 +109,22 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::List { name: Some(name), host } => {
             let request = request_for(session, &name, host).await?;
-            let history =
-                session.client.call_as(CallKind::Read, rpc::backups::History, request).await?;
+            let history = match session
+                .client
+                .call_as(CallKind::Read, rpc::backups::History, request)
+                .await
+            {
+                // Each cluster has a repository of its own.
+                Err(failure)
+                    if failure.reason == "FIELD"
+                        && failure.field == "cluster"
+                        && !name.contains('/') =>
+                {
+                    session.printer.say(&format!("the newest backup of each cluster; `muster backup list {name}/CLUSTER` shows all"));
+                    return print(session, ListFilter::default(), Some(&name)).await;
+                }
+                history => history?,
+            };
             let rows = history.backups.iter().map(|backup| session.client.json(backup));
             show(session, &HISTORY, &rows.collect::<Result<Vec<_>, _>>()?, |row| word(&row["id"]))
         }

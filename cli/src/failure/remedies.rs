@@ -62,8 +62,17 @@ const COMMANDS: [(Code, &str); 18] = [
 /// The remedy of every read that finds nothing.
 const OF_MISSING: &str = "list the existing resources, or correct the name";
 
-/// The remedy of a rollback without a target.
-const OF_GENERATION: &str = "choose one of the generations that the deployment lists";
+/// Remedies that belong to no code, with their words for people.
+const OTHERS: [(&str, &str); 2] = [
+    (
+        "choose one of the generations that the deployment lists",
+        "`muster rollout history NAME` shows the generations; the first one cannot be rolled back",
+    ),
+    (
+        "check the repository's address, and the site's link to it",
+        "check the repository's address, and the site's link to it; behind a proxy the agent needs HTTPS_PROXY, or HTTP_PROXY for http://",
+    ),
+];
 
 /// The remedy for somebody at a command line.
 pub(super) fn for_people(failure: &Failure) -> String {
@@ -72,10 +81,10 @@ pub(super) fn for_people(failure: &Failure) -> String {
     match kind {
         Some("site") => "`muster site list` shows the sites; they are places of hosts, and not the same as clusters".to_owned(),
         Some(kind) => format!("`muster {kind} list` shows the names that exist"),
-        None if failure.remedy == OF_GENERATION => "`muster rollout history NAME` shows the generations; the first one cannot be rolled back".to_owned(),
         None => {
-            let known = COMMANDS.iter().find(|(code, _)| code.remedy() == failure.remedy);
-            known.map_or(failure.remedy.as_str(), |(_, remedy)| remedy).to_owned()
+            let mut all = COMMANDS.map(|(code, plain)| (code.remedy(), plain)).into_iter().chain(OTHERS);
+            let known = all.find(|(stored, _)| *stored == failure.remedy);
+            known.map_or_else(|| failure.remedy.clone(), |(_, plain)| plain.to_owned())
         }
     }
 }

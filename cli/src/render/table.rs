@@ -5,7 +5,8 @@ use comfy_table::{CellAlignment, ContentArrangement, Table, presets::NOTHING};
 use serde_json::Value;
 
 /// Columns with free text, which may be cut. Names, addresses and ids are never cut, because people copy them.
-const TEXTS: [&str; 14] = [
+const TEXTS: [&str; 15] = [
+    "CHANGE",
     "STATUS",
     "DETAIL",
     "EVENT",
@@ -24,8 +25,8 @@ const TEXTS: [&str; 14] = [
 
 /// Columns that a narrow terminal shows too, as it does the first one and those with free text.
 const ESSENTIAL: [&str; 14] = [
-    "NAME", "HOST", "STATE", "PHASE", "CONTACT", "HEALTH", "RESOURCE", "CHANGE", "ACTION",
-    "OUTCOME", "RESULT", "PLAN", "DIGEST", "RUNNING",
+    "NAME", "HOST", "STATE", "PHASE", "CONTACT", "HEALTH", "RESOURCE", "BY", "ACTION", "OUTCOME",
+    "RESULT", "PLAN", "DIGEST", "RUNNING",
 ];
 
 /// Free text keeps at least this many characters.
@@ -63,6 +64,10 @@ impl<'a> Cells<'a> {
     /// Hides columns from the right and cuts free text, until the lines fit. Returns the hidden headings.
     pub(super) fn fit(&mut self, width: usize) -> Vec<&'a str> {
         let mut hidden = Vec::new();
+        for cell in self.rows.iter_mut().flatten().filter(|cell| cell.starts_with("image/sha256:"))
+        {
+            *cell = format!("image/{}", super::short_digest(&cell["image/".len()..].into()));
+        }
         while line_width(&self.widths(TEXT_MIN)) > width {
             let is_kept = |heading: &&str| TEXTS.contains(heading) || ESSENTIAL.contains(heading);
             let last = self.headings.iter().rposition(|heading| !is_kept(heading));
@@ -88,8 +93,8 @@ impl<'a> Cells<'a> {
         let room = (TEXT_MIN / 2..=width).rfind(|room| line(room) <= width).unwrap_or(TEXT_MIN);
         for row in &mut self.rows {
             let texts = row.iter_mut().zip(&self.headings).filter(|(_, own)| TEXTS.contains(own));
-            for (cell, _) in texts.filter(|(cell, _)| cell.chars().count() > room) {
-                *cell = cell.chars().take(room - 1).chain(['…']).collect();
+            for (cell, _) in texts {
+                cut(cell, room);
             }
         }
     }
@@ -105,6 +110,13 @@ impl<'a> Cells<'a> {
 
     pub(super) fn text(self, with_headings: bool) -> String {
         cells(with_headings.then_some(self.headings), self.rows.into_iter())
+    }
+}
+
+/// Cuts a text to `room` characters, and marks the cut.
+pub(super) fn cut(text: &mut String, room: usize) {
+    if text.chars().count() > room {
+        *text = text.chars().take(room.saturating_sub(1)).chain(['…']).collect();
     }
 }
 

@@ -97,7 +97,7 @@ fn print(session: &Session, event: &Value) -> Result<(), Failure> {
     if session.printer.is_structured() {
         session.printer.next(event)
     } else {
-        session.printer.text(&line(event))
+        session.printer.row(&line(event))
     }
 }
 
