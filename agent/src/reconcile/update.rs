@@ -167,10 +167,11 @@ impl<'a> Unit<'a> {
                         && conflict(own.ordered(), member.ordered(), true)
                 };
                 let leaves = if is_held {
-                    // A rollback has brought back the job that this one replaced.
-                    stage.is_none()
-                        && is_unproved
-                        && successors.any(|own| own.job.last_good.is_some())
+                    // A rollback has brought back the job that this one replaced. That job starts even if its order
+                    // already names the next version of the group.
+                    let has_returned =
+                        |own: &Member<'_>| own.job.last_good.is_some() && own.displaces(member);
+                    stage.is_none() && is_unproved && self.members.iter().any(has_returned)
                 } else {
                     // It serves while its successor waits for a migration.
                     self.is_complete()

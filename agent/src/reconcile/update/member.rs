@@ -75,12 +75,16 @@ impl<'a> Member<'a> {
         self.input.may_be_up(self.key)
     }
 
-    /// Whether it gets the data or a port of a job on standby, which the two did not share in the good version.
+    /// Whether it [displaces](Self::displaces) another job in the version that its group should run, or has done so.
     pub(super) fn takes_over(&self, other: &Member<'_>) -> bool {
+        (self.is_current() || self.is_up()) && self.displaces(other)
+    }
+
+    /// Whether it gets the data or a port of a job on standby, which the two did not share in the good version.
+    pub(super) fn displaces(&self, other: &Member<'_>) -> bool {
         let good = self.job.last_good.as_ref().zip(other.job.last_good.as_ref());
         other.is_standby()
             && !self.is_standby()
-            && (self.is_current() || self.is_up())
             && conflict(self.ordered(), other.ordered(), true)
             && !good.is_some_and(|(own, theirs)| conflict(own, theirs, true))
     }
