@@ -17,7 +17,8 @@ from world import MUSTER, background, begin, done, finish, image, inside, is_in_
 NODE, HOSTS, LARGE = "10.0.0.1", {"h1": "192.168.7.11", "h2": "192.168.7.12", "h3": "192.168.7.13"}, 8_000_000
 ROUTE = "apiVersion: muster/v1\nkind: Route\nmetadata: {name: shop}\nspec: {deployment: shop}\n"
 PROXY = """pid nginx.pid; error_log stderr; daemon off; user root; events {}
-http { access_log off; map "" $muster_secrets { default /none; } include h1/routes/nginx.conf; }
+http { client_body_temp_path t1; proxy_temp_path t2; fastcgi_temp_path t3; uwsgi_temp_path t4; scgi_temp_path t5;
+access_log off; map "" $muster_secrets { default /none; } include h1/routes/nginx.conf; }
 """
 RELOAD = 'while sleep 1; do now=$(cksum <h1/routes/nginx.conf); [ "$now" = "$seen" ] || { kill -HUP "$(cat nginx.pid)" && seen=$now; }; done'
 

@@ -62,7 +62,11 @@ impl Site {
             assert!(text.contains(old), "{file} has no {old:?}");
             fs::write(path, text.replace(old, new)).unwrap();
         }
-        self.story.deploy(["1", PASSWORDS[0], "8080"], &["--cluster", "east", "--wait=10m"]).ok();
+        // `Story::deploy` uses --var, which 0.15.0 lacks.
+        let variables = format!("DB_PASSWORD={}\nHTTP_PORT=8080\n", PASSWORDS[0]);
+        fs::write(self.story.project.join(".env"), variables).unwrap();
+        let file = self.story.project.join("compose.yaml");
+        self.muster(&["deploy", file.to_str().unwrap(), "--cluster", "east", "--wait=10m"]);
         let mut command = Command::new("sh");
         command.args(["-c", WRITER]).arg(&self.guest.address);
         let writer =
