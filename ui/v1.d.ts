@@ -913,6 +913,7 @@ export type DeploymentProgress = {
   restart_failure: string;
   downloads: { [key: string]: Download };
   downloads_total: number;
+  in_steps?: boolean;
 };
 
 export type DeploymentRevision = {

@@ -93,6 +93,7 @@ pub fn progress_to_proto(
             .map(|(name, download)| (name.to_string(), super::job::download_to_proto(download)))
             .collect(),
         downloads_total: count(progress.downloads.len()),
+        in_steps: None,
         restarting: restart.is_some_and(|restart| restart.failure.is_empty()),
         restart_failure: restart.map(|restart| restart.failure.clone()).unwrap_or_default(),
     }

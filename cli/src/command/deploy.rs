@@ -12,9 +12,10 @@ pub(super) use settings::volume;
 
 use crate::{
     client::request_id,
-    command::{Session, apply, compose, image, status},
+    command::{Session, apply, compose, get, image, status},
     failure::Failure,
     parse,
+    render::word,
     resource_kind::ResourceKind,
 };
 use api::{
@@ -43,7 +44,7 @@ use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
     muster deploy shop@1.2 --name shop --cluster north --cluster south --wait=5m\n  \
     muster deploy shop@1.2 --cluster north --profile gpu --param CITY=Oslo --param-secret PASSWORD=shop/db\n  \
     muster deploy shop@1.2 --cluster north --follow certified\n  \
-    muster deploy shop@1.3 --name shop --env LEVEL=debug --unset env.REGION\n\
+    muster deploy --name shop --env LEVEL=debug --unset env.REGION   only change settings\n\
     \n\
     In an existing deployment, only the image and the given settings change.\n\
     --port, --volume, --device, --values and --set replace the previous list.\n\
@@ -53,8 +54,8 @@ pub struct Arguments {
     #[command(flatten)]
     given: given::GivenFlags,
     /// Image or Helm chart (NAME[:TAG] in the registry, a digest, a URL, or a path to push), Kubernetes resources (a file or
-    /// folder), a Compose file or its folder, or PACKAGE@VERSION
-    #[arg(required_unless_present = "values", default_value = "", hide_default_value = true)]
+    /// folder), a Compose file or its folder, or PACKAGE@VERSION [default: the present version of --name]
+    #[arg(required_unless_present_any = ["values", "name"], default_value = "", hide_default_value = true)]
     what: String,
     /// A chart, as in `helm install RELEASE CHART`; WHAT is then the name of the release and the deployment
     #[arg(id = "second", value_name = "CHART", conflicts_with = "release")]
@@ -225,6 +226,10 @@ impl Arguments {
 pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<ExitCode, Failure> {
     if let Some(named) = project::named_by(&arguments)? {
         return Box::pin(project::run(session, &arguments, &named)).await;
+    }
+    if let Some(name) = arguments.name.as_deref().filter(|_| !arguments.given.has("what")) {
+        let spec = get::read(session, ResourceKind::Deployment, name).await?["spec"].take();
+        arguments.what = format!("{}@{}", word(&spec["package"]), word(&spec["version"]));
     }
     if let Some(chart) = arguments.second.take() {
         let release = std::mem::replace(&mut arguments.what, chart);

@@ -96,7 +96,6 @@ impl Patch {
             if self.kind.has_tenant() { session.client.tenant().await? } else { String::new() };
         let resource = api::resource::parse("resource", &self.kind.resource(&tenant, &self.name)?);
         resource.map_err(|rejection| Failure::from_status(&api::status::rejected(&rejection)))?;
-        let rollouts = self.wait.before_change(session, &tenant).await?;
         let files = vec![v1::ManifestFile { name: String::new(), text: self.manifest.to_string() }];
         let request = v1::ApplyManifestsRequest {
             tenant,
@@ -105,6 +104,7 @@ impl Patch {
             now: self.now,
             ..Default::default()
         };
+        let rollouts = self.wait.before_change(session, &request).await?;
         let response =
             apply::send_manifests(session, request).await.map_err(Failure::without_location)?;
         apply::print(session, &response)?;

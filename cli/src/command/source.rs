@@ -137,8 +137,8 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             status::run(session, &name, commit.as_deref(), wait, true).await
         }
         Verb::Approve { name, commit, keep, wait } => {
-            approve(session, &name, commit.clone(), keep).await?;
-            until_running(session, &name, commit.as_deref(), wait).await
+            let approved = approve(session, &name, commit, keep).await?;
+            until_running(session, &name, Some(&approved), wait).await
         }
         Verb::Sync { name, reset, wait } => {
             sync(session, &name, reset, true).await?;
@@ -234,12 +234,13 @@ async fn show_plan(
     Ok(found)
 }
 
+/// Returns the id of the commit.
 async fn approve(
     session: &Session,
     name: &str,
     wanted: Option<String>,
     keep: bool,
-) -> Result<(), Failure> {
+) -> Result<String, Failure> {
     let (before, wanted) = (read(session, name).await?, wanted.unwrap_or_default());
     let commit = waiting_commit(&before, &wanted)?.id.clone();
     let resource = before.resource.clone();
@@ -251,7 +252,7 @@ async fn approve(
     };
     let shown = show_plan(session, request).await?;
     if session.dry_run {
-        return Ok(());
+        return Ok(commit);
     }
     check_not_paused(&before)?;
     if !session.yes {
@@ -280,7 +281,7 @@ async fn approve(
             check_not_paused(&after)?;
             Err(if after.problem.is_empty() { unfinished(&after) } else { unreadable(&after) })
         }
-        Some(found) if found.revision > 0 => Ok(()),
+        Some(found) if found.revision > 0 => Ok(found.id.clone()),
         Some(found) => Err(status::failure_of(&after, found)),
         None => Err(unfinished(&after)),
     }

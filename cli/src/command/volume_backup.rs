@@ -118,7 +118,8 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 Err(failure)
                     if failure.reason == "FIELD"
                         && failure.field == "cluster"
-                        && !name.contains('/') =>
+                        && !name.contains('/')
+                        && session.printer.is_for_people() =>
                 {
                     session.printer.say(&format!("the newest backup of each cluster; `muster backup list {name}/CLUSTER` shows all"));
                     return print(session, ListFilter::default(), Some(&name)).await;

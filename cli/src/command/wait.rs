@@ -9,7 +9,10 @@ use crate::{
 };
 use api::v1;
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::time::Instant;
 
 /// The flag `--wait`.
@@ -21,10 +24,10 @@ pub struct WaitFlag {
     wait: Option<Duration>,
 }
 
-/// The deployments of a tenant before a change, to find those that it affects.
+/// The deployments before a change, to find those that it affects.
 pub(super) struct Rollouts {
     span: Option<Duration>,
-    tenant: String,
+    tenants: BTreeSet<String>,
     before: BTreeMap<String, Value>,
 }
 
@@ -45,17 +48,29 @@ impl WaitFlag {
         .await
     }
 
-    /// Notes the deployments of a tenant before a change.
+    /// Notes the deployments of the tenants that a request names, before it is sent.
     pub(super) async fn before_change(
         self,
         session: &Session,
-        tenant: &str,
+        request: &v1::ApplyManifestsRequest,
     ) -> Result<Rollouts, Failure> {
         let span = self.span(session);
-        let rows = if span.is_some() { deployments(session, tenant).await? } else { Vec::new() };
+        let tenants = span.map(|_| tenants_of(session, request)).unwrap_or_default();
+        let rows = deployments(session, &tenants).await?;
         let before = rows.iter().map(|row| (word(&row["meta"]["resource"]), target(row))).collect();
-        Ok(Rollouts { span, tenant: tenant.to_owned(), before })
+        Ok(Rollouts { span, tenants, before })
     }
+}
+
+/// The tenant of a request and those of its manifests. The control node reports the manifests that cannot be read.
+fn tenants_of(session: &Session, request: &v1::ApplyManifestsRequest) -> BTreeSet<String> {
+    let documents = manifest::documents(&request.files).unwrap_or_default();
+    let named = documents.iter().filter_map(|document| {
+        let draft = document.draft(session.client.schema(), &request.tenant).ok()?;
+        let resource = manifest::Target::of(&draft)?.resource;
+        Some(resource.strip_prefix("tenants/")?.split_once('/')?.0.to_owned())
+    });
+    named.chain([request.tenant.clone()]).filter(|tenant| !tenant.is_empty()).collect()
 }
 
 impl Rollouts {
@@ -81,27 +96,39 @@ impl Rollouts {
         let labelled: Vec<_> = of_kinds(&["clusters", "hosts", "sites", "regions"]).collect();
         // A folder with deployments often repeats its clusters, and need not wait for the rollouts of others.
         let has_labels = labelled.iter().any(|own| own.changed || all.is_empty());
-        for row in deployments(session, &self.tenant).await? {
+        let began = Instant::now();
+        until_steps_end(session, &self.before, began + span).await?;
+        for row in deployments(session, &self.tenants).await? {
             let resource = word(&row["meta"]["resource"]);
             // A deployment that has lost its last cluster will never run.
             if all.contains(&resource) || number(&row["counts"]["total"]) == 0 {
                 continue;
             }
             let is_affected = self.before.get(&resource) != Some(&target(&row))
-                || has_labels && may_get_labels(session, &row).await?;
+                // New labels wait behind a rollout that is under way.
+                || has_labels && (row["rollout"].is_object() || row["state"] == "DEPLOYING");
             all.extend(is_affected.then_some(resource));
         }
-        for_deployments(session, &all, span).await
+        for_deployments(
+            session,
+            &all,
+            span.saturating_sub(Duration::from_secs(began.elapsed().as_secs())),
+        )
+        .await
     }
 }
 
-async fn deployments(session: &Session, tenant: &str) -> Result<Vec<Value>, Failure> {
-    let filter = ListFilter { tenant: tenant.to_owned(), ..ListFilter::default() };
-    match ResourceKind::Deployment.list(&session.client, &filter).await {
-        // The change may create the tenant, or concern none.
-        Err(failure) if failure.code == "NOT_FOUND" || tenant.is_empty() => Ok(Vec::new()),
-        rows => rows,
+async fn deployments(session: &Session, tenants: &BTreeSet<String>) -> Result<Vec<Value>, Failure> {
+    let mut all = Vec::new();
+    for tenant in tenants {
+        let filter = ListFilter { tenant: tenant.clone(), ..ListFilter::default() };
+        match ResourceKind::Deployment.list(&session.client, &filter).await {
+            // The change may create the tenant.
+            Err(failure) if failure.code == "NOT_FOUND" => {}
+            rows => all.extend(rows?),
+        }
     }
+    Ok(all)
 }
 
 /// The facts of a deployment that differ once a change has given it something to roll out.
@@ -115,14 +142,29 @@ fn target(row: &Value) -> Value {
     ])
 }
 
-/// Whether new labels may reach a deployment later: behind its present rollout, or in the steps of a large change.
-async fn may_get_labels(session: &Session, row: &Value) -> Result<bool, Failure> {
-    if row["rollout"].is_object() || row["state"] == "DEPLOYING" {
-        return Ok(true);
+/// A large change reaches the clusters in steps. Only after the last one do the deployments show its effect.
+async fn until_steps_end(
+    session: &Session,
+    deployments: &BTreeMap<String, Value>,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    for resource in deployments.keys() {
+        loop {
+            match ResourceKind::Deployment.get(&session.client, resource).await {
+                Ok(found) if found["progress"]["in_steps"] == true => {}
+                Err(failure) if failure.code != "NOT_FOUND" => return Err(failure),
+                Ok(_) | Err(_) => break,
+            }
+            if Instant::now() >= deadline {
+                let message = "the change has not reached all clusters yet".to_owned();
+                let remedy = "it continues; follow it with `muster status`";
+                return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy));
+            }
+            session.client.renew().await;
+            tokio::time::sleep(status::POLL_INTERVAL).await;
+        }
     }
-    let found =
-        ResourceKind::Deployment.get(&session.client, &word(&row["meta"]["resource"])).await?;
-    Ok(found["state"] == "RUNNING" && found["progress"]["done"] == false)
+    Ok(())
 }
 
 /// Waits until all these deployments run, except for those that are not meant to.

@@ -58,6 +58,7 @@ pub(super) fn readings(
 ) -> (Vec<OsString>, Vec<Vec<OsString>>) {
     drop_terminal_flags(root, &mut words);
     put_verb_first(root, &mut words);
+    put_kind_before_label(root, &mut words);
     split_kind_and_name(root, &mut words);
     choose_reading_command(root, &mut words);
     let likeliest = with_duration(root, &words);
@@ -113,6 +114,22 @@ fn put_verb_first(root: &Command, words: &mut [OsString]) {
     [words[first], words[second]] = pair.map(OsString::from);
 }
 
+/// Turns `label cluster north` and `label cluster/north` into `cluster label north`.
+fn put_kind_before_label(root: &Command, words: &mut Vec<OsString>) {
+    let [first, second, ..] = Words::scan(root, words).plain[..] else { return };
+    let typed = text(words, second);
+    let kind = kind_named(typed.split('/').next().unwrap_or_default());
+    let has_labels = |kind: &&str| {
+        root.find_subcommand(kind).is_some_and(|own| own.find_subcommand("label").is_some())
+    };
+    if let Some(kind) = kind.filter(|_| words[first] == "label").filter(has_labels) {
+        if !typed.contains('/') {
+            words.remove(second);
+        }
+        words.insert(first, kind.into());
+    }
+}
+
 /// Turns `get deployment/shop` into `get deployment shop`. It also reads the full names of `-o name`.
 fn split_kind_and_name(root: &Command, words: &mut Vec<OsString>) {
     let found = Words::scan(root, words);
@@ -162,7 +179,7 @@ fn with_duration(root: &Command, words: &[OsString]) -> Option<Vec<OsString>> {
         found.positionals.iter().find(|own| own.at == at + 1).and_then(|own| own.argument);
     // The line is valid without these arguments too, and would then act on other hosts or another commit.
     let is_name = match argument.map(|own| own.get_id().as_str()) {
-        Some("hosts") => api::duration::parse(next).is_err(),
+        Some("hosts") => next.ends_with('d') || api::duration::parse(next).is_err(),
         Some("commit") => next.len() >= 7,
         _ => false,
     };

@@ -40,7 +40,7 @@ pub(super) const HINTS: &[(&[&str], &str)] = &[
     (&["stats"], "top jobs"),
     (&["events", "eval"], "get events"),
     (&["cp"], "volume export NAME FILE"),
-    (&["var", "secret create"], "secret set NAME KEY=VALUE"),
+    (&["var"], "secret set NAME KEY=VALUE"),
     (&["acl", "auth"], "role list"),
     (&["config", "context"], "whoami"),
     (&["api-resources"], "explain"),

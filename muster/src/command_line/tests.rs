@@ -193,6 +193,8 @@ fn usual_forms_mean_what_they_say() {
         ("exec -it shop ls -i", "exec shop -- ls -i"),
         ("exec shop -it -- sh", "exec shop -- sh"),
         ("cluster create north --host h1 --host h2", "cluster create north --members h1,h2"),
+        ("label cluster north a=b", "cluster label north a=b"),
+        ("label host/h1 a-", "host label h1 a-"),
         ("top host/h1", "top host h1"),
         ("drain --wait 60 h1", "drain h1 --wait=1m"),
         ("drain --wait h1", "drain h1"),
@@ -215,6 +217,7 @@ fn names_that_look_like_other_words_stay_names() {
     for line in [
         "deploy list",
         "host reboot --wait 17 18",
+        "host reboot --wait 1d 2d",
         "host import host/list.csv",
         "restart deploy/north/web/0",
         "restart job/north/web/0",

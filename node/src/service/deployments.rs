@@ -40,7 +40,10 @@ impl Service for Deployments {
             if let Ok(Key::Deployment(tenant, name)) = key {
                 add_upcoming(&mut found.status, &state.upcoming(&tenant).of(&name, None), now);
                 found.progress = state.deployment(&tenant, &name).map(|row| {
-                    convert::rollout::progress_to_proto(row, state.progress(&tenant, row, now))
+                    let progress =
+                        convert::rollout::progress_to_proto(row, state.progress(&tenant, row, now));
+                    let in_steps = state.is_in_steps(&tenant, &name).then_some(true);
+                    v1::DeploymentProgress { in_steps, ..progress }
                 });
             }
             found

@@ -81,3 +81,15 @@ fn label_waits_only_for_the_deployments_that_it_affects() {
         assert_eq!(failed.code, 4, "{attempt}: {failed:?}");
     }
 }
+
+#[test]
+fn manifest_of_a_cluster_waits_in_the_tenant_that_it_names() {
+    let cluster = running_till();
+    let mut north = muster(&cluster, "get cluster/north --export -o json").json();
+    north["metadata"]["tenant"] = "acme".into();
+    north["metadata"]["labels"]["mood"] = "bad".into();
+    let file = cluster.root().join("north.yaml");
+    fs::write(&file, north.to_string()).unwrap();
+    let failed = cluster.cli(&["apply", "-f", file.to_str().unwrap(), "--wait", "2m"]);
+    assert_eq!(failed.code, 4, "{failed:?}");
+}

@@ -4,7 +4,6 @@ use super::Arguments;
 use crate::{
     command::{Session, get},
     failure::Failure,
-    render::word,
     resource_kind::ResourceKind,
 };
 use std::path::Path;
@@ -35,20 +34,23 @@ pub(super) async fn with_suggestion(
 
 /// A name that is no image may be meant as a file, or as an existing deployment.
 async fn of_source(session: &Session, arguments: &Arguments, failure: Failure) -> Failure {
-    let what = &arguments.what;
-    if Path::new(what).extension().is_some_and(|own| own == "yaml" || own == "yml") {
-        let message = format!("there is no file {what}, and no image of that name can be fetched");
-        return not_a_file(arguments, failure).for_people(message).with_remedy("correct the path");
+    let (what, failure) = (&arguments.what, not_a_file(arguments, failure));
+    if what.contains("://") || failure.metadata.contains_key("login_failed") {
+        return failure;
     }
-    let failure = not_a_file(arguments, failure);
     let name = what.strip_prefix("deployment/").unwrap_or(what);
-    let Ok(found) = get::read(session, ResourceKind::Deployment, name).await else {
+    let is_file = Path::new(what).extension().is_some_and(|own| own == "yaml" || own == "yml");
+    let message = if is_file {
+        format!("there is no file {what}, and it is no image either: {}", failure.message)
+    } else if get::read(session, ResourceKind::Deployment, name).await.is_ok() {
+        format!(
+            "{}\n  to change only the settings of deployment {name}, add your flags to `muster deploy --name {name}`",
+            failure.message
+        )
+    } else {
         return failure;
     };
-    let [package, version] = ["package", "version"].map(|field| word(&found["spec"][field]));
-    failure.with_remedy(&format!(
-        "to change the settings of deployment {name}, name its present version: `muster deploy {package}@{version} --name {name}` with your flags"
-    ))
+    failure.for_people(message)
 }
 
 /// An unknown name may be a misspelled path, unless it was looked up as a chart or URL, or a registry refused the login.
