@@ -2,9 +2,9 @@
 
 /**
  * A status with replicas instead of partitions, and with a failure before its effect, as `cli/src/render/wording.rs` words it.
- * @param {string} text
+ * @param {string} [text]
  */
-export const plain = (text) =>
+export const plain = (text = "") =>
   text
     .replace(/held: generation (\d+) runs, since the update failed on /, "update failed, generation $1 keeps running: ")
     .replace(/( of \d+) partitions running/g, "$1 replicas running")

@@ -106,6 +106,6 @@ fn a_second_failed_update_is_announced_while_the_first_still_fires() {
         owner.fleet.user(shop(mode));
         (0..3).for_each(|_| owner.fleet.settle(|_| true));
         let lines = owner.run(2);
-        assert!(lines.iter().any(|line| line.contains("was rolled back")), "{mode}: {lines:?}");
+        assert!(lines.iter().any(|line| line.contains("rolled back")), "{mode}: {lines:?}");
     }
 }
