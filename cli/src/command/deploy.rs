@@ -223,13 +223,38 @@ impl Arguments {
     }
 }
 
+/// `PACKAGE@VERSION` of a deployment whose settings alone are to change.
+async fn present_package(
+    session: &Session,
+    arguments: &Arguments,
+    name: &str,
+) -> Result<String, Failure> {
+    // An unset variable of a script must not turn an update into a success without effect.
+    let settings = [
+        "env",
+        "env_secret",
+        "secret_file",
+        "unset",
+        "partitions",
+        "memory",
+        "cpu",
+        "max_unavailable",
+    ];
+    if !settings.iter().any(|id| arguments.given.has(id)) {
+        let remedy = "name an image, a file or a package; or change a setting, such as --env";
+        return Err(Failure::usage("nothing to deploy is named".into(), remedy).at("what"));
+    }
+    session.printer.say(&format!("no image is named, so {name} keeps its version"));
+    let spec = get::read(session, ResourceKind::Deployment, name).await?["spec"].take();
+    Ok(format!("{}@{}", word(&spec["package"]), word(&spec["version"])))
+}
+
 pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<ExitCode, Failure> {
     if let Some(named) = project::named_by(&arguments)? {
         return Box::pin(project::run(session, &arguments, &named)).await;
     }
     if let Some(name) = arguments.name.as_deref().filter(|_| !arguments.given.has("what")) {
-        let spec = get::read(session, ResourceKind::Deployment, name).await?["spec"].take();
-        arguments.what = format!("{}@{}", word(&spec["package"]), word(&spec["version"]));
+        arguments.what = present_package(session, &arguments, name).await?;
     }
     if let Some(chart) = arguments.second.take() {
         let release = std::mem::replace(&mut arguments.what, chart);
