@@ -69,10 +69,15 @@ impl Repository {
         }
         // This also finishes a creation that was interrupted.
         self.replace_password(&first_password).await?;
+        let has_rival = not_created.as_ref().is_some_and(|error| error.kind == Kind::Damaged);
         for look in 0..looks {
             sleep(pause * look.min(1)).await;
             match self.open().await {
                 Err(again) if again.kind == Kind::WrongPassword => error = again,
+                // A rival stores its key before its configuration.
+                Err(again) if again.kind == Kind::Missing && has_rival => {
+                    error = not_created.clone().unwrap_or(again);
+                }
                 result => return result.map_err(|again| not_created.unwrap_or(again)),
             }
         }

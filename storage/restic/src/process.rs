@@ -9,7 +9,12 @@ use crate::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
-    collections::BTreeMap, io, path::Path, process::Stdio, sync::atomic::Ordering, time::Duration,
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+    process::Stdio,
+    sync::atomic::Ordering,
+    time::Duration,
 };
 use tokio::{
     fs,
@@ -87,6 +92,13 @@ struct Messages {
     cause: Option<(Kind, String)>,
     failed_to_open: bool,
     has_skipped_snapshots: bool,
+    /// A key that restic has listed and then not found, which has ended its run.
+    lost_key: Option<String>,
+}
+
+fn lost_key(line: &str) -> Option<String> {
+    let (key, _) = line.strip_prefix("Load(<key/")?.split_once('>')?;
+    is_about_absence(line).then(|| key.to_owned())
 }
 
 impl Messages {
@@ -103,6 +115,7 @@ impl Messages {
             return true;
         }
         let Some((request, rest)) = text.split_once(RETRY) else {
+            self.lost_key = self.lost_key.take().or_else(|| lost_key(text));
             self.failed_to_open |= text.contains("unable to open config file");
             let is_better = |(known, _): &(Kind, String)| {
                 *known == Kind::Failed && (kind != Kind::Failed || text.len() < line.trim().len())
@@ -128,6 +141,7 @@ impl Messages {
             return true;
         }
         self.failed_to_open = is_about_opening(text);
+        self.lost_key = lost_key(text);
         let is_guess = kind == Kind::Full && Kind::of_line(reason) != Kind::Full;
         let guess = if is_guess { "probably, because every write ends with " } else { "" };
         self.cause = Some((kind, format!("{guess}{reason}")));
@@ -199,18 +213,38 @@ impl Repository {
     ) -> Result<Finished, Error> {
         let uses_proxy = has_proxy() && !self.bypasses_proxy.load(Ordering::Relaxed);
         let mut messages = Messages::default();
-        let first = Box::pin(self.attempt(call, uses_proxy, &mut to, &mut messages)).await;
+        let first = self.attempts(call, uses_proxy, &mut to, &mut messages).await;
         let is_blocked =
             |error: &Error| matches!(error.kind, Kind::Unreachable | Kind::Login | Kind::Failed);
         if !(uses_proxy && messages.failed_to_open && first.as_ref().is_err_and(is_blocked)) {
             return first;
         }
-        match Box::pin(self.attempt(call, false, &mut to, &mut Messages::default())).await {
+        match self.attempts(call, false, &mut to, &mut Messages::default()).await {
             Err(error) if error.kind == Kind::Unreachable => first,
             second => {
                 self.bypasses_proxy.store(true, Ordering::Relaxed);
                 second
             }
+        }
+    }
+
+    /// Starts again if another machine removes a key while restic tries the keys, which it does before any work. A key
+    /// that is missing twice is damage.
+    async fn attempts(
+        &self,
+        call: Call<'_>,
+        uses_proxy: bool,
+        to: &mut Option<Output<'_>>,
+        messages: &mut Messages,
+    ) -> Result<Finished, Error> {
+        let mut lost_keys = BTreeSet::new();
+        loop {
+            let result = Box::pin(self.attempt(call, uses_proxy, to, messages)).await;
+            if result.is_ok() || !messages.lost_key.take().is_some_and(|key| lost_keys.insert(key))
+            {
+                return result;
+            }
+            *messages = Messages::default();
         }
     }
 

@@ -92,6 +92,33 @@ async fn machines_that_create_a_repository_at_once_share_it() {
 }
 
 #[tokio::test]
+async fn key_that_another_machine_replaces_is_no_damage() {
+    if !prerequisites::require_programs(&["restic"]) {
+        return;
+    }
+    let root = tempfile::tempdir().unwrap();
+    let (root, folder) = (root.path(), root.path().join("site"));
+    let settings = settings(root, folder.to_str().unwrap(), "one");
+    let plain = Repository::new(settings.clone()).unwrap();
+    plain.run(Call::of(&["init"])).await.unwrap();
+    // restic lists a broken link and cannot open it, like a key that is removed in between.
+    fs::rename(folder.join("keys"), root.join("new-keys")).unwrap();
+    fs::create_dir(folder.join("keys")).unwrap();
+    std::os::unix::fs::symlink("gone", folder.join("keys").join("a".repeat(64))).unwrap();
+    assert_eq!(plain.list().await.unwrap_err().kind, Kind::Damaged, "it stays unreadable");
+
+    let program = root.join("restic-beside-a-rival");
+    let rival = "[ -e tried ] && rm site/keys/* && mv new-keys/* site/keys; touch tried";
+    let script = format!("#!/bin/sh\n(cd '{}'; {rival})\nexec restic \"$@\"\n", root.display());
+    // A file that this process has written is busy while another test's child has not yet closed it.
+    fs::write(root.join("script"), script).unwrap();
+    let mut install = std::process::Command::new("install");
+    assert!(install.arg(root.join("script")).arg(&program).status().unwrap().success());
+    let repository = Repository::new(Settings { program, ..settings }).unwrap();
+    assert_eq!(repository.list().await, Ok(Vec::new()));
+}
+
+#[tokio::test]
 async fn append_only_server_takes_backups_and_its_errors_come_at_once() {
     if !prerequisites::require_programs(&["restic", "rclone"]) {
         return;
