@@ -137,6 +137,10 @@ fn model_failure(report: &ModelReport) -> Option<RunFailure> {
 
 impl ShrinkableRun for ModelRun {
     fn run(&self, size: &RunSize) -> Option<RunFailure> {
+        // Each store of that workload needs a host of its own.
+        if self.0.bad_updates && size.hosts < 2 {
+            return None;
+        }
         model_failure(&run_one(self.of(size)))
     }
 
