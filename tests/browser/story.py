@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from compose import upload_project
 from console import Tab, answer, chromium, expect, muster
-from views import check_colours, check_map, check_menu, check_overview, check_trouble, search_logs
+from views import check_colours, check_map, check_menu, check_overview, check_trouble, check_wording, search_logs
 
 HOSTILE = "<script>alert(1)</script> \"'><img src=x onerror=alert(1)> `$(id)`"
 PAGES = [
@@ -95,6 +95,7 @@ def deploy(tab):
     done("it is deployed from the catalog and runs; its hostile output stays text")
     search_logs(tab)
     check_colours(tab)
+    check_wording(tab)
     tab.open("acme/deployments/shop")
     done("the hosts search their logs, which are paged and downloaded; control codes are drawn as on a terminal")
 

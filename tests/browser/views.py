@@ -69,6 +69,16 @@ def check_colours(tab):
         assert min(black["rgb"]) > 100 if theme == "dark" else max(white["rgb"]) < 130, (theme, black, white)
 
 
+def check_wording(tab):
+    remedies = {
+        "wait for these validators, or certify with --override": "wait for these validators, or certify with an override",
+        "name one with --app: web, db": "name one: web, db",
+        "run `muster rollout resume shop --now`; or leave out --now": "run `muster rollout resume shop --now`; or do not ignore windows and freezes",
+    }
+    reword = "texts => import('./wording.js').then(({ withoutFlags }) => texts.map(withoutFlags))"
+    assert tab.page.evaluate(reword, list(remedies)) == list(remedies.values())
+
+
 def check_overview(tab):
     """An update of shop has failed, and a control node is down."""
     tab.open("acme/")
