@@ -854,6 +854,7 @@ export type DeployRequest = {
   compose?: ComposeProject;
   data: string;
   stopped: boolean;
+  keep_version?: boolean;
 };
 
 export type Deployment = {

@@ -34,6 +34,8 @@ pub enum Source {
     Image(Box<v1::Application>),
     /// Name and version of a stored package.
     Package(Name, String),
+    /// The package version that the deployment has.
+    Present,
 }
 
 /// Names for `unset` of fields of the deployment, beside `env.NAME`, `label.KEY` and `param.KEY`.
@@ -92,7 +94,12 @@ pub fn check(request: &v1::DeployRequest) -> Result<(), Rejection> {
         return Err(invalid("unset", message, remedy));
     }
     let settings = request.settings.clone().unwrap_or_default();
-    if let Some(v1::deploy_request::Source::Package(package)) = &request.source
+    let package = match &request.source {
+        Some(v1::deploy_request::Source::Package(package)) => Some(package),
+        Some(v1::deploy_request::Source::KeepVersion(_)) => Some(&request.name),
+        _ => None,
+    };
+    if let Some(package) = package
         && (settings != v1::ApplicationSettings::default() || request.unset.iter().any(is_setting))
     {
         let message = format!("the settings of the applications of {package} are fixed");
@@ -105,7 +112,7 @@ pub fn check(request: &v1::DeployRequest) -> Result<(), Rejection> {
 /// The changes of a `Deploy`: a package version if one is generated, then the deployment.
 ///
 /// # Errors
-/// `INVALID_OPTION`, or `UNKNOWN_PACKAGE`.
+/// `INVALID_OPTION`, `UNKNOWN_PACKAGE`, or `UNKNOWN_DEPLOYMENT`.
 pub fn deploy(
     schema: &Schema,
     state: &State,
@@ -128,9 +135,16 @@ pub fn deploy(
                     .reject(format!("there is no package {name} {version}"))
                     .at("package")
             })?;
-            let selected =
-                (!request.app.is_empty()).then(|| position_of(&package, &request.app, "app"));
-            (package, selected.transpose()?)
+            with_selected(package, &request.app)?
+        }
+        Source::Present => {
+            let package =
+                stored(state, &tenant, &spec.package, &spec.version).ok_or_else(|| {
+                    Code::UnknownDeployment
+                        .reject(format!("there is no deployment {name}"))
+                        .at("name")
+                })?;
+            with_selected(package, &request.app)?
         }
         Source::Image(image) => {
             let current = stored(state, &tenant, &spec.package, &spec.version);
@@ -174,6 +188,15 @@ pub fn deploy(
     draft.spec = Some(spec);
     changes.push(Change { warnings, ..deployment_change(schema, state, draft) });
     Ok(changes)
+}
+
+/// The package with the position of the application that a request names.
+fn with_selected(
+    package: v1::Package,
+    app: &str,
+) -> Result<(v1::Package, Option<usize>), Rejection> {
+    let selected = (!app.is_empty()).then(|| position_of(&package, app, "app")).transpose()?;
+    Ok((package, selected))
 }
 
 fn is_sidecar(application: &v1::Application) -> bool {

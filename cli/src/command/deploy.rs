@@ -12,10 +12,9 @@ pub(super) use settings::volume;
 
 use crate::{
     client::request_id,
-    command::{Session, apply, compose, get, image, status},
+    command::{Session, apply, compose, image, status},
     failure::Failure,
     parse,
-    render::word,
     resource_kind::ResourceKind,
 };
 use api::{
@@ -44,7 +43,7 @@ use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
     muster deploy shop@1.2 --name shop --cluster north --cluster south --wait=5m\n  \
     muster deploy shop@1.2 --cluster north --profile gpu --param CITY=Oslo --param-secret PASSWORD=shop/db\n  \
     muster deploy shop@1.2 --cluster north --follow certified\n  \
-    muster deploy --name shop --env LEVEL=debug --unset env.REGION   only change settings\n\
+    muster deploy --name shop --keep-version --env LEVEL=debug      only change settings\n\
     \n\
     In an existing deployment, only the image and the given settings change.\n\
     --port, --volume, --device, --values and --set replace the previous list.\n\
@@ -54,8 +53,8 @@ pub struct Arguments {
     #[command(flatten)]
     given: given::GivenFlags,
     /// Image or Helm chart (NAME[:TAG] in the registry, a digest, a URL, or a path to push), Kubernetes resources (a file or
-    /// folder), a Compose file or its folder, or PACKAGE@VERSION [default: the present version of --name]
-    #[arg(required_unless_present_any = ["values", "name"], default_value = "", hide_default_value = true)]
+    /// folder), a Compose file or its folder, or PACKAGE@VERSION
+    #[arg(required_unless_present_any = ["values", "name", "keep_version"], default_value = "", hide_default_value = true)]
     what: String,
     /// A chart, as in `helm install RELEASE CHART`; WHAT is then the name of the release and the deployment
     #[arg(id = "second", value_name = "CHART", conflicts_with = "release")]
@@ -63,6 +62,9 @@ pub struct Arguments {
     /// Name of the deployment [default: the name of the application, package or project]
     #[arg(long)]
     name: Option<String>,
+    /// Change only the settings of the deployment --name, such as --env; it takes the place of WHAT
+    #[arg(long, requires = "name", conflicts_with_all = ["what", "version", "repo"])]
+    keep_version: bool,
     /// Application that gets the image and the overrides [default: the only one, or the one named like the repository]
     #[arg(long, value_name = "NAME")]
     app: Option<String>,
@@ -204,7 +206,8 @@ impl Arguments {
         Ok(v1::DeployRequest {
             source: self
                 .names_package()
-                .then(|| Source::Package(self.what.trim_start_matches("package/").to_owned())),
+                .then(|| Source::Package(self.what.trim_start_matches("package/").to_owned()))
+                .or(self.keep_version.then_some(Source::KeepVersion(true))),
             app: self.app.clone().unwrap_or_default(),
             partitions: self.partitions,
             env: literals
@@ -223,38 +226,15 @@ impl Arguments {
     }
 }
 
-/// `PACKAGE@VERSION` of a deployment whose settings alone are to change.
-async fn present_package(
-    session: &Session,
-    arguments: &Arguments,
-    name: &str,
-) -> Result<String, Failure> {
-    // An unset variable of a script must not turn an update into a success without effect.
-    let settings = [
-        "env",
-        "env_secret",
-        "secret_file",
-        "unset",
-        "partitions",
-        "memory",
-        "cpu",
-        "max_unavailable",
-    ];
-    if !settings.iter().any(|id| arguments.given.has(id)) {
-        let remedy = "name an image, a file or a package; or change a setting, such as --env";
-        return Err(Failure::usage("nothing to deploy is named".into(), remedy).at("what"));
-    }
-    session.printer.say(&format!("no image is named, so {name} keeps its version"));
-    let spec = get::read(session, ResourceKind::Deployment, name).await?["spec"].take();
-    Ok(format!("{}@{}", word(&spec["package"]), word(&spec["version"])))
-}
-
 pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<ExitCode, Failure> {
     if let Some(named) = project::named_by(&arguments)? {
         return Box::pin(project::run(session, &arguments, &named)).await;
     }
-    if let Some(name) = arguments.name.as_deref().filter(|_| !arguments.given.has("what")) {
-        arguments.what = present_package(session, &arguments, name).await?;
+    // An unset variable of a script must not turn an update into a success without effect.
+    if !arguments.given.has("what") && !arguments.keep_version {
+        let remedy =
+            "name an image, a file or a package; to change only settings, add --keep-version";
+        return Err(Failure::usage("nothing to deploy is named".into(), remedy).at("what"));
     }
     if let Some(chart) = arguments.second.take() {
         let release = std::mem::replace(&mut arguments.what, chart);

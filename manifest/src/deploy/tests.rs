@@ -102,6 +102,27 @@ fn digest(digit: char) -> String {
 }
 
 #[test]
+fn kept_version_is_the_one_at_the_time_of_the_change() {
+    let mut shop = Shop::new();
+    let request = json!({
+        "tenant": "acme", "name": "shop", "keep_version": true, "env": { "LEVEL": "low" },
+    });
+    let mut request: v1::DeployRequest = SCHEMA.read(&request).unwrap();
+    let missing = deploy(&SCHEMA, &shop.0, &request, &Source::Present).unwrap_err();
+    assert_eq!(missing.code, "UNKNOWN_DEPLOYMENT");
+    shop.image('a', "web", &json!({}));
+    shop.manifest("1", &[("till", 'a', "")]);
+    shop.manifest("2", &[("till", 'a', "env: {CITY: Oslo}")]);
+    let changes = deploy(&SCHEMA, &shop.0, &request, &Source::Present).unwrap();
+    let documents = changes.into_iter().map(|change| change.document).collect();
+    shop.decide(&convert::draft::batch(documents).unwrap());
+    let spec = shop.spec();
+    assert_eq!((spec.version.as_str(), &spec.overrides["till"].env), ("2", &request.env));
+    request.unset.push("port".to_owned());
+    assert_eq!(check(&request).unwrap_err().field, "settings");
+}
+
+#[test]
 fn package_of_a_manifest_keeps_every_setting() {
     let mut shop = Shop::new();
     shop.image('a', "web", &json!({}));

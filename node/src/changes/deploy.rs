@@ -58,6 +58,12 @@ fn check_decrypted(request: &v1::DeployRequest) -> Result<(), Status> {
     Err(rejected(Rejection { code: INVALID_OPTION.to_owned(), ..rejection }))
 }
 
+fn no_source() -> Status {
+    let remedy = "set image, package, compose or keep_version";
+    let missing = bad_field("image", "there is nothing to deploy", remedy);
+    rejected(Rejection { code: INVALID_OPTION.to_owned(), ..missing })
+}
+
 /// Takes the source out of a request for a Compose project. `data` alone is one too.
 fn take_project(request: &mut v1::DeployRequest) -> Result<Option<v1::ComposeProject>, Status> {
     match request.source.take() {
@@ -112,14 +118,11 @@ impl ChangeApplier {
                 let source = Some(Source::package(package).map_err(rejected)?);
                 return self.commit(&call, options, Deploy { request, source }).await;
             }
-            Some(Wanted::Compose(_)) | None => {
-                let missing = bad_field(
-                    "image",
-                    "there is nothing to deploy",
-                    "set image, package or compose",
-                );
-                return Err(rejected(Rejection { code: INVALID_OPTION.to_owned(), ..missing }));
+            Some(Wanted::KeepVersion(true)) => {
+                let source = Some(Source::Present);
+                return self.commit(&call, options, Deploy { request, source }).await;
             }
+            Some(Wanted::Compose(_) | Wanted::KeepVersion(false)) | None => return Err(no_source()),
         };
         if let Some(mut settings) = request.settings.take() {
             if found.application.driver() == v1::DriverKind::Helm {

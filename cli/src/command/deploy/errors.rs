@@ -17,6 +17,9 @@ pub(super) async fn with_suggestion(
     let (kind, names) = match failure.reason.as_str() {
         "UNKNOWN_CLUSTER" => (ResourceKind::Cluster, arguments.clusters.as_slice()),
         "UNKNOWN_PACKAGE" => (ResourceKind::Package, std::slice::from_ref(&arguments.what)),
+        "UNKNOWN_DEPLOYMENT" if arguments.keep_version => {
+            (ResourceKind::Deployment, arguments.name.as_slice())
+        }
         _ if failure.field == "targets" => return failure.at("cluster"),
         "UNKNOWN_CONTENT" | "REGISTRY_FAILED" => {
             return of_source(session, arguments, failure).await;
@@ -44,7 +47,7 @@ async fn of_source(session: &Session, arguments: &Arguments, failure: Failure) -
         format!("there is no file {what}, and it is no image either: {}", failure.message)
     } else if get::read(session, ResourceKind::Deployment, name).await.is_ok() {
         format!(
-            "{}\n  to change only the settings of deployment {name}, add your flags to `muster deploy --name {name}`",
+            "{}\n  to change only the settings of deployment {name}, add your flags to `muster deploy --name {name} --keep-version`",
             failure.message
         )
     } else {
