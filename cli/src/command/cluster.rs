@@ -8,6 +8,7 @@ use crate::{
         delete::{keeping_releases, remove},
         get, members,
         patch::Patch,
+        wait::WaitFlag,
     },
     failure::Failure,
     parse,
@@ -42,6 +43,8 @@ pub enum Verb {
         /// Remove a field: members, environment or label.KEY; repeat for more
         #[arg(long, value_name = "FIELD")]
         unset: Vec<String>,
+        #[command(flatten)]
+        wait: WaitFlag,
     },
     /// Register a Kubernetes cluster, and install the agent that manages its Helm charts
     #[command(after_help = "Examples:\n  \
@@ -58,6 +61,8 @@ pub enum Verb {
         /// Names of the hosts
         #[arg(required = true, value_name = "HOST")]
         hosts: Vec<String>,
+        #[command(flatten)]
+        wait: WaitFlag,
     },
     /// Remove hosts from a cluster; their jobs move to other hosts
     #[command(after_help = "Examples:\n  \
@@ -68,6 +73,8 @@ pub enum Verb {
         /// Names of the hosts
         #[arg(required = true, value_name = "HOST")]
         hosts: Vec<String>,
+        #[command(flatten)]
+        wait: WaitFlag,
     },
     /// Set labels of a cluster, and remove those written as KEY-
     #[command(after_help = "Examples:\n  \
@@ -119,7 +126,7 @@ pub struct LabelArguments {
     #[arg(long)]
     now: bool,
     #[command(flatten)]
-    wait: super::wait::WaitFlag,
+    wait: WaitFlag,
 }
 
 /// Parses `key=value` to set a label, or `key-` to remove it.
@@ -147,24 +154,25 @@ pub(super) async fn change_labels(
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Create { name, members, environment, peers, labels, unset } => {
+        Verb::Create { name, members, environment, peers, labels, unset, wait } => {
             let patch = Patch::new(ResourceKind::Cluster, &name)
                 .set("members", Some(members).filter(|members| !members.is_empty()))
                 .set("environment", environment)
                 .set("peers", peers)
-                .labels(&labels);
+                .labels(&labels)
+                .wait(wait);
             patch.unset(&unset, &["members", "environment"])?.create_or_update(session).await
         }
         Verb::Import(wanted) => {
             import::install(session, &wanted).await?;
             Box::pin(run(session, wanted.cluster(session).await?)).await
         }
-        Verb::AddHost { name, hosts } => {
-            let patch = Patch::new(ResourceKind::Cluster, &name);
+        Verb::AddHost { name, hosts, wait } => {
+            let patch = Patch::new(ResourceKind::Cluster, &name).wait(wait);
             patch.set("members", Some(json!({ "$add": hosts }))).update(session).await
         }
-        Verb::RemoveHost { name, hosts } => {
-            let patch = Patch::new(ResourceKind::Cluster, &name);
+        Verb::RemoveHost { name, hosts, wait } => {
+            let patch = Patch::new(ResourceKind::Cluster, &name).wait(wait);
             patch.set("members", Some(json!({ "$remove": hosts }))).update(session).await
         }
         Verb::Label(arguments) => change_labels(session, ResourceKind::Cluster, &arguments).await,

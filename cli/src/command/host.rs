@@ -15,6 +15,7 @@ use crate::{
         drain, get,
         patch::Patch,
         print_outcome,
+        wait::WaitFlag,
     },
     failure::Failure,
     parse,
@@ -55,6 +56,8 @@ pub enum Verb {
         /// Remove a field: site, zone or label.KEY; repeat for more
         #[arg(long, value_name = "FIELD")]
         unset: Vec<String>,
+        #[command(flatten)]
+        wait: WaitFlag,
     },
     /// Register the hosts of a CSV file, with their sites, regions and clusters
     Import(import::Arguments),
@@ -182,13 +185,14 @@ pub(super) enum Cordon {
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Register { name, site, zone, serial, uuid, labels, unset } => {
+        Verb::Register { name, site, zone, serial, uuid, labels, unset, wait } => {
             let patch = Patch::new(ResourceKind::Host, &name)
                 .set("site", site)
                 .set("zone", zone)
                 .annotation(SERIAL, serial)
                 .annotation(UUID, uuid)
-                .labels(&labels);
+                .labels(&labels)
+                .wait(wait);
             patch.unset(&unset, &["site", "zone"])?.create_or_update(session).await
         }
         Verb::Import(arguments) => import::run(session, &arguments).await,

@@ -105,6 +105,7 @@ impl Patch {
             ..Default::default()
         };
         let rollouts = self.wait.before_change(session, &request).await?;
+        let rollouts = rollouts.sets_members(self.manifest["spec"].get("members").is_some());
         let response =
             apply::send_manifests(session, request).await.map_err(Failure::without_location)?;
         apply::print(session, &response)?;

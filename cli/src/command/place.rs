@@ -5,6 +5,7 @@ use crate::{
         Session,
         cluster::{LabelArguments, change_labels},
         patch::Patch,
+        wait::WaitFlag,
     },
     failure::Failure,
     parse,
@@ -84,6 +85,8 @@ pub struct LocationFlags {
     /// Remove a field, or label.KEY; repeat for more
     #[arg(long, value_name = "FIELD")]
     unset: Vec<String>,
+    #[command(flatten)]
+    wait: WaitFlag,
 }
 
 pub(super) async fn region(session: &Session, verb: RegionVerb) -> Result<(), Failure> {
@@ -91,7 +94,11 @@ pub(super) async fn region(session: &Session, verb: RegionVerb) -> Result<(), Fa
         RegionVerb::Create { common, parent } => {
             let patch =
                 Patch::new(REGION, &common.name).set("parent", parent).labels(&common.labels);
-            patch.unset(&common.unset, &["parent"])?.create_or_update(session).await
+            patch
+                .unset(&common.unset, &["parent"])?
+                .wait(common.wait)
+                .create_or_update(session)
+                .await
         }
         RegionVerb::Label(arguments) => change_labels(session, REGION, &arguments).await,
         RegionVerb::Tree => tree(session).await,
@@ -108,6 +115,7 @@ pub(super) async fn site(session: &Session, verb: SiteVerb) -> Result<(), Failur
                 .set("address", address);
             let patch = patch.set("coordinates", coordinates).labels(&common.labels);
             patch
+                .wait(common.wait)
                 .unset(
                     &common.unset,
                     &["region", "timeZone", "address", "coordinates", "downloadRate"],

@@ -1,15 +1,17 @@
 //! `muster release`: submits versions of products and decides about them. `show` and `runs` print them.
 
+mod followers;
 mod runs;
 mod show;
 
 use crate::{
     client::request_id,
-    command::{Session, apply, deploy, get, watch},
+    command::{Session, apply, deploy, get, wait::WaitFlag, watch},
     failure::{Failure, exit},
     resource_kind::ResourceKind,
 };
 use api::{rpc, v1};
+use followers::Effect;
 
 /// A version of a product.
 #[derive(Debug, clap::Args)]
@@ -99,18 +101,29 @@ pub enum Verb {
     },
     /// Certify a version for production
     #[command(after_help = "Examples:\n  \
-        muster release certify shop@1.1 --reason 'change 4711'")]
+        muster release certify shop@1.1 --reason 'change 4711'\n\
+        \n\
+        --wait waits for the deployments of this tenant that follow the product.")]
     Certify {
         #[command(flatten)]
         decision: DecisionArguments,
         /// Certify even if validators have not passed; the timeline and the statement record this
         #[arg(long = "override")]
         overrides: bool,
+        #[command(flatten)]
+        wait: WaitFlag,
     },
     /// Block new installations of a version in production, and flag those that run
     #[command(after_help = "Examples:\n  \
-        muster release revoke shop@1.1 --reason 'loses receipts'")]
-    Revoke(DecisionArguments),
+        muster release revoke shop@1.1 --reason 'loses receipts'\n\
+        \n\
+        --wait waits for the deployments of this tenant that follow the product.")]
+    Revoke {
+        #[command(flatten)]
+        decision: DecisionArguments,
+        #[command(flatten)]
+        wait: WaitFlag,
+    },
     /// Permanently end validations and new installations in production
     #[command(after_help = "Examples:\n  \
         muster release retire shop@1.0 --reason 'end of support'")]
@@ -194,14 +207,16 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             };
             (session.client.change(rpc::releases::Retry, request).await, "offered again")
         }
-        Verb::Certify { decision, overrides } => (
-            session.client.change(rpc::releases::Certify, decided(&decision, overrides)).await,
-            "certified",
-        ),
-        Verb::Revoke(decision) => (
-            session.client.change(rpc::releases::Revoke, decided(&decision, false)).await,
-            "revoked",
-        ),
+        Verb::Certify { decision, overrides, wait } => {
+            let sent = session.client.change(rpc::releases::Certify, decided(&decision, overrides));
+            session.print_changed(&sent.await?, "certified")?;
+            return followers::wait(session, &decision.named, Effect::Take, wait).await;
+        }
+        Verb::Revoke { decision, wait } => {
+            let sent = session.client.change(rpc::releases::Revoke, decided(&decision, false));
+            session.print_changed(&sent.await?, "revoked")?;
+            return followers::wait(session, &decision.named, Effect::Leave, wait).await;
+        }
         Verb::Retire(decision) => (
             session.client.change(rpc::releases::Retire, decided(&decision, false)).await,
             "retired",

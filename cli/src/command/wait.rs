@@ -1,5 +1,7 @@
 //! `--wait` of the commands whose change may start rollouts.
 
+mod members;
+
 use crate::{
     command::{Session, get, status},
     failure::{Failure, exit},
@@ -29,6 +31,7 @@ pub(super) struct Rollouts {
     span: Option<Duration>,
     tenants: BTreeSet<String>,
     before: BTreeMap<String, Value>,
+    sets_members: bool,
 }
 
 impl WaitFlag {
@@ -58,7 +61,7 @@ impl WaitFlag {
         let tenants = span.map(|_| tenants_of(session, request)).unwrap_or_default();
         let rows = deployments(session, &tenants).await?;
         let before = rows.iter().map(|row| (word(&row["meta"]["resource"]), target(row))).collect();
-        Ok(Rollouts { span, tenants, before })
+        Ok(Rollouts { span, tenants, before, sets_members: false })
     }
 }
 
@@ -74,6 +77,11 @@ fn tenants_of(session: &Session, request: &v1::ApplyManifestsRequest) -> BTreeSe
 }
 
 impl Rollouts {
+    /// Says whether the change is about the members of its cluster, even if it is repeated and changes nothing.
+    pub(super) fn sets_members(self, sets_members: bool) -> Self {
+        Self { sets_members, ..self }
+    }
+
     /// Waits for the deployments that the change names or affects. A change that has changed nothing waits too, or a
     /// repeated command would succeed while its first rollout fails.
     pub(super) async fn wait(
@@ -98,6 +106,15 @@ impl Rollouts {
         let has_labels = labelled.iter().any(|own| own.changed || all.is_empty());
         let began = Instant::now();
         until_steps_end(session, &self.before, began + span).await?;
+        let mut moved = BTreeSet::new();
+        for own in of_kinds(&["clusters"]) {
+            if self.sets_members || own.changes.iter().any(|change| change.field == "spec.members")
+            {
+                moved.extend(
+                    members::until_jobs_have_left(session, &own.resource, began + span).await?,
+                );
+            }
+        }
         for row in deployments(session, &self.tenants).await? {
             let resource = word(&row["meta"]["resource"]);
             // A deployment that has lost its last cluster will never run.
@@ -105,16 +122,13 @@ impl Rollouts {
                 continue;
             }
             let is_affected = self.before.get(&resource) != Some(&target(&row))
+                || moved.contains(&resource)
                 // New labels wait behind a rollout that is under way.
                 || has_labels && (row["rollout"].is_object() || row["state"] == "DEPLOYING");
             all.extend(is_affected.then_some(resource));
         }
-        for_deployments(
-            session,
-            &all,
-            span.saturating_sub(Duration::from_secs(began.elapsed().as_secs())),
-        )
-        .await
+        let left = span.saturating_sub(Duration::from_secs(began.elapsed().as_secs()));
+        for_deployments(session, &all, left).await
     }
 }
 

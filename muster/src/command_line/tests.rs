@@ -7,7 +7,8 @@ use std::{collections::BTreeSet, fs, path::Path};
 /// The commands that start a rollout.
 const ROLLOUTS: &str = "deploy, apply, rollback, restart, stop, start, scale, drain, rollout resume, rollout accept-backup, \
     retry deployment, secret set, database rotate, source approve, source sync, source resume, cluster label, host label, \
-    site label, region label, host reboot, host update, host upgrade, kubernetes install, kubernetes upgrade, kubernetes remove";
+    site label, region label, host reboot, host update, host upgrade, kubernetes install, kubernetes upgrade, kubernetes remove, \
+    cluster create, cluster add-host, cluster remove-host, host register, site create, region create, release certify, release revoke";
 
 /// All commands without subcommands, each with its path.
 fn leaves(command: &Command) -> Vec<(Vec<&str>, &Command)> {

@@ -23,7 +23,11 @@ fn apply(cluster: &Cluster, own: &str, flags: &str) -> CommandOutput {
 }
 
 fn running_till() -> Cluster {
-    let cluster = acme(1, 1);
+    running_till_on(1)
+}
+
+fn running_till_on(hosts: usize) -> Cluster {
+    let cluster = acme(1, hosts);
     let (program, image) = (cluster.root().join("till.sh"), cluster.root().join("till"));
     fs::write(&program, PROGRAM).unwrap();
     muster(
@@ -31,6 +35,11 @@ fn running_till() -> Cluster {
         &format!("image init {} --name till --out {}", program.display(), image.display()),
     )
     .ok();
+    let file = image.join("application.json");
+    let mut description: serde_json::Value =
+        serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    description["stateless"] = true.into();
+    fs::write(file, description.to_string()).unwrap();
     muster(&cluster, "secret set key value=good").ok();
     muster(&cluster, "cluster label cluster/north mood=good").ok();
     let env = "--env OWN=good --env LABEL=${cluster.labels.mood} --env-secret SECRET=key/value";
@@ -92,4 +101,99 @@ fn manifest_of_a_cluster_waits_in_the_tenant_that_it_names() {
     fs::write(&file, north.to_string()).unwrap();
     let failed = cluster.cli(&["apply", "-f", file.to_str().unwrap(), "--wait", "2m"]);
     assert_eq!(failed.code, 4, "{failed:?}");
+}
+
+#[test]
+fn deploy_without_a_source_changes_settings_only_if_it_says_so() {
+    let cluster = running_till();
+    let version =
+        || muster(&cluster, "get deployment/till -o json").json()["spec"]["version"].take();
+    let before = version();
+    // As after `muster deploy $IMAGE` with an unset variable.
+    let refused = muster(&cluster, "deploy --name till --env OWN=bad");
+    assert!(refused.code == 2 && refused.stderr.contains("--keep-version"), "{refused:?}");
+    assert_eq!(muster(&cluster, "deploy --name till --keep-version --version 2").code, 2);
+    let failed = muster(&cluster, "deploy --name till --keep-version --env OWN=bad --wait 2m");
+    assert_eq!((failed.code, version()), (4, before), "{failed:?}");
+}
+
+#[test]
+fn change_of_members_waits_until_the_jobs_run_on_them() {
+    let cluster = running_till_on(2);
+    let host = || {
+        let jobs = muster(&cluster, "get jobs -o json").json();
+        let [copy] = &jobs["items"][0]["placements"].as_array().unwrap()[..] else {
+            panic!("{jobs}")
+        };
+        assert_eq!(jobs["items"][0]["phase"], "RUNNING");
+        copy["host"].as_str().unwrap().to_owned()
+    };
+    let first = host();
+    muster(&cluster, &format!("cluster remove-host north {first} --wait 2m")).ok();
+    let second = host();
+    assert_ne!(first, second);
+    let nowhere = muster(&cluster, &format!("cluster remove-host north {second} --wait 2m"));
+    assert!(nowhere.code == 3 && nowhere.stderr.contains("has no host"), "{nowhere:?}");
+    muster(&cluster, &format!("cluster add-host north {first} --wait 2m")).ok();
+    assert_eq!(host(), first);
+
+    let mut north = muster(&cluster, "get cluster/north --export -o json").json();
+    north["spec"]["members"] = json!([second]);
+    let file = cluster.root().join("north.yaml");
+    fs::write(&file, north.to_string()).unwrap();
+    muster(&cluster, &format!("apply -f {} --wait 2m", file.display())).ok();
+    assert_eq!(host(), second);
+}
+
+#[test]
+fn new_cluster_waits_for_the_deployments_that_select_it() {
+    let cluster = running_till_on(2);
+    muster(&cluster, "deploy --name till --keep-version --selector mood --wait 2m").ok();
+    muster(&cluster, "cluster remove-host north h2 --wait 2m").ok();
+    let failed = muster(&cluster, "cluster create south --members h2 --label mood=bad --wait 8s");
+    assert!(
+        [3, 4].contains(&failed.code) && failed.stderr.contains("deployment till"),
+        "{failed:?}"
+    );
+}
+
+#[test]
+fn decision_about_a_release_waits_for_its_followers() {
+    let cluster = running_till();
+    let (good, broken) = (cluster.root().join("till"), cluster.root().join("broken"));
+    let program = cluster.root().join("till.sh");
+    fs::write(&program, "#!/bin/sh\nexit 3\n").unwrap();
+    let init = format!("image init {} --name till --out {}", program.display(), broken.display());
+    muster(&cluster, &init).ok();
+    muster(&cluster, "product create shop").ok();
+    for (version, image) in [(1, &good), (2, &good), (3, &broken)] {
+        muster(&cluster, &format!("release submit shop@{version} --image {}", image.display()))
+            .ok();
+    }
+    let decide =
+        |decision: &str| muster(&cluster, &format!("release {decision} --reason x --wait 2m"));
+    decide("certify shop@2 --override").ok();
+    let env = "--env OWN=good --env SECRET=good --env LABEL=good";
+    muster(
+        &cluster,
+        &format!("deploy shop@2 --cluster north --replicas 1 --follow certified {env} --wait"),
+    )
+    .ok();
+    let older = decide("certify shop@1 --override");
+    assert!(older.code == 3 && older.stderr.contains("shop keeps version 2"), "{older:?}");
+    let failed = decide("certify shop@3 --override");
+    assert_eq!(failed.code, 4, "{failed:?}");
+    assert!(decide("revoke shop@3").ok().contains("1 of 1 replicas running"));
+}
+
+#[test]
+fn scale_resume_and_retry_wait_for_their_rollouts() {
+    let cluster = running_till();
+    let table = muster(&cluster, "scale till 2 --wait 2m").ok();
+    assert!(table.contains("2 of 2 replicas running"), "{table}");
+    assert_eq!(apply(&cluster, "bad", "--wait 2m").code, 4);
+    for line in ["rollout resume till --wait 2m", "retry deployment till --wait 2m"] {
+        let failed = muster(&cluster, line);
+        assert_eq!(failed.code, 4, "{line}: {failed:?}");
+    }
 }

@@ -6,7 +6,7 @@ use super::Verb;
 use crate::{
     chart::output_of,
     client::now_ms,
-    command::{Session, get, token},
+    command::{Session, get, token, wait::WaitFlag},
     failure::{Failure, exit},
     parse,
     registry::RegistryClient,
@@ -75,7 +75,8 @@ impl ImportFlags {
             .map(str::to_owned)
             .collect();
         let Self { name, environment, labels, .. } = self;
-        Ok(Verb::Create { peers: None, name, members, environment, labels, unset: Vec::new() })
+        let (unset, wait) = (Vec::new(), WaitFlag::default());
+        Ok(Verb::Create { peers: None, name, members, environment, labels, unset, wait })
     }
 
     fn kubectl(&self, arguments: &[&str]) -> Command {
