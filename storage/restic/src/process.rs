@@ -33,6 +33,8 @@ const PROGRESS_BYTES_PER_SECOND: u64 = 250;
 const STOP_WITHIN: Duration = Duration::from_secs(3);
 const LINE_BYTES_MAX: u64 = 4 << 10;
 const OUTPUT_BYTES_MAX: usize = 64 << 20;
+/// restic itself tries no more keys than this.
+const LOST_KEYS_MAX: usize = 20;
 const RETRY: &str = " returned error, retrying after ";
 
 pub(crate) type Output<'a> = &'a mut (dyn AsyncWrite + Send + Unpin);
@@ -240,7 +242,9 @@ impl Repository {
         let mut lost_keys = BTreeSet::new();
         loop {
             let result = Box::pin(self.attempt(call, uses_proxy, to, messages)).await;
-            if result.is_ok() || !messages.lost_key.take().is_some_and(|key| lost_keys.insert(key))
+            if result.is_ok()
+                || !messages.lost_key.take().is_some_and(|key| lost_keys.insert(key))
+                || lost_keys.len() > LOST_KEYS_MAX
             {
                 return result;
             }
