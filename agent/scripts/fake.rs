@@ -126,7 +126,7 @@ impl ScriptedHost {
         }
         match step {
             Step::FetchImage { image, .. } => match failure_at(failure, FailureStage::Fetch) {
-                Some(failure) => self.fail(&key, failure),
+                Some(failure) => self.fail(&key, ActiveStep::Fetching(image), failure),
                 None => {
                     self.images.insert(image);
                 }
@@ -178,7 +178,7 @@ impl ScriptedHost {
             "{key} is started while a copy of it runs"
         );
         if let Some(failure) = failure_at(failure, FailureStage::Start) {
-            return self.fail(key, failure);
+            return self.fail(key, ActiveStep::Starting, failure);
         }
         assert!(self.images.contains(&workload.image), "{key} starts without its image");
         self.starts += 1;
@@ -201,7 +201,7 @@ impl ScriptedHost {
         );
     }
 
-    fn fail(&mut self, key: &JobKey, failure: StepFailure) {
+    fn fail(&mut self, key: &JobKey, step: ActiveStep, failure: StepFailure) {
         let (reason, text) = match failure.stage {
             FailureStage::Fetch => ("IMAGE", "cannot fetch the image"),
             FailureStage::Lease => ("NO_LEASE", "too little of the lease is left"),
@@ -214,7 +214,8 @@ impl ScriptedHost {
             text: text.to_owned(),
             permanent: failure.permanent,
         };
-        let records = failed(&self.agent_state, key, &failure, self.now_boot_ms, &self.tuning);
+        let records =
+            failed(&self.agent_state, key, step, &failure, self.now_boot_ms, &self.tuning);
         self.remember(&records);
     }
 

@@ -94,6 +94,12 @@ impl HostScript {
                 let found = keys.next().and_then(|key| self.host.found.get_mut(&key));
                 found.ok_or("no such job")?.checks = Checks::Failing;
             }
+            // lose-image PARTITION: the image of its last launch is damaged.
+            "lose-image" => {
+                let job = keys.next().and_then(|key| self.host.agent_state.job(&key));
+                let launch = job.and_then(|job| job.launch.as_ref()).ok_or("no launch")?;
+                self.host.images.remove(&launch.workload.image);
+            }
             // lacks-secret [PARTITION..]: the jobs whose secrets are not on the host.
             "lacks-secret" => {
                 let (reason, text) = ("SECRET".to_owned(), "not found".to_owned());

@@ -391,7 +391,7 @@ impl Engine {
         }
         if let (Err(failure), false) = (&result, busy == ActiveStep::Stopping) {
             let tuning = Tuning::default();
-            let records = failed(&edge.memory, &key, failure, now_boot_ms, &tuning);
+            let records = failed(&edge.memory, &key, busy, failure, now_boot_ms, &tuning);
             self.apply_records(host, &records);
         }
         self.schedule_machine_event(host);

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{JobKey, Order, Phase, Revision, UpdateRules, Value, Workload};
+use model::{Digest, JobKey, Order, Phase, Revision, UpdateRules, Value, Workload};
 use serde::{Deserialize, Serialize};
 
 use super::{AcceptedOrder, SavedJob, StateRecord};
+use crate::images::needed_by;
 
 /// The state of a job's update. It has a file of its own: see `update_file`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,5 +139,19 @@ impl SavedJob {
     pub(crate) fn workloads(&self) -> impl Iterator<Item = &Arc<Workload>> {
         let ordered = self.order.iter().map(|order| &order.scheduled.workload);
         ordered.chain(self.launch.iter().map(|launch| &launch.workload)).chain(&self.last_good)
+    }
+
+    /// Whether its order has this image, or it downloads the image for its group.
+    pub(crate) fn is_ordered(&self, image: Digest) -> bool {
+        let late = self.update.rules.group.iter().flat_map(|group| &group.late_images).copied();
+        self.running_order().is_some_and(|order| {
+            needed_by(&order.scheduled.workload).chain(late).any(|needed| needed == image)
+        })
+    }
+
+    /// Whether it may yet use this image, for its order or for an earlier version.
+    pub(crate) fn needs(&self, image: Digest) -> bool {
+        let mut own = self.workloads().flat_map(|workload| needed_by(workload));
+        self.is_ordered(image) || self.running_order().is_some() && own.any(|own| own == image)
     }
 }

@@ -5,7 +5,7 @@ use guard::state::{ExitReason, JobExit};
 use model::{JobError, JobKey, RESTARTS_HERE, RestartPolicy, ScheduledState, Workload};
 use planner::retry as backoff;
 
-use super::{ObservedJob, Tuning};
+use super::{ActiveStep, ObservedJob, Tuning};
 use crate::agent_state::{
     AcceptedOrder, AgentState, Backoff, JobUpdate, RetryState, SavedJob, Stage, StateRecord,
 };
@@ -64,6 +64,7 @@ pub struct Failure {
 pub fn failed(
     agent_state: &AgentState,
     key: &JobKey,
+    step: ActiveStep,
     failure: &Failure,
     now_boot_ms: u64,
     tuning: &Tuning,
@@ -73,7 +74,12 @@ pub fn failed(
         if failure.stage != FailureStage::Fetch {
             records.push(StateRecord::Ended { key: key.clone() });
         }
-        let tried = failure.stage != FailureStage::Withdrawn;
+        // A download can fail just before a rollback replaces its order, and must not count against the rollback.
+        let is_outdated = matches!(step, ActiveStep::Fetching(image) if !job.needs(image));
+        let tried = failure.stage != FailureStage::Withdrawn && !is_outdated;
+        // The image of an earlier version may be gone for good, which says nothing about the ordered one.
+        let is_earlier = matches!(step, ActiveStep::Fetching(image) if !job.is_ordered(image));
+        let failure = &Failure { permanent: failure.permanent && !is_earlier, ..failure.clone() };
         if let Some(order) = job.running_order().filter(|_| tried) {
             let is_download = failure.stage == FailureStage::Fetch && failure.reason == IMAGE;
             let launched = job.launch.as_ref().filter(|_| !is_download).map(|last| &last.workload);

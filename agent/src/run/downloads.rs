@@ -10,9 +10,8 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::AgentLoop;
-use crate::agent_state::SavedJob;
 use crate::download_watch::{Contact, DownloadState, DownloadWatch};
-use crate::images::{DownloadProgress, needed_by};
+use crate::images::DownloadProgress;
 use crate::reconcile::ActiveStep;
 
 /// A `stopAfter` of this length outlasts the backlog of any download, in ms.
@@ -39,7 +38,7 @@ impl<D: Disk> AgentLoop<D> {
     pub(super) fn follow_downloads(&mut self) {
         let state = self.log.state();
         let is_unwanted = |(key, image): &(JobKey, Digest), _: &mut _| {
-            !state.job(key).is_some_and(|job| needs(job, *image))
+            !state.job(key).is_some_and(|job| job.needs(*image))
         };
         for ((key, image), (step, _)) in self.downloads.running.extract_if(.., is_unwanted) {
             tracing::info!(job = %key, %image, "ending a download that is no longer needed");
@@ -93,11 +92,4 @@ impl<D: Disk> AgentLoop<D> {
     fn download_rate_path(&self) -> PathBuf {
         self.config.data.join("download-rate")
     }
-}
-
-/// Whether a job may yet run this image, or downloads it for its group.
-fn needs(job: &SavedJob, image: Digest) -> bool {
-    let late = job.update.rules.group.iter().flat_map(|group| &group.late_images).copied();
-    let own = job.workloads().flat_map(|workload| needed_by(workload));
-    job.running_order().is_some() && own.chain(late).any(|needed| needed == image)
 }

@@ -73,7 +73,7 @@ impl<D: Disk> AgentLoop<D> {
         }
         self.keep_last_lines_of_start(placed).await;
         let now = self.deps.driver.boottime_ms();
-        let records = failed(self.log.state(), &key, &failure, now, &self.config.tuning);
+        let records = failed(self.log.state(), &key, busy, &failure, now, &self.config.tuning);
         Ok(self.log.remember(&records).await?)
     }
 

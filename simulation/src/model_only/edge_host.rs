@@ -337,7 +337,7 @@ impl ModelSimulation {
         }
         let mut records = Vec::new();
         if let (Err(failure), false) = (&result, busy == ActiveStep::Stopping) {
-            records = failed(&agent.memory, &key, failure, now_boot_ms, &Tuning::default());
+            records = failed(&agent.memory, &key, busy, failure, now_boot_ms, &Tuning::default());
         }
         if self.remember(host, &records) {
             self.rounds(host);
