@@ -231,7 +231,7 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
         return Box::pin(project::run(session, &arguments, &named)).await;
     }
     // An unset variable of a script must not turn an update into a success without effect.
-    if !arguments.given.has("what") && !arguments.keep_version {
+    if arguments.what.is_empty() && !arguments.keep_version {
         let remedy =
             "name an image, a file or a package; to change only settings, add --keep-version";
         return Err(Failure::usage("nothing to deploy is named".into(), remedy).at("what"));

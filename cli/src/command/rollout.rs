@@ -129,7 +129,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<ExitCode, Failu
 
 async fn show(session: &Session, name: &str) -> Result<(), Failure> {
     let found = get::read(session, ResourceKind::Deployment, name).await?;
-    let clusters = clusters(session, name).await?;
+    let clusters = clusters(session, &word(&found["meta"]["resource"])).await?;
     if session.printer.is_structured() {
         return session.printer.document(&json!({ "deployment": found, "clusters": clusters }));
     }
@@ -157,12 +157,10 @@ fn transfers(clusters: &[Value]) -> Option<String> {
 }
 
 /// A deployment on each of its clusters.
-async fn clusters(session: &Session, name: &str) -> Result<Vec<Value>, Failure> {
-    let tenant = session.client.tenant().await?;
-    let resource = ResourceKind::Deployment.resource(&tenant, name)?;
+pub(super) async fn clusters(session: &Session, resource: &str) -> Result<Vec<Value>, Failure> {
     all_pages(async |page_token: String| {
         let request = v1::ListDeploymentClustersRequest {
-            resource: resource.clone(),
+            resource: resource.to_owned(),
             page_size: 500,
             page_token,
             ..v1::ListDeploymentClustersRequest::default()

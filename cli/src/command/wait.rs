@@ -1,6 +1,6 @@
 //! `--wait` of the commands whose change may start rollouts.
 
-mod members;
+mod moves;
 
 use crate::{
     command::{Session, get, status},
@@ -77,7 +77,7 @@ fn tenants_of(session: &Session, request: &v1::ApplyManifestsRequest) -> BTreeSe
 }
 
 impl Rollouts {
-    /// Says whether the change is about the members of its cluster, even if it is repeated and changes nothing.
+    /// Says whether the change is about the members of its clusters, even if it is repeated and changes nothing.
     pub(super) fn sets_members(self, sets_members: bool) -> Self {
         Self { sets_members, ..self }
     }
@@ -106,22 +106,25 @@ impl Rollouts {
         let has_labels = labelled.iter().any(|own| own.changed || all.is_empty());
         let began = Instant::now();
         until_steps_end(session, &self.before, began + span).await?;
-        let mut moved = BTreeSet::new();
-        for own in of_kinds(&["clusters"]) {
-            if self.sets_members || own.changes.iter().any(|change| change.field == "spec.members")
-            {
-                moved.extend(
-                    members::until_jobs_have_left(session, &own.resource, began + span).await?,
-                );
-            }
-        }
+        let has_members = |own: &&v1::Outcome| {
+            self.sets_members && all.is_empty()
+                || own.changes.iter().any(|change| change.field == "spec.members")
+        };
+        let clusters = of_kinds(&["clusters"]).filter(has_members);
+        let clusters: Vec<_> = clusters.map(|own| own.resource.as_str()).collect();
+        let moved = moves::until_on_members(session, &clusters, began + span).await?;
         for row in deployments(session, &self.tenants).await? {
             let resource = word(&row["meta"]["resource"]);
+            let has_changed = self.before.get(&resource) != Some(&target(&row));
+            // A repeated command finds the deployment without targets, while its last jobs may still run.
+            if has_labels && (has_changed || number(&row["counts"]["total"]) == 0) {
+                moves::until_off_former_clusters(session, &row, began + span).await?;
+            }
             // A deployment that has lost its last cluster will never run.
             if all.contains(&resource) || number(&row["counts"]["total"]) == 0 {
                 continue;
             }
-            let is_affected = self.before.get(&resource) != Some(&target(&row))
+            let is_affected = has_changed
                 || moved.contains(&resource)
                 // New labels wait behind a rollout that is under way.
                 || has_labels && (row["rollout"].is_object() || row["state"] == "DEPLOYING");

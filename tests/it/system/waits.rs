@@ -1,9 +1,9 @@
 //! `--wait` of the commands that may start rollouts: it must never report a success that has not happened.
 
-use crate::acme;
+use crate::{BINARY, acme_of};
 use serde_json::json;
 use std::fs;
-use tests::{Cluster, CommandOutput};
+use tests::{Cluster, ClusterSettings, CommandOutput};
 
 /// The program fails unless all its variables are `good`.
 const PROGRAM: &str =
@@ -27,7 +27,7 @@ fn running_till() -> Cluster {
 }
 
 fn running_till_on(hosts: usize) -> Cluster {
-    let cluster = acme(1, hosts);
+    let cluster = acme_of(BINARY, ClusterSettings::steady(1), hosts);
     let (program, image) = (cluster.root().join("till.sh"), cluster.root().join("till"));
     fs::write(&program, PROGRAM).unwrap();
     muster(
@@ -132,8 +132,8 @@ fn change_of_members_waits_until_the_jobs_run_on_them() {
     muster(&cluster, &format!("cluster remove-host north {first} --wait 2m")).ok();
     let second = host();
     assert_ne!(first, second);
-    let nowhere = muster(&cluster, &format!("cluster remove-host north {second} --wait 2m"));
-    assert!(nowhere.code == 3 && nowhere.stderr.contains("has no host"), "{nowhere:?}");
+    let nowhere = muster(&cluster, &format!("cluster remove-host north {second} --wait 1s"));
+    assert!(nowhere.code == 3 && nowhere.stderr.contains("error: job till/north"), "{nowhere:?}");
     muster(&cluster, &format!("cluster add-host north {first} --wait 2m")).ok();
     assert_eq!(host(), first);
 
@@ -141,12 +141,14 @@ fn change_of_members_waits_until_the_jobs_run_on_them() {
     north["spec"]["members"] = json!([second]);
     let file = cluster.root().join("north.yaml");
     fs::write(&file, north.to_string()).unwrap();
+    muster(&cluster, &format!("apply -f {}", file.display())).ok();
+    // A repeated command changes nothing, and still waits.
     muster(&cluster, &format!("apply -f {} --wait 2m", file.display())).ok();
     assert_eq!(host(), second);
 }
 
 #[test]
-fn new_cluster_waits_for_the_deployments_that_select_it() {
+fn cluster_waits_for_the_deployments_that_begin_or_cease_to_select_it() {
     let cluster = running_till_on(2);
     muster(&cluster, "deploy --name till --keep-version --selector mood --wait 2m").ok();
     muster(&cluster, "cluster remove-host north h2 --wait 2m").ok();
@@ -155,6 +157,11 @@ fn new_cluster_waits_for_the_deployments_that_select_it() {
         [3, 4].contains(&failed.code) && failed.stderr.contains("deployment till"),
         "{failed:?}"
     );
+    muster(&cluster, "cluster label south mood- --wait 2m").ok();
+    muster(&cluster, "cluster label north mood- --wait 2m").ok();
+    let jobs = muster(&cluster, "get jobs -o json").json();
+    let has_copy = |job: &serde_json::Value| job["placements"][0].is_object();
+    assert!(!jobs["items"].as_array().unwrap().iter().any(has_copy), "{jobs}");
 }
 
 #[test]

@@ -9,11 +9,6 @@ use std::collections::BTreeSet;
 pub(super) struct GivenFlags(BTreeSet<String>);
 
 impl GivenFlags {
-    /// Whether the argument with this id was written, even if it is empty.
-    pub(super) fn has(&self, id: &str) -> bool {
-        self.0.contains(id)
-    }
-
     /// Rejects the first flag of `Flags` that was given, unless its long name is `allowed`.
     pub(super) fn reject<Flags: Args>(
         &self,

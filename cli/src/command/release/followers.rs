@@ -7,7 +7,7 @@ use crate::{
         wait::{self, WaitFlag},
     },
     failure::{Failure, exit},
-    render::word,
+    render::{number, word},
     resource_kind::{ListFilter, ResourceKind},
 };
 
@@ -44,11 +44,14 @@ pub(super) async fn wait(
     {
         let (name, own) = (word(&row["meta"]["name"]), word(&row["spec"]["version"]));
         let message = format!("the decision is stored, but deployment {name} keeps version {own}");
+        let rule = if should_have { "a newer" } else { "another" };
         let remedy = format!(
-            "it takes only a newer certified version, and none while its update is paused; see `muster release list {product}`"
+            "it needs {rule} certified version, and an update that is not paused; see `muster release list {product}`"
         );
         return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy));
     }
+    // A deployment without clusters will never run.
+    followers.retain(|row| number(&row["counts"]["total"]) > 0);
     let resources: Vec<_> = followers.iter().map(|row| word(&row["meta"]["resource"])).collect();
     wait::for_deployments(session, &resources, span).await
 }

@@ -1,52 +1,128 @@
-//! Waits for the jobs that a change of a cluster's members moves. Until they leave, they count as running.
+//! Waits for jobs that have to leave a host or a cluster. The progress of their deployment does not show them.
 
 use crate::{
-    command::{Session, status::POLL_INTERVAL},
+    command::{Session, rollout, status::POLL_INTERVAL},
     failure::{Failure, exit},
-    render::word,
+    render::{detail, job_name, word, words},
     resource_kind::{ListFilter, ResourceKind},
 };
 use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Instant, sleep};
 
-/// Returns the resource names of a cluster's deployments, once their jobs have left its former members.
-pub(super) async fn until_jobs_have_left(
+/// Waits until the jobs of these clusters are on their members, and returns the resource names of their deployments.
+pub(super) async fn until_on_members(
     session: &Session,
-    resource: &str,
+    clusters: &[&str],
     deadline: Instant,
-) -> Result<Vec<String>, Failure> {
-    let found = ResourceKind::Cluster.get(&session.client, resource).await?;
-    let members = found["spec"]["members"].as_array().cloned().unwrap_or_default();
-    let tenant = resource.split('/').nth(1).unwrap_or_default().to_owned();
-    let name = word(&found["meta"]["name"]);
-    let filter = ListFilter { tenant, cluster: Some(name.clone()), ..ListFilter::default() };
-    let not_reached =
-        |message, remedy: String| Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy);
-    // A host that is out of contact cannot confirm that it has stopped a job.
-    let is_left = |copy: &&Value| {
-        !members.contains(&copy["host"])
-            && (copy["host_lost"] != true || copy["scheduled"]["active"] == true)
-    };
-    loop {
-        let jobs = ResourceKind::Job.list(&session.client, &filter).await?;
-        // The progress of a deployment would count such a cluster as out of contact.
-        if members.is_empty() && jobs.iter().any(|job| job["active"] == true) {
-            let remedy = format!("add one with `muster cluster add-host {name} HOST`");
-            return Err(not_reached(format!("cluster {name} has no host for its jobs"), remedy));
-        }
-        let mut copies = jobs.iter().filter_map(|job| job["placements"].as_array()).flatten();
-        let Some(left) = copies.find(is_left) else {
-            let deployment = |job: &Value| {
-                format!("tenants/{}/deployments/{}", filter.tenant, word(&job["key"]["deployment"]))
-            };
-            return Ok(jobs.iter().map(deployment).collect());
+) -> Result<BTreeSet<String>, Failure> {
+    let mut tenants = BTreeMap::<&str, BTreeMap<String, Vec<Value>>>::new();
+    for resource in clusters {
+        let found = ResourceKind::Cluster.get(&session.client, resource).await?;
+        let members = found["spec"]["members"].as_array().cloned().unwrap_or_default();
+        let own = tenants.entry(tenant_of(resource)).or_default();
+        own.insert(word(&found["meta"]["name"]), members);
+    }
+    let mut deployments = BTreeSet::new();
+    for (tenant, members) in tenants {
+        // Each list reads all jobs of the tenant, so several clusters share one.
+        let cluster = members.keys().next().filter(|_| members.len() == 1).cloned();
+        let filter = ListFilter { tenant: tenant.to_owned(), cluster, ..ListFilter::default() };
+        let members_of = |job: &Value| members.get(&word(&job["key"]["cluster"]));
+        let obstacle = |job: &Value| {
+            let members = members_of(job)?;
+            let is_placed = copies(job).any(|copy| members.contains(&copy["host"]));
+            // A job for every host has none while that host is out of contact.
+            let needs_host = job["active"] == true && !job["key"]["host"].is_string();
+            let unplaced = (needs_host && !is_placed).then(|| "has no host".to_owned());
+            still_outside(job, members).or(unplaced)
         };
-        if Instant::now() >= deadline {
-            let host = word(&left["host"]);
-            let remedy = format!("see the reason with `muster get jobs --host {host}`");
-            return Err(not_reached(format!("{host} still has jobs of cluster {name}"), remedy));
+        let jobs = until_none_waits(session, &filter, deadline, obstacle).await?;
+        for job in jobs.iter().filter(|job| members_of(job).is_some()) {
+            if job["volumes_left_on"].as_array().is_some_and(|hosts| !hosts.is_empty()) {
+                let (name, hosts) = (job_name(job), words(&job["volumes_left_on"]));
+                session.printer.say(&format!("warning: job {name} lacks its data from {hosts}"));
+            }
+            let name = word(&job["key"]["deployment"]);
+            deployments.insert(format!("tenants/{tenant}/deployments/{name}"));
         }
+    }
+    Ok(deployments)
+}
+
+/// Waits until a deployment's jobs have stopped on the clusters that it no longer selects.
+pub(super) async fn until_off_former_clusters(
+    session: &Session,
+    deployment: &Value,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    let (resource, name) =
+        (word(&deployment["meta"]["resource"]), word(&deployment["meta"]["name"]));
+    let parts = rollout::clusters(session, &resource).await?;
+    let former = parts.iter().filter(|part| part["targeted"] != true);
+    let former: BTreeSet<_> =
+        former.filter_map(|part| part["resource"].as_str()?.rsplit('/').next()).collect();
+    if former.is_empty() {
+        return Ok(());
+    }
+    let tenant = tenant_of(&resource).to_owned();
+    let filter = ListFilter { tenant, deployment: Some(name.clone()), ..ListFilter::default() };
+    let leaves =
+        |job: &Value| job["key"]["cluster"].as_str().is_some_and(|own| former.contains(own));
+    let obstacle = |job: &Value| still_outside(job, &[]).filter(|_| leaves(job));
+    let jobs = until_none_waits(session, &filter, deadline, obstacle).await?;
+    let lost = jobs.iter().filter(|job| leaves(job)).flat_map(copies);
+    for host in lost.map(|copy| word(&copy["host"])).collect::<BTreeSet<_>>() {
+        session
+            .printer
+            .say(&format!("{host} is out of contact, and may run {name} until it returns"));
+    }
+    Ok(())
+}
+
+fn tenant_of(resource: &str) -> &str {
+    resource.split('/').nth(1).unwrap_or_default()
+}
+
+fn copies(job: &Value) -> impl Iterator<Item = &Value> {
+    job["placements"].as_array().into_iter().flatten()
+}
+
+/// Names a copy on another host than these. A host that is out of contact cannot confirm that it has stopped one.
+fn still_outside(job: &Value, hosts: &[Value]) -> Option<String> {
+    let may_run = |copy: &Value| copy["host_lost"] != true || copy["scheduled"]["active"] == true;
+    let copy = copies(job).find(|copy| !hosts.contains(&copy["host"]) && may_run(copy))?;
+    Some(format!("is still on {}", word(&copy["host"])))
+}
+
+/// Returns the jobs once none has an obstacle.
+async fn until_none_waits(
+    session: &Session,
+    filter: &ListFilter,
+    deadline: Instant,
+    obstacle: impl Fn(&Value) -> Option<String>,
+) -> Result<Vec<Value>, Failure> {
+    let mut has_said = false;
+    loop {
+        let began = Instant::now();
+        let jobs = ResourceKind::Job.list(&session.client, filter).await?;
+        let Some((job, why)) = jobs.iter().find_map(|job| Some((job, obstacle(job)?))) else {
+            return Ok(jobs);
+        };
+        let (name, left) = (job_name(job), deadline.saturating_duration_since(Instant::now()));
+        if left.is_zero() {
+            let more = Some(detail(job)).filter(|text| !text.is_empty());
+            let more = more.map(|text| format!(": {text}")).unwrap_or_default();
+            let remedy = format!("the change stays in force; see `muster describe job {name}`");
+            let message = format!("job {name} {why}{more}");
+            return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy));
+        }
+        if !std::mem::replace(&mut has_said, true) {
+            session.printer.say(&format!("waiting for job {name}, which {why}"));
+        }
+        // A list of a large fleet takes the node some time, which the change needs more.
+        let pause = (began.elapsed() * 10).min(left).max(POLL_INTERVAL);
         session.client.renew().await;
-        sleep(POLL_INTERVAL).await;
+        sleep(pause).await;
     }
 }
