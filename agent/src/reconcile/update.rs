@@ -155,6 +155,14 @@ impl<'a> Unit<'a> {
                 Role::Held
             }
             _ if !member.takes_part() => Role::Ordered,
+            // The good version runs in these stages, and has its data and ports back.
+            Some(Stage::Preparing | Stage::Restored { .. })
+                if member.is_standby()
+                    && is_unproved
+                    && self.members.iter().any(|own| own.was_replaced_by(member)) =>
+            {
+                Role::Leaving
+            }
             Some(Stage::Restored { .. }) => member.role_after_failure(),
             _ if member.is_standby() => {
                 let mut successors = self.members.iter().filter(|own| own.takes_over(member));
@@ -185,11 +193,16 @@ impl<'a> Unit<'a> {
                 Role::Leaving
             }
             Some(Stage::Overtaken { .. })
-                if self.members.iter().any(|own| member.takes_over(own)) =>
+                if self
+                    .members
+                    .iter()
+                    .any(|own| member.takes_over(own) || own.is_up() && member.displaces(own)) =>
             {
                 Role::Held
             }
             None if member.has_fallen_back() => Role::Ordered,
+            // The rest of its new version may not arrive for days.
+            None if (is_held || !self.is_complete()) && member.is_stranded() => Role::Restored,
             _ if (is_held || !member.is_current()) && member.is_pending() => Role::Held,
             _ => Role::Ordered,
         }

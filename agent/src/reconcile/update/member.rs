@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use guard::state::ExitReason;
 use model::{JobKey, PlantedBug, RESTARTS_HERE, Value, Workload};
 
 use super::Role;
@@ -87,6 +88,27 @@ impl<'a> Member<'a> {
             && !self.is_standby()
             && conflict(self.ordered(), other.ordered(), true)
             && !good.is_some_and(|(own, theirs)| conflict(own, theirs, true))
+    }
+
+    /// Whether another application has got data or a port of this job's good version from an update.
+    pub(super) fn was_replaced_by(&self, other: &Member<'_>) -> bool {
+        let theirs = other.ordered();
+        self.key.application != other.key.application
+            && self.job.last_good.as_ref().is_some_and(|good| {
+                good.spec_revision != theirs.spec_revision && conflict(good, theirs, true)
+            })
+    }
+
+    /// Whether its good version was stopped, as by an abandoned switch, and is ordered again with a further dependency.
+    pub(super) fn is_stranded(&self) -> bool {
+        let exit = self.found().and_then(|found| found.exit.as_ref());
+        let mut needed = self.ordered().process.depends_on.keys();
+        exit.is_some_and(|exit| exit.reason == ExitReason::Stopped)
+            && !self.is_pending()
+            && self.fallback().is_some_and(|good| {
+                self.order.asks_for(good)
+                    && needed.any(|name| !good.process.depends_on.contains_key(name))
+            })
     }
 
     /// Whether an update has reached it.
