@@ -106,8 +106,9 @@ impl Rollouts {
         let has_labels = labelled.iter().any(|own| own.changed || all.is_empty());
         let began = Instant::now();
         until_steps_end(session, &self.before, began + span).await?;
+        let is_repeated = all.is_empty() && labelled.iter().all(|own| !own.changed);
         let has_members = |own: &&v1::Outcome| {
-            self.sets_members && all.is_empty()
+            self.sets_members && is_repeated
                 || own.changes.iter().any(|change| change.field == "spec.members")
         };
         let clusters = of_kinds(&["clusters"]).filter(has_members);
@@ -115,16 +116,14 @@ impl Rollouts {
         let moved = moves::until_on_members(session, &clusters, began + span).await?;
         for row in deployments(session, &self.tenants).await? {
             let resource = word(&row["meta"]["resource"]);
-            let has_changed = self.before.get(&resource) != Some(&target(&row));
-            // A repeated command finds the deployment without targets, while its last jobs may still run.
-            if has_labels && (has_changed || number(&row["counts"]["total"]) == 0) {
+            if (has_labels || all.contains(&resource)) && row["state"] != "TERMINATING" {
                 moves::until_off_former_clusters(session, &row, began + span).await?;
             }
             // A deployment that has lost its last cluster will never run.
             if all.contains(&resource) || number(&row["counts"]["total"]) == 0 {
                 continue;
             }
-            let is_affected = has_changed
+            let is_affected = self.before.get(&resource) != Some(&target(&row))
                 || moved.contains(&resource)
                 // New labels wait behind a rollout that is under way.
                 || has_labels && (row["rollout"].is_object() || row["state"] == "DEPLOYING");

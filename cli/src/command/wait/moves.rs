@@ -58,7 +58,10 @@ pub(super) async fn until_off_former_clusters(
 ) -> Result<(), Failure> {
     let (resource, name) =
         (word(&deployment["meta"]["resource"]), word(&deployment["meta"]["name"]));
-    let parts = rollout::clusters(session, &resource).await?;
+    let parts = match rollout::clusters(session, &resource).await {
+        Err(failure) if failure.code == "NOT_FOUND" => return Ok(()),
+        parts => parts?,
+    };
     let former = parts.iter().filter(|part| part["targeted"] != true);
     let former: BTreeSet<_> =
         former.filter_map(|part| part["resource"].as_str()?.rsplit('/').next()).collect();
