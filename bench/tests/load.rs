@@ -29,7 +29,9 @@ fn figure(table: &str, title: &str) -> f64 {
 #[test]
 fn fleet_is_deployed_and_updated_and_survives_restarts() {
     // The state is large enough for the thread that applies entries, and the image for connections of its own.
-    let arguments = "sites 220 --deployments 3 --image-mb 1 --rest-s 5 --summary-every-s 5 --shared-cores --limit-s 300";
+    // Beside other tests, nodes stand still for longer than the default time of an election.
+    let arguments = "sites 220 --deployments 3 --image-mb 1 --rest-s 5 --summary-every-s 5 --shared-cores --limit-s 300 \
+        --set raft.heartbeat_ms=200 --set raft.election_min_ms=2000 --set raft.election_max_ms=3000";
     let Some(table) = table(&["ss"], arguments) else { return };
     assert_eq!(figure(&table, "jobs started again"), 0.0, "{table}");
     assert!(figure(&table, "control CPU per job for the update") > 0.0, "{table}");
