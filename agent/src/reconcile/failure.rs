@@ -77,7 +77,7 @@ pub fn failed(
         // A download can fail just before a rollback replaces its order, and must not count against the rollback.
         let is_outdated = matches!(step, ActiveStep::Fetching(image) if !job.needs(image));
         let tried = failure.stage != FailureStage::Withdrawn && !is_outdated;
-        // The image of an earlier version may be gone for good, which says nothing about the ordered one.
+        // The image of an earlier version may have been deleted, which says nothing about the ordered one.
         let is_earlier = matches!(step, ActiveStep::Fetching(image) if !job.is_ordered(image));
         let failure = &Failure { permanent: failure.permanent && !is_earlier, ..failure.clone() };
         if let Some(order) = job.running_order().filter(|_| tried) {

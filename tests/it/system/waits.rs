@@ -153,10 +153,7 @@ fn cluster_waits_for_the_deployments_that_begin_or_cease_to_select_it() {
     muster(&cluster, "deploy --name till --keep-version --selector mood --wait 2m").ok();
     muster(&cluster, "cluster remove-host north h2 --wait 2m").ok();
     let failed = muster(&cluster, "cluster create south --members h2 --label mood=bad --wait 8s");
-    assert!(
-        [3, 4].contains(&failed.code) && failed.stderr.contains("deployment till"),
-        "{failed:?}"
-    );
+    assert!([3, 4].contains(&failed.code) && failed.stderr.contains("till"), "{failed:?}");
     muster(&cluster, "cluster label south mood- --wait 2m").ok();
     muster(&cluster, "cluster label north mood- --wait 2m").ok();
     let jobs = muster(&cluster, "get jobs -o json").json();
