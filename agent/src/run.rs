@@ -130,6 +130,7 @@ pub(crate) async fn run_with_notices<D: Disk>(
         spread_seed: planner::retry::stable_hash([&*format!("{}/{}", deps.tenant, deps.host)]),
         incarnation: format!("{:x}-{:x}", deps.driver.boottime_ms(), deps.run_id),
         progress: crate::control::session::LeaseProgress::at_start().into(),
+        forwarded: 0.into(),
     };
     let data_gc = DataGc::open(&deps.disk, config.data_gc_path(), config.data_gc).await;
     let (disk, data) = (deps.disk.clone(), config.data.clone());
@@ -150,8 +151,7 @@ pub(crate) async fn run_with_notices<D: Disk>(
     // Hello has to carry the problems that the last run reported.
     agent.follow_usage();
     // The set aborts the task when this function returns.
-    let mut session_task = JoinSet::new();
-    session_task.spawn(session.run());
+    let _session_task = JoinSet::from_iter([session.run()]);
     agent.run(received, until).await
 }
 

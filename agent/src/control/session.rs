@@ -17,7 +17,7 @@ mod search;
 mod stream;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, atomic::AtomicU64};
 use std::time::Duration;
 
 use api::network::RpcChannel;
@@ -107,6 +107,8 @@ pub(crate) struct SessionClient {
     pub(crate) spread_seed: u64,
     pub(crate) incarnation: String,
     pub(crate) progress: Mutex<LeaseProgress>,
+    /// Revision of the newest orders that were passed to the main loop. `hello_info` has it only once they are stored.
+    pub(crate) forwarded: AtomicU64,
 }
 
 /// The session in use.

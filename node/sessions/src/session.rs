@@ -66,6 +66,8 @@ enum Disconnect {
 pub(crate) struct Session {
     sessions: Sessions,
     host: HostKey,
+    /// Its number among the sessions of the host; 0 until the log has it.
+    number: u64,
     /// SHA-256 of the agent's public key, proved by the TLS handshake.
     agent_key: Digest,
     inbound: Streaming<v1::AgentMessage>,
@@ -73,8 +75,8 @@ pub(crate) struct Session {
     renewed_at: Instant,
     /// The full duration of a lease as the agent knows it from a grant, in ms.
     full_ms_sent: u64,
-    /// The numbers of the last renewal and of its session, if it got no lease.
-    unanswered: Option<(u64, u64)>,
+    /// The number of the last renewal, if it got no lease.
+    unanswered: Option<u64>,
     /// Whether the agent answers requests for its usage.
     keeps_usage: bool,
     began_at: Instant,
@@ -128,7 +130,6 @@ pub(crate) struct Session {
 
 /// The receiving ends of a session's channels.
 struct SessionChannels {
-    session: u64,
     wake: Arc<Notify>,
     reroute: watch::Receiver<Revision>,
     end: watch::Receiver<Option<EndReason>>,
@@ -145,6 +146,7 @@ impl Session {
         Self {
             sessions,
             host,
+            number: 0,
             agent_key,
             inbound,
             out,
@@ -201,7 +203,7 @@ impl Session {
                 return;
             }
         };
-        let session = channels.session;
+        let session = self.number;
         self.next = ReportNumber { session: u32::try_from(session).unwrap_or(u32::MAX), item: 1 };
         let over = self.serve_agent(&mut channels).await;
         self.readers.end_all();
@@ -261,7 +263,7 @@ impl Session {
                 end = requested_end(&mut channels.end, |_| true) => return Disconnect::Ended(end),
                 heard = self.inbound.message() => match heard {
                     Ok(Some(v1::AgentMessage { message: Some(heard) })) => {
-                        self.handle_message(heard, channels.session).await
+                        self.handle_message(heard).await
                     }
                     Ok(Some(v1::AgentMessage { message: None })) => Ok(()),
                     Ok(None) | Err(_) => Err(AgentGone),
@@ -295,15 +297,11 @@ impl Session {
         }
     }
 
-    async fn handle_message(
-        &mut self,
-        heard: agent_message::Message,
-        session: u64,
-    ) -> Result<(), AgentGone> {
+    async fn handle_message(&mut self, heard: agent_message::Message) -> Result<(), AgentGone> {
         match heard {
             agent_message::Message::Renew(renew) => {
-                self.renew(&renew, session).await?;
-                self.keep_usage(&renew, session);
+                self.renew(&renew).await?;
+                self.keep_usage(&renew);
                 self.confirm();
                 return self.send_peers().await;
             }

@@ -149,6 +149,23 @@ async fn node_two_holds_the_session(fixture: &SessionFixture, agent_key: Digest)
 }
 
 #[tokio::test(start_paused = true)]
+async fn superseded_session_sends_no_orders() {
+    // They could be newer than the first orders of the next session, which the agent would then reject.
+    let fixture = SessionFixture::start().await;
+    fixture.acme(OnDisconnect::Stop).await;
+    fixture.context.memory_ledger().delay_waits(Duration::from_secs(1));
+    let mut session = RawSession::say_hello(&fixture, 0).await;
+    until("the session is in the log", 5_000, || fixture.is_connected()).await;
+    let key = fixture.context.ledger.read(|state| state.hosts.iter().next()?.1.agent_key);
+    node_two_holds_the_session(&fixture, key.unwrap()).await;
+    let said = [session.next_message().await, session.next_message().await];
+    assert!(
+        matches!(&said, [_, Some(control_message::Message::Goodbye(own))] if own.reason == "SUPERSEDED"),
+        "{said:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn leases_of_lost_node_run_from_last_exchange_with_leader() {
     let fixture = SessionFixture::start().await;
     fixture.acme(OnDisconnect::KeepRunning).await;

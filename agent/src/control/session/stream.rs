@@ -1,6 +1,7 @@
 //! The stream of one session: Hello, Welcome, renewals of the lease, and control's messages.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -184,14 +185,11 @@ impl SessionClient {
                             continue;
                         }
                         control_message::Message::LogCancel(asked) => self.commands.cancel(asked.id),
-                        // A current node has applied this host's connection, so its orders are
-                        // never older. A node that a recovery or restore left out may lead a
-                        // cluster of its own, and would extend leases that have expired.
-                        control_message::Message::Orders(orders) if orders.full => {
-                            if orders.revision < self.hello_info.borrow().newest.0 {
+                        control_message::Message::Orders(orders) => {
+                            if self.are_outdated(orders) {
                                 return SessionEnd::Behind;
                             }
-                            if session.welcome.session != 0 {
+                            if orders.full && session.welcome.session != 0 {
                                 self.note_connected();
                                 rejoin::notify(self.notices.as_ref(), true, self.config.call_ms).await;
                             }
@@ -224,6 +222,16 @@ impl SessionClient {
                 }
             }
         }
+    }
+
+    /// Notes the revision of orders, and says whether they are a full set that the main loop would reject. It would
+    /// then start no `stop` job for the rest of the session.
+    ///
+    /// A current node has applied this host's connection, so its orders are never older. A node that a recovery or
+    /// restore left out may lead a cluster of its own, and would extend leases that have expired.
+    fn are_outdated(&self, orders: &v1::Orders) -> bool {
+        let forwarded = self.forwarded.fetch_max(orders.revision, Ordering::Relaxed);
+        orders.full && orders.revision < forwarded.max(self.hello_info.borrow().newest.0)
     }
 
     /// Ends when the session is given up. The pieces of a large message move that time.

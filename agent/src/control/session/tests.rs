@@ -15,8 +15,9 @@ use tonic::{Request, Response, Status, Streaming};
 use super::*;
 use crate::driver::fake::FakeHost;
 
-/// A control node whose state has this revision. It accepts every agent and sends all orders.
-struct Node(u64);
+/// Control nodes that accept every agent, and send all orders. Each session has the next of these revisions. It
+/// ends after its orders, unless that is the last.
+struct Node(Mutex<&'static [u64]>);
 
 #[tonic::async_trait]
 impl Agents for Node {
@@ -32,10 +33,14 @@ impl Agents for Node {
             renew_every_ms: 30_000,
             ..v1::Welcome::default()
         };
-        let orders = v1::Orders { full: true, revision: self.0, ..v1::Orders::default() };
+        let mut left = storage::lock(&self.0);
+        let (revision, is_last) = (left[0], left.len() == 1);
+        *left = &left[usize::from(!is_last)..];
+        let orders = v1::Orders { full: true, revision, ..v1::Orders::default() };
         let said = [Message::Welcome(welcome), Message::Orders(orders)];
         let said = said.map(|message| Ok(v1::ControlMessage { message: Some(message) }));
-        Ok(Response::new(futures::stream::iter(said).chain(futures::stream::pending()).boxed()))
+        let rest = futures::stream::pending().take(usize::from(is_last));
+        Ok(Response::new(futures::stream::iter(said).chain(rest).boxed()))
     }
 
     async fn renew(
@@ -74,11 +79,11 @@ impl Service<http::Request<Body>> for Delayed {
     }
 }
 
-/// Runs a session client for 30 s against a node of this revision. The agent has orders of revision
+/// Runs a session client for 30 s against nodes of these revisions. The agent has orders of revision
 /// 7. Its connections take these seconds, and further ones as long as the last.
 /// Returns the number of sessions opened, of order sets received and of acceptance notices.
-async fn met(revision: u64, delays: &'static [u64]) -> (usize, usize, usize) {
-    let node = AgentsServer::new(Node(revision));
+async fn met(revisions: &'static [u64], delays: &'static [u64]) -> (usize, usize, usize) {
+    let node = AgentsServer::new(Node(revisions.into()));
     let dials = Mutex::new(0..);
     let dial = move |_: &str| {
         let at = storage::lock(&dials).next().unwrap_or(0).min(delays.len() - 1);
@@ -110,6 +115,7 @@ async fn met(revision: u64, delays: &'static [u64]) -> (usize, usize, usize) {
         spread_seed: 0,
         incarnation: "1".to_owned(),
         progress: Mutex::new(LeaseProgress::at_start()),
+        forwarded: 0.into(),
     };
     assert!(timeout(Duration::from_secs(30), link.run()).await.is_err(), "it never gives up");
     let (mut opened, mut orders, mut told) = (0, 0, 0);
@@ -125,18 +131,25 @@ async fn met(revision: u64, delays: &'static [u64]) -> (usize, usize, usize) {
 
 #[tokio::test(start_paused = true)]
 async fn outdated_control_node_is_left_and_retried_with_backoff() {
-    for revision in [7, 8] {
-        assert_eq!(met(revision, &[0]).await, (1, 1, 1), "{revision}");
+    for revision in [&[7], &[8]] {
+        assert_eq!(met(revision, &[0]).await, (1, 1, 1), "{revision:?}");
     }
-    let (opened, orders, told) = met(6, &[0]).await;
+    let (opened, orders, told) = met(&[6], &[0]).await;
     assert_eq!((orders, told), (0, 0), "nothing that it says counts");
     assert!((3..15).contains(&opened), "asked {opened} times in half a minute");
+}
+
+#[tokio::test(start_paused = true)]
+async fn session_is_left_if_its_orders_are_older_than_those_that_wait_for_the_main_loop() {
+    // The main loop would reject the orders of revision 8, and start no `stop` job for the rest of that session.
+    let (opened, orders, _) = met(&[9, 8, 10], &[0]).await;
+    assert_eq!((opened, orders), (3, 2));
 }
 
 #[tokio::test(start_paused = true)]
 async fn slow_connections_run_beside_each_other_and_open_one_session() {
     // A slow link, a first attempt that wins late, and a node that hangs behind a balancer.
     for delays in [&[7][..], &[25, 1_000], &[1_000, 0]] {
-        assert_eq!(met(7, delays).await, (1, 1, 1), "{delays:?}");
+        assert_eq!(met(&[7], delays).await, (1, 1, 1), "{delays:?}");
     }
 }

@@ -55,6 +55,7 @@ impl Session {
                 return Ok(None);
             }
         };
+        self.number = session;
         let (end, ended) = watch::channel(None);
         let (commands, asked) = mpsc::channel(self.sessions.config().queue_messages_max.max(1));
         let wake = Arc::new(Notify::new());
@@ -76,13 +77,12 @@ impl Session {
         }
         let (tenant, host) = &self.host;
         tracing::info!(%tenant, %host, session, "session open");
-        let channels =
-            SessionChannels { session, wake, reroute: rerouted, end: ended, commands: asked };
+        let channels = SessionChannels { wake, reroute: rerouted, end: ended, commands: asked };
         let deadline = self.deadline();
         let caught_up = self.sessions.context().ledger.wait_for(revision, deadline).await;
         let greeted = match caught_up {
             Ok(()) => match self.recheck_volumes(newest).await {
-                Ok(()) => self.send_welcome(session).await,
+                Ok(()) => self.send_welcome().await,
                 failed => failed,
             },
             Err(error) => Err(grpc_status::of_ledger(&error)),
@@ -108,11 +108,11 @@ impl Session {
         applied.map_err(|error| grpc_status::of_ledger(&error))
     }
 
-    async fn send_welcome(&mut self, session: u64) -> Result<(), Status> {
+    async fn send_welcome(&mut self) -> Result<(), Status> {
         let is_metered =
             |state: &State| state.hosts.get(&self.host).is_some_and(|row| *row.metered);
         self.metered = self.sessions.context().ledger.read(is_metered);
-        let welcome = self.welcome(session);
+        let welcome = self.welcome(self.number);
         self.told =
             v1::Peers { peers: welcome.peers.clone(), feature_level: welcome.feature_level };
         let gone = || Status::cancelled("the agent disconnected");

@@ -10,12 +10,13 @@ use storage::Failpoint;
 use tokio::time::{Instant, sleep, sleep_until};
 
 impl Session {
-    pub(super) async fn renew(&mut self, renew: &v1::Renew, session: u64) -> Result<(), AgentGone> {
+    pub(super) async fn renew(&mut self, renew: &v1::Renew) -> Result<(), AgentGone> {
         self.renewed_at = Instant::now();
-        self.unanswered = Some((renew.sequence, session));
+        self.unanswered = Some(renew.sequence);
         let points = self.sessions.context().ledger.failpoints();
         points.pass(Failpoint::LeaseBeforeLookup).await;
-        let Some(Grant { ttl_ms, full_ms }) = self.sessions.may_grant(&self.host, session) else {
+        let Some(Grant { ttl_ms, full_ms }) = self.sessions.may_grant(&self.host, self.number)
+        else {
             tracing::debug!(
                 host = %self.host.1,
                 "no lease granted: no quorum, or this host may not have one"
@@ -34,16 +35,18 @@ impl Session {
 
     /// Answers the renewal that has waited for the host's report after a restore. The next one may come too late.
     pub(super) async fn renew_after_report(&mut self) -> Result<(), AgentGone> {
-        let Some((sequence, session)) = self.unanswered else { return Ok(()) };
-        self.renew(&v1::Renew { sequence, ..Default::default() }, session).await
+        let Some(sequence) = self.unanswered else { return Ok(()) };
+        self.renew(&v1::Renew { sequence, ..Default::default() }).await
     }
 
     /// Keeps the summary of a renewal. It follows the grant, and only writes to memory.
-    pub(super) fn keep_usage(&self, renew: &v1::Renew, session: u64) {
+    pub(super) fn keep_usage(&self, renew: &v1::Renew) {
         let Some(summary) = &renew.usage else { return };
         let context = self.sessions.context();
         let now = context.clock.now();
-        context.ledger.read(|state| context.usage.add(state, (&self.host, session), summary, now));
+        context
+            .ledger
+            .read(|state| context.usage.add(state, (&self.host, self.number), summary, now));
     }
 
     /// Whether the agent has to be sent away, because this node has lost its majority and the agent would stay.
@@ -76,7 +79,7 @@ impl Session {
     /// makes that unnecessary.
     pub(super) async fn wait_for_lease_end(self, channels: &mut SessionChannels) {
         let silent_at = self.silent_at();
-        let Self { sessions, host, inbound, out, renewed_at, metered, .. } = self;
+        let Self { sessions, host, number, inbound, out, renewed_at, metered, .. } = self;
         // This ends the stream for the agent.
         drop((inbound, out));
         let stop = sessions.context().stop.clone();
@@ -91,8 +94,8 @@ impl Session {
                 let (outside, wait) = (sessions.loss_wait(false), sessions.loss_wait(metered));
                 let silence = outside.silence + patience;
                 let is_due = renewed_at.elapsed() >= wait.silence + patience
-                    && sessions.close_renewals(&host, channels.session, silence);
-                if is_due && sessions.declare_lost(&host, channels.session, outside).await.is_ok() {
+                    && sessions.close_renewals(&host, number, silence);
+                if is_due && sessions.declare_lost(&host, number, outside).await.is_ok() {
                     return;
                 }
                 drop(turn);
@@ -105,7 +108,7 @@ impl Session {
             _ = requested_end(&mut channels.end, |end| end != EndReason::Distrusted) => {}
             () = lost => {}
         }
-        sessions.remove_entry(&host, channels.session);
+        sessions.remove_entry(&host, number);
     }
 }
 

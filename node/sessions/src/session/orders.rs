@@ -69,6 +69,12 @@ impl Session {
         }
     }
 
+    /// Whether the host has a later session. Orders from this state could be newer than the first ones of that
+    /// session, and the agent would then take its node for an outdated one.
+    pub(super) fn is_superseded(&self, state: &State) -> bool {
+        state.hosts.get(&self.host).is_some_and(|row| row.contact.session() > self.number)
+    }
+
     /// Reads all orders from one state, because they depend on each other.
     fn read_orders(&self, state: &State, full: bool, now: Timestamp) -> DueOrders {
         let (tenant, host) = &self.host;
@@ -109,8 +115,12 @@ impl Session {
         let ledger = &self.sessions.context().ledger;
         let now = self.sessions.context().clock.now();
         self.objects.set(None);
-        let DueOrders { whole, orders, tasks, backups, secrets, machine, marks, kept } =
-            ledger.read(|state| self.read_orders(state, full, now));
+        let due = ledger
+            .read(|state| (!self.is_superseded(state)).then(|| self.read_orders(state, full, now)));
+        let Some(DueOrders { whole, orders, tasks, backups, secrets, machine, marks, kept }) = due
+        else {
+            return Ok(());
+        };
         let full = whole.full;
         (self.sinks_sent, self.kept_sent) = (marks, kept);
         let backups = self.backups.news(backups, full);

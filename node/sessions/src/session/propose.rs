@@ -114,7 +114,8 @@ impl Session {
         if matches!(answer, control_message::Message::MissingTaken(_)) {
             // With its earlier orders the agent would start the jobs on empty volumes.
             self.send_orders(false).await?;
-            if self.awaits_data {
+            let ledger = &self.sessions.context().ledger;
+            if self.awaits_data || ledger.read(|state| self.is_superseded(state)) {
                 return Ok(());
             }
         }
