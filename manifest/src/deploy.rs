@@ -5,6 +5,7 @@ mod chart;
 pub mod compose;
 mod container;
 mod containers;
+mod no_effect;
 mod package;
 mod profile;
 mod report;
@@ -126,6 +127,7 @@ pub fn deploy(
         (name, _) => name_in("name", name)?,
     };
     let mut draft = deployment_draft(state, &tenant, &name);
+    let mut warnings = no_effect::unknown_names((state, &tenant), &draft, source, request);
     let mut spec = draft.spec.take().unwrap_or_default();
     let mut changes = Vec::new();
     let (package, selected) = match source {
@@ -168,26 +170,40 @@ pub fn deploy(
     spec.follows_certified = request.follows_certified.unwrap_or(spec.follows_certified);
     spec.targets = request.targets.clone().or(spec.targets);
     if spec.targets.is_none() {
-        let remedy = "name clusters with --cluster NAME, or their labels with --selector K=V; \
-                      `muster cluster list -o wide` shows both";
-        return Err(invalid(
-            "targets",
-            format!("deployment {name} does not exist yet, and no cluster is named"),
-            remedy,
-        ));
+        return Err(no_targets(&name));
     }
+    change_strategy(&mut spec, request);
+    for key in request.unset.iter().filter_map(|field| field.strip_prefix("label.")) {
+        draft.labels.remove(key);
+    }
+    warnings.extend(stopped::stop_new_targets(
+        state,
+        (&tenant, &name),
+        &mut spec,
+        request.stopped,
+    )?);
+    draft.spec = Some(spec);
+    warnings.extend(no_effect::hidden_parameters(&draft, &package, request));
+    changes.push(Change { warnings, ..deployment_change(schema, state, draft) });
+    Ok(changes)
+}
+
+fn no_targets(name: &Name) -> Rejection {
+    let remedy = "name clusters with --cluster NAME, or their labels with --selector K=V; \
+                  `muster cluster list -o wide` shows both";
+    invalid(
+        "targets",
+        format!("deployment {name} does not exist yet, and no cluster is named"),
+        remedy,
+    )
+}
+
+fn change_strategy(spec: &mut v1::DeploymentSpec, request: &v1::DeployRequest) {
     let strategy =
         spec.strategy.get_or_insert(v1::Strategy { max_unavailable: 1, ..Default::default() });
     let reset = request.unset.iter().any(|field| field == "max-unavailable").then_some(1);
     strategy.max_unavailable =
         reset.or(request.max_unavailable).unwrap_or(strategy.max_unavailable);
-    for key in request.unset.iter().filter_map(|field| field.strip_prefix("label.")) {
-        draft.labels.remove(key);
-    }
-    let warnings = stopped::stop_new_targets(state, (&tenant, &name), &mut spec, request.stopped)?;
-    draft.spec = Some(spec);
-    changes.push(Change { warnings, ..deployment_change(schema, state, draft) });
-    Ok(changes)
 }
 
 /// The package with the position of the application that a request names.

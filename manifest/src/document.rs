@@ -310,6 +310,10 @@ impl Document {
         let Some(present) = present else {
             return Ok(change.guarded(seen.unwrap_or(0), &BTreeSet::new()));
         };
+        let resource = Target::of(&change.document).map(|own| own.resource).unwrap_or_default();
+        change.warnings.extend(patch::missing_items(&before, &patch).into_iter().map(|message| {
+            v1::Warning { resource: resource.clone(), code: "NOTHING_TO_REMOVE".into(), message }
+        }));
         if change.fields.is_empty() {
             // Removing a missing field must not leave empty objects above it.
             change.document = self.read(&before, |root| read::draft(root, schema, tenant))?;

@@ -6,6 +6,7 @@
 
 use crate::{
     field::Field,
+    path::quoted,
     yaml::{Content, Node},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +38,23 @@ pub(crate) fn patched(present: Node, patch: &Field<'_>) -> Node {
         content => content.clone(),
     };
     Node { content, position }
+}
+
+/// A message for each item of a `$remove` that its list lacks, as after a typing error.
+pub(crate) fn missing_items(present: &Node, patch: &Node) -> Vec<String> {
+    let Content::Map(fields) = &patch.content else { return Vec::new() };
+    let (mut messages, empty) = (Vec::new(), Node::default());
+    for (key, member) in fields {
+        let present = present.get(key).unwrap_or(&empty);
+        let known: BTreeSet<_> = present.items().iter().filter_map(Node::text).collect();
+        let removed =
+            member.get("$remove").into_iter().flat_map(Node::items).filter_map(Node::text);
+        for item in removed.filter(|item| !known.contains(item)) {
+            messages.push(format!("{} is not among the {key}, so it is not removed", quoted(item)));
+        }
+        messages.extend(missing_items(present, member));
+    }
+    messages
 }
 
 /// The parts of `targets` exclude each other, so it is replaced as a whole.

@@ -422,6 +422,18 @@ fn patched(fields: &str) -> Result<(Value, Vec<String>), Errors> {
 }
 
 #[test]
+fn removal_of_an_item_that_a_list_lacks_gets_a_warning() {
+    let head = "apiVersion: muster/v1\nkind: Cluster\nmetadata: {name: north}\nspec:";
+    let draft = &parse(&format!("{head} {{members: [h1, h2]}}"), "acme").unwrap()[0];
+    let manifest = change::canonical(&SCHEMA, draft);
+    let present = Present { manifest, applied: Default::default(), revision: 7 };
+    let patch = split(&format!("{head} {{members: {{$remove: [h1, h22]}}}}")).remove(0);
+    let change = patch.patch((&SCHEMA, &model::State::default()), "acme", Some(&present)).unwrap();
+    let [warning] = &change.warnings[..] else { panic!("{:?}", change.warnings) };
+    assert_eq!(warning.message, "\"h22\" is not among the members, so it is not removed");
+}
+
+#[test]
 fn patch_changes_only_the_fields_that_it_names() {
     let (spec, fields) =
         patched("{overrides: {web: {env: {A: null, C: 1.10}}}, restarts: {$increment: 1}}")

@@ -5,7 +5,7 @@ use model::{Name, Package, Rejection, State};
 use std::collections::BTreeMap;
 
 /// The profile with this name, or else the default one.
-fn profile<'a>(package: &'a v1::Package, name: Option<&str>) -> Option<&'a v1::Profile> {
+pub(super) fn profile<'a>(package: &'a v1::Package, name: Option<&str>) -> Option<&'a v1::Profile> {
     let catalog = package.catalog.as_ref()?;
     match name.or(catalog.default_profile.as_deref()) {
         Some(name) => catalog.profiles.iter().find(|profile| profile.name == name),

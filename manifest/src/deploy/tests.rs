@@ -1,5 +1,6 @@
 //! A deploy replaces the image, and loses no setting.
 
+mod no_effect;
 mod sidecars;
 mod stopped;
 

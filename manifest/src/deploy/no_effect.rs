@@ -1,0 +1,82 @@
+//! Warns of the options of a `Deploy` that have no effect. They are no errors, because a script may repeat them.
+
+use super::{Source, profile::profile, stored};
+use crate::path::quoted;
+use api::v1;
+use model::{Name, State};
+
+/// The entries of `unset` that name nothing in the deployment before the change.
+pub(super) fn unknown_names(
+    (state, tenant): (&State, &Name),
+    before: &v1::DeploymentDraft,
+    source: &Source,
+    request: &v1::DeployRequest,
+) -> Vec<v1::Warning> {
+    let spec = before.spec.as_ref().filter(|_| !request.unset.is_empty());
+    let Some(spec) = spec else { return Vec::new() };
+    let package = stored(state, tenant, &spec.package, &spec.version).unwrap_or_default();
+    let has_variable = |name: &str| {
+        // The variables of a stored package are fixed.
+        let is_own = matches!(source, Source::Image(image)
+            if package.applications.iter().chain([&**image]).any(|own| own.env.contains_key(name)));
+        is_own || spec.overrides.values().any(|own| own.env.contains_key(name))
+    };
+    let has_parameter = |name: &str| {
+        let of_clusters = spec.on_clusters.iter().flat_map(|entry| entry.parameters.keys());
+        let mut keys = spec.parameters.keys().chain(of_clusters);
+        keys.any(|key| key == name || parts(key).1 == name)
+    };
+    let is_unknown = |field: &&String| match field.split_once('.') {
+        Some(("env", name)) => !has_variable(name),
+        Some(("param", name)) => !has_parameter(name),
+        Some(("label", key)) => !before.labels.contains_key(key),
+        _ => false,
+    };
+    let message = |field: &String| {
+        let mut of_clusters = spec.on_clusters.iter().flat_map(|entry| entry.overrides.values());
+        match field.strip_prefix("env.") {
+            Some(name) if of_clusters.any(|own| own.env.contains_key(name)) => {
+                format!("{} stays in onClusters; remove it from the manifest", quoted(field))
+            }
+            _ => format!("the deployment does not set {}, so it is not removed", quoted(field)),
+        }
+    };
+    let unknown = request.unset.iter().filter(is_unknown);
+    unknown.map(|field| warning(before, "NOTHING_TO_REMOVE", message(field))).collect()
+}
+
+/// The parameters of a request that a variable of the same name overrides.
+pub(super) fn hidden_parameters(
+    after: &v1::DeploymentDraft,
+    package: &v1::Package,
+    request: &v1::DeployRequest,
+) -> Vec<v1::Warning> {
+    let mut warnings = Vec::new();
+    let Some(spec) = &after.spec else { return warnings };
+    let Some(profile) = profile(package, spec.profile.as_deref()) else { return warnings };
+    for (named, name) in request.parameters.keys().map(|key| parts(key)) {
+        for (application, own) in &spec.overrides {
+            let fits = |wanted: Option<&str>| wanted.is_none_or(|wanted| wanted == application);
+            let is_meant =
+                |own: &v1::Parameter| own.name == name && fits(own.application.as_deref());
+            if own.env.contains_key(name) && fits(named) && profile.parameters.iter().any(is_meant)
+            {
+                let message = format!(
+                    "parameter {name} has no effect on application {application}, because a variable overrides it; \
+                     remove that with --unset env.{name}"
+                );
+                warnings.push(warning(after, "PARAMETER_OVERRIDDEN", message));
+            }
+        }
+    }
+    warnings
+}
+
+/// The application and the name in the key of a parameter.
+fn parts(key: &str) -> (Option<&str>, &str) {
+    key.split_once(':').map_or((None, key), |(application, name)| (Some(application), name))
+}
+
+fn warning(draft: &v1::DeploymentDraft, code: &str, message: String) -> v1::Warning {
+    v1::Warning { resource: draft.resource.clone(), code: code.to_owned(), message }
+}
