@@ -100,6 +100,10 @@ pub(crate) async fn run(
     let result = Box::pin(trial.steps(first_term)).await;
     if result.is_err() {
         drop(trial.note_stability(first_term).await);
+        // The logs are gone afterwards, and the failure may be hard to repeat.
+        let jobs = trial.control.cli(&["get", "jobs", "-o", "wide"]).await.unwrap_or_default();
+        let troubled = jobs.lines().filter(|row| !row.contains(" RUNNING "));
+        troubled.take(10).for_each(|row| eprintln!("{row}"));
     }
     Ok((trial.figures, result))
 }

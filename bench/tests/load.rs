@@ -27,15 +27,27 @@ fn figure(table: &str, title: &str) -> f64 {
 }
 
 #[test]
-fn fleet_is_deployed_and_updated_and_survives_restarts() {
-    // The state is large enough for the thread that applies entries, and the image for connections of its own.
+fn small_fleet_is_deployed_and_updated_and_survives_restarts() {
+    check_fleet(20);
+}
+
+/// Its state is large enough for the thread that applies entries. It takes minutes, so it is a long story.
+#[test]
+fn large_fleet_is_deployed_and_updated_and_survives_restarts() {
+    check_fleet(220);
+}
+
+fn check_fleet(sites: u32) {
+    // The image is large enough for connections of its own.
     // Beside other tests, nodes stand still for longer than the default time of an election.
-    let arguments = "sites 220 --deployments 3 --image-mb 1 --rest-s 5 --summary-every-s 5 --shared-cores --limit-s 300 \
-        --set raft.heartbeat_ms=200 --set raft.election_min_ms=2000 --set raft.election_max_ms=3000";
-    let Some(table) = table(&["ss"], arguments) else { return };
+    let arguments = format!(
+        "sites {sites} --deployments 3 --image-mb 1 --rest-s 5 --summary-every-s 5 --shared-cores --limit-s 300 \
+        --set raft.heartbeat_ms=200 --set raft.election_min_ms=2000 --set raft.election_max_ms=3000"
+    );
+    let Some(table) = table(&["ss"], &arguments) else { return };
     assert_eq!(figure(&table, "jobs started again"), 0.0, "{table}");
     assert!(figure(&table, "control CPU per job for the update") > 0.0, "{table}");
-    assert_eq!(figure(&table, "hosts whose usage the nodes know"), 220.0, "{table}");
+    assert_eq!(figure(&table, "hosts whose usage the nodes know"), f64::from(sites), "{table}");
     assert_eq!(figure(&table, "zip that a site saves"), 50.0, "{table}");
     let directions = figure(&table, "from the host") + figure(&table, "to the host");
     assert!((directions - figure(&table, "traffic per host")).abs() < 0.2, "{table}");

@@ -10,6 +10,7 @@ mod first_steps;
 pub(crate) mod full_disk;
 mod isolation;
 mod jepsen;
+mod large_state;
 mod logs;
 pub(crate) mod loss;
 mod membership;
