@@ -915,6 +915,7 @@ export type DeploymentProgress = {
   downloads: { [key: string]: Download };
   downloads_total: number;
   in_steps?: boolean;
+  leaving?: string;
 };
 
 export type DeploymentRevision = {

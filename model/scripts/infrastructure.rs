@@ -138,11 +138,13 @@ pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> ParseR
                 progress.downloads.iter().map(|(name, own)| format!("{name} downloads {own}\n"));
             let behind: Vec<_> =
                 progress.behind.iter().map(|(name, version)| format!("{name}@{version}")).collect();
+            let leaving =
+                progress.leaving.map(|(cluster, host)| format!("leaves {host} of {cluster}\n"));
             format!(
                 "done: {}, absent: {absent:?}, behind: {behind:?}, waiting: {:?}\n{}",
                 progress.is_done,
                 progress.waiting,
-                downloads.collect::<Vec<_>>().concat()
+                downloads.chain(leaving).collect::<Vec<_>>().concat()
             )
         }
         "obstacle" => {

@@ -68,7 +68,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         session.printer.say("nothing to apply: the list is empty");
         return Ok(());
     };
-    let rollouts = arguments.wait.before_change(session, &request).await?.sets_members(true);
+    let rollouts = arguments.wait.before_change(session, &request).await?.sets_hosts(true);
     let response = send_manifests(
         session,
         v1::ApplyManifestsRequest {

@@ -105,7 +105,11 @@ impl Patch {
             ..Default::default()
         };
         let rollouts = self.wait.before_change(session, &request).await?;
-        let rollouts = rollouts.sets_members(self.manifest["spec"].get("members").is_some());
+        let has_labels = self.manifest["metadata"].get("labels").is_some();
+        let rollouts = rollouts.sets_hosts(
+            self.manifest["spec"].get("members").is_some()
+                || self.kind == ResourceKind::Host && has_labels,
+        );
         let response =
             apply::send_manifests(session, request).await.map_err(Failure::without_location)?;
         apply::print(session, &response)?;

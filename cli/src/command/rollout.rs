@@ -157,7 +157,7 @@ fn transfers(clusters: &[Value]) -> Option<String> {
 }
 
 /// A deployment on each of its clusters.
-pub(super) async fn clusters(session: &Session, resource: &str) -> Result<Vec<Value>, Failure> {
+async fn clusters(session: &Session, resource: &str) -> Result<Vec<Value>, Failure> {
     all_pages(async |page_token: String| {
         let request = v1::ListDeploymentClustersRequest {
             resource: resource.to_owned(),
@@ -261,6 +261,7 @@ fn details(deployment: &Value) -> Vec<String> {
         status::downloads(deployment),
         status::absent(deployment),
         said("waiting", "waiting: "),
+        said("leaving", "waiting: "),
         restart,
         said("restart_failure", "the restart failed on "),
     ];

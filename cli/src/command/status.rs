@@ -234,17 +234,15 @@ fn failed(name: &str, deployment: &Value) -> Failure {
 
 fn timed_out(name: &str, deployment: &Value, span: Duration) -> Failure {
     let state = render::word(&deployment["state"]);
+    let leaving = deployment["progress"]["leaving"].as_str().map(str::to_owned);
     let text =
-        with_downloads(deployment["status"]["text"].as_str().unwrap_or_default(), deployment);
+        [deployment["status"]["text"].as_str().map(str::to_owned), downloads(deployment), leaving];
+    let text = text.into_iter().flatten().collect::<Vec<_>>().join("; ");
     let message = format!("deployment {name} is {state} after {} s: {text}", span.as_secs());
     let remedy = format!(
         "the rollout continues; see the reason with `muster describe deployment {name}`, or wait longer with `muster status {name} --wait`"
     );
     Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy)
-}
-
-fn with_downloads(text: &str, deployment: &Value) -> String {
-    downloads(deployment).map_or_else(|| text.to_owned(), |more| format!("{text}; {more}"))
 }
 
 fn show(session: &Session, deployment: &Value) -> Result<(), Failure> {

@@ -31,7 +31,7 @@ pub(super) struct Rollouts {
     span: Option<Duration>,
     tenants: BTreeSet<String>,
     before: BTreeMap<String, Value>,
-    sets_members: bool,
+    sets_hosts: bool,
 }
 
 impl WaitFlag {
@@ -61,7 +61,7 @@ impl WaitFlag {
         let tenants = span.map(|_| tenants_of(session, request)).unwrap_or_default();
         let rows = deployments(session, &tenants).await?;
         let before = rows.iter().map(|row| (word(&row["meta"]["resource"]), target(row))).collect();
-        Ok(Rollouts { span, tenants, before, sets_members: false })
+        Ok(Rollouts { span, tenants, before, sets_hosts: false })
     }
 }
 
@@ -77,9 +77,9 @@ fn tenants_of(session: &Session, request: &v1::ApplyManifestsRequest) -> BTreeSe
 }
 
 impl Rollouts {
-    /// Says whether the change is about the members of its clusters, even if it is repeated and changes nothing.
-    pub(super) fn sets_members(self, sets_members: bool) -> Self {
-        Self { sets_members, ..self }
+    /// Says whether the change is about members or their labels, even if it is repeated and changes nothing.
+    pub(super) fn sets_hosts(self, sets_hosts: bool) -> Self {
+        Self { sets_hosts, ..self }
     }
 
     /// Waits for the deployments that the change names or affects. A change that has changed nothing waits too, or a
@@ -105,20 +105,26 @@ impl Rollouts {
         // A folder with deployments often repeats its clusters, and need not wait for the rollouts of others.
         let has_labels = labelled.iter().any(|own| own.changed || all.is_empty());
         let began = Instant::now();
-        until_steps_end(session, &self.before, began + span).await?;
+        for resource in self.before.keys() {
+            let may_leave = has_labels || all.contains(resource);
+            until_change_arrives(session, resource, may_leave, began + span).await?;
+        }
         let is_repeated = all.is_empty() && labelled.iter().all(|own| !own.changed);
-        let has_members = |own: &&v1::Outcome| {
-            self.sets_members && is_repeated
-                || own.changes.iter().any(|change| change.field == "spec.members")
+        let changing = |kinds, field: &'static str| {
+            let sets_field = move |own: &&v1::Outcome| {
+                self.sets_hosts && is_repeated
+                    || own.changes.iter().any(|change| change.field.starts_with(field))
+            };
+            of_kinds(kinds).filter(sets_field).map(|own| own.resource.as_str())
         };
-        let clusters = of_kinds(&["clusters"]).filter(has_members);
-        let clusters: Vec<_> = clusters.map(|own| own.resource.as_str()).collect();
+        let mut clusters: BTreeSet<_> =
+            changing(&["clusters"], "spec.members").map(str::to_owned).collect();
+        // A job may have waited for a host with such a label.
+        let hosts: Vec<_> = changing(&["hosts"], "metadata.labels").collect();
+        clusters.extend(moves::clusters_of(session, &hosts).await?);
         let moved = moves::until_on_members(session, &clusters, began + span).await?;
         for row in deployments(session, &self.tenants).await? {
             let resource = word(&row["meta"]["resource"]);
-            if (has_labels || all.contains(&resource)) && row["state"] != "TERMINATING" {
-                moves::until_off_former_clusters(session, &row, began + span).await?;
-            }
             // A deployment that has lost its last cluster will never run.
             if all.contains(&resource) || number(&row["counts"]["total"]) == 0 {
                 continue;
@@ -158,29 +164,40 @@ fn target(row: &Value) -> Value {
     ])
 }
 
-/// A large change reaches the clusters in steps. Only after the last one do the deployments show its effect.
-async fn until_steps_end(
+/// A large change reaches the clusters in steps. Only after the last one does a deployment show its effect. If it
+/// `may_leave` clusters, its jobs there have to stop too, even if it is not waited for afterwards.
+async fn until_change_arrives(
     session: &Session,
-    deployments: &BTreeMap<String, Value>,
+    resource: &str,
+    may_leave: bool,
     deadline: Instant,
 ) -> Result<(), Failure> {
-    for resource in deployments.keys() {
-        loop {
-            match ResourceKind::Deployment.get(&session.client, resource).await {
-                Ok(found) if found["progress"]["in_steps"] == true => {}
-                Err(failure) if failure.code != "NOT_FOUND" => return Err(failure),
-                Ok(_) | Err(_) => break,
+    loop {
+        let found = match ResourceKind::Deployment.get(&session.client, resource).await {
+            Err(failure) if failure.code == "NOT_FOUND" => return Ok(()),
+            found => found?,
+        };
+        let message = match found["progress"]["leaving"].as_str().filter(|_| may_leave) {
+            _ if found["progress"]["in_steps"] == true => {
+                "the change has not reached all clusters yet".to_owned()
             }
-            if Instant::now() >= deadline {
-                let message = "the change has not reached all clusters yet".to_owned();
-                let remedy = "it continues; follow it with `muster status`";
-                return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy));
+            Some(leaving) => format!("{}: {leaving}", short(resource)),
+            None => {
+                // Without jobs it is not waited for, so nothing else would name these clusters.
+                let has_left = may_leave && number(&found["counts"]["total"]) == 0;
+                if let Some(text) = status::absent(&found).filter(|_| has_left) {
+                    session.printer.say(&format!("{}: {text}", short(resource)));
+                }
+                return Ok(());
             }
-            session.client.renew().await;
-            tokio::time::sleep(status::POLL_INTERVAL).await;
+        };
+        if Instant::now() >= deadline {
+            let remedy = "it continues; follow it with `muster status`";
+            return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy));
         }
+        session.client.renew().await;
+        tokio::time::sleep(status::POLL_INTERVAL).await;
     }
-    Ok(())
 }
 
 /// Waits until all these deployments run, except for those that are not meant to.

@@ -2,14 +2,14 @@
 
 use super::rollout::{UpdateEvidence, is_reachable, watches_removal};
 use crate::{
-    Deployment, DeploymentCluster, DeploymentState, Download, Job, JobKey, Name, RolloutPhase,
-    State, Timestamp, expected_workload, state::index::DeploymentClusterKey,
+    Contact, Deployment, DeploymentCluster, DeploymentState, Download, Job, JobKey, Name,
+    RolloutPhase, State, Timestamp, expected_workload, state::index::DeploymentClusterKey,
 };
 
 /// The progress of a deployment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RolloutProgress<'a> {
-    /// Whether all jobs on hosts in contact run the newest spec, and there are some.
+    /// Whether all jobs on hosts in contact run the newest spec, there are some, and none is `leaving`.
     pub is_done: bool,
     /// The clusters with jobs on hosts out of contact, or without any host in contact.
     pub absent: Vec<&'a Name>,
@@ -19,6 +19,8 @@ pub struct RolloutProgress<'a> {
     pub waiting: String,
     /// The clusters in contact that download, each with the download that will end last.
     pub downloads: Vec<(&'a Name, Download)>,
+    /// The first cluster that is no target any more and has yet to stop a job, with the host of that job.
+    pub leaving: Option<(&'a Name, &'a Name)>,
 }
 
 impl Deployment {
@@ -44,18 +46,46 @@ impl Deployment {
 }
 
 impl State {
-    /// The progress of a deployment. It reads all its clusters, unless it runs.
+    /// The progress of a deployment. It reads all its clusters, but few of their jobs.
     pub fn progress<'a>(
         &'a self,
         tenant: &Name,
         row: &Deployment,
         now: Timestamp,
     ) -> RolloutProgress<'a> {
-        let own = self.progress_of_spec(tenant, row, now);
+        let mut own = self.progress_of_spec(tenant, row, now);
+        if row.meta.deletion.is_none() {
+            self.add_former_clusters(tenant, &row.meta.name, &mut own);
+        }
         match own.is_done.then(|| self.open_database_change(tenant, row)).flatten() {
             Some(waiting) => RolloutProgress { is_done: false, waiting, ..own },
             None => own,
         }
+    }
+
+    /// Adds the jobs on clusters that are no targets any more. The state of the deployment does not count them.
+    fn add_former_clusters<'a>(
+        &'a self,
+        tenant: &Name,
+        deployment: &Name,
+        progress: &mut RolloutProgress<'a>,
+    ) {
+        let parts = self.deployment_clusters_of(tenant, deployment);
+        for ((.., cluster), _) in parts.filter(|(_, part)| !part.targeted) {
+            let jobs = self.jobs_of_deployment_cluster(tenant, deployment, cluster);
+            let mut is_absent = false;
+            for copy in jobs.flat_map(|(_, job)| &job.placements) {
+                let contact = self.host(tenant, &copy.host).map(|host| &host.contact);
+                // A host out of contact cannot confirm the stop, so its order is enough.
+                if matches!(contact, Some(Contact::Connected { .. })) || copy.scheduled.active {
+                    progress.leaving.get_or_insert((cluster, &copy.host));
+                } else {
+                    is_absent = true;
+                }
+            }
+            progress.absent.extend(is_absent.then_some(cluster));
+        }
+        progress.is_done &= progress.leaving.is_none();
     }
 
     fn progress_of_spec<'a>(

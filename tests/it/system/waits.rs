@@ -3,7 +3,7 @@
 use crate::{BINARY, acme_of};
 use serde_json::json;
 use std::fs;
-use tests::{Cluster, ClusterSettings, CommandOutput};
+use tests::{Cluster, ClusterSettings, CommandOutput, until};
 
 /// The program fails unless all its variables are `good`.
 const PROGRAM: &str =
@@ -20,6 +20,21 @@ fn apply(cluster: &Cluster, own: &str, flags: &str) -> CommandOutput {
     let file = cluster.root().join("till.yaml");
     fs::write(&file, deployment.to_string()).unwrap();
     muster(cluster, &format!("apply -f {} {flags}", file.display()))
+}
+
+/// A wait ends at the first report of a failure. The rollout is held a moment later.
+fn until_held(cluster: &Cluster) {
+    until("the rollout is held", 30, || {
+        let deployments = muster(cluster, "get deployments -o json").json();
+        deployments["items"].as_array().unwrap().iter().any(|own| own["rollout"]["phase"] == "HELD")
+    });
+}
+
+fn has_copies_on(cluster: &Cluster, name: &str) -> bool {
+    let jobs = muster(cluster, "get jobs -o json").json();
+    let has_copy =
+        |job: &serde_json::Value| job["key"]["cluster"] == name && job["placements"][0].is_object();
+    jobs["items"].as_array().unwrap().iter().any(has_copy)
 }
 
 fn running_till() -> Cluster {
@@ -55,6 +70,12 @@ fn running_till_on(hosts: usize) -> Cluster {
 fn failed_apply_fails_again_when_repeated_and_a_rollback_ends_the_failure() {
     let cluster = running_till();
     let failed = apply(&cluster, "bad", "--wait 2m");
+    assert!(
+        failed.code == 4 && failed.stderr.contains("app till replica 0: CRASHED"),
+        "{failed:?}"
+    );
+    until_held(&cluster);
+    let failed = apply(&cluster, "bad", "--wait");
     let message =
         "error: the update of deployment till failed on cluster north: app till replica 0: CRASHED";
     assert!(failed.code == 4 && failed.stderr.contains(message), "{failed:?}");
@@ -156,9 +177,53 @@ fn cluster_waits_for_the_deployments_that_begin_or_cease_to_select_it() {
     assert!([3, 4].contains(&failed.code) && failed.stderr.contains("till"), "{failed:?}");
     muster(&cluster, "cluster label south mood- --wait 2m").ok();
     muster(&cluster, "cluster label north mood- --wait 2m").ok();
-    let jobs = muster(&cluster, "get jobs -o json").json();
-    let has_copy = |job: &serde_json::Value| job["placements"][0].is_object();
-    assert!(!jobs["items"].as_array().unwrap().iter().any(has_copy), "{jobs}");
+    assert!(!has_copies_on(&cluster, "north") && !has_copies_on(&cluster, "south"));
+}
+
+#[test]
+fn deploy_waits_until_its_jobs_have_left_a_former_cluster() {
+    let cluster = running_till_on(2);
+    let removed = muster(&cluster, "cluster remove-host north h2 h22 --wait 2m");
+    assert!(removed.stderr.contains("\"h22\" is not among the members"), "{removed:?}");
+    muster(&cluster, "cluster create south --members h2 --label mood=good").ok();
+    muster(&cluster, "deploy --name till --keep-version --selector mood --wait 2m").ok();
+    assert!(has_copies_on(&cluster, "south"));
+    muster(&cluster, "deploy --name till --keep-version --cluster north --wait 2m").ok();
+    assert!(!has_copies_on(&cluster, "south"));
+}
+
+#[test]
+fn label_of_a_host_waits_for_the_job_that_needs_it() {
+    let cluster = running_till_on(2);
+    let packages = muster(&cluster, "get packages -o json").json();
+    let application = json!({
+        "name": "till", "version": "1", "driver": "exec", "numPartitions": 1, "stateless": true,
+        "image": packages["items"][0]["applications"][0]["artifacts"]["main"],
+        "hostSelector": { "scanner": "yes" },
+    });
+    let package = json!({
+        "apiVersion": "muster/v1", "kind": "Package", "metadata": { "name": "till" },
+        "spec": { "version": "2", "applications": [application] },
+    });
+    let file = cluster.root().join("package.yaml");
+    fs::write(&file, package.to_string()).unwrap();
+    muster(&cluster, &format!("apply -f {}", file.display())).ok();
+    muster(&cluster, "host register h1 --label scanner=yes").ok();
+    muster(&cluster, "deploy till@2 --wait 2m").ok();
+    let sheet = cluster.root().join("hosts.csv");
+    fs::write(&sheet, "name,label.scanner\nh1,yes\n").unwrap();
+    let state = || muster(&cluster, "get deployment/till -o json").json()["state"].take();
+    let import = format!("import {}", sheet.display());
+    for (from, to, line) in [("h1", "h2", "register h2 --label scanner=yes"), ("h2", "h1", &import)]
+    {
+        muster(&cluster, &format!("host register {to} --unset label.scanner")).ok();
+        muster(&cluster, &format!("cluster create north --members {to}")).ok();
+        until(&format!("the job has left {from}"), 60, || {
+            state() == "DOWN" && !has_copies_on(&cluster, "north")
+        });
+        muster(&cluster, &format!("host {line} --wait 2m")).ok();
+        assert_eq!(state(), "RUNNING", "{line}");
+    }
 }
 
 #[test]
@@ -187,6 +252,7 @@ fn decision_about_a_release_waits_for_its_followers() {
     assert!(older.code == 3 && older.stderr.contains("shop keeps version 2"), "{older:?}");
     let failed = decide("certify shop@3 --override");
     assert_eq!(failed.code, 4, "{failed:?}");
+    until_held(&cluster);
     assert!(decide("revoke shop@3").ok().contains("1 of 1 replicas running"));
 }
 
@@ -197,6 +263,7 @@ fn scale_resume_and_retry_wait_for_their_rollouts() {
     assert!(table.contains("2 of 2 replicas running"), "{table}");
     assert_eq!(apply(&cluster, "bad", "--wait 2m").code, 4);
     for line in ["rollout resume till --wait 2m", "retry deployment till --wait 2m"] {
+        until_held(&cluster);
         let failed = muster(&cluster, line);
         assert_eq!(failed.code, 4, "{line}: {failed:?}");
     }

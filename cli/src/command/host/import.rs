@@ -1,7 +1,7 @@
 //! `muster host import`: sends a CSV file of hosts to the control nodes, once for each of its parts.
 
 use crate::{
-    command::{Session, apply},
+    command::{Session, apply, wait::WaitFlag},
     failure::Failure,
     manifest_files::read_bytes,
 };
@@ -20,15 +20,19 @@ use std::{collections::BTreeSet, path::PathBuf};
 pub struct Arguments {
     /// CSV file, or - for standard input
     file: PathBuf,
+    #[command(flatten)]
+    wait: WaitFlag,
 }
 
-pub(super) async fn run(session: &Session, Arguments { file }: &Arguments) -> Result<(), Failure> {
+pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
+    let Arguments { file, wait } = arguments;
     let request = v1::ApplyManifestsRequest {
         data: read_bytes(file)?.into(),
         sheet: file.display().to_string(),
         tenant: session.client.tenant().await?,
         ..Default::default()
     };
+    let rollouts = wait.before_change(session, &request).await?.sets_hosts(true);
     let (mut all, mut seen) = (v1::ApplyResponse::default(), BTreeSet::new());
     for sheet_part in 0.. {
         let part = v1::ApplyManifestsRequest { sheet_part, ..request.clone() };
@@ -51,10 +55,9 @@ pub(super) async fn run(session: &Session, Arguments { file }: &Arguments) -> Re
         }
     }
     if session.printer.is_structured() {
-        session.printer.document(&session.client.json(&all)?)
-    } else {
-        Ok(())
+        session.printer.document(&session.client.json(&all)?)?;
     }
+    rollouts.wait(session, &all).await
 }
 
 /// A control node of an earlier release ignores `sheet`, and rejects the data as manifests in the file `body`.

@@ -1,7 +1,7 @@
-//! Waits for jobs that have to leave a host or a cluster. The progress of their deployment does not show them.
+//! Waits for the jobs that a change of a cluster's hosts moves or places. The progress of their deployment does not show them.
 
 use crate::{
-    command::{Session, rollout, status::POLL_INTERVAL},
+    command::{Session, status::POLL_INTERVAL},
     failure::{Failure, exit},
     render::{detail, job_name, word, words},
     resource_kind::{ListFilter, ResourceKind},
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 /// Waits until the jobs of these clusters are on their members, and returns the resource names of their deployments.
 pub(super) async fn until_on_members(
     session: &Session,
-    clusters: &[&str],
+    clusters: &BTreeSet<String>,
     deadline: Instant,
 ) -> Result<BTreeSet<String>, Failure> {
     let mut tenants = BTreeMap::<&str, BTreeMap<String, Vec<Value>>>::new();
@@ -50,37 +50,21 @@ pub(super) async fn until_on_members(
     Ok(deployments)
 }
 
-/// Waits until a deployment's jobs have stopped on the clusters that it no longer selects.
-pub(super) async fn until_off_former_clusters(
-    session: &Session,
-    deployment: &Value,
-    deadline: Instant,
-) -> Result<(), Failure> {
-    let (resource, name) =
-        (word(&deployment["meta"]["resource"]), word(&deployment["meta"]["name"]));
-    let parts = match rollout::clusters(session, &resource).await {
-        Err(failure) if failure.code == "NOT_FOUND" => return Ok(()),
-        parts => parts?,
-    };
-    let former = parts.iter().filter(|part| part["targeted"] != true);
-    let former: BTreeSet<_> =
-        former.filter_map(|part| part["resource"].as_str()?.rsplit('/').next()).collect();
-    if former.is_empty() {
-        return Ok(());
+/// The resource names of the clusters of these hosts.
+pub(super) async fn clusters_of(session: &Session, hosts: &[&str]) -> Result<Vec<String>, Failure> {
+    let hosts: BTreeSet<_> = hosts.iter().copied().collect();
+    let mut clusters = Vec::new();
+    for tenant in hosts.iter().map(|host| tenant_of(host)).collect::<BTreeSet<_>>() {
+        let filter = ListFilter { tenant: tenant.to_owned(), ..ListFilter::default() };
+        let is_named =
+            |host: &Value| hosts.contains(&*format!("tenants/{tenant}/hosts/{}", word(host)));
+        for row in ResourceKind::Cluster.list(&session.client, &filter).await? {
+            if row["spec"]["members"].as_array().is_some_and(|all| all.iter().any(is_named)) {
+                clusters.push(word(&row["meta"]["resource"]));
+            }
+        }
     }
-    let tenant = tenant_of(&resource).to_owned();
-    let filter = ListFilter { tenant, deployment: Some(name.clone()), ..ListFilter::default() };
-    let leaves =
-        |job: &Value| job["key"]["cluster"].as_str().is_some_and(|own| former.contains(own));
-    let obstacle = |job: &Value| still_outside(job, &[]).filter(|_| leaves(job));
-    let jobs = until_none_waits(session, &filter, deadline, obstacle).await?;
-    let lost = jobs.iter().filter(|job| leaves(job)).flat_map(copies);
-    for host in lost.map(|copy| word(&copy["host"])).collect::<BTreeSet<_>>() {
-        session
-            .printer
-            .say(&format!("{host} is out of contact, and may run {name} until it returns"));
-    }
-    Ok(())
+    Ok(clusters)
 }
 
 fn tenant_of(resource: &str) -> &str {
