@@ -81,6 +81,17 @@ async fn uploaded_content_is_read_by_digest() {
 }
 
 #[tokio::test]
+async fn upload_that_another_caller_is_finishing_counts_as_present() {
+    let (store, bytes, upload) = (open(&disk(1)).await, content(1, 1_000), id("a"));
+    let digest = Digest::of(&bytes);
+    store.begin(&upload, digest, 1_000, 0).await.unwrap();
+    store.write(&upload, 0, bytes, 0).await.unwrap();
+    let (finished, begun) =
+        tokio::join!(store.finish(&upload, 0), store.begin(&upload, digest, 1_000, 0));
+    assert_eq!((finished.unwrap().digest, begun.unwrap()), (digest, UploadStart::Present));
+}
+
+#[tokio::test]
 async fn an_empty_blob_is_a_blob() {
     let store = open(&disk(1)).await;
     let digest = send(&store, &id("a"), &Bytes::new()).await;

@@ -77,14 +77,20 @@ impl<D: Disk> Store<D> {
         size_bytes: u64,
         now_ms: u64,
     ) -> Result<UploadStart, StoreError> {
-        if let Some(blob) = self.blob(&digest).await?
-            && blob.size_bytes == size_bytes
-        {
+        let is_whole = |blob: Blob| blob.size_bytes == size_bytes;
+        if self.blob(&digest).await?.is_some_and(is_whole) {
             return Ok(UploadStart::Present);
         }
         self.reserve(id, ExpectedContent { digest, size_bytes }, now_ms)?;
-        let offset = self.with_upload(id, now_ms, UploadWork::Prepare).await?;
-        Ok(UploadStart::Upload { offset })
+        match self.with_upload(id, now_ms, UploadWork::Prepare).await {
+            // Another caller has finished it meanwhile.
+            Err(StoreError::UnknownUpload(_))
+                if self.blob(&digest).await?.is_some_and(is_whole) =>
+            {
+                Ok(UploadStart::Present)
+            }
+            offset => Ok(UploadStart::Upload { offset: offset? }),
+        }
     }
 
     /// Adds a chunk durably. Returns the offset of the next chunk.

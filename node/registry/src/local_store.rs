@@ -124,11 +124,12 @@ impl LocalStore {
 
     /// The part of an item on this disk.
     pub(crate) async fn stored_part(&self, item: &Item) -> Result<StoredPart, StoreError> {
+        // In this order, an upload that is being finished is found as one of the two.
+        let known = self.store.uploads().into_iter().find(|upload| upload.id == item.id);
         if let Some(Blob { size_bytes, .. }) = self.store.blob(&item.digest).await? {
             let sent = self.proofs().get(&item.id).map_or(0, |proof| proof.sent);
             return Ok(StoredPart { complete: true, sent: sent.min(size_bytes), size_bytes });
         }
-        let known = self.store.uploads().into_iter().find(|upload| upload.id == item.id);
         let Some(known) = known else { return Ok(StoredPart::default()) };
         let size_bytes = known.size_bytes;
         match self.store.begin(&item.id, known.digest, size_bytes, self.now_ms()).await? {
@@ -189,22 +190,22 @@ impl LocalStore {
             // A late chunk must not restore a removed upload.
             return Err(StoreError::WrongOffset { expected: 0 }.into());
         }
-        match self.begin(item).await? {
-            UploadStart::Upload { offset: held } => {
-                let Some(rest) = rest_of(offset, &data, held)? else { return Ok(held) };
-                Ok(self.store.write(&item.id, held, rest, self.now_ms()).await?)
-            }
-            UploadStart::Present if source == ChunkSource::Node => {
-                Ok(self.prove(item, end.min(item.size_bytes)))
-            }
-            UploadStart::Present => {
-                let sent = self.prove(item, 0);
-                let Some(rest) = rest_of(offset, &data, sent)? else { return Ok(sent) };
-                let bytes = u32::try_from(rest.len()).unwrap_or(u32::MAX);
-                let stored = self.store.read(&item.digest, sent, bytes).await?;
-                if stored == rest { Ok(self.prove(item, end)) } else { Err(ChunkError::OtherBytes) }
+        if let UploadStart::Upload { offset: held } = self.begin(item).await? {
+            let Some(rest) = rest_of(offset, &data, held)? else { return Ok(held) };
+            match self.store.write(&item.id, held, rest, self.now_ms()).await {
+                // A push of the same image has finished the upload meanwhile.
+                Err(StoreError::UnknownUpload(_)) if self.stored_part(item).await?.complete => {}
+                written => return Ok(written?),
             }
         }
+        if source == ChunkSource::Node {
+            return Ok(self.prove(item, end.min(item.size_bytes)));
+        }
+        let sent = self.prove(item, 0);
+        let Some(rest) = rest_of(offset, &data, sent)? else { return Ok(sent) };
+        let bytes = u32::try_from(rest.len()).unwrap_or(u32::MAX);
+        let stored = self.store.read(&item.digest, sent, bytes).await?;
+        if stored == rest { Ok(self.prove(item, end)) } else { Err(ChunkError::OtherBytes) }
     }
 
     /// Records that the tenant has sent the first `sent` bytes of stored content. Returns the
