@@ -40,7 +40,7 @@ pub(crate) fn patched(present: Node, patch: &Field<'_>) -> Node {
     Node { content, position }
 }
 
-/// A message for each item of a `$remove` that its list lacks, as after a typing error.
+/// A message for each label and each item of a list that a patch removes in vain, as after a typing error.
 pub(crate) fn missing_items(present: &Node, patch: &Node) -> Vec<String> {
     let Content::Map(fields) = &patch.content else { return Vec::new() };
     let (mut messages, empty) = (Vec::new(), Node::default());
@@ -49,7 +49,13 @@ pub(crate) fn missing_items(present: &Node, patch: &Node) -> Vec<String> {
         let known: BTreeSet<_> = present.items().iter().filter_map(Node::text).collect();
         let removed =
             member.get("$remove").into_iter().flat_map(Node::items).filter_map(Node::text);
-        for item in removed.filter(|item| !known.contains(item)) {
+        let labels = match &member.content {
+            Content::Map(labels) if key == "labels" => &labels[..],
+            _ => &[],
+        };
+        let labels = labels.iter().filter(|(_, value)| value.content == Content::Null);
+        let labels = labels.map(|(key, _)| key.as_str()).filter(|key| present.get(key).is_none());
+        for item in removed.filter(|item| !known.contains(item)).chain(labels) {
             messages.push(format!("{} is not among the {key}, so it is not removed", quoted(item)));
         }
         messages.extend(missing_items(present, member));

@@ -422,15 +422,24 @@ fn patched(fields: &str) -> Result<(Value, Vec<String>), Errors> {
 }
 
 #[test]
-fn removal_of_an_item_that_a_list_lacks_gets_a_warning() {
-    let head = "apiVersion: muster/v1\nkind: Cluster\nmetadata: {name: north}\nspec:";
-    let draft = &parse(&format!("{head} {{members: [h1, h2]}}"), "acme").unwrap()[0];
+fn removal_of_a_missing_label_or_item_gets_a_warning() {
+    let north = |labels: &str, members: &str| {
+        format!(
+            "apiVersion: muster/v1\nkind: Cluster\nmetadata: {{name: north, labels: {labels}}}\nspec: {{members: {members}}}"
+        )
+    };
+    let draft = &parse(&north("{role: till}", "[h1, h2]"), "acme").unwrap()[0];
     let manifest = change::canonical(&SCHEMA, draft);
     let present = Present { manifest, applied: Default::default(), revision: 7 };
-    let patch = split(&format!("{head} {{members: {{$remove: [h1, h22]}}}}")).remove(0);
+    let patch = split(&north("{role: null, rolle: null}", "{$remove: [h1, h22]}")).remove(0);
     let change = patch.patch((&SCHEMA, &model::State::default()), "acme", Some(&present)).unwrap();
-    let [warning] = &change.warnings[..] else { panic!("{:?}", change.warnings) };
-    assert_eq!(warning.message, "\"h22\" is not among the members, so it is not removed");
+    assert_eq!(
+        change.warnings.iter().map(|warning| &warning.message).collect::<Vec<_>>(),
+        [
+            "\"rolle\" is not among the labels, so it is not removed",
+            "\"h22\" is not among the members, so it is not removed"
+        ]
+    );
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::path::quoted;
 use api::v1;
 use model::{Name, State};
 
-/// The entries of `unset` that name nothing in the deployment before the change.
+/// The entries of `unset` that name nothing that it can remove from the deployment.
 pub(super) fn unknown_names(
     (state, tenant): (&State, &Name),
     before: &v1::DeploymentDraft,
@@ -26,23 +26,26 @@ pub(super) fn unknown_names(
         let mut keys = spec.parameters.keys().chain(of_clusters);
         keys.any(|key| key == name || parts(key).1 == name)
     };
-    let is_unknown = |field: &&String| match field.split_once('.') {
-        Some(("env", name)) => !has_variable(name),
-        Some(("param", name)) => !has_parameter(name),
-        Some(("label", key)) => !before.labels.contains_key(key),
-        _ => false,
+    let is_on_clusters = |name: &str| {
+        let mut overrides = spec.on_clusters.iter().flat_map(|entry| entry.overrides.values());
+        overrides.any(|own| own.env.contains_key(name))
     };
     let message = |field: &String| {
-        let mut of_clusters = spec.on_clusters.iter().flat_map(|entry| entry.overrides.values());
-        match field.strip_prefix("env.") {
-            Some(name) if of_clusters.any(|own| own.env.contains_key(name)) => {
-                format!("{} stays in onClusters; remove it from the manifest", quoted(field))
+        let is_set = match field.split_once('.')? {
+            ("env", name) if is_on_clusters(name) => {
+                let field = quoted(field);
+                return Some(format!("{field} stays in onClusters; remove it from the manifest"));
             }
-            _ => format!("the deployment does not set {}, so it is not removed", quoted(field)),
-        }
+            ("env", name) => has_variable(name),
+            ("param", name) => has_parameter(name),
+            ("label", key) => before.labels.contains_key(key),
+            _ => true,
+        };
+        (!is_set)
+            .then(|| format!("the deployment does not set {}, so it is not removed", quoted(field)))
     };
-    let unknown = request.unset.iter().filter(is_unknown);
-    unknown.map(|field| warning(before, "NOTHING_TO_REMOVE", message(field))).collect()
+    let messages = request.unset.iter().filter_map(message);
+    messages.map(|message| warning(before, "NOTHING_TO_REMOVE", message)).collect()
 }
 
 /// The parameters of a request that a variable of the same name overrides.

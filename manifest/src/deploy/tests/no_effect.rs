@@ -51,3 +51,16 @@ fn removal_of_a_name_that_is_not_set() {
     let warnings = change(&mut shop, unset);
     assert!(warnings.len() == 3 && warnings[1].contains("param.CITY"), "{warnings:?}");
 }
+
+#[test]
+fn removal_of_a_variable_that_some_clusters_keep() {
+    let mut shop = shop();
+    let overrides = "overrides: {web: {env: {MODE: a}}}";
+    shop.apply(&format!(
+        "{{apiVersion: muster/v1, kind: Deployment, metadata: {{name: shop}}, \
+          spec: {{package: shop, version: '1', targets: {{clusters: [north]}}, {overrides}, \
+                  onClusters: [{{targets: {{clusters: [north]}}, {overrides}}}]}}}}"
+    ));
+    let warnings = change(&mut shop, json!({ "unset": ["env.MODE"] }));
+    assert!(warnings.len() == 1 && warnings[0].contains("stays in onClusters"), "{warnings:?}");
+}
