@@ -199,6 +199,9 @@ pub(super) fn summary(deployment: &Value) -> String {
         None if number(&deployment["progress"]["behind_total"]) > 0 => {
             format!("{update} has not reached all clusters")
         }
+        None if deployment["progress"]["leaving"].is_string() => {
+            format!("{update} has not left its former clusters")
+        }
         None if deployment["progress"]["done"] == false => {
             format!("{update} does not run on all clusters now; `muster status` says why")
         }

@@ -248,6 +248,7 @@ fn timed_out(name: &str, deployment: &Value, span: Duration) -> Failure {
 fn show(session: &Session, deployment: &Value) -> Result<(), Failure> {
     session.printer.one(ResourceKind::Deployment, deployment)?;
     absent(deployment).inspect(|text| session.printer.say(text));
+    deployment["progress"]["leaving"].as_str().inspect(|text| session.printer.say(text));
     Ok(())
 }
 
@@ -284,7 +285,8 @@ impl DeploymentProgress {
         let state = deployment["state"].as_str().unwrap_or_default();
         let text = deployment["status"]["text"].as_str().unwrap_or_default();
         let downloads = downloads(deployment);
-        let text = render::plain(downloads.as_deref().unwrap_or(text));
+        let leaving = deployment["progress"]["leaving"].as_str();
+        let text = render::plain(downloads.as_deref().or(leaving).unwrap_or(text));
         self.0.set_message(format!("{state} {}", render::visible(&text)));
     }
 
@@ -294,7 +296,9 @@ impl DeploymentProgress {
         // A host that was lost during its download is waited for.
         let has_waited = self.1.is_some() || self.0.elapsed() >= DOWNLOADS_INTERVAL;
         let away = || absent(deployment).filter(|_| has_waited);
-        if let Some(text) = downloads(deployment).or_else(away).filter(|_| is_due) {
+        let leaving = || deployment["progress"]["leaving"].as_str().map(str::to_owned);
+        if let Some(text) = downloads(deployment).or_else(leaving).or_else(away).filter(|_| is_due)
+        {
             session.printer.say(&text);
             self.1 = Some(Instant::now() + DOWNLOADS_INTERVAL);
         }

@@ -172,6 +172,7 @@ async fn until_change_arrives(
     may_leave: bool,
     deadline: Instant,
 ) -> Result<(), Failure> {
+    let mut has_said = false;
     loop {
         let found = match ResourceKind::Deployment.get(&session.client, resource).await {
             Err(failure) if failure.code == "NOT_FOUND" => return Ok(()),
@@ -192,8 +193,11 @@ async fn until_change_arrives(
             }
         };
         if Instant::now() >= deadline {
-            let remedy = "it continues; follow it with `muster status`";
+            let remedy = "it continues; follow it with `muster status` and `muster get jobs`";
             return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy));
+        }
+        if !std::mem::replace(&mut has_said, true) {
+            session.printer.say(&format!("waiting: {message}"));
         }
         session.client.renew().await;
         tokio::time::sleep(status::POLL_INTERVAL).await;
