@@ -341,7 +341,7 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Image(verb) => image::run(session, verb).await?,
         Verb::Registry(verb) => registry::run(session, verb).await?,
         Verb::Catalog(verb) => catalog::run(session, verb).await?,
-        Verb::Deploy(arguments) => return deploy::run(session, *arguments).await,
+        Verb::Deploy(arguments) => return Box::pin(deploy::run(session, *arguments)).await,
         Verb::Apply(arguments) => apply::run(session, &arguments).await?,
         Verb::Plan(arguments) => apply::plan(session, *arguments).await?,
         Verb::Source(verb) => Box::pin(source::run(session, verb)).await?,

@@ -158,9 +158,10 @@ pub(in crate::command) async fn run(
     }
     if manifests.is_some() || arguments.push && arguments.tag.is_none() {
         let files = arguments.deploy.as_deref().zip(manifests);
-        result["applied"] =
-            Box::pin(Session::with(global, async |session| deploy(session, local, files).await))
-                .await?;
+        result["applied"] = Box::pin(Session::with(global, async |session| {
+            Box::pin(deploy(session, local, files)).await
+        }))
+        .await?;
     }
     if printer.is_structured() { printer.document(&result) } else { Ok(()) }
 }

@@ -9,6 +9,9 @@ use api::{reason::IMAGE_FETCHING, rpc, v1};
 use serde_json::{Value, json};
 use std::io::{Read, Seek, SeekFrom};
 
+/// Times that a push resumes after it has sent everything.
+const RESUMPTIONS_MAX: u32 = 3;
+
 /// The result of an upload.
 #[derive(Debug, Default)]
 struct UploadProgress {
@@ -32,11 +35,12 @@ pub(in crate::command) async fn send(
         size_bytes: local.size_bytes,
     };
     let mut upload = session.client.call(rpc::artifacts::BeginUpload, begin).await?;
-    let sent = if upload.finished {
+    let mut sent = if upload.finished {
         UploadProgress::default()
     } else {
         send_chunks(session, &tenant, &mut local, &mut upload).await?
     };
+    let mut resumptions = 0..RESUMPTIONS_MAX;
     let finished = loop {
         let finish = v1::FinishUploadRequest {
             tenant: tenant.clone(),
@@ -45,9 +49,18 @@ pub(in crate::command) async fn send(
             request_id: request_id()?,
         };
         let client = &session.client;
-        match client.change_file(local.size_bytes, rpc::artifacts::FinishUpload, finish).await {
+        let answer =
+            Box::pin(client.change_file(local.size_bytes, rpc::artifacts::FinishUpload, finish))
+                .await;
+        match answer {
             Err(failure) if failure.reason == IMAGE_FETCHING => {
                 session.printer.say(&failure.message)
+            }
+            // The node no longer counts all bytes, as after its restart or another push of the same image.
+            Err(failure) if resumptions.next().is_some() => {
+                upload.offset = offset_in(failure)?;
+                let again = Box::pin(send_chunks(session, &tenant, &mut local, &mut upload));
+                sent.bytes += again.await?.bytes;
             }
             answer => break answer?,
         }
@@ -109,15 +122,17 @@ async fn send_chunks(
             }
             // Another node answered, which holds less or more of the image. It returns the offset
             // to resume at.
-            Err(failure) if failure.reason == "UPLOAD_OFFSET" => {
-                let offset = failure.metadata.get("offset").and_then(|offset| offset.parse().ok());
-                offset.ok_or(failure)?
-            }
-            Err(failure) => return Err(failure),
+            Err(failure) => offset_in(failure)?,
         };
     }
     bar.finish_and_clear();
     Ok(sent)
+}
+
+/// The offset at which an upload has to resume. Any other failure is final.
+fn offset_in(failure: Failure) -> Result<u64, Failure> {
+    let offset = failure.metadata.get("offset").filter(|_| failure.reason == "UPLOAD_OFFSET");
+    offset.and_then(|offset| offset.parse().ok()).ok_or(failure)
 }
 
 fn chunk(local: &mut LocalImage, upload: &v1::Upload) -> Result<Vec<u8>, Failure> {
