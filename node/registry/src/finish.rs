@@ -68,6 +68,11 @@ impl Artifacts {
         }
         self.touch(&item.digest);
         let valid = self.valid_or_removed(&item).await?;
+        // The stored content may have come from elsewhere meanwhile, and the tenant's bytes have been rejected.
+        let sent = self.stored_part(&item).await?.sent;
+        if sent < item.size_bytes {
+            return Err(api::status::upload_offset(sent));
+        }
         let warnings = valid.warnings.iter().map(errors::warning).collect();
         let image = if valid.manifest.containers.is_empty() {
             let command = ImageDescription::of_app_image(&valid.manifest, &item, &BTreeMap::new())?
@@ -182,14 +187,14 @@ impl Artifacts {
         Ok(())
     }
 
-    /// Removes an invalid item here and asks all other nodes to validate it, so that they remove it
-    /// too.
+    /// Removes an invalid item here, and asks all other nodes to remove their uploads.
     async fn remove_everywhere(&self, item: &Item) {
         self.remove(item).await;
         let voters = self.voters();
         let limit = Duration::from_millis(self.inner.config.ask_ms);
+        let rejected = Item { size_bytes: 0, ..item.clone() };
         let mut telling: FuturesUnordered<_> =
-            voters.others.iter().map(|id| self.finish_at(*id, item, None)).collect();
+            voters.others.iter().map(|id| self.finish_at(*id, &rejected, None)).collect();
         let told = async { while telling.next().await.is_some() {} };
         // On an unreachable node the upload expires.
         if tokio::time::timeout(limit, told).await.is_err() {
@@ -208,8 +213,13 @@ impl Artifacts {
     }
 
     /// Finishes an item at another node's request. Returns whether this node has a complete and
-    /// valid copy; an invalid one is removed.
+    /// valid copy; an invalid one is removed. An item without a size is one that the other node has rejected.
     pub(crate) async fn finish_for_node(&self, item: &Item) -> Result<bool, Status> {
+        if item.size_bytes == 0 {
+            // Stored content is another tenant's, and validating it would give this tenant a proof.
+            self.inner.local.remove(item, true).await.map_err(errors::of_store)?;
+            return Ok(false);
+        }
         self.touch(&item.digest);
         let held = self.stored_part(item).await?;
         if !held.complete && held.sent < item.size_bytes {

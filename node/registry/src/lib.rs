@@ -52,7 +52,7 @@ mod volume_content;
 pub use describe::ImageDescription;
 pub(crate) use errors::field;
 pub use errors::of_store;
-pub(crate) use local_store::{ChunkSource, Item, StoredPart};
+pub(crate) use local_store::{Item, StoredPart};
 use node_core::config::ArtifactsConfig;
 pub use packed::PackedImage;
 pub use resolve::KnownTag;
@@ -258,7 +258,7 @@ impl Artifacts {
     /// Stores a chunk from another node.
     pub async fn take(&self, item: &Item, offset: u64, data: Bytes) -> Result<StoredPart, Status> {
         self.touch(&item.digest);
-        self.inner.local.take(item, offset, data, ChunkSource::Node).await.map_err(of_take)?;
+        self.inner.local.take(item, offset, data).await.map_err(of_take)?;
         self.stored_part(item).await
     }
 

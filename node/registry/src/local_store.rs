@@ -76,15 +76,6 @@ pub(crate) enum ChunkError {
     OtherBytes,
 }
 
-/// The sender of a chunk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ChunkSource {
-    /// The tenant.
-    Tenant,
-    /// Another control node, which the tenant has sent the bytes to.
-    Node,
-}
-
 struct PossessionProof {
     digest: Digest,
     sent: u64,
@@ -183,24 +174,22 @@ impl LocalStore {
         item: &Item,
         offset: u64,
         data: Bytes,
-        source: ChunkSource,
     ) -> Result<u64, ChunkError> {
         let end = offset.saturating_add(data.len() as u64);
         if offset > 0 && self.stored_part(item).await?.size_bytes == 0 {
             // A late chunk must not restore a removed upload.
             return Err(StoreError::WrongOffset { expected: 0 }.into());
         }
-        if let UploadStart::Upload { offset: held } = self.begin(item).await? {
+        while let UploadStart::Upload { offset: held } = self.begin(item).await? {
             let Some(rest) = rest_of(offset, &data, held)? else { return Ok(held) };
             match self.store.write(&item.id, held, rest, self.now_ms()).await {
-                // A push of the same image has finished the upload meanwhile.
+                // A push of the same image has continued or finished the upload meanwhile.
+                Err(StoreError::WrongOffset { expected }) if expected > held => {}
                 Err(StoreError::UnknownUpload(_)) if self.stored_part(item).await?.complete => {}
                 written => return Ok(written?),
             }
         }
-        if source == ChunkSource::Node {
-            return Ok(self.prove(item, end.min(item.size_bytes)));
-        }
+        // Bytes from another node are compared too: that node may lack the content, and have accepted any bytes.
         let sent = self.prove(item, 0);
         let Some(rest) = rest_of(offset, &data, sent)? else { return Ok(sent) };
         let bytes = u32::try_from(rest.len()).unwrap_or(u32::MAX);
@@ -253,31 +242,33 @@ impl LocalStore {
         self.store.read(&item.digest, offset, bytes).await
     }
 
-    /// Verifies a complete upload and stores it as a blob.
+    /// Verifies a complete upload and stores it as a blob. That is its tenant's proof.
     pub(crate) async fn finish(&self, item: &Item) -> Result<Blob, StoreError> {
-        match self.store.finish(&item.id, self.now_ms()).await {
-            Ok(blob) => {
-                self.prove(item, blob.size_bytes);
-                Ok(blob)
-            }
-            Err(StoreError::UnknownUpload(id)) => {
-                let blob = self.store.blob(&item.digest).await?;
-                blob.ok_or(StoreError::UnknownUpload(id))
-            }
-            Err(error) => Err(error),
-        }
+        let blob = match self.store.finish(&item.id, self.now_ms()).await {
+            Err(error) => return self.stored_by_another(item, error).await,
+            Ok(blob) => blob,
+        };
+        self.prove(item, blob.size_bytes);
+        Ok(blob)
     }
 
     /// Verifies a complete copy and stores it as a blob. It adds no proof for its tenant.
     pub(crate) async fn store_copy(&self, item: &Item) -> Result<(), StoreError> {
         match self.store.finish(&item.id, self.now_ms()).await {
+            Err(error) => self.stored_by_another(item, error).await.map(drop),
             Ok(_) => Ok(()),
-            // An upload stored the same content in the meantime.
-            Err(StoreError::UnknownUpload(_)) if self.store.blob(&item.digest).await?.is_some() => {
-                Ok(())
-            }
-            Err(error) => Err(error),
         }
+    }
+
+    /// The content, if an upload could not be finished because another one has stored it first.
+    async fn stored_by_another(&self, item: &Item, error: StoreError) -> Result<Blob, StoreError> {
+        if !matches!(error, StoreError::UnknownUpload(_) | StoreError::Incomplete { .. }) {
+            return Err(error);
+        }
+        let blob = self.store.blob(&item.digest).await?.ok_or(error)?;
+        // After a failure the partial upload expires.
+        drop(self.store.abort(&item.id).await);
+        Ok(blob)
     }
 
     /// Removes an item. The content itself stays if other tenants need it (`needed`).

@@ -3,7 +3,7 @@
 //! A push sends bytes from this node's own disk. The other node answers with its offset and the
 //! push continues there, so the same loop sends a new chunk and fills gaps.
 
-use super::{Artifacts, ChunkSource, Item, StoredPart, errors};
+use super::{Artifacts, Item, StoredPart, errors};
 use api::{
     limits::CHUNK_MESSAGE_BYTES_MAX,
     v1::{self, peer_artifacts_client::PeerArtifactsClient as Client},
@@ -112,28 +112,27 @@ impl Artifacts {
         let voters = self.voters();
         let own = self.stored_part(item).await?;
         let enough = voters.majority.saturating_sub(voters.own);
-        let answers = self.ask(item, &voters.others, enough).await;
+        let mut answers = self.ask(item, &voters.others, enough).await;
         if answers.len() < enough {
             return Err(errors::no_majority("report their copies"));
         }
         let sizes = [item.size_bytes, own.size_bytes].into_iter();
         let sizes = sizes.chain(answers.values().map(|held| held.size_bytes));
         let size_bytes = sizes.into_iter().find(|size| *size > 0).unwrap_or(0);
-        let mut known = BTreeMap::new();
-        let mut sent = own.sent;
-        for (id, held) in &answers {
-            if held.size_bytes == size_bytes {
-                known.insert(*id, held.durable());
-                sent = sent.max(held.sent);
-            }
-        }
+        answers.retain(|_, held| held.size_bytes == size_bytes);
+        let known = answers.iter().map(|(id, held)| (*id, held.durable())).collect();
+        // Only a node with the content has compared the tenant's bytes. Those of another node prove nothing here.
+        let counted = answers.values().filter(|held| held.complete || !own.complete);
+        let mut sent = counted.map(|held| held.sent).fold(own.sent, u64::max);
         let item = Item { size_bytes, ..item.clone() };
-        if own.durable() < sent {
-            let from = known.iter().filter(|(_, durable)| **durable >= sent);
+        if own.complete {
+            sent = self.inner.local.prove(&item, sent);
+        } else if own.sent < sent {
+            let from = answers.iter().filter(|(_, held)| held.sent >= sent);
             let from: Vec<NodeId> = from.map(|(id, _)| *id).collect();
             self.fetch_from_any(&item, &from, sent).await?;
-        } else if own.complete {
-            sent = self.inner.local.prove(&item, sent);
+            // The content may have arrived meanwhile in another way, which gives the tenant no proof.
+            sent = self.stored_part(&item).await?.sent;
         }
         Ok(UploadProgress { sent, size_bytes, known })
     }
@@ -179,8 +178,13 @@ impl Artifacts {
             let Some(chunk) = chunk else {
                 return Err(Status::unavailable("the other node has no more bytes of the image"));
             };
-            let taken = local.take(item, chunk.offset, chunk.data, ChunkSource::Node).await;
-            offset = taken.map_err(errors::of_take)?;
+            // A node with the whole content sends more than the tenant has, which would count as the tenant's.
+            let mut data = chunk.data;
+            data.truncate(usize::try_from(goal.saturating_sub(chunk.offset)).unwrap_or(usize::MAX));
+            offset = match local.take(item, chunk.offset, data).await {
+                Err(_) if self.stored_part(item).await?.complete => break,
+                taken => taken.map_err(errors::of_take)?,
+            };
         }
         Ok(())
     }
@@ -247,6 +251,10 @@ impl Artifacts {
         let mut offset = from.max(*reached);
         while offset < target {
             let bytes = self.inner.local.bytes(item, offset, target - offset).await;
+            if self.stored_part(item).await?.sent < target {
+                // The content has replaced the upload, so these may not be the tenant's bytes.
+                return Err(errors::unknown_upload());
+            }
             let chunk = v1::PeerChunk {
                 tenant: item.tenant.to_string(),
                 digest: item.digest.to_string(),

@@ -7,6 +7,7 @@ mod deltas;
 mod files;
 mod outside;
 mod pulls;
+mod tenants;
 
 pub(crate) use outside::{script, serve_bodies};
 

@@ -1,6 +1,6 @@
 //! Begins and continues uploads, through any node.
 
-use super::{Artifacts, ChunkSource, Item, errors, peers::UploadProgress};
+use super::{Artifacts, Item, errors, peers::UploadProgress};
 use api::v1;
 use artifact::Digest;
 use bytes::Bytes;
@@ -100,7 +100,7 @@ impl Artifacts {
             item.size_bytes = self.resume(&item, deadline).await?.size_bytes;
         }
         self.check_chunk(&item, offset, data.len())?;
-        let taken = self.inner.local.take(&item, offset, data, ChunkSource::Tenant).await;
+        let taken = self.inner.local.take(&item, offset, data).await;
         let sent = taken.map_err(errors::of_take)?;
         // The bytes stored before this call may be unacknowledged, so the other nodes are asked in
         // any case.
