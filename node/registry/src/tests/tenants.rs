@@ -36,8 +36,10 @@ async fn node_that_catches_up_counts_only_the_bytes_that_the_tenant_has_sent() {
     let upload = begin(&mut holder, "other", &bytes).await.unwrap();
     write(&mut holder, &v1::Upload { chunk_bytes: 10, ..upload }, &bytes, 0).await.unwrap();
     three.nodes[2].images.inner.local.remove(&item("other", &bytes), true).await.unwrap();
-    let resumed = begin(&mut three.client(3, operator("root")), "other", &bytes).await.unwrap();
-    assert_eq!(resumed.offset, 10);
+    for call in ["fetches", "finds its own bytes"] {
+        let resumed = begin(&mut three.client(3, operator("root")), "other", &bytes).await.unwrap();
+        assert_eq!(resumed.offset, 10, "the call that {call}");
+    }
 }
 
 #[tokio::test]
