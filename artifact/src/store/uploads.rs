@@ -81,8 +81,7 @@ impl<D: Disk> Store<D> {
         if self.blob(&digest).await?.is_some_and(is_whole) {
             return Ok(UploadStart::Present);
         }
-        self.reserve(id, ExpectedContent { digest, size_bytes }, now_ms)?;
-        match self.with_upload(id, now_ms, UploadWork::Prepare).await {
+        match self.begin_upload(id, digest, size_bytes, now_ms).await {
             // Another caller has finished it meanwhile.
             Err(StoreError::UnknownUpload(_))
                 if self.blob(&digest).await?.is_some_and(is_whole) =>
@@ -91,6 +90,21 @@ impl<D: Disk> Store<D> {
             }
             offset => Ok(UploadStart::Upload { offset: offset? }),
         }
+    }
+
+    /// Begins or resumes an upload, even if its blob exists. Returns the offset of the next chunk.
+    ///
+    /// # Errors
+    /// As [`Store::begin`]. `UnknownUpload`: another caller has finished it meanwhile.
+    pub async fn begin_upload(
+        &self,
+        id: &UploadId,
+        digest: Digest,
+        size_bytes: u64,
+        now_ms: u64,
+    ) -> Result<u64, StoreError> {
+        self.reserve(id, ExpectedContent { digest, size_bytes }, now_ms)?;
+        self.with_upload(id, now_ms, UploadWork::Prepare).await
     }
 
     /// Adds a chunk durably. Returns the offset of the next chunk.

@@ -151,3 +151,9 @@ pub const LEVEL_LOSSES: u32 = 16;
 
 /// The default lease grows with the fleet, and `stop` jobs wait for the leases that a restore has lost.
 pub const LEVEL_FLEET_LEASE: u32 = 16;
+
+/// The leader tells other nodes how long it has had a majority.
+pub const LEVEL_MAJORITY_TIME: u32 = 16;
+
+/// No control node takes the unverified bytes of another as a tenant's proof.
+pub const LEVEL_OWN_UPLOADS: u32 = 16;

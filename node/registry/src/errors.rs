@@ -1,6 +1,5 @@
 //! gRPC statuses of image errors.
 
-use crate::local_store::ChunkError;
 use api::{
     reason::{IMAGE_FETCHING, bad_field},
     status::FieldError,
@@ -76,13 +75,6 @@ pub(crate) fn no_majority(what: &str) -> Status {
 /// The rejection of a field.
 pub(crate) fn field(field: &str, message: &str, remedy: &str) -> Status {
     rejected(bad_field(field, message, remedy))
-}
-
-pub(crate) fn of_take(error: ChunkError) -> Status {
-    match error {
-        ChunkError::Store(error) => of_store(error),
-        ChunkError::OtherBytes => other_bytes(),
-    }
 }
 
 /// The status for an error of the store.

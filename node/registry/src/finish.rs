@@ -3,7 +3,7 @@
 //! Every node validates the image itself. A node that is asked to finish an invalid image removes
 //! its copy, so no copy stays on any node.
 
-use super::{Artifacts, ImageDescription, Item, errors};
+use super::{Artifacts, ImageDescription, Item, errors, peers::Wanted};
 use api::v1;
 use artifact::{
     InspectError, StoreError,
@@ -68,11 +68,6 @@ impl Artifacts {
         }
         self.touch(&item.digest);
         let valid = self.valid_or_removed(&item).await?;
-        // The stored content may have come from elsewhere meanwhile, and the tenant's bytes have been rejected.
-        let sent = self.stored_part(&item).await?.sent;
-        if sent < item.size_bytes {
-            return Err(api::status::upload_offset(sent));
-        }
         let warnings = valid.warnings.iter().map(errors::warning).collect();
         let image = if valid.manifest.containers.is_empty() {
             let command = ImageDescription::of_app_image(&valid.manifest, &item, &BTreeMap::new())?
@@ -106,7 +101,12 @@ impl Artifacts {
         match self.validate(item).await {
             Ok(valid) => Ok(valid),
             Err(ValidationFailure::Invalid(status)) => {
-                self.remove_everywhere(item).await;
+                self.remove(item).await;
+                self.reject_on_others(item).await;
+                Err(status)
+            }
+            Err(ValidationFailure::OtherBytes(status)) => {
+                self.reject_on_others(item).await;
                 Err(status)
             }
             Err(ValidationFailure::Inconclusive(status)) => Err(status),
@@ -116,7 +116,9 @@ impl Artifacts {
     /// Validates content that stays, whatever the result.
     pub(crate) async fn validated(&self, item: &Item) -> Result<ValidImage, Status> {
         self.validate(item).await.map_err(
-            |(ValidationFailure::Invalid(status) | ValidationFailure::Inconclusive(status))| status,
+            |(ValidationFailure::Invalid(status)
+             | ValidationFailure::OtherBytes(status)
+             | ValidationFailure::Inconclusive(status))| status,
         )
     }
 
@@ -133,7 +135,7 @@ impl Artifacts {
         let local = &self.inner.local;
         let blob = local.finish(item).await.map_err(|error| match error {
             StoreError::DigestMismatch { .. } => {
-                ValidationFailure::Invalid(errors::of_store(error))
+                ValidationFailure::OtherBytes(errors::of_store(error))
             }
             error => ValidationFailure::Inconclusive(errors::of_store(error)),
         })?;
@@ -187,9 +189,8 @@ impl Artifacts {
         Ok(())
     }
 
-    /// Removes an invalid item here, and asks all other nodes to remove their uploads.
-    async fn remove_everywhere(&self, item: &Item) {
-        self.remove(item).await;
+    /// Asks all other nodes to remove their uploads of an item.
+    async fn reject_on_others(&self, item: &Item) {
         let voters = self.voters();
         let limit = Duration::from_millis(self.inner.config.ask_ms);
         let rejected = Item { size_bytes: 0, ..item.clone() };
@@ -216,20 +217,27 @@ impl Artifacts {
     /// valid copy; an invalid one is removed. An item without a size is one that the other node has rejected.
     pub(crate) async fn finish_for_node(&self, item: &Item) -> Result<bool, Status> {
         if item.size_bytes == 0 {
-            // Stored content is another tenant's, and validating it would give this tenant a proof.
+            // Stored content is another tenant's.
             self.inner.local.remove(item, true).await.map_err(errors::of_store)?;
             return Ok(false);
         }
         self.touch(&item.digest);
         let held = self.stored_part(item).await?;
-        if !held.complete && held.sent < item.size_bytes {
+        if held.sent < item.size_bytes {
+            if self.is_valid(&item.digest).await? {
+                // The content is here. The tenant gets no proof, because this node has not seen its bytes.
+                self.inner.local.remove(item, true).await.map_err(errors::of_store)?;
+                return Ok(true);
+            }
             let from: Vec<_> = match held.size_bytes {
                 // This node never had the upload, or removed it as invalid. So fetch it only from
                 // nodes with a complete copy.
                 0 => self.holders(item).await,
                 _ => self.voters().others.into_iter().collect(),
             };
-            if let Err(error) = self.fetch_from_any(item, &from, item.size_bytes).await {
+            if let Err(error) =
+                self.fetch_from_any((item, Wanted::Content), &from, item.size_bytes).await
+            {
                 // The other voters have finished or rejected the upload, so this partial copy is
                 // useless. If the image was registered, repair fetches it.
                 tracing::debug!(
@@ -242,10 +250,8 @@ impl Artifacts {
             }
         }
         match self.validate(item).await {
-            Ok(_valid) => {
-                self.inner.local.prove(item, item.size_bytes);
-                Ok(true)
-            }
+            Ok(_valid) => Ok(true),
+            Err(ValidationFailure::OtherBytes(_)) => Ok(false),
             Err(ValidationFailure::Invalid(_)) => {
                 self.remove(item).await;
                 Ok(false)
@@ -259,6 +265,8 @@ impl Artifacts {
 enum ValidationFailure {
     /// The content is not a valid image.
     Invalid(Status),
+    /// The bytes do not match the digest. The upload is removed; stored content with that digest is another's.
+    OtherBytes(Status),
     /// The check itself failed.
     Inconclusive(Status),
 }

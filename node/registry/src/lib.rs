@@ -62,7 +62,6 @@ pub use upstream::UpstreamClient;
 use artifact::{Digest, Inspector};
 use bytes::Bytes;
 use consensus::Ledger;
-use errors::of_take;
 use local_store::LocalStore;
 use model::Name;
 use node_core::{
@@ -255,10 +254,16 @@ impl Artifacts {
         self.inner.local.stored_part(item).await.map_err(of_store)
     }
 
+    /// The size of an item's content, if this node has it. Unlike `stored_part`, it does not wait for a copy that arrives.
+    pub(crate) async fn stored_size(&self, item: &Item) -> Result<Option<u64>, Status> {
+        let blob = self.inner.local.store.blob(&item.digest).await;
+        Ok(blob.map_err(|fault| of_store(fault.into()))?.map(|blob| blob.size_bytes))
+    }
+
     /// Stores a chunk from another node.
     pub async fn take(&self, item: &Item, offset: u64, data: Bytes) -> Result<StoredPart, Status> {
         self.touch(&item.digest);
-        self.inner.local.take(item, offset, data).await.map_err(of_take)?;
+        self.inner.local.take(item, offset, data).await.map_err(of_store)?;
         self.stored_part(item).await
     }
 

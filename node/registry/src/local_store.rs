@@ -1,11 +1,12 @@
 //! The images and uploads on this node's disk, by tenant.
 //!
-//! Content is stored once, even if several tenants upload it. A tenant may still register only
-//! content that it has sent itself. If another tenant has already uploaded the bytes, this node
-//! compares the new upload with them and records its progress as the tenant's proof. Proofs are
-//! kept in memory; after a restart the upload begins again.
+//! Content is stored once, even if several tenants upload it. But an upload does not see stored
+//! content until its tenant has sent all bytes and they match the digest. So a tenant can neither
+//! register nor learn anything about the content of another. That proof is kept in memory; after a
+//! restart the tenant has to send the bytes again.
 
-use artifact::{Blob, BlobCheck, Digest, Store, StoreError, UploadId, UploadStart};
+use super::KeyedLocks;
+use artifact::{Blob, BlobCheck, Digest, Store, StoreError, UploadId, UploadStart, UploadStatus};
 use bytes::Bytes;
 use model::{Clock, Name};
 use node_core::{config::ArtifactsConfig, limits::is_fair};
@@ -66,19 +67,9 @@ impl StoredPart {
     }
 }
 
-/// Why bytes were not stored.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ChunkError {
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// The bytes differ from the content with this digest.
-    #[error("the chunk does not match the declared content")]
-    OtherBytes,
-}
-
+/// A finished upload. Its tenant may use the content.
 struct PossessionProof {
     digest: Digest,
-    sent: u64,
     touched_ms: u64,
 }
 
@@ -90,6 +81,8 @@ pub(crate) struct LocalStore {
     clock: Arc<dyn Clock>,
     config: ArtifactsConfig,
     proofs: Mutex<BTreeMap<UploadId, PossessionProof>>,
+    /// Two pushes of one image share an upload. Neither may see it between its end and its proof.
+    turns: KeyedLocks<UploadId, ()>,
 }
 
 impl LocalStore {
@@ -100,8 +93,8 @@ impl LocalStore {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Fault> {
         let store = Store::open(disk.clone(), root, config.store(), clock.now().0).await?;
-        let proofs = Mutex::default();
-        Ok(Self { disk, store, root: root.to_owned(), clock, config, proofs })
+        let (proofs, turns) = Default::default();
+        Ok(Self { disk, store, root: root.to_owned(), clock, config, proofs, turns })
     }
 
     fn now_ms(&self) -> u64 {
@@ -113,27 +106,44 @@ impl LocalStore {
         lock(&self.proofs)
     }
 
+    /// The stored content of a copy, or of an upload that has its proof.
+    async fn content(&self, item: &Item) -> Result<Option<Blob>, StoreError> {
+        if tenant_of(&item.id).is_some() && !self.proofs().contains_key(&item.id) {
+            return Ok(None);
+        }
+        Ok(self.store.blob(&item.digest).await?)
+    }
+
     /// The part of an item on this disk.
     pub(crate) async fn stored_part(&self, item: &Item) -> Result<StoredPart, StoreError> {
-        // In this order, an upload that is being finished is found as one of the two.
+        let _turn = self.turns.of(&item.id).lock_owned().await;
+        self.part_in_turn(item).await
+    }
+
+    async fn part_in_turn(&self, item: &Item) -> Result<StoredPart, StoreError> {
+        if let Some(Blob { size_bytes, .. }) = self.content(item).await? {
+            let sent = if tenant_of(&item.id).is_some() { size_bytes } else { 0 };
+            return Ok(StoredPart { complete: true, sent, size_bytes });
+        }
         let known = self.store.uploads().into_iter().find(|upload| upload.id == item.id);
-        if let Some(Blob { size_bytes, .. }) = self.store.blob(&item.digest).await? {
-            let sent = self.proofs().get(&item.id).map_or(0, |proof| proof.sent);
-            return Ok(StoredPart { complete: true, sent: sent.min(size_bytes), size_bytes });
-        }
-        let Some(known) = known else { return Ok(StoredPart::default()) };
-        let size_bytes = known.size_bytes;
-        match self.store.begin(&item.id, known.digest, size_bytes, self.now_ms()).await? {
-            UploadStart::Present => Ok(StoredPart { complete: true, sent: 0, size_bytes }),
-            UploadStart::Upload { offset } => {
-                Ok(StoredPart { complete: false, sent: offset, size_bytes })
-            }
-        }
+        let Some(UploadStatus { digest, size_bytes, .. }) = known else {
+            return Ok(StoredPart::default());
+        };
+        let sent = self.store.begin_upload(&item.id, digest, size_bytes, self.now_ms()).await?;
+        Ok(StoredPart { complete: false, sent, size_bytes })
     }
 
     /// Begins an upload, or finds the existing one. If there is no room, the tenant's stalled uploads lose theirs, and if
     /// it has none left, those of all.
     pub(crate) async fn begin(&self, item: &Item) -> Result<UploadStart, StoreError> {
+        let _turn = self.turns.of(&item.id).lock_owned().await;
+        self.begin_in_turn(item).await
+    }
+
+    async fn begin_in_turn(&self, item: &Item) -> Result<UploadStart, StoreError> {
+        if self.content(item).await?.is_some_and(|blob| blob.size_bytes == item.size_bytes) {
+            return Ok(UploadStart::Present);
+        }
         let is_own = |id: &UploadId| tenant_of(id) == tenant_of(&item.id);
         let (now_ms, stall_ms) = (self.now_ms(), self.config.stall_ms);
         if self.check_room(item).is_err() {
@@ -145,7 +155,8 @@ impl LocalStore {
             }
             self.check_room(item)?;
         }
-        self.store.begin(&item.id, item.digest, item.size_bytes, self.now_ms()).await
+        let begun = self.store.begin_upload(&item.id, item.digest, item.size_bytes, now_ms);
+        Ok(UploadStart::Upload { offset: begun.await? })
     }
 
     /// Rejects a new upload beyond the limits of the node, or beyond the share of its tenant.
@@ -174,32 +185,20 @@ impl LocalStore {
         item: &Item,
         offset: u64,
         data: Bytes,
-    ) -> Result<u64, ChunkError> {
-        let end = offset.saturating_add(data.len() as u64);
-        if offset > 0 && self.stored_part(item).await?.size_bytes == 0 {
+    ) -> Result<u64, StoreError> {
+        let _turn = self.turns.of(&item.id).lock_owned().await;
+        if offset > 0 && self.part_in_turn(item).await?.size_bytes == 0 {
             // A late chunk must not restore a removed upload.
-            return Err(StoreError::WrongOffset { expected: 0 }.into());
+            return Err(StoreError::WrongOffset { expected: 0 });
         }
-        while let UploadStart::Upload { offset: held } = self.begin(item).await? {
-            let Some(rest) = rest_of(offset, &data, held)? else { return Ok(held) };
-            match self.store.write(&item.id, held, rest, self.now_ms()).await {
-                // A push of the same image has continued or finished the upload meanwhile.
-                Err(StoreError::WrongOffset { expected }) if expected > held => {}
-                Err(StoreError::UnknownUpload(_)) if self.stored_part(item).await?.complete => {}
-                written => return Ok(written?),
-            }
-        }
-        // Bytes from another node are compared too: that node may lack the content, and have accepted any bytes.
-        let sent = self.prove(item, 0);
-        let Some(rest) = rest_of(offset, &data, sent)? else { return Ok(sent) };
-        let bytes = u32::try_from(rest.len()).unwrap_or(u32::MAX);
-        let stored = self.store.read(&item.digest, sent, bytes).await?;
-        if stored == rest { Ok(self.prove(item, end)) } else { Err(ChunkError::OtherBytes) }
+        let UploadStart::Upload { offset: held } = self.begin_in_turn(item).await? else {
+            return Ok(item.size_bytes);
+        };
+        let Some(rest) = rest_of(offset, &data, held)? else { return Ok(held) };
+        self.store.write(&item.id, held, rest, self.now_ms()).await
     }
 
-    /// Records that the tenant has sent the first `sent` bytes of stored content. Returns the
-    /// number of bytes that it has sent so far.
-    pub(crate) fn prove(&self, item: &Item, sent: u64) -> u64 {
+    fn prove(&self, item: &Item) {
         let now = self.now_ms();
         let mut proofs = self.proofs();
         if !proofs.contains_key(&item.id) && proofs.len() >= self.config.uploads_max {
@@ -208,11 +207,7 @@ impl LocalStore {
                 proofs.remove(&id);
             }
         }
-        let begun = PossessionProof { digest: item.digest, sent: 0, touched_ms: now };
-        let proof = proofs.entry(item.id.clone()).or_insert(begun);
-        proof.touched_ms = now;
-        proof.sent = proof.sent.max(sent);
-        proof.sent
+        proofs.insert(item.id.clone(), PossessionProof { digest: item.digest, touched_ms: now });
     }
 
     /// Reads at most a chunk from `offset`: from the finished content, or from the durable part of
@@ -225,49 +220,46 @@ impl LocalStore {
     ) -> Result<Bytes, StoreError> {
         let chunk = bytes_max.min(u64::from(self.config.chunk_bytes()));
         let bytes = u32::try_from(chunk).unwrap_or(u32::MAX);
-        let held = self.stored_part(item).await?;
-        if !held.complete {
-            let left = held.sent.saturating_sub(offset).min(u64::from(bytes));
-            let file = self.disk.open(&self.root.join("uploads").join(item.id.as_str())).await;
-            match file {
-                Ok(file) => {
-                    let left = usize::try_from(left).unwrap_or(usize::MAX);
-                    return Ok(file.read_at(offset, left).await?);
-                }
-                // The upload was finished in the meantime.
-                Err(fault) if fault.is_not_found() => {}
-                Err(fault) => return Err(fault.into()),
+        // Downloads of one image do not wait for each other.
+        if self.content(item).await?.is_none() {
+            let _turn = self.turns.of(&item.id).lock_owned().await;
+            let held = self.part_in_turn(item).await?;
+            if held.size_bytes == 0 {
+                return Err(StoreError::UnknownBlob(item.digest));
+            }
+            if !held.complete {
+                let left = held.sent.saturating_sub(offset).min(u64::from(bytes));
+                let left = usize::try_from(left).unwrap_or(usize::MAX);
+                return match self.disk.open(&self.root.join("uploads").join(item.id.as_str())).await
+                {
+                    Ok(file) => Ok(file.read_at(offset, left).await?),
+                    // It was rejected or has expired meanwhile.
+                    Err(fault) if fault.is_not_found() => {
+                        Err(StoreError::UnknownUpload(item.id.clone()))
+                    }
+                    Err(fault) => Err(fault.into()),
+                };
             }
         }
         self.store.read(&item.digest, offset, bytes).await
     }
 
-    /// Verifies a complete upload and stores it as a blob. That is its tenant's proof.
+    /// Verifies a complete upload or copy, and stores it as a blob. For an upload, that is its tenant's proof.
     pub(crate) async fn finish(&self, item: &Item) -> Result<Blob, StoreError> {
+        let _turn = self.turns.of(&item.id).lock_owned().await;
         let blob = match self.store.finish(&item.id, self.now_ms()).await {
-            Err(error) => return self.stored_by_another(item, error).await,
-            Ok(blob) => blob,
+            // Another call may have stored it first.
+            Err(error @ (StoreError::UnknownUpload(_) | StoreError::Incomplete { .. })) => {
+                let blob = self.content(item).await?.ok_or(error)?;
+                // After a failure the partial upload expires.
+                drop(self.store.abort(&item.id).await);
+                blob
+            }
+            finished => finished?,
         };
-        self.prove(item, blob.size_bytes);
-        Ok(blob)
-    }
-
-    /// Verifies a complete copy and stores it as a blob. It adds no proof for its tenant.
-    pub(crate) async fn store_copy(&self, item: &Item) -> Result<(), StoreError> {
-        match self.store.finish(&item.id, self.now_ms()).await {
-            Err(error) => self.stored_by_another(item, error).await.map(drop),
-            Ok(_) => Ok(()),
+        if tenant_of(&item.id).is_some() {
+            self.prove(item);
         }
-    }
-
-    /// The content, if an upload could not be finished because another one has stored it first.
-    async fn stored_by_another(&self, item: &Item, error: StoreError) -> Result<Blob, StoreError> {
-        if !matches!(error, StoreError::UnknownUpload(_) | StoreError::Incomplete { .. }) {
-            return Err(error);
-        }
-        let blob = self.store.blob(&item.digest).await?.ok_or(error)?;
-        // After a failure the partial upload expires.
-        drop(self.store.abort(&item.id).await);
         Ok(blob)
     }
 

@@ -23,6 +23,20 @@ fn item(tenant: &str, digest: &str, size_bytes: u64) -> Result<Item, Status> {
     Images::item(&tenant, digest, size_bytes)
 }
 
+impl PeerArtifacts {
+    /// The item that answers a request about an upload, and this node's part of it.
+    async fn find(&self, upload: Item, upload_only: bool) -> Result<(Item, StoredPart), Status> {
+        let content = Item::copy(&upload.tenant, upload.digest, upload.size_bytes);
+        if let Some(content) = content.filter(|_| !upload_only)
+            && let Some(size_bytes) = self.0.stored_size(&content).await?
+        {
+            return Ok((content, StoredPart { complete: true, sent: 0, size_bytes }));
+        }
+        let held = self.0.stored_part(&upload).await?;
+        Ok((upload, held))
+    }
+}
+
 #[tonic::async_trait]
 impl Service for PeerArtifacts {
     async fn has(
@@ -30,8 +44,9 @@ impl Service for PeerArtifacts {
         request: Request<v1::PeerArtifactRequest>,
     ) -> Result<Response<v1::PeerArtifactStatus>, Status> {
         let call = self.0.context().granted(request)?;
-        let v1::PeerArtifactRequest { tenant, digest, size_bytes, .. } = &call.request;
-        Ok(status(self.0.stored_part(&item(tenant, digest, *size_bytes)?).await?))
+        let v1::PeerArtifactRequest { tenant, digest, size_bytes, upload_only, .. } = &call.request;
+        let (_, held) = self.find(item(tenant, digest, *size_bytes)?, *upload_only).await?;
+        Ok(status(held))
     }
 
     async fn write_chunk(
@@ -49,7 +64,7 @@ impl Service for PeerArtifacts {
         request: Request<v1::PeerArtifactRequest>,
     ) -> Result<Response<v1::PeerArtifactStatus>, Status> {
         let call = self.0.context().granted(request)?;
-        let v1::PeerArtifactRequest { tenant, digest, size_bytes, holder } = &call.request;
+        let v1::PeerArtifactRequest { tenant, digest, size_bytes, holder, .. } = &call.request;
         let item = item(tenant, digest, *size_bytes)?;
         let complete = match holder {
             Some(holder) => {
@@ -59,7 +74,7 @@ impl Service for PeerArtifacts {
             }
             None => self.0.finish_for_node(&item).await?,
         };
-        let held = self.0.stored_part(&item).await?;
+        let (_, held) = self.find(item, false).await?;
         Ok(status(StoredPart { complete: complete && held.complete, ..held }))
     }
 
@@ -69,11 +84,11 @@ impl Service for PeerArtifacts {
         &self,
         request: Request<v1::PeerFetchRequest>,
     ) -> Result<Response<Self::FetchStream>, Status> {
-        let v1::PeerFetchRequest { tenant, digest, offset } =
+        let v1::PeerFetchRequest { tenant, digest, offset, upload_only } =
             self.0.context().granted(request)?.request;
         let item = item(&tenant, &digest, 0)?;
         let slot = self.0.download_slot(&item.tenant)?;
-        let held = self.0.stored_part(&item).await?;
+        let (item, held) = self.find(item, upload_only).await?;
         let size_bytes = held.size_bytes;
         let wrap = move |offset, data| v1::PeerChunk {
             tenant: tenant.clone(),

@@ -40,6 +40,15 @@ pub(crate) struct UploadProgress {
     pub(crate) known: BTreeMap<NodeId, u64>,
 }
 
+/// The bytes of an item that another node is asked about.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wanted {
+    /// Those that its tenant has sent.
+    Upload,
+    /// The stored content, whoever has sent it; without it, the upload.
+    Content,
+}
+
 /// The request to other nodes about an item.
 pub(crate) fn asked(item: &Item) -> v1::PeerArtifactRequest {
     v1::PeerArtifactRequest {
@@ -47,6 +56,7 @@ pub(crate) fn asked(item: &Item) -> v1::PeerArtifactRequest {
         digest: item.digest.to_string(),
         size_bytes: item.size_bytes,
         holder: None,
+        upload_only: false,
     }
 }
 
@@ -78,7 +88,7 @@ impl Artifacts {
     /// Asks the nodes `ids` for their part of an item. Returns after `enough` answers.
     async fn ask(
         &self,
-        item: &Item,
+        (item, wanted): (&Item, Wanted),
         ids: &BTreeSet<NodeId>,
         enough: usize,
     ) -> BTreeMap<NodeId, StoredPart> {
@@ -86,7 +96,9 @@ impl Artifacts {
         let mut asking: FuturesUnordered<_> = ids
             .iter()
             .map(|id| async move {
-                let has = async { self.client(*id)?.has(asked(item)).await };
+                let upload_only = wanted == Wanted::Upload;
+                let asked = v1::PeerArtifactRequest { upload_only, ..asked(item) };
+                let has = async { self.client(*id)?.has(asked).await };
                 (*id, timeout(limit, has).await)
             })
             .collect();
@@ -112,7 +124,7 @@ impl Artifacts {
         let voters = self.voters();
         let own = self.stored_part(item).await?;
         let enough = voters.majority.saturating_sub(voters.own);
-        let mut answers = self.ask(item, &voters.others, enough).await;
+        let mut answers = self.ask((item, Wanted::Upload), &voters.others, enough).await;
         if answers.len() < enough {
             return Err(errors::no_majority("report their copies"));
         }
@@ -121,18 +133,12 @@ impl Artifacts {
         let size_bytes = sizes.into_iter().find(|size| *size > 0).unwrap_or(0);
         answers.retain(|_, held| held.size_bytes == size_bytes);
         let known = answers.iter().map(|(id, held)| (*id, held.durable())).collect();
-        // Only a node with the content has compared the tenant's bytes. Those of another node prove nothing here.
-        let counted = answers.values().filter(|held| held.complete || !own.complete);
-        let mut sent = counted.map(|held| held.sent).fold(own.sent, u64::max);
-        let item = Item { size_bytes, ..item.clone() };
-        if own.complete {
-            sent = self.inner.local.prove(&item, sent);
-        } else if own.sent < sent {
+        let sent = answers.values().map(|held| held.sent).fold(own.sent, u64::max);
+        if own.sent < sent {
+            let item = Item { size_bytes, ..item.clone() };
             let from = answers.iter().filter(|(_, held)| held.sent >= sent);
             let from: Vec<NodeId> = from.map(|(id, _)| *id).collect();
-            self.fetch_from_any(&item, &from, sent).await?;
-            // The content may have arrived meanwhile in another way, which gives the tenant no proof.
-            sent = self.stored_part(&item).await?.sent;
+            self.fetch_from_any((&item, Wanted::Upload), &from, sent).await?;
         }
         Ok(UploadProgress { sent, size_bytes, known })
     }
@@ -140,13 +146,13 @@ impl Artifacts {
     /// Fetches the bytes of an item up to `goal` from one of the nodes `from`.
     pub(crate) async fn fetch_from_any(
         &self,
-        item: &Item,
+        (item, wanted): (&Item, Wanted),
         from: &[NodeId],
         goal: u64,
     ) -> Result<(), Status> {
         let mut last = errors::no_majority("send the missing bytes");
         for id in from {
-            match self.fetch_from(item, *id, goal).await {
+            match self.fetch_from((item, wanted), *id, goal).await {
                 Ok(()) => return Ok(()),
                 Err(error) => {
                     tracing::warn!(node = %id, digest = %item.digest, %error, "could not fetch an image from another node");
@@ -157,7 +163,12 @@ impl Artifacts {
         Err(last)
     }
 
-    async fn fetch_from(&self, item: &Item, id: NodeId, goal: u64) -> Result<(), Status> {
+    async fn fetch_from(
+        &self,
+        (item, wanted): (&Item, Wanted),
+        id: NodeId,
+        goal: u64,
+    ) -> Result<(), Status> {
         let stall = Duration::from_millis(self.inner.config.stall_ms);
         let late = |_| Status::deadline_exceeded("the other node sent nothing for stall_ms");
         let local = &self.inner.local;
@@ -165,26 +176,24 @@ impl Artifacts {
             UploadStart::Present => return Ok(()),
             UploadStart::Upload { offset } => offset,
         };
-        let wanted = v1::PeerFetchRequest {
+        let request = v1::PeerFetchRequest {
             tenant: item.tenant.to_string(),
             digest: item.digest.to_string(),
             offset,
+            upload_only: wanted == Wanted::Upload,
         };
         let mut client = self.client(id)?;
-        let chunks = timeout(stall, client.fetch(wanted)).await.map_err(late)??;
+        let chunks = timeout(stall, client.fetch(request)).await.map_err(late)??;
         let mut chunks = chunks.into_inner();
         while offset < goal {
             let chunk = timeout(stall, chunks.message()).await.map_err(late)??;
             let Some(chunk) = chunk else {
                 return Err(Status::unavailable("the other node has no more bytes of the image"));
             };
-            // A node with the whole content sends more than the tenant has, which would count as the tenant's.
+            // A node of release 0.15 sends all its content, and the rest would count as the tenant's.
             let mut data = chunk.data;
             data.truncate(usize::try_from(goal.saturating_sub(chunk.offset)).unwrap_or(usize::MAX));
-            offset = match local.take(item, chunk.offset, data).await {
-                Err(_) if self.stored_part(item).await?.complete => break,
-                taken => taken.map_err(errors::of_take)?,
-            };
+            offset = local.take(item, chunk.offset, data).await.map_err(errors::of_store)?;
         }
         Ok(())
     }
@@ -251,10 +260,6 @@ impl Artifacts {
         let mut offset = from.max(*reached);
         while offset < target {
             let bytes = self.inner.local.bytes(item, offset, target - offset).await;
-            if self.stored_part(item).await?.sent < target {
-                // The content has replaced the upload, so these may not be the tenant's bytes.
-                return Err(errors::unknown_upload());
-            }
             let chunk = v1::PeerChunk {
                 tenant: item.tenant.to_string(),
                 digest: item.digest.to_string(),
@@ -315,7 +320,7 @@ impl Artifacts {
         let members = self.inner.raft_group.members();
         let others: BTreeSet<NodeId> =
             members.iter().map(|member| member.id).filter(|id| *id != own).collect();
-        let answers = self.ask(item, &others, others.len()).await;
+        let answers = self.ask((item, Wanted::Content), &others, others.len()).await;
         let whole = |held: &StoredPart| held.complete && held.size_bytes == item.size_bytes;
         let silent = others.len() - answers.len();
         (answers.into_iter().filter(|(_, held)| whole(held)).map(|(id, _)| id).collect(), silent)

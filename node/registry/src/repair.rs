@@ -5,7 +5,7 @@
 //! `verify_every_ms`, and removes images that have been unused for `unused_grace_ms`, which is
 //! longer than an upload takes.
 
-use super::{Artifacts, Item, errors};
+use super::{Artifacts, Item, errors, peers::Wanted};
 use artifact::Digest;
 use consensus::Ledger;
 use model::{NodeId, Revision, State};
@@ -187,8 +187,8 @@ impl Artifacts {
             let why = "no reachable control node has this image: if this persists, push it again";
             return Err(Status::unavailable(why));
         }
-        self.fetch_from_any(item, &from, item.size_bytes).await?;
-        self.inner.local.store_copy(item).await.map_err(errors::of_store)?;
+        self.fetch_from_any((item, Wanted::Content), &from, item.size_bytes).await?;
+        self.inner.local.finish(item).await.map_err(errors::of_store)?;
         lock(&self.inner.verified).insert(item.digest, Instant::now());
         tracing::info!(digest = %item.digest, "fetched an image from another node");
         Ok(())

@@ -234,7 +234,8 @@ async fn nothing_is_left(three: &ThreeNodeCluster, bytes: &[u8]) {
     for node in &three.nodes {
         until("the rejected upload is removed", || async {
             let held = node.images.stored_part(&item).await.unwrap();
-            (held == super::StoredPart::default()).then_some(())
+            let stored = node.images.stored_size(&item).await.unwrap();
+            (held == super::StoredPart::default() && stored.is_none()).then_some(())
         })
         .await;
     }
@@ -304,6 +305,7 @@ async fn other_tenant_must_upload_the_whole_image_itself() {
     assert_eq!((upload.offset, upload.finished), (0, false));
     let refused = finish(&mut client, &upload).await.unwrap_err();
     assert_eq!(reason(&refused), "UPLOAD_OFFSET");
+    // At this level, an older node could take a wrong chunk as the tenant's proof.
     let guess = vec![0; bytes.len()];
     let refused = write(&mut client, &upload, &guess, 0).await.unwrap_err();
     assert_eq!(reason(&refused), errors::IMAGE_DIGEST);

@@ -446,7 +446,7 @@ async fn forwards(path: &str, channel: Channel) -> Result<(), Status> {
 async fn peers(path: &str, channel: Channel) -> Result<(), Status> {
     let nothing = v1::PeerPayload::default();
     let (tenant, digest) = ("acme".to_owned(), digest(1).to_string());
-    let image = v1::PeerArtifactRequest { tenant, digest, size_bytes: 1, holder: None };
+    let image = v1::PeerArtifactRequest { tenant, digest, size_bytes: 1, ..Default::default() };
     match path {
         "/muster.v1.Raft/Append" => ask!(channel, raft_client::RaftClient.append(nothing)),
         "/muster.v1.Raft/Vote" => ask!(channel, raft_client::RaftClient.vote(nothing)),
