@@ -62,6 +62,7 @@ pub(crate) async fn change(
                         ForwardAnswer::Outcome(_)
                         | ForwardAnswer::Outcomes(_)
                         | ForwardAnswer::Index { .. }
+                        | ForwardAnswer::IndexWithTime { .. }
                         | ForwardAnswer::StateHashes(_)
                         | ForwardAnswer::Clocks(_),
                     )

@@ -148,7 +148,8 @@ impl MemoryLedger {
                 leadership.quorum_at = Some(Instant::now());
                 let ttl = *storage::lock(&self.inner.leader_ttl);
                 let (at, clock) = (Instant::now(), self.inner.clock.now());
-                self.inner.leases.note_confirmation(QuorumConfirmation { at, clock, ttl });
+                let confirmation = QuorumConfirmation { at, clock, ttl };
+                self.inner.leases.note_confirmation(confirmation, Duration::ZERO);
             }
             leadership.is_leader
         });

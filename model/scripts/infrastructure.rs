@@ -130,23 +130,7 @@ pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> ParseR
                 all.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
             )
         }
-        "progress" => {
-            let row = state.deployment(&tenant, &name).ok_or("no deployment")?;
-            let progress = state.progress(&tenant, row, state.globals.time);
-            let absent: Vec<_> = progress.absent.iter().map(|name| name.as_str()).collect();
-            let downloads =
-                progress.downloads.iter().map(|(name, own)| format!("{name} downloads {own}\n"));
-            let behind: Vec<_> =
-                progress.behind.iter().map(|(name, version)| format!("{name}@{version}")).collect();
-            let leaving =
-                progress.leaving.map(|(cluster, host)| format!("leaves {host} of {cluster}\n"));
-            format!(
-                "done: {}, absent: {absent:?}, behind: {behind:?}, waiting: {:?}\n{}",
-                progress.is_done,
-                progress.waiting,
-                downloads.chain(leaving).collect::<Vec<_>>().concat()
-            )
-        }
+        "progress" => progress(state, (&tenant, &name), words)?,
         "obstacle" => {
             let (host, now) =
                 (state.host(&tenant, &words.name()?).ok_or("no host")?, state.globals.time);
@@ -187,4 +171,28 @@ pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> ParseR
             )
         }
     })
+}
+
+fn progress(
+    state: &State,
+    (tenant, name): (&model::Name, &model::Name),
+    words: &mut ScriptWords,
+) -> ParseResult<String> {
+    let row = state.deployment(tenant, name).ok_or("no deployment")?;
+    let now = state.globals.time;
+    let ago = words.take("outage-ended").map(parse::duration_ms).transpose()?;
+    let outage_end = ago.map(|ms| model::Timestamp(now.0.saturating_sub(ms)));
+    let progress = state.progress_after((tenant, row), outage_end, now);
+    let absent: Vec<_> = progress.absent.iter().map(|name| name.as_str()).collect();
+    let downloads =
+        progress.downloads.iter().map(|(name, own)| format!("{name} downloads {own}\n"));
+    let behind: Vec<_> =
+        progress.behind.iter().map(|(name, version)| format!("{name}@{version}")).collect();
+    let leaving = progress.leaving.map(|(cluster, host)| format!("leaves {host} of {cluster}\n"));
+    Ok(format!(
+        "done: {}, absent: {absent:?}, behind: {behind:?}, waiting: {:?}\n{}",
+        progress.is_done,
+        progress.waiting,
+        downloads.chain(leaving).collect::<Vec<_>>().concat()
+    ))
 }

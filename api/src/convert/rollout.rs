@@ -95,7 +95,7 @@ pub fn progress_to_proto(
         downloads_total: count(progress.downloads.len()),
         in_steps: None,
         leaving: progress.leaving.map(|(cluster, host)| {
-            format!("a job still runs on host {host} of the former cluster {cluster}")
+            format!("a job has yet to stop on host {host} of cluster {cluster}")
         }),
         restarting: restart.is_some_and(|restart| restart.failure.is_empty()),
         restart_failure: restart.map(|restart| restart.failure.clone()).unwrap_or_default(),

@@ -200,7 +200,7 @@ pub(super) fn summary(deployment: &Value) -> String {
             format!("{update} has not reached all clusters")
         }
         None if deployment["progress"]["leaving"].is_string() => {
-            format!("{update} has not left its former clusters")
+            format!("{update} has not left its former hosts")
         }
         None if deployment["progress"]["done"] == false => {
             format!("{update} does not run on all clusters now; `muster status` says why")

@@ -234,9 +234,8 @@ fn failed(name: &str, deployment: &Value) -> Failure {
 
 fn timed_out(name: &str, deployment: &Value, span: Duration) -> Failure {
     let state = render::word(&deployment["state"]);
-    let leaving = deployment["progress"]["leaving"].as_str().map(str::to_owned);
-    let text =
-        [deployment["status"]["text"].as_str().map(str::to_owned), downloads(deployment), leaving];
+    let status = deployment["status"]["text"].as_str().map(str::to_owned);
+    let text = [status, downloads(deployment), unfinished(deployment).map(str::to_owned)];
     let text = text.into_iter().flatten().collect::<Vec<_>>().join("; ");
     let message = format!("deployment {name} is {state} after {} s: {text}", span.as_secs());
     let remedy = format!(
@@ -248,8 +247,15 @@ fn timed_out(name: &str, deployment: &Value, span: Duration) -> Failure {
 fn show(session: &Session, deployment: &Value) -> Result<(), Failure> {
     session.printer.one(ResourceKind::Deployment, deployment)?;
     absent(deployment).inspect(|text| session.printer.say(text));
-    deployment["progress"]["leaving"].as_str().inspect(|text| session.printer.say(text));
+    unfinished(deployment).inspect(|text| session.printer.say(text));
     Ok(())
+}
+
+/// The reason for which a deployment is not done, where its status does not give it.
+fn unfinished(deployment: &Value) -> Option<&str> {
+    let progress = &deployment["progress"];
+    let waiting = progress["waiting"].as_str().filter(|_| deployment["state"] == "RUNNING");
+    progress["leaving"].as_str().or(waiting).filter(|text| !text.is_empty())
 }
 
 /// Returns the distinct reasons for which jobs of a deployment do not run; `None` if there are

@@ -174,6 +174,7 @@ async fn until_change_arrives(
 ) -> Result<(), Failure> {
     let mut has_said = false;
     loop {
+        let began = Instant::now();
         let found = match ResourceKind::Deployment.get(&session.client, resource).await {
             Err(failure) if failure.code == "NOT_FOUND" => return Ok(()),
             found => found?,
@@ -199,8 +200,10 @@ async fn until_change_arrives(
         if !std::mem::replace(&mut has_said, true) {
             session.printer.say(&format!("waiting: {message}"));
         }
+        // The progress of a large fleet takes the node some time, which the change needs more.
+        let pause = (began.elapsed() * 10).clamp(status::POLL_INTERVAL, status::POLL_INTERVAL * 8);
         session.client.renew().await;
-        tokio::time::sleep(status::POLL_INTERVAL).await;
+        tokio::time::sleep(pause).await;
     }
 }
 

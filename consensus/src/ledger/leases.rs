@@ -46,7 +46,17 @@ struct LeaseState {
     /// The longest TTL of any node.
     longest: Duration,
     confirmation: Option<QuorumConfirmation>,
+    /// The time before that confirmation in which there was always a majority.
+    unbroken: Duration,
     led: Option<LeaderContacts>,
+}
+
+impl LeaseState {
+    fn unbroken_for(&self, now: Timestamp) -> Option<Duration> {
+        let age = self.confirmation?.age(now);
+        // A host that misses one renewal may begin to stop a job, to end it within the lease.
+        (age <= self.ttl / 4).then_some(self.unbroken + age)
+    }
 }
 
 struct LeaderContacts {
@@ -79,6 +89,11 @@ impl Leases {
         let inner = self.inner();
         let confirmation = inner.confirmation?;
         Some(QuorumConfirmation { ttl: confirmation.ttl.min(inner.ttl), ..confirmation })
+    }
+
+    /// The time for which the control plane has certainly had a majority, without a break that could end `stop` jobs.
+    pub fn unbroken_for(&self, now: Timestamp) -> Duration {
+        self.inner().unbroken_for(now).unwrap_or_default()
     }
 
     /// The longest known TTL of any node: another node's leases may last that long.
@@ -116,10 +131,12 @@ impl Leases {
         inner.longest = inner.longest.max(ttl);
     }
 
-    /// Notes a quorum confirmation.
-    pub(crate) fn note_confirmation(&self, confirmation: QuorumConfirmation) {
+    /// Notes a quorum confirmation, with the leader's [`Leases::unbroken_for`]. That covers a break of this node alone.
+    pub(crate) fn note_confirmation(&self, confirmation: QuorumConfirmation, unbroken: Duration) {
         let mut inner = self.inner();
         if inner.confirmation.is_none_or(|before| before.at <= confirmation.at) {
+            let own = inner.unbroken_for(confirmation.clock).unwrap_or_default();
+            inner.unbroken = own.saturating_sub(confirmation.at.elapsed()).max(unbroken);
             inner.confirmation = Some(confirmation);
         }
     }
@@ -157,7 +174,7 @@ mod tests {
         assert_eq!(leases.confirmation(), None);
         let confirmation =
             QuorumConfirmation { at: Instant::now(), clock: Timestamp(5_000), ttl: s(20) };
-        leases.note_confirmation(confirmation);
+        leases.note_confirmation(confirmation, Duration::ZERO);
         assert_eq!(leases.confirmation().map(|confirmation| confirmation.ttl), Some(s(20)));
         leases.set_ttl(s(10));
         assert_eq!(leases.confirmation().map(|confirmation| confirmation.ttl), Some(s(10)));
@@ -177,6 +194,24 @@ mod tests {
             s(2),
             "a clock that was set back makes nothing young"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_long_break_of_the_majority_is_an_outage() {
+        let (leases, s) = (Leases::default(), Duration::from_secs);
+        leases.set_ttl(s(20));
+        let mut clock = Timestamp(0);
+        // The break, the leader's time, and this node's time afterwards.
+        for (pause, of_leader, own) in
+            [(1, 0, 0), (4, 0, 4), (6, 0, 0), (60, 300, 300), (1, 0, 301)]
+        {
+            tokio::time::advance(s(pause)).await;
+            clock = clock.plus_ms(pause * 1_000);
+            assert!(pause < 5 || leases.unbroken_for(clock).is_zero());
+            let confirmation = QuorumConfirmation { at: Instant::now(), clock, ttl: s(20) };
+            leases.note_confirmation(confirmation, s(of_leader));
+            assert_eq!(leases.unbroken_for(clock), s(own));
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -70,6 +70,8 @@ pub(crate) struct LeaderConfirmation {
     pub(crate) index: Option<u64>,
     /// How long leases may last from `at` on; `None` if this node may grant none.
     pub(crate) lease_ttl: Option<Duration>,
+    /// The time for which there has been a majority, as far as the leader has told.
+    pub(crate) unbroken: Duration,
 }
 
 /// The reason why a request to the leader has no answer.
@@ -237,7 +239,7 @@ impl LedgerCore {
         &self,
         (node, ttl_ms): (NodeId, Option<u64>),
         deadline: Instant,
-    ) -> Result<(Option<u64>, Option<u64>), Error> {
+    ) -> Result<ForwardAnswer, Error> {
         if let Some(ttl_ms) = ttl_ms {
             self.leases.note_ttl(node, Duration::from_millis(ttl_ms));
         }
@@ -248,7 +250,13 @@ impl LedgerCore {
         }
         // Another thread may have seen the node lost before the exchange was noted.
         let lease_ttl_ms = lease_ttl_ms.filter(is_alive);
-        Ok((self.read_index(deadline).await?, lease_ttl_ms))
+        let index = self.read_index(deadline).await?;
+        let level = self.replica.published.read(|state| state.globals.feature_level);
+        if level < model::LEVEL_MAJORITY_TIME {
+            return Ok(ForwardAnswer::Index { index, lease_ttl_ms });
+        }
+        let unbroken = self.leases.unbroken_for(self.clocks.own());
+        Ok(ForwardAnswer::IndexWithTime { index, lease_ttl_ms, unbroken })
     }
 
     /// Waits until the local state has reached the confirmed index, and only then supports leases
@@ -266,8 +274,8 @@ impl LedgerCore {
             Err(_) => return Err(Error::NotLeader { hint: None }),
         }
         if let Some(ttl) = confirmed.lease_ttl {
-            let LeaderConfirmation { at, clock, .. } = confirmed;
-            self.leases.note_confirmation(QuorumConfirmation { at, clock, ttl });
+            let LeaderConfirmation { at, clock, unbroken, .. } = confirmed;
+            self.leases.note_confirmation(QuorumConfirmation { at, clock, ttl }, unbroken);
         }
         Ok(())
     }

@@ -158,6 +158,7 @@ async fn send(
             ForwardAnswer::Outcome(_)
             | ForwardAnswer::Outcomes(_)
             | ForwardAnswer::Index { .. }
+            | ForwardAnswer::IndexWithTime { .. }
             | ForwardAnswer::Changed
             | ForwardAnswer::StateHashes(_)
             | ForwardAnswer::Clocks(_),

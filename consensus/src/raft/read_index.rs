@@ -92,7 +92,8 @@ async fn rounds(core: Arc<LedgerCore>, mut waiting: mpsc::Receiver<WaitingRead>)
 async fn round(core: &LedgerCore, deadline: Instant) -> Result<LeaderConfirmation, Error> {
     let (at, clock) = (Instant::now(), core.clocks.own());
     let (node, lease_ttl_ms) = (core.node_id, core.leases.ttl_ms());
-    let confirmed = |index, lease_ttl_ms: Option<u64>| LeaderConfirmation {
+    let confirmed = |index, lease_ttl_ms: Option<u64>, unbroken| LeaderConfirmation {
+        unbroken,
         at,
         clock,
         index,
@@ -100,18 +101,24 @@ async fn round(core: &LedgerCore, deadline: Instant) -> Result<LeaderConfirmatio
     };
     match core.leader() {
         Some((id, _)) if id == node => {
-            Ok(confirmed(core.read_index(deadline).await?, lease_ttl_ms))
+            Ok(confirmed(core.read_index(deadline).await?, lease_ttl_ms, Duration::ZERO))
         }
         Some(leader) => {
             let leader_id = leader.0;
             let request =
                 |deadline_ms| ForwardRequest::Linearize { node, lease_ttl_ms, deadline_ms };
+            let of_leader = |index, lease_ttl_ms: Option<u64>, unbroken| {
+                if let Some(ttl_ms) = lease_ttl_ms {
+                    core.leases.note_ttl(leader_id, Duration::from_millis(ttl_ms));
+                }
+                Ok(confirmed(index, lease_ttl_ms, unbroken))
+            };
             match core.ask_leader(leader, Method::Linearize, request, deadline).await {
                 Ok(ForwardAnswer::Index { index, lease_ttl_ms }) => {
-                    if let Some(ttl_ms) = lease_ttl_ms {
-                        core.leases.note_ttl(leader_id, Duration::from_millis(ttl_ms));
-                    }
-                    Ok(confirmed(index, lease_ttl_ms))
+                    of_leader(index, lease_ttl_ms, Duration::ZERO)
+                }
+                Ok(ForwardAnswer::IndexWithTime { index, lease_ttl_ms, unbroken }) => {
+                    of_leader(index, lease_ttl_ms, unbroken)
                 }
                 Ok(ForwardAnswer::Failed(error)) => Err(error),
                 Ok(

@@ -113,8 +113,7 @@ impl PeerService {
             }
             ForwardRequest::Linearize { node, lease_ttl_ms, deadline_ms } => {
                 let asker = (node, lease_ttl_ms);
-                let read = self.inner.core.read_index_for(asker, until(deadline_ms)).await;
-                read.map(|(index, lease_ttl_ms)| ForwardAnswer::Index { index, lease_ttl_ms })
+                self.inner.core.read_index_for(asker, until(deadline_ms)).await
             }
             ForwardRequest::StateHashes { node, hashes } => {
                 Ok(ForwardAnswer::StateHashes(self.inner.core.exchange_hashes(node, hashes)))

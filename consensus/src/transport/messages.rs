@@ -17,6 +17,7 @@ use bytes::Bytes;
 use model::{NodeId, Outcome, Timestamp};
 use openraft::raft::SnapshotResponse;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::time::Duration;
 use storage::{Fault, codec};
 
 /// A request to the leader.
@@ -56,13 +57,15 @@ pub(crate) enum ForwardAnswer {
     Clocks(Vec<(NodeId, Timestamp)>),
     /// The result of each command of a batch, in order.
     Outcomes(Vec<Result<Outcome, Error>>),
+    /// `Index` from `model::LEVEL_MAJORITY_TIME` on, with the time for which there has been a majority.
+    IndexWithTime { index: Option<u64>, lease_ttl_ms: Option<u64>, unbroken: Duration },
 }
 
 impl ForwardAnswer {
     /// Whether it proves that a majority followed the leader after the request was sent.
     pub(crate) fn has_majority(&self) -> bool {
         match self {
-            Self::Outcome(_) | Self::Index { .. } => true,
+            Self::Outcome(_) | Self::Index { .. } | Self::IndexWithTime { .. } => true,
             Self::Outcomes(outcomes) => outcomes.iter().any(Result::is_ok),
             Self::Changed | Self::Failed(_) | Self::StateHashes(_) | Self::Clocks(_) => false,
         }

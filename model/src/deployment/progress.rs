@@ -3,8 +3,13 @@
 use super::rollout::{UpdateEvidence, is_reachable, watches_removal};
 use crate::{
     Contact, Deployment, DeploymentCluster, DeploymentState, Download, Job, JobKey, Name,
-    RolloutPhase, State, Timestamp, expected_workload, state::index::DeploymentClusterKey,
+    OnDisconnect, ReplicaMode, RolloutPhase, Slot, State, Timestamp, expected_workload,
+    job::counts::runs_current_order, state::index::DeploymentClusterKey,
 };
+use std::collections::BTreeSet;
+
+/// The time that an agent gets for its reports at the start of a session.
+const FIRST_REPORTS_MS: u64 = 3_000;
 
 /// The progress of a deployment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,7 +24,7 @@ pub struct RolloutProgress<'a> {
     pub waiting: String,
     /// The clusters in contact that download, each with the download that will end last.
     pub downloads: Vec<(&'a Name, Download)>,
-    /// The first cluster that is no target any more and has yet to stop a job, with the host of that job.
+    /// The cluster and the host of the first job that has yet to stop, because one of them is no longer selected.
     pub leaving: Option<(&'a Name, &'a Name)>,
 }
 
@@ -46,7 +51,7 @@ impl Deployment {
 }
 
 impl State {
-    /// The progress of a deployment. It reads all its clusters, but few of their jobs.
+    /// The progress of a deployment. It reads all its clusters, but few of their jobs, unless it runs on every host.
     pub fn progress<'a>(
         &'a self,
         tenant: &Name,
@@ -55,7 +60,7 @@ impl State {
     ) -> RolloutProgress<'a> {
         let mut own = self.progress_of_spec(tenant, row, now);
         if row.meta.deletion.is_none() {
-            self.add_former_clusters(tenant, &row.meta.name, &mut own);
+            self.add_leaving_jobs(tenant, row, &mut own);
         }
         match own.is_done.then(|| self.open_database_change(tenant, row)).flatten() {
             Some(waiting) => RolloutProgress { is_done: false, waiting, ..own },
@@ -63,18 +68,48 @@ impl State {
         }
     }
 
-    /// Adds the jobs on clusters that are no targets any more. The state of the deployment does not count them.
-    fn add_former_clusters<'a>(
+    /// The progress of a deployment, where control may have had an outage that has just ended.
+    pub fn progress_after<'a>(
+        &'a self,
+        (tenant, row): (&Name, &Deployment),
+        outage_end: Option<Timestamp>,
+        now: Timestamp,
+    ) -> RolloutProgress<'a> {
+        let own = self.progress(tenant, row, now);
+        let end = outage_end.filter(|_| own.is_done);
+        match end.and_then(|end| self.host_with_stale_report((tenant, &row.meta.name), end, now)) {
+            Some(host) => {
+                let waiting =
+                    format!("host {host} has not reported since the control plane was down");
+                RolloutProgress { is_done: false, waiting, ..own }
+            }
+            None => own,
+        }
+    }
+
+    /// Adds the jobs on clusters and hosts that are no longer selected. The state of the deployment does not count them.
+    fn add_leaving_jobs<'a>(
         &'a self,
         tenant: &Name,
-        deployment: &Name,
+        row: &Deployment,
         progress: &mut RolloutProgress<'a>,
     ) {
-        let parts = self.deployment_clusters_of(tenant, deployment);
-        for ((.., cluster), _) in parts.filter(|(_, part)| !part.targeted) {
-            let jobs = self.jobs_of_deployment_cluster(tenant, deployment, cluster);
+        let name = &row.meta.name;
+        let mut workloads = row.specs().flat_map(|(at, ..)| self.workloads_of(tenant, name, at));
+        let selects_hosts = workloads.any(|(_, own)| own.serving.copies == ReplicaMode::EveryHost);
+        let named: BTreeSet<&Name> = progress.absent.iter().copied().collect();
+        for ((.., cluster), part) in self.deployment_clusters_of(tenant, name) {
+            if part.targeted && (!selects_hosts || row.spec.is_stopped_on(cluster)) {
+                continue;
+            }
+            let jobs = self.jobs_of_deployment_cluster(tenant, name, cluster).filter(|(key, _)| {
+                !part.targeted
+                    || matches!(key.slot, Slot::Host(_)) && expected_workload(self, key).is_none()
+            });
             let mut is_absent = false;
-            for copy in jobs.flat_map(|(_, job)| &job.placements) {
+            // An update keeps a standby copy on purpose, and its rollout decides when that ends.
+            let copies = jobs.flat_map(|(_, job)| &job.placements);
+            for copy in copies.filter(|copy| !(part.targeted && *copy.standby)) {
                 let contact = self.host(tenant, &copy.host).map(|host| &host.contact);
                 // A host out of contact cannot confirm the stop, so its order is enough.
                 if matches!(contact, Some(Contact::Connected { .. })) || copy.scheduled.active {
@@ -83,9 +118,34 @@ impl State {
                     is_absent = true;
                 }
             }
-            progress.absent.extend(is_absent.then_some(cluster));
+            progress.absent.extend((is_absent && !named.contains(cluster)).then_some(cluster));
         }
         progress.is_done &= progress.leaving.is_none();
+    }
+
+    /// A host whose `stop` job of this deployment last reported before the end of an outage of control. Its lease may
+    /// have ended meanwhile, and the job with it.
+    fn host_with_stale_report(
+        &self,
+        (tenant, deployment): (&Name, &Name),
+        outage_end: Timestamp,
+        now: Timestamp,
+    ) -> Option<&Name> {
+        let has_reported = |host: &Name| match self.host(tenant, host).map(|row| row.contact) {
+            Some(Contact::Connected { since, .. }) => {
+                since >= outage_end && since.plus_ms(FIRST_REPORTS_MS) <= now
+            }
+            // The jobs of a lost host do not count as running.
+            _ => true,
+        };
+        let mut copies = self.jobs_of(tenant, deployment).flat_map(|(_, job)| &job.placements);
+        let stale = copies.find(|copy| {
+            copy.scheduled.workload.on_disconnect == OnDisconnect::Stop
+                && runs_current_order(copy)
+                && copy.current.as_ref().is_some_and(|current| current.since < outage_end)
+                && !has_reported(&copy.host)
+        });
+        stale.map(|copy| &copy.host)
     }
 
     fn progress_of_spec<'a>(

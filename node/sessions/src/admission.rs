@@ -32,6 +32,11 @@ const CROWD_WINDOW: Duration = Duration::from_secs(10);
 /// A crowded node waits this much longer before it declares a host lost: the host may be in the crowd.
 const CROWD_PATIENCE: Duration = Duration::from_secs(60);
 
+/// The longest delay of a loss in a fleet of this size.
+pub(crate) fn longest_patience(hosts: usize) -> Duration {
+    if hosts >= CROWD_AGENTS as usize { CROWD_PATIENCE } else { Duration::ZERO }
+}
+
 /// The turns of one node.
 pub struct SessionLimiter {
     beginning: Semaphore,

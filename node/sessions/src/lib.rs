@@ -51,6 +51,7 @@ use tracing::Instrument;
 pub use exec::ExecInputs;
 pub(crate) use logs::LogStream;
 use logs::SessionCommand;
+pub use quorum::recent_outage_end;
 
 /// Messages to an agent.
 type AgentSender = mpsc::Sender<ToAgent>;

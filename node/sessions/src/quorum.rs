@@ -1,7 +1,9 @@
 //! Keeps the confirmation by a majority fresh, without which this node grants no lease.
 
-use super::Sessions;
+use super::{Sessions, admission::longest_patience};
 use consensus::Ledger;
+use model::{State, Timestamp};
+use node_core::NodeContext;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -36,6 +38,17 @@ pub(crate) async fn run(sessions: Sessions) {
         }
     };
     futures::future::join(confirm, send_away).await;
+}
+
+/// The end of the last time without a majority, until every host has either connected or been declared lost.
+pub fn recent_outage_end(context: &NodeContext, state: &State) -> Option<Timestamp> {
+    let now = context.clock.now();
+    let ago = context.ledger.leases().unbroken_for(now);
+    let lost_after = Duration::from_millis(context.config.lease.lost_after_ms(state));
+    // The losses take some time to reach the log.
+    let settled_after = lost_after + lost_after / 4 + longest_patience(state.hosts.len());
+    let ago_ms = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
+    (ago < settled_after).then_some(Timestamp(now.0.saturating_sub(ago_ms)))
 }
 
 impl Sessions {

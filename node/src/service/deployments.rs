@@ -35,13 +35,14 @@ impl Service for Deployments {
             return Err(Status::internal("unexpected kind of resource"));
         };
         let key = api::resource::parse("resource", &call.request.resource);
+        let outage_end = node_sessions::recent_outage_end(&self.0.context, &state);
         let (small, state) = (is_small(&state), Box::new(state));
         let complete = move || {
             if let Ok(Key::Deployment(tenant, name)) = key {
                 add_upcoming(&mut found.status, &state.upcoming(&tenant).of(&name, None), now);
                 found.progress = state.deployment(&tenant, &name).map(|row| {
-                    let progress =
-                        convert::rollout::progress_to_proto(row, state.progress(&tenant, row, now));
+                    let progress = state.progress_after((&tenant, row), outage_end, now);
+                    let progress = convert::rollout::progress_to_proto(row, progress);
                     let in_steps = state.is_in_steps(&tenant, &name).then_some(true);
                     v1::DeploymentProgress { in_steps, ..progress }
                 });

@@ -192,22 +192,57 @@ fn deploy_waits_until_its_jobs_have_left_a_former_cluster() {
     assert!(!has_copies_on(&cluster, "south"));
 }
 
-#[test]
-fn label_of_a_host_waits_for_the_job_that_needs_it() {
-    let cluster = running_till_on(2);
-    let packages = muster(&cluster, "get packages -o json").json();
-    let application = json!({
-        "name": "till", "version": "1", "driver": "exec", "numPartitions": 1, "stateless": true,
-        "image": packages["items"][0]["applications"][0]["artifacts"]["main"],
-        "hostSelector": { "scanner": "yes" },
-    });
+/// Adds version 2 of the package `till`, whose application has these fields too.
+fn add_version(cluster: &Cluster, mut application: serde_json::Value) {
+    let packages = muster(cluster, "get packages -o json").json();
+    application["image"] = packages["items"][0]["applications"][0]["artifacts"]["main"].clone();
+    for (field, value) in [("name", "till"), ("version", "1"), ("driver", "exec")] {
+        application[field] = value.into();
+    }
+    application["numPartitions"] = 1.into();
     let package = json!({
         "apiVersion": "muster/v1", "kind": "Package", "metadata": { "name": "till" },
         "spec": { "version": "2", "applications": [application] },
     });
     let file = cluster.root().join("package.yaml");
     fs::write(&file, package.to_string()).unwrap();
-    muster(&cluster, &format!("apply -f {}", file.display())).ok();
+    muster(cluster, &format!("apply -f {}", file.display())).ok();
+}
+
+#[test]
+fn removed_label_of_a_host_waits_until_its_job_has_stopped() {
+    let mut cluster = running_till_on(2);
+    add_version(&cluster, json!({ "everyHost": true, "hostSelector": { "scanner": "yes" } }));
+    muster(&cluster, "host label h1 scanner=yes").ok();
+    muster(&cluster, "host label h2 scanner=yes").ok();
+    muster(&cluster, "deploy till@2 --name each --cluster north --env OWN=goodgoodgood --wait 2m")
+        .ok();
+    // The job runs on without its agent, and the host counts as in contact until its lease ends.
+    cluster.kill_agent(1);
+    let early = muster(&cluster, "host label h2 scanner- --wait 1s");
+    assert!(early.code == 3 && early.stderr.contains("yet to stop on host h2"), "{early:?}");
+    cluster.start_agent(1);
+    muster(&cluster, "host label h2 scanner- --wait 2m").ok();
+}
+
+#[test]
+fn stop_job_is_not_taken_for_running_after_a_restart_of_control() {
+    let mut cluster = running_till();
+    add_version(&cluster, json!({ "stateless": true, "onDisconnect": "stop" }));
+    muster(&cluster, "deploy till@2 --wait 2m").ok();
+    cluster.kill_node(0);
+    cluster.kill_agent(0);
+    cluster.restart_node(0);
+    let early = muster(&cluster, "status till --wait 1s");
+    assert!(early.code == 3 && early.stderr.contains("host h1 has not reported"), "{early:?}");
+    cluster.start_agent(0);
+    muster(&cluster, "status till --wait 2m").ok();
+}
+
+#[test]
+fn label_of_a_host_waits_for_the_job_that_needs_it() {
+    let cluster = running_till_on(2);
+    add_version(&cluster, json!({ "stateless": true, "hostSelector": { "scanner": "yes" } }));
     muster(&cluster, "host register h1 --label scanner=yes").ok();
     muster(&cluster, "deploy till@2 --wait 2m").ok();
     let sheet = cluster.root().join("hosts.csv");
