@@ -32,7 +32,7 @@ impl Artifacts {
             // An earlier call may have been interrupted while only one node, perhaps another one,
             // had the image.
             let item = Item { size_bytes, ..item };
-            let here = self.ensure(&item).await.is_ok();
+            let here = self.adopt(&item).await? || self.ensure(&item).await.is_ok();
             self.keep_at_majority(&item, (here, None)).await?;
             if here && image.containers.is_some() {
                 let stored = Item::copy(&item.tenant, item.digest, size_bytes);
@@ -206,6 +206,11 @@ impl Artifacts {
         }
     }
 
+    async fn adopt(&self, item: &Item) -> Result<bool, Status> {
+        let is_valid = self.is_valid(&item.digest).await.unwrap_or(false);
+        Ok(is_valid && self.inner.local.adopt(item).await.map_err(errors::of_store)?)
+    }
+
     async fn remove(&self, item: &Item) {
         let needed = self.is_used(&item.digest);
         if let Err(error) = self.inner.local.remove(item, needed).await {
@@ -223,12 +228,7 @@ impl Artifacts {
         }
         self.touch(&item.digest);
         let held = self.stored_part(item).await?;
-        if held.sent < item.size_bytes {
-            if self.is_valid(&item.digest).await? {
-                // The content is here. The tenant gets no proof, because this node has not seen its bytes.
-                self.inner.local.remove(item, true).await.map_err(errors::of_store)?;
-                return Ok(true);
-            }
+        if held.sent < item.size_bytes && !self.adopt(item).await? {
             let from: Vec<_> = match held.size_bytes {
                 // This node never had the upload, or removed it as invalid. So fetch it only from
                 // nodes with a complete copy.
@@ -245,7 +245,7 @@ impl Artifacts {
                     %error,
                     "removed a partial copy of an upload"
                 );
-                self.remove(item).await;
+                self.inner.local.remove(item, true).await.map_err(errors::of_store)?;
                 return Ok(false);
             }
         }

@@ -198,6 +198,19 @@ impl LocalStore {
         self.store.write(&item.id, held, rest, self.now_ms()).await
     }
 
+    /// Ends an upload that was verified elsewhere, if this node has its content. Returns whether it has.
+    pub(crate) async fn adopt(&self, item: &Item) -> Result<bool, StoreError> {
+        let _turn = self.turns.of(&item.id).lock_owned().await;
+        let is_stored = self.store.blob(&item.digest).await?.is_some();
+        if is_stored {
+            // With the proof, chunks that are still on their way do not begin another upload.
+            self.prove(item);
+            // After a failure the partial upload expires.
+            drop(self.store.abort(&item.id).await);
+        }
+        Ok(is_stored)
+    }
+
     fn prove(&self, item: &Item) {
         let now = self.now_ms();
         let mut proofs = self.proofs();
@@ -265,6 +278,7 @@ impl LocalStore {
 
     /// Removes an item. The content itself stays if other tenants need it (`needed`).
     pub(crate) async fn remove(&self, item: &Item, needed: bool) -> Result<(), StoreError> {
+        let _turn = self.turns.of(&item.id).lock_owned().await;
         self.proofs().remove(&item.id);
         match self.store.abort(&item.id).await {
             Ok(()) | Err(StoreError::UnknownUpload(_)) => {}

@@ -9,7 +9,7 @@ use api::{reason::IMAGE_FETCHING, rpc, v1};
 use serde_json::{Value, json};
 use std::io::{Read, Seek, SeekFrom};
 
-/// Times that a push resumes after it has sent everything.
+/// Times that a push begins again.
 const RESUMPTIONS_MAX: u32 = 3;
 
 /// The result of an upload.
@@ -27,41 +27,13 @@ pub(in crate::command) async fn send(
     tenant: &str,
     mut local: LocalImage,
 ) -> Result<Value, Failure> {
-    let tenant = tenant.to_owned();
-    let digest = local.digest.to_string();
-    let begin = v1::BeginUploadRequest {
-        tenant: tenant.clone(),
-        digest: digest.clone(),
-        size_bytes: local.size_bytes,
-    };
-    let mut upload = session.client.call(rpc::artifacts::BeginUpload, begin).await?;
-    let mut sent = if upload.finished {
-        UploadProgress::default()
-    } else {
-        send_chunks(session, &tenant, &mut local, &mut upload).await?
-    };
-    let mut resumptions = 0..RESUMPTIONS_MAX;
+    let (mut sent, mut resumptions) = (UploadProgress::default(), 0..RESUMPTIONS_MAX);
     let finished = loop {
-        let finish = v1::FinishUploadRequest {
-            tenant: tenant.clone(),
-            upload_id: upload.id.clone(),
-            digest: digest.clone(),
-            request_id: request_id()?,
-        };
-        let client = &session.client;
-        let answer =
-            Box::pin(client.change_file(local.size_bytes, rpc::artifacts::FinishUpload, finish))
-                .await;
-        match answer {
-            Err(failure) if failure.reason == IMAGE_FETCHING => {
-                session.printer.say(&failure.message)
-            }
-            // The node no longer counts all bytes, as after its restart or another push of the same image.
-            Err(failure) if resumptions.next().is_some() => {
-                upload.offset = offset_in(failure)?;
-                let again = Box::pin(send_chunks(session, &tenant, &mut local, &mut upload));
-                sent.bytes += again.await?.bytes;
-            }
+        match Box::pin(attempt(session, tenant, &mut local, &mut sent)).await {
+            // The node has lost bytes or the whole upload, as after its restart or a long break.
+            Err(failure)
+                if ["UPLOAD_OFFSET", "UNKNOWN_UPLOAD"].contains(&failure.reason.as_str())
+                    && resumptions.next().is_some() => {}
             answer => break answer?,
         }
     };
@@ -69,7 +41,10 @@ pub(in crate::command) async fn send(
         Some(image) => session.client.json(image)?,
         None => {
             ResourceKind::Image
-                .get(&session.client, &ResourceKind::Image.resource(&tenant, &digest)?)
+                .get(
+                    &session.client,
+                    &ResourceKind::Image.resource(tenant, &local.digest.to_string())?,
+                )
                 .await?
         }
     };
@@ -79,12 +54,43 @@ pub(in crate::command) async fn send(
     Ok(image)
 }
 
+/// Begins or resumes the upload, and finishes it.
+async fn attempt(
+    session: &Session,
+    tenant: &str,
+    local: &mut LocalImage,
+    sent: &mut UploadProgress,
+) -> Result<v1::FinishUploadResponse, Failure> {
+    let (client, digest, size_bytes) =
+        (&session.client, local.digest.to_string(), local.size_bytes);
+    let begin =
+        v1::BeginUploadRequest { tenant: tenant.to_owned(), digest: digest.clone(), size_bytes };
+    let mut upload = client.call(rpc::artifacts::BeginUpload, begin).await?;
+    if !upload.finished {
+        send_chunks(session, tenant, local, (&mut upload, sent)).await?;
+    }
+    loop {
+        let finish = v1::FinishUploadRequest {
+            tenant: tenant.to_owned(),
+            upload_id: upload.id.clone(),
+            digest: digest.clone(),
+            request_id: request_id()?,
+        };
+        match client.change_file(size_bytes, rpc::artifacts::FinishUpload, finish).await {
+            Err(failure) if failure.reason == IMAGE_FETCHING => {
+                session.printer.say(&failure.message)
+            }
+            answer => return answer,
+        }
+    }
+}
+
 async fn send_chunks(
     session: &Session,
     tenant: &str,
     local: &mut LocalImage,
-    upload: &mut v1::Upload,
-) -> Result<UploadProgress, Failure> {
+    (upload, sent): (&mut v1::Upload, &mut UploadProgress),
+) -> Result<(), Failure> {
     let bar = indicatif::ProgressBar::new(local.size_bytes);
     let style = "{msg} [{bar:30}] {bytes}/{total_bytes} {binary_bytes_per_sec}";
     if let Ok(style) = indicatif::ProgressStyle::with_template(style) {
@@ -94,7 +100,7 @@ async fn send_chunks(
         local.manifest.as_ref().map(|manifest| format!("{} {}", manifest.name, manifest.version));
     bar.set_message(name.unwrap_or_else(|| "image".to_owned()));
     let digest = local.digest.to_string();
-    let mut sent = UploadProgress { resumed_from: upload.offset, bytes: 0 };
+    sent.resumed_from = upload.offset;
     let mut server = session.client.server().0.to_owned();
     while upload.offset < local.size_bytes {
         bar.set_position(upload.offset);
@@ -126,10 +132,10 @@ async fn send_chunks(
         };
     }
     bar.finish_and_clear();
-    Ok(sent)
+    Ok(())
 }
 
-/// The offset at which an upload has to resume. Any other failure is final.
+/// The offset at which an upload has to resume.
 fn offset_in(failure: Failure) -> Result<u64, Failure> {
     let offset = failure.metadata.get("offset").filter(|_| failure.reason == "UPLOAD_OFFSET");
     offset.and_then(|offset| offset.parse().ok()).ok_or(failure)

@@ -101,3 +101,13 @@ async fn upload_that_another_tenant_overtakes_can_be_finished() {
     push(&mut client, "acme", &bytes).await;
     push(&mut client, "other", &bytes).await;
 }
+
+#[tokio::test]
+async fn late_chunk_begins_no_upload_on_a_node_that_had_the_content() {
+    let (three, bytes) = (upgraded().await, image());
+    let (node, late) = (&three.nodes[0].images, item("other", &bytes));
+    push(&mut three.client(1, operator("root")), "acme", &bytes).await;
+    assert!(node.finish_for_node(&late).await.unwrap());
+    assert!(node.take(&late, 0, bytes[..10].to_vec().into()).await.unwrap().complete);
+    assert_eq!(node.inner.local.store.uploads(), []);
+}
