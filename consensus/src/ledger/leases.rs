@@ -48,15 +48,10 @@ struct LeaseState {
     confirmation: Option<QuorumConfirmation>,
     /// The time before that confirmation in which there was always a majority.
     unbroken: Duration,
+    /// When it was noted. A node that is behind the log notes it late.
+    noted_at: Option<Instant>,
+    longest_break: Duration,
     led: Option<LeaderContacts>,
-}
-
-impl LeaseState {
-    fn unbroken_for(&self, now: Timestamp) -> Option<Duration> {
-        let age = self.confirmation?.age(now);
-        // A host that misses one renewal may begin to stop a job, to end it within the lease.
-        (age <= self.ttl / 4).then_some(self.unbroken + age)
-    }
 }
 
 struct LeaderContacts {
@@ -91,9 +86,20 @@ impl Leases {
         Some(QuorumConfirmation { ttl: confirmation.ttl.min(inner.ttl), ..confirmation })
     }
 
-    /// The time for which the control plane has certainly had a majority, without a break that could end `stop` jobs.
+    /// Sets the longest time without a majority that ends no `stop` job.
+    pub fn set_longest_break(&self, time: Duration) {
+        self.inner().longest_break = time;
+    }
+
+    /// The time for which the control plane has certainly had a majority, without a longer break than that.
     pub fn unbroken_for(&self, now: Timestamp) -> Duration {
-        self.inner().unbroken_for(now).unwrap_or_default()
+        let inner = self.inner();
+        let is_current = |last: &QuorumConfirmation| {
+            let slept = last.age(now).saturating_sub(last.at.elapsed());
+            inner.noted_at.is_some_and(|at| at.elapsed() + slept <= inner.longest_break)
+        };
+        let last = inner.confirmation.filter(is_current);
+        last.map_or(Duration::ZERO, |last| inner.unbroken + last.at.elapsed())
     }
 
     /// The longest known TTL of any node: another node's leases may last that long.
@@ -135,8 +141,12 @@ impl Leases {
     pub(crate) fn note_confirmation(&self, confirmation: QuorumConfirmation, unbroken: Duration) {
         let mut inner = self.inner();
         if inner.confirmation.is_none_or(|before| before.at <= confirmation.at) {
-            let own = inner.unbroken_for(confirmation.clock).unwrap_or_default();
-            inner.unbroken = own.saturating_sub(confirmation.at.elapsed()).max(unbroken);
+            let is_recent =
+                |last: &QuorumConfirmation| last.age(confirmation.clock) <= inner.longest_break;
+            let last = inner.confirmation.filter(is_recent);
+            let own = last.map(|last| inner.unbroken + confirmation.at.duration_since(last.at));
+            inner.unbroken = own.unwrap_or_default().max(unbroken);
+            inner.noted_at = Some(Instant::now());
             inner.confirmation = Some(confirmation);
         }
     }
@@ -199,7 +209,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_a_long_break_of_the_majority_is_an_outage() {
         let (leases, s) = (Leases::default(), Duration::from_secs);
-        leases.set_ttl(s(20));
+        leases.set_longest_break(s(5));
         let mut clock = Timestamp(0);
         // The break, the leader's time, and this node's time afterwards.
         for (pause, of_leader, own) in

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{Error, Ledger, LedgerConfig, Method, Proposal, RaftLedger};
 use futures::future::join_all;
-use model::{Command, LEVEL_FORWARD_BATCHES, Name, NodeId, Outcome};
+use model::{Command, LEVEL_FORWARD_BATCHES, LEVEL_MAJORITY_TIME, Name, NodeId, Outcome};
 use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::{Instant, timeout};
 
@@ -101,4 +101,24 @@ async fn change_of_leader_ends_a_shared_call_and_only_commands_with_an_id_are_re
     assert!(repeated.result.is_ok(), "{repeated:?}");
     cluster.net.heal();
     assert!(!has_tenant(&cluster.converge().await, "plain"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_learns_the_time_with_a_majority_once_every_node_can_read_it() {
+    let s = Duration::from_secs;
+    for (level, learns) in [(LEVEL_MAJORITY_TIME - 1, false), (LEVEL_MAJORITY_TIME, true)] {
+        let (cluster, leader, follower) = three(level).await;
+        let leader = cluster.ledger(leader);
+        leader.leases().set_ttl(s(20));
+        leader.leases().set_longest_break(s(5));
+        for _ in 0..10 {
+            tokio::time::sleep(s(1)).await;
+            leader.linearize(Instant::now() + s(1)).await.unwrap();
+        }
+        // Until now, the follower has taken every pause for a break.
+        follower.leases().set_longest_break(s(5));
+        follower.linearize(Instant::now() + s(1)).await.unwrap();
+        let now = follower.leases().confirmation().unwrap().clock;
+        assert_eq!(follower.leases().unbroken_for(now) >= s(9), learns, "at level {level}");
+    }
 }

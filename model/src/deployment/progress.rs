@@ -133,7 +133,8 @@ impl State {
     ) -> Option<&Name> {
         let has_reported = |host: &Name| match self.host(tenant, host).map(|row| row.contact) {
             Some(Contact::Connected { since, .. }) => {
-                since >= outage_end && since.plus_ms(FIRST_REPORTS_MS) <= now
+                // A host may connect a moment before a node notices the end.
+                (outage_end..=now).contains(&since.plus_ms(FIRST_REPORTS_MS))
             }
             // The jobs of a lost host do not count as running.
             _ => true,

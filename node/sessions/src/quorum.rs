@@ -15,12 +15,15 @@ pub(crate) async fn run(sessions: Sessions) {
     let old = Duration::from_millis(context.config.lease.renew_every_ms() / 10);
     let confirm = async {
         loop {
+            let ttl_ms = context.ledger.read(|state| context.config.lease.ttl_ms_in(state));
+            // A job begins to stop well before the end of its lease. Confirmations come once in each pause.
+            let longest_break = Duration::from_millis(ttl_ms / 4).max(pause * 4);
+            context.ledger.leases().set_longest_break(longest_break);
             sleep(pause).await;
             // Also without sessions: the hosts of a failed node need a lease at once.
             let has_hosts = context.ledger.read(|state| !state.hosts.is_empty());
             if has_hosts && sessions.unconfirmed_for() >= old {
                 // A node that is seconds behind the log has to get its confirmation all the same: it grants shorter leases.
-                let ttl_ms = context.ledger.read(|state| context.config.lease.ttl_ms_in(state));
                 let deadline = Instant::now() + pause.max(Duration::from_millis(ttl_ms / 2));
                 // Without a majority this node grants no lease, and agents connect to another node.
                 drop(timeout_at(deadline, context.ledger.linearize(deadline)).await);
@@ -40,10 +43,14 @@ pub(crate) async fn run(sessions: Sessions) {
     futures::future::join(confirm, send_away).await;
 }
 
-/// The end of the last time without a majority, until every host has either connected or been declared lost.
-pub fn recent_outage_end(context: &NodeContext, state: &State) -> Option<Timestamp> {
-    let now = context.clock.now();
-    let ago = context.ledger.leases().unbroken_for(now);
+/// The end of the last time without a majority, until every host has either connected or been declared lost. `now` is on
+/// the state's clock.
+pub fn recent_outage_end(
+    context: &NodeContext,
+    state: &State,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    let ago = context.ledger.leases().unbroken_for(context.clock.now());
     let lost_after = Duration::from_millis(context.config.lease.lost_after_ms(state));
     // The losses take some time to reach the log.
     let settled_after = lost_after + lost_after / 4 + longest_patience(state.hosts.len());

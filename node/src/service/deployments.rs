@@ -35,7 +35,9 @@ impl Service for Deployments {
             return Err(Status::internal("unexpected kind of resource"));
         };
         let key = api::resource::parse("resource", &call.request.resource);
-        let outage_end = node_sessions::recent_outage_end(&self.0.context, &state);
+        let is_past = call.request.consistency()?.is_past();
+        let outage_end =
+            node_sessions::recent_outage_end(&self.0.context, &state, now).filter(|_| !is_past);
         let (small, state) = (is_small(&state), Box::new(state));
         let complete = move || {
             if let Ok(Key::Deployment(tenant, name)) = key {
