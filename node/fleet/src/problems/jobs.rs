@@ -3,7 +3,9 @@
 use super::ProblemGroup;
 use crate::{FleetView, cut, health::ProblemCause, rollback::suggestion, rows::ListItem};
 use api::v1::Health;
-use model::{Deployment, DeploymentState, Job, JobKey, Name, Revision, limits::BROKEN_ATTEMPTS};
+use model::{
+    Deployment, DeploymentState, Job, JobKey, Name, Placement, Revision, limits::BROKEN_ATTEMPTS,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Failures that begin this long after an update may still come from it, in ms. Many need the load of the next day.
@@ -35,6 +37,19 @@ fn verb(cause: ProblemCause<'_>) -> String {
         (other, _) => return format!("fails with {}", cut(other, 40)),
     };
     known.to_owned()
+}
+
+/// The revision of the spec that a job's trouble is about, on a cluster that is meant to run `revision`. After a failed
+/// update it is that of the update, until the job reports on the earlier spec.
+fn blamed_revision(row: &Deployment, revision: Revision, job: &Job) -> Revision {
+    let is_outdated = |copy: &Placement| {
+        copy.current.as_ref().is_some_and(|current| current.order != copy.scheduled.revision)
+    };
+    let is_returning = row.rollout.as_ref().is_some_and(|rollout| rollout.has_failed())
+        && job.held.is_none()
+        && (job.workload.spec_revision == row.workload_revision
+            || job.placements.last().is_some_and(is_outdated));
+    if is_returning { row.workload_revision } else { revision }
 }
 
 impl<'a> FleetView<'a> {
@@ -80,6 +95,7 @@ impl<'a> FleetView<'a> {
                 continue;
             }
             for (key, job, cause) in failures {
+                let revision = blamed_revision(row, revision, job);
                 let found = groups
                     .entry((revision, &key.application, cause.reason))
                     .or_insert_with(|| ProblemGroup {

@@ -289,6 +289,24 @@ fn a_held_update_shows_the_wave_and_the_cluster_where_it_failed() {
 }
 
 #[test]
+fn crash_of_an_update_is_not_blamed_on_the_version_that_returns() {
+    let mut fleet = Fleet::running();
+    fleet.crashed = Phase::Failed;
+    fleet.user(shop("two"));
+    fleet.settle(|_| true);
+    for step in ["held", "ordered back"] {
+        let problems = fleet.view().summary(None).problems;
+        let row = fleet.state.deployment(&fleet.tenant, &name("shop")).unwrap();
+        assert!(row.rollout.as_ref().unwrap().has_failed());
+        let ids = problems.iter().map(|problem| &problem.id).filter(|id| id.starts_with("jobs/"));
+        let expected = format!("jobs/shop/{}/web/CRASHED", row.workload_revision);
+        assert_eq!(Vec::from_iter(ids), [&expected], "{step}");
+        let keys = model::expected_jobs(&fleet.state, &fleet.tenant, &name("shop"));
+        fleet.must(model::Caller::System, Command::SyncJobs { keys: keys.into_iter().collect() });
+    }
+}
+
+#[test]
 fn a_held_update_does_not_show_the_waves_of_the_update_before() {
     let mut fleet = newest();
     fleet.user(shop("two"));
