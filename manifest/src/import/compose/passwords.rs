@@ -65,9 +65,9 @@ fn is_setting(name: &str) -> bool {
 fn is_literal(value: &str) -> bool {
     let end = value.find(|c: char| c.is_whitespace() || "\"';&,".contains(c));
     let value = &value[..end.unwrap_or(value.len())];
-    !value.is_empty()
-        && !value.starts_with(['$', '{', '<', '/', '(', '[', '`'])
-        && !is_switch(value)
+    let is_format = value.starts_with("%(") || value == "%s";
+    let is_reference = is_format || value.starts_with(['$', '{', '<', '/', '(', '[', '`']);
+    !(value.is_empty() || is_reference || is_switch(value))
 }
 
 /// Whether a text has a password: in a URL, in a setting such as `password=x` or `--password x`, or as a private key.

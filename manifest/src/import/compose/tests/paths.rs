@@ -128,6 +128,7 @@ secrets: {unused: {file: key.txt}}";
     let warning =
         translation.check_shipped("conf/a.ini", b"; password=old\nkey=name\ntoken = abc").unwrap();
     assert!(warning.message.starts_with("conf/a.ini:3: "), "{warning:?}");
+    assert!(translation.check_shipped("app.py", b"'password=%(PW)s token=%s'").is_none());
 }
 
 #[test]
