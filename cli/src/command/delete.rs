@@ -5,30 +5,29 @@
 //! those deleted before it.
 
 mod data;
+mod wait;
 
 pub(super) use data::keeping_releases;
 
 use crate::{
     client::request_id,
-    command::{
-        Session,
-        status::{DeploymentProgress, POLL_INTERVAL},
-        task, volume,
-    },
-    failure::{Failure, exit},
+    command::{Session, task, volume},
+    failure::Failure,
     manifest_files::ManifestFiles,
+    parse,
     render::short,
     resource_kind::{ResourceKind, kind_named},
 };
 use api::{rpc, v1};
 use serde_json::{Value, json};
-use std::{path::PathBuf, str::FromStr};
+use std::{path::PathBuf, str::FromStr, time::Duration};
 use tokio::time::Instant;
+use wait::{until_gone, until_volumes_are_gone};
 
 /// Flags of `muster delete`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    muster delete deployment/shop\n  \
+    muster delete deployment/shop --wait\n  \
     muster delete deployment shop --force\n  \
     muster delete deployment shop --volumes --yes\n  \
     muster delete volume shop/north/data --host edge-1 --yes\n  \
@@ -40,7 +39,7 @@ use tokio::time::Instant;
     waits until its users are gone, for at most --timeout. Resources that do\n\
     not exist are skipped. Volumes outlive their deployment unless --volumes is given.\n\
     \n\
-    Exit codes: 0 deleted, 1 rejected, 3 a resource was still in use at the timeout")]
+    Exit codes: 0 deleted, 1 rejected, 3 a resource was still there at the timeout")]
 pub struct Arguments {
     /// Kind of the resource, such as deployment; or KIND/NAME
     #[arg(required_unless_present = "file", requires = "name")]
@@ -62,6 +61,10 @@ pub struct Arguments {
     /// Drop the schema of a database with all its data, and its roles
     #[arg(long, conflicts_with_all = ["file", "volumes", "force", "host"])]
     drop: bool,
+    /// Wait until it is gone, at most this long [default: 10m]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1,
+        default_missing_value = "10m", require_equals = true, conflicts_with = "drop")]
+    wait: Option<Duration>,
 }
 
 /// Things that can be deleted.
@@ -83,10 +86,37 @@ impl FromStr for Subject {
 }
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
-    if !arguments.file.is_empty() {
-        return documents(session, &arguments.file, arguments.force).await;
+    let span = arguments.wait.filter(|_| !session.dry_run);
+    let deleted = match (arguments.kind, &arguments.name, span) {
+        (Some(Subject::Volume), _, Some(_)) => {
+            let remedy = "omit --wait, and follow the deletion with `muster get volumes`";
+            return Err(Failure::usage("--wait does not apply to a single volume".into(), remedy)
+                .at("wait"));
+        }
+        (Some(kind), Some(name), _) => {
+            Box::pin(named(session, (kind, name), arguments)).await?;
+            let (Subject::Resource(kind), Some(_)) = (kind, span) else { return Ok(()) };
+            vec![(kind, resource_of(session, kind, name).await?)]
+        }
+        _ => documents(session, &arguments.file, arguments.force).await?,
+    };
+    let Some(deadline) = span.map(|span| Instant::now() + span) else { return Ok(()) };
+    // These are gone at once, and the caller's access may be gone with them.
+    let is_access = |kind| matches!(kind, ResourceKind::RoleBinding | ResourceKind::Token);
+    for resource in deleted.iter().filter(|(kind, _)| !is_access(*kind)) {
+        until_gone(session, resource, deadline).await?;
+        if arguments.volumes {
+            until_volumes_are_gone(session, resource, deadline).await?;
+        }
     }
-    let (Some(kind), Some(name)) = (arguments.kind, &arguments.name) else { return Ok(()) };
+    Ok(())
+}
+
+async fn named(
+    session: &Session,
+    (kind, name): (Subject, &str),
+    arguments: &Arguments,
+) -> Result<(), Failure> {
     if arguments.drop {
         return match kind {
             Subject::Resource(task::DATABASE) => {
@@ -118,7 +148,11 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
 /// The kind and the resource name of a resource.
 type Resource = (ResourceKind, String);
 
-async fn documents(session: &Session, paths: &[PathBuf], force: bool) -> Result<(), Failure> {
+async fn documents(
+    session: &Session,
+    paths: &[PathBuf],
+    force: bool,
+) -> Result<Vec<Resource>, Failure> {
     let files = ManifestFiles::read_all(paths, async || session.client.tenant().await).await?;
     let drafts = files.drafts(session.client.schema())?;
     let targets = drafts.iter().rev().filter_map(manifest::Target::of);
@@ -161,7 +195,7 @@ async fn documents(session: &Session, paths: &[PathBuf], force: bool) -> Result<
     if !outcomes.is_empty() {
         session.printer.document(&json!({ "outcomes": outcomes }))?;
     }
-    deleted
+    deleted.map(|()| resources)
 }
 
 /// Whether a resource cannot be deleted only because one of `resources` uses it.
@@ -202,34 +236,9 @@ async fn in_order(
     Ok(())
 }
 
-/// Waits until a resource is gone.
-async fn until_gone(
-    session: &Session,
-    (kind, resource): &Resource,
-    deadline: Instant,
-) -> Result<(), Failure> {
-    let name = short(resource);
-    let left = deadline.saturating_duration_since(Instant::now()).as_secs();
-    session.printer.say(&format!("waiting up to {left}s until {name} is gone"));
-    let progress = DeploymentProgress::new(&name);
-    loop {
-        let found = match kind.get(&session.client, resource).await {
-            Err(missing) if missing.code == "NOT_FOUND" => break,
-            found => found?,
-        };
-        progress.show(&found);
-        if Instant::now() >= deadline {
-            progress.end();
-            let text = found["status"]["text"].as_str().unwrap_or_default();
-            let message = format!("{name} still exists after the timeout: {text}");
-            let remedy =
-                "run the command again with a longer --timeout; --force skips hosts out of contact";
-            return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    progress.end();
-    Ok(())
+async fn resource_of(session: &Session, kind: ResourceKind, name: &str) -> Result<String, Failure> {
+    let tenant = if kind.has_tenant() { session.client.tenant().await? } else { String::new() };
+    kind.resource(&tenant, name)
 }
 
 /// Deletes the resource with this name.
@@ -239,8 +248,7 @@ pub(super) async fn remove(
     name: &str,
     force: bool,
 ) -> Result<(), Failure> {
-    let tenant = if kind.has_tenant() { session.client.tenant().await? } else { String::new() };
-    let resource = kind.resource(&tenant, name)?;
+    let resource = resource_of(session, kind, name).await?;
     match remove_resource(session, kind, &resource, force).await {
         Err(failure) => Err(kind.with_suggestion(&session.client, name, failure).await),
         Ok(()) => Ok(()),
@@ -307,6 +315,7 @@ async fn ask(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failure::exit;
     use std::cell::{Cell, RefCell};
 
     /// Deletes a deployment and its package. Like a real cluster, the test removes the deployment

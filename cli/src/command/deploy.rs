@@ -139,7 +139,7 @@ pub struct Arguments {
     /// Ignore maintenance windows and freezes
     #[arg(long, help_heading = "Options")]
     now: bool,
-    /// Wait until the deployment runs, at most this long [default: 10m]
+    /// Wait until the deployment runs on all hosts in contact, at most this long [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1,
         default_missing_value = "10m", require_equals = true, help_heading = "Options")]
     wait: Option<Duration>,

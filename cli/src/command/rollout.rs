@@ -25,7 +25,7 @@ pub enum Verb {
     Status {
         /// Name of the deployment
         name: String,
-        /// Wait until the update runs everywhere, at most this long [default: 10m]
+        /// Wait until the update runs on all hosts in contact, at most this long [default: 10m]
         #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1,
             default_missing_value = "10m", require_equals = true)]
         wait: Option<Duration>,

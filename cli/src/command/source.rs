@@ -57,7 +57,7 @@ pub enum Verb {
         /// Check this commit, by at least 7 digits of its id [default: the newest one that the source has seen]
         #[arg(long, value_name = "ID", value_parser = commit_id)]
         commit: Option<String>,
-        /// Wait until the commit runs everywhere, at most this long [default: 10m]
+        /// Wait until the commit runs on all hosts in contact, at most this long [default: 10m]
         #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1,
             default_missing_value = "10m", require_equals = true)]
         wait: Option<Duration>,

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 pub struct Arguments {
     /// Name of a deployment; without it all are listed, with the problems of the fleet
     deployment: Option<String>,
-    /// Wait until the deployment runs, at most this long [default: 10m]
+    /// Wait until the deployment runs on all hosts in contact, at most this long [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1,
         default_missing_value = "10m", require_equals = true, requires = "deployment")]
     wait: Option<Duration>,

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 /// The flag `--wait`.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct WaitFlag {
-    /// Wait until the change runs everywhere, at most this long [default: 10m]
+    /// Wait until the change runs on all hosts in contact, at most this long [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1,
         default_missing_value = "10m", require_equals = true)]
     wait: Option<Duration>,

@@ -222,8 +222,8 @@ impl Story {
             unconfirmed.stderr
         );
         self.has_rows("without --yes nothing is deleted");
-        self.run(&[&delete[..], &["--yes"]].concat());
-        until("the volumes are gone", 60, || self.volumes().is_empty());
+        self.run(&[&delete[..], &["--yes", "--wait=2m"]].concat());
+        assert!(self.volumes().is_empty());
         let root = self.cluster.root().to_str().unwrap();
         assert_eq!(super::containers::output("find", &[root, "-name", "PG_VERSION"]), "");
         self.steps.done("with it both copies are");

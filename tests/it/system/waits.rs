@@ -190,6 +190,8 @@ fn deploy_waits_until_its_jobs_have_left_a_former_cluster() {
     assert!(has_copies_on(&cluster, "south"));
     muster(&cluster, "deploy --name till --keep-version --cluster north --wait 2m").ok();
     assert!(!has_copies_on(&cluster, "south"));
+    muster(&cluster, "delete deployment/till --wait 2m").ok();
+    assert_eq!(muster(&cluster, "get deployments -o json").json()["items"], json!([]));
 }
 
 /// Adds version 2 of the package `till`, whose application has these fields too.
