@@ -62,7 +62,7 @@ pub const LEVEL_REQUEST_HASH: u32 = 10;
 pub const LEVEL_CATALOG: u32 = 11;
 
 /// The highest feature level that this build supports.
-pub const FEATURE_LEVEL_MAX: u32 = 16;
+pub const FEATURE_LEVEL_MAX: u32 = 17;
 
 /// From this level on browsers sign in, generations have notes, and clusters know their wave.
 pub const LEVEL_CONSOLE: u32 = 11;
