@@ -1,4 +1,4 @@
-//! A client of any OCI registry, for artifacts with one layer.
+//! A client of any OCI registry.
 
 mod login;
 
@@ -19,10 +19,11 @@ use std::{
 };
 
 /// Time for a request without content.
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// Slowest useful transfer, in bytes per second.
 const RATE_MIN: u64 = 50_000;
 const REDIRECTS_MAX: usize = 10;
+const NO_REGISTRY: &str = "check that it is an OCI registry";
 
 /// Flags for registries other than the cluster's.
 #[derive(Debug, clap::Args)]
@@ -45,6 +46,8 @@ pub(crate) struct RemoteRepository {
     name: String,
     /// The header `Authorization`.
     proof: Option<Secret<String>>,
+    /// Whether this is the registry of the control nodes.
+    is_builtin: bool,
 }
 
 fn failure(host: &str, problem: impl std::fmt::Display, remedy: &str) -> Failure {
@@ -76,8 +79,8 @@ impl RemoteRepository {
         })
     }
 
-    /// A repository for which the caller has a token.
-    pub(crate) fn with_token(
+    /// A repository of the control nodes.
+    pub(crate) fn builtin(
         http: Client,
         root: &str,
         name: &str,
@@ -85,6 +88,7 @@ impl RemoteRepository {
     ) -> Result<Self, Failure> {
         Ok(Self {
             proof: Some(Secret::new(format!("Bearer {token}"))),
+            is_builtin: true,
             ..Self::new(http, root, name)?
         })
     }
@@ -93,7 +97,7 @@ impl RemoteRepository {
         let host = root.split_once("://").map_or(root, |(_, host)| host).to_owned();
         let base = Url::parse(&format!("{root}/v2/{name}/"))
             .map_err(|error| failure(&host, error, "correct its name"))?;
-        Ok(Self { http, base, host, name: name.to_owned(), proof: None })
+        Ok(Self { http, base, host, name: name.to_owned(), proof: None, is_builtin: false })
     }
 
     /// `HOST/REPOSITORY`.
@@ -101,49 +105,85 @@ impl RemoteRepository {
         format!("{}/{}", self.host, self.name)
     }
 
-    /// Uploads a blob, unless the repository has it.
+    /// Whether the repository has this tag.
+    pub(crate) async fn has_tag(&mut self, tag: &str) -> Result<bool, Failure> {
+        self.has(&format!("manifests/{tag}")).await
+    }
+
+    async fn has(&mut self, path: &str) -> Result<bool, Failure> {
+        match self.send(Method::HEAD, self.url(path)?, &Ok).await? {
+            answer if answer.status() == StatusCode::NOT_FOUND => Ok(false),
+            answer if self.is_builtin => self.accepted(answer).await.map(|_| true),
+            // Some registries deny access to a repository that does not exist yet.
+            answer => Ok(answer.status().is_success()),
+        }
+    }
+
+    /// Removes a tag.
+    pub(crate) async fn delete_tag(&mut self, tag: &str) -> Result<(), Failure> {
+        let answer = self.send(Method::DELETE, self.url(&format!("manifests/{tag}"))?, &Ok).await?;
+        self.accepted(answer).await.map(drop)
+    }
+
+    /// Uploads blobs from memory, and then their manifest under a tag or its digest.
+    pub(crate) async fn push(
+        &mut self,
+        reference: &str,
+        blobs: Vec<Vec<u8>>,
+        manifest: &[u8],
+    ) -> Result<(), Failure> {
+        for blob in blobs {
+            self.push_blob(&Digest::of(&blob), blob.len() as u64, &|| Ok(blob.clone().into()))
+                .await?;
+        }
+        self.push_manifest(reference, MANIFEST, manifest).await
+    }
+
+    /// Uploads a blob, unless the repository has it. A redirect calls `content` again.
     pub(crate) async fn push_blob(
         &mut self,
         digest: &Digest,
         size_bytes: u64,
-        content: &File,
+        content: &dyn Fn() -> io::Result<Body>,
     ) -> Result<(), Failure> {
-        // The first request that needs the right to push has no content, so that a login does not repeat the upload.
-        if self
-            .send(Method::HEAD, self.url(&format!("blobs/{digest}"))?, Ok)
-            .await?
-            .status()
-            .is_success()
-        {
+        if self.has(&format!("blobs/{digest}")).await? {
             return Ok(());
         }
-        let begun = self
-            .send(Method::POST, self.url("blobs/uploads/")?, |request| {
-                Ok(request.header(CONTENT_LENGTH, 0))
-            })
-            .await?;
-        let begun = self.accepted(begun).await?;
-        let mut place = location(&begun).ok_or_else(|| {
-            failure(&self.host, "names no place for the upload", "check that it is an OCI registry")
-        })?;
+        // Control nodes get a single request, because a proxy may pass a second one to another node.
+        let (mut method, mut place) = (Method::POST, self.url("blobs/uploads/")?);
+        if !self.is_builtin {
+            // The first request that needs the right to push has no content, so that a login does not repeat the upload.
+            let empty = |request: RequestBuilder| Ok(request.header(CONTENT_LENGTH, 0));
+            let begun = self.send(method, place, &empty).await?;
+            method = Method::PUT;
+            place = location(&self.accepted(begun).await?)
+                .ok_or_else(|| failure(&self.host, "names no place for the upload", NO_REGISTRY))?;
+        }
         place.query_pairs_mut().append_pair("digest", &digest.to_string());
         let complete = |request: RequestBuilder| {
             let request = request
                 .header(CONTENT_TYPE, "application/octet-stream")
                 .header(CONTENT_LENGTH, size_bytes);
-            Ok(request.timeout(time_for(size_bytes)).body(body_of(content)?))
+            Ok(request.timeout(time_for(size_bytes)).body(content()?))
         };
-        let answer = self.send(Method::PUT, place, complete).await?;
+        let answer = self.send(method, place, &complete).await?;
         self.created(answer).await
     }
 
-    /// Gives a manifest a tag.
-    pub(crate) async fn push_manifest(&mut self, tag: &str, manifest: &str) -> Result<(), Failure> {
+    /// Uploads a manifest under a tag or its digest.
+    pub(crate) async fn push_manifest(
+        &mut self,
+        reference: &str,
+        media_type: &str,
+        manifest: &[u8],
+    ) -> Result<(), Failure> {
+        let mut place = self.url(&format!("manifests/{reference}"))?;
+        // An index may lack some of its images.
+        place.set_query(self.is_builtin.then_some("partial=true"));
         let complete = |request: RequestBuilder| {
-            Ok(request.header(CONTENT_TYPE, MANIFEST).body(manifest.to_owned()))
+            Ok(request.header(CONTENT_TYPE, media_type).body(manifest.to_vec()))
         };
-        let answer =
-            self.send(Method::PUT, self.url(&format!("manifests/{tag}"))?, complete).await?;
+        let answer = self.send(Method::PUT, place, &complete).await?;
         self.created(answer).await
     }
 
@@ -154,7 +194,7 @@ impl RemoteRepository {
             status => Err(failure(
                 &self.host,
                 format!("answers {status} to an upload, not 201"),
-                "check that it is an OCI registry",
+                NO_REGISTRY,
             )),
         }
     }
@@ -199,7 +239,7 @@ impl RemoteRepository {
         let complete = |request: RequestBuilder| {
             Ok(request.header(ACCEPT, format!("{MANIFEST}, */*")).timeout(time_for(bytes_max)))
         };
-        let answer = self.send(Method::GET, self.url(path)?, complete).await?;
+        let answer = self.send(Method::GET, self.url(path)?, &complete).await?;
         let (mut answer, mut hasher) = (self.accepted(answer).await?, Hasher::new());
         while let Some(part) = answer.chunk().await.map_err(|error| self.unreachable(&error))? {
             hasher.update(&part);
@@ -226,9 +266,9 @@ impl RemoteRepository {
         &mut self,
         method: Method,
         mut url: Url,
-        complete: impl Fn(RequestBuilder) -> io::Result<RequestBuilder>,
+        complete: &dyn Fn(RequestBuilder) -> io::Result<RequestBuilder>,
     ) -> Result<Response, Failure> {
-        let mut may_log_in = true;
+        let mut may_log_in = !self.is_builtin;
         for _ in 0..REDIRECTS_MAX {
             let is_own = url.origin() == self.base.origin();
             let mut request = self.http.request(method.clone(), &url);
@@ -275,19 +315,29 @@ impl RemoteRepository {
             .as_str()
             .map(|text| format!(": {text}"))
             .unwrap_or_default();
+        let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         let remedy = match status {
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                format!("run `docker login {}` as a user with this right", self.host)
+            _ if is_denied && self.is_builtin => {
+                "pushing needs the role publisher in the tenant, and deleting the role operator"
             }
-            StatusCode::NOT_FOUND => "correct the name".to_owned(),
-            _ => "see the log of the registry".to_owned(),
+            _ if is_denied => {
+                &format!("run `docker login {}` as a user with this right", self.host)
+            }
+            StatusCode::NOT_FOUND => "correct the name",
+            _ if !self.is_builtin => "see the log of the registry",
+            StatusCode::CONFLICT => "change or delete the resource that uses it first",
+            _ => "correct the cause that the message names, and try again",
         };
-        Err(failure(&self.host, format!("answers {status} for {}{said}", self.name), &remedy))
+        Err(failure(&self.host, format!("answers {status} for {}{said}", self.name), remedy))
     }
 
     fn unreachable(&self, error: &reqwest::Error) -> Failure {
         let cause = outbound::Error::of(error);
-        let remedy = "check its address; use --ca-file for its own authority, or --plain-http if it has no HTTPS";
+        let remedy = if self.is_builtin {
+            "check that this machine reaches the web port of the control node"
+        } else {
+            "check its address; use --ca-file for its own authority, or --plain-http if it has no HTTPS"
+        };
         failure(&self.host, format!("does not answer: {cause}"), remedy)
     }
 }

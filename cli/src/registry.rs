@@ -1,28 +1,18 @@
-//! Pushes charts and images to the registry of the control nodes.
+//! Finds the registry of the control nodes, and signs in to it.
 
 use crate::{
     client::{Client, now_ms},
     failure::{Failure, exit},
+    oci::{RemoteRepository, TIMEOUT},
 };
 use api::{rpc, v1};
-use artifact::{
-    Digest,
-    chart::{ImagePart, MANIFEST},
-};
+use artifact::chart::ImagePart;
 use identity::Secret;
-use reqwest::{
-    Body, Method, RequestBuilder, Response, StatusCode,
-    header::{CONTENT_LENGTH, CONTENT_TYPE},
-};
-use serde_json::Value;
+use reqwest::Method;
 use std::time::Duration;
 
-/// Time for a request without content.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for the node's own port to answer, before another address is tried.
 const OWN_PORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Slowest useful upload, in bytes per second.
-const UPLOAD_RATE_MIN: u64 = 50_000;
 /// How long the operator's pass for the registry is valid, in ms.
 const PASS_MS: u64 = 24 * 60 * 60 * 1_000;
 /// The repository of the agents' images.
@@ -72,9 +62,8 @@ impl RegistryClient {
         };
         let agents = format!("{tenant}/{AGENT_REPOSITORY}");
         let (pass, agent_pass) = (pass(None)?, pass(Some(&agents))?);
-        let http = outbound::Tls::new(&bundle.ca_pem()).and_then(|tls| {
-            outbound::Client::following(&tls, outbound::Limits::Total(REQUEST_TIMEOUT))
-        });
+        let http = outbound::Tls::new(&bundle.ca_pem())
+            .and_then(|tls| outbound::Client::following(&tls, outbound::Limits::Total(TIMEOUT)));
         let http = http.map_err(|error| unusable(error.to_string()))?;
         let own = format!("https://{address}");
         let mut registry =
@@ -90,7 +79,7 @@ impl RegistryClient {
         if !others.is_empty() && !registry.answers(OWN_PORT_TIMEOUT).await {
             for base in others {
                 registry.base = base;
-                if registry.answers(REQUEST_TIMEOUT).await {
+                if registry.answers(TIMEOUT).await {
                     return Ok(registry);
                 }
             }
@@ -100,7 +89,8 @@ impl RegistryClient {
     }
 
     async fn answers(&self, limit: Duration) -> bool {
-        let root = self.request(Method::GET, "/v2/").timeout(limit).send().await;
+        let root = self.http.request(Method::GET, format!("{}/v2/", self.base));
+        let root = root.bearer_auth(self.pass.expose()).timeout(limit).send().await;
         root.is_ok_and(|answer| answer.headers().contains_key("docker-distribution-api-version"))
     }
 
@@ -110,124 +100,26 @@ impl RegistryClient {
     }
 
     /// One of the tenant's repositories.
-    pub(crate) fn repository(self, name: &str) -> Result<crate::oci::RemoteRepository, Failure> {
-        let name = format!(
-            "{}/{}",
-            self.tenant,
-            name.strip_prefix(&format!("{}/", self.tenant)).unwrap_or(name)
-        );
-        crate::oci::RemoteRepository::with_token(self.http, &self.base, &name, self.pass.expose())
+    pub(crate) fn repository(&self, name: &str) -> Result<RemoteRepository, Failure> {
+        let name = format!("{}/{name}", self.tenant);
+        RemoteRepository::builtin(self.http.clone(), &self.base, &name, self.pass.expose())
     }
 
     /// `host[:port]` in the names of its images.
     pub(crate) fn address(&self) -> &str {
-        if self.public_registry.is_empty() { self.authority() } else { &self.public_registry }
+        let direct = self.base.split_once("://").map_or("", |(_, address)| address);
+        if self.public_registry.is_empty() { direct } else { &self.public_registry }
     }
 
-    fn authority(&self) -> &str {
-        self.base.split_once("://").map_or("", |(_, address)| address)
-    }
-
-    fn request(&self, method: Method, path: &str) -> RequestBuilder {
-        let request = self.http.request(method, format!("{}{path}", self.base));
-        request.bearer_auth(self.pass.expose())
-    }
-
-    /// Whether a repository has this tag.
-    pub(crate) async fn has(&self, repository: &str, tag: &str) -> Result<bool, Failure> {
-        let path = format!("/v2/{}/{repository}/manifests/{tag}", self.tenant);
-        self.found(&path).await
-    }
-
-    async fn found(&self, path: &str) -> Result<bool, Failure> {
-        let answer = self.request(Method::HEAD, path).send().await;
-        match answer.map_err(|error| self.failed(&error))? {
-            answer if answer.status() == StatusCode::NOT_FOUND => Ok(false),
-            answer => self.accepted(answer).await.map(|()| true),
-        }
-    }
-
-    /// Pushes an image or a chart under a tag. Parts that are there already are not sent again.
+    /// Pushes an image or a chart with one layer under a tag.
     pub(crate) async fn push(
         &self,
         (repository, tag): (&str, &str),
         (config, layer): (ImagePart, ImagePart),
     ) -> Result<(), Failure> {
         let manifest = manifest_of(&config, &layer);
-        for ImagePart { bytes, .. } in [config, layer] {
-            self.push_blob(repository, &Digest::of(&bytes), bytes.len() as u64, bytes.into())
-                .await?;
-        }
-        self.push_manifest(repository, tag, MANIFEST, manifest.into_bytes()).await
-    }
-
-    /// Pushes a layer or a configuration, unless the repository has it.
-    pub(crate) async fn push_blob(
-        &self,
-        repository: &str,
-        digest: &Digest,
-        size_bytes: u64,
-        body: Body,
-    ) -> Result<(), Failure> {
-        let place = format!("/v2/{}/{repository}/blobs", self.tenant);
-        if self.found(&format!("{place}/{digest}")).await? {
-            return Ok(());
-        }
-        let limit = REQUEST_TIMEOUT + Duration::from_secs(size_bytes / UPLOAD_RATE_MIN);
-        let post = self.request(Method::POST, &format!("{place}/uploads/?digest={digest}"));
-        self.send(post.timeout(limit).header(CONTENT_LENGTH, size_bytes).body(body)).await
-    }
-
-    /// Pushes a manifest under a tag or its digest. An index may lack some of its images.
-    pub(crate) async fn push_manifest(
-        &self,
-        repository: &str,
-        reference: &str,
-        media_type: &str,
-        manifest: Vec<u8>,
-    ) -> Result<(), Failure> {
-        let put = self.request(
-            Method::PUT,
-            &format!("/v2/{}/{repository}/manifests/{reference}?partial=true", self.tenant),
-        );
-        self.send(put.header(CONTENT_TYPE, media_type).body(manifest)).await
-    }
-
-    /// Removes a tag. The control nodes free its content once nothing else names it.
-    pub(crate) async fn delete_tag(&self, repository: &str, tag: &str) -> Result<(), Failure> {
-        let path = format!("/v2/{}/{repository}/manifests/{tag}", self.tenant);
-        self.send(self.request(Method::DELETE, &path)).await
-    }
-
-    async fn send(&self, request: RequestBuilder) -> Result<(), Failure> {
-        let answer = request.send().await.map_err(|error| self.failed(&error))?;
-        self.accepted(answer).await
-    }
-
-    async fn accepted(&self, answer: Response) -> Result<(), Failure> {
-        let status = answer.status();
-        if status.is_success() {
-            return Ok(());
-        }
-        let answer: Value =
-            serde_json::from_slice(&answer.bytes().await.unwrap_or_default()).unwrap_or_default();
-        let said = answer["errors"][0]["message"].as_str().unwrap_or_default();
-        let message = format!("the registry {} answers {status}: {said}", self.authority());
-        let remedy = match status {
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                "pushing needs the role publisher in the tenant, and deleting the role operator"
-            }
-            StatusCode::CONFLICT => "change or delete the resource that uses it first",
-            _ => "correct the cause that the message names, and try again",
-        };
-        Err(Failure::of(exit::ERROR, "REGISTRY", message, remedy))
-    }
-
-    fn failed(&self, error: &reqwest::Error) -> Failure {
-        let cause = outbound::Error::of(error);
-        let message = format!("the registry {} does not answer: {cause}", self.authority());
-        let remedy = "check that this machine reaches the web port of the control node";
-        Failure::of(exit::ERROR, "REGISTRY", message, remedy)
+        let blobs = vec![config.bytes, layer.bytes];
+        self.repository(repository)?.push(tag, blobs, manifest.as_bytes()).await
     }
 }
 

@@ -76,7 +76,7 @@ impl Export {
     fn parts(
         &self,
         path: &str,
-    ) -> Result<(u64, impl Iterator<Item = io::Result<Vec<u8>>> + use<>), Failure> {
+    ) -> Result<(u64, impl Iterator<Item = io::Result<Vec<u8>>> + Clone + use<>), Failure> {
         let (offset, size) = *self
             .places
             .get(path)
@@ -199,26 +199,19 @@ impl Export {
                 .map_err(failed)?;
             return image::local(session, tenant, zip.path(), None, false).await.map(drop);
         }
-        let registry = RegistryClient::open(&session.client, tenant).await?;
+        let mut remote =
+            RegistryClient::open(&session.client, tenant).await?.repository(repository)?;
         for (digest, is_manifest) in content {
             let path = archive::blob_path(&digest);
             if is_manifest {
                 let (text, own) = (self.whole(&path, DOCUMENT_BYTES_MAX)?, digest.to_string());
                 let place =
                     if own == entry.digest && name.contains(':') { &reference.tag } else { &own };
-                registry
-                    .push_manifest(repository, place, &archive::media_type_of(&text), text)
-                    .await?;
+                remote.push_manifest(place, &archive::media_type_of(&text), &text).await?;
             } else {
                 let (size, parts) = self.parts(&path)?;
-                registry
-                    .push_blob(
-                        repository,
-                        &digest,
-                        size,
-                        reqwest::Body::wrap_stream(tokio_stream::iter(parts)),
-                    )
-                    .await?;
+                let body = || Ok(reqwest::Body::wrap_stream(tokio_stream::iter(parts.clone())));
+                remote.push_blob(&digest, size, &body).await?;
             }
         }
         image::resolve_name(session, tenant, &format!("{tenant}/{repository}@{}", entry.digest))

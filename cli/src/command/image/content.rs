@@ -1,11 +1,7 @@
 //! Packs and uploads the files that a package ships for a volume.
 
 use crate::{command::Session, failure::Failure, registry::RegistryClient};
-use artifact::{
-    Digest,
-    chart::MANIFEST,
-    content::{PackedContent, REPOSITORY},
-};
+use artifact::content::{PackedContent, REPOSITORY};
 use std::{io::ErrorKind, path::Path};
 
 /// Packs a file or folder of this machine. Its digest is then known, and nothing is sent.
@@ -26,10 +22,7 @@ pub(crate) async fn push_content(
     content: PackedContent,
 ) -> Result<(), Failure> {
     let registry = RegistryClient::open(&session.client, tenant).await?;
-    for part in [content.config, content.layer] {
-        registry.push_blob(REPOSITORY, &Digest::of(&part), part.len() as u64, part.into()).await?;
-    }
-    let digest = content.digest.to_string();
-    registry.push_manifest(REPOSITORY, &digest, MANIFEST, content.manifest).await?;
+    let (digest, blobs) = (content.digest.to_string(), vec![content.config, content.layer]);
+    registry.repository(REPOSITORY)?.push(&digest, blobs, &content.manifest).await?;
     super::resolve_name(session, tenant, &format!("{tenant}/{REPOSITORY}@{digest}")).await.map(drop)
 }

@@ -5,14 +5,14 @@ use crate::{
     command::Session,
     failure::Failure,
     global::GlobalFlags,
-    oci::{RegistryFlags, RemoteRepository, local_failure},
+    oci::{RegistryFlags, RemoteRepository, body_of, local_failure},
     registry::RegistryClient,
 };
 use artifact::{
     APP_IMAGE_MEDIA_TYPE, Digest, ImageLimits, Reference, chart::MANIFEST, container::OciDocument,
 };
 use serde_json::json;
-use std::{fs::File, io::Write};
+use std::fs::File;
 
 /// Media type of the configuration, which has the application's name and version.
 const CONFIG: &str = "application/vnd.muster.appimage.config.v1+json";
@@ -35,9 +35,11 @@ async fn repository(
         return RemoteRepository::open(host, name, access);
     }
     let own = async |session: &Session| {
-        RegistryClient::open(&session.client, &session.client.tenant().await?).await
+        let tenant = session.client.tenant().await?;
+        let short = name.repository.strip_prefix(&format!("{tenant}/")).unwrap_or(&name.repository);
+        RegistryClient::open(&session.client, &tenant).await?.repository(short)
     };
-    Session::with(global, own).await?.repository(&name.repository)
+    Session::with(global, own).await
 }
 
 /// Pushes an image, and returns its full name with the digest of the manifest.
@@ -53,20 +55,17 @@ pub(super) async fn push(
         .as_ref()
         .map(|own| json!({ "name": own.name, "version": own.version.to_string() }));
     let config = config.unwrap_or_default().to_string();
-    let mut file = tempfile::tempfile().map_err(local_failure)?;
-    file.write_all(config.as_bytes()).map_err(local_failure)?;
+    repository.push_blob(&local.digest, local.size_bytes, &|| body_of(&local.file)).await?;
+    let blobs = vec![config.clone().into_bytes()];
     let parts = [
-        (CONFIG, Digest::of(config.as_bytes()), config.len() as u64, &file),
-        (APP_IMAGE_MEDIA_TYPE, local.digest, local.size_bytes, &local.file),
+        (CONFIG, Digest::of(config.as_bytes()), config.len() as u64),
+        (APP_IMAGE_MEDIA_TYPE, local.digest, local.size_bytes),
     ];
-    for (_, digest, size_bytes, content) in parts {
-        repository.push_blob(&digest, size_bytes, content).await?;
-    }
-    let [config, layer] = parts.map(|(kind, digest, size, _)| json!({ "mediaType": kind, "digest": digest.to_string(), "size": size }));
+    let [config, layer] = parts.map(|(kind, digest, size)| json!({ "mediaType": kind, "digest": digest.to_string(), "size": size }));
     let manifest =
         json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer] })
             .to_string();
-    repository.push_manifest(&name.tag, &manifest).await?;
+    repository.push(&name.tag, blobs, manifest.as_bytes()).await?;
     Ok(format!("{}:{}@{}", repository.full_name(), name.tag, Digest::of(manifest.as_bytes())))
 }
 

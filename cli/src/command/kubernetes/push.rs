@@ -8,7 +8,6 @@ use crate::{
 };
 use artifact::{
     Digest,
-    chart::MANIFEST,
     distribution::{self, ARCHITECTURES, DistributionFile, FILES_MAX, REPOSITORY},
 };
 use serde_json::json;
@@ -78,7 +77,8 @@ fn paths_in(folder: &Path) -> Result<Vec<String>, Failure> {
 pub(super) async fn push(session: &Session, folder: &Path, version: &str) -> Result<(), Failure> {
     let (tag, paths) = (tag_of(version)?, paths_in(folder)?);
     let tenant = session.client.tenant().await?;
-    let registry = RegistryClient::open(&session.client, &tenant).await?;
+    let mut stored =
+        RegistryClient::open(&session.client, &tenant).await?.repository(REPOSITORY)?;
     let mut files = Vec::new();
     for path in paths {
         let place = folder.join(&path);
@@ -86,15 +86,12 @@ pub(super) async fn push(session: &Session, folder: &Path, version: &str) -> Res
         let mut file = File::open(&place).map_err(failed)?;
         let (digest, size_bytes) = digest_of(&mut file).map_err(failed)?;
         session.printer.say(&format!("storing {path} ({size_bytes} bytes)"));
-        let body = body_of(&file).map_err(failed)?;
-        registry.push_blob(REPOSITORY, &digest, size_bytes, body).await?;
+        stored.push_blob(&digest, size_bytes, &|| body_of(&file)).await?;
         files.push(DistributionFile { path, digest, size_bytes });
     }
     let (config, manifest) = distribution::documents(&tag, &files);
-    let (of_config, size_bytes) = (Digest::of(config.as_bytes()), config.len() as u64);
-    registry.push_blob(REPOSITORY, &of_config, size_bytes, config.into()).await?;
     let digest = Digest::of(manifest.as_bytes()).to_string();
-    registry.push_manifest(REPOSITORY, &tag, MANIFEST, manifest.into_bytes()).await?;
+    stored.push(&tag, vec![config.into_bytes()], manifest.as_bytes()).await?;
     let version = tag.replace('_', "+");
     if session.printer.is_structured() {
         return session.printer.document(&json!({ "version": version, "digest": digest }));
@@ -104,13 +101,14 @@ pub(super) async fn push(session: &Session, folder: &Path, version: &str) -> Res
 
 pub(super) async fn delete(session: &Session, version: &str) -> Result<(), Failure> {
     let (tag, tenant) = (tag_of(version)?, session.client.tenant().await?);
-    let registry = RegistryClient::open(&session.client, &tenant).await?;
-    if !registry.has(REPOSITORY, &tag).await? {
+    let mut stored =
+        RegistryClient::open(&session.client, &tenant).await?.repository(REPOSITORY)?;
+    if !stored.has_tag(&tag).await? {
         let message = format!("there is no distribution of Kubernetes {version}");
         let remedy = "`muster kubernetes versions` lists the stored ones";
         return Err(Failure::usage(message, remedy).at("version"));
     }
-    registry.delete_tag(REPOSITORY, &tag).await?;
+    stored.delete_tag(&tag).await?;
     session.printer.say(&format!("the distribution of Kubernetes {version} is deleted"));
     Ok(())
 }

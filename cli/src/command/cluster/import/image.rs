@@ -45,7 +45,7 @@ pub(super) async fn pushed(
         Failure::of(exit::ERROR, "IMAGE", message, "check that helm and kubectl can be read")
     };
     let tag = tag(&files).map_err(unreadable)?;
-    if !registry.has(AGENT_REPOSITORY, &tag).await? {
+    if !registry.repository(AGENT_REPOSITORY)?.has_tag(&tag).await? {
         say("building the agent's image and pushing it to the registry");
         let (bytes, whole) = layer(&files).map_err(unreadable)?;
         let environment = [
