@@ -77,12 +77,8 @@ impl State {
     ) -> RolloutProgress<'a> {
         let own = self.progress(tenant, row, now);
         let end = outage_end.filter(|_| own.is_done);
-        match end.and_then(|end| self.host_with_stale_report((tenant, &row.meta.name), end, now)) {
-            Some(host) => {
-                let waiting =
-                    format!("host {host} has not reported since the control plane was down");
-                RolloutProgress { is_done: false, waiting, ..own }
-            }
+        match end.and_then(|end| self.stale_report((tenant, &row.meta.name), end, now)) {
+            Some(waiting) => RolloutProgress { is_done: false, waiting, ..own },
             None => own,
         }
     }
@@ -123,14 +119,14 @@ impl State {
         progress.is_done &= progress.leaving.is_none();
     }
 
-    /// A host whose `stop` job of this deployment last reported before the end of an outage of control. Its lease may
+    /// Names a host whose `stop` job of this deployment last reported before the end of an outage of control. Its lease may
     /// have ended meanwhile, and the job with it.
-    fn host_with_stale_report(
+    pub fn stale_report(
         &self,
         (tenant, deployment): (&Name, &Name),
         outage_end: Timestamp,
         now: Timestamp,
-    ) -> Option<&Name> {
+    ) -> Option<String> {
         let has_reported = |host: &Name| match self.host(tenant, host).map(|row| row.contact) {
             Some(Contact::Connected { since, .. }) => {
                 // A host may connect a moment before a node notices the end.
@@ -146,7 +142,7 @@ impl State {
                 && copy.current.as_ref().is_some_and(|current| current.since < outage_end)
                 && !has_reported(&copy.host)
         });
-        stale.map(|copy| &copy.host)
+        Some(format!("host {} has not reported since the control plane was down", stale?.host))
     }
 
     fn progress_of_spec<'a>(

@@ -12,10 +12,19 @@ use model::{CommitError, CommitResult, Name, SeenCommit, SourceSync, State, Time
 use node_fleet::counted;
 use running::AppliedCommit;
 
+/// The state at the time of a request.
+#[derive(Clone, Copy)]
+pub(crate) struct Present<'a> {
+    pub(crate) state: &'a State,
+    pub(crate) now: Timestamp,
+    /// The end of a recent outage of control.
+    pub(crate) outage_end: Option<Timestamp>,
+}
+
 /// The status of a source without the address of its webhook; `None` if there is no such source.
 pub(crate) fn status_of(
     schema: &Schema,
-    (state, now): (&State, Timestamp),
+    Present { state, now, outage_end }: Present<'_>,
     tenant: &Name,
     name: &Name,
 ) -> Option<v1::SourceStatus> {
@@ -30,8 +39,18 @@ pub(crate) fn status_of(
                 if sync.applied.as_ref() == Some(&seen.info.id) =>
             {
                 let (source, drift, has_removals) = (name, drift.as_slice(), !removals.is_empty());
-                AppliedCommit { state, now, tenant, source, sync, changed, has_removals, drift }
-                    .verdict()
+                AppliedCommit {
+                    state,
+                    now,
+                    outage_end,
+                    tenant,
+                    source,
+                    sync,
+                    changed,
+                    has_removals,
+                    drift,
+                }
+                .verdict()
             }
             result => not_in_force(sync, result, position == 0),
         };

@@ -5,7 +5,10 @@ mod files;
 use super::{ResourceApi, WriteOptions, tenant_of};
 use crate::{
     changes::{ChangeApplier, PlanOptions},
-    git::{FetchError, TREE_BYTES_MAX, fetch_commit, head_of, status::status_of},
+    git::{
+        FetchError, TREE_BYTES_MAX, fetch_commit, head_of,
+        status::{Present, status_of},
+    },
 };
 use api::{
     json::Schema,
@@ -13,7 +16,7 @@ use api::{
     v1::{self, git_sources_server::GitSources as Service},
 };
 use consensus::Ledger;
-use model::{Class, Command, Key, Name, ObjectKind, SourceCommand, SourceStep, State, Timestamp};
+use model::{Class, Command, Key, Name, ObjectKind, SourceCommand, SourceStep, State};
 use node_core::{
     access::AuthorizedCall, blocking::aside, grpc_status, grpc_status::rejected, limits::FairPool,
     rows::unknown,
@@ -104,13 +107,15 @@ impl GitSources {
     async fn look<T, R: Send + 'static>(
         &self,
         call: &AuthorizedCall<T>,
-        work: impl FnOnce(&Schema, (&State, Timestamp)) -> Result<R, Status> + Send + 'static,
+        work: impl FnOnce(&Schema, Present<'_>) -> Result<R, Status> + Send + 'static,
     ) -> Result<R, Status> {
         let context = &self.resources.context;
         context.linearize(call.deadline).await?;
         let turn = context.turns.views.wait(&call.party(context), 1, call.deadline).await?;
         let (state, now) = context.fork();
-        self.with_schema(move |schema| (work(schema, (&state, now)), turn)).await?.0
+        let outage_end = node_sessions::recent_outage_end(context, &state, now);
+        let work = move |schema: &Schema| work(schema, Present { state: &state, now, outage_end });
+        self.with_schema(move |schema| (work(schema), turn)).await?.0
     }
 
     /// Proposes a step of the caller.
@@ -130,15 +135,15 @@ impl GitSources {
 /// [`status_of`] with the address of the webhook. `console` is that of the console.
 fn with_webhook(
     schema: &Schema,
-    (state, now): (&State, Timestamp),
+    present: Present<'_>,
     (tenant, name): (&Name, &Name),
     console: Option<&str>,
 ) -> Option<v1::SourceStatus> {
-    let has_secret = state.git_source(tenant, name)?.1.webhook_secret.is_some();
+    let has_secret = present.state.git_source(tenant, name)?.1.webhook_secret.is_some();
     let root = console.and_then(|url| url.strip_suffix("/ui/")).filter(|_| has_secret);
     let webhook_url =
         root.map(|root| format!("{root}/hooks/git/{tenant}/{name}")).unwrap_or_default();
-    Some(v1::SourceStatus { webhook_url, ..status_of(schema, (state, now), tenant, name)? })
+    Some(v1::SourceStatus { webhook_url, ..status_of(schema, present, tenant, name)? })
 }
 
 #[tonic::async_trait]
@@ -149,11 +154,11 @@ impl Service for GitSources {
     ) -> Result<Response<v1::ListSourcesResponse>, Status> {
         let call = self.resources.context.granted_in_tenant(request).await?;
         let (tenant, console) = (call.request.tenant.clone(), self.resources.context.console_url());
-        let listed = self.look(&call, move |schema, (state, now)| {
-            let tenant = tenant_of(state, &tenant).map_err(rejected)?;
-            let sources = state.git_sources_of(&tenant).filter_map(|(meta, _)| {
+        let listed = self.look(&call, move |schema, present| {
+            let tenant = tenant_of(present.state, &tenant).map_err(rejected)?;
+            let sources = present.state.git_sources_of(&tenant).filter_map(|(meta, _)| {
                 let mut status =
-                    with_webhook(schema, (state, now), (&tenant, &meta.name), console.as_deref())?;
+                    with_webhook(schema, present, (&tenant, &meta.name), console.as_deref())?;
                 status.commits.truncate(1);
                 Some(v1::SourceStatus { resources: Vec::new(), drift: Vec::new(), ..status })
             });
@@ -169,8 +174,8 @@ impl Service for GitSources {
         let call = self.resources.context.granted_in_tenant(request).await?;
         let (tenant, name) = named(&call.request.resource)?;
         let console = self.resources.context.console_url();
-        let status = self.look(&call, move |schema, (state, now)| {
-            with_webhook(schema, (state, now), (&tenant, &name), console.as_deref())
+        let status = self.look(&call, move |schema, present| {
+            with_webhook(schema, present, (&tenant, &name), console.as_deref())
                 .ok_or_else(|| no_source(&tenant, &name))
         });
         status.await.map(Response::new)

@@ -17,6 +17,7 @@ use model::{
 pub(super) struct AppliedCommit<'a> {
     pub(super) state: &'a State,
     pub(super) now: Timestamp,
+    pub(super) outage_end: Option<Timestamp>,
     pub(super) tenant: &'a Name,
     pub(super) source: &'a Name,
     pub(super) sync: &'a SourceSync,
@@ -86,6 +87,9 @@ impl AppliedCommit<'_> {
             _ => {}
         }
         let text = &row.status.text;
+        let stale = || {
+            updating(&self.state.stale_report((self.tenant, name), self.outage_end?, self.now)?)
+        };
         match row.state {
             DeploymentState::InternalError => held(&format!("cannot be reconciled: {text}")),
             DeploymentState::Error if !row.status.retryable => held(&format!("has failed: {text}")),
@@ -98,10 +102,10 @@ impl AppliedCommit<'_> {
                 held("matches no cluster")
             }
             DeploymentState::NoTargetClusters => None,
-            DeploymentState::Running if !row.in_progress && row.rollout.is_none() => None,
+            DeploymentState::Running if !row.in_progress && row.rollout.is_none() => stale(),
             // As for `muster status --wait`: some site of a large fleet is always away, and follows when it returns.
             DeploymentState::Unknown if self.state.progress(self.tenant, row, self.now).is_done => {
-                Some((Running, format!("deployment {name}: {text}")))
+                stale().or_else(|| Some((Running, format!("deployment {name}: {text}"))))
             }
             _ => updating(text),
         }

@@ -1,6 +1,6 @@
 //! A source that manages the deployment of a small fleet whose agents the test plays.
 
-use super::status_of;
+use super::{Present, status_of};
 use crate::changes::drift;
 use api::{
     json::Schema,
@@ -14,7 +14,7 @@ use model::{
     ManagedKey, ObjectKind, ObjectSpec, SourceCommand, SourceGuard, SourceStep, Targets, TaskKey,
     TaskOwner, TaskTarget, Value,
 };
-use node_core::testing::{digest, draft, name};
+use node_core::testing::{digest, draft, name, package};
 use node_fleet::testing::{Fleet, shop};
 
 const SHOP: &str = "tenants/acme/deployments/shop";
@@ -89,8 +89,12 @@ fn following() -> Fleet {
 }
 
 fn status(fleet: &Fleet) -> v1::SourceStatus {
-    let schema = Schema::load().unwrap();
-    status_of(&schema, (&fleet.state, fleet.now), &name("acme"), &name("stores")).unwrap()
+    status_after(fleet, None)
+}
+
+fn status_after(fleet: &Fleet, outage_end: Option<model::Timestamp>) -> v1::SourceStatus {
+    let present = Present { state: &fleet.state, now: fleet.now, outage_end };
+    status_of(&Schema::load().unwrap(), present, &name("acme"), &name("stores")).unwrap()
 }
 
 fn states(fleet: &Fleet) -> Vec<CommitState> {
@@ -287,4 +291,20 @@ fn problems_keep_their_keys_and_the_applied_commit_keeps_running() {
     let problem = Some(("UNREACHABLE".to_owned(), "no answer".to_owned()));
     record(&mut fleet, Vec::new(), |guard| SourceStep::Poll { guard, problem });
     assert_eq!(keys(&fleet), ["gitsources/stores/rejected", "gitsources/stores/unreadable"]);
+}
+
+#[test]
+fn commit_does_not_run_on_the_stale_report_of_a_stop_job() {
+    let (mut fleet, mut package) = (following(), package("acme", "shop", digest(1)));
+    let after_outage = |fleet: &Fleet| status_after(fleet, Some(fleet.now)).commits.remove(0);
+    assert_eq!(after_outage(&fleet).state(), Running, "other jobs survive an outage");
+
+    let Command::ApplyPackage { version, applications, .. } = &mut package else { unreachable!() };
+    (*version, applications[0].on_disconnect) = ("2".to_owned(), model::OnDisconnect::Stop);
+    fleet.user(package);
+    commit(&mut fleet, "b", Some(manifest("one", |spec| spec.version = "2".to_owned())), &[]);
+    (0..8).for_each(|_| fleet.settle(|_| false));
+    assert_newest(&fleet, Running, "");
+    let newest = after_outage(&fleet);
+    assert!(newest.state() == Updating && newest.detail.contains("not reported"), "{newest:?}");
 }
