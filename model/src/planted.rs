@@ -185,6 +185,9 @@ impl std::str::FromStr for PlantedBug {
 }
 
 impl PlantedBug {
+    /// Whether this build contains the bugs. They are dormant until a test plants one.
+    pub const ARE_BUILT: bool = cfg!(feature = "planted-bugs");
+
     /// Whether it is planted on this thread or in this process.
     #[cfg(not(feature = "planted-bugs"))]
     #[inline(always)]

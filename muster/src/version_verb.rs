@@ -5,8 +5,16 @@ use std::process::ExitCode;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const COMMIT: &str = env!("BUILD_COMMIT");
 /// Follows the name of the program. Scripts take the first word as the version.
-pub(crate) const TEXT: &str =
-    concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("BUILD_COMMIT"), ")");
+pub(crate) const TEXT: &str = if model::PlantedBug::ARE_BUILT {
+    concat!(
+        env!("CARGO_PKG_VERSION"),
+        " (commit ",
+        env!("BUILD_COMMIT"),
+        ") with dormant test faults"
+    )
+} else {
+    concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("BUILD_COMMIT"), ")")
+};
 
 pub(crate) fn run(global: &cli::GlobalFlags) -> ExitCode {
     let printed = if global.output.is_structured() {
