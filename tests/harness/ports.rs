@@ -10,7 +10,8 @@ const NODE_PORTS: Range<u32> = 10_100..16_000;
 const JOB_PORTS: Range<u32> = 16_000..20_000;
 /// Ports for the jobs of one host.
 const HOST_PORTS: u32 = 20;
-/// The stack in `tests/fixtures/157b343` publishes this port, so no host gets its block.
+/// The stack in `tests/fixtures/157b343` publishes this port, so no host gets its block. The backup server of
+/// `84a561e` is in that block too.
 pub const FIXTURE_PORT: u32 = 18_080;
 
 /// An unused address. The next calls get others.

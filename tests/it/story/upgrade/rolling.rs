@@ -228,6 +228,12 @@ fn nodes_and_agents_of_157b343_are_replaced_one_by_one_under_load() {
     upgrade_from(&old_binary, Steps::begin("upgrade from 157b343"));
 }
 
+#[test]
+fn nodes_and_agents_of_84a561e_are_replaced_one_by_one_under_load() {
+    let Some(old_binary) = prerequisites::old_program("84a561e") else { return };
+    upgrade_from(&old_binary, Steps::begin("upgrade from 84a561e"));
+}
+
 fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
     let mut settings = ClusterSettings::new(NODES.len());
     settings.env.insert("MUSTER_RAFT__HASH_CHECK_ENTRIES".into(), "16".into());

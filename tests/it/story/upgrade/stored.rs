@@ -133,16 +133,39 @@ fn continue_job(place: &Path, faults: &Faults, job: &str) {
 
 /// Each start of the stack's `db` adds its secret and its shipped file to a page in its volume, which `web` passes on.
 fn continue_stack(place: &Path, faults: &Faults) {
-    let mut copy = Command::new("sh");
-    copy.args(["-c", "cp $(command -v busybox) dev/edge-3/layers/*/bin"]).current_dir(place);
-    assert!(copy.status().unwrap().success());
-    let _jobs = start_agent(place, faults, "edge-3");
+    let _jobs = start_stack(place, faults);
     let mut curl = Command::new("curl");
     curl.args(["-sm", "5", &format!("http://127.0.0.1:{FIXTURE_PORT}/")]);
     let page = "s3same shipped-file\n".repeat(2);
     until("the stack serves its old line and a new one", 90, || {
         curl.output().unwrap().stdout.starts_with(page.as_bytes())
     });
+}
+
+/// The file `row` holds `later` in the volume, and `saved` in its backup. Each start adds its values to `starts`.
+fn restore_stack(place: &Path, faults: &Faults, server: &str) {
+    let mut rclone = Command::new("rclone");
+    rclone.args(["--config=/dev/null", "serve", "restic", "--addr=127.0.0.1:18095", "repository"]);
+    let _server = Process::start("rclone", rclone.current_dir(place), &place.join("rclone.said"));
+    let _jobs = start_stack(place, faults);
+    let run = |words: &str| ask(place, faults, server, &words.split(' ').collect::<Vec<_>>());
+    let read = || run("exec stack -- cat /data/row /data/starts").stdout;
+    let start = "17 db://shop:s3same@db\n";
+    until("the stack has its data", 90, || {
+        read().starts_with(&format!("later\n{}", start.repeat(3)))
+    });
+    run("volume restore stack/edge --backup 4ba3774a --yes --wait=5m").ok();
+    until("it has the backup's data", 60, || {
+        read().starts_with(&format!("saved\n{}", start.repeat(2)))
+    });
+}
+
+/// Puts `busybox` back into the layers of the stack's agent, and starts that agent.
+fn start_stack(place: &Path, faults: &Faults) -> StopJobs {
+    let mut copy = Command::new("sh");
+    copy.args(["-c", "cp $(command -v busybox) dev/edge-3/layers/*/bin"]).current_dir(place);
+    assert!(copy.status().unwrap().success());
+    start_agent(place, faults, "edge-3")
 }
 
 fn start_agent(place: &Path, faults: &Faults, host: &str) -> StopJobs {
@@ -213,6 +236,19 @@ fn opens_the_folders_and_the_backup_of_157b343() {
         {
             continue_stack(place, faults);
             steps.done("a Compose stack runs again with its network, volume, secret and file");
+        }
+    });
+}
+
+#[test]
+fn opens_the_folders_and_the_backup_of_84a561e() {
+    let fixture = Fixture { commit: "84a561e", valid_at_s: 1_798_938_000, store_format: 2 };
+    open(fixture, Steps::begin("data of 84a561e"), |place, faults, server, steps| {
+        if prerequisites::require_programs(&["busybox", "restic", "rclone"])
+            && prerequisites::require(nix::unistd::geteuid().is_root(), "run as root")
+        {
+            restore_stack(place, faults, server);
+            steps.done("a Compose stack runs again, and returns to the backup of its volume");
         }
     });
 }
