@@ -22,9 +22,9 @@ const CRATES: [&str; 9] = [
     "storage",
 ];
 
-/// The sections that operators usually set. The others follow in the order of their fields.
-const NODE_FIRST: &[&str] = &["node", "web", "backups", "lease", "egress", "git", "mail", "audit"];
-const AGENT_FIRST: &[&str] = &["capacity", "network", "containers", "host"];
+/// A comment, and a paragraph each for control nodes and agents.
+const SHOWN: &str = include_str!("settings_reference.txt");
+const SHOWN_MAX: usize = 150;
 
 const TIME_UNITS: &[(u64, &str)] = &[(86_400_000, "d"), (3_600_000, "h"), (60_000, "min")];
 const SIZE_UNITS: &[(u64, &str)] = &[(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
@@ -36,13 +36,6 @@ struct Field {
     description: String,
     /// Null for a setting without a default.
     default: Value,
-}
-
-impl Field {
-    /// A map is serialised as an object too, but has type parameters.
-    fn is_section(&self) -> bool {
-        self.default.is_object() && !self.type_name.contains('<')
-    }
 }
 
 /// The text of all Rust files below a folder.
@@ -134,42 +127,47 @@ fn row(field: &Field) -> String {
     format!("| `{}` | {default} | {} |\n", field.key, field.description.replace('|', "\\|"))
 }
 
-/// A section, followed by the sections inside it.
-fn section(sources: &str, name: &str, holder: &Field) -> String {
-    let fields = read_fields(sources, &holder.type_name, &holder.default);
-    let (inner, settings): (Vec<_>, Vec<_>) = fields.into_iter().partition(Field::is_section);
-    let head = match holder.description.split_once(". ") {
-        Some((title, introduction)) => format!("{title}\n\n{introduction}"),
-        None => holder.description.trim_end_matches('.').to_owned(),
-    };
-    let mut text =
-        format!("\n### `[{name}]`: {head}\n\n| setting | default | description |\n|---|---|---|\n");
-    text.extend(settings.iter().map(row));
-    text.extend(
-        inner.iter().map(|field| section(sources, &format!("{name}.{}", field.key), field)),
-    );
-    text
+/// The setting or section with a path such as `host.kubernetes`.
+fn find(sources: &str, type_name: &str, defaults: &Value, path: &str) -> Field {
+    let (key, rest) = path.split_once('.').unwrap_or((path, ""));
+    let field =
+        read_fields(sources, type_name, defaults).into_iter().find(|field| field.key == key);
+    let field = field.unwrap_or_else(|| panic!("{type_name} has no setting {key}"));
+    if rest.is_empty() { field } else { find(sources, &field.type_name, &field.default, rest) }
 }
 
-/// All sections of a control node or of an agent.
-fn sections(sources: &str, type_name: &str, defaults: &Value, first: &[&str]) -> String {
-    let mut fields = read_fields(sources, type_name, defaults);
-    fields
-        .sort_by_key(|field| first.iter().position(|key| *key == field.key).unwrap_or(usize::MAX));
-    fields.iter().map(|field| section(sources, &field.key, field)).collect()
+/// The tables for one paragraph of [`SHOWN`].
+fn tables(sources: &str, type_name: &str, defaults: &Value, shown: &str) -> String {
+    let (role, sections) = shown.split_once('\n').unwrap();
+    let mut text = format!("\n## {role}\n");
+    for (name, keys) in sections.lines().map(|line| line.split_once(": ").unwrap()) {
+        let section = find(sources, type_name, defaults, name);
+        let head = match section.description.split_once(". ") {
+            Some((title, introduction)) => format!("{title}\n\n{introduction}"),
+            None => section.description.trim_end_matches('.').to_owned(),
+        };
+        text += &format!(
+            "\n### `[{name}]`: {head}\n\n| setting | default | description |\n|---|---|---|\n"
+        );
+        let setting = |key| row(&find(sources, &section.type_name, &section.default, key));
+        text.extend(keys.split(' ').map(setting));
+    }
+    text
 }
 
 #[test]
 fn settings_in_the_manual_are_up_to_date() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let sources = CRATES.map(|name| read_sources(&root.join(name).join("src"))).concat();
-    let nodes = sections(&sources, "Config", &json!(node::Config::default()), NODE_FIRST);
-    let agents = sections(&sources, "AgentSettings", &json!(AgentSettings::default()), AGENT_FIRST);
+    let shown: Vec<_> = SHOWN.split("\n\n").collect();
+    let all = tables(&sources, "Config", &json!(node::Config::default()), shown[1])
+        + &tables(&sources, "AgentSettings", &json!(AgentSettings::default()), shown[2]);
+    assert!(all.matches("\n| `").count() <= SHOWN_MAX, "prefer a good default to a setting");
 
     let path = root.join("docs/settings.md");
     let present = fs::read_to_string(&path).unwrap();
     let (head, _) = present.split_once(GENERATED).unwrap();
-    let page = format!("{head}{GENERATED}\n## Control nodes\n{nodes}\n## Agents\n{agents}");
+    let page = format!("{head}{GENERATED}{all}");
     if env::var_os("UPDATE_GOLDENFILES").is_some() {
         fs::write(&path, page).unwrap();
     } else {
