@@ -11,8 +11,7 @@ use std::{cell::LazyCell, hint::black_box};
 /// Items of a report in `report_50_items`: all jobs of a host.
 const HOST_JOBS: usize = 50;
 
-fn main() {
-    let mut criterion = Criterion::default().configure_from_args();
+pub(crate) fn run(criterion: &mut Criterion) {
     let shapes = if bench::is_quick() {
         vec![FleetSize { clusters: 1, hosts: 1, deployments: 2, partitions: 25 }]
     } else {
@@ -22,9 +21,8 @@ fn main() {
         ]
     };
     for shape in shapes {
-        measure(&mut criterion, shape);
+        measure(criterion, shape);
     }
-    criterion.final_summary();
 }
 
 fn measure(criterion: &mut Criterion, shape: FleetSize) {

@@ -16,22 +16,20 @@ fn queued(command: Command) -> QueuedCommand {
     (Caller::Operator(bench::must_name("alice")), Some(id), command)
 }
 
-fn main() {
-    let mut criterion = Criterion::default().configure_from_args();
+pub(crate) fn run(criterion: &mut Criterion) {
     let fleet = Fleet::at_rest(FleetSize { clusters: 2, hosts: 2, deployments: 2, partitions: 64 });
     let mut reports = fleet.reports(1, Phase::Running);
     let report_one = reports.swap_remove(0);
-    measure(&mut criterion, "report_one_job", &queued(report_one));
-    measure(&mut criterion, "report_64_jobs", &queued(report_64(&fleet)));
-    measure(&mut criterion, "assign_256_jobs", &queued(assign_256(&fleet)));
-    measure(&mut criterion, "apply_deployment", &queued(fleet.deployment(0, "info")));
+    measure(criterion, "report_one_job", &queued(report_one));
+    measure(criterion, "report_64_jobs", &queued(report_64(&fleet)));
+    measure(criterion, "assign_256_jobs", &queued(assign_256(&fleet)));
+    measure(criterion, "apply_deployment", &queued(fleet.deployment(0, "info")));
     if let Some(row) = fleet.state.rows().find(|(key, _)| matches!(key, Key::Job(_))) {
-        measure::<(Key, Row)>(&mut criterion, "row_of_a_job", &row);
+        measure::<(Key, Row)>(criterion, "row_of_a_job", &row);
     }
     if let Some(row) = fleet.state.rows().find(|(key, _)| matches!(key, Key::Host(..))) {
-        measure::<(Key, Row)>(&mut criterion, "row_of_a_host", &row);
+        measure::<(Key, Row)>(criterion, "row_of_a_host", &row);
     }
-    criterion.final_summary();
 }
 
 fn report_64(fleet: &Fleet) -> Command {

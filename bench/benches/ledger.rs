@@ -1,6 +1,5 @@
 //! A single control node: proposals that are committed, applied and stored, with 1, 64 and 256 at a time.
 //! Log, store and syncs are real; there is no network and no RPC. One element is one answered proposal.
-#![expect(clippy::unwrap_used, reason = "a bench whose ledger fails has nothing to measure")]
 
 use bench::{LocalLedger, host_name, must_name};
 use consensus::{Ledger, LedgerConfig, Proposal, RaftLedger};
@@ -12,8 +11,7 @@ use tokio::{task::JoinSet, time::Instant};
 
 const HOSTS: usize = 1_024;
 
-fn main() {
-    let mut criterion = Criterion::default().configure_from_args();
+pub(crate) fn run(criterion: &mut Criterion) {
     // The same runtime as in a control node: one thread, and the threads of disk and store.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (in_flight, hosts): (&[usize], usize) =
@@ -32,7 +30,6 @@ fn main() {
     if let Some(Node { local, .. }) = node.get() {
         runtime.block_on(local.ledger.shutdown());
     }
-    criterion.final_summary();
 }
 
 struct Node {

@@ -4,8 +4,6 @@
 //! payload is written to a preallocated, zeroed file and synced with plain system calls. The bench prints the
 //! ratio of the two medians, because absolute times depend on the disk and on other programs. One element is
 //! one entry.
-#![expect(clippy::print_stdout, reason = "a bench prints its results")]
-#![expect(clippy::unwrap_used, reason = "a bench whose disk fails has nothing to measure")]
 
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput};
@@ -23,8 +21,7 @@ const BATCHES: [usize; 3] = [1, 16, 256];
 const PURGE_ENTRIES: u64 = 32_768;
 const BARE_BYTES: u64 = 16 << 20;
 
-fn main() {
-    let mut criterion = Criterion::default().configure_from_args();
+pub(crate) fn run(criterion: &mut Criterion) {
     // On the disk of the checkout: the temporary directory may be in memory.
     let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -54,7 +51,6 @@ fn main() {
     if !bench::is_quick() {
         lines.iter().for_each(|line| println!("{line}"));
     }
-    criterion.final_summary();
 }
 
 /// Runs `appenders` tasks. Each appends an entry, waits until it is durable, and appends the next.

@@ -5,8 +5,6 @@
 //! reported and settled, so the heap is fragmented. The second is for a node that was restarted and loaded
 //! the same rows; for this the program starts itself again, with a fresh heap. Commands and rows go through
 //! the codec, so that they share no more memory than in a real node.
-#![expect(clippy::print_stdout, reason = "a bench prints its results")]
-#![expect(clippy::unwrap_used, reason = "a bench that cannot read its own memory measures nothing")]
 
 use bench::{Fleet, FleetSize, rss_bytes};
 use model::{Globals, Key, Row, State};
@@ -21,18 +19,9 @@ use tokio::time::Instant;
 
 const BUDGET_BYTES: u64 = 600;
 /// The flag that makes this program load rows from a file.
-const LOAD: &str = "--load-rows";
+pub(crate) const LOAD: &str = "--load-rows";
 
-fn main() {
-    let arguments: Vec<String> = std::env::args().collect();
-    if let [_, flag, file] = &arguments[..]
-        && flag == LOAD
-    {
-        return loaded(Path::new(file));
-    }
-    if !bench::is_selected("memory") {
-        return;
-    }
+pub(crate) fn run() {
     let shape = if bench::is_quick() {
         FleetSize { clusters: 1, hosts: 2, deployments: 2, partitions: 5 }
     } else {
@@ -63,7 +52,7 @@ fn taken(shape: FleetSize) -> State {
 }
 
 /// Measures a node that loaded its rows.
-fn loaded(file: &Path) {
+pub(crate) fn loaded(file: &Path) {
     let start = Instant::now();
     let mut rows = BufReader::new(File::open(file).unwrap());
     let globals: Globals = codec::decode(&read_record(&mut rows).unwrap()).unwrap();

@@ -7,14 +7,12 @@ use model::Name;
 use planner::{Plan, place, plan_cluster};
 use std::{cell::LazyCell, hint::black_box, time::Duration};
 
-fn main() {
-    let mut criterion = Criterion::default().configure_from_args();
+pub(crate) fn run(criterion: &mut Criterion) {
     let (sizes, jobs): (&[usize], u32) =
         if bench::is_quick() { (&[10], 20) } else { (&[100, 1_000, 10_000], 1_000) };
     for hosts in sizes {
-        measure(&mut criterion, *hosts, jobs);
+        measure(criterion, *hosts, jobs);
     }
-    criterion.final_summary();
 }
 
 /// One cluster whose jobs have no hosts.

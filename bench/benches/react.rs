@@ -5,10 +5,8 @@
 //! count.
 //!
 //! ```text
-//! cargo bench -p muster-bench --bench react
+//! cargo bench -p muster-bench -- react
 //! ```
-#![expect(clippy::print_stdout, reason = "a bench prints its results")]
-#![expect(clippy::unwrap_used, reason = "a bench whose ledger fails has nothing to measure")]
 
 use actors::{Actors, ActorsConfig};
 use bench::{Fleet, FleetSize, ManualClock, cpu_time, host_name};
@@ -27,10 +25,7 @@ const JOBS: u32 = 10;
 /// Time for the actors to react to a change: several times the debounce of the actors above each other.
 const LOOK: Duration = Duration::from_millis(50);
 
-fn main() {
-    if !bench::is_selected("react") {
-        return;
-    }
+pub(crate) fn run() {
     let (sizes, changes): (&[usize], _) =
         if bench::is_quick() { (&[5], 2) } else { (&[100, 1_000, 10_000], 100) };
     println!(

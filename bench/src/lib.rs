@@ -1,6 +1,6 @@
 //! Code that the benches share: fleets of any size, and command line arguments.
 //!
-//! The benches are in `benches/`, one binary for each question. `docs/performance.md` has the results. In test mode
+//! The benches are in `benches/`, one module for each question. `docs/performance.md` has the results. In test mode
 //! (`cargo bench -p muster-bench -- --test`) each measured path runs once on a small fleet, so that the
 //! benches keep working.
 
@@ -19,7 +19,7 @@ pub fn is_quick() -> bool {
     has("--test") || !has("--bench")
 }
 
-/// Whether to run a bench without a harness: if there is no filter, or one that is part of `name`, and the
+/// Whether to run a bench: if there is no filter, or one whose first segment is part of `name`, and the
 /// benches are not only listed.
 pub fn is_selected(name: &str) -> bool {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -33,7 +33,10 @@ fn selects(arguments: &[String], name: &str) -> bool {
             return false;
         }
         let is_option = argument.starts_with('-');
-        if !is_option && !value_follows && !name.contains(argument.as_str()) {
+        if !is_option
+            && !value_follows
+            && !argument.split('/').take(1).all(|first| name.contains(first))
+        {
             return false;
         }
         value_follows = is_option && argument != "--bench" && argument != "--test";
@@ -52,7 +55,7 @@ mod tests {
             selects(&arguments, "memory")
         };
         assert!(selects(""));
-        assert!(selects("--bench"));
+        assert!(selects("--bench memory/rows"));
         assert!(selects("--bench --test mem"));
         assert!(selects("--save-baseline main --bench"));
         assert!(!selects("place --bench"));

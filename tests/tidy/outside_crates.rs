@@ -23,7 +23,13 @@ const REQUIRED: [&str; 10] = [
 ];
 
 /// Dependencies that only select features, so that `cargo run` and `cargo test` share one build.
-const NOT_IMPORTED: &[&str] = &["tests: criterion", "tests: goldenscript", "tests: proptest"];
+const NOT_IMPORTED: &[&str] = &[
+    "simulation: criterion",
+    "simulation: goldenscript",
+    "tests: criterion",
+    "tests: goldenscript",
+    "tests: proptest",
+];
 
 /// Outside crates, each with the crates whose manifests may name it, besides simulation and tests. Every pair
 /// is in use.

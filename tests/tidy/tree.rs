@@ -7,7 +7,7 @@ use std::{
 
 /// The root of the checkout.
 pub(crate) fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().to_owned()
 }
 
 /// The crates with their layers, lowest first (ARCHITECTURE.md).
@@ -19,6 +19,7 @@ pub(crate) const LAYERS: &[(&str, u32)] = &[
     ("artifact", 2),
     ("identity", 2),
     ("manifest", 2),
+    ("tests/tidy", 2),
     ("consensus", 3),
     ("guard", 3),
     ("api/outbound", 3),

@@ -1,6 +1,6 @@
 //! Appends many entries, and crashes the node after each tenth of them.
 
-use crate::{
+use super::{
     ENTRIES, Figures, MIB, asked, child, config, figure, figures_of_start, start, writer::Writer,
 };
 use bench::{bytes_below, cpu_time, on_disk, rss_bytes};

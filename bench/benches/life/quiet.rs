@@ -1,6 +1,6 @@
 //! A million idle jobs.
 
-use crate::{
+use super::{
     COMMANDS_PER_ENTRY, Figures, JOBS, MIB, MIGRATE, MILLISECONDS, NOW, asked, child, figure,
     figures_of_start, head, raise_level, row, start,
     writer::{StallMonitor, Writer},

@@ -9,12 +9,12 @@
 //! it also writes the journal of the entries since the snapshot again.
 //!
 //! ```text
-//! cargo bench -p muster-bench --bench life -- quiet             3 GB of disk, some minutes
-//! cargo bench -p muster-bench --bench life -- endless           2 GB of disk, 20 to 30 minutes
-//! MUSTER_LIFE_JOBS=100000 cargo bench -p muster-bench --bench life -- quiet
-//! MUSTER_LIFE_MIGRATE=1 cargo bench -p muster-bench --bench life -- quiet      8 GB of disk
-//! MUSTER_LIFE_ENTRIES=1000000 cargo bench -p muster-bench --bench life -- endless
-//! MUSTER_LIFE_ENTRIES=20000 MUSTER_LIFE_COMMANDS_PER_ENTRY=256 cargo bench -p muster-bench --bench life -- endless
+//! cargo bench -p muster-bench -- quiet             3 GB of disk, some minutes
+//! cargo bench -p muster-bench -- endless           2 GB of disk, 20 to 30 minutes
+//! MUSTER_LIFE_JOBS=100000 cargo bench -p muster-bench -- quiet
+//! MUSTER_LIFE_MIGRATE=1 cargo bench -p muster-bench -- quiet      8 GB of disk
+//! MUSTER_LIFE_ENTRIES=1000000 cargo bench -p muster-bench -- endless
+//! MUSTER_LIFE_ENTRIES=20000 MUSTER_LIFE_COMMANDS_PER_ENTRY=256 cargo bench -p muster-bench -- endless
 //! ```
 //! Each step is a process of its own, so that its memory is that of a node which did nothing else. Each step but the first
 //! starts on the data that the step before left when it was killed. Times are also given as processor time, because
@@ -24,12 +24,10 @@
 //!
 //! The node runs at the newest feature level, so its store has only the journal. With `MUSTER_LIFE_MIGRATE` the level rises
 //! only after the jobs were created, and the first restart includes the copy of the journal into a smaller store.
-#![expect(clippy::print_stdout, reason = "a bench prints its results")]
 #![expect(clippy::print_stderr, reason = "a long run says that it lives")]
-#![expect(clippy::unwrap_used, reason = "a bench whose ledger fails has nothing to measure")]
 
-mod endless;
-mod quiet;
+pub(crate) mod endless;
+pub(crate) mod quiet;
 mod writer;
 
 use bench::{LocalLedger, ManualClock, cpu_time, rss_bytes, rss_peak_bytes};
@@ -39,7 +37,7 @@ use std::{collections::BTreeMap, path::Path, process::Stdio};
 use tokio::task::LocalSet;
 
 /// The flag that makes this program run one step.
-const STEP: &str = "--step";
+pub(crate) const STEP: &str = "--step";
 /// The initial time of the clock.
 const NOW: u64 = 1_000_000;
 const MIB: f64 = (1 << 20) as f64;
@@ -65,23 +63,6 @@ const MIGRATE: &str = "MUSTER_LIFE_MIGRATE";
 
 /// Measured values by name.
 type Figures = BTreeMap<String, f64>;
-
-fn main() {
-    let arguments: Vec<String> = std::env::args().collect();
-    if let [_, flag, step, place] = &arguments[..]
-        && flag == STEP
-    {
-        run_step(step, Path::new(place));
-        // Ends like a killed process: nothing is shut down.
-        std::process::exit(0);
-    }
-    if bench::is_selected("quiet") {
-        quiet::tell();
-    }
-    if bench::is_selected("endless") {
-        endless::tell();
-    }
-}
 
 fn setting(name: &str, quick: u64, full: u64) -> u64 {
     let asked = std::env::var(name).ok().and_then(|text| text.parse().ok());
@@ -112,7 +93,7 @@ fn figure(name: &str, value: f64) {
     println!("{name} {value}");
 }
 
-fn run_step(step: &str, place: &Path) {
+pub(crate) fn run_step(step: &str, place: &Path) {
     // The same runtime as in a control node: one thread, and the threads of disk and store.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let local = LocalSet::new();
