@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use agent::agent_state::{AgentState, OrderSet, StateBounds, StateRecord};
+use agent::agent_state::{AgentState, OrderSet, StateRecord};
+use agent::config::{StateBounds, Tuning};
 use agent::reconcile::{
     ActiveStep, Failure, FailureStage, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan,
-    Step, Tuning, failed, reconcile,
+    Step, failed, reconcile,
 };
 use guard::state::{ExitReason, GuardPhase, JobExit};
 use model::{

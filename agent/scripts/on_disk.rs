@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use agent::agent_state::log::{AgentStateConfig, AgentStateLog};
-use agent::agent_state::{AgentState, StateBounds};
+use agent::agent_state::{AgentState, log::AgentStateLog};
+use agent::config::{AgentStateConfig, StateBounds};
 use proptest::prelude::*;
 use storage::disk::simulated::{CrashLoss, SimulatedDisk, SimulatedDiskConfig};
 use storage::{Disk, Rng};

@@ -1,6 +1,7 @@
 //! Properties of the agent's state and of reconcile, over random events of a host.
 
-use agent::agent_state::{AgentState, Fence, OrderSet, StateBounds, StateRecord};
+use agent::agent_state::{AgentState, Fence, OrderSet, StateRecord};
+use agent::config::StateBounds;
 use agent::reconcile::{FailureStage, LeaseState, ObservedJob};
 use guard::state::ExitReason;
 use model::{Assignment, OnDisconnect, Revision};

@@ -21,28 +21,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
+use crate::config::StateBounds;
+use model::Digest;
 use model::{Assignment, JobError, JobKey, Order, Report, Revision, ScheduledState, Uid, Workload};
 use serde::{Deserialize, Serialize};
 
 pub use fencing::{OrderCheck, OrderSet, StaleOrders};
 pub use update::{Backoff, JobUpdate, Stage, Trial};
-
-/// Limits on the size of the state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct StateBounds {
-    /// The agent remembers this many deleted jobs, so that an outdated order does not start them again.
-    pub tombstones_max: usize,
-    /// This many reports are kept until the control plane confirms them. Beyond that, those that a later one replaces
-    /// are dropped first, then the oldest.
-    pub unsent_max: usize,
-}
-
-impl Default for StateBounds {
-    fn default() -> Self {
-        Self { tombstones_max: 16_384, unsent_max: 4_096 }
-    }
-}
 
 /// Identifies the newest order accepted for a job. A later order compares greater.
 ///
@@ -379,4 +364,9 @@ impl AgentState {
             }
         }
     }
+}
+
+/// The images that have to be on this host before a workload starts: its own, and the contents of its volumes.
+pub(crate) fn needed_by(workload: &Workload) -> impl Iterator<Item = Digest> + '_ {
+    std::iter::once(workload.image).chain(workload.process.contents())
 }

@@ -6,11 +6,13 @@
 //! ```
 //!
 //! This file saves the `journal`, and only then deletes local sets and tells control. `backing_up` and `restoring`
-//! choose the next work and take its result. `operations` and `restore` do that work through the traits of `parts`.
+//! choose the next work and take its result. `operations` and `restore` do that work through the traits of `parts`,
+//! which `local` and `repositories` implement.
 
 mod backing_up;
 mod history;
 mod journal;
+mod local;
 mod operations;
 mod parts;
 mod record;
@@ -39,12 +41,13 @@ use tokio::time::Instant;
 
 pub(crate) use self::history::HistoryReader;
 use self::journal::{BackupJournal, Key, Stored};
+pub use self::local::DiskBackups;
 pub(crate) use self::operations::{BackupHost, BackupSecrets};
 pub use self::parts::*;
 pub use self::record::ClosingRecord;
 pub use self::repositories::find_restic;
-use crate::control::session::{OutboundQueues, message};
-use crate::tasks::journal::{read_checked, write_checked};
+use crate::control::{OutboundQueues, message};
+use crate::host_files::{read_checked, write_checked};
 
 /// The journal's name in the agent's folder. It exists once the host has had an order.
 pub const JOURNAL_FILE: &str = "backup-state";

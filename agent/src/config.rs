@@ -1,10 +1,11 @@
 //! All settings of an agent. The defaults suit a small edge machine.
 
 mod containers;
-mod forward;
+pub(crate) mod forward;
 mod guards;
 mod log_forwarding;
 mod machine;
+mod state;
 mod usage;
 
 pub use containers::ContainersConfig;
@@ -12,6 +13,7 @@ pub use forward::ForwardConfig;
 pub use guards::GuardsConfig;
 pub use log_forwarding::LogForwardingConfig;
 pub use machine::{HostKubernetesConfig, MachineConfig};
+pub use state::{AgentStateConfig, StateBounds, Tuning};
 pub use usage::{ProblemsConfig, UsageConfig};
 
 use std::path::PathBuf;
@@ -19,9 +21,6 @@ use std::path::PathBuf;
 use api::network::GrpcConfig;
 use artifact::{ImageLimits, StoreConfig};
 use serde::{Deserialize, Serialize};
-
-use crate::agent_state::log::AgentStateConfig;
-use crate::reconcile::Tuning;
 
 /// Settings of one agent.
 #[derive(Clone, Debug)]
@@ -70,7 +69,7 @@ pub struct AgentConfig {
     /// How long to keep the data of stateless jobs that are gone.
     pub data_gc: DataGcConfig,
     /// Tells other processes of this machine whether the agent is in contact.
-    pub contact: crate::control::contact::ContactFile,
+    pub contact: crate::contact::ContactFile,
 }
 
 /// A Kubernetes cluster on which an agent installs charts.

@@ -1,9 +1,19 @@
-//! The connection to the control nodes: the session, and the reports, logs and commands that it carries.
+//! The connection to the control nodes, as all features use it: the nodes, the outgoing queues, the lease and reports.
 
-pub(crate) mod commands;
-pub mod contact;
 pub(crate) mod lease;
-pub(crate) mod logs;
 pub mod nodes;
 pub(crate) mod report;
-pub(crate) mod session;
+
+use api::v1::{self, agent_message};
+use tokio::sync::mpsc;
+
+/// The session's outgoing queues. Messages in `urgent` overtake those in `bulk`.
+#[derive(Clone, Debug)]
+pub(crate) struct OutboundQueues {
+    pub(crate) urgent: mpsc::Sender<v1::AgentMessage>,
+    pub(crate) bulk: mpsc::Sender<v1::AgentMessage>,
+}
+
+pub(crate) fn message(message: agent_message::Message) -> v1::AgentMessage {
+    v1::AgentMessage { message: Some(message) }
+}

@@ -6,8 +6,6 @@ use std::time::Duration;
 use model::Download;
 use tokio::time::Instant;
 
-use crate::images::DownloadProgress;
-
 /// A shorter download is not reported. This is well below the shortest progress deadline.
 const QUICK: Duration = Duration::from_secs(5);
 /// The longest pause between two reports.
@@ -16,6 +14,21 @@ const PAUSE: Duration = Duration::from_secs(20);
 const PAUSE_AMONG_MANY: Duration = Duration::from_secs(300);
 /// A download has stalled after this time in contact without a byte.
 const STALL: Duration = Duration::from_secs(300);
+
+/// How far the download of an image has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DownloadProgress {
+    /// The bytes of its missing parts that are here, including those of earlier attempts.
+    pub received_bytes: u64,
+    /// The bytes of the parts that were missing when the fetch began, as far as they are known.
+    pub total_bytes: u64,
+    /// The recent rate.
+    pub bytes_per_second: u64,
+    /// The time since the last byte arrived, a busy node answered, or the download began.
+    pub idle: Duration,
+    /// The time that a slow disk may take for the large layers that have arrived.
+    pub unpacking: Duration,
+}
 
 /// A download as control is to know it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

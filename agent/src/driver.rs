@@ -5,9 +5,7 @@
 //! is idempotent, so a reconciler that lost an answer asks again. A started job does not need the
 //! agent: it keeps running when the agent dies, and `recover` finds it again.
 //!
-//! `GuardedDriver` is the real driver with one guard process per job, `FakeDriver` is for simulation. Both pass the suite
-//! in `conformance`, which defines the exact meaning of each sentence here. `HelmDriver` installs charts on a Kubernetes
-//! cluster, and `WithCharts` puts it beside the guards of a host that has its own.
+//! The implementations are in `drivers`. The suite in `conformance` defines the exact meaning of each sentence here.
 //!
 //! A new driver also needs a `DriverKind`, a capability in the host's profile, a payload in `artifact` and an example.
 
@@ -22,11 +20,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 pub mod conformance;
-pub mod fake;
-pub mod guarded;
-pub mod helm;
-pub(crate) mod with_charts;
+pub(crate) mod watch;
 
+pub use self::watch::{GuardWatch, GuardWatcher};
 pub use guard::logs::{LogChunk, LogPosition, LogStream, LogTime};
 pub use guard::spec::{CommandSpec, DriverKind, JobId, JobSpec, SecretVariable};
 pub use guard::state::{
@@ -237,7 +233,7 @@ pub trait Driver: Send + Sync + 'static {
     fn probe<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<JobState, DriverError>>;
 
     /// The way to hear of changes of running jobs; `None` if only `probe` shows them. Charts never announce any.
-    fn watcher(&self) -> Option<guarded::GuardWatcher> {
+    fn watcher(&self) -> Option<GuardWatcher> {
         None
     }
 
@@ -304,23 +300,8 @@ pub trait Driver: Send + Sync + 'static {
     /// unknown job. Errors: `Running`.
     fn remove<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<(), DriverError>>;
 
-    /// The volumes of this host; `None` if this driver's jobs have none.
-    fn volumes(&self) -> Option<Arc<crate::volumes::VolumeStore>> {
-        None
-    }
-
-    /// The means to copy those volumes for backups, and to put them back.
-    fn local_backups(&self) -> Option<Arc<dyn crate::backups::LocalBackups>> {
-        None
-    }
-
-    /// The list of those volumes.
-    fn inventory(&self) -> Option<Arc<dyn crate::volumes::VolumeInventory>> {
-        Some(self.volumes()?)
-    }
-
     /// The space that is set aside for a full disk; `None` if this driver's jobs use no disk.
-    fn reserve(&self) -> Option<Arc<crate::host::reserve::DiskReserve>> {
+    fn reserve(&self) -> Option<Arc<crate::host_files::reserve::DiskReserve>> {
         None
     }
 

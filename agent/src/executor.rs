@@ -18,21 +18,19 @@ use tokio::sync::Semaphore;
 
 use crate::config::WorkConfig;
 use crate::credentials::host_secrets::HostSecrets;
+use crate::downloads::ImageError;
 use crate::driver::{Cause, Driver, DriverError, JobId, JobState};
 use crate::executor::start_validity::{StaleStart, StartValidity};
 use crate::host::naming::{self, DataFolder};
-use crate::images::{HostImages, ImageError};
-use crate::last_lines::attempt::JobLog;
-use crate::reconcile::{ActiveStep, Failure, FailureStage, ObservedJob, Step};
+use crate::images::HostImages;
+use crate::logs::last_lines::attempt::JobLog;
+use crate::reconcile::{ActiveStep, Failure, FailureStage, IMAGE, ObservedJob, Step};
 
 mod fetch;
 mod job_spec;
 mod log_label;
 #[cfg(test)]
 pub(crate) mod tests;
-
-/// Reason of a failure to fetch, verify or unpack an image.
-pub(crate) const IMAGE: &str = "IMAGE";
 
 /// The driver's answer about a job.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,5 +1,7 @@
 //! Runs an agent on a real machine: data folder, identity, driver and network.
 
+pub(crate) mod folder;
+
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -17,26 +19,30 @@ use storage::Disk;
 use storage::disk::real::{RealDisk, RealDiskConfig};
 use tokio::task::JoinSet;
 
-use crate::backups::{BackupParts, find_restic};
+pub use self::folder::check_state;
+use self::folder::install_next_identity;
+use crate::backups::{BackupParts, DiskBackups, find_restic};
 use crate::config::{AgentConfig, Capacity};
-use crate::control::contact::Contact;
+use crate::contact::Contact;
 use crate::control::nodes::ControlNodePool;
 use crate::credentials::enrol::{self, JoinOptions};
-use crate::credentials::rejoin::install_next_identity;
 use crate::credentials::renewal::CertificateRenewal;
 use crate::credentials::state_secret::StateSecret;
 use crate::driver::Driver;
-use crate::driver::guarded::{GuardedConfig, GuardedDriver};
-use crate::driver::helm::{HelmDriver, Kubernetes, PullSecrets};
-use crate::host::addresses::addresses;
+use crate::drivers::guarded::GuardedDriver;
+use crate::drivers::{
+    guarded::GuardedConfig,
+    helm::{HelmDriver, Kubernetes, PullSecrets},
+};
 use crate::host::discover::{HostFacts, discover};
 use crate::host::folder_id::folder_id;
 use crate::host::route::LastPeer;
+use crate::host::{add_component, addresses::addresses, cut};
 use crate::images::distribution::DistributionSource;
 use crate::images::{HostImages, StoredImages};
 use crate::machine::{AgentUpgrade, HostKubernetes, OperationRunner};
 use crate::peers::PeerNetwork;
-use crate::run::{AgentDependencies, RunError, run_with_notices};
+use crate::run::{AgentDependencies, HostParts, RunError, run_with};
 use crate::usage::UsageHandle;
 
 /// Maximum size of the saved list of control nodes, in bytes.
@@ -119,20 +125,23 @@ async fn run(
     };
     let certificate = RotatingCertificate::new(bundle);
     let mut keeping = JoinSet::new();
-    let driver: Arc<dyn Driver> = match kubernetes {
+    let (driver, backups): (Arc<dyn Driver>, _) = match kubernetes {
         Some(cluster) => {
             let secrets = pull_secrets(&config, &cluster, &certificate);
             if let Some(kept) = kept {
                 // Dropping the set ends it.
                 keeping.spawn(kept.run(secrets.clone()));
             }
-            Arc::new(HelmDriver::open(&config.data, cluster, secrets).await?)
+            (Arc::new(HelmDriver::open(&config.data, cluster, secrets).await?), None)
         }
-        None => tokio::select! {
-            biased;
-            () = &mut until => return Ok(None),
-            driver = GuardedDriver::open(guards(&config)) => Arc::new(driver?),
-        },
+        None => {
+            let driver = tokio::select! {
+                biased;
+                () = &mut until => return Ok(None),
+                driver = GuardedDriver::open(guards(&config)) => Arc::new(driver?),
+            };
+            (driver.clone(), Some(DiskBackups::of(&driver)))
+        }
     };
     let local = HostKubernetes::of(&config);
     let driver = match &local {
@@ -155,7 +164,8 @@ async fn run(
         clock,
         entropy,
     };
-    Box::pin(run_identities((renewal, last_peer), (driver, Arc::new(images), local), until)).await
+    let parts = (driver, Arc::new(images), local);
+    Box::pin(run_identities((renewal, last_peer), parts, backups, until)).await
 }
 
 fn pull_secrets(
@@ -181,6 +191,7 @@ fn guards(config: &AgentConfig) -> GuardedConfig {
 async fn run_identities(
     (renewal, last_peer): (CertificateRenewal<ControlNetwork, RealDisk>, LastPeer),
     (driver, images, local): (Arc<dyn Driver>, Arc<StoredImages<RealDisk>>, Option<HostKubernetes>),
+    backups: Option<DiskBackups>,
     mut until: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<AgentUpgrade>, RunError> {
     let distributions: Arc<dyn DistributionSource> = images.clone();
@@ -196,6 +207,9 @@ async fn run_identities(
         );
         let operator = operator.with_kubernetes(kubernetes.clone());
         let secrets_key = renewal.certificate.current().sealing_keys().key(&[]);
+        let volumes = backups.as_ref().map(|local| local.store.clone());
+        let with_restic =
+            |local| BackupParts::of_host(&renewal.config, local, &renewal.certificate);
         let deps = AgentDependencies {
             disk: renewal.disk.clone(),
             driver: driver.clone(),
@@ -211,7 +225,8 @@ async fn run_identities(
             host,
             secrets: (Arc::new(secrets_key), renewal.entropy.clone()),
             run_id: u64::from(std::process::id()),
-            backups: BackupParts::of_host(&renewal.config, &*driver, &renewal.certificate),
+            volumes: volumes.clone().map(|store| store as _),
+            backups: backups.clone().map(with_restic),
             peers: Some(peers.clone()),
         };
         let owner = renewal.certificate.current().identity().to_string();
@@ -230,8 +245,8 @@ async fn run_identities(
                 next = operator.run() => handover = Some(next),
             }
         };
-        let (config, parts) = (renewal.config.clone(), (deps, notices, Some(link)));
-        Box::pin(run_with_notices(config, parts, usage.clone(), ends)).await?;
+        let parts = HostParts { notices, link: Some(link), usage: usage.clone(), volumes };
+        Box::pin(run_with(renewal.config.clone(), deps, parts, ends)).await?;
         if let Some(usage) = usage {
             usage.stop().await;
         }
@@ -309,12 +324,10 @@ fn profile_reader(
 async fn create_folder(disk: &RealDisk, data: &Path) -> Result<(), RunError> {
     let lock = data.join("lock");
     if !lock.exists() {
-        crate::driver::guarded::mounts::check_folder(data, &lock).map_err(|source| {
-            storage::Fault::Io {
-                attempted: "create",
-                path: data.to_owned(),
-                source: Arc::new(source),
-            }
+        crate::host::mounts::check_folder(data, &lock).map_err(|source| storage::Fault::Io {
+            attempted: "create",
+            path: data.to_owned(),
+            source: Arc::new(source),
         })?;
     }
     disk.create_dir(data).await?;
@@ -368,19 +381,6 @@ pub fn profile_of(facts: &HostFacts, capacity: Capacity) -> HostProfile {
         fenced: guarded().next().is_some() && guarded().all(|driver| driver.stop_jobs),
         agent: Default::default(),
     }
-}
-
-/// Adds a component at the front, because control accepts only so many.
-pub(crate) fn add_component(facts: &mut model::Facts, kind: &str, name: &str, detail: &str) {
-    let component = Component { kind: kind.to_owned(), name: cut(name), detail: cut(detail) };
-    facts.components.insert(0, component);
-    facts.components.truncate(model::limits::COMPONENTS_MAX);
-}
-
-/// Shortens a text to the length that control accepts.
-fn cut(text: &str) -> String {
-    let end = text.floor_char_boundary(model::limits::FACT_MAX_BYTES);
-    text.get(..end).unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]

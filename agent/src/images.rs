@@ -1,11 +1,11 @@
 //! Images on this host: downloaded by digest from any control node, verified, unpacked once.
 //!
 //! Of an application image the host gets only the files that it needs and lacks (`stored/files`).
-//! A download resumes where the last one stopped, from any node (`transfer`). An unpacked image has passed
+//! A download resumes where the last one stopped, from any node (`downloads`). An unpacked image has passed
 //! validation and has the ordered digest. The description of its modules lies beside it, so
 //! starting a job does not read the image. A container image consists of several parts, whose unpacked
 //! layers are shared (`container`, `layer`) and arrive as `deltas` if they can. Content from an
-//! `import` or for peers is in `local`. [`FakeImages`] is for simulation.
+//! `import` or for peers is in `downloads::local`. [`FakeImages`] is for simulation.
 
 mod checksum;
 mod container;
@@ -13,73 +13,23 @@ mod deltas;
 pub(crate) mod distribution;
 pub mod import;
 pub(crate) mod layer;
-pub(crate) mod local;
 mod modules;
 mod prune;
-mod room;
 pub mod stored;
 #[cfg(test)]
 pub(crate) mod testing;
-mod transfer;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use guard::spec::ModuleSpec;
-use model::{Digest, ImageTransfer, Name, Workload};
+use model::{Digest, ImageTransfer, Name};
 
+use crate::{download_watch::DownloadProgress, downloads::ImageError};
 pub use stored::StoredImages;
-pub use transfer::{
-    DownloadSource, DownloadStream, Downloader, NodeError, PartProgress, WithoutLink,
-};
-
-/// Reasons for a missing image.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct ImageError {
-    /// Whether this image will always fail here: it is invalid, or not built for this machine.
-    pub permanent: bool,
-    /// Whether the disk is full. The bytes are then dropped, so another node would only send them again in vain.
-    pub is_disk_full: bool,
-    /// One line for a person.
-    pub message: String,
-}
-
-impl ImageError {
-    /// An error that a retry may solve.
-    pub fn transient(message: impl Into<String>) -> Self {
-        Self { permanent: false, is_disk_full: false, message: message.into() }
-    }
-
-    /// An error that will always occur on this host.
-    pub fn permanent(message: impl Into<String>) -> Self {
-        Self { permanent: true, ..Self::transient(message) }
-    }
-}
-
-/// How far the download of an image has come.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DownloadProgress {
-    /// The bytes of its missing parts that are here, including those of earlier attempts.
-    pub received_bytes: u64,
-    /// The bytes of the parts that were missing when the fetch began, as far as they are known.
-    pub total_bytes: u64,
-    /// The recent rate.
-    pub bytes_per_second: u64,
-    /// The time since the last byte arrived, a busy node answered, or the download began.
-    pub idle: Duration,
-    /// The time that a slow disk may take for the large layers that have arrived.
-    pub unpacking: Duration,
-}
-
-/// The images that have to be on this host before a workload starts: its own, and the contents of its volumes.
-pub(crate) fn needed_by(workload: &Workload) -> impl Iterator<Item = Digest> + '_ {
-    std::iter::once(workload.image).chain(workload.process.contents())
-}
 
 /// The images of this host. Several jobs may fetch the same image at once.
 pub trait HostImages: Send + Sync + 'static {

@@ -4,44 +4,54 @@
 //! Read `driver` first (the contract), then `agent_state` and `reconcile` (persisted
 //! state and planning, both pure), then `run` (the agent's main loop).
 //!
-//! `control` talks to control nodes. `executor`, `images`, `volumes` and `host` do the work on the machine. `host_agent`
-//! assembles an agent on a real machine, and `credentials` manages its certificate and secrets.
-//! `usage` measures the host and its jobs, and `backups` saves and restores their volumes. `peers` talks to the other
-//! hosts of the cluster.
+//! A module imports only those after it in this list:
+//! - Assembly and dispatch: `host_agent`, `run`, `session`, `commands`.
+//! - Work: `backups`, `tasks`, `executor`, `machine`, `usage`, `credentials`, `data_gc`, `port_forward`, `logs`.
+//! - Jobs and their content: `drivers`, `database`, `routes`, `volumes`, `images`, `peers`, `downloads`.
+//! - The connection and the machine: `control`, `host`.
+//! - Decisions and state: `reconcile`, `download_watch`, `agent_state`.
+//! - Foundations: `driver`, `config`, `contact`, `host_files`.
 
 pub mod agent_state;
 pub mod backups;
+mod commands;
 pub mod config;
+pub mod contact;
 pub mod control;
 pub mod credentials;
+mod data_gc;
+mod database;
 pub mod download_watch;
+pub mod downloads;
 pub mod driver;
+pub mod drivers;
 mod executor;
-mod forward;
 pub mod host;
 pub mod host_agent;
+pub mod host_files;
 pub mod images;
-mod last_lines;
+mod logs;
 pub mod machine;
 pub mod peers;
 mod port_forward;
 pub mod reconcile;
 mod routes;
 mod run;
+mod session;
 mod tasks;
 pub mod usage;
 pub mod volumes;
 
+pub use commands::run_command;
+pub use config::forward::allow::AllowEntry;
 pub use config::{
     AgentConfig, Capacity, ContainersConfig, DataGcConfig, GuardsConfig, KubernetesConfig,
     LogSendConfig, MachineConfig, NetworkConfig, SessionConfig, WorkConfig,
 };
-pub use control::commands::run_command;
-pub use control::logs::local::LocalLog;
 pub use control::nodes::ControlNodePool;
 pub use credentials::enrol::JoinOptions;
+pub use database::dispatch;
 pub use guard;
 pub use host_agent::run_host_agent;
-pub use port_forward::allow::AllowEntry;
-pub use run::{AgentDependencies, RunError, run};
-pub use tasks::database::dispatch;
+pub use logs::local::LocalLog;
+pub use run::{AgentDependencies, RunError, run, run_with_fake_usage};

@@ -15,7 +15,7 @@ mod tests;
 mod units;
 
 pub(crate) use kubernetes::HostKubernetes;
-pub use probation::{check_state, note_orderly_stop};
+pub use probation::note_orderly_stop;
 pub(crate) use programs::AgentUpgrade;
 pub use programs::{is_upgraded, switch_program};
 pub(crate) use runner::OperationRunner;

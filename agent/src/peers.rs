@@ -24,7 +24,7 @@ use tokio::sync::watch::{Receiver, Sender};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::images::local::LocalContent;
+use crate::downloads::local::LocalContent;
 pub(crate) use sharing::{PeerSource, Wish};
 
 /// The port on which agents listen for their peers, unless another program has it.

@@ -1,8 +1,6 @@
 //! TCP connections that operators open through this host, to its jobs and to devices at its site.
 //!
-//! Each has a call of its own, like a command. Only this host's settings say which devices may be reached (`allow`).
-
-pub(crate) mod allow;
+//! Each has a call of its own, like a command. Only this host's settings say which devices may be reached (`forward.allow`).
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,9 +18,9 @@ use tokio::time::timeout;
 use tonic::Streaming;
 
 use crate::config::ForwardConfig;
-use crate::control::logs::unknown_job;
 use crate::driver::Driver;
 use crate::host::naming;
+use crate::logs::unknown_job;
 
 type Output = mpsc::Sender<v1::ExecOutput>;
 

@@ -36,13 +36,13 @@ use guard::state::{Checks, GuardPhase, JobExit, ReleaseState};
 use model::{
     Assignment, ChartCleanup, Digest, GuardTimes, JobKey, OnDisconnect, Revision, Uid, Workload,
 };
-use serde::{Deserialize, Serialize};
 
 use crate::agent_state::{AgentState, StateRecord};
+use crate::config::Tuning;
 use crate::download_watch::DownloadState;
 
 pub use failure::{Failure, FailureStage, failed, retry_now};
-pub(crate) use failure::{failure_of_program, reason};
+pub(crate) use failure::{IMAGE, failure_of_program, reason};
 
 /// Everything that a plan depends on.
 #[derive(Clone, Copy, Debug)]
@@ -85,7 +85,7 @@ impl ReconcileInput<'_> {
     }
 
     fn has_images(&self, workload: &Workload) -> bool {
-        crate::images::needed_by(workload).all(|image| self.images.contains(&image))
+        crate::agent_state::needed_by(workload).all(|image| self.images.contains(&image))
     }
 
     /// Whether the lease allows a start now.
@@ -99,26 +99,6 @@ impl ReconcileInput<'_> {
             LeaseState::Alive { until_boot_ms } => until_boot_ms > self.now_boot_ms,
             LeaseState::Never | LeaseState::Expired => false,
         }
-    }
-}
-
-/// Times and limits of reconciling.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Tuning {
-    /// A version that has run this long counts as good, and a failed update falls back to it.
-    pub settle_ms: u64,
-    /// After a job has run this long, earlier failures no longer delay its restart.
-    pub forgive_ms: u64,
-    /// The last good version is started again after this many failed starts of an update.
-    pub fallback_after: u32,
-    /// A job whose own grace period is unknown has this long to stop.
-    pub stop_grace_ms: u64,
-}
-
-impl Default for Tuning {
-    fn default() -> Self {
-        Self { settle_ms: 10_000, forgive_ms: 60_000, fallback_after: 3, stop_grace_ms: 10_000 }
     }
 }
 

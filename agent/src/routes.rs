@@ -5,7 +5,6 @@
 
 mod folder;
 mod kept;
-pub(crate) mod listeners;
 mod nginx;
 mod site;
 #[cfg(test)]

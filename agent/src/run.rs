@@ -17,10 +17,10 @@ mod backups;
 mod certificates;
 mod dependencies;
 mod downloads;
-mod forwarding;
 mod full_disk;
 mod host;
 mod last_lines;
+mod log_sinks;
 mod machine;
 mod networks;
 mod peers;
@@ -49,24 +49,25 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+pub(crate) use self::dependencies::HostParts;
 pub use self::dependencies::{AgentDependencies, RunError};
+pub use self::usage::run_with_fake_usage;
 use crate::agent_state::log::AgentStateLog;
+use crate::commands::CommandRunner;
 use crate::config::AgentConfig;
-use crate::control::commands::CommandRunner;
-use crate::control::lease::LeaseTracker;
-use crate::control::logs::LogSenders;
 use crate::control::report::Reporter;
-use crate::control::session::{HelloInfo, OutboundQueues, SessionClient, SessionEvent};
+use crate::control::{OutboundQueues, lease::LeaseTracker};
 use crate::credentials::host_secrets::HostSecrets;
-use crate::credentials::rejoin::AcceptanceNotice;
+use crate::data_gc::DataGc;
 use crate::executor::{Executor, FinishedStep};
-use crate::host::data_gc::DataGc;
 use crate::host::naming::DataFolder;
 use crate::host::restart::RestartRequests;
+use crate::logs::{LogSenders, last_lines::LastLinesOutbox, sinks::LogSinks};
 use crate::reconcile::{
     ActiveStep, Failure, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, reconcile,
 };
 use crate::routes::HostRoutes;
+use crate::session::{HelloInfo, SessionClient, SessionEvent};
 use crate::tasks::TaskRunner;
 
 /// After this many failed `Driver::recover` calls the agent probes its known jobs one by one.
@@ -87,18 +88,14 @@ pub fn run<D: Disk>(
     deps: AgentDependencies<D>,
     until: impl Future<Output = ()>,
 ) -> impl Future<Output = Result<(), RunError>> {
-    run_with_notices(config, (deps, None, None), None, until)
+    run_with(config, deps, HostParts::default(), until)
 }
 
-/// Like [`run`], and sends `notices` whether control accepts this machine as its host.
-pub(crate) async fn run_with_notices<D: Disk>(
+/// Like [`run`], with the parts of a real host.
+pub(crate) async fn run_with<D: Disk>(
     config: AgentConfig,
-    (deps, notices, link): (
-        AgentDependencies<D>,
-        Option<mpsc::Sender<AcceptanceNotice>>,
-        Option<crate::machine::OperationHandle>,
-    ),
-    usage: Option<crate::usage::UsageHandle>,
+    deps: AgentDependencies<D>,
+    HostParts { notices, link, usage, volumes }: HostParts,
     until: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
     let mut log = AgentStateLog::open_or_replace(
@@ -129,7 +126,7 @@ pub(crate) async fn run_with_notices<D: Disk>(
         contact: config.contact.clone(),
         spread_seed: planner::retry::stable_hash([&*format!("{}/{}", deps.tenant, deps.host)]),
         incarnation: format!("{:x}-{:x}", deps.driver.boottime_ms(), deps.run_id),
-        progress: crate::control::session::LeaseProgress::at_start().into(),
+        progress: crate::session::LeaseProgress::at_start().into(),
         forwarded: 0.into(),
     };
     let data_gc = DataGc::open(&deps.disk, config.data_gc_path(), config.data_gc).await;
@@ -138,6 +135,7 @@ pub(crate) async fn run_with_notices<D: Disk>(
     let mut agent =
         AgentLoop::new(config, deps, (log, data_gc, secrets), (hello, control_level)).await?;
     (agent.machine.link, agent.usage.handle) = (link, usage);
+    (agent.tasks.volumes, session.commands.volumes) = (volumes.clone(), volumes);
     session.commands.backups = Box::pin(agent.open_backups()).await?;
     if agent.deps.driver.watcher().is_some() {
         agent.restarts = RestartRequests::watch(&agent.config.data);
@@ -170,10 +168,10 @@ struct AgentLoop<D: Disk> {
     saved_addresses: Vec<String>,
     orders_received: bool,
     lease: LeaseTracker,
-    last_lines: crate::last_lines::LastLinesOutbox<D>,
+    last_lines: LastLinesOutbox<D>,
     reporter: Reporter,
     logs: LogSenders,
-    forwarding: crate::forward::LogForwarding,
+    log_sinks: LogSinks,
     found: BTreeMap<JobKey, ObservedJob>,
     /// Incremented when a job's known state changes, to drop the results of older probes.
     versions: BTreeMap<JobKey, u64>,
@@ -235,10 +233,10 @@ impl<D: Disk> AgentLoop<D> {
             saved_addresses: Vec::new(),
             orders_received: false,
             lease: LeaseTracker::new(),
-            last_lines: crate::last_lines::LastLinesOutbox::open(&deps.disk, &config.data).await,
+            last_lines: LastLinesOutbox::open(&deps.disk, &config.data).await,
             reporter: Reporter::new(config.session),
             logs,
-            forwarding: Default::default(),
+            log_sinks: Default::default(),
             found: BTreeMap::new(),
             versions: BTreeMap::new(),
             busy: BTreeMap::new(),
@@ -261,7 +259,7 @@ impl<D: Disk> AgentLoop<D> {
             network_members: None,
             certificates: Default::default(),
             routes: HostRoutes::new(deps.host.clone(), deps.driver.saved_routes()),
-            volumes: volumes::VolumeSync::new(deps.driver.inventory(), deps.tenant.clone()),
+            volumes: volumes::VolumeSync::new(deps.volumes.clone(), deps.tenant.clone()),
             config,
             deps,
         })
@@ -322,7 +320,7 @@ impl<D: Disk> AgentLoop<D> {
                     }
                 }
                 Some(done) = backups::finished(&mut self.backups) => self.take_backup_result(done),
-                () = self.rest.news(&mut self.machine, &mut self.usage, &mut self.forwarding) => {}
+                () = self.rest.news(&mut self.machine, &mut self.usage, &mut self.log_sinks) => {}
                 Some(()) = self.peers.changed() => {}
                 () = sleep_until(next) => {}
             }

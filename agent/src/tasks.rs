@@ -5,7 +5,6 @@
 //! journal has that number before the job starts. So a restarted agent looks for the job, and never starts it again.
 
 mod attempt;
-pub(crate) mod database;
 mod download;
 pub(crate) mod input;
 pub(crate) mod journal;
@@ -29,10 +28,10 @@ use tokio::time::Instant;
 
 use self::attempt::TaskAttempt;
 use self::journal::{AttemptOutcome, TaskJournal};
-use crate::control::session::{OutboundQueues, message};
+use crate::control::{OutboundQueues, message};
 use crate::download_watch::DownloadWatch;
 use crate::executor::Executor;
-use crate::host::reserve::Need;
+use crate::host_files::reserve::Need;
 use crate::reconcile::Failure;
 
 /// Time for which the log of an attempt stays, for a reader that follows it.
@@ -75,6 +74,8 @@ pub(crate) struct TaskRunner<D: Disk> {
     is_current: bool,
     /// Whether one of those orders has a standard input.
     has_inputs: bool,
+    /// Inputs lie beside the volumes, so a host without them has none.
+    pub(crate) volumes: Option<Arc<crate::volumes::VolumeStore>>,
     activities: BTreeMap<u64, Activity>,
     work: JoinSet<TaskWorkResult>,
     /// The reports that control has answered in this session, by target, assignment and run.
@@ -111,6 +112,7 @@ impl<D: Disk> TaskRunner<D> {
             saved,
             is_current,
             has_inputs: false,
+            volumes: None,
             activities,
             work,
             told,
@@ -141,14 +143,14 @@ impl<D: Disk> TaskRunner<D> {
     pub(crate) fn order(&mut self, orders: &[TaskOrder], now: Timestamp) {
         let had_inputs = !self.is_current || self.has_inputs;
         self.has_inputs = orders.iter().any(|order| *order.has_input);
-        if let Some(store) = self.executor.driver.volumes().filter(|_| had_inputs) {
+        if let Some(store) = self.volumes.clone().filter(|_| had_inputs) {
             let targets = orders.iter().map(|order| order.uid.to_string()).collect();
             self.work.spawn(async move {
                 let remove = move || {
                     input::keep_only(store.root(), &targets);
                     Ok(())
                 };
-                drop(crate::images::stored::blocking(remove).await);
+                drop(crate::host_files::blocking(remove).await);
                 TaskWorkResult::Nothing
             });
         }

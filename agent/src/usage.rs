@@ -13,7 +13,7 @@
 
 mod block;
 mod disks;
-pub mod fake;
+pub(crate) mod fake;
 mod history;
 mod host;
 mod job_disks;

@@ -2,20 +2,19 @@
 //!
 //! `layout` says where they are, `inventory` lists them, `marks` keeps their history, `register` notices lost ones, and `archive` reads and writes tar
 //! files. `users` finds their jobs, and `exchange` replaces several at once. `tasks` serves the requests of operators,
-//! `docker` imports Docker's data, and `backups` makes and restores local archives. Nothing here deletes data by its own decision.
+//! and `docker` imports Docker's data. Nothing here deletes data by its own decision.
 
-mod archive;
-pub(crate) mod backups;
+pub(crate) mod archive;
 mod docker;
-mod exchange;
-mod inventory;
+pub(crate) mod exchange;
+pub(crate) mod inventory;
 pub(crate) mod layout;
 mod marks;
 pub mod offline;
 pub mod register;
 mod sync;
 pub(crate) mod tasks;
-mod users;
+pub(crate) mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -34,8 +33,7 @@ pub use self::layout::FolderInfo;
 use self::layout::JobFolders;
 pub use self::sync::VolumeInventory;
 pub(crate) use self::users::StartHold;
-use crate::driver::guarded::mounts::check_folder;
-use crate::host::naming;
+use crate::host::{mounts::check_folder, naming};
 
 /// Reasons why a volume was not changed.
 #[derive(Debug, thiserror::Error)]
@@ -72,11 +70,11 @@ pub struct VolumeStore {
 }
 
 /// A folder for work in progress. It is removed with this value.
-struct Temporary(PathBuf);
+pub(crate) struct Temporary(pub(crate) PathBuf);
 
 impl Temporary {
     /// Leaves the folder on the disk.
-    fn keep(self) -> PathBuf {
+    pub(crate) fn keep(self) -> PathBuf {
         std::mem::take(&mut std::mem::ManuallyDrop::new(self).0)
     }
 }
@@ -112,7 +110,7 @@ impl VolumeStore {
         format!("{}-{}-", files::boot_id(), std::process::id())
     }
 
-    fn temporary(&self) -> io::Result<Temporary> {
+    pub(crate) fn temporary(&self) -> io::Result<Temporary> {
         let (all, number) =
             (layout::temporaries(&self.root), self.temporaries.fetch_add(1, Ordering::Relaxed));
         fs::create_dir_all(&all)?;
@@ -150,7 +148,7 @@ impl VolumeStore {
     }
 
     /// Fails while the disk of this volume is not mounted.
-    fn check_disk_of(&self, key: &VolumeKey) -> io::Result<()> {
+    pub(crate) fn check_disk_of(&self, key: &VolumeKey) -> io::Result<()> {
         match layout::folder_of(&self.root, key) {
             Some(folder) => check_folder(&self.root, &folder),
             None => self.check_disks(),
@@ -166,7 +164,7 @@ impl VolumeStore {
         }
     }
 
-    fn spare_bytes(&self) -> io::Result<u64> {
+    pub(crate) fn spare_bytes(&self) -> io::Result<u64> {
         spare_bytes_at(&self.root.join("data")).or_else(|_| spare_bytes_at(&self.root))
     }
 
@@ -193,7 +191,7 @@ impl VolumeStore {
         Ok(digest)
     }
 
-    fn check_can_fill(&self, key: &VolumeKey, replace: bool) -> Result<(), VolumeError> {
+    pub(crate) fn check_can_fill(&self, key: &VolumeKey, replace: bool) -> Result<(), VolumeError> {
         self.check_disk_of(key)?;
         self.check_unused(key)?;
         if !replace && inventory::has_files(&self.root, key) {
@@ -203,7 +201,11 @@ impl VolumeStore {
     }
 
     /// Unpacks an archive for a volume into a temporary folder.
-    fn unpack(&self, key: &VolumeKey, from: impl Read) -> Result<(Temporary, Digest), VolumeError> {
+    pub(crate) fn unpack(
+        &self,
+        key: &VolumeKey,
+        from: impl Read,
+    ) -> Result<(Temporary, Digest), VolumeError> {
         let new = self.temporary()?;
         let like = layout::folder_of(&self.root, key);
         let digest =
@@ -298,10 +300,10 @@ pub(crate) fn spare_bytes_at(folder: &Path) -> io::Result<u64> {
 }
 
 /// Makes the folders between a changed one and `root` durable.
-fn sync_above(changed: &Path, root: &Path) -> io::Result<()> {
+pub(crate) fn sync_above(changed: &Path, root: &Path) -> io::Result<()> {
     let mut above = changed.ancestors().skip(1).take_while(|folder| folder.starts_with(root));
     above.try_for_each(|folder| File::open(folder)?.sync_all())
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -5,7 +5,7 @@
 use super::images::{DOWNLOADED_BYTES, DiscardedImages, IMAGE_BYTES};
 use agent::{
     AgentConfig, AgentDependencies, ControlNodePool, JoinOptions, credentials::enrol::enrol,
-    driver::fake::FakeHost,
+    drivers::fake::FakeHost,
 };
 use anyhow::Result;
 use api::Tcp;
@@ -146,6 +146,7 @@ async fn machine(
     let dependencies = AgentDependencies {
         peers: None,
         backups: None,
+        volumes: None,
         disk,
         driver: Arc::new(host.driver()),
         images,
@@ -162,7 +163,7 @@ async fn machine(
         return Ok(Box::pin(agent::run(config, dependencies, never)).await?);
     }
     config.usage.summary_every_ms = summary_every_s * 1_000;
-    Ok(Box::pin(agent::usage::fake::run(config, dependencies, never)).await?)
+    Ok(Box::pin(agent::run_with_fake_usage(config, dependencies, never)).await?)
 }
 
 /// Shuts down all TCP connections of this process. They stay open as files, and nothing else runs meanwhile.

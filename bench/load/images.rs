@@ -2,10 +2,9 @@
 
 use agent::{
     ControlNodePool,
+    downloads::{DownloadSource, Downloader, ImageError, NodeError, WithoutLink},
     guard::spec::ModuleSpec,
-    images::{
-        DownloadSource, Downloader, FakeImages, HostImages, ImageError, NodeError, WithoutLink,
-    },
+    images::{FakeImages, HostImages},
 };
 use api::v1;
 use artifact::{

@@ -235,7 +235,7 @@ fn run_agent(run: RunArguments, global: &cli::GlobalFlags) -> Result<()> {
     let mut config = settings.into_config(run.data, global.server.clone());
     if run.check_state {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        return Ok(runtime.block_on(agent::machine::check_state(&config))?);
+        return Ok(runtime.block_on(agent::host_agent::check_state(&config))?);
     }
     let data = config.data.clone();
     agent::machine::switch_program(&data, &config.machine.boot_id_file);
@@ -249,7 +249,7 @@ fn run_agent(run: RunArguments, global: &cli::GlobalFlags) -> Result<()> {
         handle_ignored_signals();
         let until = node::asked_by_signal();
         let ended = agent::run_host_agent(config, ticket, clock, entropy, Box::pin(until)).await;
-        if let Err(error) = &ended {
+        if let Err(agent::RunError::Enrol(error)) = &ended {
             agent::machine::pause_after_rejection(error, node::asked_by_signal()).await;
         }
         ended

@@ -73,8 +73,8 @@ fn node_has_no_type_parameter_for_the_ledger() {
 }
 
 #[test]
-fn modules_of_node_form_no_cycle() {
-    for folder in ["node/src/", "node/core/src/"] {
+fn top_level_modules_form_no_cycle() {
+    for folder in ["node/src/", "node/core/src/", "agent/src/"] {
         let mut edges = imports_between_modules(folder);
         assert!(edges.len() > 20, "the imports of {folder} must be found");
         for _ in 0..edges.len() {
@@ -89,11 +89,10 @@ fn modules_of_node_form_no_cycle() {
 fn imports_between_modules(folder: &str) -> BTreeSet<(String, String)> {
     let root = std::fs::read_to_string(crate::tree::root().join(folder).join("lib.rs")).unwrap();
     let exporter = |name: &str| {
-        let mut exports = root.split("pub use ").skip(1);
-        exports
-            .find(|export| export.split(|c| !is_word_part(c)).any(|word| word == name))?
-            .split(':')
-            .next()
+        let mut exports = root.split("pub use ").skip(1).filter_map(|rest| rest.split(';').next());
+        let export =
+            exports.find(|export| export.split(|c| !is_word_part(c)).any(|word| word == name));
+        export?.split("::").find(|module| !matches!(*module, "self" | "crate"))
     };
     let mut edges = BTreeSet::new();
     for (path, text) in sources() {

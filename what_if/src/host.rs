@@ -1,16 +1,14 @@
 //! A simulated host with its agent, whose state, fencing and `reconcile` are the product's own code.
 
-use super::{
-    action::is_out_of_contact,
-    connection::{HostConnection, NEVER},
-    control_plane::ControlPlane,
-    engine::{Engine, Event},
-};
+use super::connection::{HostConnection, NEVER};
+use super::engine::{Engine, Event};
+use super::{action::is_out_of_contact, control_plane::ControlPlane};
 use crate::{machine::SimulatedMachine, rng::Rng, step_progress::StepProgress};
 use agent::{
-    agent_state::{AgentState, OrderSet, StateBounds, StateRecord},
+    agent_state::{AgentState, OrderSet, StateRecord},
+    config::{StateBounds, Tuning},
     guard::state::GuardPhase,
-    reconcile::{ActiveStep, LeaseState, ObservedJob, ReconcileInput, Tuning, failed, reconcile},
+    reconcile::{ActiveStep, LeaseState, ObservedJob, ReconcileInput, failed, reconcile},
 };
 use model::{Digest, Host, HostProfile, HostState, JobKey, Name, State};
 use std::collections::{BTreeMap, BTreeSet};

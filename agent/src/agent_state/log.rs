@@ -11,8 +11,9 @@ use storage::record_file::{RecordFile, RecordFileConfig};
 use storage::{Disk, Fault};
 
 use super::update_file::UpdateFile;
-use super::{AgentState, StateBounds, StateRecord};
-use crate::host::reserve::{DiskReserve, Need, Shortage};
+use super::{AgentState, StateRecord};
+use crate::config::AgentStateConfig;
+use crate::host_files::reserve::{DiskReserve, Need, Shortage};
 
 /// Format of a record on disk. Append versions, never change one.
 #[derive(Serialize, Deserialize)]
@@ -27,28 +28,6 @@ impl Versioned for Stored {
     fn upgrade(self) -> StateRecord {
         match self {
             Self::V1(record) => record,
-        }
-    }
-}
-
-/// Limits of the state file.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct AgentStateConfig {
-    /// Limits of the agent's state.
-    pub bounds: StateBounds,
-    /// The file is rewritten when it is larger than this, and than twice its size after the last rewrite.
-    pub rewrite_at_bytes: u64,
-    /// The file may be this large.
-    pub file_bytes_max: u64,
-}
-
-impl Default for AgentStateConfig {
-    fn default() -> Self {
-        Self {
-            bounds: StateBounds::default(),
-            rewrite_at_bytes: 1 << 20,
-            file_bytes_max: RecordFileConfig::default().bytes_max,
         }
     }
 }

@@ -7,7 +7,7 @@ use model::{Digest, JobKey, Order, Phase, Revision, UpdateRules, Value, Workload
 use serde::{Deserialize, Serialize};
 
 use super::{AcceptedOrder, SavedJob, StateRecord};
-use crate::images::needed_by;
+use crate::agent_state::needed_by;
 
 /// The state of a job's update. It has a file of its own: see `update_file`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

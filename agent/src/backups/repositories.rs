@@ -12,14 +12,12 @@ use restic::{Kind, Repository, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use super::{
-    BackupError, BackupParts, BackupRepositories, NewSet, Outcome, RepositoryAccess, StoredSet,
-    Uploaded,
+    BackupError, BackupParts, BackupRepositories, DiskBackups, NewSet, Outcome, RepositoryAccess,
+    StoredSet, Uploaded,
 };
 use crate::config::AgentConfig;
-use crate::driver::Driver;
-use crate::driver::guarded::mounts::check_folder;
-use crate::host::interpreters::find_program;
-use crate::images::stored::blocking;
+use crate::host::{interpreters::find_program, mounts::check_folder};
+use crate::host_files::blocking;
 use crate::volumes::spare_bytes_at;
 
 const PROGRAM: &str = "restic";
@@ -31,19 +29,19 @@ pub fn find_restic() -> Option<PathBuf> {
 }
 
 impl BackupParts {
-    /// The parts of a real host; `None` if its driver has no volumes.
+    /// The parts of a real host.
     pub(crate) fn of_host(
         config: &AgentConfig,
-        driver: &dyn Driver,
+        local: DiskBackups,
         certificate: &RotatingCertificate,
-    ) -> Option<Self> {
+    ) -> Self {
         let (data, host_paths) = (config.data.clone(), config.containers.host_paths.clone());
         let key = identity::key_sha256(certificate.current().cert_pem());
-        Some(Self {
-            local: driver.local_backups()?,
+        Self {
+            local: Arc::new(local),
             repositories: Arc::new(ResticRepositories { data, host_paths, last: Mutex::default() }),
             host_key: key.map(hex::encode).unwrap_or_default(),
-        })
+        }
     }
 }
 

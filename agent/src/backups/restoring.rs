@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::journal::Key;
 use super::restore::{Chosen, Downloads, SavedRestore, Stage, Step};
 use super::{Attempt, BackupError, BackupRunner, Finished, Kind, LocalArchive, Task};
-use crate::control::session::{OutboundQueues, message};
+use crate::control::{OutboundQueues, message};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
 /// Each attempt downloads the backup again, most likely in vain.

@@ -1,8 +1,10 @@
 //! Settings of forwarded ports.
 
+pub(crate) mod allow;
+
 use serde::{Deserialize, Serialize};
 
-use crate::port_forward::allow::AllowEntry;
+use self::allow::AllowEntry;
 
 /// The connections that operators may open through this host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

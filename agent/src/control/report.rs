@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::agent_state::AgentState;
 use crate::config::SessionConfig;
-use crate::control::session::{OutboundQueues, message};
+use crate::control::{OutboundQueues, message};
 
 /// Reports of steps on the way wait this long for the result. A quick start then costs control one command. It
 /// is well below the time for which a copy outlives its routes.

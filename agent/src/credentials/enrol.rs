@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use tonic::{Request, Status};
 
 use crate::config::AgentConfig;
-use crate::control::contact::Contact;
+use crate::contact::Contact;
 use crate::control::nodes::spread;
 
 /// Options for joining a cluster.

@@ -6,7 +6,7 @@
 //! on purpose.
 //!
 //! The new key and certificate are first stored completely in `identity/next`.
-//! [`install_next_identity`] then replaces the old ones. So the old identity stays until the new
+//! `host_agent::folder` then replaces the old ones. So the old identity stays until the new
 //! one is granted, and the next start finishes an interrupted replacement. Jobs keep running unless
 //! the machine becomes another host.
 
@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use api::Network;
 use api::v1::control_message::Message;
-use futures::future::join_all;
 use identity::{CertificateBundle, CertificateRequest};
 use model::Name;
 use storage::{Disk, with_causes};
@@ -24,12 +23,9 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::config::AgentConfig;
-use crate::control::contact::Contact;
-use crate::credentials::enrol::{EnrolError, enrol, load, tenant_and_host};
+use crate::contact::Contact;
+use crate::credentials::enrol::{enrol, tenant_and_host};
 use crate::credentials::renewal::CertificateRenewal;
-use crate::driver::{Driver, RecoveredJob};
-use crate::run::RunError;
-use crate::volumes::layout::detach_all;
 
 #[cfg(test)]
 mod tests;
@@ -265,70 +261,4 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
 async fn tokens<D: Disk>(disk: &D, config: &AgentConfig) -> Vec<String> {
     let kept = disk.read_file(&config.tokens_path(), TOKENS_BYTES_MAX).await;
     kept.ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
-}
-
-/// Replaces the current identity with the one in `identity/next`, if there is one. Nothing else may
-/// use the agent's folder meanwhile. An interrupted call can be repeated.
-///
-/// # Errors
-/// When the folder cannot be used, or the jobs of the previous host cannot be listed.
-pub(crate) async fn install_next_identity<D: Disk>(
-    disk: &D,
-    driver: &dyn Driver,
-    config: &AgentConfig,
-) -> Result<Option<CertificateBundle>, RunError> {
-    let (folder, next) = (config.identity(), config.next_identity());
-    let Some(bundle) = load(&next).map_err(EnrolError::from)? else { return Ok(None) };
-    // A half-replaced identity is unreadable. Then the old one belonged to another cluster.
-    let before = CertificateBundle::load(&folder).ok();
-    let before = before.filter(|saved| saved.trust().sha256() == bundle.trust().sha256());
-    // Control has dropped this host's reports and needs them again. Another control plane also
-    // counts revisions from 0 and has other nodes.
-    let mut outdated = vec![config.agent_state_path()];
-    // Equal names may belong to a tenant that was created again, and the history names jobs.
-    outdated.push(config.usage_path());
-    if before.is_none() {
-        outdated.push(config.servers_path());
-    }
-    if before.is_none_or(|saved| saved.identity() != bundle.identity()) {
-        outdated.extend([config.tasks_path(), crate::last_lines::failures_path(&config.data)]);
-        outdated.push(config.data.join(crate::backups::JOURNAL_FILE));
-        end_jobs(driver).await?;
-        let detached = detach_all(&config.data).and_then(|_| crate::forward::forget(&config.data));
-        detached.map_err(|source| storage::Fault::Io {
-            attempted: "detach the data of earlier jobs in",
-            path: config.data.clone(),
-            source: std::sync::Arc::new(source),
-        })?;
-    }
-    for path in outdated {
-        match disk.remove(&path).await {
-            Err(fault) if !fault.is_not_found() => return Err(fault.into()),
-            Ok(()) | Err(_) => {}
-        }
-    }
-    disk.sync_dir(&config.data).await?;
-    bundle.save(&folder).map_err(EnrolError::from)?;
-    let (aside, _text) = bundle.private_file(&next);
-    disk.remove(&aside).await?;
-    disk.sync_dir(&next).await?;
-    tracing::info!(identity = %bundle.identity(), "rejoined with a new identity");
-    Ok(Some(bundle))
-}
-
-/// Ends all jobs. Their data is kept as long as that of any job that is gone.
-async fn end_jobs(driver: &dyn Driver) -> Result<(), RunError> {
-    let jobs = driver.recover().await?;
-    join_all(jobs.into_iter().map(|found| end_job(driver, found))).await;
-    Ok(())
-}
-
-async fn end_job(driver: &dyn Driver, RecoveredJob { job, spec, .. }: RecoveredJob) {
-    let ended = match driver.stop(&job, spec.stop_grace_ms).await {
-        Ok(_state) => driver.remove(&job).await,
-        Err(error) => Err(error),
-    };
-    if let Err(error) = ended {
-        tracing::warn!(%job, %error, "could not stop a job of the previous host");
-    }
 }

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use tonic::Request;
 
 use crate::config::AgentConfig;
-use crate::control::contact::Contact;
+use crate::contact::Contact;
 use crate::control::nodes::{ControlNodePool, spread};
 use crate::credentials::enrol::{JoinOptions, clock_remedy, enrol, tenant_and_host};
 use crate::credentials::readmission::Setback;

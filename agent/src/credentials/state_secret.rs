@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::config::AgentConfig;
-use crate::driver::helm::{Kubernetes, NOTES, PullSecrets, REVISION};
 use crate::driver::{Cause, DriverError};
+use crate::drivers::helm::{Kubernetes, NOTES, PullSecrets, REVISION};
 
 /// Time between two looks at the files.
 const EVERY: Duration = Duration::from_secs(2);

@@ -11,10 +11,9 @@ use futures::future::BoxFuture;
 use guard::spec::OnDisconnect;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::driver::guarded::GuardWatch;
 use crate::driver::{
-    Cause, Driver, DriverError, ExitReason, GuardPhase, JobId, JobSpec, JobState, LogPosition,
-    LogStream,
+    Cause, Driver, DriverError, ExitReason, GuardPhase, GuardWatch, JobId, JobSpec, JobState,
+    LogPosition, LogStream,
 };
 
 /// Behaviour of a test job.

@@ -12,8 +12,8 @@ use sha2::{Digest, Sha256};
 use storage::Disk;
 
 use super::{Executor, StartError, id_of};
-use crate::driver::helm::{RESTART, with_type};
 use crate::driver::{Cause, DriverError, DriverKind, JobSpec, SecretVariable};
+use crate::drivers::helm::{RESTART, with_type};
 use crate::host::naming::{self, DataFolder};
 use crate::reconcile::Failure;
 
@@ -31,7 +31,7 @@ impl<D: Disk> Executor<D> {
     ) -> Result<JobSpec, StartError> {
         let key = &folder.key;
         let mut modules = match workload.image {
-            model::OWN_PROGRAM => vec![crate::tasks::database::module()],
+            model::OWN_PROGRAM => vec![crate::database::module()],
             image => self.images.modules(image).await?,
         };
         for content in workload.process.contents().collect::<Vec<_>>() {

@@ -6,7 +6,7 @@ use model::{DriverKind, JobKey, Workload};
 use storage::Disk;
 
 use super::Executor;
-use crate::forward::label::label_logs;
+use crate::logs::sinks::label::label_logs;
 
 impl<D: Disk> Executor<D> {
     /// Called between `prepare` and `start`, when the output of the version before is complete.

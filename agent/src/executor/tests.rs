@@ -7,8 +7,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::agent_state::{AcceptedOrder, AgentState, StateBounds, StateRecord};
-use crate::driver::fake::{FakeHost, JobScript};
+use crate::agent_state::{AcceptedOrder, AgentState, StateRecord};
+use crate::config::StateBounds;
+use crate::drivers::fake::{FakeHost, JobScript};
 use crate::images::FakeImages;
 
 /// An executor on a fake host, fed as the main loop would.

@@ -11,7 +11,7 @@ use model::{CDI_ALL, Component, Facts, Privileges, Process, cdi_name};
 use serde::Deserialize;
 
 use crate::driver::{Cause, DriverError};
-use crate::host_agent::add_component;
+use crate::host::add_component;
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// The devices that control learns of.

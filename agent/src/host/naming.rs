@@ -23,6 +23,8 @@ pub(crate) const SPEC_REVISION: &str = "MUSTER_SPEC_REVISION";
 pub(crate) const FORMER: &str = "@former";
 /// The folder with the guards' folders, in the agent's folder.
 pub(crate) const JOBS: &str = "jobs";
+/// Folder of compiled modules inside the agent's.
+pub(crate) const CACHE: &str = "cache";
 /// The folder with the logs of removed jobs, in the agent's folder.
 pub(crate) const FORMER_LOGS: &str = "former-logs";
 /// The file beside a job's logs that names them for the log sinks.

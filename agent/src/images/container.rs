@@ -23,9 +23,10 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::layer::unpack;
 use super::modules::UnpackedImage;
-use super::stored::{StoredImages, blocking, digest_in_store, disk_error, store_error};
-use super::transfer::Fetch;
-use super::{ImageError, checksum, deltas};
+use super::stored::{StoredImages, disk_error, store_error};
+use super::{checksum, deltas};
+use crate::downloads::{Fetch, ImageError, local::digest_in_store};
+use crate::host_files::blocking;
 
 /// The file with the archive of a chart.
 pub(super) const CHART: &str = "chart.tgz";

@@ -18,10 +18,10 @@ use model::Digest;
 use storage::{Disk, lock};
 use tokio::time::Instant;
 
+use super::HostImages;
 use super::container::{DescribedImage, DescribedLayer};
-use super::stored::{Ask, StoredImages, digest_in_store};
-use super::transfer::Fetch;
-use super::{DownloadSource, HostImages, ImageError, NodeError};
+use super::stored::{Ask, StoredImages};
+use crate::downloads::{DownloadSource, Fetch, ImageError, NodeError, local::digest_in_store};
 
 /// Smaller content costs less than the further call.
 pub(super) const DELTA_BYTES_MIN: u64 = 64 << 10;

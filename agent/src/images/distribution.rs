@@ -11,8 +11,9 @@ use futures::future::BoxFuture;
 use model::{Digest, Name};
 use storage::Disk;
 
-use super::stored::{StoredImages, blocking, store_error};
-use super::{ImageError, WithoutLink};
+use super::stored::{StoredImages, store_error};
+use crate::downloads::{ImageError, WithoutLink};
+use crate::host_files::blocking;
 
 /// The place from which a host gets distributions.
 pub(crate) trait DistributionSource: Send + Sync + 'static {

@@ -14,8 +14,8 @@ use artifact::tar_file::{self, TarEntry};
 use guard::files::{remove_tree, removed};
 
 use super::layer::HashingReader;
-use super::local::LocalContent;
-use super::room::{ROOM_BYTES, Room};
+use crate::downloads::local::LocalContent;
+use crate::downloads::room::{ROOM_BYTES, Room};
 
 /// Most files of an archive.
 const FILES_MAX: usize = 10_000;

@@ -7,7 +7,7 @@ use guard::layout::ContainerImage;
 use guard::spec::ModuleSpec;
 use serde::{Deserialize, Serialize};
 
-use super::ImageError;
+use crate::downloads::ImageError;
 
 /// The description of an unpacked image.
 #[derive(Clone, Debug, Serialize, Deserialize)]

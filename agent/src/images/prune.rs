@@ -10,7 +10,7 @@ use model::Digest;
 
 use super::container::prune_layers;
 use super::modules::UnpackedImage;
-use super::stored::digest_of;
+use crate::downloads::local::digest_of;
 
 /// Suffix of a folder into which an image is being unpacked.
 const PARTIAL: &str = ".partial";

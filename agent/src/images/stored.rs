@@ -1,7 +1,6 @@
 //! The real images: a blob store, the downloaded files of application images, and one folder per unpacked image.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -17,14 +16,15 @@ use model::{Digest, ImageTransfer, Name};
 use storage::{Disk, with_causes};
 use tokio::sync::OwnedMutexGuard;
 
+use super::HostImages;
 use super::deltas::PendingDelta;
-use super::local::{FILES, LocalContent};
 use super::modules::UnpackedImage;
-use super::transfer::{Fetch, Fetches};
-use super::{DownloadProgress, Downloader, HostImages, ImageError, WithoutLink};
 use crate::config::AgentConfig;
 use crate::control::nodes::ControlNodePool;
-use crate::driver::guarded::CACHE;
+use crate::download_watch::DownloadProgress;
+use crate::downloads::local::{FILES, LocalContent, digest_in_store, digest_of};
+use crate::downloads::{Downloader, Fetch, Fetches, ImageError, WithoutLink};
+use crate::host::naming::CACHE;
 use crate::peers::Peers;
 
 mod accounts;
@@ -330,23 +330,6 @@ impl<D: Disk> HostImages for StoredImages<D> {
     ) -> BoxFuture<'_, Result<BTreeSet<Digest>, ImageError>> {
         self.remove_unused(in_use).boxed()
     }
-}
-
-/// Runs blocking file operations on another thread.
-#[expect(clippy::disallowed_methods, reason = "only real hosts have folders of images and volumes")]
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
-}
-
-pub(super) fn digest_of(name: &str) -> Option<Digest> {
-    let digest = artifact::Digest::from_hex(name).ok()?;
-    Some(Digest(*digest.as_bytes()))
-}
-
-pub(super) fn digest_in_store(image: Digest) -> artifact::Digest {
-    artifact::Digest::from_bytes(image.0)
 }
 
 pub(super) fn disk_error(fault: &storage::Fault) -> ImageError {

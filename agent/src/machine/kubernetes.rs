@@ -10,8 +10,8 @@ pub(super) use api_server::Served;
 use super::{commands, journal};
 use crate::{
     config::{AgentConfig, HostKubernetesConfig},
-    driver::{
-        Driver, DriverError,
+    driver::{Driver, DriverError},
+    drivers::{
         helm::{HelmDriver, Kubernetes, PullSecrets},
         with_charts::WithCharts,
     },

@@ -9,13 +9,11 @@ use super::{
     journal::{self, OperationJournal, OperationResult},
     programs,
 };
-use crate::{agent_state::log::AgentStateLog, config::AgentConfig, run::RunError};
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
 };
-use storage::disk::real::{RealDisk, RealDiskConfig};
 
 /// The result of a run that has replaced the program.
 pub(super) const UPGRADED: &str = "upgraded";
@@ -115,19 +113,6 @@ pub(super) fn verdict(data: &Path) -> Option<String> {
     (installed == programs::installed_mark(data)).then(|| {
         format!("the program of image {image:.19} failed to start {FAILURES_MAX} times in a row, and the previous one runs; upgrade the host again")
     })
-}
-
-/// Reads the agent's state, which a later program may have written, and starts nothing.
-///
-/// # Errors
-/// When this program cannot read it.
-pub async fn check_state(config: &AgentConfig) -> Result<(), RunError> {
-    let disk = RealDisk::start(&RealDiskConfig::new())?;
-    let _lock = storage::Disk::lock(&disk, &config.data.join("lock")).await?;
-    crate::tasks::check_journal(&disk, &config.tasks_path()).await?;
-    crate::backups::check_journal(&disk, &config.data).await?;
-    AgentStateLog::open(disk, &config.agent_state_path(), config.agent_state.clone()).await?;
-    Ok(())
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! and needs no room on a disk.
 
 use super::{OperationInput, OperationOutput, journal, probation, programs};
-use crate::{credentials::enrol::EnrolError, run::RunError};
+use crate::credentials::enrol::EnrolError;
 use std::{
     collections::BTreeSet,
     convert::Infallible,
@@ -52,8 +52,8 @@ fn service_of(cgroups: &str) -> Option<&str> {
 }
 
 /// Delays the end of an agent whose token was rejected, which systemd would start again every second.
-pub async fn pause_after_rejection(error: &RunError, until: impl Future<Output = ()>) {
-    if matches!(error, RunError::Enrol(EnrolError::Rejected { .. })) && own_service().is_some() {
+pub async fn pause_after_rejection(error: &EnrolError, until: impl Future<Output = ()>) {
+    if matches!(error, EnrolError::Rejected { .. }) && own_service().is_some() {
         tracing::error!(%error, pause = ?REJECTION_PAUSE, "the agent tries again after a pause");
         _ = timeout(REJECTION_PAUSE, until).await;
     }

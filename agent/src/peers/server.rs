@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::{PeerKey, PeerNetwork, Peers};
-use crate::images::stored::blocking;
+use crate::host_files::blocking;
 
 /// The bytes of one message.
 const CHUNK_BYTES: usize = 256 << 10;

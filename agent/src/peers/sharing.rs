@@ -16,7 +16,7 @@ use tonic::Streaming;
 
 use super::watch::{ANSWER, Link};
 use super::{PeerKey, Peers};
-use crate::images::{ImageError, PartProgress};
+use crate::downloads::{ImageError, PartProgress};
 
 /// Smaller content is not worth the wait.
 const SHARED_BYTES_MIN: u64 = 64 << 10;

@@ -5,12 +5,15 @@ use guard::state::{ExitReason, JobExit};
 use model::{JobError, JobKey, RESTARTS_HERE, RestartPolicy, ScheduledState, Workload};
 use planner::retry as backoff;
 
-use super::{ActiveStep, ObservedJob, Tuning};
+use super::{ActiveStep, ObservedJob};
 use crate::agent_state::{
     AcceptedOrder, AgentState, Backoff, JobUpdate, RetryState, SavedJob, Stage, StateRecord,
 };
+use crate::config::Tuning;
 use crate::driver::Cause;
-use crate::executor::IMAGE;
+
+/// Reason of a failure to fetch, verify or unpack an image.
+pub(crate) const IMAGE: &str = "IMAGE";
 
 /// Maximum length of an error text in a report, in bytes.
 const TEXT_BYTES_MAX: usize = 1_024;

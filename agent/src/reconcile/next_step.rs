@@ -11,8 +11,7 @@ use super::start_order::has_completed;
 use super::stop_order::hands_over;
 use super::update::{Part, Role};
 use super::{ActiveStep, Step};
-use crate::agent_state::{AcceptedOrder, Stage, StateRecord};
-use crate::images::needed_by;
+use crate::agent_state::{AcceptedOrder, Stage, StateRecord, needed_by};
 
 impl JobReconciler<'_> {
     /// The next step, or `None` while the job has to wait.

@@ -7,8 +7,10 @@ use model::{Clock, HostProfile, Name};
 use storage::{Disk, Fault};
 
 use crate::control::nodes::ControlNodePool;
+use crate::credentials::rejoin::AcceptanceNotice;
+use crate::downloads::ImageError;
 use crate::driver::{Driver, DriverError};
-use crate::images::{HostImages, ImageError};
+use crate::images::HostImages;
 
 /// Reasons for the agent to exit by itself.
 #[derive(Debug, thiserror::Error)]
@@ -62,8 +64,20 @@ pub struct AgentDependencies<D: Disk> {
     pub secrets: (Arc<SealingKey>, Arc<dyn Entropy>),
     /// Distinguishes this run of the agent from other runs on the same host.
     pub run_id: u64,
+    /// The list of this host's volumes; `None` if its driver's jobs have none.
+    pub volumes: Option<Arc<dyn crate::volumes::VolumeInventory>>,
     /// The means for backups; `None` if this host makes none.
     pub backups: Option<crate::backups::BackupParts>,
     /// The other hosts of its cluster; `None` if this host cannot talk to any.
     pub peers: Option<crate::peers::Peers>,
+}
+
+/// The parts that a simulated agent lacks.
+#[derive(Default)]
+pub(crate) struct HostParts {
+    /// Receives whether control accepts this machine as its host.
+    pub(crate) notices: Option<tokio::sync::mpsc::Sender<AcceptanceNotice>>,
+    pub(crate) link: Option<crate::machine::OperationHandle>,
+    pub(crate) usage: Option<crate::usage::UsageHandle>,
+    pub(crate) volumes: Option<Arc<crate::volumes::VolumeStore>>,
 }

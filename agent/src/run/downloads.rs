@@ -10,8 +10,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::AgentLoop;
-use crate::download_watch::{Contact, DownloadState, DownloadWatch};
-use crate::images::DownloadProgress;
+use crate::download_watch::{Contact, DownloadProgress, DownloadState, DownloadWatch};
 use crate::reconcile::ActiveStep;
 
 /// A `stopAfter` of this length outlasts the backlog of any download, in ms.

@@ -5,8 +5,8 @@ use storage::Disk;
 
 use super::{AgentLoop, RunError};
 use crate::agent_state::StateRecord;
-use crate::host::reserve::Shortage;
-use crate::host_agent::add_component;
+use crate::host::add_component;
+use crate::host_files::reserve::Shortage;
 use crate::reconcile::{ActiveStep, Step};
 
 impl<D: Disk> AgentLoop<D> {

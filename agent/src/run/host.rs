@@ -10,13 +10,12 @@ use tokio::time::sleep;
 
 use super::watches::JobWatches;
 use super::{AgentLoop, RECOVERIES_MAX, RunError};
-use crate::agent_state::AgentState;
+use crate::agent_state::{AgentState, needed_by};
+use crate::data_gc;
 use crate::driver::{GuardPhase, JobState};
 use crate::executor::{ProbeResult, observed_job};
-use crate::host::data_gc;
-use crate::host::naming::{self, DataFolder};
-use crate::host_agent::add_component;
-use crate::images::needed_by;
+use crate::host::naming::DataFolder;
+use crate::host::{add_component, naming};
 use crate::reconcile::{ActiveStep, ObservedJob};
 
 /// The answers of one round of probes, each with the version of its job when it was asked.

@@ -10,8 +10,8 @@ use tokio::time::timeout;
 
 use super::AgentLoop;
 use crate::host::naming;
-use crate::last_lines::attempt::{JobLog, Placed};
-use crate::last_lines::{JobVersion, Moment};
+use crate::logs::last_lines::attempt::{JobLog, Placed};
+use crate::logs::last_lines::{JobVersion, Moment};
 use crate::reconcile::{ActiveStep, ObservedJob, Step, failure_of_program};
 
 /// Time to read the logs. The main loop waits for them, and also has to pass leases on.

@@ -1,9 +1,10 @@
 //! Connects the main loop with the operator of the machine, and downloads images before their update.
 
 use super::AgentLoop;
+use crate::agent_state::needed_by;
 use crate::download_watch::{Contact, DownloadState, DownloadWatch};
-use crate::host_agent::add_component;
-use crate::images::{HostImages, needed_by};
+use crate::host::add_component;
+use crate::images::HostImages;
 use crate::machine::{OperationHandle, OperationInput, OperationOrder, OperationOutput};
 use crate::reconcile::LeaseState;
 use api::v1::{self, agent_message::Message};

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::AgentLoop;
-use crate::host_agent::add_component;
+use crate::host::add_component;
 use crate::peers::{ListedPeer, Peers, SiteView};
 use crate::routes::{Corrections, PeerNews};
 

@@ -11,9 +11,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::AgentLoop;
-use crate::agent_state::Stage;
+use crate::agent_state::{Stage, needed_by};
 use crate::driver::Cause;
-use crate::images::needed_by;
 use crate::reconcile::{Step, reason};
 
 /// The longest a start waits for a check. The check then goes on beside the job.

@@ -17,9 +17,9 @@ use super::AgentLoop;
 use super::machine::MachineWork;
 use super::usage::UsageWork;
 use super::watches::JobWatches;
-use crate::control::session::OutboundQueues;
-use crate::driver::guarded::GuardWatcher;
-use crate::forward::LogForwarding;
+use crate::control::OutboundQueues;
+use crate::driver::GuardWatcher;
+use crate::logs::sinks::LogSinks;
 
 /// A time in the year 2242, in seconds since 1970.
 const NEVER: i64 = 1 << 33;
@@ -50,7 +50,7 @@ impl Rest {
         &mut self,
         machine: &mut MachineWork,
         usage: &mut UsageWork,
-        forwarding: &mut LogForwarding,
+        log_sinks: &mut LogSinks,
     ) {
         tokio::select! {
             biased;
@@ -58,7 +58,7 @@ impl Rest {
             Some(()) = clock_changed(self.clock_changes.as_ref()) => {}
             Some(()) = machine.changed() => {}
             Some(()) = usage.changed() => {}
-            Some(()) = forwarding.changed() => {}
+            Some(()) = log_sinks.changed() => {}
             else => std::future::pending::<()>().await,
         }
     }

@@ -9,7 +9,7 @@ use storage::Disk;
 
 use super::{AgentLoop, RunError};
 use crate::agent_state::StateRecord;
-use crate::control::session::message;
+use crate::control::message;
 
 impl<D: Disk> AgentLoop<D> {
     /// Tells control which data this host has, which jobs run on it, and which of its orders a restore has lost.

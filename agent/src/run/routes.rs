@@ -7,9 +7,10 @@ use api::v1::{self, agent_message::Message};
 use storage::Disk;
 
 use super::AgentLoop;
-use crate::control::session::message;
+use crate::control::message;
+use crate::host::listeners::only_loopback;
 use crate::reconcile::Step;
-use crate::routes::{ReadyCopies, listeners::only_loopback, place_of};
+use crate::routes::{ReadyCopies, place_of};
 
 impl<D: Disk> AgentLoop<D> {
     pub(super) fn accept_routing(&mut self, table: v1::RoutingTable) {

@@ -83,7 +83,7 @@ impl<D: Disk> AgentLoop<D> {
             let named = named_secrets(workload.env.values());
             named.map(|(name, key)| (name.as_str(), key, workload.spec_revision))
         });
-        let mut logins = self.forwarding.logins();
+        let mut logins = self.log_sinks.logins();
         logins.extend(self.backups.iter().flat_map(BackupRunner::secret_keys));
         let mut named: BTreeSet<_> = named.collect();
         named.extend(logins.iter().map(|(name, key)| (name.as_str(), key.as_str(), NEWEST)));

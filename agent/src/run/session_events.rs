@@ -11,8 +11,8 @@ use super::{AgentLoop, RunError, SLEEP_MS_MAX};
 use crate::agent_state::{OrderSet, StaleOrders, StateRecord};
 use crate::backups::BackupRunner;
 use crate::config::AgentConfig;
-use crate::control::session::SessionEvent;
 use crate::host::naming::DataFolder;
+use crate::session::SessionEvent;
 
 impl<D: Disk> AgentLoop<D> {
     /// Handles one session event.
@@ -124,7 +124,7 @@ impl<D: Disk> AgentLoop<D> {
         if self.lease.is_link_slow() && ordered.any(|order| is_at_risk(&order.scheduled.workload)) {
             let name = "its link is too slow for `stop` jobs without stopAfter";
             let remedy = "a round trip takes more than a second, so each break ends them: set stopAfter, such as 2m";
-            crate::host_agent::add_component(facts, model::Component::PROBLEM, name, remedy);
+            crate::host::add_component(facts, model::Component::PROBLEM, name, remedy);
         }
     }
 

@@ -7,8 +7,8 @@ use tokio::time::Instant;
 use super::repairs::START_DELAY_MAX;
 use super::{AgentLoop, RunError};
 use crate::download_watch::DownloadWatch;
-use crate::executor::{FinishedStep, IMAGE};
-use crate::reconcile::{ActiveStep, Step, failed};
+use crate::executor::FinishedStep;
+use crate::reconcile::{ActiveStep, IMAGE, Step, failed};
 
 impl<D: Disk> AgentLoop<D> {
     pub(super) fn begin(&mut self, step: Step) {

@@ -16,8 +16,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
 use crate::control::nodes::ControlNodePool;
-use crate::driver::fake::{FakeHost, JobScript};
-use crate::driver::guarded::GuardWatcher;
+use crate::driver::GuardWatcher;
+use crate::drivers::fake::{FakeHost, JobScript};
 use crate::host::naming::job_id;
 use crate::images::FakeImages;
 use crate::reconcile::FailureStage;
@@ -57,6 +57,7 @@ impl Bench {
         let deps = AgentDependencies {
             peers: None,
             backups: None,
+            volumes: None,
             disk: RealDisk::start(&RealDiskConfig::new()).unwrap(),
             driver: Arc::new(host.driver()),
             images,

@@ -9,9 +9,10 @@ use storage::Disk;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::AgentLoop;
-use crate::control::session::message;
-use crate::usage::{JobStarts, NEARLY_FULL, Problems, UsageHandle};
+use super::{AgentDependencies, AgentLoop, HostParts, RunError, run_with};
+use crate::config::AgentConfig;
+use crate::control::message;
+use crate::usage::{JobStarts, NEARLY_FULL, Problems, UsageHandle, fake};
 
 /// Requests for a history that are answered at a time.
 const REQUESTS_MAX: usize = 16;
@@ -108,5 +109,27 @@ impl<D: Disk> AgentLoop<D> {
             // It fails with the session.
             drop(bulk.send(reply(history)).await);
         });
+    }
+}
+
+/// Like [`crate::run()`], and sends summaries of generated usage. The agent keeps no history, and needs no thread.
+///
+/// # Errors
+/// See [`RunError`].
+pub async fn run_with_fake_usage<D: Disk>(
+    config: AgentConfig,
+    deps: AgentDependencies<D>,
+    until: impl Future<Output = ()>,
+) -> Result<(), RunError> {
+    let handle = fake::handle(config.usage);
+    let parts = HostParts { usage: Some(handle.clone()), ..HostParts::default() };
+    let (driver, every_ms) = (deps.driver.clone(), config.usage.sample_every_ms);
+    let mut ticks = tokio::time::interval(Duration::from_millis(every_ms));
+    let mut agent = Box::pin(run_with(config, deps, parts, until));
+    loop {
+        tokio::select! {
+            ended = &mut agent => return ended,
+            _ = ticks.tick() => fake::add_sample(&handle, driver.boottime_ms(), every_ms),
+        }
     }
 }

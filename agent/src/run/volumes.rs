@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::agent_state::AgentState;
-use crate::control::session::{OutboundQueues, message};
-use crate::images::stored::blocking;
+use crate::control::{OutboundQueues, message};
+use crate::host_files::blocking;
 use crate::volumes::{FolderInfo, VolumeInventory, register::Scan};
 
 /// Least interval between scans, and between attempts to delete a volume.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use model::JobKey;
 use tokio::task::JoinSet;
 
-use crate::driver::guarded::{GuardWatch, GuardWatcher};
+use crate::driver::{GuardWatch, GuardWatcher};
 use crate::host::naming::job_id;
 
 /// The longest time between two probes of a quiet guard.

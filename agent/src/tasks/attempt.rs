@@ -14,12 +14,12 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use super::journal::{AttemptOutcome, SavedRun};
-use crate::control::logs::last_output;
 use crate::driver::{
     Cause, DriverError, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState,
 };
 use crate::executor::{Executor, id_of};
 use crate::host::naming::DataFolder;
+use crate::logs::last_output;
 use crate::reconcile::{Failure, FailureStage};
 
 const POLL_FIRST: Duration = Duration::from_millis(20);
@@ -62,7 +62,7 @@ impl<D: Disk> TaskAttempt<D> {
     /// Fetches the image and puts everything in place. The download ends when the run is `unwanted`.
     pub(super) async fn prepare(self, mut unwanted: oneshot::Receiver<()>) -> Result<(), Failure> {
         let TaskOrder { job, deployment, workload, assignment, .. } = &self.order;
-        let images = crate::images::needed_by(workload).filter(|image| *image != OWN_PROGRAM);
+        let images = crate::agent_state::needed_by(workload).filter(|image| *image != OWN_PROGRAM);
         for image in images.collect::<Vec<_>>() {
             tokio::select! {
                 biased;

@@ -6,8 +6,8 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Activity, TaskRunner, TaskWorkResult};
+use crate::agent_state::needed_by;
 use crate::download_watch::{Contact, DownloadState};
-use crate::images::needed_by;
 
 impl<D: Disk> TaskRunner<D> {
     /// Looks at the downloads of all runs that are being prepared.

@@ -12,7 +12,7 @@ use model::{Rejection, Uid, rejection::Code};
 use nix::sys::statvfs::fstatvfs;
 use tonic::Streaming;
 
-use crate::images::stored::blocking;
+use crate::host_files::blocking;
 
 /// An input leaves this much of the disk to the volumes.
 const FREE_BYTES_MIN: u64 = 256 << 20;

@@ -9,14 +9,12 @@ use model::{
     TaskState, Timestamp, Uid, retry::next_delay_ms,
 };
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
-use storage::codec::{Versioned, decode_latest, encode};
+use storage::codec::Versioned;
 use storage::{Disk, Fault};
 
 use super::schedule::SavedSchedule;
+use crate::host_files::{read_checked, write_checked};
 use crate::reconcile::Failure;
-
-const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// Results of one-time runs that stay after control has them.
 const RESULTS_KEPT: usize = 256;
@@ -70,35 +68,6 @@ pub(crate) enum AttemptOutcome {
     NotStarted,
     /// State, exit code, message and output.
     Ended(TaskProgress),
-}
-
-/// Reads a file of [`write_checked`]. A missing or damaged one gives the default.
-pub(crate) async fn read_checked<V: Versioned<Latest: Default>, D: Disk>(
-    disk: &D,
-    path: &Path,
-) -> Result<V::Latest, Fault> {
-    let bytes = match disk.read_file(path, FILE_BYTES_MAX).await {
-        Err(fault) if fault.is_not_found() => return Ok(Default::default()),
-        read => read?,
-    };
-    match bytes.split_first_chunk::<32>().filter(|(sum, body)| Sha256::digest(body)[..] == sum[..])
-    {
-        Some((_, body)) => decode_latest::<V>(body),
-        None => {
-            tracing::error!(path = %path.display(), "a file is damaged: its schedules wait for orders from the control plane");
-            Ok(Default::default())
-        }
-    }
-}
-
-/// Replaces a file with a checksum and a value.
-pub(crate) async fn write_checked<D: Disk>(
-    disk: &D,
-    path: &Path,
-    value: &(impl Serialize + Sync),
-) -> Result<(), Fault> {
-    let body = encode(value)?;
-    disk.replace_file(path, [&Sha256::digest(&body)[..], &body].concat().into()).await
 }
 
 impl TaskJournal {

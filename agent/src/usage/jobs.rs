@@ -11,7 +11,7 @@ use model::JobKey;
 use super::processes::{Processes, TreeUsage};
 use super::sample::{CpuRate, JobSample, RunningJob};
 use crate::driver::JobState;
-use crate::driver::guarded::GuardedConfig;
+use crate::drivers::guarded::GuardedConfig;
 use crate::host::naming::job_id;
 
 /// The counters of one start of a job.

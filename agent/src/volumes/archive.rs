@@ -79,7 +79,7 @@ pub(super) fn disk_usage(folder: &Path) -> io::Result<u64> {
 }
 
 /// The approximate bytes of a folder's archive, in which sparse files have their full length.
-pub(super) fn size(folder: &Path) -> io::Result<u64> {
+pub(crate) fn size(folder: &Path) -> io::Result<u64> {
     let mut bytes = 2 * BLOCK_BYTES;
     walk(Path::new("."), folder, &mut |Entry { found, .. }| {
         let data = if found.is_file() { found.len() / found.nlink().max(1) } else { 0 };
@@ -96,7 +96,7 @@ pub(super) fn pack(parts: &[(PathBuf, PathBuf)], to: impl Write) -> io::Result<D
 
 /// Writes files or folders as an archive; each part is a path in the archive and one on the disk. After an error the
 /// archive lacks its end, so that no reader takes it for complete.
-pub(super) fn write<W: Write>(parts: &[(PathBuf, PathBuf)], to: W) -> io::Result<W> {
+pub(crate) fn write<W: Write>(parts: &[(PathBuf, PathBuf)], to: W) -> io::Result<W> {
     let mut archive = Builder::new(Closable(Some(to)));
     let mut linked = BTreeMap::new();
     let packed = parts.iter().try_for_each(|(path, at)| {

@@ -21,7 +21,7 @@ use self::containers::Container;
 use self::plan::{Filling, Plan};
 use super::exchange::{self, Exchange, Purpose};
 use super::{Temporary, VolumeError, VolumeStore, archive, tasks::rejection_of};
-use crate::driver::guarded::mounts::check_folder;
+use crate::host::mounts::check_folder;
 
 /// Bytes between two reports of progress.
 const PROGRESS_BYTES: u64 = 16 << 20;

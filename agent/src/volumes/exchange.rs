@@ -18,17 +18,17 @@ use super::{Temporary, VolumeError, VolumeStore, inventory, layout, sync_above};
 const INTENT: &str = "+exchange.json";
 
 /// The new data of a volume.
-pub(super) struct Filling {
-    pub(super) key: VolumeKey,
+pub(crate) struct Filling {
+    pub(crate) key: VolumeKey,
     /// The driver of the job, if the volume is a data folder.
-    pub(super) driver: Option<DriverKind>,
+    pub(crate) driver: Option<DriverKind>,
     /// `None` removes the volume, so that its job makes a new one.
-    pub(super) new: Option<Temporary>,
+    pub(crate) new: Option<Temporary>,
 }
 
 /// The reason for an exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     /// The earlier files are deleted.
     Import,
     /// The earlier files become a volume of another name, and the revision is noted.
@@ -37,11 +37,11 @@ pub(super) enum Purpose {
 
 /// The terms of an exchange.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Exchange {
-    pub(super) purpose: Purpose,
-    pub(super) revision: Revision,
+pub(crate) struct Exchange {
+    pub(crate) purpose: Purpose,
+    pub(crate) revision: Revision,
     /// Whether the volumes may have files.
-    pub(super) replace: bool,
+    pub(crate) replace: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -95,7 +95,7 @@ impl Move {
 
 impl VolumeStore {
     /// Replaces all these volumes of one deployment and cluster, or none.
-    pub(super) fn exchange(&self, all: Vec<Filling>, terms: Exchange) -> Result<(), VolumeError> {
+    pub(crate) fn exchange(&self, all: Vec<Filling>, terms: Exchange) -> Result<(), VolumeError> {
         let Some(first) = all.first() else { return Ok(()) };
         let cluster = layout::cluster_of(&self.root, &first.key);
         for new in all.iter().flat_map(|filling| &filling.new) {
@@ -195,13 +195,13 @@ impl VolumeStore {
     }
 
     /// Whether the restore of this revision is in place.
-    pub(super) fn has_restored(&self, cluster: &Path, revision: Revision) -> bool {
+    pub(crate) fn has_restored(&self, cluster: &Path, revision: Revision) -> bool {
         let noted = read_json::<Revision>(&layout::last_restore(&self.root, cluster));
         noted.is_ok_and(|noted| noted == revision)
     }
 
     /// Ends an interrupted exchange in the folder of a deployment and cluster, if there is one.
-    pub(super) fn settle(&self, cluster: &Path) -> io::Result<()> {
+    pub(crate) fn settle(&self, cluster: &Path) -> io::Result<()> {
         let file = cluster.join(INTENT);
         // A start must not wait for the exchange of another deployment.
         let unseen = file.exists().then(|| storage::lock(&self.exchanging));

@@ -117,7 +117,7 @@ pub(super) fn is_data_volume(folder: &Path, info: &FolderInfo) -> bool {
 }
 
 /// Whether a volume has files of its job.
-pub(super) fn has_files(root: &Path, key: &VolumeKey) -> bool {
+pub(crate) fn has_files(root: &Path, key: &VolumeKey) -> bool {
     let info = JobFolders::of_volume(root, key)
         .filter(|_| key.id.is_data_folder())
         .and_then(|job| job.info());

@@ -38,12 +38,12 @@ pub(super) fn temporaries(root: &Path) -> PathBuf {
     root.join("data").join("+tmp")
 }
 
-pub(super) fn backup_sets(root: &Path) -> PathBuf {
+pub(crate) fn backup_sets(root: &Path) -> PathBuf {
     root.join("data").join("+backups")
 }
 
 /// The folder of one deployment on one cluster, from the names of tenant, deployment and cluster.
-pub(super) fn cluster(root: &Path, names: [&Name; 3]) -> PathBuf {
+pub(crate) fn cluster(root: &Path, names: [&Name; 3]) -> PathBuf {
     names.iter().fold(root.join("data"), |path, name| path.join(name.as_str()))
 }
 
@@ -65,7 +65,7 @@ pub(super) fn last_restore(root: &Path, cluster: &Path) -> PathBuf {
 }
 
 /// The folder of a volume, which may not exist. `None` for a data folder about which nothing is known.
-pub(super) fn folder_of(root: &Path, key: &VolumeKey) -> Option<PathBuf> {
+pub(crate) fn folder_of(root: &Path, key: &VolumeKey) -> Option<PathBuf> {
     let path = match &key.id {
         VolumeId::Named(name) => {
             return Some(cluster_of(root, key).join(NAMED).join(name.as_str()));
@@ -107,7 +107,7 @@ pub struct FolderInfo {
 
 impl FolderInfo {
     /// The description of a folder whose job was gone before the agent kept descriptions.
-    pub(super) fn guessed(folder: &Path) -> Self {
+    pub(crate) fn guessed(folder: &Path) -> Self {
         let container = [OWN_DATA, UNNAMED].iter().all(|part| folder.join(part).is_dir())
             && fs::read_dir(folder).is_ok_and(|entries| entries.count() == 2);
         Self { container, ..Self::default() }
@@ -125,7 +125,7 @@ impl JobFolders {
         Self { root: root.to_owned(), key }
     }
 
-    pub(super) fn of_volume(root: &Path, key: &VolumeKey) -> Option<Self> {
+    pub(crate) fn of_volume(root: &Path, key: &VolumeKey) -> Option<Self> {
         let VolumeId::OfJob { application, slot, .. } = key.id.clone() else { return None };
         let VolumeKey { tenant, deployment, cluster, .. } = key.clone();
         Some(Self::new(root, JobKey { tenant, deployment, cluster, application, slot }))
@@ -149,7 +149,7 @@ impl JobFolders {
         removed(fs::remove_file(self.marks_path())).and(removed(fs::remove_file(self.info_path())))
     }
 
-    pub(super) fn info(&self) -> Option<FolderInfo> {
+    pub(crate) fn info(&self) -> Option<FolderInfo> {
         read_json(&self.info_path()).ok()
     }
 
@@ -276,7 +276,7 @@ pub(crate) fn is_detached(owner: Uid) -> bool {
 /// Detaches all data below `root`, because another control plane may reuse the names of its deployments. An interrupted
 /// call can be repeated.
 pub(crate) fn detach_all(root: &Path) -> io::Result<()> {
-    crate::driver::guarded::mounts::check_folder(root, &root.join("data"))?;
+    crate::host::mounts::check_folder(root, &root.join("data"))?;
     super::register::clear(root)?;
     for (tenant, _) in super::inventory::named_folders(&root.join("data")) {
         for cluster in super::inventory::clusters(root, &tenant) {

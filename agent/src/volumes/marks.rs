@@ -31,7 +31,7 @@ impl VolumeStore {
     }
 
     /// The mark of a volume. One that cannot be read counts as none.
-    pub(super) fn mark(&self, key: &VolumeKey) -> Option<DataMark> {
+    pub(crate) fn mark(&self, key: &VolumeKey) -> Option<DataMark> {
         let (file, name) = self.place_of_mark(key)?;
         read_json::<Marks>(&file).ok()?.remove(&name)
     }

@@ -94,7 +94,7 @@ impl VolumeStore {
     }
 
     /// Whether a scan has seen a volume, and nobody has deleted it since.
-    pub(super) fn has_had(&self, key: &VolumeKey) -> bool {
+    pub(crate) fn has_had(&self, key: &VolumeKey) -> bool {
         let own = key.to_string().replace('+', "/");
         let names = self.registered().remove(&key.tenant).unwrap_or_default();
         names.iter().any(|name| name.replace('+', "/") == own)

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tonic::Streaming;
 
 use super::{VolumeError, VolumeStore, docker};
-use crate::images::stored::blocking;
+use crate::host_files::blocking;
 
 /// Most bytes of an archive in one message.
 const PART_BYTES: usize = 128 << 10;

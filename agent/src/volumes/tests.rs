@@ -9,19 +9,19 @@ use super::*;
 const DB: &str = "db/north/pg/0/var/lib/data";
 const DB_FOLDER: &str = "data/acme/db/north/pg/0@7-0/volumes/var+lib+data";
 
-pub(super) struct Host {
-    pub(super) root: tempfile::TempDir,
-    pub(super) store: VolumeStore,
+pub(crate) struct Host {
+    pub(crate) root: tempfile::TempDir,
+    pub(crate) store: VolumeStore,
 }
 
-pub(super) fn key(name: &str) -> VolumeKey {
+pub(crate) fn key(name: &str) -> VolumeKey {
     let tenant = Name::new("acme").unwrap();
     VolumeKey::parse(&tenant, name, &tenant).unwrap()
 }
 
 impl Host {
     /// A host with these files; a path that ends in `/` is a folder.
-    pub(super) fn with(paths: &[&str]) -> Self {
+    pub(crate) fn with(paths: &[&str]) -> Self {
         let root = tempfile::tempdir().unwrap();
         for path in paths.iter().chain(&["jobs/"]) {
             let (folder, name) = path.rsplit_once('/').unwrap();
@@ -37,7 +37,7 @@ impl Host {
         Self::with(&[&format!("{DB_FOLDER}/rows"), "data/acme/db/north/pg/0@7-0/data/"])
     }
 
-    pub(super) fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         self.store.list(&Name::new("acme").unwrap(), &BTreeMap::new()).into_iter().collect()
     }
 
@@ -47,7 +47,7 @@ impl Host {
         archive
     }
 
-    pub(super) fn folder(&self, name: &str) -> PathBuf {
+    pub(crate) fn folder(&self, name: &str) -> PathBuf {
         layout::folder_of(self.root.path(), &key(name)).unwrap()
     }
 }
@@ -183,7 +183,7 @@ fn volume_on_a_missing_disk_does_not_count_as_gone() {
     let host = Host::with(&["mounts/", "data/acme/db/"]);
     let root = fs::canonicalize(host.root.path()).unwrap();
     let point = root.join("data/acme/db");
-    let mark = crate::driver::guarded::mounts::mark_of(&root, &point);
+    let mark = crate::host::mounts::mark_of(&root, &point);
     files::write_json(&mark, &point).unwrap();
     host.store.check_disks().unwrap_err();
     host.store.size(&key(DB)).unwrap_err();

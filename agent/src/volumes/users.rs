@@ -14,21 +14,21 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use super::{VolumeError, VolumeStore, layout};
 use crate::driver::JobSpec;
 use crate::host::naming::{self, DataFolder};
-use crate::images::stored::blocking;
+use crate::host_files::blocking;
 
 /// Held for reading while a job starts, and for writing while volumes are copied, replaced or removed. It counts the
 /// starts.
-pub(super) type StartLock = RwLock<AtomicU64>;
+pub(crate) type StartLock = RwLock<AtomicU64>;
 
 /// The share of one start in a [`StartLock`].
 pub(crate) type StartHold = OwnedRwLockReadGuard<AtomicU64>;
 
 /// A job or task that is prepared on this host.
-pub(super) struct User {
-    pub(super) dir: PathBuf,
+pub(crate) struct User {
+    pub(crate) dir: PathBuf,
     /// The job whose data folder it has. A task may share that of an application.
-    pub(super) key: JobKey,
-    pub(super) spec: Box<JobSpec>,
+    pub(crate) key: JobKey,
+    pub(crate) spec: Box<JobSpec>,
 }
 
 /// Whether a job of the volume's deployment and cluster mounts it.
@@ -47,7 +47,7 @@ pub(super) fn uses(job: &JobKey, spec: &JobSpec, id: &VolumeId) -> bool {
 
 impl User {
     /// Whether it may change a volume of its deployment and cluster.
-    pub(super) fn writes(&self, id: &VolumeId) -> bool {
+    pub(crate) fn writes(&self, id: &VolumeId) -> bool {
         let VolumeId::Named(name) = id else { return uses(&self.key, &self.spec, id) };
         let mut mounts = self.spec.process.volumes.iter();
         mounts.any(|volume| volume.name.as_ref() == Some(name) && !volume.read_only)
@@ -56,7 +56,7 @@ impl User {
 
 impl VolumeStore {
     /// The lock of the folder of one deployment on one cluster.
-    pub(super) fn start_lock(&self, cluster: &Path) -> Arc<StartLock> {
+    pub(crate) fn start_lock(&self, cluster: &Path) -> Arc<StartLock> {
         let mut all = storage::lock(&self.start_locks);
         all.retain(|_, lock| Arc::strong_count(lock) > 1);
         all.entry(cluster.to_owned()).or_default().clone()
@@ -75,13 +75,13 @@ impl VolumeStore {
     }
 
     /// Those of [`Self::prepared`] that may have processes.
-    pub(super) fn users(&self, cluster: &Path) -> io::Result<Vec<User>> {
+    pub(crate) fn users(&self, cluster: &Path) -> io::Result<Vec<User>> {
         let all = self.prepared(cluster)?.into_iter();
         all.filter_map(|user| is_up(&user.dir).map(|up| up.then_some(user)).transpose()).collect()
     }
 
     /// The jobs and tasks on the data in the folder of one deployment on one cluster.
-    pub(super) fn prepared(&self, cluster: &Path) -> io::Result<Vec<User>> {
+    pub(crate) fn prepared(&self, cluster: &Path) -> io::Result<Vec<User>> {
         let mut all = Vec::new();
         for entry in fs::read_dir(self.root.join(naming::JOBS))? {
             let dir = entry?.path();

@@ -4,8 +4,8 @@ use std::fs;
 use std::sync::Arc;
 
 use agent::driver::conformance::{must, name};
-use agent::driver::guarded::{GuardedConfig, GuardedDriver};
 use agent::driver::{Cause, Driver, DriverError, JobSpec};
+use agent::drivers::guarded::{GuardedConfig, GuardedDriver};
 use serde_json::{Value, json};
 
 use crate::container;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::driver::conformance::{DriverFixture, TestBehaviour, must};
-use agent::driver::guarded::{GuardedConfig, GuardedDriver};
 use agent::driver::{
     Driver, DriverKind, JobId, JobSpec, JobState, LogPosition, LogStream, Winsize,
 };
+use agent::drivers::guarded::{GuardedConfig, GuardedDriver};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use guard::spec::{JobLimits, LogLimits, ModuleSpec, OnDisconnect};

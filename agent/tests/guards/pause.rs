@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use agent::backups::{CaptureMethod, CaptureRequest, DataOwner, JobProgram};
+use agent::backups::LocalBackups;
+use agent::backups::{CaptureMethod, CaptureRequest, DataOwner, DiskBackups, JobProgram};
 use agent::driver::conformance::{must, name, until};
-use agent::driver::guarded::{GuardedConfig, GuardedDriver};
 use agent::driver::{CommandSpec, Driver, DriverKind, ExitReason, GuardPhase, JobId, JobSpec};
+use agent::drivers::guarded::{GuardedConfig, GuardedDriver};
 use guard::pause::{JobPause, PauseError};
 use guard::spec::OnDisconnect;
 use model::{BackupCause, Name, Probe, ProbeCheck};
@@ -175,7 +176,7 @@ async fn with_writer() -> GuardedFixture {
 
 pub(crate) async fn backup_is_of_one_instant_or_none() {
     let fixture = with_writer().await;
-    let local = fixture.driver.local_backups().unwrap();
+    let local = DiskBackups::of(&fixture.driver);
     let captured = local.capture(&request(CaptureMethod::Pause)).await.unwrap();
     let mut archive = tar::Archive::new(fs::File::open(&captured.archives[0].path).unwrap());
     let sizes = Vec::from_iter(archive.entries().unwrap().map(|entry| entry.unwrap().size()));
@@ -183,7 +184,7 @@ pub(crate) async fn backup_is_of_one_instant_or_none() {
 
     // Reading it takes less than two such pauses, or it is not paused at all.
     let config = GuardedConfig { pause_ms_max: 15, ..GuardedConfig::new(fixture.path("")) };
-    let hasty = must(GuardedDriver::open(config).await, "open").local_backups().unwrap();
+    let hasty = DiskBackups::of(&must(GuardedDriver::open(config).await, "open"));
     for _again in 0..2 {
         let error = hasty.capture(&request(CaptureMethod::Pause)).await.unwrap_err();
         assert!(
@@ -213,7 +214,7 @@ pub(crate) async fn dump_stands_only_for_the_volumes_of_its_application() {
     let command = ["/job", "job", "tell", "rows"].map(String::from).into();
     let dump =
         request(CaptureMethod::Dump(JobProgram { application: Name::new("db").ok(), command }));
-    let captured = fixture.driver.local_backups().unwrap().capture(&dump).await.unwrap();
+    let captured = DiskBackups::of(&fixture.driver).capture(&dump).await.unwrap();
     let files = captured.archives.iter().map(|local| local.path.file_name().unwrap());
     assert_eq!(Vec::from_iter(files), ["dump", "pages.tar", "uploads.tar"]);
     assert_eq!(captured.origins.len(), 3);
@@ -223,15 +224,14 @@ pub(crate) async fn dump_stands_only_for_the_volumes_of_its_application() {
     spec.data_dir = fixture.path(&DATA.replace("till/2", "db/3"));
     fixture.up(&name("second"), spec).await;
     let (local, again) =
-        (fixture.driver.local_backups().unwrap(), CaptureRequest { set: "2".to_owned(), ..dump });
+        (DiskBackups::of(&fixture.driver), CaptureRequest { set: "2".to_owned(), ..dump });
     let captured = local.capture(&again).await.unwrap();
     assert!(captured.archives.iter().all(|own| own.archive.volume.is_some()), "{captured:?}");
 }
 
 pub(crate) async fn dump_counts_only_if_its_command_succeeds() {
     let fixture = with_writer().await;
-    let (local, owner) =
-        (fixture.driver.local_backups().unwrap(), request(CaptureMethod::Live).owner);
+    let (local, owner) = (DiskBackups::of(&fixture.driver), request(CaptureMethod::Live).owner);
     let shell = |script: &str| JobProgram {
         application: None,
         command: ["sh", "-c", script].map(String::from).into(),

@@ -3,8 +3,8 @@
 use std::fs;
 
 use agent::driver::conformance::{must, name, until};
-use agent::driver::guarded::{GuardedConfig, GuardedDriver};
 use agent::driver::{Driver, DriverKind, GuardPhase, JobSpec, JobState};
+use agent::drivers::guarded::{GuardedConfig, GuardedDriver};
 use model::{Probe, ProbeCheck};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

@@ -3,8 +3,8 @@
 
 use agent::{
     AgentConfig, Capacity, ContainersConfig, DataGcConfig, GuardsConfig, LogSendConfig,
-    MachineConfig, NetworkConfig, SessionConfig, WorkConfig, agent_state::log::AgentStateConfig,
-    reconcile::Tuning,
+    MachineConfig, NetworkConfig, SessionConfig, WorkConfig,
+    config::{AgentStateConfig, Tuning},
 };
 use node::config::{AGENT_ENV_PREFIX, ConfigError, foreign, load};
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use super::{
     print,
 };
 use agent::agent_state::log::last_reports;
-use agent::control::contact::{self, Contact};
+use agent::contact::{self, Contact};
 use agent::guard::{files, state::GuardPhase};
 use agent::host::local::{self, LocalError, LocalJob};
 use anyhow::Result;

@@ -1,6 +1,6 @@
 //! `muster agent wait`: tells whether the agent of this machine has got in contact, for the install line.
 
-use agent::control::contact::{self, Contact, ContactRecord};
+use agent::contact::{self, Contact, ContactRecord};
 use anyhow::{Context, Result};
 use cli::{Failure, GlobalFlags, exit};
 use identity::{CertificateBundle, JoinToken};

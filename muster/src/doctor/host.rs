@@ -8,7 +8,7 @@ use super::{
     subjects::{AGENT_DATA, is_same_folder, unit_variables},
 };
 use crate::agent_verb::settings::AgentSettings;
-use agent::control::contact::{self, Contact};
+use agent::contact::{self, Contact};
 use agent::{AgentConfig, driver::JobState, guard::files};
 use api::{rpc, v1};
 use futures::future::select_ok;

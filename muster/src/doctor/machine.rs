@@ -6,10 +6,8 @@ use super::{
     subjects::{AGENT_DATA, Subjects},
 };
 use agent::{
-    driver::{
-        Capability, Driver, DriverKind, GuardPhase, JobSpec,
-        guarded::{GuardedConfig, GuardedDriver},
-    },
+    driver::{Capability, Driver, DriverKind, GuardPhase, JobSpec},
+    drivers::guarded::{GuardedConfig, GuardedDriver},
     guard::{
         files, is_guarded,
         state::{JobState, ShortfallKind},

@@ -11,19 +11,20 @@ use super::{
     recorder::Recorder,
 };
 use agent::{
-    agent_state::log::{AgentStateConfig, AgentStateLog},
+    agent_state::log::AgentStateLog,
+    config::AgentStateConfig,
     driver::{
         Capability, Driver, DriverError, JobId, JobSpec, JobState, LogChunk, LogPosition,
-        LogStream, RecoveredJob, SecretVariable, fake::FakeDriver,
+        LogStream, RecoveredJob, SecretVariable,
     },
+    drivers::fake::FakeDriver,
     host::naming::{is_task, job_id},
-    volumes::VolumeInventory,
 };
 use futures::{FutureExt as _, future::BoxFuture};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Mutex, PoisonError},
 };
 use storage::disk::simulated::SimulatedDisk;
 
@@ -202,10 +203,6 @@ impl Driver for CheckedDriver {
 
     fn remove<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<(), DriverError>> {
         self.driver.remove(job)
-    }
-
-    fn inventory(&self) -> Option<Arc<dyn VolumeInventory>> {
-        Some(Arc::new(self.volumes.clone()?))
     }
 
     fn remove_data<'a>(&'a self, data_dir: &'a Path) -> BoxFuture<'a, Result<(), DriverError>> {

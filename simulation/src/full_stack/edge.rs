@@ -16,10 +16,8 @@ use super::{
 };
 use agent::{
     AgentDependencies, ControlNodePool,
-    driver::{
-        Driver as _, JobId, JobSpec,
-        fake::{FakeHost, JobScript},
-    },
+    driver::{Driver as _, JobId, JobSpec},
+    drivers::fake::{FakeHost, JobScript},
     host::naming::{is_task, job_id},
     images::FakeImages,
 };
@@ -181,6 +179,7 @@ impl EdgeMachine {
         let parts = AgentDependencies {
             peers: None,
             backups: self.volumes.as_ref().map(VolumeDisk::backup_parts),
+            volumes: self.volumes.clone().map(|volumes| Arc::new(volumes) as _),
             disk: self.disk_of(common, life),
             driver: Arc::new(CheckedDriver::new(self, common)),
             images: Arc::new(self.images.clone()),

@@ -7,7 +7,8 @@
 use super::{net::Endpoint, recorder::Recorder, task_starts::TaskStarts};
 use crate::oracle::{ShadowState, after, follow, make_the_state};
 use agent::{
-    driver::{JobId, JobSpec, fake::FakeHost},
+    driver::{JobId, JobSpec},
+    drivers::fake::FakeHost,
     guard::spec::OnDisconnect,
 };
 use consensus::{Ledger as _, RaftLedger, WatchError, WatchEvent};

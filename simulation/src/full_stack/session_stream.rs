@@ -8,7 +8,8 @@ use super::{
     edge,
     net::{Endpoint, Net},
 };
-use agent::agent_state::log::{AgentStateConfig, AgentStateLog};
+use agent::agent_state::log::AgentStateLog;
+use agent::config::AgentStateConfig;
 use api::{
     convert::session,
     network::{AddressError, CallError, RpcChannel},

@@ -3,10 +3,8 @@
 
 use super::net::Endpoint;
 use crate::names::name;
-use agent::driver::{
-    JobId, JobSpec,
-    fake::{FakeHost, JobScript},
-};
+use agent::driver::{JobId, JobSpec};
+use agent::drivers::fake::{FakeHost, JobScript};
 use model::{Name, State, TaskState};
 use std::collections::BTreeSet;
 

@@ -11,8 +11,9 @@ use super::{
 };
 use crate::machine::SimulatedMachine;
 use agent::{
-    agent_state::{AgentState, OrderSet, StaleOrders, StateBounds, StateRecord},
-    reconcile::{ActiveStep, LeaseState, ObservedJob, ReconcileInput, Tuning, failed, reconcile},
+    agent_state::{AgentState, OrderSet, StaleOrders, StateRecord},
+    config::{StateBounds, Tuning},
+    reconcile::{ActiveStep, LeaseState, ObservedJob, ReconcileInput, failed, reconcile},
 };
 use model::{Component, Digest, DriverKind, Facts, HostProfile, JobKey, Name, Resources};
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,10 +2,8 @@
 //! file is read as it is, and again with corrected checksums.
 
 use super::seal::{SEGMENT, SNAPSHOT, digested, seal, sealed};
-use agent::agent_state::{
-    AgentState, StateRecord,
-    log::{AgentStateConfig, AgentStateLog},
-};
+use agent::agent_state::{AgentState, StateRecord, log::AgentStateLog};
+use agent::config::AgentStateConfig;
 use artifact::{Store, StoreConfig};
 use bytes::Bytes;
 use consensus::backup::Backup;

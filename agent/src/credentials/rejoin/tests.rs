@@ -13,9 +13,9 @@ use storage::disk::real::{RealDisk, RealDiskConfig};
 use super::*;
 use crate::control::nodes::ControlNodePool;
 use crate::credentials::enrol::{JoinOptions, time_of};
-use crate::driver::JobId;
-use crate::driver::fake::FakeHost;
-use crate::driver::fake::tests::spec;
+use crate::driver::{Driver, JobId};
+use crate::drivers::fake::{FakeHost, tests::spec};
+use crate::host_agent::folder::install_next_identity;
 
 const NOW_MS: u64 = 1_700_000_000_000;
 

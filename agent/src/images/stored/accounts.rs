@@ -7,10 +7,8 @@ use std::sync::atomic::Ordering;
 use model::{Digest, ImageTransfer};
 use storage::{Disk, lock};
 
-use super::{StoredImages, digest_in_store};
-use crate::images::room::Room;
-use crate::images::transfer::Fetch;
-use crate::images::{ImageError, WithoutLink};
+use super::StoredImages;
+use crate::downloads::{Fetch, ImageError, WithoutLink, local::digest_in_store, room::Room};
 
 const TRANSFERS: &str = "transfers.json";
 

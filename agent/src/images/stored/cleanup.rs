@@ -6,11 +6,11 @@ use artifact::app_image::files::FileCache;
 use model::Digest;
 use storage::Disk;
 
-use super::{StoredImages, blocking, digest_in_store, download::DELTA, store_error};
-use crate::images::container::transient;
+use super::{StoredImages, download::DELTA, store_error};
+use crate::downloads::{ImageError, local::digest_in_store, room::Room};
+use crate::host_files::blocking;
 use crate::images::prune::prune;
-use crate::images::room::Room;
-use crate::images::{HostImages, ImageError, import};
+use crate::images::{HostImages, container::transient, import};
 
 impl<D: Disk> StoredImages<D> {
     /// See [`HostImages::retain`].

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::{StoredImages, digest_in_store, disk_error, files, store_error};
-use crate::images::transfer::Fetch;
-use crate::images::{
+use super::{StoredImages, disk_error, files, store_error};
+use crate::downloads::{
     DownloadSource, DownloadStream, ImageError, NodeError, PartProgress, WithoutLink,
 };
+use crate::downloads::{Fetch, local::digest_in_store};
 use crate::peers::{PeerSource, Wish};
 use api::v1;
 use artifact::{UploadId, UploadStart, app_image::files::FileCache};

@@ -16,9 +16,10 @@ use bytes::Bytes;
 use model::{Digest, Name};
 use storage::{Disk, Fault, with_causes};
 
-use super::{Ask, StoredImages, blocking, digest_in_store, disk_error, store_error};
-use crate::images::transfer::Fetch;
-use crate::images::{DownloadSource, DownloadStream, ImageError, NodeError, PartProgress};
+use super::{Ask, StoredImages, disk_error, store_error};
+use crate::downloads::{DownloadSource, DownloadStream, ImageError, NodeError, PartProgress};
+use crate::downloads::{Fetch, local::digest_in_store};
+use crate::host_files::blocking;
 
 /// The files of an image that this host lacks.
 pub(super) struct Missing {

@@ -8,8 +8,9 @@ use guard::spec::ModuleSpec;
 use model::Digest;
 use storage::Disk;
 
-use super::{StoredImages, blocking, disk_error};
-use crate::images::ImageError;
+use super::{StoredImages, disk_error};
+use crate::downloads::ImageError;
+use crate::host_files::blocking;
 use crate::images::modules::{UnpackedImage, digest_of_file, lone_module, spec_of};
 
 impl<D: Disk> StoredImages<D> {

@@ -8,11 +8,11 @@ use guard::layout::{ContainerImage, DESCRIPTION};
 use model::{Digest, Name};
 use storage::Disk;
 
-use super::{StoredImages, blocking, digest_in_store, store_error};
-use crate::images::container::transient;
+use super::{StoredImages, store_error};
+use crate::downloads::{Fetch, ImageError, WithoutLink, local::digest_in_store};
+use crate::host_files::blocking;
 use crate::images::modules::UnpackedImage;
-use crate::images::transfer::Fetch;
-use crate::images::{ImageError, WithoutLink, checksum};
+use crate::images::{checksum, container::transient};
 
 impl<D: Disk> StoredImages<D> {
     pub(super) async fn check_and_mend(

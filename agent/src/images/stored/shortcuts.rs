@@ -9,12 +9,12 @@ use api::v1;
 use model::Digest;
 use storage::Disk;
 
+use super::StoredImages;
 use super::files::{Missing, on_disk, stored_bytes};
-use super::{StoredImages, blocking};
-use crate::images::ImageError;
+use crate::downloads::{Fetch, ImageError};
+use crate::host_files::blocking;
 use crate::images::deltas::{DELTA_BYTES_MIN, applied};
 use crate::images::modules::{UnpackedImage, digest_of_file};
-use crate::images::transfer::Fetch;
 use crate::peers::{PeerSource, Wish};
 
 /// The application whose images upgrade agents, and the program of this one.

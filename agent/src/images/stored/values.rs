@@ -3,8 +3,8 @@
 use model::{Digest, Name};
 use storage::Disk;
 
-use super::{StoredImages, digest_in_store, store_error};
-use crate::images::{ImageError, WithoutLink};
+use super::{StoredImages, store_error};
+use crate::downloads::{ImageError, WithoutLink, local::digest_in_store};
 
 impl<D: Disk> StoredImages<D> {
     pub(super) async fn read_values(

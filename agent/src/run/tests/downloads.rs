@@ -7,7 +7,9 @@ use futures::future::BoxFuture;
 use guard::spec::ModuleSpec;
 
 use super::*;
-use crate::images::{DownloadProgress, HostImages, ImageError};
+use crate::download_watch::DownloadProgress;
+use crate::downloads::ImageError;
+use crate::images::HostImages;
 
 /// The only image whose download ends.
 const SMALL: Digest = Digest([9; 32]);

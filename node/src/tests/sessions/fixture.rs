@@ -7,7 +7,7 @@ use crate::{
 };
 use agent::{
     AgentDependencies, ControlNodePool,
-    driver::fake::{FakeHost, JobScript},
+    drivers::fake::{FakeHost, JobScript},
     images::FakeImages,
 };
 use api::{
@@ -370,6 +370,7 @@ impl SessionFixture {
         let parts = AgentDependencies {
             peers: None,
             backups: None,
+            volumes: None,
             disk: machine.disk.clone(),
             driver: Arc::new(machine.host.driver()),
             images: Arc::new(machine.images.clone()),

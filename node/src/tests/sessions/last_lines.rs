@@ -1,7 +1,7 @@
 //! The last lines of failed jobs, from the agent to a reader.
 
 use super::*;
-use agent::driver::fake::JobScript;
+use agent::drivers::fake::JobScript;
 use model::{Caller, DeploymentSpec, JobKey, Slot};
 use node_core::testing::{deployment, host, image, package, spec};
 

@@ -1,7 +1,7 @@
 //! Tests of job logs.
 
 use super::{fixture::RunningAgent, *};
-use agent::driver::fake::JobScript;
+use agent::drivers::fake::JobScript;
 
 #[tokio::test(start_paused = true)]
 async fn logs_are_read_from_connected_host() {

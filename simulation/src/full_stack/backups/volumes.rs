@@ -3,7 +3,8 @@
 use super::{BackupWorld, archives::ArchiveFile, sites};
 use crate::oracle::{DataSet, JobStart, Write};
 use agent::{
-    driver::{Cause, DriverError, JobSpec, fake::FakeHost},
+    driver::{Cause, DriverError, JobSpec},
+    drivers::fake::FakeHost,
     host::naming::key_of_spec,
     volumes::{FolderInfo, VolumeInventory, register::Scan},
 };

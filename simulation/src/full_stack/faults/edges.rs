@@ -5,7 +5,8 @@ use crate::{
     full_stack::{edge::usual_script, simulation::FullSimulation},
     rng::Rng,
 };
-use agent::driver::{Cause, JobId, fake::JobScript};
+use agent::driver::{Cause, JobId};
+use agent::drivers::fake::JobScript;
 use std::time::Duration;
 
 impl FullSimulation {

@@ -7,10 +7,8 @@ use super::super::{
 };
 use super::{File, named, reports, request_id};
 use crate::power::NoPeers;
-use agent::agent_state::{
-    Fence, StateRecord,
-    log::{AgentStateConfig, AgentStateLog},
-};
+use agent::agent_state::{Fence, StateRecord, log::AgentStateLog};
+use agent::config::AgentStateConfig;
 use artifact::Store;
 use bytes::Bytes;
 use consensus::{

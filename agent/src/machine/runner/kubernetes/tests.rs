@@ -3,7 +3,8 @@
 use super::*;
 use crate::{
     config::{AgentConfig, HostKubernetesConfig},
-    images::{FakeImages, ImageError},
+    downloads::ImageError,
+    images::FakeImages,
     machine::{AgentUpgrade, OperationHandle, OperationOutput},
 };
 use futures::{FutureExt, future::BoxFuture};

@@ -1,0 +1,258 @@
+//! The machine's part of backups: sets of local archives, made from volumes or a dump, and put back.
+//!
+//! `capture` copies the volumes, `pause` stops their writers meanwhile, `command` runs the programs for dumps, and
+//! `place` restores.
+
+mod capture;
+mod command;
+mod pause;
+mod place;
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use model::{BackupCause, Digest, VolumeKey};
+
+use crate::backups::{
+    BackupError, CaptureMethod, CaptureRequest, Captured, DataOwner, JobProgram, LocalBackups,
+    Outcome, PlaceRequest,
+};
+use crate::drivers::guarded::{GuardedConfig, GuardedDriver};
+use crate::host_files::blocking;
+use crate::volumes::{Temporary, VolumeError, VolumeStore, inventory, layout};
+
+/// Bytes in one read or write of an archive.
+const PART_BYTES: usize = 256 << 10;
+
+/// The backups of the volumes in an agent's folder. Clones share their state.
+#[derive(Clone)]
+pub struct DiskBackups {
+    pub(crate) store: Arc<VolumeStore>,
+    /// The program to run as `guard --join`.
+    program: PathBuf,
+    pause_ms_max: u64,
+    /// The last pause that was in vain, by the folder of its deployment and cluster.
+    setbacks: Arc<Mutex<BTreeMap<PathBuf, pause::Setback>>>,
+}
+
+/// Tells work on another thread whether its result is still awaited.
+#[derive(Clone, Default)]
+struct Caller(Arc<AtomicBool>);
+
+impl Caller {
+    fn check(&self) -> Result<(), BackupError> {
+        if self.0.load(Ordering::Relaxed) {
+            return Err(BackupError::new(BackupCause::Interrupted, "it was cancelled"));
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Caller {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl From<io::Error> for BackupError {
+    fn from(error: io::Error) -> Self {
+        let is_full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+        Self::new(if is_full { BackupCause::NoSpace } else { BackupCause::Disk }, error.to_string())
+    }
+}
+
+/// The error of work on one volume.
+fn of_volume(key: &VolumeKey, error: VolumeError) -> BackupError {
+    let message = format!("volume {key}: {error}");
+    let cause = match error {
+        VolumeError::InUse(_) => BackupCause::InUse,
+        VolumeError::NotEmpty => BackupCause::NotEmpty,
+        VolumeError::Missing => BackupCause::VolumeMissing,
+        VolumeError::UnknownDriver => BackupCause::Damaged,
+        VolumeError::Archive(error) | VolumeError::Disk(error) => BackupError::from(error).cause,
+    };
+    BackupError::new(cause, message)
+}
+
+/// The key of one of the owner's volumes.
+fn key_of(owner: &DataOwner, name: &str) -> Result<VolumeKey, BackupError> {
+    let key = VolumeKey::parse(&owner.tenant, name, &owner.tenant);
+    key.filter(|key| key.deployment == owner.deployment && key.cluster == owner.cluster).ok_or_else(
+        || {
+            let DataOwner { deployment, cluster, .. } = owner;
+            let message = format!("{name:?} is not a volume of {deployment}/{cluster}");
+            BackupError::new(BackupCause::Damaged, message)
+        },
+    )
+}
+
+/// The size and the digest of a file.
+fn measure(path: &Path, caller: &Caller) -> Result<(u64, Digest), BackupError> {
+    let (mut file, mut hasher) = (File::open(path)?, artifact::Hasher::new());
+    let mut part = vec![0; PART_BYTES];
+    while let count @ 1.. = file.read(&mut part)? {
+        caller.check()?;
+        hasher.update(&part[..count]);
+    }
+    Ok((hasher.length_bytes(), Digest(*hasher.finish().as_bytes())))
+}
+
+impl DiskBackups {
+    /// The backups of this driver's volumes.
+    pub fn of(driver: &GuardedDriver) -> Self {
+        Self::new(driver.volumes.clone(), &driver.config)
+    }
+
+    fn new(store: Arc<VolumeStore>, config: &GuardedConfig) -> Self {
+        let (program, pause_ms_max) = (config.program.clone(), config.pause_ms_max);
+        Self { store, program, pause_ms_max, setbacks: Arc::default() }
+    }
+
+    /// Runs blocking work on another thread.
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self, &Caller) -> Result<T, BackupError> + Send + 'static,
+    ) -> Result<T, BackupError> {
+        let (own, waiting) = (self.clone(), Caller::default());
+        let caller = waiting.clone();
+        blocking(move || Ok(work(&own, &caller))).await?
+    }
+
+    fn cluster(&self, owner: &DataOwner) -> PathBuf {
+        layout::cluster(self.store.root(), [&owner.tenant, &owner.deployment, &owner.cluster])
+    }
+
+    fn folder_of_set(&self, set: &str) -> Result<PathBuf, BackupError> {
+        if set.is_empty() || !set.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+            return Err(BackupError::new(BackupCause::Other, format!("{set:?} cannot name a set")));
+        }
+        Ok(layout::backup_sets(self.store.root()).join(set))
+    }
+
+    /// An empty set, which is removed again unless it is forgotten.
+    fn new_set(&self, set: &str) -> Result<Temporary, BackupError> {
+        self.store.check_disks()?;
+        let folder = self.folder_of_set(set)?;
+        guard::files::remove_tree(&folder)?;
+        fs::create_dir_all(self.store.root().join("data"))?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+        Ok(Temporary(folder))
+    }
+
+    /// Fails unless the disk can spare these bytes, in addition to those that were written.
+    fn check_space(&self, bytes: u64, written: u64) -> Result<(), BackupError> {
+        let spare = self.store.spare_bytes()?;
+        if bytes <= spare {
+            return Ok(());
+        }
+        let (needed, spare) = (bytes.saturating_add(written), spare.saturating_add(written));
+        let message = format!(
+            "it needs at least {} MiB, and {} MiB are free beyond a reserve for the jobs",
+            needed.div_ceil(1 << 20),
+            spare >> 20
+        );
+        Err(BackupError::new(BackupCause::NoSpace, message))
+    }
+
+    async fn make_set(&self, request: CaptureRequest) -> Result<Captured, BackupError> {
+        let name = request.set.clone();
+        let set = self.run(move |own, _| own.new_set(&name)).await?;
+        let dump = match &request.method {
+            CaptureMethod::Dump(program)
+                if self.count_jobs(&request.owner, program).await? == 1 =>
+            {
+                Some(self.dump(&request.owner, program, &set.0).await?)
+            }
+            CaptureMethod::Dump(_) | CaptureMethod::Pause | CaptureMethod::Live => None,
+        };
+        let copy = move |own: &Self, caller: &Caller| {
+            own.complete_set(&request, dump, &set.0, caller).map(|captured| (captured, set))
+        };
+        let (captured, set) = self.run(copy).await?;
+        set.keep();
+        Ok(captured)
+    }
+}
+
+impl LocalBackups for DiskBackups {
+    fn capture<'a>(&'a self, request: &'a CaptureRequest) -> Outcome<'a, Captured> {
+        self.make_set(request.clone()).boxed()
+    }
+
+    fn stage<'a>(&'a self, set: &'a str, bytes: u64) -> Outcome<'a, PathBuf> {
+        let set = set.to_owned();
+        let stage = move |own: &Self, _: &Caller| {
+            let set = own.new_set(&set)?;
+            own.check_space(bytes.saturating_mul(2), 0).map(|()| set.keep())
+        };
+        self.run(stage).boxed()
+    }
+
+    fn digest<'a>(&'a self, path: &'a Path) -> Outcome<'a, Digest> {
+        let path = path.to_owned();
+        self.run(move |_, caller| Ok(measure(&path, caller)?.1)).boxed()
+    }
+
+    fn sets(&self) -> BoxFuture<'_, Vec<String>> {
+        let list = |own: &Self, _: &Caller| {
+            let all = fs::read_dir(layout::backup_sets(own.store.root()))?.flatten();
+            Ok(all.filter_map(|entry| entry.file_name().into_string().ok()).collect())
+        };
+        self.run(list).map(Result::unwrap_or_default).boxed()
+    }
+
+    fn discard<'a>(&'a self, set: &'a str) -> BoxFuture<'a, ()> {
+        let name = set.to_owned();
+        async move {
+            let remove =
+                self.run(move |own, _| Ok(guard::files::remove_tree(&own.folder_of_set(&name)?)?));
+            if let Err(error) = remove.await {
+                tracing::warn!(set, %error, "could not remove the local archives of a backup");
+            }
+        }
+        .boxed()
+    }
+
+    fn place<'a>(&'a self, request: &'a PlaceRequest) -> Outcome<'a, ()> {
+        let request = request.clone();
+        self.run(move |own, caller| own.put_in_place(&request, caller)).boxed()
+    }
+
+    fn has_files<'a>(&'a self, owner: &'a DataOwner, volumes: &'a [String]) -> Outcome<'a, bool> {
+        let keys: Result<Vec<_>, _> = volumes.iter().map(|name| key_of(owner, name)).collect();
+        let look = move |own: &Self, _: &Caller| {
+            let keys = keys?;
+            keys.iter().try_for_each(|key| own.store.check_disk_of(key))?;
+            Ok(keys.iter().any(|key| inventory::has_files(own.store.root(), key)))
+        };
+        self.run(look).boxed()
+    }
+
+    fn is_ready<'a>(
+        &'a self,
+        owner: &'a DataOwner,
+        program: &'a JobProgram,
+    ) -> BoxFuture<'a, bool> {
+        let found = self.job_of(owner, program);
+        found.map(|found| found.is_ok_and(|job| job.is_ready())).boxed()
+    }
+
+    fn load<'a>(
+        &'a self,
+        owner: &'a DataOwner,
+        program: &'a JobProgram,
+        dump: &'a Path,
+    ) -> Outcome<'a, ()> {
+        self.feed(owner, program, dump).boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests;

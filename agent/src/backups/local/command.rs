@@ -1,0 +1,252 @@
+//! Runs the commands that write and load a dump, in a job as `muster exec` does.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use guard::control::{GuardRequest, ask};
+use model::BackupCause;
+use tokio::fs::File;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::time::timeout;
+
+use super::{DiskBackups, PART_BYTES};
+use crate::backups::{BackupError, DataOwner, JobProgram};
+use crate::driver::{CommandSpec, DriverKind, GuardPhase, JobCommand, JobState};
+use crate::drivers::guarded::command::start_command;
+use crate::volumes::users::User;
+
+/// A dump that writes nothing for this long hangs. It may have to wait for a lock of its database first.
+const SILENCE_MAX: Duration = Duration::from_secs(3_600);
+/// Time for a process that the command has left behind to close the standard error.
+const LINGER: Duration = Duration::from_secs(1);
+/// No job gets a dump earlier. It may have no probe, or one that the temporary server of an initialisation passes.
+const SETTLED_MS: u64 = 10_000;
+/// Most bytes of the standard error that are kept, and most lines of them in a message.
+const ERROR_BYTES_MAX: usize = 4 << 10;
+const ERROR_LINES_MAX: usize = 3;
+
+type Input = Box<dyn AsyncWrite + Send + Unpin>;
+type Output = Box<dyn AsyncRead + Send + Unpin>;
+
+/// The output of a command that has succeeded.
+pub(super) struct Dump {
+    pub(super) job: User,
+    pub(super) path: PathBuf,
+}
+
+/// A job that can run commands.
+pub(super) struct RunningJob {
+    user: User,
+    state: JobState,
+}
+
+impl RunningJob {
+    pub(super) fn is_ready(&self) -> bool {
+        let up_ms = guard::files::boottime_ms().saturating_sub(self.state.started_at_boot_ms);
+        self.state.unready.is_none() && up_ms >= SETTLED_MS
+    }
+}
+
+fn runs(job: &User, program: &JobProgram) -> bool {
+    !job.spec.is_task() && program.application.iter().all(|name| *name == job.key.application)
+}
+
+fn failed(message: impl Into<String>) -> BackupError {
+    BackupError::new(BackupCause::Command, message)
+}
+
+impl DiskBackups {
+    /// The first job of the program's application.
+    pub(super) async fn job_of(
+        &self,
+        owner: &DataOwner,
+        program: &JobProgram,
+    ) -> Result<RunningJob, BackupError> {
+        let (cluster, program) = (self.cluster(owner), program.clone());
+        self.run(move |own, _| {
+            let mut jobs = own.store.users(&cluster)?;
+            jobs.retain(|job| runs(job, &program));
+            let running = jobs.into_iter().next().and_then(|user| {
+                let state: JobState = ask(&user.dir, GuardRequest::Status).ok()?;
+                (state.phase == GuardPhase::Running).then_some(RunningJob { user, state })
+            });
+            running.ok_or_else(|| {
+                let of = program
+                    .application
+                    .map(|name| format!(" of application {name}"))
+                    .unwrap_or_default();
+                BackupError::new(BackupCause::NotRunning, format!("no job{of} runs on this host"))
+            })
+        })
+        .await
+    }
+
+    /// The number of jobs of the program's application on this host. A dump needs exactly one: nothing in it says whose
+    /// data it is.
+    pub(super) async fn count_jobs(
+        &self,
+        owner: &DataOwner,
+        program: &JobProgram,
+    ) -> Result<usize, BackupError> {
+        let cluster = self.cluster(owner);
+        let jobs = self.run(move |own, _| Ok(own.store.prepared(&cluster)?)).await?;
+        let keys = jobs.iter().filter(|job| runs(job, program)).map(|job| &job.key);
+        Ok(keys.collect::<BTreeSet<_>>().len())
+    }
+
+    /// Writes the output of a command into a set.
+    pub(super) async fn dump(
+        &self,
+        owner: &DataOwner,
+        program: &JobProgram,
+        set: &Path,
+    ) -> Result<Dump, BackupError> {
+        let (job, path) = (self.job_of(owner, program).await?.user, set.join("dump"));
+        let mut file = File::create(&path).await?;
+        let save = |input: Input, mut output: Output| async move {
+            drop(input);
+            let (mut part, mut written) = (vec![0; PART_BYTES], 0);
+            loop {
+                let read = timeout(SILENCE_MAX, output.read(&mut part)).await;
+                let count =
+                    read.map_err(|_| failed("the dump command wrote nothing for an hour"))??;
+                if count == 0 {
+                    file.flush().await?;
+                    return Ok((written == 0).then_some("wrote nothing to its standard output"));
+                }
+                self.run(move |own, _| own.check_space(count as u64, written)).await?;
+                file.write_all(&part[..count]).await?;
+                written += count as u64;
+            }
+        };
+        self.execute(&job, ("dump", program), save).await?;
+        Ok(Dump { job, path })
+    }
+
+    /// Gives a dump to a command. That has no time limit, because a database builds its indexes in silence.
+    pub(super) async fn feed(
+        &self,
+        owner: &DataOwner,
+        program: &JobProgram,
+        dump: &Path,
+    ) -> Result<(), BackupError> {
+        if self.count_jobs(owner, program).await? > 1 {
+            return Err(failed(
+                "the dump is of one job, but its application has several on this host",
+            ));
+        }
+        let job = self.job_of(owner, program).await?.user;
+        let mut file = BufReader::with_capacity(PART_BYTES, File::open(dump).await?);
+        let send = |mut input: Input, mut output: Output| async move {
+            let write = async move {
+                match tokio::io::copy_buf(&mut file, &mut input).await {
+                    Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                        Ok(Some("ended before it had read the whole dump"))
+                    }
+                    copied => copied.map(|_| None),
+                }
+            };
+            let mut nowhere = tokio::io::sink();
+            Ok(tokio::try_join!(write, tokio::io::copy(&mut output, &mut nowhere))?.0)
+        };
+        self.execute(&job, ("load", program), send).await?;
+        // The command may not have synced its files, and the download is deleted next.
+        let cluster = self.cluster(owner);
+        self.run(move |_, _| {
+            let folder = std::fs::File::open(cluster)?;
+            Ok(nix::unistd::syncfs(folder).map_err(io::Error::from)?)
+        })
+        .await
+    }
+
+    /// Runs a command. `talk` serves its input and output, and returns a flaw that even the exit code 0 does not mend.
+    async fn execute<Talk: Future<Output = Result<Option<&'static str>, BackupError>>>(
+        &self,
+        job: &User,
+        (purpose, program): (&str, &JobProgram),
+        talk: impl FnOnce(Input, Output) -> Talk,
+    ) -> Result<(), BackupError> {
+        if job.spec.driver == DriverKind::Wasm {
+            return Err(failed(format!(
+                "job {} is a wasm module, which runs no commands",
+                job.key
+            )));
+        }
+        let spec = CommandSpec { command: program.command.clone(), user: String::new() };
+        let JobCommand { mut process, input, outputs, .. } =
+            start_command(&self.program, &job.dir, &spec, None)
+                .map_err(|error| failed(format!("cannot start the {purpose} command: {error}")))?;
+        let Ok([(_, output), (_, errors)]) = <[_; 2]>::try_from(outputs) else {
+            return Err(failed(format!("the {purpose} command has no output")));
+        };
+        let mut said = Vec::new();
+        let (flaw, status) = {
+            let run =
+                async { Ok::<_, BackupError>((talk(input, output).await?, process.wait().await?)) };
+            let listen = keep_end(errors, &mut said);
+            tokio::pin!(run, listen);
+            tokio::select! {
+                biased;
+                () = &mut listen => run.await?,
+                ended = &mut run => {
+                    drop(timeout(LINGER, listen).await);
+                    ended?
+                }
+            }
+        };
+        let what = match (status.code(), flaw) {
+            (Some(0), None) => return Ok(()),
+            (Some(0), Some(flaw)) => flaw.to_owned(),
+            (Some(code), _) => format!("ended with code {code}"),
+            (None, _) => "was killed".to_owned(),
+        };
+        Err(failed(format!("the {purpose} command {what}{}", last_lines(&said))))
+    }
+}
+
+/// Reads a stream to its end, and keeps its last lines. A part of a line is never kept, because a secret could not be
+/// found in it.
+async fn keep_end(mut from: Output, kept: &mut Vec<u8>) {
+    let (mut part, mut is_cut) = (vec![0; ERROR_BYTES_MAX], false);
+    while let Ok(count @ 1..) = from.read(&mut part).await {
+        kept.extend_from_slice(&part[..count]);
+        while is_cut || kept.len() > ERROR_BYTES_MAX {
+            let end = kept.iter().position(|byte| *byte == b'\n');
+            is_cut = end.is_none();
+            kept.drain(..end.map_or(kept.len(), |end| end + 1));
+            if kept.is_empty() {
+                break;
+            }
+        }
+    }
+}
+
+/// The last lines of a text, to append to a message.
+fn last_lines(text: &[u8]) -> String {
+    let text = String::from_utf8_lossy(text);
+    let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    let last = lines[lines.len().saturating_sub(ERROR_LINES_MAX)..].join(" ");
+    if last.is_empty() { last } else { format!(": {}", last.replace(char::is_control, " ")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn message_has_only_whole_lines_of_the_standard_error() {
+        let long = "x".repeat(3 * ERROR_BYTES_MAX);
+        for (text, message) in [
+            ("", ""),
+            ("1\n2\n\n3\n \u{1b}4", ": 2 3  4"),
+            (&format!("first\n{long}\nlast\n"), ": last"),
+            (&long, ""),
+        ] {
+            let mut kept = Vec::new();
+            keep_end(Box::new(io::Cursor::new(text.to_owned())), &mut kept).await;
+            assert_eq!(last_lines(&kept), message);
+        }
+    }
+}

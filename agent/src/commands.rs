@@ -1,0 +1,294 @@
+//! Commands that operators run in jobs of this host, their work on its volumes, and their forwarded connections.
+//!
+//! Each has a connection of its own, so that a slow operator holds up nothing else. It also outlives the session, which
+//! gives up on a stalled link much earlier.
+
+use std::path::Path;
+use std::process::ExitStatus;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use api::network::RpcChannel;
+use api::v1::{self, agents_client::AgentsClient, volume_task::Action};
+use futures::{Stream, StreamExt as _};
+use model::{Rejection, rejection::Code};
+use rustix::termios::{Winsize, tcsetwinsize};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
+
+use crate::backups::HistoryReader;
+use crate::config::ForwardConfig;
+use crate::driver::{CommandSpec, Driver, DriverError, JobCommand, LogStream};
+use crate::drivers::guarded::command::start_command;
+use crate::host::naming;
+use crate::logs::{rejection_of, unknown_job};
+use crate::port_forward::PortForwarder;
+use crate::volumes::VolumeStore;
+
+/// Most bytes of output in one message.
+const PART_BYTES: usize = 32 << 10;
+/// Messages that wait for the operator.
+const PARTS_AHEAD: usize = 4;
+/// A program that a command left behind may keep its output open. Its output is read until it is silent for this long.
+const SILENCE: Duration = Duration::from_millis(300);
+/// Pause before another attempt to call the node.
+const CALL_PAUSE: Duration = Duration::from_secs(1);
+
+type Output = mpsc::Sender<v1::ExecOutput>;
+
+/// The commands in progress. They end with this value.
+pub(crate) struct CommandRunner {
+    driver: Arc<dyn Driver>,
+    forwarder: Arc<PortForwarder>,
+    pub(crate) backups: Option<HistoryReader>,
+    pub(crate) volumes: Option<Arc<VolumeStore>>,
+    /// With their ids. A node may ask twice for one command, and gives it to the first call.
+    tasks: Mutex<Vec<(u64, JoinHandle<()>)>>,
+}
+
+impl CommandRunner {
+    pub(crate) fn new(driver: Arc<dyn Driver>, forward: ForwardConfig) -> Self {
+        let forwarder = Arc::new(PortForwarder::new(forward));
+        Self { driver, forwarder, backups: None, volumes: None, tasks: Mutex::default() }
+    }
+
+    /// Asks the node behind `calls` for the command `id`, and runs it.
+    pub(crate) fn start(&self, id: u64, calls: RpcChannel) {
+        let (driver, forwarder) = (self.driver.clone(), self.forwarder.clone());
+        let (backups, volumes) = (self.backups.clone(), self.volumes.clone());
+        let task = tokio::spawn(async move {
+            let work = run(&*driver, &forwarder, backups, volumes, id, calls);
+            if let Err(status) = Box::pin(work).await {
+                tracing::info!(error = status.message(), "an exec command was interrupted");
+            }
+        });
+        let mut tasks = storage::lock(&self.tasks);
+        tasks.retain(|(_, task)| !task.is_finished());
+        tasks.push((id, task));
+    }
+
+    /// Kills a command whose operator has gone.
+    pub(crate) fn cancel(&self, id: u64) {
+        let tasks = storage::lock(&self.tasks);
+        tasks.iter().filter(|(own, _)| *own == id).for_each(|(_, task)| task.abort());
+    }
+
+    /// Kills all commands.
+    pub(crate) fn cancel_all(&self) {
+        storage::lock(&self.tasks).drain(..).for_each(|(_, task)| task.abort());
+    }
+}
+
+impl Drop for CommandRunner {
+    fn drop(&mut self) {
+        self.cancel_all();
+    }
+}
+
+/// Calls for a command for as long as a node waits. No command runs twice, because the node hands it out once.
+async fn call(id: u64, calls: RpcChannel) -> Result<(Output, Streaming<v1::ExecInput>), Status> {
+    let give_up_at = Instant::now() + api::limits::HOST_WAIT_MAX;
+    loop {
+        let (output, sent) = mpsc::channel(PARTS_AHEAD);
+        // Cannot fail: the queue is new.
+        drop(output.try_send(v1::ExecOutput { id, ..v1::ExecOutput::default() }));
+        let mut client = AgentsClient::new(calls.clone());
+        let status = match client.exec(ReceiverStream::new(sent)).await {
+            Ok(input) => return Ok((output, input.into_inner())),
+            Err(status) => status,
+        };
+        let is_final = matches!(
+            status.code(),
+            tonic::Code::NotFound | tonic::Code::PermissionDenied | tonic::Code::Unauthenticated
+        );
+        if is_final || Instant::now() >= give_up_at {
+            return Err(status);
+        }
+        sleep(CALL_PAUSE).await;
+    }
+}
+
+/// Sends the backups of `DEPLOYMENT/CLUSTER`; `None` if the operator has gone.
+async fn list_backups(
+    backups: Option<HistoryReader>,
+    name: &str,
+    input: &mut Streaming<v1::ExecInput>,
+    output: &Output,
+) -> Option<Result<(), Rejection>> {
+    let Some(backups) = backups else {
+        return Some(Err(Code::NoBackup.reject("this host makes no backups").at("host")));
+    };
+    let listed = tokio::select! {
+        biased;
+        listed = backups.list(name) => listed,
+        () = async { while let Ok(Some(_)) = input.message().await {} } => return None,
+    };
+    let answer = match listed {
+        Ok(history) => v1::ExecOutput { backup_history: Some(history), ..Default::default() },
+        Err(rejection) => return Some(Err(rejection)),
+    };
+    output.send(answer).await.ok().map(Ok)
+}
+
+async fn run(
+    driver: &dyn Driver,
+    forwarder: &PortForwarder,
+    backups: Option<HistoryReader>,
+    volumes: Option<Arc<VolumeStore>>,
+    id: u64,
+    calls: RpcChannel,
+) -> Result<(), Status> {
+    let (output, mut input) = call(id, calls).await?;
+    let gone = || Status::cancelled("the operator disconnected");
+    let asked = input.message().await?.ok_or_else(gone)?;
+    let ended = match (&asked.volume_task, volumes) {
+        _ if asked.forward.is_some() => {
+            let target = asked.forward.clone().unwrap_or_default();
+            forwarder.run(driver, target, &mut input, &output).await.map(|()| 0)
+        }
+        (Some(task), _) if task.action() == Action::ListBackups => {
+            let name = task.volumes.first().map_or("", String::as_str);
+            list_backups(backups, name, &mut input, &output).await.ok_or_else(gone)?.map(|()| 0)
+        }
+        (Some(_), Some(store)) => {
+            crate::volumes::tasks::run(store, asked, &mut input, &output).await.map(|()| 0)
+        }
+        (None, Some(store)) if !asked.input_of.is_empty() => {
+            crate::tasks::input::receive(store.root(), &asked.input_of, &mut input)
+                .await
+                .map(|()| 0)
+        }
+        (Some(_), None) => {
+            Err(Code::UnknownVolume.reject("this host does not support volumes").at("host"))
+        }
+        (None, _) => match begin(driver, &asked).await {
+            Ok(command) => Ok(serve(command, &mut input, &output).await.ok_or_else(gone)?),
+            Err(rejection) => Err(rejection),
+        },
+    };
+    let last = match ended {
+        Ok(code) => v1::ExecOutput { exit_code: Some(code), ..v1::ExecOutput::default() },
+        Err(rejection) => {
+            let rejection = Some(api::convert::rejection::to_proto(&rejection));
+            v1::ExecOutput { rejection, ..v1::ExecOutput::default() }
+        }
+    };
+    drop(output.send(last).await);
+    drop(output);
+    // Dropping the answer now would reset the call, and with it what is still on its way. The link or the reader may
+    // be slow, and the node ends the answer when the reader is done or gone.
+    while let Ok(Some(_)) = input.message().await {}
+    Ok(())
+}
+
+/// Runs a command in the job of a folder, without an agent. The last message has its exit code.
+///
+/// # Errors
+/// If the command cannot be started.
+pub async fn run_command(
+    dir: &Path,
+    asked: v1::ExecInput,
+    input: mpsc::Receiver<v1::ExecInput>,
+    output: mpsc::Sender<v1::ExecOutput>,
+) -> std::io::Result<()> {
+    let terminal = asked.terminal.as_ref().map(size_of);
+    let command = CommandSpec { command: asked.command, user: asked.user };
+    let command = start_command(Path::new("/proc/self/exe"), dir, &command, terminal)?;
+    let mut input = ReceiverStream::new(input).map(Ok::<_, Status>);
+    let exit_code = serve(command, &mut input, &output).await;
+    drop(output.send(v1::ExecOutput { exit_code, ..v1::ExecOutput::default() }).await);
+    Ok(())
+}
+
+async fn begin(driver: &dyn Driver, asked: &v1::ExecInput) -> Result<JobCommand, Rejection> {
+    let key = api::convert::job::key_from_proto("job", asked.job.clone())?;
+    let job = naming::job_id(&key).ok_or_else(unknown_job)?;
+    let terminal = asked.terminal.as_ref().map(size_of);
+    let command = CommandSpec { command: asked.command.clone(), user: asked.user.clone() };
+    let begun = driver.exec(&job, &command, terminal).await;
+    begun.map_err(|error: DriverError| rejection_of(&error))
+}
+
+fn size_of(terminal: &v1::TerminalSize) -> Winsize {
+    let cells = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
+    let (ws_row, ws_col) = (cells(terminal.rows), cells(terminal.columns));
+    Winsize { ws_row, ws_col, ws_xpixel: 0, ws_ypixel: 0 }
+}
+
+/// Passes input and output on until the command ends. Returns its exit code, or `None` if the operator has gone: then the
+/// command is killed.
+async fn serve(
+    command: JobCommand,
+    input: &mut (impl Stream<Item = Result<v1::ExecInput, Status>> + Unpin),
+    output: &Output,
+) -> Option<i32> {
+    let JobCommand { mut process, input: stdin, outputs, terminal } = command;
+    let pumps = outputs.into_iter().map(|(stream, from)| pump(from, stream, output));
+    let all_read = futures::future::join_all(pumps);
+    let ended = async {
+        tokio::pin!(all_read);
+        let wait = process.wait();
+        tokio::pin!(wait);
+        let status = tokio::select! {
+            biased;
+            _ = &mut all_read => return wait.await,
+            status = &mut wait => status,
+        };
+        while timeout(SILENCE, &mut all_read).await.is_err() {
+            if output.capacity() == output.max_capacity() {
+                break;
+            }
+        }
+        status
+    };
+    let feed = async {
+        let mut stdin = Some(stdin);
+        while let Some(Ok(message)) = input.next().await {
+            if let (Some(size), Some(terminal)) = (&message.terminal, &terminal) {
+                // Fails if the command has just ended.
+                let _ = tcsetwinsize(terminal, size_of(size));
+            }
+            if let Some(to) = &mut stdin
+                && to.write_all(&message.data).await.is_err()
+            {
+                stdin = None;
+            }
+            if message.end {
+                stdin = None;
+            }
+        }
+    };
+    let status = tokio::select! {
+        biased;
+        status = ended => status,
+        () = feed => return None,
+        // A command that reads nothing keeps `feed` from noticing a broken connection.
+        () = output.closed() => return None,
+    };
+    Some(status.map_or(-1, exit_code))
+}
+
+fn exit_code(status: ExitStatus) -> i32 {
+    use std::os::unix::process::ExitStatusExt;
+    status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default())
+}
+
+async fn pump(mut from: impl AsyncRead + Unpin, stream: LogStream, output: &Output) {
+    let stream = match stream {
+        LogStream::Stdout => v1::LogStream::Stdout,
+        LogStream::Stderr => v1::LogStream::Stderr,
+    };
+    let mut part = vec![0; PART_BYTES];
+    // A terminal ends with an error.
+    while let Ok(count @ 1..) = from.read(&mut part).await {
+        let data = part[..count].to_vec().into();
+        let message = v1::ExecOutput { stream: stream.into(), data, ..v1::ExecOutput::default() };
+        if output.send(message).await.is_err() {
+            return;
+        }
+    }
+}

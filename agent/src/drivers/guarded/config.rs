@@ -1,0 +1,132 @@
+//! The settings of the driver.
+
+use crate::config::GuardsConfig;
+use crate::driver::JobSpec;
+use crate::host::naming::CACHE;
+use guard::files;
+use sha2::{Digest, Sha256};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// Location of the guards, and timeouts.
+#[derive(Clone, Debug)]
+pub struct GuardedConfig {
+    /// The agent's folder.
+    pub root: PathBuf,
+    /// The program to run as `guard --dir`. By default this program itself.
+    pub program: PathBuf,
+    /// Timeout for starting all modules.
+    pub start_ms_max: u64,
+    /// Timeout for a guard's answer.
+    pub answer_ms_max: u64,
+    /// Time beyond its grace period after which a stop kills the guard itself.
+    pub stop_extra_ms_max: u64,
+    /// Timeout for compiling one module.
+    pub compile_ms_max: u64,
+    /// The longest pause of a job for a backup.
+    pub pause_ms_max: u64,
+    /// Maximum size of one read from a log.
+    pub log_bytes_max: usize,
+    /// Paths of this host that containers may use, with everything below them.
+    pub host_paths: Vec<String>,
+    /// Paths of this host from which Docker's data may be imported.
+    pub docker_paths: Vec<String>,
+    /// The privileges that containers may have.
+    pub privileges: model::Privileges,
+    /// Folders with CDI specifications.
+    pub cdi_spec_dirs: Vec<PathBuf>,
+    /// The subnet of private networks that name none.
+    pub subnet: String,
+}
+
+impl GuardedConfig {
+    /// Default settings for an agent with the folder `root`.
+    pub fn new(root: PathBuf) -> Self {
+        let bounds = GuardsConfig::default();
+        Self {
+            root,
+            program: PathBuf::from("/proc/self/exe"),
+            start_ms_max: bounds.start_ms_max,
+            answer_ms_max: bounds.answer_ms_max,
+            stop_extra_ms_max: bounds.stop_extra_ms_max,
+            compile_ms_max: bounds.compile_ms_max,
+            log_bytes_max: bounds.log_bytes_max,
+            pause_ms_max: guard::pause::PAUSE_MS_MAX,
+            host_paths: Vec::new(),
+            docker_paths: Vec::new(),
+            privileges: model::Privileges::default(),
+            cdi_spec_dirs: Vec::new(),
+            subnet: guard::network::DEFAULT_SUBNET.to_owned(),
+        }
+    }
+
+    /// The parent control group of new jobs. The path alone would not do: agents in containers can share the
+    /// host's control groups and have one path for different folders.
+    pub(super) fn cgroup_parent(&self) -> String {
+        let folder = fs::metadata(&self.root).map_or((0, 0), |found| (found.dev(), found.ino()));
+        let digest = Sha256::new()
+            .chain_update(self.root.as_os_str().as_encoded_bytes())
+            .chain_update(folder.0.to_le_bytes())
+            .chain_update(folder.1.to_le_bytes())
+            .finalize();
+        format!("muster-{}", hex::encode(&digest[..4]))
+    }
+
+    /// The parent control group of the job in `dir`. An earlier release may have chosen it.
+    pub(crate) fn cgroup_parent_of(&self, dir: &Path) -> String {
+        let stored = files::read_json::<JobSpec>(&dir.join(files::SPEC)).map(|spec| spec.cgroup);
+        stored.ok().filter(|parent| !parent.is_empty()).unwrap_or_else(|| self.cgroup_parent())
+    }
+
+    /// Whether `name` is the `cgroup_parent` of some agent.
+    pub(super) fn is_cgroup_parent(name: &str) -> bool {
+        let digest = name.strip_prefix("muster-").and_then(|digest| hex::decode(digest).ok());
+        digest.is_some_and(|digest| digest.len() == 4)
+    }
+
+    /// Replaces the timeouts.
+    #[must_use]
+    pub fn bounded_by(self, bounds: &GuardsConfig) -> Self {
+        Self {
+            start_ms_max: bounds.start_ms_max,
+            answer_ms_max: bounds.answer_ms_max,
+            stop_extra_ms_max: bounds.stop_extra_ms_max,
+            compile_ms_max: bounds.compile_ms_max,
+            log_bytes_max: bounds.log_bytes_max,
+            ..self
+        }
+    }
+
+    pub(crate) fn jobs(&self) -> PathBuf {
+        self.root.join(crate::host::naming::JOBS)
+    }
+
+    pub(super) fn cache(&self) -> PathBuf {
+        self.root.join(CACHE)
+    }
+
+    pub(super) fn lease(&self) -> PathBuf {
+        self.root.join("lease.json")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_folders_at_one_path_have_different_control_groups() {
+        let above = tempfile::tempdir().unwrap();
+        let config = GuardedConfig::new(above.path().join("data"));
+        fs::create_dir(&config.root).unwrap();
+        let first = config.cgroup_parent();
+        fs::write(config.root.join("file"), "").unwrap();
+        assert_eq!(config.cgroup_parent(), first);
+        assert!(GuardedConfig::is_cgroup_parent(&first));
+
+        fs::rename(&config.root, above.path().join("other")).unwrap();
+        fs::create_dir(&config.root).unwrap();
+        assert_ne!(config.cgroup_parent(), first);
+    }
+}

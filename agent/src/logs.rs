@@ -1,0 +1,491 @@
+//! Sends job logs that control requested, from the guards' log files.
+//!
+//! Each log has a task that reads, sends and pauses. A slow link or reader holds up only this task,
+//! never the session. `lines` chooses the lines, `delivery` takes them to the node, and `pacer` leaves room for the
+//! renewals of the lease. Logs also leave the host unasked: for `sinks`, and as the `last_lines` of failed jobs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use api::log_search::{LineFilter, Mark};
+use api::reason::bad_field;
+use api::v1::{self, agent_message};
+use identity::Mask;
+use model::{Class, Clock, Rejection, Timestamp};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use crate::config::LogSendConfig;
+use crate::control::message;
+use crate::driver::{Cause, Driver, DriverError, JobId, LogStream};
+use crate::host::naming;
+use crate::logs::delivery::{LogDelivery, LogItem, LogRoute};
+use crate::logs::lines::search::{Search, Sieve};
+use crate::logs::lines::{DriverLog, LinePart, LineReader, LogSelection};
+use crate::logs::masked::StreamMasks;
+use crate::logs::pacer::LogPacer;
+use crate::logs::part::Part;
+
+mod delivery;
+pub(crate) mod last_lines;
+mod lines;
+pub(crate) mod local;
+mod masked;
+mod pacer;
+mod part;
+pub(crate) mod sinks;
+mod tail;
+
+pub(crate) use tail::last_output;
+
+type AgentMessages = mpsc::Sender<v1::AgentMessage>;
+
+/// Replaces an unknown time.
+pub(crate) const NO_TIME: &str = "-";
+
+/// Most bytes in one message. They take half a second at 128 kbit/s.
+const MESSAGE_BYTES: usize = 8 << 10;
+
+/// All logs that are being sent.
+pub(crate) struct LogSenders {
+    config: LogSendConfig,
+    driver: Arc<dyn Driver>,
+    clock: Arc<dyn Clock>,
+    /// Those of this session, by the id of their request.
+    active: BTreeMap<u64, ActiveLog>,
+    /// Those of earlier sessions that a node may continue, the oldest first.
+    interrupted: Vec<ActiveLog>,
+    pacer: Arc<LogPacer>,
+}
+
+/// A log that is being sent. It ends with this value.
+struct ActiveLog {
+    task: JoinHandle<()>,
+    /// `LogTransfer.id`.
+    transfer: Option<u64>,
+    route: watch::Sender<Option<LogRoute>>,
+    /// Number of the last part that a node has.
+    confirmed: Arc<AtomicU64>,
+}
+
+impl Drop for ActiveLog {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl LogSenders {
+    pub(crate) fn new(
+        config: LogSendConfig,
+        driver: Arc<dyn Driver>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        let (active, interrupted, pacer) = Default::default();
+        Self { config, driver, clock, active, interrupted, pacer }
+    }
+
+    /// Starts to send a log. `mask_of` gives the mask for the attempt of a task, if its secrets are known.
+    pub(crate) fn start(
+        &mut self,
+        asked: v1::LogRequest,
+        out: AgentMessages,
+        mask_of: impl FnOnce(&JobId) -> Option<Mask>,
+    ) {
+        self.active.retain(|_, log| !log.task.is_finished());
+        let (id, route) = (asked.id, LogRoute::new(&asked, out.clone(), &self.pacer));
+        if let Some(transfer) = asked.transfer {
+            let found = self.interrupted.iter().position(|log| log.transfer == Some(transfer.id));
+            let log = found.map(|at| self.interrupted.remove(at));
+            if transfer.parts > 0 {
+                return self.resume(log, transfer.parts, (id, &out), route);
+            }
+        }
+        let rejection = if self.active.len() >= self.config.logs_max {
+            Some(rejection(Class::ResourceExhausted, "OVERLOADED", "too many log streams are open"))
+        } else {
+            None
+        };
+        let key = api::convert::job::key_from_proto("key", asked.key.clone());
+        let key = match (rejection, key) {
+            (Some(rejection), _) | (None, Err(rejection)) => {
+                return end(&out, id, Some(&rejection));
+            }
+            (None, Ok(key)) => key,
+        };
+        let Some(job) = naming::job_id(&key)
+            .and_then(|job| if asked.former { naming::former(&job) } else { Some(job) })
+        else {
+            return end(&out, id, Some(&unknown_job()));
+        };
+        let mask = (asked.masked && naming::is_task(&job)).then(|| mask_of(&job));
+        if matches!(mask, Some(None)) {
+            return end(&out, id, Some(&api::reason::cannot_mask()));
+        }
+        let transfer = asked.transfer.map(|transfer| transfer.id);
+        let ((out, items), confirmed) = (mpsc::channel(1), Arc::<AtomicU64>::default());
+        let (driver, clock) = (self.driver.clone(), self.clock.clone());
+        let sender = LogSender { config: self.config, driver, clock, job, out, asked };
+        let read = async move {
+            let ended = sender.send(StreamMasks::by(mask.flatten())).await;
+            let rejection = ended.err().as_ref().map(api::convert::rejection::to_proto);
+            // This fails only if no one needs the message.
+            drop(sender.out.send(LogItem::End(v1::LogEnd { id, rejection })).await);
+            drop(sender);
+            std::future::pending::<()>().await;
+        };
+        let (route, routes) = watch::channel(Some(route));
+        let deliver = LogDelivery::new(items, confirmed.clone()).run(routes);
+        let task = tokio::spawn(async move {
+            futures::future::select(Box::pin(deliver), Box::pin(read)).await;
+        });
+        self.active.insert(id, ActiveLog { task, transfer, route, confirmed });
+    }
+
+    /// Continues a log for a reader that has so many parts.
+    fn resume(
+        &mut self,
+        log: Option<ActiveLog>,
+        parts: u64,
+        (id, out): (u64, &AgentMessages),
+        route: LogRoute,
+    ) {
+        // A node may have confirmed parts that it could not pass on any more.
+        let has_rest = |log: &ActiveLog| log.confirmed.fetch_max(parts, Ordering::Relaxed) <= parts;
+        if let Some(log) = log.filter(has_rest)
+            && log.route.send(Some(route)).is_ok()
+        {
+            self.active.insert(id, log);
+            return;
+        }
+        let text = "the log was interrupted, and its host cannot continue it";
+        end(out, id, Some(&rejection(Class::Aborted, "STOPPED", text)));
+    }
+
+    /// The reader has processed more parts.
+    pub(crate) fn more(&self, more: &v1::LogMore) {
+        if let Some(log) = self.active.get(&more.id)
+            && let Some(route) = &*log.route.borrow()
+        {
+            route.allow(more.parts);
+        }
+    }
+
+    /// A part has reached the node.
+    pub(crate) fn confirm(&self, receipt: &v1::LogReceipt) {
+        if let Some(log) = self.active.get(&receipt.id) {
+            log.confirmed.store(receipt.number, Ordering::Relaxed);
+        }
+        self.pacer.confirm();
+    }
+
+    /// Stops sending a log, because its reader has gone or has all of it.
+    pub(crate) fn cancel(&mut self, id: u64) {
+        self.active.remove(&id);
+    }
+
+    /// Interrupts all logs, because the session has ended.
+    pub(crate) fn interrupt(&mut self) {
+        self.pacer = Arc::default();
+        let logs = std::mem::take(&mut self.active).into_values();
+        let may_continue = |log: &ActiveLog| log.transfer.is_some() && log.route.send(None).is_ok();
+        self.interrupted.extend(logs.filter(may_continue));
+        self.interrupted.retain(|log| !log.task.is_finished());
+        let excess = self.interrupted.len().saturating_sub(self.config.logs_max);
+        self.interrupted.drain(..excess);
+    }
+}
+
+fn end(out: &AgentMessages, id: u64, rejection: Option<&Rejection>) {
+    let rejection = rejection.map(api::convert::rejection::to_proto);
+    let over = agent_message::Message::LogEnd(v1::LogEnd { id, rejection });
+    drop(out.try_send(message(over)));
+}
+
+fn rejection(class: Class, code: &str, text: &str) -> Rejection {
+    Rejection {
+        class,
+        code: code.to_owned(),
+        message: text.to_owned(),
+        field: String::new(),
+        remedy: "try again later".to_owned(),
+        details: BTreeMap::new(),
+    }
+}
+
+pub(crate) fn unknown_job() -> Rejection {
+    rejection(Class::NotFound, "UNKNOWN_JOB", "the job has not been started on this host")
+}
+
+/// Reads and sends one log.
+struct LogSender {
+    config: LogSendConfig,
+    driver: Arc<dyn Driver>,
+    clock: Arc<dyn Clock>,
+    job: JobId,
+    out: mpsc::Sender<LogItem>,
+    asked: v1::LogRequest,
+}
+
+pub(crate) fn stream_of(stream: LogStream) -> v1::LogStream {
+    match stream {
+        LogStream::Stdout => v1::LogStream::Stdout,
+        LogStream::Stderr => v1::LogStream::Stderr,
+    }
+}
+
+impl LogSender {
+    async fn send(&self, mut masked: StreamMasks) -> Result<(), Rejection> {
+        let part_bytes = self.config.part_bytes.max(1);
+        let (driver, job) = (self.driver.clone(), self.job.clone());
+        let log = DriverLog { driver, job, part_bytes };
+        let search = self.search()?;
+        let mut sieve = Sieve::new(&search.filter);
+        let lines = Box::pin(LineReader::search(&log, &self.selection(), &search)).await;
+        let mut lines = lines.map_err(|error| rejection_of(&error))?;
+        let (mut part, mut is_live) = (Part::default(), !self.asked.follow);
+        // The log of a task ends with its attempt, and its reader has to know if a part is missing.
+        let (is_whole, mut has_ended) = (self.asked.follow && naming::is_task(&self.job), false);
+        if is_whole {
+            lines.rewind();
+        }
+        loop {
+            if !is_live && lines.is_live() {
+                // An empty part says that the stored output is complete.
+                is_live = true;
+                self.pass(&mut part).await?;
+                self.pass_data(&part, &[]).await?;
+            }
+            match lines.next(&log).await {
+                Ok(Some(piece)) => {
+                    for piece in sieve.pass(piece).await {
+                        self.add(&mut part, &masked.pass(piece)).await?;
+                    }
+                }
+                Ok(None) if self.asked.follow && !has_ended => {
+                    self.pass(&mut part).await?;
+                    has_ended = is_whole
+                        && self
+                            .driver
+                            .probe(&self.job)
+                            .await
+                            .is_ok_and(|state| state.exit.is_some());
+                    if has_ended {
+                        lines.stop_following(&log).await.map_err(|error| rejection_of(&error))?;
+                        continue;
+                    }
+                    sleep(Duration::from_millis(self.config.follow_every_ms)).await;
+                }
+                // The reader would take a log with a gap for a complete one.
+                Ok(None) if (is_whole || !self.asked.follow) && lines.has_lost() => {
+                    self.pass(&mut part).await?;
+                    return Err(rejection(
+                        Class::Aborted,
+                        "FAULT",
+                        "a part of the log was deleted before it could be sent",
+                    ));
+                }
+                Ok(None) => {
+                    for piece in masked.finish() {
+                        self.add(&mut part, &piece).await?;
+                    }
+                    return self.pass(&mut part).await;
+                }
+                // The job was removed from this host, and its log with it.
+                Err(error) if error.cause() == Cause::Unknown && self.asked.follow && !is_whole => {
+                    return self.pass(&mut part).await;
+                }
+                Err(error) => return Err(rejection_of(&error)),
+            }
+        }
+    }
+
+    async fn add(&self, part: &mut Part, piece: &LinePart) -> Result<(), Rejection> {
+        if !part.takes(piece, self.config.part_bytes.max(1)) {
+            self.pass(part).await?;
+        }
+        let marks = self.asked.search.as_ref().is_some_and(|search| search.marks);
+        part.push(piece, self.asked.timestamps, marks);
+        Ok(())
+    }
+
+    fn search(&self) -> Result<Search, Rejection> {
+        let Some(search) = &self.asked.search else { return Ok(Search::default()) };
+        // The lines that match would reveal a masked secret letter by letter.
+        if naming::is_task(&self.job) {
+            let rule = "the output of a task cannot be searched";
+            return Err(bad_field("search", rule, "read all of it"));
+        }
+        let before = Mark::parse(&search.before);
+        if before.is_none() && !search.before.is_empty() {
+            return Err(bad_field("before", "this is not a place in a log", "leave it empty"));
+        }
+        Ok(Search { filter: LineFilter::of(search)?, before })
+    }
+
+    fn selection(&self) -> LogSelection {
+        let streams = match self.asked.stream() {
+            v1::LogStream::Stdout => vec![LogStream::Stdout],
+            v1::LogStream::Stderr => vec![LogStream::Stderr],
+            v1::LogStream::Unspecified | v1::LogStream::Both => {
+                vec![LogStream::Stdout, LogStream::Stderr]
+            }
+        };
+        let now_ms = self.clock.now().0;
+        let tail = self.asked.search.as_ref().map_or(self.asked.tail_lines, |search| search.newest);
+        LogSelection {
+            streams,
+            tail: tail.map(u64::from),
+            tail_bytes_max: self.config.tail_bytes_max as u64,
+            since_ms: self.asked.since_ms.map(|ms| now_ms.saturating_sub(ms)),
+            follow: self.asked.follow,
+        }
+    }
+
+    /// Sends the collected lines.
+    async fn pass(&self, part: &mut Part) -> Result<(), Rejection> {
+        let data = std::mem::take(&mut part.data);
+        if data.is_empty() {
+            return Ok(());
+        }
+        part.sent_bytes += data.len();
+        for data in data.chunks(MESSAGE_BYTES) {
+            self.pass_data(part, data).await?;
+        }
+        if part.sent_bytes >= self.config.part_bytes {
+            part.sent_bytes = 0;
+            sleep(Duration::from_millis(self.config.pause_ms)).await;
+        }
+        Ok(())
+    }
+
+    async fn pass_data(&self, part: &Part, data: &[u8]) -> Result<(), Rejection> {
+        let part = v1::LogPart {
+            stream: part.stream.into(),
+            data: data.to_vec().into(),
+            time: api::convert::time_to_proto(self.clock.now()),
+            ..v1::LogPart::default()
+        };
+        let sent = self.out.send(LogItem::Part(part)).await;
+        sent.map_err(|_| rejection(Class::Aborted, "STOPPED", "the session has ended"))
+    }
+}
+
+pub(crate) fn rejection_of(error: &DriverError) -> Rejection {
+    match error.cause() {
+        Cause::Unknown => unknown_job(),
+        _ => rejection(Class::Aborted, "FAULT", &storage::with_causes(error)),
+    }
+}
+
+/// Formats a time as RFC 3339 in UTC.
+pub(crate) fn time_text(now: Timestamp) -> String {
+    let time = jiff::Timestamp::from_millisecond(i64::try_from(now.0).unwrap_or_default());
+    format!("{:.3}", time.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Clock, JobKey, Name, Slot};
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::drivers::fake::tests::spec;
+    use crate::drivers::fake::{FakeHost, JobScript};
+
+    struct FixedClock;
+
+    impl Clock for FixedClock {
+        fn now(&self) -> Timestamp {
+            Timestamp(1_700_000_000_000)
+        }
+    }
+
+    fn key() -> JobKey {
+        let name = |text: &str| Name::new(text).unwrap();
+        JobKey {
+            tenant: name("acme"),
+            deployment: name("shop"),
+            cluster: name("north"),
+            application: name("web"),
+            slot: Slot::Partition(0),
+        }
+    }
+
+    #[test]
+    fn each_line_gets_its_time() {
+        assert_eq!(time_text(Timestamp(951_782_400_000)), "2000-02-29T00:00:00.000Z");
+        let mut part = Part::default();
+        for (begins, written_at_ms, text) in
+            [(true, None, "old\n"), (true, Some(1_700_000_000_123), "ab"), (false, Some(1), "c\n")]
+        {
+            let (stream, bytes) = (LogStream::Stdout, text.into());
+            let mark = Mark::default();
+            part.push(&LinePart { stream, begins, written_at_ms, mark, bytes }, true, false);
+        }
+        let all = String::from_utf8(part.data).unwrap();
+        assert_eq!(all, "- old\n2023-11-14T22:13:20.123Z abc\n");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn search_is_no_way_around_the_mask_of_a_task() {
+        let (host, key) = (FakeHost::new(), JobKey { slot: Slot::Run(7), ..key() });
+        let output = b"the password is hunter2\n".to_vec();
+        host.script("web", JobScript { output, ..JobScript::default() });
+        let (driver, job) = (Arc::new(host.driver()), naming::job_id(&key).unwrap());
+        driver.prepare(&job, spec("web", 1)).await.unwrap();
+        driver.start(&job, &[]).await.unwrap();
+        let mut logs = LogSenders::new(LogSendConfig::default(), driver, Arc::new(FixedClock));
+        for (id, guess) in [(1, "hunt"), (2, "wrong")] {
+            let (out, mut sent) = mpsc::channel(64);
+            let asked = v1::LogRequest {
+                id,
+                key: Some(api::convert::job::key_to_proto(&key)),
+                masked: true,
+                search: Some(Box::new(v1::LogSearch { text: guess.into(), ..Default::default() })),
+                ..Default::default()
+            };
+            logs.start(asked, out, |_| Some(Mask::of(&[])));
+            let first = sent.recv().await.unwrap().message.unwrap();
+            let agent_message::Message::LogEnd(end) = first else { panic!("{first:?}") };
+            assert_eq!(end.rejection.unwrap().field, "search");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn sending_waits_for_the_reader() {
+        let (host, key) = (FakeHost::new(), key());
+        host.script("web", JobScript { output: b"0123456789".to_vec(), ..JobScript::default() });
+        let (driver, job) = (Arc::new(host.driver()), naming::job_id(&key).unwrap());
+        driver.prepare(&job, spec("web", 1)).await.unwrap();
+        driver.start(&job, &[]).await.unwrap();
+        let config = LogSendConfig { part_bytes: 1, ..LogSendConfig::default() };
+        let mut logs = LogSenders::new(config, driver, Arc::new(FixedClock));
+        let (out, mut sent) = mpsc::channel(64);
+        let key = Some(api::convert::job::key_to_proto(&key));
+        logs.start(
+            v1::LogRequest { id: 3, key, parts_ahead: 4, ..Default::default() },
+            out,
+            |_| None,
+        );
+        let mut text = Vec::new();
+        for expected in ["0123", "0123456", "0123456789"] {
+            // The log waits for its reader: nothing arrives within an hour.
+            while let Ok(message) = timeout(Duration::from_secs(3_600), sent.recv()).await {
+                match message.unwrap().message.unwrap() {
+                    agent_message::Message::LogPart(part) => text.extend(part.data),
+                    agent_message::Message::LogEnd(end) => {
+                        assert_eq!((end.rejection, text.len()), (None, 10));
+                        return;
+                    }
+                    other => panic!("{other:?}"),
+                }
+            }
+            assert_eq!(String::from_utf8_lossy(&text), expected);
+            logs.more(&v1::LogMore { id: 3, parts: 3 });
+        }
+        panic!("the log has no end");
+    }
+}

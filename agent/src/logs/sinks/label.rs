@@ -1,0 +1,97 @@
+//! A file beside the logs of a job that says whose output they are. It moves with them when the job is removed.
+//!
+//! The name of the folder is not enough: a job that leaves and returns begins a new log under the same name.
+//!
+//! Logs without this file, such as those of tasks, are never sent.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use guard::files::{read_json, write_json_volatile};
+use guard::logs::{self, LogStream};
+use model::{JobKey, Version};
+use serde::{Deserialize, Serialize};
+
+use crate::host::naming::{self, JOBS, LOG_LABEL};
+use crate::host_files::blocking;
+
+/// Older lines get the oldest version that is left.
+const VERSIONS_MAX: usize = 32;
+
+/// The streams of a log. Arrays with an item for each stream have this order.
+pub(super) const STREAMS: [LogStream; 2] = [LogStream::Stdout, LogStream::Stderr];
+
+/// A position in a stream: the number of a file, and the bytes from its start.
+pub(super) type Offset = (u64, u64);
+
+/// The label of a log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct LogLabel {
+    /// Differs from those of earlier logs of the job.
+    pub(super) id: String,
+    pub(super) key: JobKey,
+    /// The versions that have run, oldest first, each with the beginning of its output.
+    versions: Vec<(Version, [Offset; 2])>,
+}
+
+impl LogLabel {
+    /// `None` if the folder has none, or a power cut has damaged it.
+    pub(super) fn read(dir: &Path) -> io::Result<Option<Self>> {
+        use ErrorKind::{InvalidData, NotADirectory, NotFound, UnexpectedEof};
+        match read_json(&dir.join(LOG_LABEL)) {
+            Ok(label) => Ok(Some(label)),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    NotFound | NotADirectory | InvalidData | UnexpectedEof
+                ) =>
+            {
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Notes that the output from now on comes from this version.
+    pub(super) fn write(dir: &Path, key: &JobKey, version: &str, now_ms: u64) -> io::Result<()> {
+        let new = || Self { id: format!("{key}@{now_ms}"), key: key.clone(), versions: Vec::new() };
+        let mut label = Self::read(dir)?.unwrap_or_else(new);
+        if label.versions.last().is_some_and(|(last, _)| last == version) {
+            return Ok(());
+        }
+        let ends = [end_of(dir, 0)?, end_of(dir, 1)?].map(Option::unwrap_or_default);
+        label.versions.push((version.to_owned(), ends));
+        if label.versions.len() > VERSIONS_MAX {
+            label.versions.remove(0);
+        }
+        // A start must not wait for a sync. The label is synced before a position in its log is.
+        write_json_volatile(&dir.join(LOG_LABEL), &label)
+    }
+
+    /// The version that wrote the line at a position.
+    pub(super) fn version_at(&self, stream: usize, at: Offset) -> &str {
+        let begun = self.versions.iter().rfind(|(_, from)| from[stream] <= at);
+        begun.or(self.versions.first()).map_or("", |(version, _)| version.as_str())
+    }
+}
+
+/// The end of a stream; `None` if it has no file.
+pub(super) fn end_of(dir: &Path, stream: usize) -> io::Result<Option<Offset>> {
+    Ok(logs::ends(dir, STREAMS[stream])?.last().map(|end| (end.file, end.offset)))
+}
+
+/// Labels the logs of prepared jobs with the versions that run, or are about to. A failure only delays their lines.
+pub(crate) async fn label_logs(data: &Path, jobs: Vec<(JobKey, Version)>) {
+    let folder = data.join(JOBS);
+    let write = move || {
+        for (key, version) in jobs {
+            let Some(job) = naming::job_id(&key) else { continue };
+            let dir = folder.join(job.as_str());
+            if let Err(error) = LogLabel::write(&dir, &key, &version, guard::files::wall_ms()) {
+                tracing::debug!(%job, %error, "could not label a log for the log sinks");
+            }
+        }
+        Ok(())
+    };
+    drop(blocking(write).await);
+}

@@ -1,0 +1,102 @@
+//! Connects the main loop with the tasks that send logs to sinks.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use api::v1;
+use futures::FutureExt;
+use model::{Component, DriverKind, Facts, JobKey, Name, Revision, Version};
+use storage::Disk;
+
+use super::AgentLoop;
+use crate::host::add_component;
+use crate::logs::sinks::{ForwardingHost, LogSinks, SinkOrder, label::label_logs};
+use crate::reconcile::ActiveStep;
+
+/// Stands for the spec of a sink, which always gets the newest value of a secret.
+pub(super) const NEWEST: Revision = Revision(u64::MAX);
+
+impl<D: Disk> AgentLoop<D> {
+    /// Continues with the sinks of the last run, which needs no contact with control.
+    pub(super) async fn resume_forwarding(&mut self) {
+        let is_real = self.hello.borrow().profile.facts.forwards_logs();
+        if is_real {
+            let orders = LogSinks::saved_orders(&self.config.data).await;
+            self.follow_sinks(orders).await;
+        }
+    }
+
+    /// Takes all sinks of this host.
+    pub(super) async fn accept_log_sinks(&mut self, sent: v1::LogSinkOrders) {
+        let orders = self.log_sinks.orders_of(sent, self.deps.clock.now());
+        self.follow_sinks(orders).await;
+        self.log_sinks.save(&self.config.data).await;
+    }
+
+    /// Repeats the writes for which the disk had no room.
+    pub(super) async fn repair_forwarding(&mut self) {
+        if !self.log_sinks.is_empty() {
+            label_logs(&self.config.data, self.running_versions()).await;
+        }
+        self.log_sinks.save(&self.config.data).await;
+    }
+
+    /// Tells control when a sink begins to fail, and when it works again.
+    pub(super) fn report_log_sinks(&mut self) {
+        if self.log_sinks.has_new_problems() {
+            self.refresh_profile();
+        }
+    }
+
+    pub(super) fn add_sink_problems(&self, facts: &mut Facts) {
+        for (text, remedy) in self.log_sinks.problems() {
+            add_component(facts, Component::PROBLEM, &text, remedy);
+        }
+    }
+
+    async fn follow_sinks(&mut self, orders: Vec<SinkOrder>) {
+        if orders.is_empty() && self.log_sinks.is_empty() {
+            return;
+        }
+        self.executor.labels_logs.store(!orders.is_empty(), Ordering::Relaxed);
+        if self.log_sinks.is_empty() {
+            label_logs(&self.config.data, self.running_versions()).await;
+        }
+        let executor = self.executor.clone();
+        let secrets = move |name: Name, key: String| {
+            let executor = executor.clone();
+            async move { executor.secrets.value(&name, &key, NEWEST).await }.boxed()
+        };
+        let host = ForwardingHost {
+            config: self.config.log_forwarding,
+            data: self.config.data.clone(),
+            tenant: self.deps.tenant.clone(),
+            name: self.deps.host.clone(),
+            boot_id: self.deps.driver.boot_id(),
+            clock: self.deps.clock.clone(),
+            secrets: Box::new(secrets),
+        };
+        self.log_sinks.follow(orders, &Arc::new(host));
+    }
+
+    /// The jobs that guards have, with their versions. A start labels its own log, and a removal moves the label.
+    fn running_versions(&self) -> Vec<(JobKey, Version)> {
+        let mut all = Vec::new();
+        for (key, found) in &self.found {
+            let is_changing =
+                matches!(self.busy.get(key), Some(ActiveStep::Starting | ActiveStep::Stopping));
+            let workload = self.log.state().job(key).and_then(|job| {
+                let launched = job.launch.iter().map(|launch| &launch.workload);
+                let mut known = launched.chain(&job.last_good);
+                known.find(|workload| workload.spec_revision == found.spec_revision)
+            });
+            let is_chart = found.release.is_some()
+                || workload.is_some_and(|workload| workload.driver == DriverKind::Helm);
+            if !is_changing && !is_chart {
+                let version = workload.map(|workload| workload.version.clone());
+                all.push((key.clone(), version.unwrap_or_default()));
+            }
+        }
+        all
+    }
+}
