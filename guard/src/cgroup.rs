@@ -22,6 +22,7 @@ use nix::unistd::Pid;
 pub use self::counters::JobCounters;
 pub(crate) use self::hits::LimitHits;
 pub(crate) use self::measured::join_measured;
+use crate::mount_table::{self, Mount};
 use crate::spec::JobLimits;
 use crate::state::Isolation;
 
@@ -71,28 +72,19 @@ pub struct Cgroups {
 impl Cgroups {
     /// Reads this host's mounts.
     pub fn detect() -> Self {
-        let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-        let found = Self::from_mounts(&mounts, |root| {
+        let found = Self::from_mounts(mount_table::read().unwrap_or_default(), |root| {
             fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default()
         });
         found.with_homes(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default())
     }
 
-    /// Parses the text of `/proc/self/mounts`. `offered` reads `cgroup.controllers` of a unified
-    /// hierarchy.
-    fn from_mounts(mounts: &str, offered: impl Fn(&Path) -> String) -> Self {
+    /// `offered` reads `cgroup.controllers` of a unified hierarchy.
+    fn from_mounts(mounts: Vec<Mount>, offered: impl Fn(&Path) -> String) -> Self {
         let mut roots = BTreeMap::new();
-        for line in mounts.lines() {
-            let mut fields = line.split(' ').skip(1);
-            let (Some(path), Some(kind), Some(options)) =
-                (fields.next(), fields.next(), fields.next())
-            else {
-                continue;
-            };
-            let path = PathBuf::from(path);
+        for Mount { path, kind, options, .. } in mounts {
             for controller in Controller::ALL {
                 let is_accounting = controller == Controller::CpuAccounting;
-                let here = match kind {
+                let here = match kind.as_str() {
                     "cgroup2" if is_accounting => true,
                     "cgroup2" => offered(&path).split_whitespace().any(|c| c == controller.name()),
                     "cgroup" => options.split(',').any(|option| option == controller.name()),
@@ -381,22 +373,30 @@ fn pids(text: &str) -> Vec<i32> {
 mod tests {
     use super::enclosing::own_path;
     use super::*;
+    use crate::mount_table::parse;
 
     const HYBRID: &str = "\
-tmpfs /sys/fs/cgroup tmpfs rw,relatime,mode=755 0 0
-cgroup /sys/fs/cgroup/cpu cgroup rw,relatime,cpu 0 0
-cgroup /sys/fs/cgroup/cpuset cgroup rw,relatime,cpuset 0 0
-cgroup /sys/fs/cgroup/memory cgroup rw,relatime,memory 0 0
-cgroup2 /sys/fs/cgroup/unified cgroup2 rw,relatime 0 0
+2 1 0:1 / /sys/fs/cgroup rw - tmpfs none relatime,mode=755
+2 1 0:1 / /sys/fs/cgroup/cpu rw - cgroup none relatime,cpu
+2 1 0:1 / /sys/fs/cgroup/cpuset rw - cgroup none relatime,cpuset
+2 1 0:1 / /sys/fs/cgroup/memory rw - cgroup none relatime,memory
+2 1 0:1 / /sys/fs/cgroup/unified rw - cgroup2 none relatime
 ";
+
+    /// One hierarchy with these controllers.
+    pub(super) fn mounted(root: &Path, kind: &str, controllers: &str) -> Cgroups {
+        let (root, options) = (root.display(), controllers.replace(' ', ","));
+        let table = format!("2 1 0:1 / {root} rw - {kind} none rw,{options}");
+        Cgroups::from_mounts(parse(table), |_| controllers.to_owned())
+    }
 
     #[test]
     fn hybrid_host_finds_each_controller() {
-        let cgroups = Cgroups::from_mounts(HYBRID, |_| "hugetlb pids".to_owned());
+        let cgroups = Cgroups::from_mounts(parse(HYBRID), |_| "hugetlb pids".to_owned());
         assert_eq!(cgroups.version(Controller::Memory), Some(CgroupVersion::V1));
         assert_eq!(cgroups.version(Controller::Cpu), Some(CgroupVersion::V1));
         assert_eq!(cgroups.version(Controller::Pids), Some(CgroupVersion::V2));
-        let unified = Cgroups::from_mounts(HYBRID, |_| "cpu memory pids".to_owned());
+        let unified = Cgroups::from_mounts(parse(HYBRID), |_| "cpu memory pids".to_owned());
         assert_eq!(unified.version(Controller::Memory), Some(CgroupVersion::V2));
     }
 
@@ -408,8 +408,7 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw,relatime 0 0
             fs::create_dir_all(&dir).unwrap();
             fs::write(dir.join("cgroup.controllers"), controllers).unwrap();
         }
-        let mounts = format!("cgroup2 {} cgroup2 rw 0 0\n", root.path().display());
-        let cgroups = Cgroups::from_mounts(&mounts, |_| controllers.to_owned());
+        let cgroups = mounted(root.path(), "cgroup2", controllers);
         let limits =
             JobLimits { memory_bytes: Some(1 << 20), cpu_millis: Some(250), pids_max: Some(16) };
         let mut isolation = Isolation::default();
@@ -439,12 +438,11 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw,relatime 0 0
             ("cgroup2", "memory.swap.max", "memory.max", "1048576"),
         ] {
             let root = tempfile::tempdir().unwrap();
-            let mounts = format!("{kind} {} {kind} rw,memory 0 0\n", root.path().display());
             let job = root.path().join("muster/job");
             // A folder in its place cannot be written either.
             fs::create_dir_all(job.join(missing)).unwrap();
             let mut isolation = Isolation::default();
-            let cgroups = Cgroups::from_mounts(&mounts, |_| "memory".to_owned());
+            let cgroups = mounted(root.path(), kind, "memory");
             cgroups.create("muster", "job", &limits, &mut isolation);
             assert!(isolation.memory_limited && isolation.shortfalls.is_empty(), "{isolation:?}");
             assert_eq!(fs::read_to_string(job.join(file)).unwrap(), value);
@@ -480,8 +478,7 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw,relatime 0 0
     #[test]
     fn refused_limit_leaves_no_group() {
         let root = tempfile::tempdir().unwrap();
-        let mounts = format!("cgroup {} cgroup rw,memory 0 0\n", root.path().display());
-        let cgroups = Cgroups::from_mounts(&mounts, |_| String::new());
+        let cgroups = mounted(root.path(), "cgroup", "memory");
         // The limit's file cannot be written, as on a kernel that refuses the value.
         let job = root.path().join("muster/job");
         fs::create_dir_all(job.join("memory.limit_in_bytes")).unwrap();

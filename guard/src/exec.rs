@@ -377,15 +377,11 @@ pub(crate) fn children(pid: u32) -> Vec<u32> {
 /// For kernels without the `children` file: checks the parent of every process.
 fn children_by_search(pid: u32) -> Vec<u32> {
     let Ok(all) = fs::read_dir("/proc") else { return Vec::new() };
+    let parent = pid.cast_signed();
     let mut found: Vec<u32> = all
         .flatten()
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-        .filter(|candidate: &u32| {
-            let stat = fs::read_to_string(format!("/proc/{candidate}/stat")).unwrap_or_default();
-            // The process name in brackets may contain anything.
-            let parent = stat.rsplit_once(") ").and_then(|(_, rest)| rest.split(' ').nth(1));
-            parent == Some(pid.to_string().as_str())
-        })
+        .filter(|other: &u32| crate::process_stat(other).is_ok_and(|stat| stat.ppid == parent))
         .collect();
     found.sort_unstable();
     found

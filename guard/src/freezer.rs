@@ -118,10 +118,8 @@ fn start_of(pid: u32) -> Option<u64> {
 /// The letter of each thread's state. A process that has ended has none.
 fn thread_states(pid: u32) -> Vec<char> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let stats = threads.filter_map(|thread| fs::read(thread.path().join("stat")).ok());
-    // The process name in brackets may contain anything.
-    let state = |stat: Vec<u8>| String::from_utf8_lossy(&stat).rsplit_once(") ")?.1.chars().next();
-    stats.filter_map(state).collect()
+    let names = threads.map(|thread| format!("{pid}/task/{}", thread.file_name().display()));
+    names.flat_map(crate::process_stat).map(|stat| stat.state).collect()
 }
 
 /// Whether a process is in a job's group of version 2, or in one below it.

@@ -105,10 +105,9 @@ impl FsAccess {
 
     /// Restricts this process like those of the job, whose mounts it shares.
     pub(crate) fn enforce_again(&self) -> io::Result<()> {
-        let mounts = fs::read_to_string("/proc/self/mounts")?;
-        let cover =
-            format!("{COVER} {} tmpfs ", self.folder.display().to_string().replace(' ', "\\040"));
-        let covered = mounts.lines().any(|mount| mount.starts_with(&cover));
+        let mounts = crate::mount_table::read()?;
+        let mut here = mounts.iter().filter(|mount| mount.path == self.folder);
+        let covered = here.any(|mount| mount.source == COVER && mount.kind == "tmpfs");
         match self.allowed(covered).and_then(restrict_to) {
             // Then the job is not restricted either.
             Err(error) if error.kind() == ErrorKind::Unsupported => Ok(()),

@@ -13,6 +13,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use nix::errno::Errno;
+use procfs::{FromRead, process::Stat};
 use serde::{Deserialize, Serialize};
 
 use super::files;
@@ -65,23 +66,20 @@ impl InitProcess {
     }
 }
 
+/// Reads `/proc/PID/stat`. For a thread, `pid` is `PID/task/TID`.
+pub fn process_stat(pid: impl std::fmt::Display) -> io::Result<Stat> {
+    Stat::from_read(fs::read(format!("/proc/{pid}/stat"))?.as_slice()).map_err(io::Error::other)
+}
+
 /// Returns a process's start time, and whether it has ended. `None` if there is no such process.
 pub(crate) fn look(pid: u32) -> io::Result<Option<(u64, bool)>> {
-    let stat = match fs::read(format!("/proc/{pid}/stat")) {
-        Ok(stat) => String::from_utf8_lossy(&stat).into_owned(),
+    let stat = match process_stat(pid) {
         Err(error) if is_gone(&error) => return Ok(None),
-        Err(error) => return Err(error),
+        read => read?,
     };
-    // The process name in brackets may contain anything.
-    let fields = stat.rsplit_once(") ").map(|(_, rest)| rest.split(' '));
-    let mut fields = fields.ok_or(ErrorKind::InvalidData)?;
-    let ended = matches!(fields.next(), Some("Z" | "X"));
-    // The start time is field 22, and the iterator is behind field 3.
-    let started = fields.nth(18).and_then(|text| text.parse().ok());
-    let started = started.ok_or(ErrorKind::InvalidData)?;
     // The first thread may end before the thread that destroys the namespace.
     let threads = || fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
-    Ok(Some((started, ended && threads() <= 1)))
+    Ok(Some((stat.starttime, matches!(stat.state, 'Z' | 'X') && threads() <= 1)))
 }
 
 fn is_gone(error: &io::Error) -> bool {

@@ -42,6 +42,7 @@ pub mod control;
 pub mod files;
 pub mod layout;
 pub mod logs;
+pub mod mount_table;
 pub mod network;
 pub mod pause;
 pub mod spec;
@@ -67,7 +68,7 @@ mod supervisor;
 #[cfg(feature = "wasm")]
 mod wasm;
 
-pub use init_process::InitProcess;
+pub use init_process::{InitProcess, process_stat};
 pub use job_sockets::{socket_in_job, sockets_of_job};
 pub use join::JOIN;
 pub use secrets::replace_secrets;

@@ -283,7 +283,7 @@ impl Driver for GuardedDriver {
     }
 
     fn listeners(&self) -> Vec<std::net::SocketAddr> {
-        crate::host::listeners::all()
+        crate::host::listeners::all().unwrap_or_default()
     }
 
     fn replace_certificates<'a>(

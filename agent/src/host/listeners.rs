@@ -2,21 +2,21 @@
 
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// All listening TCP sockets of this network namespace.
-pub(crate) fn all() -> Vec<SocketAddr> {
-    in_network_of("self").into_iter().map(|(address, _)| address).collect()
+pub fn all() -> io::Result<Vec<SocketAddr>> {
+    Ok(in_network_of("self")?.into_iter().map(|(address, _)| address).collect())
 }
 
 /// All listening TCP sockets in the network namespace of a process, with their inodes.
-pub(crate) fn in_network_of(process: impl Display) -> Vec<(SocketAddr, u64)> {
-    let open = |name: &str| File::open(format!("/proc/{process}/net/{name}")).ok();
-    let files = ["tcp", "tcp6"].into_iter().filter_map(open);
+pub(crate) fn in_network_of(process: impl Display) -> io::Result<Vec<(SocketAddr, u64)>> {
+    let open = |name: &str| File::open(format!("/proc/{process}/net/{name}"));
+    let files = [open("tcp")?].into_iter().chain(open("tcp6"));
     // The kernel lists them first, so the connections of a busy host are not read.
     let of = |file| BufReader::new(file).lines().skip(1).map_while(|line| listener(&line.ok()?));
-    files.flat_map(of).collect()
+    Ok(files.flat_map(of).collect())
 }
 
 /// The socket of a line, if it listens. Its address is written as words in the byte order of the machine.
@@ -58,7 +58,7 @@ mod tests {
     fn a_port_on_loopback_is_hidden_from_other_addresses() {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let local = socket.local_addr().unwrap();
-        let (mut listeners, port) = (all(), local.port());
+        let (mut listeners, port) = (all().unwrap(), local.port());
         assert_eq!(only_loopback(&listeners, ("10.0.0.7", port)), Some(local));
         assert_eq!(only_loopback(&listeners, ("127.0.0.2", port)), Some(local));
         assert_eq!(only_loopback(&listeners, ("127.0.0.1", port)), None);

@@ -8,8 +8,11 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use guard::files::{read_json, write_json};
 use guard::layout::NAMED;
+use guard::{
+    files::{read_json, write_json},
+    mount_table::{self, Mount},
+};
 
 use crate::driver::{Cause, DriverError, JobSpec};
 
@@ -45,14 +48,15 @@ pub(crate) fn check_folder(root: &Path, folder: &Path) -> io::Result<()> {
 fn check_on_host(root: &Path, folders: &[PathBuf]) -> Result<(), String> {
     // An automounter mounts a disk when one of its folders is opened.
     folders.iter().for_each(|folder| drop(fs::read_dir(folder)));
-    let mounted = fs::read("/proc/self/mounts")
-        .map_err(|error| format!("cannot list the mounted disks: {error}"))?;
+    let mounted =
+        mount_table::read().map_err(|error| format!("cannot list the mounted disks: {error}"))?;
     let listed = fs::read("/etc/fstab").unwrap_or_default();
-    check(root, folders, &String::from_utf8_lossy(&listed), &String::from_utf8_lossy(&mounted))
+    check(root, folders, &String::from_utf8_lossy(&listed), &mounted)
 }
 
-fn check(root: &Path, folders: &[PathBuf], fstab: &str, mounts: &str) -> Result<(), String> {
-    let mounted: BTreeSet<PathBuf> = points(mounts).collect();
+fn check(root: &Path, folders: &[PathBuf], fstab: &str, mounts: &[Mount]) -> Result<(), String> {
+    let disks = mounts.iter().filter_map(|mount| disk_at(&mount.path, &mount.kind));
+    let mounted: BTreeSet<PathBuf> = disks.collect();
     // The disks of other jobs are not touched, because their server may hang.
     let real = |point: PathBuf| {
         if mounted.contains(&point) { point } else { resolved(&point, LINKS_MAX) }
@@ -72,7 +76,7 @@ fn check(root: &Path, folders: &[PathBuf], fstab: &str, mounts: &str) -> Result<
     let is_below = |point: &PathBuf| {
         (is_of_volumes || listed.contains(point) && !removable.contains(point))
             && folders.iter().any(|folder| folder.parent().is_some() && point.starts_with(folder))
-            && !mounts.contains(&format!(" {} autofs ", point.display()))
+            && !mounts.iter().any(|mount| mount.path == *point && mount.kind == "autofs")
     };
     for point in listed.union(&marked).filter(|point| !mounted.contains(*point)) {
         if is_above(point) || is_below(point) && marked.contains(point) {
@@ -117,14 +121,17 @@ fn points(table: &str) -> impl Iterator<Item = PathBuf> + '_ {
     table.lines().filter(|line| !line.trim_start().starts_with('#')).filter_map(|line| {
         let mut fields = line.split_ascii_whitespace().skip(1);
         let (point, kind) = (fields.next()?, fields.next().unwrap_or_default());
-        let point = point.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
-        let point = PathBuf::from(point);
-        let is_disk = point.is_absolute()
-            && !matches!(kind, "swap" | "autofs" | "ignore")
-            && !matches!(point.to_str(), Some("/" | "/run" | "/tmp"))
-            && !OF_KERNEL.iter().any(|folder| point.starts_with(folder));
-        is_disk.then_some(point)
+        disk_at(&mount_table::unescaped(point.as_bytes()), kind)
     })
+}
+
+/// The mount point if it is that of a disk, in UTF-8 as in its mark.
+fn disk_at(point: &Path, kind: &str) -> Option<PathBuf> {
+    let is_disk = point.is_absolute()
+        && !matches!(kind, "swap" | "autofs" | "ignore")
+        && !matches!(point.to_str(), Some("/" | "/run" | "/tmp"))
+        && !OF_KERNEL.iter().any(|folder| point.starts_with(folder));
+    is_disk.then(|| point.to_string_lossy().into_owned().into())
 }
 
 /// The path without links, even if it or the target of a link does not exist.
@@ -145,19 +152,20 @@ mod tests {
     use super::*;
 
     const USB: &str = "LABEL=usb /disks/my\\040usb/ ext4 nofail 0 0";
+    const MOUNTED: &str = "2 1 8:1 / /disks/my\\040usb rw - ext4 /dev/sdb1 rw";
 
     #[test]
     fn disk_in_fstab_has_to_be_mounted() {
         let root = tempfile::tempdir().unwrap();
         let starts = |folder: &str, fstab: &str, mounts: &str| {
-            check(root.path(), &[PathBuf::from(folder)], fstab, mounts).is_ok()
+            check(root.path(), &[PathBuf::from(folder)], fstab, &mount_table::parse(mounts)).is_ok()
         };
         assert!(!starts("/disks/my usb/rows", USB, ""));
-        assert!(!starts("/disks/my usb", USB, "systemd-1 /disks/my\\040usb autofs rw"));
+        assert!(!starts("/disks/my usb", USB, &MOUNTED.replace("ext4", "autofs")));
         assert!(starts("/disks/my usb", &format!(" #{USB}"), ""));
         assert!(starts("/disks/my usb2", USB, ""));
         assert!(starts("/disks", USB, ""), "it has never been there");
-        assert!(starts("/disks", USB, USB));
+        assert!(starts("/disks", USB, MOUNTED));
         assert!(!starts("/disks", USB, ""));
         assert!(starts("/", USB, ""));
         assert!(starts("/disks", &USB.replace("nofail", "user,noauto"), ""));
@@ -169,9 +177,9 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink("/disks/my usb/volumes", root.path().join("data")).unwrap();
         let folders = [resolved(&root.path().join("data/acme"), LINKS_MAX)];
-        check(root.path(), &folders, "", USB).unwrap();
-        let message = check(root.path(), &folders, "", "").unwrap_err();
+        check(root.path(), &folders, "", &mount_table::parse(MOUNTED)).unwrap();
+        let message = check(root.path(), &folders, "", &[]).unwrap_err();
         fs::remove_file(message.rsplit_once("delete ").unwrap().1).unwrap();
-        check(root.path(), &folders, "", "").unwrap();
+        check(root.path(), &folders, "", &[]).unwrap();
     }
 }

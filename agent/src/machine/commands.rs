@@ -33,9 +33,8 @@ async fn in_time<T>(work: impl Future<Output = T>, message: &str) -> io::Result<
 
 /// Process id and start time of a process that runs.
 fn mark_of(pid: &str) -> Option<String> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    Some(format!("{pid} {}", fields.get(19).filter(|_| fields[0] != "Z")?))
+    let stat = guard::process_stat(pid).ok().filter(|stat| stat.state != 'Z')?;
+    Some(format!("{pid} {}", stat.starttime))
 }
 
 /// Waits for the last command with this log, which an earlier agent may have started.

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use api::v1;
+use guard::mount_table::{self, Mount};
 use rustix::fs::{StatVfs, StatVfsMountFlags, statvfs};
 
 /// The table of mounts may be long, so it is read at most this often, in ms.
@@ -122,8 +123,7 @@ impl DiskMeter {
         {
             return has_failed;
         }
-        let mounts = fs::read("/proc/self/mountinfo").unwrap_or_default();
-        let has_failed = shows_failed_root(&String::from_utf8_lossy(&mounts));
+        let has_failed = shows_failed_root(&mount_table::read().unwrap_or_default());
         self.mounts = Some((now_ms, is_read_only, has_failed));
         has_failed
     }
@@ -131,16 +131,12 @@ impl DiskMeter {
 
 /// After an error the kernel makes the file system read-only, and leaves its mount writable. A root that is mounted
 /// read-only on purpose has that option on the mount too.
-fn shows_failed_root(mountinfo: &str) -> bool {
-    let root = mountinfo.lines().rfind(|line| line.split(' ').nth(4) == Some("/"));
-    let Some((mount, system)) = root.and_then(|line| line.split_once(" - ")) else { return false };
-    let has = |options: Option<&str>, wanted: &str| {
-        options.is_some_and(|options| options.split(',').any(|option| option == wanted))
-    };
-    let (kind, options) = (system.split(' ').next().unwrap_or_default(), system.split(' ').nth(2));
-    has(mount.split(' ').nth(5), "rw")
-        && (has(options, "ro") || has(options, "emergency_ro"))
-        && !IMAGES.contains(&kind)
+fn shows_failed_root(mounts: &[Mount]) -> bool {
+    mounts.iter().rfind(|mount| mount.path.as_os_str() == "/").is_some_and(|root| {
+        !root.flags.contains(nix::mount::MsFlags::MS_RDONLY)
+            && root.options.split(',').any(|option| matches!(option, "ro" | "emergency_ro"))
+            && !IMAGES.contains(&root.kind.as_str())
+    })
 }
 
 #[cfg(test)]
@@ -178,7 +174,7 @@ mod tests {
         ] {
             let other = "30 21 8:2 / /boot rw - ext4 /dev/sda2 ro";
             let mounts = format!("21 1 8:1 / / {mount} shared:1 - {system}\n{other}\n");
-            assert_eq!(shows_failed_root(&mounts), has_failed, "{mounts}");
+            assert_eq!(shows_failed_root(&mount_table::parse(&mounts)), has_failed, "{mounts}");
         }
     }
 }

@@ -57,13 +57,10 @@ fn written_paths(data: &Path) -> BTreeSet<PathBuf> {
     // This also drops the empty host paths of other volumes.
     let mut paths: BTreeSet<PathBuf> =
         tops.iter().filter_map(|top| fs::canonicalize(top).ok()).collect();
-    let mounts = fs::read("/proc/self/mounts").unwrap_or_default();
-    for line in String::from_utf8_lossy(&mounts).lines() {
-        let mut fields = line.split(' ').skip(1);
-        let point = PathBuf::from(fields.next().unwrap_or_default().replace("\\040", " "));
-        let holds_data = !matches!(fields.next(), Some("autofs" | "overlay"));
-        if holds_data && point.ancestors().any(|above| paths.contains(above)) {
-            paths.insert(point);
+    for mount in guard::mount_table::read().unwrap_or_default() {
+        let holds_data = !matches!(mount.kind.as_str(), "autofs" | "overlay");
+        if holds_data && mount.path.ancestors().any(|above| paths.contains(above)) {
+            paths.insert(mount.path);
         }
     }
     paths.retain(|path| !path.starts_with("/sys") && !path.starts_with("/proc"));

@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use procfs::FromRead as _;
-use procfs::process::Stat;
-
 use super::host::ticks_to_us;
+use guard::process_stat;
 
 /// A job with more threads than this is not measured, because each thread costs a read.
 const THREADS_MAX: u64 = 4_096;
@@ -52,7 +50,7 @@ impl Processes {
         let (mut pending, mut threads, mut ticks, mut pages) = (vec![root], 0_u64, 0_u64, 0_u64);
         let mut is_complete = true;
         while let Some(pid) = pending.pop() {
-            let Some(stat) = stat_of(pid) else {
+            let Ok(stat) = process_stat(pid) else {
                 // It may have ended after its parent was read. Then neither of them has its time.
                 is_complete &= pid != root && !self.lists_children;
                 continue;
@@ -90,10 +88,6 @@ impl Processes {
     }
 }
 
-fn stat_of(pid: u32) -> Option<Stat> {
-    Stat::from_file(format!("/proc/{pid}/stat")).ok()
-}
-
 /// The processes or threads in a folder of `/proc`.
 fn numbers_in(folder: &str) -> Vec<u32> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
@@ -104,7 +98,7 @@ fn numbers_in(folder: &str) -> Vec<u32> {
 fn search() -> BTreeMap<u32, Vec<u32>> {
     let mut children = BTreeMap::<u32, Vec<u32>>::new();
     for pid in numbers_in("/proc") {
-        if let Some(stat) = stat_of(pid) {
+        if let Ok(stat) = process_stat(pid) {
             children.entry(stat.ppid.unsigned_abs()).or_default().push(pid);
         }
     }
@@ -132,7 +126,10 @@ mod tests {
         {
             let all = processes.sum(shell.id(), true, 0);
             assert!(all.cpu_us.is_some() && all.memory_bytes.is_some(), "{all:?}");
-            assert_eq!(processes.children_of(shell.id(), &stat_of(shell.id()).unwrap()).len(), 1);
+            assert_eq!(
+                processes.children_of(shell.id(), &process_stat(shell.id()).unwrap()).len(),
+                1
+            );
         }
         drop(shell.stdin.take());
         shell.wait().unwrap();

@@ -238,14 +238,12 @@ fn cmdline(pid: u32) -> String {
 }
 
 pub(crate) fn is_alive(pid: u32) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with('Z'))
+    guard::process_stat(pid).is_ok_and(|stat| stat.state != 'Z')
 }
 
 /// The parent of a process.
 pub(crate) fn parent(pid: u32) -> u32 {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
-    stat.rsplit_once(") ").unwrap().1.split(' ').nth(1).unwrap().parse().unwrap()
+    guard::process_stat(pid).unwrap().ppid.cast_unsigned()
 }
 
 /// All threads of a process, including the main one.

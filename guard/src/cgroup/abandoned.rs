@@ -42,6 +42,7 @@ mod tests {
     use std::time::UNIX_EPOCH;
 
     use super::*;
+    use crate::cgroup::tests::mounted;
 
     #[test]
     fn only_old_and_empty_groups_of_agents_are_removed() {
@@ -56,8 +57,7 @@ mod tests {
         for dir in groups.iter().filter(|dir| !dir.ends_with("new")) {
             fs::File::open(dir).unwrap().set_modified(UNIX_EPOCH).unwrap();
         }
-        let mounts = format!("cgroup {} cgroup rw,memory 0 0\n", root.path().display());
-        let cgroups = Cgroups::from_mounts(&mounts, |_| String::new());
+        let cgroups = mounted(root.path(), "cgroup", "memory");
         cgroups.remove_abandoned(
             "agent-2",
             |name| name.starts_with("agent-"),

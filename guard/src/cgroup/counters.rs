@@ -96,6 +96,7 @@ fn read(dirs: &[PathBuf], file: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cgroup::tests::mounted;
 
     #[test]
     fn both_versions_count_memory_without_inactive_cache() {
@@ -111,8 +112,7 @@ mod tests {
         ];
         for (kind, files) in [("cgroup", v1), ("cgroup2", v2)] {
             let root = tempfile::tempdir().unwrap();
-            let mounts = format!("{kind} {} {kind} rw,cpuacct,memory 0 0\n", root.path().display());
-            let cgroups = Cgroups::from_mounts(&mounts, |_| "memory".to_owned());
+            let cgroups = mounted(root.path(), kind, "cpuacct memory");
             let (counters, dir) =
                 (cgroups.counters("muster", "job"), root.path().join("muster/job"));
             let figures = || (counters.cpu_us(), counters.memory_bytes());

@@ -89,9 +89,10 @@ pub(crate) fn join_measured(files: &[PathBuf]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{cgroup::tests::mounted, mount_table::parse};
 
     fn group_of(mounts: &str, limits: &JobLimits) -> (JobCgroup, Isolation) {
-        let cgroups = Cgroups::from_mounts(mounts, |_| "memory".to_owned());
+        let cgroups = Cgroups::from_mounts(parse(mounts), |_| "memory".to_owned());
         let mut isolation = Isolation::default();
         let mut group = cgroups.create("muster", "job", limits, &mut isolation);
         cgroups.measure("muster", "job", &mut group);
@@ -102,8 +103,9 @@ mod tests {
     fn only_groups_with_a_limit_have_to_be_joined() {
         let root = tempfile::tempdir().unwrap();
         let procs = |name: &str| root.path().join(name).join("muster/job/cgroup.procs");
-        let mount =
-            |name: &str| format!("cgroup {}/{name} cgroup rw,{name} 0 0\n", root.path().display());
+        let mount = |name: &str| {
+            format!("2 1 0:1 / {}/{name} rw - cgroup none {name}\n", root.path().display())
+        };
         let mounts = ["cpu", "cpuacct", "memory"].map(mount).concat();
         let (group, isolation) = group_of(&mounts, &JobLimits::default());
         assert_eq!(group.measured_files(), [procs("memory"), procs("cpuacct")]);
@@ -120,8 +122,7 @@ mod tests {
         let unit = root.path().join("system.slice/agent.service");
         fs::create_dir_all(&unit).unwrap();
         let counted = |kind: &str, own: &str| {
-            let mounts = format!("{kind} {} {kind} rw,memory 0 0\n", root.path().display());
-            let cgroups = Cgroups::from_mounts(&mounts, |_| "memory".to_owned())
+            let cgroups = mounted(root.path(), kind, "memory")
                 .with_homes(&format!("{own}:/system.slice/agent.service\n"));
             let mut group = JobCgroup::default();
             cgroups.measure("muster", "job", &mut group);
@@ -139,7 +140,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         // The file cannot be written, as in a container whose root group has processes.
         fs::create_dir(root.path().join("cgroup.subtree_control")).unwrap();
-        let mounts = format!("cgroup2 {} cgroup2 rw 0 0\n", root.path().display());
+        let mounts = format!("2 1 0:1 / {} rw - cgroup2 none rw", root.path().display());
         let (group, isolation) = group_of(&mounts, &JobLimits::default());
         assert_eq!((&group.memory, isolation), (&None, Isolation::default()));
         assert_eq!(group.measured_files(), [root.path().join("muster/job/cgroup.procs")]);

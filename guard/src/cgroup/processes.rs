@@ -26,14 +26,14 @@ impl Cgroups {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cgroup::tests::mounted;
 
     #[test]
     fn default_is_a_share_of_the_lowest_limit() {
         for kind in ["cgroup", "cgroup2"] {
             let root = tempfile::tempdir().unwrap();
             fs::write(root.path().join("pids.max"), "1000\n").unwrap();
-            let mounts = format!("{kind} {} {kind} rw,pids 0 0\n", root.path().display());
-            let cgroups = Cgroups::from_mounts(&mounts, |_| "pids".to_owned());
+            let cgroups = mounted(root.path(), kind, "pids");
             let (mut group, dir) = (JobCgroup::default(), root.path().join("muster/job"));
             assert!(cgroups.limit_processes("muster", "job", &mut group));
             assert_eq!(fs::read_to_string(dir.join("pids.max")).unwrap(), "150");

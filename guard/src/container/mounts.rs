@@ -1,7 +1,5 @@
 //! Mounts below a container's root, by paths that stay inside it whatever links the image has.
 
-mod table;
-
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -13,6 +11,7 @@ use nix::sys::statfs::{CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC, statfs};
 use nix::sys::statvfs::{FsFlags, statvfs};
 
 use crate::files::{ImageRoot, ResolvedPath, removed};
+use crate::mount_table;
 
 pub(super) const NONE: Option<&str> = None;
 
@@ -119,7 +118,7 @@ impl Mounts {
         let top = self.0.find(path)?;
         let top_id = mount_id(&top)?;
         let host = ImageRoot::open(Path::new("/"))?;
-        for listed in table::below(&fs::read("/proc/self/mountinfo")?, top_id) {
+        for listed in mount_table::below(mount_table::read()?, top_id) {
             // No path leads to a mount that another one covers.
             match host.find(&listed.path) {
                 Ok(found) if mount_id(&found)? == listed.id => {

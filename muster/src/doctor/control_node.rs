@@ -159,7 +159,7 @@ fn check_process(section: &mut Section, node: &NodeFolder) {
 
 /// Checks that a stopped node could listen. It does not take the ports, because the node may start at any moment.
 fn check_addresses(section: &mut Section, config: &Config) {
-    let Ok(used) = processes::listeners() else {
+    let Ok(used) = agent::host::listeners::all() else {
         return section.skipped("ports", "/proc/net/tcp cannot be read", "mount /proc");
     };
     let all = [&config.node.client_addr, &config.node.peer_addr, &config.web.addr];

@@ -1,7 +1,7 @@
 //! Checks of the machine itself: kernel, control groups, disks and free ports.
 
 use super::{
-    blocking, processes,
+    blocking,
     report::{Section, Status},
     subjects::{AGENT_DATA, Subjects},
 };
@@ -242,7 +242,7 @@ fn judge_disk(
 }
 
 fn check_node_ports(section: &mut Section) {
-    let used = match processes::listeners() {
+    let used = match agent::host::listeners::all() {
         Ok(used) => used,
         Err(error) => {
             let message = format!("/proc/net/tcp cannot be read: {error}");

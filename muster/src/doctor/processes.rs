@@ -1,12 +1,6 @@
-//! Reads from /proc which process holds a lock, and which ports are in use. Trying the lock or the port could make the
-//! start of an agent or a node fail.
+//! Reads from /proc which process holds a lock. Trying the lock could make the start of an agent or a node fail.
 
-use std::{
-    fs, io,
-    net::{IpAddr, SocketAddr},
-    os::unix::fs::MetadataExt,
-    path::Path,
-};
+use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
 
 /// The process that has locked a file.
 pub(super) fn lock_holder(file: &Path) -> io::Result<Option<u32>> {
@@ -41,29 +35,6 @@ fn holders(locks: &str, inode: u64) -> impl Iterator<Item = u32> {
     })
 }
 
-/// The TCP addresses at which a program listens.
-pub(super) fn listeners() -> io::Result<Vec<SocketAddr>> {
-    let both = fs::read_to_string("/proc/net/tcp")?
-        + &fs::read_to_string("/proc/net/tcp6").unwrap_or_default();
-    Ok(both.lines().filter_map(listener).collect())
-}
-
-/// Lines begin with `0: IP:PORT IP:PORT STATE`, in hexadecimal. An IP address is made of words in this machine's byte order.
-fn listener(line: &str) -> Option<SocketAddr> {
-    let mut words = line.split_whitespace();
-    let (ip, port) = words.nth(1)?.split_once(':')?;
-    words.nth(1).filter(|state| *state == "0A")?;
-    let word = |at: usize| u32::from_str_radix(ip.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
-    let ip = match ip.len() {
-        8 => IpAddr::from(word(0)?),
-        _ => {
-            let bytes = [word(0)?, word(8)?, word(16)?, word(24)?].concat();
-            IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?)
-        }
-    };
-    Some(SocketAddr::new(ip.to_canonical(), u16::from_str_radix(port, 16).ok()?))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -76,11 +47,5 @@ mod tests {
         assert_eq!(lock_holder(file.path()).unwrap(), Some(std::process::id()));
         file.as_file().unlock().unwrap();
         assert_eq!(lock_holder(file.path()).unwrap(), None);
-    }
-
-    #[test]
-    fn listening_port_is_found() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        assert!(listeners().unwrap().contains(&listener.local_addr().unwrap()));
     }
 }

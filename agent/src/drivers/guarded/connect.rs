@@ -72,7 +72,7 @@ fn addresses(
     port: u16,
     is_private: bool,
 ) -> io::Result<Option<Vec<SocketAddr>>> {
-    let mut all = listeners::in_network_of(guard);
+    let mut all = listeners::in_network_of(guard).unwrap_or_default();
     all.retain(|(address, _)| address.port() == port);
     let inodes: BTreeSet<u64> = all.iter().map(|(_, inode)| *inode).collect();
     // A private network has only this container, with the commands that operators run in it, such as a debugger.

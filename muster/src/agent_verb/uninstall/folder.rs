@@ -77,11 +77,9 @@ impl AgentFolder<'_> {
             return Ok(Some(format!("{} is a link to {}", link.display(), target.display())));
         }
         // Device numbers do not show a bind mount.
-        let mounts = fs::read("/proc/self/mountinfo").context("read /proc/self/mountinfo")?;
-        let mounts = String::from_utf8_lossy(&mounts);
-        let mut points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
-        let point = points.find(|point| Path::new(point).starts_with(&folder));
-        Ok(point.map(|point| format!("a file system is mounted at {point}")))
+        let mounts = agent::guard::mount_table::read().context("read /proc/self/mountinfo")?;
+        let found = mounts.iter().find(|mount| mount.path.starts_with(&folder));
+        Ok(found.map(|mount| format!("a file system is mounted at {}", mount.path.display())))
     }
 
     /// Deletes the folder, or returns the reason to keep it.

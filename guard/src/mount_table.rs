@@ -7,18 +7,33 @@ use std::path::PathBuf;
 use nix::mount::MsFlags;
 
 /// A line of the table.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Listed {
-    pub(super) id: u64,
+#[derive(Debug)]
+pub struct Mount {
+    pub(crate) id: u64,
     parent: u64,
-    pub(super) path: PathBuf,
+    /// The mount point.
+    pub path: PathBuf,
     /// The flags that a change of others has to repeat.
-    pub(super) flags: MsFlags,
+    pub flags: MsFlags,
+    /// The type of the file system.
+    pub kind: String,
+    pub(crate) source: String,
+    /// The options of the file system, with commas between them.
+    pub options: String,
+}
+
+/// The mounts that this process sees.
+pub fn read() -> std::io::Result<Vec<Mount>> {
+    std::fs::read("/proc/self/mountinfo").map(parse)
+}
+
+/// The mounts in a table. Their paths need not be UTF-8, which `procfs` would demand.
+pub fn parse(table: impl AsRef<[u8]>) -> Vec<Mount> {
+    table.as_ref().split(|byte| *byte == b'\n').filter_map(listed).collect()
 }
 
 /// A mount and all that lie below it.
-pub(super) fn below(table: &[u8], top: u64) -> Vec<Listed> {
-    let mut others: Vec<_> = table.split(|byte| *byte == b'\n').filter_map(listed).collect();
+pub(crate) fn below(mut others: Vec<Mount>, top: u64) -> Vec<Mount> {
     let mut found: Vec<_> = others.extract_if(.., |mount| mount.id == top).collect();
     let mut next = 0;
     while let Some(parent) = found.get(next).map(|mount| mount.id) {
@@ -28,9 +43,11 @@ pub(super) fn below(table: &[u8], top: u64) -> Vec<Listed> {
     found
 }
 
-fn listed(line: &[u8]) -> Option<Listed> {
+fn listed(line: &[u8]) -> Option<Mount> {
     let fields: Vec<_> = line.split(|byte| *byte == b' ').collect();
     let [id, parent, _, _, path, options, ..] = fields[..] else { return None };
+    let system = fields.iter().skip_while(|field| **field != b"-").skip(1);
+    let mut system = system.map(|field| String::from_utf8_lossy(field).into_owned());
     let number = |text| std::str::from_utf8(text).ok()?.parse().ok();
     let flags = options.split(|byte| *byte == b',').map(|option| match option {
         b"ro" => MsFlags::MS_RDONLY,
@@ -40,11 +57,12 @@ fn listed(line: &[u8]) -> Option<Listed> {
         _ => MsFlags::empty(),
     });
     let (path, flags) = (unescaped(path), flags.collect());
-    Some(Listed { id: number(id)?, parent: number(parent)?, path, flags })
+    let (kind, source, options) = (system.next()?, system.next()?, system.next()?);
+    Some(Mount { id: number(id)?, parent: number(parent)?, path, flags, kind, source, options })
 }
 
 /// The kernel writes spaces, tabs, line breaks and `\` as `\` and three octal digits.
-fn unescaped(mut text: &[u8]) -> PathBuf {
+pub fn unescaped(mut text: &[u8]) -> PathBuf {
     let mut bytes = Vec::new();
     loop {
         let (byte, rest) = match text {
@@ -69,7 +87,7 @@ mod tests {
             3 1 0:1 / /a/covered rw - tmpfs none rw\n\
             4 1 0:1 / /a rw,noexec,relatime - tmpfs none rw\n\
             5 4 0:1 / /a/\xff ro - tmpfs none rw\n";
-        let found = below(table, 4);
+        let found = below(parse(table), 4);
         assert_eq!(found.iter().map(|mount| mount.id).collect::<Vec<_>>(), [4, 5, 7]);
         assert_eq!((found[0].flags, found[1].flags), (MsFlags::MS_NOEXEC, MsFlags::MS_RDONLY));
         assert_eq!(found[2].path, PathBuf::from("/a/x\ty\\/z"));
