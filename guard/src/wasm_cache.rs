@@ -3,8 +3,7 @@
 //! Compiling needs much memory and handles untrusted input, so the driver runs `guard --compile`
 //! for it. The cache stores the result under the digest of the module and the engine's version,
 //! with its own digest beside it. A guard loads machine code only if that digest matches, because
-//! loading anything else would be undefined behaviour. For that reason this is the crate's only
-//! file with `unsafe`.
+//! loading anything else would be undefined behaviour.
 
 use std::collections::BTreeSet;
 use std::fs;
