@@ -24,13 +24,11 @@ mod retention;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::v1::{self, agent_message::Message};
-use futures::FutureExt;
 use futures::future::BoxFuture;
 pub use model::BackupCause;
 use model::retry::Backoff;
@@ -281,8 +279,9 @@ impl<D: Disk> BackupRunner<D> {
     ) -> Task {
         self.task_number += 1;
         let (number, host) = (self.task_number, self.host.clone());
-        let handle = self.tasks.spawn(async move { finished(number, checked(&host, work).await) });
-        Task { number, handle }
+        let work =
+            async move { finished(number, work.await.map_err(|error| host.cleaned(&error))) };
+        Task { number, handle: self.tasks.spawn(work) }
     }
 
     /// Counts a failure, and sets the time of the next attempt. Returns the failures in a row.
@@ -327,16 +326,6 @@ impl<D: Disk> BackupRunner<D> {
         }
         self.report_restores(out);
     }
-}
-
-/// Turns a panic into an error, and removes secrets from errors.
-async fn checked<T>(
-    host: &BackupHost,
-    work: impl Future<Output = Result<T, BackupError>>,
-) -> Result<T, BackupError> {
-    let panicked = |_| Err(BackupError::new(BackupCause::Other, "the agent has a bug"));
-    let result = AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(panicked);
-    result.map_err(|error| host.cleaned(&error))
 }
 
 /// Succeeds if this program can read the state of backups in an agent's folder.

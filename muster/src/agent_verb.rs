@@ -4,6 +4,7 @@
 mod allow;
 mod import;
 pub(crate) mod on_site;
+mod panics;
 pub(crate) mod settings;
 mod status;
 mod uninstall;
@@ -221,6 +222,7 @@ pub(crate) fn run(arguments: Arguments, global: &cli::GlobalFlags) -> ExitCode {
 }
 
 fn run_agent(run: RunArguments, global: &cli::GlobalFlags) -> Result<()> {
+    panics::exit_on_panic();
     let settings = AgentSettings::load(run.config.as_deref(), variables(), flags(&run)?)?;
     if run.print_config {
         // The install script checks its token this way, before it replaces that of a running agent.

@@ -44,6 +44,8 @@ pub fn start_logs(format: LogFormat, filter: Option<&str>) -> Result<(), Telemet
     let filter = EnvFilter::try_new(filter.unwrap_or(FILTER_DEFAULT))
         .map_err(|bad| TelemetryError::Filter(bad.to_string()))?;
     let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr);
+    // The report of a failed write would fail too, with a panic.
+    let logs = logs.log_internal_errors(false);
     // On a terminal the variable NO_COLOR still applies.
     let logs = if io::stderr().is_terminal() { logs } else { logs.with_ansi(false) };
     let started = match format {
