@@ -17,6 +17,7 @@ use storage::{Disk, Fault};
 
 use crate::config::DataGcConfig;
 use crate::host::naming::DataFolder;
+use crate::host_files::load_or_default;
 use crate::volumes::layout::{FolderInfo, JobFolders, is_detached};
 
 /// Maximum size of the file. Fits [`DataGcConfig::tracked_max`] entries with the longest keys.
@@ -48,8 +49,7 @@ pub(crate) struct DataGc {
 impl DataGc {
     /// Reads the file. An unreadable file only resets the counts, so data is kept longer.
     pub(crate) async fn open<D: Disk>(disk: &D, path: PathBuf, config: DataGcConfig) -> Self {
-        let text = disk.read_file(&path, FILE_BYTES_MAX).await.unwrap_or_default();
-        let known: Vec<UnusedData> = serde_json::from_slice(&text).unwrap_or_default();
+        let known: Vec<UnusedData> = load_or_default(disk, &path, FILE_BYTES_MAX).await;
         let unused = known.into_iter().map(|one| (one.folder, one.gone_ms)).collect();
         Self { config, path, unused, counted_at_boot_ms: None, unsaved_ms: Some(0) }
     }
@@ -154,8 +154,7 @@ pub(crate) async fn stateless_folders<D: Disk>(disk: D, root: PathBuf) -> BTreeS
 
 async fn is_stateless<D: Disk>(disk: &D, root: &Path, folder: &DataFolder) -> bool {
     let path = JobFolders::new(root, folder.key.clone()).info_path();
-    let text = disk.read_file(&path, FILE_BYTES_MAX).await.unwrap_or_default();
-    let Ok(info) = serde_json::from_slice::<FolderInfo>(&text) else { return false };
+    let info: FolderInfo = load_or_default(disk, &path, FILE_BYTES_MAX).await;
     // A container's folder stays for its volumes after its data folder is gone.
     info.stateless
         && (!info.container

@@ -29,15 +29,13 @@ use crate::credentials::enrol::{self, JoinOptions};
 use crate::credentials::renewal::CertificateRenewal;
 use crate::credentials::state_secret::StateSecret;
 use crate::driver::Driver;
-use crate::drivers::guarded::GuardedDriver;
-use crate::drivers::{
-    guarded::GuardedConfig,
-    helm::{HelmDriver, Kubernetes, PullSecrets},
-};
+use crate::drivers::guarded::{GuardedConfig, GuardedDriver};
+use crate::drivers::helm::{HelmDriver, Kubernetes, PullSecrets};
 use crate::host::discover::{HostFacts, discover};
 use crate::host::folder_id::folder_id;
 use crate::host::route::LastPeer;
 use crate::host::{add_component, addresses::addresses, cut};
+use crate::host_files::load_or_default;
 use crate::images::distribution::DistributionSource;
 use crate::images::{HostImages, StoredImages};
 use crate::machine::{AgentUpgrade, HostKubernetes, OperationRunner};
@@ -344,9 +342,7 @@ fn keep_private(data: &Path) -> Result<(), RunError> {
 
 /// Control node addresses from the command line, then the saved ones.
 async fn known_addresses(disk: &RealDisk, config: &AgentConfig) -> Vec<String> {
-    let kept = disk.read_file(&config.servers_path(), SERVERS_BYTES_MAX).await;
-    let kept: Vec<String> =
-        kept.ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default();
+    let kept: Vec<String> = load_or_default(disk, &config.servers_path(), SERVERS_BYTES_MAX).await;
     config.servers.iter().cloned().chain(kept).collect()
 }
 

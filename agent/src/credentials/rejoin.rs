@@ -26,6 +26,7 @@ use crate::config::AgentConfig;
 use crate::contact::Contact;
 use crate::credentials::enrol::{enrol, tenant_and_host};
 use crate::credentials::renewal::CertificateRenewal;
+use crate::host_files::load_or_default;
 
 #[cfg(test)]
 mod tests;
@@ -259,6 +260,5 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
 
 /// Public parts of the used join tokens, newest first.
 async fn tokens<D: Disk>(disk: &D, config: &AgentConfig) -> Vec<String> {
-    let kept = disk.read_file(&config.tokens_path(), TOKENS_BYTES_MAX).await;
-    kept.ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+    load_or_default(disk, &config.tokens_path(), TOKENS_BYTES_MAX).await
 }

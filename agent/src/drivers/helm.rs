@@ -25,6 +25,7 @@ use crate::driver::{
     Capability, Cause, Driver, DriverError, DriverKind, GuardPhase, Isolation, JobId, JobSpec,
     JobState, LogChunk, LogPosition, LogStream, RecoveredJob, ReleaseState, SecretVariable,
 };
+use crate::host_files::load;
 use programs::{finish, spawn};
 use release::{HelmRelease, OWN};
 use release_status::{ClusterCache, DriftCheck};
@@ -102,13 +103,13 @@ impl HelmDriver {
     }
 
     fn spec(&self, job: &JobId) -> Result<JobSpec, DriverError> {
-        files::read_json(&self.dir(job).join(files::SPEC)).map_err(|_| {
+        load(&self.dir(job).join(files::SPEC)).map_err(|_| {
             DriverError::permanent(Cause::Unknown, format!("{job} was not prepared here"))
         })
     }
 
     fn state(&self, job: &JobId) -> JobState {
-        let state = files::read_json(&self.dir(job).join(files::STATE));
+        let state = load(&self.dir(job).join(files::STATE));
         let mut state = state.unwrap_or_else(|_| JobState::prepared());
         // Earlier releases knew only one end.
         let is_gone = state.phase == GuardPhase::Exited;
@@ -121,7 +122,7 @@ impl HelmDriver {
     }
 
     fn notes(&self, job: &JobId) -> Notes {
-        files::read_json(&self.dir(job).join(NOTES)).unwrap_or_default()
+        load(&self.dir(job).join(NOTES)).unwrap_or_default()
     }
 
     fn keep_notes(&self, job: &JobId, notes: &Notes) -> Result<(), DriverError> {

@@ -10,11 +10,12 @@ use std::path::{Path, PathBuf};
 
 use guard::layout::NAMED;
 use guard::{
-    files::{read_json, write_json},
+    files::write_json,
     mount_table::{self, Mount},
 };
 
 use crate::driver::{Cause, DriverError, JobSpec};
+use crate::host_files::load;
 
 /// The folder of marks, in the agent's folder.
 const MARKS: &str = "mounts";
@@ -63,10 +64,11 @@ fn check(root: &Path, folders: &[PathBuf], fstab: &str, mounts: &[Mount]) -> Res
     };
     let listed: BTreeSet<PathBuf> = points(fstab).map(real).collect();
     let marks = fs::read_dir(root.join(MARKS)).into_iter().flatten().flatten();
-    let marked: BTreeSet<PathBuf> = marks
-        .filter_map(|mark| read_json::<PathBuf>(&mark.path()).ok())
-        .filter(|point| mark_of(root, point).exists())
-        .collect();
+    let mut intact: BTreeSet<PathBuf> = marks.flat_map(|mark| load(&mark.path())).collect();
+    intact.retain(|point| mark_of(root, point).exists());
+    // A damaged mark is still found by its name.
+    let above = folders.iter().flat_map(|folder| folder.ancestors()).map(PathBuf::from);
+    let marked = &intact | &above.filter(|point| mark_of(root, point).exists()).collect();
     let is_above = |point: &PathBuf| folders.iter().any(|folder| folder.starts_with(point));
     let removable: BTreeSet<PathBuf> =
         fstab.lines().filter(|line| is_removable(line)).flat_map(points).collect();
@@ -93,7 +95,7 @@ fn check(root: &Path, folders: &[PathBuf], fstab: &str, mounts: &[Mount]) -> Res
         }
     }
     // A mark on the disk that it names would only be seen after the agent's folder has moved.
-    for point in mounted.difference(&marked).filter(|point| !root.starts_with(point)) {
+    for point in mounted.difference(&intact).filter(|point| !root.starts_with(point)) {
         if (is_above(point) || is_below(point))
             && let Err(error) = fs::create_dir_all(root.join(MARKS))
                 .and_then(|()| write_json(&mark_of(root, point), point))
@@ -178,6 +180,8 @@ mod tests {
         std::os::unix::fs::symlink("/disks/my usb/volumes", root.path().join("data")).unwrap();
         let folders = [resolved(&root.path().join("data/acme"), LINKS_MAX)];
         check(root.path(), &folders, "", &mount_table::parse(MOUNTED)).unwrap();
+        check(root.path(), &folders, "", &[]).unwrap_err();
+        fs::write(mark_of(root.path(), Path::new("/disks/my usb")), "damaged").unwrap();
         let message = check(root.path(), &folders, "", &[]).unwrap_err();
         fs::remove_file(message.rsplit_once("delete ").unwrap().1).unwrap();
         check(root.path(), &folders, "", &[]).unwrap();

@@ -11,6 +11,7 @@ use model::Digest;
 use super::container::prune_layers;
 use super::modules::UnpackedImage;
 use crate::downloads::local::digest_of;
+use crate::host_files::load;
 
 /// Suffix of a folder into which an image is being unpacked.
 const PARTIAL: &str = ".partial";
@@ -33,9 +34,7 @@ pub(super) fn prune(
             fs::remove_dir_all(entry.path())?;
         }
         let Some(image) = digest_of(&name) else { continue };
-        let described = fs::read(entry.path().with_extension("json"));
-        let manifest: Option<UnpackedImage> =
-            described.ok().and_then(|text| serde_json::from_slice(&text).ok());
+        let manifest: Option<UnpackedImage> = load(&entry.path().with_extension("json")).ok();
         match manifest {
             manifest if in_use.contains(&image) => {
                 left.insert(image, manifest);

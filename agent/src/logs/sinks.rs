@@ -28,7 +28,7 @@ use std::{fs, io};
 use api::v1;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
-use guard::files::{read_json, removed, write_json};
+use guard::files::{removed, write_json};
 use identity::Secret;
 use model::{Clock, LogSink, Name, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ use self::delivery::SinkFailure;
 use self::worker::SinkWorker;
 use crate::config::LogForwardingConfig;
 use crate::host::naming::{FORMER_LOGS, LOG_LABEL};
-use crate::host_files::blocking;
+use crate::host_files::{blocking, load};
 
 /// The folder with the orders and the positions of all sinks, in the agent's folder.
 const FOLDER: &str = "log-sinks";
@@ -114,12 +114,7 @@ impl LogSinks {
     /// The orders that an earlier run has saved.
     pub(crate) async fn saved_orders(data: &Path) -> Vec<SinkOrder> {
         let path = data.join(FOLDER).join(ORDERS);
-        blocking(move || read_json::<Vec<SinkOrder>>(&path)).await.unwrap_or_else(|error| {
-            if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(%error, "the control plane has to resend the log sinks of this host");
-            }
-            Vec::new()
-        })
+        blocking(move || Ok(load(&path).unwrap_or_default())).await.unwrap_or_default()
     }
 
     /// Reads the orders that control has sent.

@@ -1,7 +1,8 @@
 //! The progress of the last run, in a file that outlasts the agent and the boot.
 
+use crate::host_files::load;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, fs, io, path::Path};
+use std::{collections::BTreeSet, io, path::Path};
 use storage::Replacement;
 
 const FILE: &str = "operation.json";
@@ -39,7 +40,7 @@ impl OperationJournal {
 
     /// The journal of the last run.
     pub(super) fn last(data: &Path) -> Option<Self> {
-        serde_json::from_slice(&fs::read(data.join(FILE)).ok()?).ok()
+        load(&data.join(FILE)).ok()
     }
 
     pub(super) fn save(&self, data: &Path) -> io::Result<()> {

@@ -8,6 +8,7 @@ mod api_server;
 pub(super) use api_server::Served;
 
 use super::{commands, journal};
+use crate::host_files::load;
 use crate::{
     config::{AgentConfig, HostKubernetesConfig},
     driver::{Driver, DriverError},
@@ -113,8 +114,7 @@ impl HostKubernetes {
     }
 
     pub(super) fn installation(&self, tenant: &Name) -> Option<Installation> {
-        let text = fs::read(self.folder.join(RECORD)).ok()?;
-        let found: Installation = serde_json::from_slice(&text).ok()?;
+        let found: Installation = load(&self.folder.join(RECORD)).ok()?;
         (found.tenant == tenant.as_str()).then_some(found)
     }
 

@@ -9,6 +9,7 @@ use super::{
     journal::{self, OperationJournal, OperationResult},
     programs,
 };
+use crate::host_files::load;
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, File},
@@ -40,8 +41,7 @@ fn file(data: &Path) -> PathBuf {
 
 impl Starts {
     fn read(data: &Path) -> Self {
-        let text = fs::read(file(data)).unwrap_or_default();
-        serde_json::from_slice(&text).unwrap_or_default()
+        load(&file(data)).unwrap_or_default()
     }
 
     fn save(&self, data: &Path) {

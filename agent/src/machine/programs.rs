@@ -7,6 +7,7 @@ use super::{
     journal::{self, OperationJournal, OperationResult},
     probation,
 };
+use crate::host_files::load;
 use model::Digest;
 use nix::{
     sys::signal::{Signal, kill},
@@ -47,7 +48,7 @@ fn current_file(data: &Path) -> PathBuf {
 }
 
 fn current(data: &Path) -> Option<Current> {
-    serde_json::from_slice(&fs::read(current_file(data)).ok()?).ok()
+    load(&current_file(data)).ok()
 }
 
 /// Size and time of the installed program.

@@ -5,11 +5,12 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use guard::files::{read_json, write_with_mode};
+use guard::files::write_with_mode;
 use guard::layout::ROUTES;
 use model::RoutingTable;
 
 use super::{nginx, traefik};
+use crate::host_files::load;
 
 const ENDPOINTS: &str = "endpoints.json";
 
@@ -24,7 +25,7 @@ impl RouteFolder {
 
     /// The table that was written last; empty if there is none.
     pub(crate) fn read(&self) -> RoutingTable {
-        read_json(&self.0.join(ENDPOINTS)).unwrap_or_default()
+        load(&self.0.join(ENDPOINTS)).unwrap_or_default()
     }
 
     /// Replaces the files that differ, each in one step: a proxy must never read a part of one.

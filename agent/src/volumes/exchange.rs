@@ -13,6 +13,7 @@ use model::{DataMark, DriverKind, Name, Revision, VolumeKey};
 use serde::{Deserialize, Serialize};
 
 use super::{Temporary, VolumeError, VolumeStore, inventory, layout, sync_above};
+use crate::host_files::load;
 
 /// The file with the renames, in the folder of the deployment and cluster.
 const INTENT: &str = "+exchange.json";
@@ -196,7 +197,7 @@ impl VolumeStore {
 
     /// Whether the restore of this revision is in place.
     pub(crate) fn has_restored(&self, cluster: &Path, revision: Revision) -> bool {
-        let noted = read_json::<Revision>(&layout::last_restore(&self.root, cluster));
+        let noted = load::<Revision>(&layout::last_restore(&self.root, cluster));
         noted.is_ok_and(|noted| noted == revision)
     }
 

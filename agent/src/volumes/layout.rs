@@ -23,13 +23,14 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use guard::files::{read_json, remove_tree, removed, write_json};
+use guard::files::{remove_tree, removed, write_json};
 use guard::layout::{NAMED, OWN_DATA, UNNAMED, folder_of_path};
 use model::{DriverKind, JobKey, Name, Revision, Uid, VolumeId, VolumeKey};
 use serde::{Deserialize, Serialize};
 
 use crate::driver::JobSpec;
 use crate::host::naming::DataFolder;
+use crate::host_files::load;
 
 /// The extension of a file with marks.
 pub(super) const MARKS: &str = "marks";
@@ -150,7 +151,7 @@ impl JobFolders {
     }
 
     pub(crate) fn info(&self) -> Option<FolderInfo> {
-        read_json(&self.info_path()).ok()
+        load(&self.info_path()).ok()
     }
 
     pub(super) fn write_info(&self, info: &FolderInfo) -> io::Result<()> {

@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-use guard::files::{read_json, removed, write_json};
+use guard::files::{removed, write_json};
 use guard::layout::{folder_of_path, unnamed_volumes};
 use model::{DataMark, DriverKind, FoundCopy, JobKey, Name, Revision, Slot, VolumeId, VolumeKey};
 
@@ -13,6 +13,7 @@ use super::layout::{self, FolderInfo, JobFolders, MARKS};
 use super::{VolumeStore, inventory};
 use crate::driver::JobSpec;
 use crate::host::naming::DataFolder;
+use crate::host_files::load;
 
 /// The marks in one file, by the folder of an unnamed volume. Other volumes have the empty name.
 type Marks = BTreeMap<String, DataMark>;
@@ -33,7 +34,7 @@ impl VolumeStore {
     /// The mark of a volume. One that cannot be read counts as none.
     pub(crate) fn mark(&self, key: &VolumeKey) -> Option<DataMark> {
         let (file, name) = self.place_of_mark(key)?;
-        read_json::<Marks>(&file).ok()?.remove(&name)
+        load::<Marks>(&file).ok()?.remove(&name)
     }
 
     /// Changes or removes the mark of a volume, durably.
@@ -44,7 +45,7 @@ impl VolumeStore {
     ) -> io::Result<()> {
         let Some((file, name)) = self.place_of_mark(key) else { return Ok(()) };
         let _alone = storage::lock(&self.marking);
-        let mut marks: Marks = read_json(&file).unwrap_or_default();
+        let mut marks: Marks = load(&file).unwrap_or_default();
         let before = marks.remove(&name);
         let after = change(before);
         marks.extend(after.map(|mark| (name, mark)));
@@ -69,16 +70,7 @@ impl VolumeStore {
         if spec.is_task() && spec.app != spec.deployment {
             return Ok(());
         }
-        let names = spec.process.volumes.iter().filter_map(|volume| volume.name.0.clone());
-        let mut ids: Vec<VolumeId> = names.map(VolumeId::Named).collect();
-        if !matches!(job.slot, Slot::Run(_)) {
-            let unnamed = (spec.driver == DriverKind::Container).then(|| unnamed_volumes(spec));
-            // The start reports an image that cannot be read.
-            let paths = unnamed.into_iter().flatten().flatten();
-            ids.extend(paths.map(|path| VolumeId::of_job(&job, &path)));
-            ids.extend((!spec.stateless).then(|| VolumeId::of_job(&job, "")));
-        }
-        ids.into_iter().try_for_each(|id| {
+        volumes_of(&job, spec).into_iter().try_for_each(|id| {
             self.change_mark(&VolumeKey::of(&job, id, &job.tenant), |before| {
                 let before = before.unwrap_or_default();
                 let revision = before.revision.max(Revision(spec.assignment));
@@ -118,4 +110,18 @@ impl VolumeStore {
         };
         listed.iter().map(found).chain(empty).collect()
     }
+}
+
+/// The volumes that the start of a job creates.
+pub(super) fn volumes_of(job: &JobKey, spec: &JobSpec) -> Vec<VolumeId> {
+    let names = spec.process.volumes.iter().filter_map(|volume| volume.name.0.clone());
+    let mut ids: Vec<VolumeId> = names.map(VolumeId::Named).collect();
+    if !matches!(job.slot, Slot::Run(_)) {
+        let unnamed = (spec.driver == DriverKind::Container).then(|| unnamed_volumes(spec));
+        // The start reports an image that cannot be read.
+        let paths = unnamed.into_iter().flatten().flatten();
+        ids.extend(paths.map(|path| VolumeId::of_job(job, &path)));
+        ids.extend((!spec.stateless).then(|| VolumeId::of_job(job, "")));
+    }
+    ids
 }

@@ -7,13 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use guard::files::{read_json, removed, write_json};
+use guard::files::{SPEC, STATE, removed, write_json};
 use model::{JobKey, Name, VolumeKey};
+use nix::libc::EIO;
 
-use super::layout::{self, FolderInfo, JobFolders};
 use super::{VolumeStore, users::uses};
+use super::{
+    layout::{self, FolderInfo, JobFolders},
+    marks::volumes_of,
+};
 use crate::driver::JobSpec;
-use crate::host::naming::DataFolder;
+use crate::host::naming::{DataFolder, JOBS};
+use crate::host_files::{Unusable, load};
 
 /// The names of volumes, by tenant.
 type Register = BTreeMap<Name, BTreeSet<String>>;
@@ -38,7 +43,27 @@ pub(super) fn clear(root: &Path) -> io::Result<()> {
 
 impl VolumeStore {
     fn registered(&self) -> Register {
-        read_json(&path(&self.root)).unwrap_or_default()
+        load(&path(&self.root)).unwrap_or_else(|reason| self.rebuilt(&reason))
+    }
+
+    /// Stands in for an unusable list, with the volumes of the jobs that have run here. So only a job that lacks its data waits.
+    fn rebuilt(&self, reason: &Unusable) -> Register {
+        let mut all = Register::new();
+        if matches!(reason, Unusable::Missing) {
+            return all;
+        }
+        for dir in fs::read_dir(self.root.join(JOBS)).into_iter().flatten().flatten() {
+            if dir.path().join(STATE).exists()
+                && let Ok(spec) = load::<JobSpec>(&dir.path().join(SPEC))
+                && let Some(DataFolder { key, .. }) =
+                    DataFolder::of_path(&self.root, &spec.data_dir)
+            {
+                let name = |id| VolumeKey::of(&key, id, &key.tenant).to_string();
+                let names = volumes_of(&key, &spec).into_iter().map(name);
+                all.entry(key.tenant.clone()).or_default().extend(names);
+            }
+        }
+        all
     }
 
     fn change_register(
@@ -47,11 +72,17 @@ impl VolumeStore {
         change: impl FnOnce(&mut BTreeSet<String>),
     ) -> io::Result<()> {
         let _alone = storage::lock(&self.registering);
-        let mut all = self.registered();
+        let stored = load::<Register>(&path(&self.root));
+        let mut all = stored.as_ref().map_or_else(|reason| self.rebuilt(reason), Clone::clone);
         let names = all.entry(tenant.clone()).or_default();
         let before = names.clone();
         change(names);
-        if *names == before { Ok(()) } else { write_json(&path(&self.root), &all) }
+        match stored {
+            // The file may name more volumes. Only a bad sector will not become readable again.
+            Err(Unusable::Unreadable(error)) if error.raw_os_error() != Some(EIO) => Err(error),
+            Ok(_) | Err(Unusable::Missing) if *names == before => Ok(()),
+            _ => write_json(&path(&self.root), &all),
+        }
     }
 
     /// Whether a volume is certainly not on a mounted disk. A folder that cannot be read proves nothing.

@@ -222,3 +222,23 @@ fn volume_that_vanishes_is_missing_until_it_is_given_up() {
     layout::detach_all(host.root.path()).unwrap();
     assert!(missing().is_empty());
 }
+
+#[test]
+fn damaged_list_holds_up_only_a_job_whose_volume_has_vanished() {
+    let host =
+        Host::with(&["data/acme/db/north/pg/0@7-0/rows", "jobs/pg/state.json", "volumes.json"]);
+    let (name, list) = ("db/north/pg/0", host.root.path().join("volumes.json"));
+    let mut spec = crate::drivers::fake::tests::spec("pg", 7);
+    spec.data_dir = host.folder(name);
+    files::write_json(&host.root.path().join("jobs/pg/spec.json"), &spec).unwrap();
+    assert_eq!(host.store.missing_volume(&spec), None);
+    fs::remove_dir_all(host.root.path().join("data")).unwrap();
+    assert_eq!(host.store.missing_volume(&spec), Some(key(name)));
+    let missing = || host.store.scan(&key(name).tenant, &BTreeMap::new()).missing;
+    assert_eq!(missing(), [name]);
+    assert!(fs::read_to_string(&list).unwrap().contains(name), "the list is repaired");
+
+    fs::remove_file(&list).and_then(|()| symlink(&list, &list)).unwrap();
+    assert_eq!(missing(), [name]);
+    assert!(list.is_symlink(), "an unreadable list is kept");
+}

@@ -14,20 +14,14 @@ use tokio::time::{sleep, timeout};
 use super::{GuardedDriver, POLL_MS, POLLS_MAX, blocking, guard_error, unknown};
 use crate::driver::watch::connect_to_guard;
 use crate::driver::{Cause, DriverError, GuardPhase, JobId, JobSpec, JobState, RecoveredJob};
+use crate::host_files::load_intact;
 
 impl GuardedDriver {
     /// The stored specification. A damaged one, as after a power cut, counts as none: the job is
     /// prepared again.
     pub(super) async fn spec(&self, job: &JobId) -> Result<JobSpec, DriverError> {
-        use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
         let path = self.dir(job).join(files::SPEC);
-        let found = blocking("look up the job", move || match files::read_json(&path) {
-            Ok(spec) => Ok(Some(spec)),
-            Err(error) if matches!(error.kind(), InvalidData | NotFound | UnexpectedEof) => {
-                Ok(None)
-            }
-            Err(error) => Err(error),
-        });
+        let found = blocking("look up the job", move || load_intact(&path));
         found.await?.ok_or_else(|| unknown(job))
     }
 

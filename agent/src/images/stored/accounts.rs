@@ -9,13 +9,13 @@ use storage::{Disk, lock};
 
 use super::StoredImages;
 use crate::downloads::{Fetch, ImageError, WithoutLink, local::digest_in_store, room::Room};
+use crate::host_files::load_or_default;
 
 const TRANSFERS: &str = "transfers.json";
 
 /// The counts that an earlier run has saved.
 pub(super) async fn read<D: Disk>(disk: &D, images: &Path) -> BTreeMap<Digest, ImageTransfer> {
-    let text = disk.read_file(&images.join(TRANSFERS), 16 << 20).await.unwrap_or_default();
-    serde_json::from_slice::<Vec<_>>(&text).unwrap_or_default().into_iter().collect()
+    load_or_default::<Vec<_>>(disk, &images.join(TRANSFERS), 16 << 20).await.into_iter().collect()
 }
 
 impl<D: Disk> StoredImages<D> {

@@ -4,16 +4,16 @@
 //!
 //! Logs without this file, such as those of tasks, are never sent.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 
-use guard::files::{read_json, write_json_volatile};
+use guard::files::write_json_volatile;
 use guard::logs::{self, LogStream};
 use model::{JobKey, Version};
 use serde::{Deserialize, Serialize};
 
 use crate::host::naming::{self, JOBS, LOG_LABEL};
-use crate::host_files::blocking;
+use crate::host_files::{blocking, load_intact};
 
 /// Older lines get the oldest version that is left.
 const VERSIONS_MAX: usize = 32;
@@ -37,19 +37,7 @@ pub(super) struct LogLabel {
 impl LogLabel {
     /// `None` if the folder has none, or a power cut has damaged it.
     pub(super) fn read(dir: &Path) -> io::Result<Option<Self>> {
-        use ErrorKind::{InvalidData, NotADirectory, NotFound, UnexpectedEof};
-        match read_json(&dir.join(LOG_LABEL)) {
-            Ok(label) => Ok(Some(label)),
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    NotFound | NotADirectory | InvalidData | UnexpectedEof
-                ) =>
-            {
-                Ok(None)
-            }
-            Err(error) => Err(error),
-        }
+        load_intact(&dir.join(LOG_LABEL))
     }
 
     /// Notes that the output from now on comes from this version.

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::FOLDER;
 use super::label::{Offset, STREAMS};
 use crate::host::naming::{self, FORMER_LOGS, JOBS, LOG_LABEL};
+use crate::host_files::load;
 
 /// The state of a log for one sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +73,7 @@ impl PositionFiles {
         let recent = read_json::<(String, Positions)>(&self.path("recent")).ok();
         match recent {
             Some((boot_id, positions)) if boot_id == self.boot_id => positions,
-            _ => read_json(&self.path("json")).unwrap_or_default(),
+            _ => load(&self.path("json")).unwrap_or_default(),
         }
     }
 
