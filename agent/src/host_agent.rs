@@ -176,13 +176,8 @@ fn pull_secrets(
 }
 
 fn guards(config: &AgentConfig) -> GuardedConfig {
-    let mut guards = GuardedConfig::new(config.data.clone()).bounded_by(&config.guards);
-    guards.host_paths.clone_from(&config.containers.host_paths);
-    guards.docker_paths.clone_from(&config.containers.docker_paths);
-    guards.subnet.clone_from(&config.containers.subnet);
-    guards.cdi_spec_dirs.clone_from(&config.containers.cdi_spec_dirs);
-    guards.privileges = config.containers.privileges();
-    guards
+    let (limits, containers) = (config.guards, config.containers.clone());
+    GuardedConfig { limits, containers, ..GuardedConfig::new(config.data.clone()) }
 }
 
 /// Runs the agent under its current identity, and again under each new one after it rejoined.

@@ -79,7 +79,8 @@ impl GuardedDriver {
         reserve.release(Need::Start);
         let detected = Box::pin(Detected::of(&config)).await?;
         let (jobs, parent) = (config.jobs(), config.cgroup_parent());
-        let volumes = Arc::new(VolumeStore::new(config.root.clone(), config.docker_paths.clone()));
+        let volumes =
+            Arc::new(VolumeStore::new(config.root.clone(), config.containers.docker_paths.clone()));
         let store = volumes.clone();
         blocking("clean up after earlier jobs", move || {
             store.settle_all();
@@ -224,7 +225,7 @@ impl Driver for GuardedDriver {
     ) -> BoxFuture<'a, Result<LogChunk, DriverError>> {
         async move {
             let (dir, bytes_max) =
-                (self.log_dir(job).await?, bytes_max.min(self.config.log_bytes_max));
+                (self.log_dir(job).await?, bytes_max.min(self.config.limits.log_bytes_max));
             blocking(format!("read the log of {job}"), move || {
                 logs::read(&dir, stream, from, bytes_max)
             })

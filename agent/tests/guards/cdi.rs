@@ -27,9 +27,9 @@ const HOOK: &str = r#"state=$(cat)
 async fn open() -> Option<GuardedFixture> {
     let mut fixture = container::open().await?;
     let mut config = GuardedConfig::new(fixture.path(""));
-    config.cdi_spec_dirs = vec![fixture.path("cdi")];
-    config.privileges.cdi_devices.insert("nvidia.com/gpu=all".into());
-    config.privileges.privileged = true;
+    config.containers.cdi_spec_dirs = vec![fixture.path("cdi")];
+    config.containers.cdi_devices.push("nvidia.com/gpu=all".into());
+    config.containers.privileged = true;
     fixture.driver = Arc::new(must(GuardedDriver::open(config).await, "open the driver"));
     fs::create_dir(fixture.path("cdi")).unwrap();
     Some(fixture)

@@ -37,7 +37,7 @@ impl GuardedFixture {
     /// Lets containers use everything of the host.
     pub(crate) async fn offer_all(&mut self) {
         let mut config = GuardedConfig::new(self.root.path().to_owned());
-        (config.host_paths, config.privileges.privileged) = (vec!["/".into()], true);
+        (config.containers.host_paths, config.containers.privileged) = (vec!["/".into()], true);
         self.driver = Arc::new(must(GuardedDriver::open(config).await, "open the driver"));
     }
 
@@ -175,7 +175,8 @@ impl Drop for GuardedFixture {
 
 async fn open(root: &Path) -> Arc<GuardedDriver> {
     let mut config = GuardedConfig::new(root.to_owned());
-    config.host_paths = vec![root.join("shared").display().to_string(), "/dev/null".into()];
+    config.containers.host_paths =
+        vec![root.join("shared").display().to_string(), "/dev/null".into()];
     Arc::new(must(GuardedDriver::open(config).await, "open the driver"))
 }
 

@@ -63,7 +63,7 @@ pub(crate) async fn probes_end_a_hanging_guard() {
     let (fixture, job) = (GuardedFixture::open(DriverKind::Exec).await, name("silent"));
     let state = fixture.up(&job, fixture.exec(&["run"])).await;
     let mut config = GuardedConfig::new(fixture.path("jobs").parent().unwrap().to_owned());
-    config.answer_ms_max = 100;
+    config.limits.answer_ms_max = 100;
     let impatient = must(GuardedDriver::open(config).await, "open the driver");
     kill(Pid::from_raw(state.guard_pid.cast_signed()), Signal::SIGSTOP).unwrap();
     assert!(impatient.probe(&job).await.is_err(), "one probe kills nothing");

@@ -1,6 +1,6 @@
 //! The settings of the driver.
 
-use crate::config::GuardsConfig;
+use crate::config::{ContainersConfig, GuardsConfig};
 use crate::driver::JobSpec;
 use crate::host::naming::CACHE;
 use guard::files;
@@ -16,48 +16,23 @@ pub struct GuardedConfig {
     pub root: PathBuf,
     /// The program to run as `guard --dir`. By default this program itself.
     pub program: PathBuf,
-    /// Timeout for starting all modules.
-    pub start_ms_max: u64,
-    /// Timeout for a guard's answer.
-    pub answer_ms_max: u64,
-    /// Time beyond its grace period after which a stop kills the guard itself.
-    pub stop_extra_ms_max: u64,
-    /// Timeout for compiling one module.
-    pub compile_ms_max: u64,
+    /// The time that guards get for their work.
+    pub limits: GuardsConfig,
     /// The longest pause of a job for a backup.
     pub pause_ms_max: u64,
-    /// Maximum size of one read from a log.
-    pub log_bytes_max: usize,
-    /// Paths of this host that containers may use, with everything below them.
-    pub host_paths: Vec<String>,
-    /// Paths of this host from which Docker's data may be imported.
-    pub docker_paths: Vec<String>,
-    /// The privileges that containers may have.
-    pub privileges: model::Privileges,
-    /// Folders with CDI specifications.
-    pub cdi_spec_dirs: Vec<PathBuf>,
-    /// The subnet of private networks that name none.
-    pub subnet: String,
+    /// The parts of this host that containers may use.
+    pub containers: ContainersConfig,
 }
 
 impl GuardedConfig {
     /// Default settings for an agent with the folder `root`.
     pub fn new(root: PathBuf) -> Self {
-        let bounds = GuardsConfig::default();
         Self {
             root,
             program: PathBuf::from("/proc/self/exe"),
-            start_ms_max: bounds.start_ms_max,
-            answer_ms_max: bounds.answer_ms_max,
-            stop_extra_ms_max: bounds.stop_extra_ms_max,
-            compile_ms_max: bounds.compile_ms_max,
-            log_bytes_max: bounds.log_bytes_max,
+            limits: GuardsConfig::default(),
             pause_ms_max: guard::pause::PAUSE_MS_MAX,
-            host_paths: Vec::new(),
-            docker_paths: Vec::new(),
-            privileges: model::Privileges::default(),
-            cdi_spec_dirs: Vec::new(),
-            subnet: guard::network::DEFAULT_SUBNET.to_owned(),
+            containers: ContainersConfig::default(),
         }
     }
 
@@ -83,19 +58,6 @@ impl GuardedConfig {
     pub(super) fn is_cgroup_parent(name: &str) -> bool {
         let digest = name.strip_prefix("muster-").and_then(|digest| hex::decode(digest).ok());
         digest.is_some_and(|digest| digest.len() == 4)
-    }
-
-    /// Replaces the timeouts.
-    #[must_use]
-    pub fn bounded_by(self, bounds: &GuardsConfig) -> Self {
-        Self {
-            start_ms_max: bounds.start_ms_max,
-            answer_ms_max: bounds.answer_ms_max,
-            stop_extra_ms_max: bounds.stop_extra_ms_max,
-            compile_ms_max: bounds.compile_ms_max,
-            log_bytes_max: bounds.log_bytes_max,
-            ..self
-        }
     }
 
     pub(crate) fn jobs(&self) -> PathBuf {

@@ -92,11 +92,12 @@ async fn patiently<T>(
     check: impl Future<Output = T>,
 ) -> Result<T, Elapsed> {
     tokio::pin!(check);
-    if let Ok(result) = timeout(Duration::from_millis(config.start_ms_max), &mut check).await {
+    if let Ok(result) = timeout(Duration::from_millis(config.limits.start_ms_max), &mut check).await
+    {
         return Ok(result);
     }
     tracing::warn!("the host is busy: still detecting its capabilities");
-    timeout(Duration::from_millis(config.start_ms_max.saturating_mul(PATIENCE)), check).await
+    timeout(Duration::from_millis(config.limits.start_ms_max.saturating_mul(PATIENCE)), check).await
 }
 
 /// Tests the isolation of exec jobs in a child process, which can unshare namespaces.

@@ -73,7 +73,7 @@ impl GuardedDriver {
         let (silence, now_ms) =
             (all.entry(job.as_str().to_owned()).or_default(), files::boottime_ms());
         // Probes that overlap count once.
-        if now_ms.saturating_sub(silence.counted_at_ms) < self.config.answer_ms_max {
+        if now_ms.saturating_sub(silence.counted_at_ms) < self.config.limits.answer_ms_max {
             return None;
         }
         silence.counted_at_ms = now_ms;

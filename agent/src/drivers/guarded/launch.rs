@@ -44,7 +44,7 @@ impl GuardedDriver {
         spec.lease = self.config.lease();
         spec.cgroup = self.config.cgroup_parent();
         if spec.process.network.is_some() {
-            spec.default_subnet.clone_from(&self.config.subnet);
+            spec.default_subnet.clone_from(&self.config.containers.subnet);
         }
         if spec.driver == DriverKind::Wasm {
             for module in &mut spec.modules {
@@ -139,9 +139,10 @@ impl GuardedDriver {
 
     /// Fails if the host lacks a port, an address, a path or a device of the job. Returns the edits of its CDI devices.
     pub(super) async fn check_host(&self, spec: &JobSpec) -> Result<Option<Edits>, DriverError> {
-        let (offered, seen) = (self.config.host_paths.clone(), self.config.root.join(SEEN));
+        let (offered, seen) =
+            (self.config.containers.host_paths.clone(), self.config.root.join(SEEN));
         let (process, folders) =
-            (Box::new(spec.process.clone()), self.config.cdi_spec_dirs.clone());
+            (Box::new(spec.process.clone()), self.config.containers.cdi_spec_dirs.clone());
         let check = move || {
             check_host_paths(&offered, &process, &seen).and_then(|()| cdi_edits(&folders, &process))
         };
@@ -174,7 +175,7 @@ impl GuardedDriver {
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .output();
-        let patience = Duration::from_millis(self.config.compile_ms_max);
+        let patience = Duration::from_millis(self.config.limits.compile_ms_max);
         let message = format!("cannot compile {}", module.display());
         match timeout(patience, output).await {
             Err(_) => Err(DriverError::transient(Cause::Program, format!("{message}: timed out"))),
@@ -220,7 +221,7 @@ impl GuardedDriver {
         }
         self.share_lease(job, &spec).await;
         self.check_lease(job, &spec)?;
-        check_privileges(&self.config.privileges, &spec.process)?;
+        check_privileges(&self.config.containers.privileges(), &spec.process)?;
         let edits = self.check_host(&spec).await.inspect_err(|_| self.note_rejected(job))?;
         let hooks_s: u64 = edits.iter().flat_map(|edits| &edits.hooks).map(Hook::seconds_max).sum();
         if let Some((edits, dir)) = edits.map(|edits| (edits, self.dir(job))) {
@@ -297,7 +298,7 @@ impl GuardedDriver {
             }
             announcement.read(&mut [0; 1]).await
         };
-        let patience = Duration::from_millis(self.config.start_ms_max) + for_hooks;
+        let patience = Duration::from_millis(self.config.limits.start_ms_max) + for_hooks;
         match timeout(patience, started).await {
             Ok(_) => Ok(()),
             Err(_) => {

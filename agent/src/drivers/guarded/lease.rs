@@ -67,7 +67,7 @@ impl GuardedDriver {
             return;
         }
         let mut lease = self.lease.lock().await;
-        let appears_by_ms = files::boottime_ms().saturating_add(self.config.start_ms_max);
+        let appears_by_ms = files::boottime_ms().saturating_add(self.config.limits.start_ms_max);
         lease.jobs.insert(job.clone(), appears_by_ms);
         if let Err(error) = self.write_lease(lease.deadline_ms).await {
             tracing::warn!(%job, %error, "could not write the lease for a new guard");

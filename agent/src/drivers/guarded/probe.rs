@@ -1,14 +1,12 @@
 //! Reads a job's state: from its guard, or from the files that the guard left.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
-use std::path::Path;
 use std::time::Duration;
 
-use guard::control::{ANSWER_BYTES_MAX, GuardRequest, short_path};
+use guard::control::{ANSWER_BYTES_MAX, GuardRequest};
 use guard::{files, is_guarded, is_up};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
 
 use super::{GuardedDriver, POLL_MS, POLLS_MAX, blocking, guard_error, unknown};
@@ -65,7 +63,8 @@ impl GuardedDriver {
     pub(super) async fn state(&self, job: &JobId) -> Result<JobState, DriverError> {
         self.check_known(job).await?;
         for _ in 0..POLLS_MAX {
-            let answer = self.ask(job, GuardRequest::Status, self.config.answer_ms_max).await;
+            let answer =
+                self.ask(job, GuardRequest::Status, self.config.limits.answer_ms_max).await;
             if answer.is_ok() {
                 self.silent.forget(job);
             } else {

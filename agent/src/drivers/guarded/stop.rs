@@ -25,7 +25,7 @@ impl GuardedDriver {
         if matches!(&state, Err(error) if error.cause() != Cause::Guard) {
             return state;
         }
-        let patience_ms = grace_ms.saturating_add(self.config.stop_extra_ms_max);
+        let patience_ms = grace_ms.saturating_add(self.config.limits.stop_extra_ms_max);
         let begun = Instant::now();
         let asked = self.ask(job, GuardRequest::Stop { grace_ms }, patience_ms).await;
         if asked.is_err() && begun.elapsed() >= Duration::from_millis(patience_ms) {
