@@ -392,7 +392,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::drivers::fake::tests::spec;
+    use crate::driver::conformance::spec;
     use crate::drivers::fake::{FakeHost, JobScript};
 
     struct FixedClock;

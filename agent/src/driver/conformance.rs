@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use guard::spec::OnDisconnect;
+use guard::spec::{LogLimits, ModuleSpec, OnDisconnect};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::driver::{
-    Cause, Driver, DriverError, ExitReason, GuardPhase, GuardWatch, JobId, JobSpec, JobState,
-    LogPosition, LogStream,
+    Cause, Driver, DriverError, DriverKind, ExitReason, GuardPhase, GuardWatch, JobId, JobSpec,
+    JobState, LogPosition, LogStream,
 };
 
 /// Behaviour of a test job.
@@ -72,6 +72,44 @@ pub fn name(text: &str) -> JobId {
     }
 }
 
+/// A job of one module.
+pub fn spec(app: &str, assignment: u64) -> JobSpec {
+    JobSpec {
+        tenant: "acme".into(),
+        deployment: "shop".into(),
+        app: app.into(),
+        slot: "partition 0".into(),
+        partition: Some(0),
+        num_partitions: 1,
+        assignment,
+        driver: DriverKind::Exec,
+        modules: vec![ModuleSpec {
+            name: "main".into(),
+            path: "/bin/true".into(),
+            ..ModuleSpec::default()
+        }],
+        data_dir: "/data".into(),
+        limits: Default::default(),
+        on_disconnect: OnDisconnect::KeepRunning,
+        stop_grace_ms: 1_000,
+        kill_margin_ms: 500,
+        times: Default::default(),
+        logs: LogLimits::default(),
+        lease: Default::default(),
+        cgroup: String::new(),
+        ports: Vec::new(),
+        published: Vec::new(),
+        default_subnet: String::new(),
+        probes: model::Probes::default(),
+        process: model::Process::default(),
+        has_secrets: false,
+        secret_files: Vec::new(),
+        workload_id: String::new(),
+        stateless: false,
+        input: None,
+    }
+}
+
 /// Probes until the state matches. Panics after 30 s.
 pub async fn until(
     driver: &dyn Driver,
@@ -108,7 +146,8 @@ async fn until_closed(mut watch: Option<GuardWatch>) {
     }
 }
 
-fn reason(state: &JobState) -> Option<ExitReason> {
+/// Why the job has ended, if it has.
+pub fn reason(state: &JobState) -> Option<ExitReason> {
     state.exit.as_ref().map(|exit| exit.reason)
 }
 

@@ -298,4 +298,4 @@ impl Driver for FakeDriver {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     fn job(app: &str, needed: &str) -> LocalJob {
-        let mut spec = crate::drivers::fake::tests::spec(app, 1);
+        let mut spec = crate::driver::conformance::spec(app, 1);
         let needed = model::Name::new(needed).unwrap();
         spec.process.depends_on.insert(needed, model::StartCondition::Started);
         LocalJob { name: app.to_owned(), spec, state: JobState::prepared(), guarded: true }

@@ -228,7 +228,7 @@ fn damaged_list_holds_up_only_a_job_whose_volume_has_vanished() {
     let host =
         Host::with(&["data/acme/db/north/pg/0@7-0/rows", "jobs/pg/state.json", "volumes.json"]);
     let (name, list) = ("db/north/pg/0", host.root.path().join("volumes.json"));
-    let mut spec = crate::drivers::fake::tests::spec("pg", 7);
+    let mut spec = crate::driver::conformance::spec("pg", 7);
     spec.data_dir = host.folder(name);
     files::write_json(&host.root.path().join("jobs/pg/spec.json"), &spec).unwrap();
     assert_eq!(host.store.missing_volume(&spec), None);

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use agent::driver::conformance::{self, must, name, until};
+use agent::driver::conformance::{self, must, name, reason, until};
 use agent::driver::{
     Cause, Driver, DriverError, DriverKind, ExitReason, GuardPhase, JobState, SecretVariable,
 };
@@ -20,12 +20,8 @@ use crate::fixture::{
     threads, wait, without,
 };
 
-fn exited(state: &JobState) -> bool {
+pub(crate) fn exited(state: &JobState) -> bool {
     state.phase == GuardPhase::Exited
-}
-
-fn reason(state: &JobState) -> Option<ExitReason> {
-    state.exit.as_ref().map(|exit| exit.reason)
 }
 
 pub(crate) async fn exec_driver_passes_conformance() {

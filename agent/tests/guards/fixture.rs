@@ -7,14 +7,14 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::driver::conformance::{DriverFixture, TestBehaviour, must};
+use agent::driver::conformance::{DriverFixture, TestBehaviour, must, spec};
 use agent::driver::{
     Driver, DriverKind, JobId, JobSpec, JobState, LogPosition, LogStream, Winsize,
 };
 use agent::drivers::guarded::{GuardedConfig, GuardedDriver};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use guard::spec::{JobLimits, LogLimits, ModuleSpec, OnDisconnect};
+use guard::spec::ModuleSpec;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::io::AsyncReadExt;
@@ -74,13 +74,9 @@ impl GuardedFixture {
 
     pub(crate) fn plain(&self, driver: DriverKind, path: PathBuf) -> JobSpec {
         JobSpec {
-            tenant: "acme".into(),
-            deployment: "shop".into(),
-            app: "till".into(),
             slot: "partition 2".into(),
             partition: Some(2),
             num_partitions: 5,
-            assignment: 1,
             driver,
             modules: vec![ModuleSpec {
                 name: "main".into(),
@@ -89,24 +85,8 @@ impl GuardedFixture {
                 ..ModuleSpec::default()
             }],
             data_dir: self.path("data"),
-            limits: JobLimits::default(),
-            on_disconnect: OnDisconnect::KeepRunning,
             stop_grace_ms: 5_000,
-            kill_margin_ms: 500,
-            times: Default::default(),
-            logs: LogLimits::default(),
-            lease: PathBuf::new(),
-            cgroup: String::new(),
-            ports: Vec::new(),
-            published: Vec::new(),
-            default_subnet: String::new(),
-            probes: model::Probes::default(),
-            process: model::Process::default(),
-            has_secrets: false,
-            secret_files: Vec::new(),
-            workload_id: String::new(),
-            stateless: false,
-            input: None,
+            ..spec("till", 1)
         }
     }
 
@@ -260,13 +240,10 @@ impl FrozenThreads {
     /// Freezes threads with a version 1 freezer, whose frozen tasks cannot be killed. Prints a
     /// message and returns `None` if the host has none.
     pub(crate) async fn hold(threads: &[u32]) -> Option<Self> {
-        let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
-        let fields = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
-        let freezer = fields
-            .filter(|fields| {
-                fields[2] == "cgroup" && fields[3].split(',').any(|option| option == "freezer")
-            })
-            .map(|fields| Path::new(fields[1]).join(format!("muster-test-{}", threads[0])))
+        let mounts = guard::mount_table::read().unwrap().into_iter();
+        let freezer = mounts
+            .filter(|mount| mount.kind == "cgroup" && mount.options.contains("freezer"))
+            .map(|mount| mount.path.join(format!("muster-test-{}", threads[0])))
             .find(|dir| fs::create_dir(dir).is_ok());
         let needs = "run as root, with the freezer of cgroup v1";
         let dir = prerequisites::require(freezer.is_some(), needs).then_some(freezer)??;

@@ -1,11 +1,12 @@
 //! Tests WASI modules under guards. `module` writes them in text format.
 
-use agent::driver::conformance::{self, TestBehaviour, must, name, until};
-use agent::driver::{Driver, DriverKind, ExitReason, GuardPhase, JobState};
+use agent::driver::conformance::{self, TestBehaviour, must, name, reason, until};
+use agent::driver::{Driver, DriverKind, ExitReason, GuardPhase};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::time::Instant;
 
+use crate::exec::exited;
 use crate::fixture::{FrozenThreads, GuardedFixture, gone, own_memory_kib, threads};
 
 /// A module with the imports and helper functions that the tests need.
@@ -62,14 +63,6 @@ pub(crate) fn module(behaviour: TestBehaviour) -> String {
             r#"(module (import "nobody" "knows" (func)) (func (export "_start")))"#.to_owned()
         }
     }
-}
-
-fn exited(state: &JobState) -> bool {
-    state.phase == GuardPhase::Exited
-}
-
-fn reason(state: &JobState) -> Option<ExitReason> {
-    state.exit.as_ref().map(|exit| exit.reason)
 }
 
 pub(crate) async fn wasm_driver_passes_conformance() {

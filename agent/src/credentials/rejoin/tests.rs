@@ -13,8 +13,8 @@ use storage::disk::real::{RealDisk, RealDiskConfig};
 use super::*;
 use crate::control::nodes::ControlNodePool;
 use crate::credentials::enrol::{JoinOptions, time_of};
-use crate::driver::{Driver, JobId};
-use crate::drivers::fake::{FakeHost, tests::spec};
+use crate::driver::{Driver, JobId, conformance::spec};
+use crate::drivers::fake::FakeHost;
 use crate::host_agent::folder::install_next_identity;
 
 const NOW_MS: u64 = 1_700_000_000_000;

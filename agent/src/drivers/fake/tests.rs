@@ -1,52 +1,14 @@
 //! The fake driver passes the conformance suite, in simulated time.
 
-use guard::spec::{LogLimits, ModuleSpec, OnDisconnect};
+use guard::spec::OnDisconnect;
 
 use super::*;
-use crate::driver::conformance::{self, DriverFixture, TestBehaviour, must, name};
+use crate::driver::conformance::{self, DriverFixture, TestBehaviour, must, name, spec};
 use crate::driver::{Cause, ExitReason};
 
 struct FakeFixture {
     host: FakeHost,
     driver: Arc<FakeDriver>,
-}
-
-/// A job of one module.
-pub(crate) fn spec(app: &str, assignment: u64) -> JobSpec {
-    JobSpec {
-        tenant: "acme".into(),
-        deployment: "shop".into(),
-        app: app.into(),
-        slot: "partition 0".into(),
-        partition: Some(0),
-        num_partitions: 1,
-        assignment,
-        driver: DriverKind::Exec,
-        modules: vec![ModuleSpec {
-            name: "main".into(),
-            path: "/bin/true".into(),
-            ..ModuleSpec::default()
-        }],
-        data_dir: "/data".into(),
-        limits: Default::default(),
-        on_disconnect: OnDisconnect::KeepRunning,
-        stop_grace_ms: 1_000,
-        kill_margin_ms: 500,
-        times: Default::default(),
-        logs: LogLimits::default(),
-        lease: Default::default(),
-        cgroup: String::new(),
-        ports: Vec::new(),
-        published: Vec::new(),
-        default_subnet: String::new(),
-        probes: model::Probes::default(),
-        process: model::Process::default(),
-        has_secrets: false,
-        secret_files: Vec::new(),
-        workload_id: String::new(),
-        stateless: false,
-        input: None,
-    }
 }
 
 impl DriverFixture for FakeFixture {
