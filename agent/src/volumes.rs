@@ -12,7 +12,6 @@ pub(crate) mod layout;
 mod marks;
 pub mod offline;
 pub mod register;
-mod sync;
 pub(crate) mod tasks;
 pub(crate) mod users;
 
@@ -31,7 +30,7 @@ use model::{DriverKind, JobKey, Name, Revision, VolumeId, VolumeKey};
 use self::exchange::{Exchange, Filling, Purpose};
 pub use self::layout::FolderInfo;
 use self::layout::JobFolders;
-pub use self::sync::VolumeInventory;
+pub use self::register::VolumeInventory;
 pub(crate) use self::users::StartHold;
 use crate::host::{mounts::check_folder, naming};
 
@@ -117,19 +116,6 @@ impl VolumeStore {
         let path = all.join(format!("{}{number}", Self::own_prefix()));
         remove_tree(&path)?;
         Ok(Temporary(path))
-    }
-
-    /// Finishes the deletions of earlier agents, and removes their incomplete imports.
-    pub(crate) fn remove_remains(&self) {
-        if !self.settle_all() {
-            // The exchange still needs its folders.
-            return;
-        }
-        let all = fs::read_dir(layout::temporaries(&self.root)).into_iter().flatten().flatten();
-        let own = Self::own_prefix();
-        for entry in all.filter(|entry| !entry.file_name().to_string_lossy().starts_with(&own)) {
-            drop(Temporary(entry.path()));
-        }
     }
 
     /// The names of a tenant's volumes. `known` describes the folders of present jobs, which earlier releases did not

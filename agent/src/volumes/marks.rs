@@ -79,13 +79,6 @@ impl VolumeStore {
         })
     }
 
-    /// Notes that the job of a volume has moved on to another copy.
-    pub(crate) fn mark_superseded(&self, key: &VolumeKey, at: Revision) -> io::Result<()> {
-        self.change_mark(key, |before| {
-            before.map(|mark| DataMark { superseded: mark.superseded.max(at), ..mark })
-        })
-    }
-
     /// A tenant's volumes with their marks, and the marked data folders without files.
     pub(crate) fn copies(
         &self,

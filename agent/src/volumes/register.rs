@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use guard::files::{SPEC, STATE, removed, write_json};
-use model::{JobKey, Name, VolumeKey};
+use model::{DataMark, FoundCopy, JobKey, Name, Revision, VolumeKey};
 use nix::libc::EIO;
 
-use super::{VolumeStore, users::uses};
+use super::{Temporary, VolumeStore, users::uses};
 use super::{
     layout::{self, FolderInfo, JobFolders},
     marks::volumes_of,
@@ -97,33 +97,6 @@ impl VolumeStore {
             && self.check_disk_of(key).is_ok()
     }
 
-    /// Lists a tenant's volumes, and compares them with those of earlier scans.
-    pub(crate) fn scan(&self, tenant: &Name, known: &BTreeMap<JobKey, FolderInfo>) -> Scan {
-        let mut scan = Scan::default();
-        let stored = self.change_register(tenant, |names| {
-            scan.found = self.list(tenant, known);
-            let absent: Vec<String> = names.difference(&scan.found).cloned().collect();
-            names.extend(scan.found.iter().cloned());
-            for name in absent {
-                let Some(key) = VolumeKey::parse(tenant, &name, tenant) else { continue };
-                // A start or an exchange may be renaming the folder.
-                let lock = self.start_lock(&layout::cluster_of(&self.root, &key));
-                let Ok(_no_starts) = lock.try_write() else { continue };
-                let folder = || layout::folder_of(&self.root, &key);
-                if self.is_gone(&key) {
-                    scan.missing.push(name);
-                } else if key.id.is_data_folder() && folder().is_some_and(|own| own.exists()) {
-                    // Its job has emptied it.
-                    names.remove(&name);
-                }
-            }
-        });
-        if let Err(error) = stored {
-            tracing::warn!(%error, "could not store the list of volumes");
-        }
-        scan
-    }
-
     /// Whether a scan has seen a volume, and nobody has deleted it since.
     pub(crate) fn has_had(&self, key: &VolumeKey) -> bool {
         let own = key.to_string().replace('+', "/");
@@ -153,17 +126,6 @@ impl VolumeStore {
         })
     }
 
-    /// Lets jobs create a missing volume anew, because control knows of the loss.
-    pub(crate) fn give_up(&self, key: &VolumeKey) -> io::Result<()> {
-        if !self.is_gone(key) {
-            return Ok(());
-        }
-        // The mark would make an empty folder pass for the lost data.
-        self.change_mark(key, |_| None)?;
-        self.remove_notes(key)?;
-        self.unregister(key)
-    }
-
     /// A volume of this job that has vanished, and that a start would create anew.
     pub(crate) fn missing_volume(&self, spec: &JobSpec) -> Option<VolumeKey> {
         let job = DataFolder::of_path(&self.root, &spec.data_dir)?.key;
@@ -175,5 +137,107 @@ impl VolumeStore {
                 && self.is_gone(key)
                 && uses(&job, spec, &key.id)
         })
+    }
+}
+
+/// The calls by which the agent keeps control's list of its volumes up to date. The simulation answers them without files.
+/// `known` describes the folders of present jobs.
+pub trait VolumeInventory: Send + Sync + 'static {
+    /// Whether the other methods need a thread of their own.
+    fn may_block(&self) -> bool;
+
+    /// Finishes the work that an earlier agent left.
+    fn remove_remains(&self);
+
+    /// A tenant's volumes, and those that have vanished since earlier scans.
+    fn scan(&self, tenant: &Name, known: &BTreeMap<JobKey, FolderInfo>) -> Scan;
+
+    /// A tenant's volumes with their marks. Fails while one of their disks is not mounted.
+    fn copies(
+        &self,
+        tenant: &Name,
+        known: &BTreeMap<JobKey, FolderInfo>,
+    ) -> io::Result<Vec<FoundCopy>>;
+
+    /// Lets jobs create a vanished volume anew, because control knows of the loss.
+    fn give_up(&self, key: &VolumeKey) -> io::Result<()>;
+
+    /// Notes that the job of a volume has moved on to another copy.
+    fn mark_superseded(&self, key: &VolumeKey, at: Revision) -> io::Result<()>;
+
+    /// Deletes a volume that no job uses. Succeeds if it does not exist.
+    fn delete(&self, key: &VolumeKey) -> io::Result<()>;
+}
+
+impl VolumeInventory for VolumeStore {
+    fn may_block(&self) -> bool {
+        true
+    }
+
+    /// Finishes the deletions of earlier agents, and removes their incomplete imports.
+    fn remove_remains(&self) {
+        if !self.settle_all() {
+            // The exchange still needs its folders.
+            return;
+        }
+        let all = fs::read_dir(layout::temporaries(&self.root)).into_iter().flatten().flatten();
+        let own = Self::own_prefix();
+        for entry in all.filter(|entry| !entry.file_name().to_string_lossy().starts_with(&own)) {
+            drop(Temporary(entry.path()));
+        }
+    }
+
+    fn scan(&self, tenant: &Name, known: &BTreeMap<JobKey, FolderInfo>) -> Scan {
+        let mut scan = Scan::default();
+        let stored = self.change_register(tenant, |names| {
+            scan.found = self.list(tenant, known);
+            let absent: Vec<String> = names.difference(&scan.found).cloned().collect();
+            names.extend(scan.found.iter().cloned());
+            for name in absent {
+                let Some(key) = VolumeKey::parse(tenant, &name, tenant) else { continue };
+                // A start or an exchange may be renaming the folder.
+                let lock = self.start_lock(&layout::cluster_of(&self.root, &key));
+                let Ok(_no_starts) = lock.try_write() else { continue };
+                let folder = || layout::folder_of(&self.root, &key);
+                if self.is_gone(&key) {
+                    scan.missing.push(name);
+                } else if key.id.is_data_folder() && folder().is_some_and(|own| own.exists()) {
+                    // Its job has emptied it.
+                    names.remove(&name);
+                }
+            }
+        });
+        if let Err(error) = stored {
+            tracing::warn!(%error, "could not store the list of volumes");
+        }
+        scan
+    }
+
+    fn copies(
+        &self,
+        tenant: &Name,
+        known: &BTreeMap<JobKey, FolderInfo>,
+    ) -> io::Result<Vec<FoundCopy>> {
+        self.check_disks().map(|()| Self::copies(self, tenant, known))
+    }
+
+    fn give_up(&self, key: &VolumeKey) -> io::Result<()> {
+        if !self.is_gone(key) {
+            return Ok(());
+        }
+        // The mark would make an empty folder pass for the lost data.
+        self.change_mark(key, |_| None)?;
+        self.remove_notes(key)?;
+        self.unregister(key)
+    }
+
+    fn mark_superseded(&self, key: &VolumeKey, at: Revision) -> io::Result<()> {
+        self.change_mark(key, |before| {
+            before.map(|mark| DataMark { superseded: mark.superseded.max(at), ..mark })
+        })
+    }
+
+    fn delete(&self, key: &VolumeKey) -> io::Result<()> {
+        Self::delete(self, key).map_err(io::Error::other)
     }
 }

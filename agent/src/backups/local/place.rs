@@ -8,8 +8,11 @@ use model::{BackupCause, VolumeKey};
 
 use super::{Caller, DiskBackups, PART_BYTES, key_of, of_volume};
 use crate::backups::{BackupError, LocalArchive, PlaceRequest};
-use crate::volumes::exchange::{Exchange, Filling, Purpose};
 use crate::volumes::{Temporary, VolumeError, layout};
+use crate::volumes::{
+    VolumeInventory,
+    exchange::{Exchange, Filling, Purpose},
+};
 
 /// Reads an archive as long as the caller waits and the disk has room for its files.
 struct Checked<'a> {

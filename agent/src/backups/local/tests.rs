@@ -3,7 +3,7 @@
 use model::{Name, Revision};
 
 use super::*;
-use crate::volumes::tests::Host;
+use crate::volumes::{VolumeInventory, tests::Host};
 
 const FILES: [&str; 4] = [
     "data/acme/db/north/+named/data/rows",

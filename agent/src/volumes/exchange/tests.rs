@@ -1,7 +1,10 @@
 //! Exchanges that a power cut or a failed rename interrupts.
 
 use super::*;
-use crate::volumes::tests::{Host, key};
+use crate::volumes::{
+    VolumeInventory,
+    tests::{Host, key},
+};
 
 const CLUSTER: &str = "data/acme/db/north";
 /// Two volumes that are replaced, one that is new, and one that is removed.
