@@ -58,18 +58,12 @@ pub async fn run(fixture: &mut dyn DriverFixture) {
 
 /// The answer. Panics with `what` on an error.
 pub fn must<T>(answer: Result<T, DriverError>, what: &str) -> T {
-    match answer {
-        Ok(value) => value,
-        Err(error) => panic!("{what}: {error:?}"),
-    }
+    answer.unwrap_or_else(|error| panic!("{what}: {error:?}"))
 }
 
 /// Parses a job's name, or panics.
 pub fn name(text: &str) -> JobId {
-    match JobId::new(text) {
-        Ok(job) => job,
-        Err(error) => panic!("{error}"),
-    }
+    JobId::new(text).unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// A job of one module.

@@ -152,13 +152,15 @@ impl LeaseProgress {
 mod tests {
     use super::*;
 
+    fn pace() -> v1::Welcome {
+        v1::Welcome { lease_ttl_ms: 20_000, renew_every_ms: 5_000, ..Default::default() }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn shrinking_grants_are_no_progress() {
         let (mut lease, start) = (LeaseProgress::at_start(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
-        let pace =
-            v1::Welcome { lease_ttl_ms: 20_000, renew_every_ms: 5_000, ..Default::default() };
-        lease.begin_session(&pace);
+        lease.begin_session(&pace());
         assert_eq!(lease.next_renewal(at(0), true), at(500), "nothing is granted yet");
         lease.note_grant(at(0), 20_000);
         assert_eq!((lease.next_renewal(at(0), true), lease.overdue_at()), (at(5_000), at(6_500)));
@@ -176,10 +178,8 @@ mod tests {
     async fn short_first_grant_is_not_taken_for_a_full_one() {
         let (mut lease, start) = (LeaseProgress::at_start(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
-        let pace =
-            v1::Welcome { lease_ttl_ms: 20_000, renew_every_ms: 5_000, ..Default::default() };
         tokio::time::advance(Duration::from_secs(30)).await;
-        lease.begin_session(&pace);
+        lease.begin_session(&pace());
         lease.note_grant(at(30_000), 4_000);
         assert_eq!(lease.ends_at(), at(34_000));
         assert_eq!(
@@ -192,9 +192,7 @@ mod tests {
     async fn session_stays_while_a_large_message_arrives() {
         let (mut lease, start) = (LeaseProgress::at_start(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
-        let pace =
-            v1::Welcome { lease_ttl_ms: 20_000, renew_every_ms: 5_000, ..Default::default() };
-        lease.begin_session(&pace);
+        lease.begin_session(&pace());
         tokio::time::advance(Duration::from_secs(14)).await;
         lease.data_noter()(20);
         assert_eq!((lease.late_at(), lease.give_up_at()), (at(11_000), at(15_000)));
@@ -207,9 +205,7 @@ mod tests {
     async fn one_slow_grant_does_not_delay_the_search() {
         let (mut lease, start) = (LeaseProgress::at_start(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
-        let pace =
-            v1::Welcome { lease_ttl_ms: 20_000, renew_every_ms: 5_000, ..Default::default() };
-        lease.begin_session(&pace);
+        lease.begin_session(&pace());
         lease.note_grant(at(0), 20_000);
         tokio::time::advance(Duration::from_secs(7)).await;
         lease.note_grant(at(5_000), 20_000);
