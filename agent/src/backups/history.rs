@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use api::v1;
 use model::{BackupOrder, Rejection, rejection::Code};
 
-use super::{BackupHost, checked};
+use super::BackupHost;
 
 /// Most backups in an answer.
 const BACKUPS_MAX: usize = 1_000;
@@ -34,11 +34,10 @@ impl HistoryReader {
         let order = order.ok_or_else(|| {
             Code::NoBackup.reject(format!("host {} has no backup order for {name}", self.host.name))
         })?;
-        let all =
-            checked(&self.host, self.host.backups(&order)).await.map_err(|error| Rejection {
-                remedy: error.cause.remedy().to_owned(),
-                ..Code::BackupFailed.reject(error.failure().to_string())
-            })?;
+        let all = self.host.backups(&order).await.map_err(|error| Rejection {
+            remedy: error.cause.remedy().to_owned(),
+            ..Code::BackupFailed.reject(self.host.cleaned(&error).failure().to_string())
+        })?;
         let backups = all.iter().take(BACKUPS_MAX).map(|(id, record)| {
             let backup = record.backup(id, &order.repository, 0);
             api::convert::backup::to_proto(&backup, record.host.as_str())

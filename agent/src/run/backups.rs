@@ -7,7 +7,7 @@ use model::Name;
 use storage::Disk;
 use tokio::time::Instant;
 
-use super::forwarding::NEWEST;
+use super::log_sinks::NEWEST;
 use super::{AgentLoop, RunError};
 use crate::backups::{BackupHost, BackupRunner, BackupSecrets, BackupWorkResult, HistoryReader};
 use crate::executor::Executor;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use model::{Workload, named_secrets};
 use storage::Disk;
 
-use super::forwarding::NEWEST;
+use super::log_sinks::NEWEST;
 use super::{AgentLoop, RunError};
 use crate::agent_state::{SavedJob, StateRecord};
 use crate::backups::BackupRunner;

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::host::ticks_to_us;
 use guard::process_stat;
+use procfs::process::Stat;
 
 /// A job with more threads than this is not measured, because each thread costs a read.
 const THREADS_MAX: u64 = 4_096;

@@ -184,7 +184,7 @@ impl JobFolders {
     }
 
     /// The folder that the job used last.
-    pub(super) fn current(&self) -> Option<PathBuf> {
+    pub(crate) fn current(&self) -> Option<PathBuf> {
         self.all().pop()
     }
 

@@ -11,9 +11,8 @@ use guard::files;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::probe::connect_to_guard;
 use super::{GuardedDriver, blocking};
-use crate::driver::{GuardPhase, JobId, JobState};
+use crate::driver::{GuardPhase, JobId, JobState, watch::connect_to_guard};
 
 /// Unanswered probes after which a guard is reported, and killed if a signal or a debugger has stopped it.
 const STOPPED_PROBES: u32 = 4;

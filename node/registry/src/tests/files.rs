@@ -3,7 +3,8 @@
 use super::*;
 use ::agent::{
     AgentConfig, ControlNodePool,
-    images::{HostImages, ImageError, StoredImages},
+    downloads::ImageError,
+    images::{HostImages, StoredImages},
 };
 use api::network::{RpcChannel, rpc_channel};
 use artifact::{ImageLimits, app_image::pack_files};
