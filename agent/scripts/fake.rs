@@ -86,7 +86,7 @@ impl ScriptedHost {
 
     pub fn plan(&self) -> ReconcilePlan {
         reconcile(&ReconcileInput {
-            control_level: model::LEVEL_FALLBACK,
+            control_level: model::LEVEL_V0_16,
             unusable_secrets: &self.unusable_secrets,
             agent_state: &self.agent_state,
             orders_received: self.orders_received,

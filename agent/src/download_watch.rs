@@ -43,7 +43,7 @@ impl DownloadState {
     /// The figures for a report, unless the feature level of control lacks them.
     pub(crate) fn figures(self, control_level: u32) -> Option<Box<Download>> {
         let Self::Advancing(download) = self else { return None };
-        (control_level >= model::LEVEL_FALLBACK).then(|| Box::new(download))
+        (control_level >= model::LEVEL_V0_16).then(|| Box::new(download))
     }
 
     /// One line for a person.

@@ -276,7 +276,7 @@ fn profile_reader(
 ) -> impl Fn() -> HostProfile + use<> {
     let capacity = config.capacity;
     let (serial, uuid) = (config.machine.serial.clone(), config.machine.uuid.clone());
-    let fingerprint = model::MachineId { serial, uuid }.fingerprint(model::LEVEL_FALLBACK);
+    let fingerprint = model::MachineId { serial, uuid }.fingerprint(model::LEVEL_V0_16);
     let folder = folder_id(&config.data, Path::new("/sys/class/net"));
     let (network, containers) = (config.network.clone(), config.containers.clone());
     move || {

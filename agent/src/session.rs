@@ -273,7 +273,7 @@ impl Connections<'_> {
         let addr = own.map_or(&dialled, |peer| &peer.client_addr).clone();
         self.search.note_session(&dialled, &addr, welcome.peers.len());
         // Older nodes do not pass on a second connection to the node of the session.
-        let second = if feature_level >= model::LEVEL_FALLBACK { &dialled } else { &addr };
+        let second = if feature_level >= model::LEVEL_V0_16 { &dialled } else { &addr };
         // An older node would send an image of any size over this connection.
         let shared = (feature_level >= model::LEVEL_SCALE)
             .then(|| (second.as_str(), admitted.calls.clone()));

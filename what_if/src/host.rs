@@ -303,7 +303,7 @@ impl Engine {
             agent.needs_reconcile = false;
             let round = reconcile(&ReconcileInput {
                 downloads: &Default::default(),
-                control_level: model::LEVEL_FALLBACK,
+                control_level: model::LEVEL_V0_16,
                 unusable_secrets: &Default::default(),
                 agent_state: &edge.memory,
                 orders_received: agent.heard,

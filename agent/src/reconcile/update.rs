@@ -10,7 +10,7 @@ mod verdict;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{Digest, GroupVersion, JobKey, LEVEL_FALLBACK, Revision, UpdateRules, Workload};
+use model::{Digest, GroupVersion, JobKey, LEVEL_V0_16, Revision, UpdateRules, Workload};
 
 use self::member::Member;
 pub(super) use self::member::differ;
@@ -251,7 +251,7 @@ impl<'a> Unit<'a> {
 
     /// Whether the orders differ from a good version to which this host can return.
     fn is_on_trial(&self) -> bool {
-        self.input.control_level >= LEVEL_FALLBACK
+        self.input.control_level >= LEVEL_V0_16
             && !self.rules.pauses
             && self.members.iter().filter(|member| member.takes_part()).any(|member| {
                 member.is_changed() && member.fallback().is_some() || self.is_addition(member)

@@ -212,7 +212,7 @@ impl<D: Disk> AgentLoop<D> {
         let all = ordered.flat_map(|order| needed_by(&order.scheduled.workload));
         let all = all.chain(self.machine.upcoming.iter().copied());
         let is_counted = |image: &Digest| self.deps.images.transfer(*image).is_some();
-        let is_known = self.control_level >= model::LEVEL_FALLBACK;
+        let is_known = self.control_level >= model::LEVEL_V0_16;
         all.filter(|image| is_known && self.images.contains(image) && is_counted(image)).collect()
     }
 

@@ -277,7 +277,7 @@ pub fn package(
     };
     for application in &mut draft.applications {
         // The file has to stay valid until all control nodes are upgraded.
-        if state.globals.feature_level < model::LEVEL_FALLBACK
+        if state.globals.feature_level < model::LEVEL_V0_16
             && let Some(probe) = &mut application.readiness_probe
         {
             probe.start_period_seconds = 0;

@@ -132,9 +132,9 @@ pub(crate) const LEVEL_TASK_BOUNDS: u32 = 15;
 /// From this level on tenants follow Git sources.
 pub const LEVEL_GIT: u32 = 15;
 
-/// From this level on hosts return whole groups to their last good version, and the values of labels, the passwords of
-/// databases and changed schedules follow the rules of a rollout.
-pub const LEVEL_FALLBACK: u32 = 16;
+/// All changes of release 0.16 that have no name of their own, such as fallbacks of whole groups, rollouts of labels and
+/// passwords, and terminals of containers.
+pub const LEVEL_V0_16: u32 = 16;
 
 /// From this level on applications state reservations beside their limits, and Compose services change their number of
 /// replicas.

@@ -2,7 +2,7 @@
 
 use super::Decision;
 use crate::{
-    Contact, Event, Job, JobKey, LEVEL_FALLBACK, Name, Placement, TaskKey, TaskOwner, TaskTarget,
+    Contact, Event, Job, JobKey, LEVEL_V0_16, Name, Placement, TaskKey, TaskOwner, TaskTarget,
     job::counts::{is_stalled, worst_error},
     state::deadlines,
 };
@@ -43,7 +43,7 @@ impl Decision<'_> {
     /// link that breaks often would put off its deadline for ever.
     pub(super) fn excuse_absence(&mut self, tenant: &Name, host: &Name) {
         let contact = self.state.host(tenant, host).map(|row| &row.contact);
-        let is_new = self.context.feature_level >= LEVEL_FALLBACK;
+        let is_new = self.context.feature_level >= LEVEL_V0_16;
         let Some(&Contact::Lost { since, .. }) = contact.filter(|_| is_new) else { return };
         let is_here = |copy: &Placement| copy.host == *host && copy.scheduled.active;
         let is_unanswered = |copy: &Placement| {

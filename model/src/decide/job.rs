@@ -45,7 +45,7 @@ impl Decision<'_> {
         {
             // On other data its migrations have to run first. The claim keeps the host for it.
             self.claim_volumes_on(key, &workload, host.clone());
-            if self.state.task_obstacle(key, &workload).is_some() {
+            if self.state.start_obstacle(key, &workload).is_some() {
                 return Ok(());
             }
         }

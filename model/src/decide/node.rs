@@ -121,7 +121,7 @@ impl Decision<'_> {
             None if self.state.nodes.is_empty() => "no control node is known".into(),
             None => {
                 self.emit(Event::FeatureLevelRaised { level });
-                if now < crate::LEVEL_FALLBACK && level >= crate::LEVEL_FALLBACK {
+                if now < crate::LEVEL_V0_16 && level >= crate::LEVEL_V0_16 {
                     self.note_setup_origins();
                 }
                 if now < LEVEL_TASK_BOUNDS && level >= LEVEL_TASK_BOUNDS {

@@ -123,7 +123,7 @@ impl Decision<'_> {
             }),
             _ => false,
         };
-        if self.context.feature_level < crate::LEVEL_FALLBACK
+        if self.context.feature_level < crate::LEVEL_V0_16
             || !is_reserved()
             || self.is_called_by_admin()
         {

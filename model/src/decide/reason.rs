@@ -102,7 +102,7 @@ impl Decision<'_> {
             self.hurry_database_labels(tenant);
         }
         // Among other documents, an unchanged one is not the reason for the urgency.
-        if self.context.feature_level >= crate::LEVEL_FALLBACK
+        if self.context.feature_level >= crate::LEVEL_V0_16
             && !self.has_many_documents
             && let crate::Reply::Done { resource, changed: false, .. } = &reply
         {
@@ -152,7 +152,7 @@ impl Decision<'_> {
         let apply = |decision: &mut Self, draft: &Draft| decision.apply_object(tenant, draft, spec);
         let reply = self.with_urgency((tenant, draft), Labelled::Object(spec.kind()), apply)?;
         if matches!(spec, ObjectSpec::Task(_))
-            && self.without_now(draft, crate::LEVEL_FALLBACK).is_some()
+            && self.without_now(draft, crate::LEVEL_V0_16).is_some()
             && self.hurry_schedule(tenant, &draft.name)
             && let crate::Reply::Done { resource, .. } = reply
         {
@@ -164,7 +164,7 @@ impl Decision<'_> {
             let users = self.users_of_previous_values(tenant, &draft.name);
             self.hurry_restarts(tenant, &users)?;
         }
-        if self.without_now(draft, crate::LEVEL_FALLBACK).is_some()
+        if self.without_now(draft, crate::LEVEL_V0_16).is_some()
             && self.hurry_databases(tenant, spec.kind(), &draft.name)?
             && let crate::Reply::Done { resource, .. } = reply
         {

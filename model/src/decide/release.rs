@@ -43,7 +43,7 @@ impl Decision<'_> {
         by: Caller,
         text: String,
     ) {
-        let kind = (self.context.feature_level >= crate::LEVEL_FALLBACK).then_some(kind).into();
+        let kind = (self.context.feature_level >= crate::LEVEL_V0_16).then_some(kind).into();
         if release.timeline.len() >= RELEASE_NOTES_MAX
             && let Some(oldest) = release.timeline.iter().position(|note| note.by == Caller::System)
         {

@@ -19,7 +19,7 @@ impl Decision<'_> {
                 deployment: deployment.clone(),
                 step,
             });
-            if fails && self.context.feature_level >= crate::LEVEL_FALLBACK {
+            if fails && self.context.feature_level >= crate::LEVEL_V0_16 {
                 self.note_failed_values(tenant, deployment);
             }
             if finishes {
@@ -37,7 +37,7 @@ impl Decision<'_> {
                 self.follow(tenant, deployment);
             }
             // A label may have been corrected before its failure showed.
-            if finishes || fails && self.context.feature_level >= crate::LEVEL_FALLBACK {
+            if finishes || fails && self.context.feature_level >= crate::LEVEL_V0_16 {
                 self.roll_out_labels(tenant, deployment, None);
             }
         }

@@ -178,7 +178,7 @@ impl Decision<'_> {
         let due =
             live.filter_map(|row| Some((row.clone(), self.spec_to_restart(tenant, row, new)?)));
         for (row, (revision, mut spec)) in due.collect::<Vec<_>>() {
-            if self.context.feature_level >= crate::LEVEL_FALLBACK {
+            if self.context.feature_level >= crate::LEVEL_V0_16 {
                 let restart = SecretRestart { state: &self.state, tenant, row: &row, revision };
                 let of_sites = restart.count_rotation(&mut spec, &new.changed);
                 if !restart.count_in(&mut spec, &(&new.changed | &new.added)) && !of_sites {
@@ -213,7 +213,7 @@ impl Decision<'_> {
             self.step_new_rollout(&tenant, &name);
             self.flag(&tenant, &name);
         }
-        if self.context.feature_level >= crate::LEVEL_FALLBACK {
+        if self.context.feature_level >= crate::LEVEL_V0_16 {
             self.retry_migrations_with(tenant, &new.changed);
         }
     }

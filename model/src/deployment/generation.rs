@@ -5,8 +5,8 @@ use super::{
     rollup::worst_error_text,
 };
 use crate::{
-    Added, Deployment, DeploymentCluster, DeploymentSpec, DeploymentState, LEVEL_FALLBACK,
-    LEVEL_ROLLOUTS, Name, State, Timestamp, limits::BROKEN_ATTEMPTS,
+    Added, Deployment, DeploymentCluster, DeploymentSpec, DeploymentState, LEVEL_ROLLOUTS,
+    LEVEL_V0_16, Name, State, Timestamp, limits::BROKEN_ATTEMPTS,
 };
 use serde::{Deserialize, Serialize};
 
@@ -142,7 +142,7 @@ impl State {
         next: &DeploymentSpec,
     ) -> GenerationEvidence {
         let runs_everywhere = row.note.ran_at.is_some() && row.state == DeploymentState::Running;
-        if self.globals.feature_level < LEVEL_FALLBACK || runs_everywhere {
+        if self.globals.feature_level < LEVEL_V0_16 || runs_everywhere {
             return GenerationEvidence::Unknown;
         }
         // The rollout of a restart, a secret or a label does not put the spec in doubt.

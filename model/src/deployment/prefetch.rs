@@ -1,7 +1,7 @@
 //! The images that hosts download before their update, and the bytes that an update has cost.
 
 use crate::{
-    Component, Deployment, Digest, Host, LEVEL_FALLBACK, Name, RolloutPhase, State, Workload,
+    Component, Deployment, Digest, Host, LEVEL_V0_16, Name, RolloutPhase, State, Workload,
     deployment::workload::on_one_cluster, state::index::DeploymentClusterKey,
 };
 use serde::{Deserialize, Serialize};
@@ -65,7 +65,7 @@ impl State {
         let Some(cluster) = self.cluster_of(tenant, host) else { return images };
         // An earlier agent does not look at its disk first.
         let checks_room =
-            self.host(tenant, host).is_some_and(|row| row.agent.feature_level >= LEVEL_FALLBACK);
+            self.host(tenant, host).is_some_and(|row| row.agent.feature_level >= LEVEL_V0_16);
         for deployment in self.deployments_on(tenant, cluster) {
             let Some(row) = self.deployment(tenant, deployment) else { continue };
             let Some(rollout) = row.rollout.as_deref() else { continue };

@@ -250,7 +250,7 @@ impl State {
             Some(provider) => {
                 Some(format!("deployment {provider} has to run on cluster {} first", key.cluster))
             }
-            None => Some(format!("cluster {}: {}", key.cluster, self.task_obstacle(key, &next)?)),
+            None => Some(format!("cluster {}: {}", key.cluster, self.start_obstacle(key, &next)?)),
         }
     }
 

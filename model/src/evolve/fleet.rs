@@ -173,7 +173,7 @@ impl StateWriter<'_> {
 
     pub(super) fn host_lost(&mut self, tenant: &Name, host: &Name) {
         let since = self.context.time;
-        let counts = self.context.feature_level >= crate::LEVEL_FALLBACK;
+        let counts = self.context.feature_level >= crate::LEVEL_V0_16;
         self.change_host(tenant, host, |row| {
             row.contact = Contact::Lost { since, session: row.contact.session() };
             row.replaceable = false;

@@ -152,7 +152,7 @@ impl StateWriter<'_> {
             self.state.dirty.task_clusters.insert((key.tenant.clone(), key.cluster.clone()));
         }
         let now = self.context.time;
-        let remembers = self.context.feature_level >= crate::LEVEL_FALLBACK;
+        let remembers = self.context.feature_level >= crate::LEVEL_V0_16;
         self.change_job(key, |job| {
             let mut placements = job.placements.iter_mut();
             let Some(placement) = placements.find(|p| p.assignment == assignment) else { return };

@@ -114,7 +114,7 @@ impl StateWriter<'_> {
         if before < LEVEL_WAVES && level >= LEVEL_WAVES {
             globals.filled_since = revision.into();
         }
-        if before < crate::LEVEL_FALLBACK && level >= crate::LEVEL_FALLBACK {
+        if before < crate::LEVEL_V0_16 && level >= crate::LEVEL_V0_16 {
             globals.pinned_since = revision.into();
         }
         if before < LEVEL_VALUES && level >= LEVEL_VALUES {

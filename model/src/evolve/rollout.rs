@@ -108,7 +108,7 @@ impl StateWriter<'_> {
         let Some(mut rollout) = row.rollout.as_deref().cloned() else { return };
         let mut changes = Changes::new();
         rollout.has_run.0 |=
-            self.context.feature_level >= crate::LEVEL_FALLBACK && step.follows_proof(&rollout);
+            self.context.feature_level >= crate::LEVEL_V0_16 && step.follows_proof(&rollout);
         match step {
             RolloutStep::Begin { wave, clusters } => {
                 (rollout.wave, rollout.phase) = (*wave, RolloutPhase::Updating);
@@ -134,7 +134,7 @@ impl StateWriter<'_> {
                 if !row.note.by.is_empty() {
                     let change = row
                         .failed_change(reason, self.context.time)
-                        .filter(|_| self.context.feature_level >= crate::LEVEL_FALLBACK);
+                        .filter(|_| self.context.feature_level >= crate::LEVEL_V0_16);
                     self.change_deployment(tenant, deployment, |row| match change {
                         Some(change) => row.note.0.failed_change.0 = Some(change),
                         None => row.note.0.failure.clone_from(reason),
@@ -151,7 +151,7 @@ impl StateWriter<'_> {
             }
             RolloutStep::Pause => {
                 (rollout.phase, rollout.reason) = (RolloutPhase::Paused, "by an operator".into());
-                let is_typed = self.context.feature_level >= crate::LEVEL_FALLBACK;
+                let is_typed = self.context.feature_level >= crate::LEVEL_V0_16;
                 rollout.halt.0 = is_typed.then_some(HaltCause::Operator);
             }
             RolloutStep::Resume => changes = resume(self.state, (tenant, &row), &mut rollout),

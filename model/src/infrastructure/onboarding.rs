@@ -4,7 +4,7 @@ use super::serial::is_placeholder;
 use crate::{
     Digest, Host, LEVEL_INFRASTRUCTURE, LEVEL_ROLLOUTS, Name, Rejection, State,
     common::{
-        feature_level::{LEVEL_FALLBACK, LEVEL_SERIALS},
+        feature_level::{LEVEL_SERIALS, LEVEL_V0_16},
         retry::stable_hash,
     },
     rejection::Code,
@@ -78,7 +78,7 @@ impl MachineId {
     /// A hash of its identifiers; 0 if it has none, or this feature level stores none.
     pub fn fingerprint(&self, level: u32) -> u64 {
         let keys = self.keys(level);
-        if keys.is_empty() || level < LEVEL_FALLBACK {
+        if keys.is_empty() || level < LEVEL_V0_16 {
             return 0;
         }
         stable_hash(keys.iter().map(String::as_str))

@@ -4,7 +4,7 @@
 //! download has stalled. The deadline begins anew with the first report without one.
 
 use crate::{
-    Contact, CurrentState, DeploymentCluster, DeploymentState, Job, JobKey, LEVEL_FALLBACK, Name,
+    Contact, CurrentState, DeploymentCluster, DeploymentState, Job, JobKey, LEVEL_V0_16, Name,
     Phase, State, TaskKey, TaskOwner, TaskState, TaskTarget, Timestamp,
     job::counts::worst_error,
     limits::{DOWNLOAD_ABSENCE_MS, DOWNLOAD_BREAK_MS, RETRY_ATTEMPTS},
@@ -154,7 +154,7 @@ impl State {
 
     /// The time at which a job's host was lost during its download. The link may break before the first figures.
     pub(crate) fn download_broken_at(&self, tenant: &Name, job: &Job) -> Option<Timestamp> {
-        if self.globals.feature_level < LEVEL_FALLBACK {
+        if self.globals.feature_level < LEVEL_V0_16 {
             return None;
         }
         job.hopeful_reports()
@@ -208,7 +208,7 @@ impl State {
         job.active
             && (crate::waits_for(self, key, &job.workload).is_some()
                 || self.missing_provider(key, &job.workload).is_some()
-                || self.task_obstacle(key, &job.workload).is_some())
+                || self.start_obstacle(key, &job.workload).is_some())
     }
 
     /// Whether the last report of a host about a download still counts. A break of its link does not end the phase.

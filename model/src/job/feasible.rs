@@ -178,7 +178,7 @@ pub(crate) fn can_start(
 pub(crate) fn waits(state: &State, key: &JobKey, workload: &Workload) -> bool {
     waits_for(state, key, workload).is_some()
         || state.missing_provider(key, workload).is_some()
-        || state.task_obstacle(key, workload).is_some()
+        || state.start_obstacle(key, workload).is_some()
 }
 
 /// Whether `host` takes a further job now.
@@ -244,12 +244,12 @@ pub(crate) fn able(
         (workload.process.cdi_devices().next().is_some(), LEVEL_CDI),
         (*workload.process.stop_after_ms > 0, crate::LEVEL_STOP_AFTER),
         (workload.process.needs_level_of_groups(), crate::LEVEL_GROUPS),
-        (workload.process.container.has_tty(), crate::LEVEL_FALLBACK),
-        (workload.process.container.has_open_stdin(), crate::LEVEL_FALLBACK),
+        (workload.process.container.has_tty(), crate::LEVEL_V0_16),
+        (workload.process.container.has_open_stdin(), crate::LEVEL_V0_16),
         (known < crate::LEVEL_VALUES && has_typed_secret(workload), crate::LEVEL_VALUES),
         (
-            known < crate::LEVEL_FALLBACK && workload.env.values().any(Value::joins_secrets),
-            crate::LEVEL_FALLBACK,
+            known < crate::LEVEL_V0_16 && workload.env.values().any(Value::joins_secrets),
+            crate::LEVEL_V0_16,
         ),
         (image.is_some_and(|image| image.parts.containers.is_some()), crate::LEVEL_SIDECARS),
         (known < crate::LEVEL_VOLUMES && needs_level_of_volumes(workload), crate::LEVEL_VOLUMES),

@@ -1,7 +1,7 @@
 //! The workload as a host gets it: with the numbers of its ports, and with the values of its cluster and host.
 
 use crate::{
-    CHART_PLACEHOLDER, Cluster, DriverKind, Host, JobKey, KeptLabels, LEVEL_CHARTS, LEVEL_FALLBACK,
+    CHART_PLACEHOLDER, Cluster, DriverKind, Host, JobKey, KeptLabels, LEVEL_CHARTS, LEVEL_V0_16,
     Labels, Name, ScheduledState, Slot, State, TaskKey, Value, ValuePart, Workload,
     common::feature_level::LEVEL_WAVES,
     expected_workload,
@@ -80,7 +80,7 @@ pub(crate) fn resolved(
 
 /// Whether a chart gets labels that it is not known to use. Each of them can cause an upgrade of its release.
 fn gets_all_labels(state: &State, key: &JobKey, workload: &Workload) -> bool {
-    state.globals.feature_level < LEVEL_FALLBACK
+    state.globals.feature_level < LEVEL_V0_16
         || workload.spec_revision < *state.globals.pinned_since
         || state.may_use_any_label(&key.tenant, workload)
 }

@@ -164,7 +164,7 @@ pub(crate) fn waits_for_others(state: &State, key: &JobKey, job: &Job, next: &Wo
 /// Whether a copy would start the workload before its databases, tasks and migrations, or without its labels. A job
 /// without a copy waits for a host instead. One that is moving keeps a workload that can start.
 pub(crate) fn waits_for_task(state: &State, key: &JobKey, job: &Job, workload: &Workload) -> bool {
-    !job.placements.is_empty() && state.task_obstacle(key, workload).is_some()
+    !job.placements.is_empty() && state.start_obstacle(key, workload).is_some()
         || job.has_had_host() && state.label_obstacle(key, workload).is_some()
 }
 

@@ -149,7 +149,7 @@ impl State {
         let migrations = workloads.flat_map(|(_, workload)| workload.process.migrations.iter());
         let uses =
             named_secrets(migrations.flat_map(|own| own.env.values())).filter(is_meant).count();
-        self.globals.feature_level >= crate::LEVEL_FALLBACK
+        self.globals.feature_level >= crate::LEVEL_V0_16
             && uses > 0
             && uses
                 == named_secrets(self.variables_at(tenant, row, revision)).filter(is_meant).count()

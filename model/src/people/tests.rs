@@ -79,9 +79,9 @@ fn the_ids_of_further_ci_systems_count_from_their_level_on() {
         PeopleSelector { provider: name("ci"), claims }.check(true, level).is_ok()
     };
     for claim in ["prj_id", "workspaceUuid", "oidc.circleci.com/project-id"] {
-        assert!(accepts(claim, crate::LEVEL_FALLBACK) && !accepts(claim, LEVEL_SIGN_ON), "{claim}");
+        assert!(accepts(claim, crate::LEVEL_V0_16) && !accepts(claim, LEVEL_SIGN_ON), "{claim}");
     }
-    assert!(!accepts("branchName", crate::LEVEL_FALLBACK));
+    assert!(!accepts("branchName", crate::LEVEL_V0_16));
 }
 
 #[test]

@@ -107,7 +107,7 @@ impl TaskTarget {
 
     /// Records whether its new reason is a missing label.
     pub(crate) fn classify_reason(&mut self, level: u32, lacks_label: bool) {
-        self.lacks_label.0 = (level >= crate::LEVEL_FALLBACK).then_some(lacks_label);
+        self.lacks_label.0 = (level >= crate::LEVEL_V0_16).then_some(lacks_label);
     }
 }
 

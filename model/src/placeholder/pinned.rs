@@ -5,7 +5,7 @@
 
 use super::{KeptLabels, LabelSources, OF_CLUSTER, OF_HOST, Placeholder, secrets::site_secrets};
 use crate::{
-    Cluster, Deployment, DeploymentCluster, Host, JobKey, LEVEL_FALLBACK, Name, Revision,
+    Cluster, Deployment, DeploymentCluster, Host, JobKey, LEVEL_V0_16, Name, Revision,
     RolloutPhase, State, Workload, state::index::DeploymentClusterKey,
 };
 use serde::{Deserialize, Serialize};
@@ -127,7 +127,7 @@ impl State {
     }
 
     fn may_pin(&self, tenant: &Name, workload: &Workload) -> bool {
-        self.globals.feature_level >= LEVEL_FALLBACK
+        self.globals.feature_level >= LEVEL_V0_16
             && (!self.placeholders(tenant, workload).is_empty()
                 || self.may_use_any_label(tenant, workload))
     }

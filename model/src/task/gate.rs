@@ -25,8 +25,8 @@ pub(crate) fn migration_key(job: &JobKey, workload: &Workload, migration: &Migra
 }
 
 impl State {
-    /// Why a job cannot run this workload yet, as far as databases and tasks decide that.
-    pub fn task_obstacle(&self, job: &JobKey, workload: &Workload) -> Option<String> {
+    /// Why a job cannot run this workload yet, as far as databases, tasks and restores decide that.
+    pub fn start_obstacle(&self, job: &JobKey, workload: &Workload) -> Option<String> {
         let migration = || self.open_migration(job, workload, &workload.process.migrations);
         self.missing_input(job, workload).map(|wait| wait.text).or_else(migration)
     }

@@ -348,7 +348,7 @@ impl State {
             "waits, because the host is not in the cluster"
         } else if !row.is_some_and(in_contact) {
             "waits, because the host is out of contact"
-        } else if row.is_some_and(|row| row.agent.feature_level < crate::LEVEL_FALLBACK) {
+        } else if row.is_some_and(|row| row.agent.feature_level < crate::LEVEL_V0_16) {
             "waits for an upgrade of the agent"
         } else if self.backup_target(tenant, set.key.clone()).is_none() {
             "waits for a backup policy that names the deployment"

@@ -3,8 +3,8 @@
 use crate::labels::with_providers;
 use api::v1;
 use model::{
-    Command, Deployment, DriverKind, Grant, Host, LEVEL_FALLBACK, Name, ReplicaMode, State,
-    Workload, limits::HOST_PATHS_MAX,
+    Command, Deployment, DriverKind, Grant, Host, LEVEL_V0_16, Name, ReplicaMode, State, Workload,
+    limits::HOST_PATHS_MAX,
 };
 use std::{
     cmp::Reverse,
@@ -68,8 +68,7 @@ fn messages(state: &State, tenant: &Name, row: &Deployment) -> Vec<String> {
     all.sort_by_key(|(_, hosts)| Reverse(hosts.len()));
     // The last warning then serves all remaining hosts, and may have more than one of them lacks.
     let rest = all.split_off(if all.len() > WARNINGS_MAX { WARNINGS_MAX - 1 } else { all.len() });
-    let is_old =
-        |host: &Host| !host.drivers.is_empty() && host.agent.feature_level < LEVEL_FALLBACK;
+    let is_old = |host: &Host| !host.drivers.is_empty() && host.agent.feature_level < LEVEL_V0_16;
     let has_old =
         |hosts: &[&Name]| hosts.iter().any(|host| state.host(tenant, host).is_some_and(is_old));
     let exact = all.iter().map(|(missing, hosts)| {

@@ -147,7 +147,7 @@ impl Artifacts {
         // Packages are compared with the defaults of their images, so an image of an earlier release gains none.
         let has_start_period = self.inner.context.ledger.read(|state| {
             let known = state.images.get(&(tenant.clone(), blob.digest));
-            state.globals.feature_level >= model::LEVEL_FALLBACK
+            state.globals.feature_level >= model::LEVEL_V0_16
                 && known.is_none_or(|row| row.application.serving.without_start_period().is_some())
         });
         if !has_start_period && let Some(plain) = application.serving.without_start_period() {

@@ -294,7 +294,7 @@ impl Courier {
     }
 
     fn fail(&self, batch: Option<Revision>, text: String, by_check: bool) -> DeliveryStep {
-        let is_typed = self.context.fork().0.globals.feature_level >= model::LEVEL_FALLBACK;
+        let is_typed = self.context.fork().0.globals.feature_level >= model::LEVEL_V0_16;
         DeliveryStep::Fail { batch, text, by_check: is_typed.then_some(by_check).into() }
     }
 

@@ -8,7 +8,7 @@ use super::{
 use api::{convert::alert::content_of, v1};
 use model::{
     ALERT_CHANGES_MAX, ALERTS_MAX, Alert, AlertChange, AlertCommand, AlertIncident, Announcement,
-    DeliveryStep, INCIDENT_CASES_MAX, LEVEL_FALLBACK, Name, Notifier, ObjectKind, ObjectSpec,
+    DeliveryStep, INCIDENT_CASES_MAX, LEVEL_V0_16, Name, Notifier, ObjectKind, ObjectSpec,
     Timestamp, Uid,
 };
 use node_core::config::AlertsConfig;
@@ -101,8 +101,7 @@ impl Evaluator {
         if state.notifiers(tenant).next().is_none() {
             return commands;
         }
-        let (causes, has_incidents) =
-            (view.causes(), state.globals.feature_level >= LEVEL_FALLBACK);
+        let (causes, has_incidents) = (view.causes(), state.globals.feature_level >= LEVEL_V0_16);
         let survey = Survey::new(view, &causes);
         for row in state.objects_of(tenant, ObjectKind::Notifier) {
             let ObjectSpec::Notifier(notifier) = &row.spec else { continue };

@@ -77,7 +77,7 @@ pub(crate) fn list(
         set_problem(alert, present);
         // Below this level a silence cannot name cases.
         if alert.key == asked.key
-            && view.state.globals.feature_level >= model::LEVEL_FALLBACK
+            && view.state.globals.feature_level >= model::LEVEL_V0_16
             && let Ok((_, names)) = present_cases(view, (&asked.key, ""))
         {
             alert.case_names = names.into_iter().collect();

@@ -77,7 +77,7 @@ impl Owner {
     fn new(notifier: Notifier) -> Self {
         let mut fleet = Fleet::running();
         fleet.user(apply("ops", ObjectSpec::Notifier(notifier)));
-        Self { fleet, evaluator: Evaluator::default(), level: model::LEVEL_FALLBACK }
+        Self { fleet, evaluator: Evaluator::default(), level: model::LEVEL_V0_16 }
     }
 
     /// Another node takes over, or all nodes restart.

@@ -35,7 +35,7 @@ pub(super) fn text(
     if let Some(provider) = state.missing_provider(key, &job.workload) {
         return format!("the required deployment {provider} has to run on the cluster first");
     }
-    if let Some(text) = state.task_obstacle(key, &job.workload) {
+    if let Some(text) = state.start_obstacle(key, &job.workload) {
         return text;
     }
     let group = Group::of(state, key, &job.workload);

@@ -247,7 +247,7 @@ impl ModelSimulation {
             let lease = agent.lease.at(now_boot_ms);
             let round = reconcile(&ReconcileInput {
                 downloads: &Default::default(),
-                control_level: model::LEVEL_FALLBACK,
+                control_level: model::LEVEL_V0_16,
                 unusable_secrets: &Default::default(),
                 agent_state: &agent.memory,
                 orders_received: agent.heard,

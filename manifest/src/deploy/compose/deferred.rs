@@ -34,7 +34,7 @@ pub(super) fn defer(
                 own.name == name && (plain(own) == plain(application) || has_old_agent())
             });
         // The file has to stay valid until all control nodes are upgraded.
-        let waits = runs_without || feature_level < model::LEVEL_FALLBACK;
+        let waits = runs_without || feature_level < model::LEVEL_V0_16;
         let Some(process) = application.process.as_mut().filter(|_| waits) else { continue };
         let keys = [
             ("tty", take(&mut process.tty)),
@@ -58,7 +58,7 @@ pub(super) fn defer(
 pub(super) fn has_old_agent(state: &State, tenant: &Name, deployment: &Name) -> bool {
     let placements = state.jobs_of(tenant, deployment).flat_map(|(_, job)| &job.placements);
     let mut hosts = placements.filter_map(|own| state.host(tenant, &own.host));
-    hosts.any(|host| host.agent.feature_level < model::LEVEL_FALLBACK)
+    hosts.any(|host| host.agent.feature_level < model::LEVEL_V0_16)
 }
 
 /// An application without the keys, and without the settings that change without a restart.

@@ -173,7 +173,7 @@ impl Decision<'_> {
             return false;
         };
         let advances = (run.state, state) == (HostRunState::Running, HostRunState::Running)
-            && self.context.feature_level >= crate::LEVEL_FALLBACK;
+            && self.context.feature_level >= crate::LEVEL_V0_16;
         run.advanced_at.0 = advances.then_some(self.context.time);
         if run.state != state {
             (run.state, run.since) = (state, self.context.time);
@@ -192,7 +192,7 @@ impl Decision<'_> {
                 check.unhealthy.clear();
             }
         }
-        if state == HostRunState::Skipped && self.context.feature_level >= crate::LEVEL_FALLBACK {
+        if state == HostRunState::Skipped && self.context.feature_level >= crate::LEVEL_V0_16 {
             run.is_orphaned.0 = Some(is_orphaned);
         }
         text.clone_into(&mut run.text);

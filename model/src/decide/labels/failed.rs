@@ -1,7 +1,7 @@
 //! Keeps the values of labels whose rollout has failed out of later generations, until an operator asks for them.
 
 use crate::{
-    DeploymentCluster, Event, FailedValues, LEVEL_FALLBACK, Name, RolloutPhase,
+    DeploymentCluster, Event, FailedValues, LEVEL_V0_16, Name, RolloutPhase,
     decide::{Decided, Decision},
     state::index::DeploymentClusterKey,
 };
@@ -74,7 +74,7 @@ impl Decision<'_> {
     /// The events that give this command's revision the working values in the place of failed ones.
     pub(super) fn working_values(&self, tenant: &Name, name: &Name) -> Vec<Event> {
         let row = self.state.deployment(tenant, name).filter(|row| {
-            self.context.feature_level >= LEVEL_FALLBACK
+            self.context.feature_level >= LEVEL_V0_16
                 && row.workload_revision != self.context.revision
                 && (!row.spec.on_clusters.is_empty()
                     || row.rollout.is_some()

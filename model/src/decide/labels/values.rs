@@ -4,7 +4,7 @@
 //! once afterwards.
 
 use crate::{
-    Deployment, DeploymentSpec, Event, Job, KeptLabels, LEVEL_FALLBACK, Name, PinnedValues,
+    Deployment, DeploymentSpec, Event, Job, KeptLabels, LEVEL_V0_16, Name, PinnedValues,
     PlantedBug, Revision, State, TaskKey, Workload,
     decide::Decision,
     evolve::{started, started_task},
@@ -118,7 +118,7 @@ fn pins_after(
 impl Decision<'_> {
     /// Notes the values that an event is about to change.
     pub(in crate::decide) fn note_values(&mut self, event: &Event) {
-        if self.context.feature_level < LEVEL_FALLBACK {
+        if self.context.feature_level < LEVEL_V0_16 {
             return;
         }
         let Some(place) = Relabelled::by(&self.state, event) else { return };

@@ -3,7 +3,7 @@
 //! The node checks the roles of a source as those of any caller. These rules hold whatever its roles are.
 
 use crate::{
-    COMPOSE_ANNOTATION, Caller, Command, GitSource, HostAction, LEVEL_FALLBACK, ManagedKey, Name,
+    COMPOSE_ANNOTATION, Caller, Command, GitSource, HostAction, LEVEL_V0_16, ManagedKey, Name,
     ObjectKind, ObjectSpec, Rejection, Role,
     decide::{Decision, check::CheckResult},
     limits::SOURCES_MAX,
@@ -75,7 +75,7 @@ impl Decision<'_> {
         self.check_active(tenant, source, true)?;
         let Some((of, effect)) = effect(command, source, self.context.feature_level) else {
             // The text is stored, so all control nodes of a level must give the same one.
-            let deletes = if self.context.feature_level >= LEVEL_FALLBACK {
+            let deletes = if self.context.feature_level >= LEVEL_V0_16 {
                 "no resource that has data or machines"
             } else {
                 "only deployments, routes and tasks"

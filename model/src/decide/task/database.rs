@@ -4,9 +4,8 @@ mod cluster;
 mod users;
 
 use crate::{
-    ChangePhase, ChangeProof, DatabaseChange, DatabaseRollout, DatabaseServer, Event,
-    LEVEL_FALLBACK, Name, ObjectKind, ObjectSpec, Rejection, SetupOrigin, TaskKey, TaskOwner,
-    TaskState,
+    ChangePhase, ChangeProof, DatabaseChange, DatabaseRollout, DatabaseServer, Event, LEVEL_V0_16,
+    Name, ObjectKind, ObjectSpec, Rejection, SetupOrigin, TaskKey, TaskOwner, TaskState,
     decide::{Decision, check::CheckResult},
     rejection::Code,
     task::{database::change::ChangeTurn, desired::database::server_job},
@@ -170,7 +169,7 @@ impl Decision<'_> {
     pub(in crate::decide) fn hurry_database_labels(&mut self, tenant: &Name) {
         let all = self.state.task_owners(tenant).filter(|(_, row)| {
             let ObjectSpec::Database(database) = &row.spec else { return false };
-            self.context.feature_level >= LEVEL_FALLBACK
+            self.context.feature_level >= LEVEL_V0_16
                 && matches!(&database.server, DatabaseServer::Address { host, .. } if host.contains("${cluster.labels."))
         });
         for owner in all.map(|(owner, _)| owner).collect::<Vec<_>>() {
@@ -180,7 +179,7 @@ impl Decision<'_> {
         }
     }
 
-    /// Notes the present spec as the origin of the setups that ran below [`LEVEL_FALLBACK`].
+    /// Notes the present spec as the origin of the setups that ran below [`LEVEL_V0_16`].
     pub(in crate::decide) fn note_setup_origins(&mut self) {
         let targets = self.state.tasks.clone();
         for (key, row) in targets.iter().filter(|(_, row)| row.provision.is_some()) {

@@ -1,7 +1,7 @@
 //! Keeps the targets of a changed schedule as they are until their freeze ends.
 
 use crate::{
-    FrozenSchedule, LEVEL_FALLBACK, Maintenance, Name, ScheduleChange, Task, TaskKey, TaskOwner,
+    FrozenSchedule, LEVEL_V0_16, Maintenance, Name, ScheduleChange, Task, TaskKey, TaskOwner,
     TaskState, TaskTarget, WindowWait, decide::Decision,
 };
 use std::sync::Arc;
@@ -30,7 +30,7 @@ impl Decision<'_> {
 
     /// Holds or releases the change of a target. Returns whether its work has to be derived again.
     pub(super) fn follow_freeze(&self, key: &TaskKey, row: &mut TaskTarget) -> bool {
-        if self.context.feature_level < LEVEL_FALLBACK || !matches!(key.owner, TaskOwner::Task(_)) {
+        if self.context.feature_level < LEVEL_V0_16 || !matches!(key.owner, TaskOwner::Task(_)) {
             return false;
         }
         let owner = self.state.task_owner(&key.tenant, &key.owner);

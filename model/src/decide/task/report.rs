@@ -100,7 +100,7 @@ impl Decision<'_> {
         let has_succeeded = row.state == TaskState::Succeeded;
         self.store_target(&key, row);
         self.sync_target(&key);
-        if has_succeeded && self.context.feature_level >= crate::LEVEL_FALLBACK {
+        if has_succeeded && self.context.feature_level >= crate::LEVEL_V0_16 {
             self.repair_schedules(&key, host);
         }
         if downloaded != downloads {

@@ -175,7 +175,7 @@ impl Decision<'_> {
             && feasible::able(state, key, &workload, host).is_ok()
             && state.label_obstacle_on(key, &workload, host).is_none()
             // A job that runs here does not run on an absent host.
-            && state.task_obstacle(key, &workload).is_none_or(|why| Some(why) == state.absent_host_obstacle(key, &workload));
+            && state.start_obstacle(key, &workload).is_none_or(|why| Some(why) == state.absent_host_obstacle(key, &workload));
         if belongs_here {
             self.move_here((key, host), *assignment, Some(running));
         }

@@ -1,7 +1,7 @@
 //! The evidence that a cluster gives about an update.
 
 use crate::{
-    Deployment, DeploymentCluster, JobFailures, JobKey, LEVEL_FALLBACK, Name, State, Timestamp,
+    Deployment, DeploymentCluster, JobFailures, JobKey, LEVEL_V0_16, Name, State, Timestamp,
     common::feature_level::LEVEL_STEPS,
     deployment::workload,
     state::index::{DeploymentClusterKey, in_contact},
@@ -104,7 +104,7 @@ pub(crate) fn is_affected(
 /// Whether a cluster has the programs and settings of the newest spec, so that the update may be for the labels of others.
 fn has_same_spec(state: &State, row: &Deployment, part: &DeploymentCluster) -> bool {
     let spec = row.spec_at(row.revision_on(part)).1;
-    state.globals.feature_level >= LEVEL_FALLBACK
+    state.globals.feature_level >= LEVEL_V0_16
         && spec.version == row.spec.version
         && spec.runs_like(&row.spec)
 }
@@ -182,7 +182,7 @@ pub(crate) fn awaited(
 
 /// Whether only clusters whose labels or secrets have changed should prove an update, even if they do not run now.
 pub(super) fn is_for_labels(state: &State, row: &Deployment) -> bool {
-    state.globals.feature_level >= LEVEL_FALLBACK && row.brings_only_values()
+    state.globals.feature_level >= LEVEL_V0_16 && row.brings_only_values()
 }
 
 /// Whether a cluster is out of contact, and such an update has new values for its jobs.

@@ -169,7 +169,7 @@ impl WaveOutcome {
 }
 
 fn fail(state: &State, cluster: Option<Name>, reason: String) -> RolloutStep {
-    let is_typed = state.globals.feature_level >= crate::LEVEL_FALLBACK;
+    let is_typed = state.globals.feature_level >= crate::LEVEL_V0_16;
     RolloutStep::Fail { reason, halt: is_typed.then_some(HaltCause::Failure(cluster)).into() }
 }
 

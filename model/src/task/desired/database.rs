@@ -2,7 +2,7 @@
 
 use super::{TaskWork, plain_workload};
 use crate::{
-    Cluster, DriverKind, Job, LEVEL_DATA, LEVEL_FALLBACK, LEVEL_VALUES, Name, Phase, State, Uid,
+    Cluster, DriverKind, Job, LEVEL_DATA, LEVEL_V0_16, LEVEL_VALUES, Name, Phase, State, Uid,
     Value, expected_workload, interpolate,
     job::update::waits_for_task,
     placeholder::Placeholder,
@@ -279,7 +279,7 @@ fn work(
         admin: admin.clone(),
         extensions: extensions.clone(),
     };
-    let origin = (state.globals.feature_level >= LEVEL_FALLBACK).then(|| Box::new(origin)).into();
+    let origin = (state.globals.feature_level >= LEVEL_V0_16).then(|| Box::new(origin)).into();
     let asked = DatabaseConnection { host, port, tls, database, schema, secret, logins, origin };
 
     use DatabaseField::{Host, Owner, OwnerPassword, Password, Port, User};

@@ -236,7 +236,7 @@ impl<'a> FleetView<'a> {
     fn may_follow(self, found: &ProblemGroup<'a>, item: Option<ListItem<'a>>) -> bool {
         match item {
             Some(ListItem::Job(key, job)) if found.reason == "UNSCHEDULABLE" => {
-                self.state.task_obstacle(key, &job.workload).is_some()
+                self.state.start_obstacle(key, &job.workload).is_some()
             }
             Some(_) => found.reason == "WAITING" || matches!(found.kind(), "routes" | "waiting"),
             None => false,

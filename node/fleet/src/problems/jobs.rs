@@ -135,7 +135,7 @@ impl<'a> FleetView<'a> {
         let subject =
             if has_several { format!("{} of {name}", key.application) } else { name.to_string() };
         let waits = cause.reason == "UNSCHEDULABLE"
-            && self.state.task_obstacle(key, &job.workload).is_some();
+            && self.state.start_obstacle(key, &job.workload).is_some();
         let verb =
             if waits { "waits for a database, migration or task".to_owned() } else { verb(cause) };
         found.title = format!("{subject} {} {verb}", row.spec_at(revision).1.version);

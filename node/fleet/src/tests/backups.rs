@@ -19,8 +19,7 @@ fn key(number: u8) -> BackupKey {
 /// Three hosts have data of `shop`, which is backed up at 03:00. The third has `third` as the name of its component.
 fn fleet(third: Option<&str>) -> Fleet {
     let mut fleet = Fleet::running();
-    (fleet.level, fleet.state.globals.feature_level) =
-        (model::LEVEL_FALLBACK, model::LEVEL_FALLBACK);
+    (fleet.level, fleet.state.globals.feature_level) = (model::LEVEL_V0_16, model::LEVEL_V0_16);
     for (number, program) in
         [(1, Some(Component::RESTIC)), (2, Some(Component::RESTIC)), (3, third)]
     {

@@ -18,8 +18,7 @@ const CRASH: Reports<'_> = &[
 
 fn fleet() -> Fleet {
     let mut fleet = Fleet::running();
-    (fleet.level, fleet.state.globals.feature_level) =
-        (model::LEVEL_FALLBACK, model::LEVEL_FALLBACK);
+    (fleet.level, fleet.state.globals.feature_level) = (model::LEVEL_V0_16, model::LEVEL_V0_16);
     fleet
 }
 

@@ -1,7 +1,7 @@
 //! Tells the agent the log sinks of its host.
 
 use api::v1;
-use model::{LEVEL_FALLBACK, LogSink, LogSinkStreams, Meta, Revision, State, Timestamp, Uid};
+use model::{LEVEL_V0_16, LogSink, LogSinkStreams, Meta, Revision, State, Timestamp, Uid};
 use node_core::rows::HostKey;
 
 /// Differs when a sink, or the set of its secret keys, has changed.
@@ -35,7 +35,7 @@ pub(super) fn since(
 /// A sink as agents get it. One from before feature level 16 keeps a stream for each job, because queries depend on its labels.
 fn ordered(state: &State, uid: Uid, sink: &LogSink) -> LogSink {
     let globals = &state.globals;
-    let is_earlier = globals.feature_level < LEVEL_FALLBACK || uid.revision < *globals.pinned_since;
+    let is_earlier = globals.feature_level < LEVEL_V0_16 || uid.revision < *globals.pinned_since;
     let default = if is_earlier { LogSinkStreams::Job } else { sink.chosen_streams() };
     LogSink { streams: sink.streams.0.or(Some(default)).into(), ..sink.clone() }
 }
@@ -69,7 +69,7 @@ mod tests {
         };
         let mut state = State::default();
         assert_eq!(created_at(&state, 5), LogSinkStreams::Job);
-        (state.globals.feature_level, state.globals.pinned_since.0) = (LEVEL_FALLBACK, Revision(9));
+        (state.globals.feature_level, state.globals.pinned_since.0) = (LEVEL_V0_16, Revision(9));
         assert_eq!(created_at(&state, 5), LogSinkStreams::Job);
         assert_eq!(created_at(&state, 10), LogSinkStreams::Host);
     }

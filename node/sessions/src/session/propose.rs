@@ -32,7 +32,7 @@ impl Session {
         for item in &mut items {
             *item.still_ready &= level >= model::LEVEL_ROUTES;
             *item.completed &= level >= model::LEVEL_GROUPS;
-            item.download.take_if(|_| level < model::LEVEL_FALLBACK);
+            item.download.take_if(|_| level < model::LEVEL_V0_16);
         }
         self.waiting.push_back((sequence, items));
         self.propose_next();

@@ -204,7 +204,7 @@ fn incidents_that_ended_while_the_receiver_was_away_do_not_delay_a_firing_one() 
     story.run(61 * 20 - 10, |minute| {
         Vec::from_iter((minute % 20 < 6).then(|| case(minute / 20, minute)))
     });
-    story.fleet.state.globals.feature_level = model::LEVEL_FALLBACK;
+    story.fleet.state.globals.feature_level = model::LEVEL_V0_16;
     story.step(DeliveryStep::Batch { seen: None });
     let delivery = story.fleet.state.delivery(&name("acme"), &name("ops")).unwrap();
     let first = &delivery.batch.as_ref().unwrap().notices[0];

@@ -3,7 +3,7 @@
 use super::{DISK, MINUTE, NOTHING, Owner, mail};
 use crate::alerts::list::{list, present_cases};
 use api::v1::{self, AlertState};
-use model::{AlertSeverity, Component, LEVEL_FALLBACK, Notifier, Silence, Timestamp};
+use model::{AlertSeverity, Component, LEVEL_V0_16, Notifier, Silence, Timestamp};
 use node_fleet::testing::shop;
 
 fn incidents(owner: &Owner, key: &str) -> Vec<v1::AlertIncident> {
@@ -48,7 +48,7 @@ fn severity_follows_the_harm_and_a_problem_without_a_date_has_an_age() {
 
 #[test]
 fn an_alert_from_below_the_feature_level_keeps_its_labels_and_is_not_announced_again() {
-    let mut owner = Owner { level: LEVEL_FALLBACK - 1, ..Owner::new(mail()) };
+    let mut owner = Owner { level: LEVEL_V0_16 - 1, ..Owner::new(mail()) };
     (1..=6).for_each(|number| owner.connect(number, Some(Component::DISK_FULL)));
     assert_eq!(owner.run(6).len(), 1);
     owner.connect(7, Some(Component::DISK_FULL));
@@ -63,7 +63,7 @@ fn an_alert_from_below_the_feature_level_keeps_its_labels_and_is_not_announced_a
     assert!(row.members.is_empty());
     row.last.content.since = Timestamp(0);
     owner.fleet.state.alerts.put(key, row);
-    owner.level = LEVEL_FALLBACK;
+    owner.level = LEVEL_V0_16;
     owner.change();
     // An upgrade makes all agents connect again.
     (1..=7).for_each(|number| owner.connect(number, Some(Component::DISK_FULL)));

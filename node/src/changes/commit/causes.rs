@@ -7,8 +7,8 @@ use api::{
     v1::{self, document::Draft},
 };
 use model::{
-    Added, CommitCause, CommitInfo, Key, LEVEL_FALLBACK, ManagedKey, Name, ObjectKind, Revision,
-    Row, State, limits::REASON_MAX_BYTES,
+    Added, CommitCause, CommitInfo, Key, LEVEL_V0_16, ManagedKey, Name, ObjectKind, Revision, Row,
+    State, limits::REASON_MAX_BYTES,
 };
 use node_core::{
     NodeContext,
@@ -161,7 +161,7 @@ impl Work {
                 .causes
                 .iter()
                 .any(|cause| cause.id != self.info.id || cause.author.is_empty());
-        let is_kept = has_others && feature_level >= LEVEL_FALLBACK;
+        let is_kept = has_others && feature_level >= LEVEL_V0_16;
         let causes = if is_kept { selection.causes.clone() } else { Vec::new() };
         CommitInfo { causes: Added(causes), ..self.info.clone() }.stored()
     }

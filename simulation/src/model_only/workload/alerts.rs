@@ -100,7 +100,7 @@ fn next_step(state: &State, tenant: &Name, notifier: &Name) -> Option<DeliverySt
 
 fn announcement(state: &State) -> AlertChange {
     let at = state.globals.time;
-    let incident = (state.globals.feature_level >= model::LEVEL_FALLBACK).then(|| AlertIncident {
+    let incident = (state.globals.feature_level >= model::LEVEL_V0_16).then(|| AlertIncident {
         id: format!("{:010x}", at.0 % 3),
         severity: AlertSeverity::Critical,
         names: Vec::new(),
