@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use guard::files::{SPEC, STATE, removed, write_json};
 use model::{DataMark, FoundCopy, JobKey, Name, Revision, VolumeKey};
-use nix::libc::EIO;
+use nix::libc::{EMFILE, ENFILE, ENOMEM};
 
 use super::{Temporary, VolumeStore, users::uses};
 use super::{
@@ -55,6 +55,7 @@ impl VolumeStore {
         for dir in fs::read_dir(self.root.join(JOBS)).into_iter().flatten().flatten() {
             if dir.path().join(STATE).exists()
                 && let Ok(spec) = load::<JobSpec>(&dir.path().join(SPEC))
+                && !spec.is_task()
                 && let Some(DataFolder { key, .. }) =
                     DataFolder::of_path(&self.root, &spec.data_dir)
             {
@@ -72,14 +73,21 @@ impl VolumeStore {
         change: impl FnOnce(&mut BTreeSet<String>),
     ) -> io::Result<()> {
         let _alone = storage::lock(&self.registering);
-        let stored = load::<Register>(&path(&self.root));
+        let stored = match load::<Register>(&path(&self.root)) {
+            // The file is intact, and will be readable again. Until then no volume counts as vanished.
+            Err(Unusable::Unreadable(error))
+                if matches!(error.raw_os_error(), Some(EMFILE | ENFILE | ENOMEM)) =>
+            {
+                change(&mut BTreeSet::new());
+                return Err(error);
+            }
+            stored => stored,
+        };
         let mut all = stored.as_ref().map_or_else(|reason| self.rebuilt(reason), Clone::clone);
         let names = all.entry(tenant.clone()).or_default();
         let before = names.clone();
         change(names);
         match stored {
-            // The file may name more volumes. Only a bad sector will not become readable again.
-            Err(Unusable::Unreadable(error)) if error.raw_os_error() != Some(EIO) => Err(error),
             Ok(_) | Err(Unusable::Missing) if *names == before => Ok(()),
             _ => write_json(&path(&self.root), &all),
         }

@@ -240,5 +240,6 @@ fn damaged_list_holds_up_only_a_job_whose_volume_has_vanished() {
 
     fs::remove_file(&list).and_then(|()| symlink(&list, &list)).unwrap();
     assert_eq!(missing(), [name]);
-    assert!(list.is_symlink(), "an unreadable list is kept");
+    host.store.give_up(&key(name)).unwrap();
+    assert_eq!(host.store.missing_volume(&spec), None, "an unreadable list is replaced too");
 }

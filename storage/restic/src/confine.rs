@@ -37,7 +37,9 @@ impl Repository {
             command.spawn()
         };
         // A restriction cannot be lifted, so it gets a thread of its own.
-        let started = std::thread::scope(|scope| scope.spawn(confined).join());
-        started.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        std::thread::scope(|scope| {
+            let started = std::thread::Builder::new().spawn_scoped(scope, confined)?.join();
+            started.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
     }
 }
