@@ -132,7 +132,7 @@ impl RemoteRepository {
         blobs: Vec<Vec<u8>>,
         manifest: &[u8],
     ) -> Result<(), Failure> {
-        for blob in blobs {
+        for blob in blobs.into_iter().map(bytes::Bytes::from) {
             self.push_blob(&Digest::of(&blob), blob.len() as u64, &|| Ok(blob.clone().into()))
                 .await?;
         }

@@ -99,6 +99,7 @@ macro_rules! signature_checks {
         }
     };
 }
+pub(crate) use signature_checks;
 
 impl ClientCertVerifier for ListedKeys {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

@@ -287,7 +287,7 @@ def maintain(tab):
 def silence_alert(tab):
     tab.open("acme/alerts")
     tab.sees("Nobody is told about alerts")
-    tab.page.locator(".alerts li", has_text="there is no deployment till").get_by_role("button", name="Silence").click()
+    tab.page.locator(".alerts li", has_text="there is no deployment till").get_by_role("button", name="Silence Route till").click()
     expect(tab.scope().get_by_label("Alert", exact=True)).not_to_have_value("")
     tab.sees("This silences only")
     key, cases = (tab.scope().get_by_label(label, exact=True).input_value() for label in ["Alert", "Only these cases"])

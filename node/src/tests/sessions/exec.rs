@@ -17,7 +17,7 @@ struct Side<Sent, Received> {
 type OperatorSide = Side<v1::ExecInput, v1::ExecOutput>;
 type AgentSide = Side<v1::ExecOutput, v1::ExecInput>;
 
-async fn running_job(fixture: &SessionFixture) -> JobKey {
+pub(super) async fn running_job(fixture: &SessionFixture) -> JobKey {
     let key = fixture.deploy().await;
     let copy = fixture.job(&key).unwrap().placements.remove(0);
     let items = vec![Report {

@@ -134,26 +134,7 @@ async fn agent_of_an_earlier_release_gets_no_request() {
 #[tokio::test(start_paused = true)]
 async fn job_that_is_not_in_the_summary_is_read_from_its_host_on_request() {
     let (fixture, mut session) = connected(true).await;
-    let key = fixture.deploy().await;
-    let copy = fixture.job(&key).unwrap().placements.remove(0);
-    let items = vec![Report {
-        key: key.clone(),
-        assignment: copy.assignment,
-        order: copy.scheduled.revision,
-        phase: Phase::Running,
-        spec_revision: copy.scheduled.workload.spec_revision,
-        image: copy.scheduled.workload.image,
-        restarts: 0,
-        data_left_behind: false,
-        still_ready: false.into(),
-        download: None.into(),
-        completed: false.into(),
-        error: None,
-    }];
-    let (tenant, host) = (name("acme"), name("edge"));
-    let first = fixture.context.ledger.read(|state| state.next_report(&tenant, &host));
-    let caller = model::Caller::Agent { tenant: tenant.clone(), host: host.clone() };
-    fixture.decide(caller, Command::ReportJobs { tenant, host, first, items }).await;
+    let key = super::exec::running_job(&fixture).await;
     let usage = async |ask_host: bool| {
         let asked = v1::ListFleetRequest {
             tenant: "acme".to_owned(),
