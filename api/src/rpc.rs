@@ -2,8 +2,15 @@
 //!
 //! A client writes its retries once, for any [`Method`]. `build.rs` generates the markers.
 
-use crate::{BoxStream, codec::SmallBufferCodec, limits::RESPONSE_BYTES_MAX, v1};
+use crate::{
+    BoxStream,
+    codec::{RawCodec, SmallBufferCodec},
+    limits::RESPONSE_BYTES_MAX,
+    v1,
+};
+use bytes::Bytes;
 use http::uri::PathAndQuery;
+use prost::Message;
 use std::time::Duration;
 use tonic::{Request, Status, Streaming, client::Grpc, transport::Channel};
 
@@ -43,18 +50,42 @@ macro_rules! method {
                 request: $request,
                 timeout: Option<Duration>,
             ) -> Result<$response, Status> {
-                let (mut grpc, mut request) = (ready(channel).await?, Request::new(request));
-                if let Some(timeout) = timeout {
-                    request.set_timeout(timeout);
-                }
-                let path = PathAndQuery::from_static(Self::PATH);
-                Ok(grpc.$send(request, path, SmallBufferCodec::default()).await?.into_inner())
+                send!($send, channel, PathAndQuery::from_static($path), request, timeout)
             }
         }
     };
 }
 
+/// Unary calls pass through tonic as bytes, so that its code is compiled once and not for each method.
+macro_rules! send {
+    (unary, $channel:expr, $path:expr, $message:expr, $timeout:expr) => {{
+        let request = timed($message.encode_to_vec(), $timeout);
+        let response = unary($channel, $path, request).await?;
+        Message::decode(response).map_err(|error| Status::internal(error.to_string()))
+    }};
+    ($send:ident, $channel:expr, $path:expr, $message:expr, $timeout:expr) => {{
+        let (mut grpc, request) = (ready($channel).await?, timed($message, $timeout));
+        Ok(grpc.$send(request, $path, SmallBufferCodec::default()).await?.into_inner())
+    }};
+}
+
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
+
+fn timed<T>(message: T, timeout: Option<Duration>) -> Request<T> {
+    let mut request = Request::new(message);
+    if let Some(timeout) = timeout {
+        request.set_timeout(timeout);
+    }
+    request
+}
+
+async fn unary(
+    channel: Channel,
+    path: PathAndQuery,
+    request: Request<Vec<u8>>,
+) -> Result<Bytes, Status> {
+    Ok(ready(channel).await?.unary(request, path, RawCodec).await?.into_inner())
+}
 
 async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
     let mut grpc = Grpc::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);

@@ -20,10 +20,12 @@ use api::{
     rpc::Method,
     status::ClientError,
 };
+use futures::future::LocalBoxFuture;
 use identity::{Entropy, SystemEntropy};
 use outbound::{ControlNetwork, DialError, find_cause};
 use serde_json::Value;
 use std::{
+    cell::Cell,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
@@ -164,6 +166,24 @@ impl Client {
         timeout: Duration,
         send: impl Fn(Channel, Duration) -> Try,
     ) -> Result<T, Failure> {
+        // The response goes past the loop, so that the loop is compiled once and not for each method.
+        let response = Cell::new(None);
+        let keep =
+            async |channel, limit| send(channel, limit).await.map(|it| response.set(Some(it)));
+        self.try_servers(effect, try_timeout, timeout, &|channel, limit| {
+            Box::pin(keep(channel, limit))
+        })
+        .await?;
+        Ok(response.take().unwrap_or_else(|| unreachable!("a try has succeeded")))
+    }
+
+    async fn try_servers<'a>(
+        &self,
+        effect: CallKind,
+        try_timeout: Option<Duration>,
+        timeout: Duration,
+        send: &dyn Fn(Channel, Duration) -> LocalBoxFuture<'a, Result<(), Status>>,
+    ) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
         let mut pauses = 0;
         let (mut tries, mut unknown) = (0, false);
@@ -177,13 +197,12 @@ impl Client {
             let most = try_timeout.filter(|_| !round_over).map(|most| most.saturating_mul(round));
             let limit = most.map_or(left, |most| most.min(left / 3));
             let (addr, channel) = self.server();
-            let sent = Box::pin(send(channel, limit));
-            let answer = within(&self.network, (addr, limit, deadline), sent).await;
+            let answer = within(&self.network, (addr, limit, deadline), send(channel, limit)).await;
             // Nothing is sent without a connection. Tests make theirs on another network.
             let is_unsent =
                 answer.is_none() && self.operator.is_some() && self.network.way_to(addr).is_none();
             let status = match answer {
-                Some(Ok(response)) => return Ok(response),
+                Some(Ok(())) => return Ok(()),
                 Some(Err(status)) => status,
                 None => Status::deadline_exceeded(format!("{addr} did not answer in time")),
             };
