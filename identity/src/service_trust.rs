@@ -50,7 +50,7 @@ pub fn database_config(authorities: Option<&str>) -> Result<ClientConfig, String
         return trusting(pem, pem.is_empty());
     }
     let mut config = trusting("", false)?;
-    let any = AnyServer(provider().signature_verification_algorithms);
+    let any = AnyServer { algorithms: provider().signature_verification_algorithms };
     config.dangerous().set_certificate_verifier(Arc::new(any));
     Ok(config)
 }

@@ -34,7 +34,7 @@ pub async fn connect_unverified<IO>(
 where
     IO: AsyncRead + AsyncWrite + Unpin,
 {
-    let verifier = AnyServer(provider().signature_verification_algorithms);
+    let verifier = AnyServer { algorithms: provider().signature_verification_algorithms };
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
@@ -66,7 +66,9 @@ pub(crate) fn validity(certificate: &CertificateDer<'_>) -> Option<(u64, u64)> {
 
 /// Accepts any certificate whose key the server has.
 #[derive(Debug)]
-pub(crate) struct AnyServer(pub(crate) WebPkiSupportedAlgorithms);
+pub(crate) struct AnyServer {
+    pub(crate) algorithms: WebPkiSupportedAlgorithms,
+}
 
 impl ServerCertVerifier for AnyServer {
     fn verify_server_cert(
@@ -80,25 +82,5 @@ impl ServerCertVerifier for AnyServer {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
-    }
+    crate::listed_keys::signature_checks!();
 }

@@ -39,18 +39,8 @@ pub(crate) fn status_of(
                 if sync.applied.as_ref() == Some(&seen.info.id) =>
             {
                 let (source, drift, has_removals) = (name, drift.as_slice(), !removals.is_empty());
-                AppliedCommit {
-                    state,
-                    now,
-                    outage_end,
-                    tenant,
-                    source,
-                    sync,
-                    changed,
-                    has_removals,
-                    drift,
-                }
-                .verdict()
+                AppliedCommit { state, now, tenant, source, sync, changed, has_removals, drift }
+                    .verdict(outage_end)
             }
             result => not_in_force(sync, result, position == 0),
         };

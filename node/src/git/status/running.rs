@@ -17,7 +17,6 @@ use model::{
 pub(super) struct AppliedCommit<'a> {
     pub(super) state: &'a State,
     pub(super) now: Timestamp,
-    pub(super) outage_end: Option<Timestamp>,
     pub(super) tenant: &'a Name,
     pub(super) source: &'a Name,
     pub(super) sync: &'a SourceSync,
@@ -32,11 +31,11 @@ type Obstacle = (CommitState, String);
 
 impl AppliedCommit<'_> {
     /// Its state, and the first reason for it.
-    pub(super) fn verdict(&self) -> (CommitState, String) {
+    pub(super) fn verdict(&self, outage_end: Option<Timestamp>) -> (CommitState, String) {
         let (mut open, mut note) = (Vec::new(), String::new());
         for key in self.sync.inventory.keys() {
             let found = match key {
-                ManagedKey::Deployment(name) => self.of_deployment(key, name),
+                ManagedKey::Deployment(name) => self.of_deployment(key, name, outage_end),
                 ManagedKey::Object(kind, name) => self.of_task(*kind, name),
                 _ => None,
             };
@@ -62,7 +61,12 @@ impl AppliedCommit<'_> {
         (Updating, format!("{text}{cause}{more}"))
     }
 
-    fn of_deployment(&self, key: &ManagedKey, name: &Name) -> Option<Obstacle> {
+    fn of_deployment(
+        &self,
+        key: &ManagedKey,
+        name: &Name,
+        outage_end: Option<Timestamp>,
+    ) -> Option<Obstacle> {
         let held = |text: &str| Some((Held, format!("deployment {name} {text}")));
         let updating = |text: &str| Some((Updating, format!("deployment {name}: {text}")));
         let row =
@@ -87,9 +91,8 @@ impl AppliedCommit<'_> {
             _ => {}
         }
         let text = &row.status.text;
-        let stale = || {
-            updating(&self.state.stale_report((self.tenant, name), self.outage_end?, self.now)?)
-        };
+        let stale =
+            || updating(&self.state.stale_report((self.tenant, name), outage_end?, self.now)?);
         match row.state {
             DeploymentState::InternalError => held(&format!("cannot be reconciled: {text}")),
             DeploymentState::Error if !row.status.retryable => held(&format!("has failed: {text}")),
