@@ -1,11 +1,10 @@
 //! Decides whether a test can run, when it needs a real part such as a program, root or a kernel feature.
 //!
-//! With `CI` set, a missing part fails the test. Otherwise the test is skipped, and `cargo test` ends with a list
+//! With `CI` set, a missing part fails the test. Otherwise the test is skipped, and `tests/run` ends with a list
 //! of the skipped tests and what they need.
 
 use std::{
     env,
-    fs::OpenOptions,
     io::{self, Write},
     path::PathBuf,
     process::Command,
@@ -39,21 +38,14 @@ pub fn old_program(commit: &str) -> Option<String> {
     require(PathBuf::from(&program).is_file(), &needs).then_some(program)
 }
 
-/// The list of the skipped tests of this run. All test programs of a run have cargo as their parent.
-pub fn list_path() -> PathBuf {
-    env::temp_dir().join(format!("muster-skipped-tests-{}", std::os::unix::process::parent_id()))
-}
-
 fn decide(is_present: bool, needs: &str, must_run: bool) -> bool {
     if is_present {
         return true;
     }
     assert!(!must_run, "this test cannot run, and CI is set: {needs}");
     let line = format!("{}: {needs}\n", thread::current().name().unwrap_or("a test"));
-    // Not `eprintln!`, whose output the test harness hides. Either copy is enough, so errors are ignored.
+    // Not `eprintln!`, whose output the test harness hides.
     let _ = write!(io::stderr(), "SKIPPED {line}");
-    let list = OpenOptions::new().create(true).append(true).open(list_path());
-    let _ = list.and_then(|mut list| list.write_all(line.as_bytes()));
     false
 }
 

@@ -46,11 +46,7 @@ fn tests_are_skipped_only_by_the_prerequisites() {
     // Written in two halves, so that this file does not match.
     let word = concat!("println!(\"skip", "ped");
     let found = sources().into_iter().filter(|(_, text)| text.contains(word)).map(|(name, _)| name);
-    compare(
-        "use prerequisites::require",
-        &found.collect::<Vec<_>>(),
-        &["tests/prerequisites/skipped.rs"],
-    );
+    compare("use prerequisites::require", &found.collect::<Vec<_>>(), &[]);
 }
 
 fn is_test(name: &str) -> bool {

@@ -146,12 +146,14 @@ fn main() -> ExitCode {
         }
         return ExitCode::SUCCESS;
     }
-    let filter = arguments.iter().find(|argument| !argument.starts_with('-'));
+    let filters: Vec<_> = arguments.iter().filter(|argument| !argument.starts_with('-')).collect();
+    let is_exact = has("--exact");
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.expect("a runtime");
     let mut failed = Vec::new();
     for (name, test) in TESTS {
-        if filter.is_some_and(|filter| !name.contains(filter.as_str())) {
+        let matches = |filter: &str| if is_exact { *name == filter } else { name.contains(filter) };
+        if !filters.is_empty() && !filters.iter().any(|filter| matches(filter)) {
             continue;
         }
         let begun = tokio::time::Instant::now();
