@@ -17,11 +17,11 @@ use crate::{
     client::TRY_TIMEOUT, command::Session, failure::Failure, render::say, retry::CallKind,
 };
 use api::{
-    BoxFuture,
     log_search::ChunkFilter,
     rpc::{self, Method},
     v1,
 };
+use futures::future::join_all;
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::poll_fn,
@@ -141,11 +141,11 @@ impl<'a> LogMerger<'a> {
                 "{COPIES_MAX} of {all} replicas are read at a time; name a cluster, a job or a host to read others"
             ));
         }
-        let open = |copy: JobCopy| -> BoxFuture<'_, _> {
+        let open = |copy: JobCopy| {
             let opened = self.open(copy.clone());
-            Box::pin(async move { (copy, opened.await) })
+            async move { (copy, opened.await) }
         };
-        for (copy, opened) in all(new.into_iter().take(room).map(open).collect()).await {
+        for (copy, opened) in join_all(new.into_iter().take(room).map(open)).await {
             match opened {
                 Ok(source) => self.sources.push(source),
                 Err(failure) => self.fail(copy, failure),
@@ -227,18 +227,13 @@ impl<'a> LogMerger<'a> {
         if self.session.printer.is_structured() {
             return Ok(());
         }
-        let mut asked: Vec<BoxFuture<'_, Option<v1::LastLines>>> = Vec::new();
+        let mut asked = Vec::new();
         for (copy, failure) in &self.failures {
             if failure.reason == api::reason::HOST_NOT_CONNECTED {
-                asked.push(Box::pin(previous::of_copy(
-                    self.session,
-                    self.arguments,
-                    &self.selection,
-                    copy,
-                )));
+                asked.push(previous::of_copy(self.session, self.arguments, &self.selection, copy));
             }
         }
-        let mut found: Vec<_> = all(asked).await.into_iter().flatten().collect();
+        let mut found: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
         found.sort_by(|one, other| (&one.job, &one.host).cmp(&(&other.job, &other.host)));
         for failure in &found {
             let heading = previous::heading(failure, crate::client::now_ms());
@@ -380,21 +375,4 @@ impl<'a> LogMerger<'a> {
 fn sentence(copy: &JobCopy, failure: &Failure) -> String {
     let host = copy.host.as_deref().map(|host| format!(" on {host}")).unwrap_or_default();
     format!("the log of {}{host} cannot be read: {failure}", copy.job)
-}
-
-/// Waits for all futures at once, and returns their results.
-async fn all<T>(futures: Vec<BoxFuture<'_, T>>) -> Vec<T> {
-    let (mut waiting, mut results) = (futures, Vec::new());
-    poll_fn(|cx| {
-        waiting.retain_mut(|future| match future.as_mut().poll(cx) {
-            Poll::Ready(result) => {
-                results.push(result);
-                false
-            }
-            Poll::Pending => true,
-        });
-        if waiting.is_empty() { Poll::Ready(()) } else { Poll::Pending }
-    })
-    .await;
-    results
 }
