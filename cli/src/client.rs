@@ -169,7 +169,7 @@ impl Client {
         // The response goes past the loop, so that the loop is compiled once and not for each method.
         let response = Cell::new(None);
         let keep =
-            async |channel, limit| send(channel, limit).await.map(|it| response.set(Some(it)));
+            async |channel, limit| send(channel, limit).await.map(|got| response.set(Some(got)));
         self.try_servers(effect, try_timeout, timeout, &|channel, limit| {
             Box::pin(keep(channel, limit))
         })

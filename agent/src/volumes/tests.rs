@@ -226,7 +226,7 @@ fn volume_that_vanishes_is_missing_until_it_is_given_up() {
 #[test]
 fn damaged_list_holds_up_only_a_job_whose_volume_has_vanished() {
     let host =
-        Host::with(&["data/acme/db/north/pg/0@7-0/rows", "jobs/pg/state.json", "volumes.json"]);
+        Host::with(&["data/acme/db/north/pg/0@7-0/rows", "jobs/pg/state.json", "./volumes.json"]);
     let (name, list) = ("db/north/pg/0", host.root.path().join("volumes.json"));
     let mut spec = crate::driver::conformance::spec("pg", 7);
     spec.data_dir = host.folder(name);

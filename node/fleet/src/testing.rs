@@ -60,7 +60,7 @@ impl Fleet {
         for number in 1..=12 {
             let (capacity, drivers) =
                 (Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 }, [DriverKind::Exec].into());
-            let profile = Box::new(HostProfile { capacity, drivers, ..Default::default() });
+            let profile = HostProfile { capacity, drivers, fenced: true, ..Default::default() };
             let (host, secret_hash) = (name(&format!("h{number:02}")), "0".repeat(64));
             fleet.user(Command::CreateToken {
                 id: host.clone(),
@@ -82,7 +82,7 @@ impl Fleet {
                 host,
                 node: NodeId(1),
                 agent_key: digest(number),
-                profile,
+                profile: Box::new(profile),
             };
             fleet.must(Caller::Node(NodeId(1)), connect);
         }
