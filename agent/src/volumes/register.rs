@@ -42,17 +42,30 @@ pub(super) fn clear(root: &Path) -> io::Result<()> {
 }
 
 impl VolumeStore {
-    fn registered(&self) -> Register {
-        load(&path(&self.root)).unwrap_or_else(|reason| self.rebuilt(&reason))
+    /// The list, and whether its file has to be replaced.
+    fn registered(&self) -> io::Result<(Register, bool)> {
+        let read = || load(&path(&self.root));
+        // A disk may fail only once.
+        match read().or_else(|_| read()) {
+            Ok(all) => Ok((all, false)),
+            Err(Unusable::Missing) => Ok(Default::default()),
+            // These say nothing about the file.
+            Err(Unusable::Unreadable(error))
+                if matches!(error.raw_os_error(), Some(EMFILE | ENFILE | ENOMEM)) =>
+            {
+                Err(error)
+            }
+            Err(_) => Ok((self.rebuilt()?, true)),
+        }
     }
 
-    /// Stands in for an unusable list, with the volumes of the jobs that have run here. So only a job that lacks its data waits.
-    fn rebuilt(&self, reason: &Unusable) -> Register {
-        let mut all = Register::new();
-        if matches!(reason, Unusable::Missing) {
-            return all;
-        }
-        for dir in fs::read_dir(self.root.join(JOBS)).into_iter().flatten().flatten() {
+    /// Stands in for an unusable list, with the volumes of the jobs that have run here. So only a job that lacks its data
+    /// waits. The folder of an ended task may outlast the deletion of its volume, so tasks do not count.
+    fn rebuilt(&self) -> io::Result<Register> {
+        let (mut all, jobs) = (Register::new(), self.root.join(JOBS));
+        fs::create_dir_all(&jobs)?;
+        for dir in fs::read_dir(jobs)? {
+            let dir = dir?;
             if dir.path().join(STATE).exists()
                 && let Ok(spec) = load::<JobSpec>(&dir.path().join(SPEC))
                 && !spec.is_task()
@@ -64,7 +77,7 @@ impl VolumeStore {
                 all.entry(key.tenant.clone()).or_default().extend(names);
             }
         }
-        all
+        Ok(all)
     }
 
     fn change_register(
@@ -73,24 +86,11 @@ impl VolumeStore {
         change: impl FnOnce(&mut BTreeSet<String>),
     ) -> io::Result<()> {
         let _alone = storage::lock(&self.registering);
-        let stored = match load::<Register>(&path(&self.root)) {
-            // The file is intact, and will be readable again. Until then no volume counts as vanished.
-            Err(Unusable::Unreadable(error))
-                if matches!(error.raw_os_error(), Some(EMFILE | ENFILE | ENOMEM)) =>
-            {
-                change(&mut BTreeSet::new());
-                return Err(error);
-            }
-            stored => stored,
-        };
-        let mut all = stored.as_ref().map_or_else(|reason| self.rebuilt(reason), Clone::clone);
+        let (mut all, is_rebuilt) = self.registered()?;
         let names = all.entry(tenant.clone()).or_default();
         let before = names.clone();
         change(names);
-        match stored {
-            Ok(_) | Err(Unusable::Missing) if *names == before => Ok(()),
-            _ => write_json(&path(&self.root), &all),
-        }
+        if is_rebuilt || *names != before { write_json(&path(&self.root), &all) } else { Ok(()) }
     }
 
     /// Whether a volume is certainly not on a mounted disk. A folder that cannot be read proves nothing.
@@ -106,10 +106,10 @@ impl VolumeStore {
     }
 
     /// Whether a scan has seen a volume, and nobody has deleted it since.
-    pub(crate) fn has_had(&self, key: &VolumeKey) -> bool {
+    pub(crate) fn has_had(&self, key: &VolumeKey) -> io::Result<bool> {
         let own = key.to_string().replace('+', "/");
-        let names = self.registered().remove(&key.tenant).unwrap_or_default();
-        names.iter().any(|name| name.replace('+', "/") == own)
+        let names = self.registered()?.0.remove(&key.tenant).unwrap_or_default();
+        Ok(names.iter().any(|name| name.replace('+', "/") == own))
     }
 
     /// Adds the volumes on the disk to the list, without waiting for a scan. Data folders count only once they have files.
@@ -135,16 +135,17 @@ impl VolumeStore {
     }
 
     /// A volume of this job that has vanished, and that a start would create anew.
-    pub(crate) fn missing_volume(&self, spec: &JobSpec) -> Option<VolumeKey> {
-        let job = DataFolder::of_path(&self.root, &spec.data_dir)?.key;
-        let names = self.registered().remove(&job.tenant)?;
+    pub(crate) fn missing_volume(&self, spec: &JobSpec) -> io::Result<Option<VolumeKey>> {
+        let folder = DataFolder::of_path(&self.root, &spec.data_dir);
+        let Some(DataFolder { key: job, .. }) = folder else { return Ok(None) };
+        let names = self.registered()?.0.remove(&job.tenant).unwrap_or_default();
         let mut all =
             names.iter().filter_map(|name| VolumeKey::parse(&job.tenant, name, &job.tenant));
-        all.find(|key| {
+        Ok(all.find(|key| {
             (&key.deployment, &key.cluster) == (&job.deployment, &job.cluster)
                 && self.is_gone(key)
                 && uses(&job, spec, &key.id)
-        })
+        }))
     }
 }
 
@@ -217,6 +218,7 @@ impl VolumeInventory for VolumeStore {
         });
         if let Err(error) = stored {
             tracing::warn!(%error, "could not store the list of volumes");
+            scan.found = self.list(tenant, known);
         }
         scan
     }

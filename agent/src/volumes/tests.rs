@@ -231,9 +231,9 @@ fn damaged_list_holds_up_only_a_job_whose_volume_has_vanished() {
     let mut spec = crate::driver::conformance::spec("pg", 7);
     spec.data_dir = host.folder(name);
     files::write_json(&host.root.path().join("jobs/pg/spec.json"), &spec).unwrap();
-    assert_eq!(host.store.missing_volume(&spec), None);
+    assert_eq!(host.store.missing_volume(&spec).unwrap(), None);
     fs::remove_dir_all(host.root.path().join("data")).unwrap();
-    assert_eq!(host.store.missing_volume(&spec), Some(key(name)));
+    assert_eq!(host.store.missing_volume(&spec).unwrap(), Some(key(name)));
     let missing = || host.store.scan(&key(name).tenant, &BTreeMap::new()).missing;
     assert_eq!(missing(), [name]);
     assert!(fs::read_to_string(&list).unwrap().contains(name), "the list is repaired");
@@ -241,5 +241,5 @@ fn damaged_list_holds_up_only_a_job_whose_volume_has_vanished() {
     fs::remove_file(&list).and_then(|()| symlink(&list, &list)).unwrap();
     assert_eq!(missing(), [name]);
     host.store.give_up(&key(name)).unwrap();
-    assert_eq!(host.store.missing_volume(&spec), None, "an unreadable list is replaced too");
+    assert_eq!(host.store.missing_volume(&spec).unwrap(), None, "an unreadable list is replaced");
 }

@@ -144,7 +144,7 @@ impl DiskBackups {
         for name in &request.required {
             let key = key_of(owner, name)?;
             // Control also lists the volume of a job that has never started.
-            if store.has_had(&key) || !matches!(self.source(&key), Err(VolumeError::Missing)) {
+            if store.has_had(&key)? || !matches!(self.source(&key), Err(VolumeError::Missing)) {
                 keys.insert(key);
             }
         }

@@ -24,7 +24,7 @@ impl GuardedDriver {
     ) -> Result<(), DriverError> {
         let (reserve, volumes, spec) = (self.reserve.clone(), self.volumes.clone(), spec.clone());
         let missing = blocking(format!("mark the volumes of {job}"), move || {
-            if let Some(volume) = volumes.missing_volume(&spec) {
+            if let Some(volume) = volumes.missing_volume(&spec)? {
                 return Ok(Some(volume));
             }
             reserve.release(need);
