@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -25,7 +25,6 @@ use crate::x509::CertificateFields;
 /// The keys that one end accepts.
 pub struct ListedKeys {
     is_listed: Box<dyn Fn([u8; 32]) -> bool + Send + Sync>,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl fmt::Debug for ListedKeys {
@@ -37,8 +36,7 @@ impl fmt::Debug for ListedKeys {
 impl ListedKeys {
     /// `is_listed` gets the SHA-256 of the other end's key at each handshake.
     pub fn new(is_listed: impl Fn([u8; 32]) -> bool + Send + Sync + 'static) -> Self {
-        let algorithms = provider().signature_verification_algorithms;
-        Self { is_listed: Box::new(is_listed), algorithms }
+        Self { is_listed: Box::new(is_listed) }
     }
 
     /// The configuration for [`accept`](crate::accept). Callers need a certificate.
@@ -73,7 +71,7 @@ impl ListedKeys {
     }
 }
 
-/// The checks of the handshake's signature, which are the same at both ends.
+/// The checks of the handshake's signature, which are the same for all verifiers.
 macro_rules! signature_checks {
     () => {
         fn verify_tls12_signature(
@@ -82,7 +80,7 @@ macro_rules! signature_checks {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls12_signature(message, certificate, signature, &self.algorithms)
+            verify_tls12_signature(message, certificate, signature, &crate::tls::algorithms())
         }
 
         fn verify_tls13_signature(
@@ -91,11 +89,11 @@ macro_rules! signature_checks {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature(message, certificate, signature, &self.algorithms)
+            verify_tls13_signature(message, certificate, signature, &crate::tls::algorithms())
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.algorithms.supported_schemes()
+            crate::tls::algorithms().supported_schemes()
         }
     };
 }

@@ -369,6 +369,10 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
+pub(crate) fn algorithms() -> rustls::crypto::WebPkiSupportedAlgorithms {
+    provider().signature_verification_algorithms
+}
+
 pub(crate) struct TlsClock(pub(crate) Arc<dyn TimeSource>);
 
 impl fmt::Debug for TlsClock {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -34,11 +34,10 @@ pub async fn connect_unverified<IO>(
 where
     IO: AsyncRead + AsyncWrite + Unpin,
 {
-    let verifier = AnyServer { algorithms: provider().signature_verification_algorithms };
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_custom_certificate_verifier(Arc::new(AnyServer))
         .with_no_client_auth();
     config.alpn_protocols = vec![protocol.to_vec()];
     config.alpn_protocols.extend((protocol == HTTP2).then(|| WEB_PORT.to_vec()));
@@ -66,9 +65,7 @@ pub(crate) fn validity(certificate: &CertificateDer<'_>) -> Option<(u64, u64)> {
 
 /// Accepts any certificate whose key the server has.
 #[derive(Debug)]
-pub(crate) struct AnyServer {
-    pub(crate) algorithms: WebPkiSupportedAlgorithms,
-}
+pub(crate) struct AnyServer;
 
 impl ServerCertVerifier for AnyServer {
     fn verify_server_cert(
