@@ -33,6 +33,9 @@ fn main() {
     match &std::env::args().collect::<Vec<_>>()[..] {
         [_, flag, file] if flag == memory::LOAD => memory::loaded(Path::new(file)),
         [_, flag, step, place] if flag == life::STEP => life::run_step(step, Path::new(place)),
+        _ if !BENCHMARKS.iter().any(|(name, _)| bench::is_selected(name)) => {
+            println!("choose one of {}", BENCHMARKS.map(|(name, _)| name).join(", "));
+        }
         _ => {
             let mut criterion = Criterion::default().configure_from_args();
             for (_, run) in BENCHMARKS.iter().filter(|(name, _)| bench::is_selected(name)) {
