@@ -56,6 +56,13 @@ impl Fleet {
     }
 
     pub fn running() -> Self {
+        let mut fleet = Self::connected();
+        fleet.user(shop("one"));
+        fleet.settle(|_| false);
+        fleet
+    }
+
+    pub fn connected() -> Self {
         let mut fleet = Self::new();
         for number in 1..=12 {
             let (capacity, drivers) =
@@ -86,8 +93,6 @@ impl Fleet {
             };
             fleet.must(Caller::Node(NodeId(1)), connect);
         }
-        fleet.user(shop("one"));
-        fleet.settle(|_| false);
         fleet
     }
 

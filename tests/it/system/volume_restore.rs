@@ -1,6 +1,7 @@
 //! Volumes return from backups in a folder: to their own host, and to a spare. A repository that cannot be read changes no
 //! volume, and stops no job.
 
+use super::waits::muster;
 use crate::{BINARY, images};
 use serde_json::json;
 use std::{
@@ -9,10 +10,6 @@ use std::{
     path::{Path, PathBuf},
 };
 use tests::{Cluster, ClusterSettings, CommandOutput, until, until_some};
-
-fn muster(cluster: &Cluster, line: &str) -> CommandOutput {
-    cluster.cli(&["-t", "acme"].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
-}
 
 /// All files below a folder.
 fn files(folder: &Path) -> Vec<PathBuf> {

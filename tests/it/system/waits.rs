@@ -9,7 +9,7 @@ use tests::{Cluster, ClusterSettings, CommandOutput, until};
 const PROGRAM: &str =
     "#!/bin/sh\ntest \"$OWN$SECRET$LABEL\" = goodgoodgood || exit 3\nexec sleep 600\n";
 
-fn muster(cluster: &Cluster, line: &str) -> CommandOutput {
+pub(super) fn muster(cluster: &Cluster, line: &str) -> CommandOutput {
     cluster.cli(&["-t", "acme"].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
 }
 

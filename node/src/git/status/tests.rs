@@ -295,15 +295,17 @@ fn problems_keep_their_keys_and_the_applied_commit_keeps_running() {
 
 #[test]
 fn commit_does_not_run_on_the_stale_report_of_a_stop_job() {
-    let (mut fleet, mut package) = (following(), package("acme", "shop", digest(1)));
     let after_outage = |fleet: &Fleet| status_after(fleet, Some(fleet.now)).commits.remove(0);
-    assert_eq!(after_outage(&fleet).state(), Running, "other jobs survive an outage");
+    assert_eq!(after_outage(&following()).state(), Running, "other jobs survive an outage");
 
+    let (mut fleet, mut package) = (Fleet::connected(), package("acme", "shop", digest(1)));
+    fleet.state.globals.feature_level = model::LEVEL_GIT;
+    fleet.must(Caller::System, source("stores"));
     let Command::ApplyPackage { version, applications, .. } = &mut package else { unreachable!() };
     (*version, applications[0].on_disconnect) = ("2".to_owned(), model::OnDisconnect::Stop);
     fleet.user(package);
     commit(&mut fleet, "b", Some(manifest("one", |spec| spec.version = "2".to_owned())), &[]);
-    (0..8).for_each(|_| fleet.settle(|_| false));
+    fleet.settle(|_| false);
     assert_newest(&fleet, Running, "");
     let newest = after_outage(&fleet);
     assert!(newest.state() == Updating && newest.detail.contains("not reported"), "{newest:?}");

@@ -231,7 +231,8 @@ fn nodes_and_agents_of_157b343_are_replaced_one_by_one_under_load() {
 #[test]
 fn nodes_and_agents_of_84a561e_are_replaced_one_by_one_under_load() {
     let Some(old_binary) = prerequisites::old_program("84a561e") else { return };
-    upgrade_from(&old_binary, Steps::begin("upgrade from 84a561e"));
+    let mut cluster = upgrade_from(&old_binary, Steps::begin("upgrade from 84a561e"));
+    use_both_clis(&mut cluster, &old_binary);
 }
 
 fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
