@@ -51,8 +51,7 @@ pub fn database_config(authorities: Option<&str>) -> Result<ClientConfig, String
         return trusting(pem, pem.is_empty());
     }
     let mut config = trusting("", false)?;
-    let any = AnyServer;
-    config.dangerous().set_certificate_verifier(Arc::new(any));
+    config.dangerous().set_certificate_verifier(Arc::new(AnyServer));
     Ok(config)
 }
 

@@ -54,7 +54,7 @@ pub enum Verb {
         muster image validate ./ticker/image\n  \
         muster image validate ticker.zip -o json")]
     Validate(ImagePath),
-    /// Push an image; an interrupted push resumes
+    /// Push an image; without a name, an interrupted push resumes
     #[command(after_help = "Examples:\n  \
         muster image push ./ticker/image\n  \
         muster image push ticker.zip -o json\n  \
