@@ -7,6 +7,7 @@ pub(crate) mod ending;
 pub(crate) mod failures;
 pub(crate) mod feasible;
 pub(crate) mod group;
+pub(crate) mod hold;
 pub(crate) mod newer;
 pub(crate) mod ports;
 pub(crate) mod resolve;

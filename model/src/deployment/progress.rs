@@ -239,21 +239,6 @@ impl State {
             .then(|| jobs.find_map(|(key, job)| self.update_waits_for(key, job)))?
     }
 
-    /// The required deployment, database, task, migration or label that the update of a job waits for. A new kind of
-    /// obstacle also belongs in `has_preconditions`.
-    pub fn update_waits_for(&self, key: &JobKey, job: &Job) -> Option<String> {
-        let next = expected_workload(self, key).filter(|next| *next != job.workload)?;
-        if let Some(missing) = self.label_obstacle(key, &next) {
-            return Some(missing.to_string());
-        }
-        match self.provider_before_update(key, job, &next) {
-            Some(provider) => {
-                Some(format!("deployment {provider} has to run on cluster {} first", key.cluster))
-            }
-            None => Some(format!("cluster {}: {}", key.cluster, self.start_obstacle(key, &next)?)),
-        }
-    }
-
     /// Whether a job of a deployment is kept from the newest version or settings, so that a new spec would not restart it.
     pub fn is_behind(&self, tenant: &Name, row: &Deployment) -> bool {
         let mut jobs = self.jobs_of(tenant, &row.meta.name);

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     Deployment, DriverKind, Job, JobKey, Name, ReplicaMode, RestartPolicy, Slot, State, Workload,
     job::counts::{JobHealth, breakage, job_health},
-    job::update,
+    job::hold,
     state::index::DeploymentClusterKey,
 };
 use std::ops::Range;
@@ -84,7 +84,7 @@ pub(super) fn is_wanted(
             JobHealth::Running(_) if state.runs_on_with(&key, &job.workload, &next) => {
                 is_due(state, &key, job)
             }
-            JobHealth::Running(_) => !update::waits_for_others(state, &key, job, &next),
+            JobHealth::Running(_) => !hold::waits_for_others(state, &key, job, &next),
             JobHealth::Retired | JobHealth::Unknown { seen: false } => false,
             _ => serves,
         }

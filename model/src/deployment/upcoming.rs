@@ -5,10 +5,9 @@
 //! time.
 
 use crate::{
-    Deployment, DeploymentState, DriverKind, Job, JobKey, Name, State, Timestamp, Workload,
+    Deployment, DeploymentState, DriverKind, Job, JobKey, Name, State, Timestamp,
     deployment::rollup,
     job::counts::{has_rolled_back, worst_error},
-    task::database::named_databases,
 };
 
 /// Most jobs that are searched for a drift, or for an update that waits.
@@ -50,24 +49,6 @@ impl State {
     /// The upcoming changes of a tenant's deployments.
     pub fn upcoming(&self, tenant: &Name) -> UpcomingByDeployment<'_> {
         UpcomingByDeployment { state: self, tenant: tenant.clone() }
-    }
-
-    /// Whether [`State::update_waits_for`] can find anything but a missing label for a job of this deployment. It reads no
-    /// job. Labels are missing only on clusters with a note about them.
-    pub(crate) fn has_preconditions(&self, tenant: &Name, row: &Deployment) -> bool {
-        let name = &row.meta.name;
-        let has_any = |workload: &Workload| {
-            !workload.process.migrations.is_empty()
-                || !workload.process.after_tasks.is_empty()
-                || named_databases(workload.env.values()).next().is_some()
-        };
-        let mut common = row.specs().flat_map(|(at, ..)| self.workloads_of(tenant, name, at));
-        let first = (tenant.clone(), name.clone(), Name::first(), Name::first());
-        let of_clusters = self.index.overridden.range(first..);
-        let mut of_clusters = of_clusters.take_while(|(at, _)| at.0 == *tenant && at.1 == *name);
-        !row.links.providers.is_empty()
-            || common.any(|(_, workload)| has_any(workload.as_ref()))
-            || of_clusters.any(|(_, workload)| has_any(workload.as_ref()))
     }
 }
 

@@ -205,10 +205,7 @@ impl State {
         if !job.placements.is_empty() {
             return worst_error(job).is_some_and(|error| error.reason == WAITING);
         }
-        job.active
-            && (crate::waits_for(self, key, &job.workload).is_some()
-                || self.missing_provider(key, &job.workload).is_some()
-                || self.start_obstacle(key, &job.workload).is_some())
+        job.active && self.start_hold(key, &job.workload).is_some()
     }
 
     /// Whether the last report of a host about a download still counts. A break of its link does not end the phase.

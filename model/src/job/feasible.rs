@@ -164,7 +164,7 @@ pub(crate) fn can_start(
         return Err(Obstacle::ValueMissing);
     }
     binding::allows(state, key, workload, host)?;
-    if waits(state, key, workload) {
+    if state.start_hold(key, workload).is_some() {
         return Err(Obstacle::Waits);
     }
     is_open(state, key, host, joins)?;
@@ -172,13 +172,6 @@ pub(crate) fn can_start(
         Some(_) => Ok(()),
         None => Err(Obstacle::PortTaken),
     }
-}
-
-/// Whether an application, a required deployment, a database or a task must come first.
-pub(crate) fn waits(state: &State, key: &JobKey, workload: &Workload) -> bool {
-    waits_for(state, key, workload).is_some()
-        || state.missing_provider(key, workload).is_some()
-        || state.start_obstacle(key, workload).is_some()
 }
 
 /// Whether `host` takes a further job now.
@@ -325,13 +318,8 @@ fn needs_level_of_volumes(workload: &Workload) -> bool {
         || workload.env.values().any(has_path)
 }
 
-/// The application that must run on the job's cluster before the job gets a host there, and does not run yet. Copies on
-/// hosts out of contact count as running.
-pub fn waits_for<'a>(state: &State, key: &JobKey, workload: &'a Workload) -> Option<&'a Name> {
-    first_not_running(state, key, workload, workload.process.after.iter())
-}
-
-/// [`waits_for`] among these applications.
+/// The first of these applications that belongs on the job's cluster, and does not run there yet. Copies on hosts out
+/// of contact count as running.
 pub(crate) fn first_not_running<'a>(
     state: &State,
     key: &JobKey,

@@ -8,7 +8,7 @@ use crate::{
     Job, JobKey, Name, Obstacle, OnDisconnect, Placement, Resources, Slot, State, TaskOwner,
     Workload, bound_hosts, expected_workload,
     job::counts::{JobHealth, job_health},
-    job::feasible::{able, can_start, fits, is_open, waits},
+    job::feasible::{able, can_start, fits, is_open},
     job::ports::{self, Sockets},
     sharing_jobs,
     state::index::{in_contact, is_replaceable},
@@ -259,7 +259,7 @@ impl<'a> Group<'a> {
     pub fn can_move(&self, (from, to): (&Name, &Name), usage: Resources) -> bool {
         let state = self.state;
         let would_wait = |(key, workload): (&JobKey, &Workload)| {
-            self.holding(key).is_some() && waits(state, key, workload)
+            self.holding(key).is_some() && state.start_hold(key, workload).is_some()
         };
         from != to
             && self.holders().iter().all(|copy| copy.host == *from || copy.host == *to)

@@ -8,9 +8,9 @@
 //! the restore reaches it. Each note then goes when its job has that spec. `decide::newer` makes these changes.
 
 use crate::{
-    Assignment, Deployment, DeploymentCluster, Digest, HostState, JobKey, Meta, Name, OnDisconnect,
-    Placement, PortNumbers, ReplicaMode, Revision, ScheduledState, Slot, State, UpdateRules,
-    Version, Workload,
+    Assignment, Deployment, DeploymentCluster, Digest, Hold, HostState, JobKey, Meta, Name,
+    OnDisconnect, Placement, PortNumbers, ReplicaMode, Revision, ScheduledState, Slot, State,
+    UpdateRules, Version, Workload,
     deployment::workload::{copies, on_one_cluster, overridden},
     job::{first_key, ports, rules::secrets_mark},
     named_secrets,
@@ -334,15 +334,14 @@ impl State {
     }
 
     /// Why a job or its migration must not start with this workload: it is the backup's, beside newer jobs.
-    pub(crate) fn newer_obstacle(&self, key: &JobKey, workload: &Workload) -> Option<String> {
+    pub(crate) fn newer_obstacle(&self, key: &JobKey, workload: &Workload) -> Option<Hold<'_>> {
         if !self.has_newer_jobs(&key.tenant, &key.deployment, Some(&key.cluster)) {
-            return self.absent_host_obstacle(key, workload);
+            return self.absent_host_hold(key, workload);
         }
         let at = can_be_newer(key, workload).then(|| part_of(key))?;
         let row = self.deployment(&at.0, &at.1)?;
         let revision = row.revision_on(self.deployment_clusters.get(&at)?);
-        (workload.spec_revision != revision || self.is_held_by_newer(&at))
-            .then(|| "the cluster runs a newer version than the restored backup has".to_owned())
+        (workload.spec_revision != revision || self.is_held_by_newer(&at)).then_some(Hold::NewerJob)
     }
 
     /// A deployment that is held on a cluster, and whose jobs have a password of this database that neither the

@@ -1,7 +1,7 @@
 //! Hosts that may have [newer jobs](super::newer), because they have not reported since a restore.
 
 use super::newer::{can_be_newer, part_of};
-use crate::{JobKey, Name, State, Workload};
+use crate::{Hold, JobKey, Name, State, Workload};
 
 impl State {
     /// Whether another host of a host's cluster is about to report after a restore. Until then, an order could start the
@@ -35,15 +35,14 @@ impl State {
     }
 
     /// Why a job must not start at the backup's version: the update that other clusters have may also have reached such a host.
-    pub(crate) fn absent_host_obstacle(&self, key: &JobKey, workload: &Workload) -> Option<String> {
+    pub(super) fn absent_host_hold(&self, key: &JobKey, workload: &Workload) -> Option<Hold<'_>> {
         let host = self.awaited_on(&key.tenant, Some(&key.cluster)).next()?;
         let at = can_be_newer(key, workload).then(|| part_of(key))?;
         let (row, part) = (self.deployment(&at.0, &at.1)?, self.deployment_clusters.get(&at)?);
         let has_newer = self.has_newer_jobs(&at.0, &at.1, None)
             || row.rollout.as_ref().is_some_and(|rollout| *rollout.replaces_newer);
         let awaits_wave = self.redeployed_at(row).is_some_and(|from| row.revision_on(part) < from);
-        (self.awaits_redeployment(&at.0, row) || has_newer && awaits_wave).then(|| {
-            format!("host {host} may run a newer version than the restored backup has; if it is off, run `muster host declare-lost {host}`")
-        })
+        (self.awaits_redeployment(&at.0, row) || has_newer && awaits_wave)
+            .then(|| Hold::AbsentHost(host.clone()))
     }
 }

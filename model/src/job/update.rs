@@ -7,7 +7,7 @@ use crate::{
     deployment::workload::{expected_workload, has_stopped},
     feasible,
     job::feasible::{able, fits},
-    job::ports,
+    job::{hold::waits_for_others, ports},
     named_secrets,
     volume::binding,
 };
@@ -154,18 +154,6 @@ fn is_blocked(state: &State, key: &JobKey, job: &Job, workload: &Workload) -> bo
                 || is_room_coming(state, key, &copy.host)
         }),
     }
-}
-
-/// Whether an update waits for a required deployment, a database, a task, a migration or a label.
-pub(crate) fn waits_for_others(state: &State, key: &JobKey, job: &Job, next: &Workload) -> bool {
-    state.provider_before_update(key, job, next).is_some() || waits_for_task(state, key, job, next)
-}
-
-/// Whether a copy would start the workload before its databases, tasks and migrations, or without its labels. A job
-/// without a copy waits for a host instead. One that is moving keeps a workload that can start.
-pub(crate) fn waits_for_task(state: &State, key: &JobKey, job: &Job, workload: &Workload) -> bool {
-    !job.placements.is_empty() && state.start_obstacle(key, workload).is_some()
-        || job.has_had_host() && state.label_obstacle(key, workload).is_some()
 }
 
 /// Whether another job of the deployment is leaving the host, or will give up resources or ports there.

@@ -258,7 +258,7 @@ fn task(state: &State, key: &TaskKey, task: &Task) -> Result<TaskWork, WaitReaso
         has_input: *task.has_input,
         ..TaskWork::new(key, data_of, workload, task.rules)
     };
-    let missing = state.missing_input(&work.job, &work.workload);
+    let missing = state.missing_input(&work.job, &work.workload).map(WaitReason::from);
     missing
         .or_else(|| missing_secret(state, &key.tenant, task).map(WaitReason::from))
         .map_or(Ok(work), Err)
@@ -292,7 +292,7 @@ fn migration(state: &State, key: &TaskKey) -> Option<DesiredTask> {
             other != key
                 && row.order.as_ref().is_some_and(|order| order.job == job && order.claim != 0)
         });
-    let in_line = state.open_migration(&job, &application, earlier);
+    let in_line = state.open_migration(&job, &application, earlier).map(|hold| hold.to_string());
     let in_line =
         in_line.or_else(|| runs_beside.then(|| "another migration has to end first".to_owned()));
     // No agent orders tasks, so the migration waits here for all that its application waits for.
@@ -301,8 +301,8 @@ fn migration(state: &State, key: &TaskKey) -> Option<DesiredTask> {
         .or_else(|| state.missing_provider(&job, &application));
     let first = first.map(|first| format!("{first} has to run on the cluster first"));
     let is_in_line = in_line.is_some();
-    let missing =
-        in_line.or(first).map(WaitReason::from).or_else(|| state.missing_input(&job, &workload));
+    let input = || state.missing_input(&job, &workload).map(WaitReason::from);
+    let missing = in_line.or(first).map(WaitReason::from).or_else(input);
     let work = match missing.map_or_else(|| servers(state, &job).map_err(WaitReason::from), Err) {
         Err(reason) => Err(reason),
         Ok(servers) => Ok(TaskWork {

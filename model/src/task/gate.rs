@@ -1,10 +1,9 @@
 //! The conditions for a job to start or update: its databases, the tasks in `after`, and its migrations.
 
-use super::place::WaitReason;
 use super::{Migration, TaskKey, TaskOwner, TaskPart, TaskState, database::named_databases};
 use crate::{
-    Cluster, Digest, JobKey, Name, PolicyMode, State, Workload, deployment::versions::numbers,
-    retry::stable_hash,
+    Cluster, Digest, Hold, JobKey, Name, PolicyMode, State, Workload,
+    deployment::versions::numbers, retry::stable_hash,
 };
 
 /// The target of one of a job's migrations.
@@ -26,32 +25,20 @@ pub(crate) fn migration_key(job: &JobKey, workload: &Workload, migration: &Migra
 
 impl State {
     /// Why a job cannot run this workload yet, as far as databases, tasks and restores decide that.
-    pub fn start_obstacle(&self, job: &JobKey, workload: &Workload) -> Option<String> {
+    pub fn start_obstacle(&self, job: &JobKey, workload: &Workload) -> Option<Hold<'_>> {
         let migration = || self.open_migration(job, workload, &workload.process.migrations);
-        self.missing_input(job, workload).map(|wait| wait.text).or_else(migration)
+        self.missing_input(job, workload).or_else(migration)
     }
 
     /// The first database that is not ready or task that has not succeeded, unless newer jobs hold the cluster.
-    pub(super) fn missing_input(&self, job: &JobKey, workload: &Workload) -> Option<WaitReason> {
+    pub(super) fn missing_input(&self, job: &JobKey, workload: &Workload) -> Option<Hold<'_>> {
         let (tenant, cluster) = (&job.tenant, Some(&job.cluster));
-        if let Some(text) = self.newer_obstacle(job, workload) {
-            return Some(text.into());
+        if let Some(hold) = self.newer_obstacle(job, workload) {
+            return Some(hold);
         }
         if let Some(name) = named_databases(workload.env.values()).next() {
-            let row = self.tasks.get(&TaskKey::first(
-                tenant,
-                &TaskOwner::Database(name.clone()),
-                cluster,
-            ));
-            let text = match row {
-                Some(row) if row.reason.is_empty() => format!("database {name} is not ready"),
-                Some(row) => format!("database {name} is not ready: {}", row.reason),
-                None => format!("there is no database {name} on this cluster"),
-            };
-            return Some(WaitReason {
-                text,
-                lacks_label: row.is_some_and(super::TaskTarget::waits_for_label),
-            });
+            let setup = TaskKey::first(tenant, &TaskOwner::Database(name.clone()), cluster);
+            return Some(Hold::Database(name.clone(), self.tasks.get(&setup)));
         }
         // A job that has started after a task no longer needs it, so the task may be deleted.
         let is_past = |task: &Name| {
@@ -68,12 +55,8 @@ impl State {
                 rows.filter(|(_, row)| row.host.is_some() || row.frozen.is_none()).peekable();
             rows.peek().is_some() && rows.all(|(_, row)| row.succeeded)
         };
-        let task = workload
-            .process
-            .after_tasks
-            .iter()
-            .find(|task| !is_past(task) && !has_succeeded(task))?;
-        Some(format!("task {task} has to succeed on the cluster first").into())
+        let mut tasks = workload.process.after_tasks.iter();
+        tasks.find(|task| !is_past(task) && !has_succeeded(task)).cloned().map(Hold::Task)
     }
 
     /// The first of these migrations that has not succeeded.
@@ -82,14 +65,14 @@ impl State {
         job: &JobKey,
         workload: &Workload,
         all: &[Migration],
-    ) -> Option<String> {
+    ) -> Option<Hold<'_>> {
         let is_done = |migration: &&Migration| {
             self.tasks
                 .get(&migration_key(job, workload, migration))
                 .is_some_and(|row| row.succeeded)
         };
         let open = all.iter().find(|migration| !is_done(migration))?;
-        Some(format!("migration {} has to succeed first", open.name))
+        Some(Hold::Migration(open.name.clone()))
     }
 
     /// The text about a higher version whose migration has succeeded on the cluster, if the workload returns to a

@@ -2,8 +2,8 @@
 
 use super::{TaskKey, TaskOwner, TaskPart, database::EXTENSIONS, desired::TaskWork};
 use crate::{
-    Group, LEVEL_DATA, LEVEL_TASKS, Name, Obstacle, Resources, State, Value, VolumeId, VolumeKey,
-    bound_hosts, data_doubt, expected_workload, is_placeable,
+    Group, Hold, LEVEL_DATA, LEVEL_TASKS, Name, Obstacle, Resources, State, Value, VolumeId,
+    VolumeKey, bound_hosts, data_doubt, expected_workload, is_placeable,
     job::feasible::{able, fits},
     limits::HOST_TASKS_MAX,
     state::index::in_contact,
@@ -27,6 +27,13 @@ impl WaitReason {
 impl From<String> for WaitReason {
     fn from(text: String) -> Self {
         Self { text, lacks_label: false }
+    }
+}
+
+impl From<Hold<'_>> for WaitReason {
+    fn from(hold: Hold<'_>) -> Self {
+        let lacks_label = matches!(hold, Hold::Database(_, Some(setup)) if setup.waits_for_label());
+        Self { text: hold.to_string(), lacks_label }
     }
 }
 

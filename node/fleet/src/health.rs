@@ -122,8 +122,7 @@ impl<'a> FleetView<'a> {
             return Some(cause(&last.reason, without_retry_note(&last.text)));
         }
         let trouble = job.trouble.as_deref()?;
-        let waits = model::waits_for(self.state, key, &job.workload).is_some()
-            || self.state.missing_provider(key, &job.workload).is_some();
+        let waits = self.state.dependency_hold(key, &job.workload).is_some();
         (!waits || trouble.reason != "UNSCHEDULABLE").then(|| cause(&trouble.reason, &trouble.text))
     }
 

@@ -5,9 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{
-    Group, Job, JobKey, Misfit, Name, Slot, State, bound_hosts, data_doubt, feasible, waits_for,
-};
+use model::{Group, Job, JobKey, Misfit, Name, Slot, State, bound_hosts, data_doubt, feasible};
 
 use super::candidates::CandidateHosts;
 
@@ -29,14 +27,8 @@ pub(super) fn text(
     if let Some(missing) = missing.filter(|missing| missing.host.is_none()) {
         return missing.reason();
     }
-    if let Some(first) = waits_for(state, key, &job.workload) {
-        return format!("application {first} has to run on the cluster first");
-    }
-    if let Some(provider) = state.missing_provider(key, &job.workload) {
-        return format!("the required deployment {provider} has to run on the cluster first");
-    }
-    if let Some(text) = state.start_obstacle(key, &job.workload) {
-        return text;
+    if let Some(hold) = state.start_hold(key, &job.workload) {
+        return hold.to_string();
     }
     let group = Group::of(state, key, &job.workload);
     let misfit = |host: &Name| {

@@ -2,7 +2,7 @@
 
 use super::has_valid_path;
 use crate::{
-    Assignment, CopyConflict, DataMark, DataReport, Event, FoundCopy, Group, JobKey, Key,
+    Assignment, CopyConflict, DataMark, DataReport, Event, FoundCopy, Group, Hold, JobKey, Key,
     LEVEL_DATA, Name, NewerJob, OnDisconnect, Phase, Placement, PlantedBug, PortNumbers,
     RemovalReason, RetireReason, Revision, RunningCopy, Slot, StoredVolume, VolumeKey, Workload,
     bound_hosts,
@@ -175,7 +175,7 @@ impl Decision<'_> {
             && feasible::able(state, key, &workload, host).is_ok()
             && state.label_obstacle_on(key, &workload, host).is_none()
             // A job that runs here does not run on an absent host.
-            && state.start_obstacle(key, &workload).is_none_or(|why| Some(why) == state.absent_host_obstacle(key, &workload));
+            && state.start_obstacle(key, &workload).is_none_or(|hold| matches!(hold, Hold::AbsentHost(_)));
         if belongs_here {
             self.move_here((key, host), *assignment, Some(running));
         }

@@ -5,7 +5,7 @@ use crate::{
     Job, JobKey, Name, Placement, State,
     common::feature_level::LEVEL_VOLUMES,
     deployment::restart,
-    job::{ending, feasible, group::is_stray, standby, update},
+    job::{ending, feasible, group::is_stray, hold, standby, update},
     state::index::in_contact,
 };
 
@@ -57,7 +57,7 @@ pub(crate) fn step(state: &State, key: &JobKey) -> SyncStep {
         // an update.
         (Some(job), _) if !superfluous(state, key, job).is_empty() => SyncStep::Prune,
         (Some(job), Some(workload)) if !job.active => {
-            if update::waits_for_task(state, key, job, &workload)
+            if hold::waits_for_task(state, key, job, &workload)
                 || standby::awaits_room(state, key, job, &workload)
             {
                 SyncStep::Nothing

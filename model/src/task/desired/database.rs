@@ -4,7 +4,7 @@ use super::{TaskWork, plain_workload};
 use crate::{
     Cluster, DriverKind, Job, LEVEL_DATA, LEVEL_V0_16, LEVEL_VALUES, Name, Phase, State, Uid,
     Value, expected_workload, interpolate,
-    job::update::waits_for_task,
+    job::hold::waits_for_task,
     placeholder::Placeholder,
     retry::stable_hash,
     state::index::in_contact,
