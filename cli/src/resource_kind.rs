@@ -220,6 +220,7 @@ impl ResourceKind {
             stale,
             at_least,
             at: consistency.at_text(),
+            change: None,
         };
         match self {
             Self::Tenant => client.json(&client.call(rpc::tenants::Get, request).await?),

@@ -182,13 +182,14 @@ fn progress(
     let now = state.globals.time;
     let ago = words.take("outage-ended").map(parse::duration_ms).transpose()?;
     let outage_end = ago.map(|ms| model::Timestamp(now.0.saturating_sub(ms)));
-    let progress = state.progress_after((tenant, row), outage_end, now);
+    let progress = state.progress((tenant, row), outage_end, now);
     let absent: Vec<_> = progress.absent.iter().map(|name| name.as_str()).collect();
     let downloads =
         progress.downloads.iter().map(|(name, own)| format!("{name} downloads {own}\n"));
     let behind: Vec<_> =
         progress.behind.iter().map(|(name, version)| format!("{name}@{version}")).collect();
-    let leaving = progress.leaving.map(|(cluster, host)| format!("leaves {host} of {cluster}\n"));
+    let leaving =
+        progress.leaving.first().map(|(cluster, host)| format!("leaves {host} of {cluster}\n"));
     Ok(format!(
         "done: {}, absent: {absent:?}, behind: {behind:?}, waiting: {:?}\n{}",
         progress.is_done,

@@ -224,7 +224,7 @@ pub(crate) fn databases(world: &ScriptRunner, words: &mut ScriptWords) -> ParseR
         out += &format!("{}: {}\n", status.state.as_str(), status.text);
     }
     for row in state.deployments_of(&tenant) {
-        let waiting = state.progress(&tenant, row, world.time).waiting;
+        let waiting = state.progress((&tenant, row), None, world.time).waiting;
         out.extend((!waiting.is_empty()).then(|| format!("{} waits: {waiting}\n", row.meta.name)));
     }
     Ok(out)

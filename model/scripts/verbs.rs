@@ -173,7 +173,7 @@ fn return_to(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<Comma
     let (tenant, name) = words.pair()?;
     let row = world.state.deployment(&tenant, &name).ok_or("no such deployment")?;
     let earlier = row.revisions.last().ok_or("no earlier spec")?.spec.clone();
-    let spec = Box::new(row.with_present_restarts(earlier));
+    let spec = Box::new(world.state.rolled_back((&tenant, row), &earlier));
     Ok(Command::ApplyDeployment { tenant, draft: draft(name, words)?, spec })
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod queue;
 pub(crate) mod remaining;
 pub(crate) mod requirements;
 pub(crate) mod restart;
+mod rollback;
 pub(crate) mod rollout;
 pub(crate) mod rollup;
 pub(crate) mod settings;

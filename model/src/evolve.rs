@@ -22,7 +22,7 @@ use crate::{
 };
 use std::sync::Arc;
 
-pub(crate) use deployment::workload_fields;
+pub(crate) use deployment::{runs_otherwise, workload_fields};
 pub(crate) use fleet::deleting_text;
 pub(crate) use labels::{started, started_task};
 
@@ -131,6 +131,11 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         }
         Event::DeploymentExplained { tenant, deployment, reason } => {
             write.change_deployment(tenant, deployment, |row| row.note.0.reason.clone_from(reason));
+        }
+        Event::DeploymentRolledBack { tenant, deployment } => {
+            write.change_deployment(tenant, deployment, |row| {
+                row.note.0.is_automatic_rollback.0 = true;
+            });
         }
         Event::LeaseSet { lease } => write.state.globals.lease.0 = *lease,
         Event::HostProgramsSet { programs } => {

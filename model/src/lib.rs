@@ -84,8 +84,8 @@ pub use common::feature_level::{
     LEVEL_EXEC, LEVEL_FLEET_LEASE, LEVEL_FORWARD_BATCHES, LEVEL_GATE, LEVEL_GIT, LEVEL_GROUPS,
     LEVEL_INFRASTRUCTURE, LEVEL_LOSSES, LEVEL_MAJORITY_TIME, LEVEL_NPM, LEVEL_OWN_UPLOADS,
     LEVEL_REQUEST_HASH, LEVEL_RESERVATIONS, LEVEL_ROLLOUTS, LEVEL_ROUTES, LEVEL_SCALE,
-    LEVEL_SIDECARS, LEVEL_SIGN_ON, LEVEL_STOP_AFTER, LEVEL_TASKS, LEVEL_V0_16, LEVEL_VALUES,
-    LEVEL_VOLUMES,
+    LEVEL_SIDECARS, LEVEL_SIGN_ON, LEVEL_STOP_AFTER, LEVEL_TASKS, LEVEL_V0_16, LEVEL_V0_17,
+    LEVEL_VALUES, LEVEL_VOLUMES,
 };
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::json::{JsonCount, JsonTooLarge, check_json_size};
@@ -122,7 +122,8 @@ pub use deployment::stopped::StoppedOn;
 pub use deployment::upcoming::{StabilizingJobs, UpcomingByDeployment, UpcomingChanges};
 pub use deployment::waves::WaveMember;
 pub use deployment::workload::{
-    RESTARTS_HERE, expected_jobs, expected_jobs_on, expected_workload, is_synced, is_update,
+    RESTARTS_HERE, expected_jobs, expected_jobs_on, expected_workload, has_stopped, is_synced,
+    is_update,
 };
 pub use deployment::{
     ClusterOverride, Counts, Deployment, DeploymentCluster, DeploymentRevision, DeploymentSpec,

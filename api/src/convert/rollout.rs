@@ -76,7 +76,7 @@ pub(crate) fn strategy_from_proto(strategy: Option<v1::Strategy>) -> FieldResult
 /// The message of a deployment's progress.
 pub fn progress_to_proto(
     row: &model::Deployment,
-    progress: model::RolloutProgress<'_>,
+    progress: &model::RolloutProgress<'_>,
 ) -> v1::DeploymentProgress {
     const NAMED_MAX: usize = 100;
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
@@ -88,13 +88,14 @@ pub fn progress_to_proto(
         absent_total: count(progress.absent.len()),
         behind: behind.map(|(name, version)| (name.to_string(), (*version).to_owned())).collect(),
         behind_total: count(progress.behind.len()),
-        waiting: progress.waiting,
+        waiting: progress.waiting.clone(),
         downloads: (progress.downloads.iter().take(NAMED_MAX))
             .map(|(name, download)| (name.to_string(), super::job::download_to_proto(download)))
             .collect(),
         downloads_total: count(progress.downloads.len()),
         in_steps: None,
-        leaving: progress.leaving.map(|(cluster, host)| {
+        verdict: None,
+        leaving: progress.leaving.first().map(|(cluster, host)| {
             format!("a job has yet to stop on host {host} of cluster {cluster}")
         }),
         restarting: restart.is_some_and(|restart| restart.failure.is_empty()),
@@ -171,8 +172,7 @@ pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
 
 /// The message of a generation's note; `None` for an empty one.
 pub fn note_to_proto(note: &GenerationNote) -> Option<v1::GenerationNote> {
-    let GenerationNote { by, at, reason, ran_at, failure, evidence: _, failed_change: _ } =
-        note.clone();
+    let GenerationNote { by, at, reason, ran_at, failure, .. } = note.clone();
     let (at, ran_at) = (Some(field::time(at)), ran_at.map(field::time));
     (!by.is_empty()).then_some(v1::GenerationNote { by, at, reason, ran_at, failure })
 }

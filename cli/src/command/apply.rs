@@ -68,7 +68,6 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         session.printer.say("nothing to apply: the list is empty");
         return Ok(());
     };
-    let rollouts = arguments.wait.before_change(session, &request).await?.sets_hosts(true);
     let response = send_manifests(
         session,
         v1::ApplyManifestsRequest {
@@ -84,7 +83,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     } else {
         print(session, &response)?;
     }
-    rollouts.wait(session, &response).await
+    arguments.wait.for_change(session, &response).await
 }
 
 /// Applies manifests that were read from `path`. Prints the result, or returns it for output to programs.

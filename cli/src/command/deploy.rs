@@ -309,8 +309,8 @@ async fn finish(
         let name = outcome.resource.rsplit('/').next().unwrap_or_default();
         apply::print_notes(session, &response);
         apply::print_required(session, &response)?;
-        status::say_waiting(session, name, span);
-        return status::wait(session, name, span).await;
+        super::wait::say_waiting(session, name, span);
+        return status::wait(session, name, response.revision, span).await;
     }
     apply::print(session, &v1::ApplyResponse { outcomes: vec![outcome], ..response })?;
     Ok(ExitCode::SUCCESS)

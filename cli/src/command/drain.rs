@@ -1,7 +1,7 @@
 //! `muster drain`: moves the jobs of a host to others, and waits until it is empty.
 
 use crate::{
-    command::{Session, host, status::POLL_INTERVAL},
+    command::{Session, host, wait::Poll},
     failure::{Failure, exit},
     parse,
     render::{count, detail, job_name, say},
@@ -9,7 +9,6 @@ use crate::{
 };
 use serde_json::Value;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Jobs that are listed.
 const SHOWN: usize = 20;
@@ -43,22 +42,20 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
 
 /// Waits until no job is left.
 async fn wait(session: &Session, name: &str, span: Duration) -> Result<(), Failure> {
-    let deadline = Instant::now() + span;
+    let mut poll = Poll::new(session, span);
     loop {
         let jobs = left(session, name).await?;
         if jobs.is_empty() {
             session.printer.say(&format!("no job is left on {name}"));
             return Ok(());
         }
-        if Instant::now() >= deadline {
+        if !poll.again().await {
             list(session, &jobs);
             let left = count(jobs.len() as u64, "job");
             let message = format!("{left} left on {name} after {} s", span.as_secs());
             let remedy = "they move once other hosts of their clusters have room; `muster uncordon` ends the drain";
             return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy));
         }
-        session.client.renew().await;
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

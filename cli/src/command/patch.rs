@@ -77,6 +77,11 @@ impl Patch {
 
     /// Changes the resource, which must exist.
     pub(super) async fn update(self, session: &Session) -> Result<(), Failure> {
+        self.revision_of_update(session).await.map(drop)
+    }
+
+    /// The same, for a caller that waits for this change.
+    pub(super) async fn revision_of_update(self, session: &Session) -> Result<u64, Failure> {
         match self.send(session, ApplyMode::Patch).await {
             Err(failure) if failure.field == "metadata.name" => Err(self
                 .kind
@@ -88,10 +93,10 @@ impl Patch {
 
     /// Changes the resource, or creates it.
     pub(super) async fn create_or_update(self, session: &Session) -> Result<(), Failure> {
-        self.send(session, ApplyMode::PatchOrCreate).await
+        self.send(session, ApplyMode::PatchOrCreate).await.map(drop)
     }
 
-    async fn send(&self, session: &Session, mode: ApplyMode) -> Result<(), Failure> {
+    async fn send(&self, session: &Session, mode: ApplyMode) -> Result<u64, Failure> {
         let tenant =
             if self.kind.has_tenant() { session.client.tenant().await? } else { String::new() };
         let resource = api::resource::parse("resource", &self.kind.resource(&tenant, &self.name)?);
@@ -104,15 +109,9 @@ impl Patch {
             now: self.now,
             ..Default::default()
         };
-        let rollouts = self.wait.before_change(session, &request).await?;
-        let has_labels = self.manifest["metadata"].get("labels").is_some();
-        let rollouts = rollouts.sets_hosts(
-            self.manifest["spec"].get("members").is_some()
-                || self.kind == ResourceKind::Host && has_labels,
-        );
         let response =
             apply::send_manifests(session, request).await.map_err(Failure::without_location)?;
         apply::print(session, &response)?;
-        rollouts.wait(session, &response).await
+        self.wait.for_change(session, &response).await.map(|()| response.revision)
     }
 }

@@ -105,7 +105,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             };
             let call = session.client.change(rpc::deployments::Retry, request);
             print_outcome(session, ResourceKind::Deployment, &name, call.await, DONE).await?;
-            wait.for_deployment(session, &name).await
+            wait.for_deployment(session, &name, (v1::WaitGoal::Update, 0)).await
         }
         Verb::Migration { deployment, migration, cluster } => {
             let kind = ResourceKind::Deployment;

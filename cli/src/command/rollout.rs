@@ -11,7 +11,10 @@ use crate::{
     render::{self, Column, column, number, time_left, word},
     resource_kind::ResourceKind,
 };
-use api::{rpc, v1};
+use api::{
+    rpc,
+    v1::{self, WaitGoal},
+};
 use serde_json::{Value, json};
 use std::{process::ExitCode, time::Duration};
 
@@ -72,13 +75,19 @@ pub enum Verb {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster rollback shop --wait\n  \
-    muster rollback shop --to 3")]
+    muster rollback shop --to 3\n\
+    \n\
+    A rollback restores the version and its settings. Targets, scaled replicas,\n\
+    the strategy, stops and changed secrets stay as they are.")]
 pub struct RollbackArguments {
     /// Name of the deployment
     name: String,
     /// Generation to roll back to, as listed by `muster rollout history` [default: the last one with another version or other settings that has not failed]
     #[arg(long, value_name = "GENERATION", default_value_t = 0, hide_default_value = true)]
     to: u64,
+    /// Also restore the targets of that generation
+    #[arg(long)]
+    with_targets: bool,
     /// Reason, for `muster rollout history`
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
@@ -111,16 +120,18 @@ const CLUSTERS: &[Column] = &[
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
     match verb {
-        Verb::Status { name, wait: Some(span) } => return status::wait(session, &name, span).await,
+        Verb::Status { name, wait: Some(span) } => {
+            return status::wait(session, &name, 0, span).await;
+        }
         Verb::Status { name, wait: None } => show(session, &name).await?,
         Verb::Pause { name } => pause(session, &name, true, false).await?,
         Verb::Resume { name, now, wait } => {
             pause(session, &name, false, now).await?;
-            wait.for_deployment(session, &name).await?;
+            wait.for_deployment(session, &name, (WaitGoal::Update, 0)).await?;
         }
         Verb::AcceptBackup { name, wait } => {
             accept_backup(session, &name).await?;
-            wait.for_deployment(session, &name).await?;
+            wait.for_deployment(session, &name, (WaitGoal::Update, 0)).await?;
         }
         Verb::History { name } => history::run(session, &name).await?,
     }
@@ -300,7 +311,7 @@ async fn accept_backup(session: &Session, name: &str) -> Result<(), Failure> {
 
 pub(super) async fn rollback(
     session: &Session,
-    RollbackArguments { name, to, reason, wait }: RollbackArguments,
+    RollbackArguments { name, to, with_targets, reason, wait }: RollbackArguments,
 ) -> Result<(), Failure> {
     let tenant = session.client.tenant().await?;
     let resource = ResourceKind::Deployment.resource(&tenant, &name)?;
@@ -309,6 +320,7 @@ pub(super) async fn rollback(
         let request = v1::RollbackDeploymentRequest {
             resource,
             generation: to,
+            with_targets,
             if_revision: None,
             at_revision,
             reason: reason.clone().unwrap_or_default(),
@@ -318,6 +330,7 @@ pub(super) async fn rollback(
         session.client.change(rpc::deployments::Rollback, request).await
     });
     let answer = call.await;
+    let revision = answer.as_ref().map_or(0, |outcome| outcome.revision);
     let is_done = answer.is_ok() && !session.dry_run && !session.printer.is_structured();
     let result = answer.as_ref().ok().and_then(|outcome| outcome.rollback.clone());
     let done = match &result {
@@ -334,7 +347,7 @@ pub(super) async fn rollback(
         let now = get::read(session, ResourceKind::Deployment, &name).await?;
         session.printer.say(&after_rollback(&name, &now));
     }
-    wait.for_deployment(session, &name).await
+    wait.for_deployment(session, &name, (WaitGoal::Update, revision)).await
 }
 
 /// Prints the ports of jobs with their addresses.

@@ -4,16 +4,22 @@ mod job;
 
 use crate::{
     client::request_id,
-    command::{Session, apply, get, patch::Patch, status, wait::WaitFlag},
-    failure::{Failure, exit},
+    command::{
+        Session, apply, get,
+        patch::Patch,
+        status,
+        wait::{Awaited, Poll, WaitFlag},
+    },
+    failure::Failure,
     parse,
-    render::word,
     resource_kind::{ListFilter, ResourceKind},
 };
-use api::{rpc, v1};
+use api::{
+    rpc,
+    v1::{self, WaitGoal},
+};
 use serde_json::json;
-use std::{collections::BTreeSet, process::ExitCode, time::Duration};
-use tokio::time::Instant;
+use std::{process::ExitCode, time::Duration};
 
 /// The deployment or job of `muster restart`.
 #[derive(Debug, clap::Args)]
@@ -106,19 +112,20 @@ pub(super) async fn restart(
     if let Some(name) = job::name_in(&arguments.name) {
         return job::restart(session, name, arguments).await.map(|()| ExitCode::SUCCESS);
     }
-    count_restart(session, arguments).await?;
-    match arguments.wait.filter(|_| !session.dry_run) {
-        Some(span) => status::wait_for_restart(session, &arguments.name, span).await,
-        None => Ok(ExitCode::SUCCESS),
-    }
+    let change = (WaitGoal::Restart, count_restart(session, arguments).await?);
+    let Some(span) = arguments.wait.filter(|_| !session.dry_run) else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    Awaited::named(session, &arguments.name, change).await?.show_once_done(session, span).await
 }
 
-async fn count_restart(session: &Session, arguments: &RestartArguments) -> Result<(), Failure> {
+/// Returns the revision of the change.
+async fn count_restart(session: &Session, arguments: &RestartArguments) -> Result<u64, Failure> {
     let patch = Patch::new(ResourceKind::Deployment, &arguments.name).now(arguments.now);
     let once_more = json!({ "$increment": 1 });
     let RestartArguments { cluster, app, name, .. } = arguments;
     if cluster.is_none() && app.is_none() {
-        return patch.set("restarts", Some(once_more)).update(session).await;
+        return patch.set("restarts", Some(once_more)).revision_of_update(session).await;
     }
     let deployment = Some(name.clone());
     let filter = ListFilter { deployment, cluster: cluster.clone(), ..ListFilter::default() };
@@ -129,7 +136,7 @@ async fn count_restart(session: &Session, arguments: &RestartArguments) -> Resul
         return Err(Failure::usage(format!("{name} has no such jobs"), &remedy));
     }
     let part = format!("{}/{}", cluster.as_deref().unwrap_or("*"), app.as_deref().unwrap_or("*"));
-    patch.set("restartsOf", Some(json!({ part: once_more }))).update(session).await
+    patch.set("restartsOf", Some(json!({ part: once_more }))).revision_of_update(session).await
 }
 
 pub(super) async fn stop(
@@ -172,49 +179,18 @@ pub(super) async fn stop(
             }
         }
     };
-    patch.update(session).await?;
-    match arguments.wait.filter(|_| !session.dry_run) {
-        Some(span) if stopped => until_stopped(session, arguments, span).await,
-        Some(span) => status::wait(session, &arguments.name, span).await,
-        None => Ok(ExitCode::SUCCESS),
+    let revision = patch.revision_of_update(session).await?;
+    let Some(span) = arguments.wait.filter(|_| !session.dry_run) else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    let goal = if stopped { WaitGoal::Stop } else { WaitGoal::Run };
+    let awaited = Awaited::named(session, name, (goal, revision)).await?;
+    let awaited = awaited.on(arguments.cluster.as_ref());
+    if !stopped {
+        return awaited.show_once_done(session, span).await;
     }
-}
-
-async fn until_stopped(
-    session: &Session,
-    StopArguments { name, cluster, .. }: &StopArguments,
-    span: Duration,
-) -> Result<ExitCode, Failure> {
-    let deadline = Instant::now() + span;
-    loop {
-        let deployment = Some(name.clone());
-        let jobs = get::rows(
-            session,
-            ResourceKind::Job,
-            ListFilter { deployment, cluster: cluster.clone(), ..ListFilter::default() },
-        )
-        .await?;
-        let copies = jobs.iter().filter_map(|job| job["placements"].as_array()).flatten();
-        let (stopped, others): (Vec<_>, Vec<_>) = copies.partition(|copy| {
-            copy["scheduled"]["active"] != true && copy["current"]["phase"] == "STOPPED"
-        });
-        // Without a single host in contact nothing was seen.
-        if others.iter().all(|copy| copy["host_lost"] == true && !stopped.is_empty()) {
-            let absent: BTreeSet<_> = others.iter().map(|copy| word(&copy["host"])).collect();
-            if !absent.is_empty() {
-                let hosts = status::some_of(absent.len() as u64, absent);
-                session.printer.say(&format!("out of contact, and may still run it: {hosts}"));
-            }
-            return Ok(ExitCode::SUCCESS);
-        }
-        if Instant::now() >= deadline {
-            let message = format!("deployment {name} has not stopped after {} s", span.as_secs());
-            let remedy = format!("see its jobs with `muster get jobs --deployment {name}`");
-            return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy));
-        }
-        session.client.renew().await;
-        tokio::time::sleep(status::POLL_INTERVAL).await;
-    }
+    awaited.row_once_done(session, &mut Poll::new(session, span), span).await?;
+    Ok(ExitCode::SUCCESS)
 }
 
 pub(super) async fn scale(session: &Session, arguments: &ScaleArguments) -> Result<(), Failure> {
@@ -240,7 +216,8 @@ pub(super) async fn scale(session: &Session, arguments: &ScaleArguments) -> Resu
     match sent.await {
         Ok(response) => {
             apply::print(session, &response)?;
-            arguments.wait.for_deployment(session, &arguments.name).await
+            let change = (WaitGoal::Run, response.revision);
+            arguments.wait.for_deployment(session, &arguments.name, change).await
         }
         Err(failure) if failure.field == "replicas" => Err(failure.at("copies")),
         Err(failure) => Err(kind.with_suggestion(&session.client, &arguments.name, failure).await),

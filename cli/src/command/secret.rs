@@ -5,7 +5,10 @@ mod values;
 pub(super) use values::without_last_newline;
 
 use crate::{
-    command::{Session, delete, get, wait::WaitFlag},
+    command::{
+        Session, delete, get,
+        wait::{Awaited, WaitFlag},
+    },
     failure::Failure,
     resource_kind::{ListFilter, ResourceKind},
     retry::CallKind,
@@ -131,8 +134,9 @@ async fn set(session: &Session, arguments: SetSecretArguments) -> Result<(), Fai
     let secret = get::read(session, SECRET, &name).await?;
     let users = secret["spec"]["used_by"].as_array().into_iter().flatten();
     let users = users.filter_map(|user| user.as_str()?.strip_prefix("deployments/"));
-    let users: Vec<_> = users.map(|user| format!("tenants/{tenant}/deployments/{user}")).collect();
-    super::wait::for_deployments(session, &users, span).await
+    let users = users.map(|user| format!("tenants/{tenant}/deployments/{user}"));
+    let users = users.map(|user| Awaited::affected(&user, v1::WaitGoal::Run));
+    super::wait::for_all(session, users.collect(), span).await
 }
 
 /// Sets a secret, and prints the outcome.

@@ -14,7 +14,12 @@ pub(super) use status::describe;
 
 use crate::{
     client::request_id,
-    command::{Session, patch::Patch, require_consent, wait::WaitFlag},
+    command::{
+        Session,
+        patch::Patch,
+        require_consent,
+        wait::{Poll, WaitFlag},
+    },
     failure::{Failure, exit},
     parse,
     render::count,
@@ -26,14 +31,11 @@ use api::{
     v1::{self, CommitState},
 };
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 pub(super) const SOURCE: ResourceKind = ResourceKind::Simple("gitsource");
 
 /// Time for a control node to fetch and apply a commit, unless `--timeout` is longer.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// Interval between two reads while waiting.
-const POLL: Duration = Duration::from_millis(500);
 /// Digits of a commit's id that are shown, and that a user has to write at least.
 const DIGITS: usize = 7;
 
@@ -182,14 +184,12 @@ async fn read_until(
     span: Duration,
     mut is_done: impl FnMut(&v1::SourceStatus) -> bool,
 ) -> Result<v1::SourceStatus, Failure> {
-    let deadline = Instant::now() + span;
+    let mut poll = Poll::new(session, span);
     loop {
         let status = read(session, name).await?;
-        if is_done(&status) || Instant::now() >= deadline {
+        if is_done(&status) || !poll.again().await {
             return Ok(status);
         }
-        session.client.renew().await;
-        sleep(POLL).await;
     }
 }
 

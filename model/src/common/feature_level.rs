@@ -157,3 +157,6 @@ pub const LEVEL_MAJORITY_TIME: u32 = 16;
 
 /// No control node takes the unverified bytes of another as a tenant's proof.
 pub const LEVEL_OWN_UPLOADS: u32 = 16;
+
+/// All changes of release 0.17 that have no name of their own, such as rollbacks that keep changed secrets.
+pub const LEVEL_V0_17: u32 = 17;

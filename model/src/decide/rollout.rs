@@ -3,7 +3,8 @@
 use super::{Decided, Decision, check, done};
 use crate::{
     Deployment, DeploymentWork, Event, LEVEL_ROLLOUTS, Name, Rejection, Reply, RolloutPhase,
-    RolloutStep, TaskOwner, TaskPart, TaskState, Work, rejection::Code, rollout_step,
+    RolloutStep, TaskOwner, TaskPart, TaskState, Work, evolve::runs_otherwise, rejection::Code,
+    rollout_step,
 };
 
 impl Decision<'_> {
@@ -57,7 +58,35 @@ impl Decision<'_> {
     pub(super) fn advance_rollout(&mut self, tenant: &Name, deployment: &Name) -> Decided {
         self.need_tenant(tenant)?;
         let changed = self.step_rollout(tenant, deployment) | self.step_restart(tenant, deployment);
+        if changed && self.context.feature_level >= crate::LEVEL_V0_17 {
+            self.continue_overtaken_change(tenant, deployment);
+        }
         done(resource(tenant, deployment), changed)
+    }
+
+    /// A held update would also hold the changed secret or the restart that it has overtaken. It is rolled back instead,
+    /// and that change continues. A secret that came in one command with the update has failed with it.
+    fn continue_overtaken_change(&mut self, tenant: &Name, deployment: &Name) {
+        let state = &self.state;
+        let Some(row) = state.deployment(tenant, deployment) else { return };
+        let held = row.rollout.as_deref().filter(|rollout| {
+            rollout.phase == RolloutPhase::Held && !row.spec.runs_like(row.stable_spec())
+        });
+        let Some(rollout) = held else { return };
+        let spec = state.rolled_back((tenant, row), row.stable_spec());
+        let secrets = state.outdated_secrets(tenant, row);
+        if !runs_otherwise(state, (tenant, row, rollout.stable), &spec)
+            || secrets.iter().any(|old| old.until == *row.note.revision)
+        {
+            return;
+        }
+        // A Git source must not take the earlier spec for that of its commit.
+        self.manual.is_watched = !state.syncs.is_empty();
+        let row = row.clone();
+        self.finish_wave(tenant, deployment);
+        self.apply_restart(tenant, row, spec);
+        let (tenant, deployment) = (tenant.clone(), deployment.clone());
+        self.emit(Event::DeploymentRolledBack { tenant, deployment });
     }
 
     pub(super) fn pause_rollout(

@@ -190,32 +190,37 @@ impl Decision<'_> {
                 let known = row.specs().map(|(.., spec)| *spec.restarts).chain(earlier);
                 spec.restarts.0 = known.max().unwrap_or_default().saturating_add(1);
             }
-            let is_paused =
-                row.rollout.as_ref().is_some_and(|rollout| rollout.phase == RolloutPhase::Paused);
-            let pins = self.pins_of_restart(tenant, &row, &spec);
-            let Meta { name, labels, annotations, .. } = row.meta;
-            let written = WrittenMeta {
-                name: name.clone(),
-                created: None,
-                respecified: true,
-                labels,
-                annotations,
-            };
-            let (tenant, spec) = (tenant.clone(), Box::new(spec));
-            self.emit(Event::DeploymentApplied { tenant: tenant.clone(), written, spec });
-            pins.into_iter().for_each(|event| self.emit(event));
-            if is_paused {
-                let (tenant, deployment) = (tenant.clone(), name.clone());
-                let step = Box::new(RolloutStep::Pause);
-                self.emit(Event::RolloutStepped { tenant, deployment, step });
-            }
-            self.drop_unused_providers(&tenant, &name);
-            self.step_new_rollout(&tenant, &name);
-            self.flag(&tenant, &name);
+            self.apply_restart(tenant, row, spec);
         }
         if self.context.feature_level >= crate::LEVEL_V0_16 {
             self.retry_migrations_with(tenant, &new.changed);
         }
+    }
+
+    /// Applies a spec with other counts of restarts. It needs no checks, because its clusters have run it before.
+    pub(super) fn apply_restart(&mut self, tenant: &Name, row: Deployment, spec: DeploymentSpec) {
+        let is_paused =
+            row.rollout.as_ref().is_some_and(|rollout| rollout.phase == RolloutPhase::Paused);
+        let pins = self.pins_of_restart(tenant, &row, &spec);
+        let Meta { name, labels, annotations, .. } = row.meta;
+        let written = WrittenMeta {
+            name: name.clone(),
+            created: None,
+            respecified: true,
+            labels,
+            annotations,
+        };
+        let (tenant, spec) = (tenant.clone(), Box::new(spec));
+        self.emit(Event::DeploymentApplied { tenant: tenant.clone(), written, spec });
+        pins.into_iter().for_each(|event| self.emit(event));
+        if is_paused {
+            let (tenant, deployment) = (tenant.clone(), name.clone());
+            let step = Box::new(RolloutStep::Pause);
+            self.emit(Event::RolloutStepped { tenant, deployment, step });
+        }
+        self.drop_unused_providers(&tenant, &name);
+        self.step_new_rollout(&tenant, &name);
+        self.flag(&tenant, &name);
     }
 
     /// Tries the failed migrations again that get one of these values without a rollout.
@@ -269,6 +274,12 @@ impl Decision<'_> {
                 .any(|(at, ..)| has_changed(at))
                 .then(|| (row.workload_revision, row.spec.clone()));
         };
+        if has_changed(rollout.stable) && self.context.feature_level >= crate::LEVEL_V0_17 {
+            let serving = row.stable_spec();
+            let (restarts, restarts_of) = (serving.restarts, serving.restarts_of.clone());
+            let spec = self.state.rolled_back((tenant, row), serving);
+            return Some((rollout.stable, DeploymentSpec { restarts, restarts_of, ..spec }));
+        }
         if has_changed(rollout.stable) {
             let DeploymentSpec { targets, strategy, stopped, follows_certified, .. } =
                 row.spec.clone();

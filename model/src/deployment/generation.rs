@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     Added, Deployment, DeploymentCluster, DeploymentSpec, DeploymentState, LEVEL_ROLLOUTS,
-    LEVEL_V0_16, Name, State, Timestamp, limits::BROKEN_ATTEMPTS,
+    LEVEL_V0_16, Name, Revision, State, Timestamp, limits::BROKEN_ATTEMPTS,
 };
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +30,10 @@ pub struct GenerationNote {
     pub evidence: Added<1632, GenerationEvidence>,
     /// The last failed rollout that left its version and settings as they were.
     pub failed_change: Added<1641, Option<FailedChange>>,
+    /// The revision of the command that applied it; 0 below feature level 17.
+    pub revision: Added<1701, Revision>,
+    /// Whether the control plane applied it, to take back a failed update but not the change that this had overtaken.
+    pub is_automatic_rollback: Added<1702, bool>,
 }
 
 /// A generation that only brought labels, a secret or a restart, and failed.

@@ -1,9 +1,12 @@
 //! How far the newest change of a deployment has come. It is computed for each reader, from what the jobs run.
 
-use super::rollout::{UpdateEvidence, is_reachable, watches_removal};
+use super::{
+    rollout::{UpdateEvidence, is_reachable, watches_removal},
+    workload::has_stopped,
+};
 use crate::{
     Contact, Deployment, DeploymentCluster, DeploymentState, Download, Job, JobKey, Name,
-    OnDisconnect, ReplicaMode, RolloutPhase, Slot, State, Timestamp, expected_workload,
+    OnDisconnect, Placement, ReplicaMode, RolloutPhase, Slot, State, Timestamp, expected_workload,
     job::counts::runs_current_order, state::index::DeploymentClusterKey,
 };
 use std::collections::BTreeSet;
@@ -24,8 +27,8 @@ pub struct RolloutProgress<'a> {
     pub waiting: String,
     /// The clusters in contact that download, each with the download that will end last.
     pub downloads: Vec<(&'a Name, Download)>,
-    /// The cluster and the host of the first job that has yet to stop, because one of them is no longer selected.
-    pub leaving: Option<(&'a Name, &'a Name)>,
+    /// The clusters with a job that has yet to stop because it is no longer meant to run there, each with its host.
+    pub leaving: Vec<(&'a Name, &'a Name)>,
 }
 
 impl Deployment {
@@ -51,39 +54,48 @@ impl Deployment {
 }
 
 impl State {
-    /// The progress of a deployment. It reads all its clusters, but few of their jobs, unless it runs on every host.
+    /// The progress of a deployment, where control may have had an outage that has just ended. It reads all clusters of
+    /// the deployment, but all its jobs only to confirm that it is done.
     pub fn progress<'a>(
         &'a self,
-        tenant: &Name,
-        row: &Deployment,
+        (tenant, row): (&Name, &Deployment),
+        outage_end: Option<Timestamp>,
         now: Timestamp,
     ) -> RolloutProgress<'a> {
         let mut own = self.progress_of_spec(tenant, row, now);
         if row.meta.deletion.is_none() {
             self.add_leaving_jobs(tenant, row, &mut own);
         }
-        match own.is_done.then(|| self.open_database_change(tenant, row)).flatten() {
+        if !own.is_done {
+            return own;
+        }
+        let name = (tenant, &row.meta.name);
+        let stale = || self.stale_report(name, outage_end?, now);
+        own.leaving.extend(self.on_former_member(name));
+        match self.open_database_change(tenant, row).or_else(stale) {
             Some(waiting) => RolloutProgress { is_done: false, waiting, ..own },
-            None => own,
+            None => RolloutProgress { is_done: own.leaving.is_empty(), ..own },
         }
     }
 
-    /// The progress of a deployment, where control may have had an outage that has just ended.
-    pub fn progress_after<'a>(
-        &'a self,
-        (tenant, row): (&Name, &Deployment),
-        outage_end: Option<Timestamp>,
-        now: Timestamp,
-    ) -> RolloutProgress<'a> {
-        let own = self.progress(tenant, row, now);
-        let end = outage_end.filter(|_| own.is_done);
-        match end.and_then(|end| self.stale_report((tenant, &row.meta.name), end, now)) {
-            Some(waiting) => RolloutProgress { is_done: false, waiting, ..own },
-            None => own,
-        }
+    /// The cluster and the host of a job that has yet to stop on a host that has left the cluster.
+    fn on_former_member(&self, (tenant, deployment): (&Name, &Name)) -> Option<(&Name, &Name)> {
+        self.jobs_of(tenant, deployment).find_map(|(key, job)| {
+            let copy = job.placements.iter().find(|copy| {
+                self.cluster_of(tenant, &copy.host) != Some(&key.cluster)
+                    && self.is_awaited_to_stop(tenant, copy)
+            })?;
+            Some((&key.cluster, &copy.host))
+        })
     }
 
-    /// Adds the jobs on clusters and hosts that are no longer selected. The state of the deployment does not count them.
+    /// A host out of contact cannot confirm a stop, so its order is enough.
+    fn is_awaited_to_stop(&self, tenant: &Name, copy: &Placement) -> bool {
+        let contact = self.host(tenant, &copy.host).map(|host| &host.contact);
+        copy.scheduled.active || matches!(contact, Some(Contact::Connected { .. }))
+    }
+
+    /// Adds the jobs on clusters and hosts that are stopped or no longer selected. The state of the deployment does not count them.
     fn add_leaving_jobs<'a>(
         &'a self,
         tenant: &Name,
@@ -95,33 +107,37 @@ impl State {
         let selects_hosts = workloads.any(|(_, own)| own.serving.copies == ReplicaMode::EveryHost);
         let named: BTreeSet<&Name> = progress.absent.iter().copied().collect();
         for ((.., cluster), part) in self.deployment_clusters_of(tenant, name) {
-            if part.targeted && (!selects_hosts || row.spec.is_stopped_on(cluster)) {
+            let is_stopped = part.targeted && row.spec.is_stopped_on(cluster);
+            if part.targeted && !selects_hosts && !is_stopped {
                 continue;
             }
             let jobs = self.jobs_of_deployment_cluster(tenant, name, cluster).filter(|(key, _)| {
                 !part.targeted
+                    || is_stopped
                     || matches!(key.slot, Slot::Host(_)) && expected_workload(self, key).is_none()
             });
-            let mut is_absent = false;
-            // An update keeps a standby copy on purpose, and its rollout decides when that ends.
-            let copies = jobs.flat_map(|(_, job)| &job.placements);
-            for copy in copies.filter(|copy| !(part.targeted && *copy.standby)) {
-                let contact = self.host(tenant, &copy.host).map(|host| &host.contact);
-                // A host out of contact cannot confirm the stop, so its order is enough.
-                if matches!(contact, Some(Contact::Connected { .. })) || copy.scheduled.active {
-                    progress.leaving.get_or_insert((cluster, &copy.host));
+            // A stopped job keeps its host. An update keeps a standby copy, and its rollout decides when that ends.
+            let stays = |copy: &Placement| match is_stopped {
+                true => has_stopped(copy),
+                false => part.targeted && *copy.standby,
+            };
+            let (mut is_absent, mut awaited) = (false, None);
+            for copy in jobs.flat_map(|(_, job)| &job.placements).filter(|copy| !stays(copy)) {
+                if self.is_awaited_to_stop(tenant, copy) {
+                    awaited.get_or_insert((cluster, &copy.host));
                 } else {
                     is_absent = true;
                 }
             }
+            progress.leaving.extend(awaited);
             progress.absent.extend((is_absent && !named.contains(cluster)).then_some(cluster));
         }
-        progress.is_done &= progress.leaving.is_none();
+        progress.is_done &= progress.leaving.is_empty();
     }
 
     /// Names a host whose `stop` job of this deployment last reported before the end of an outage of control. Its lease may
     /// have ended meanwhile, and the job with it.
-    pub fn stale_report(
+    fn stale_report(
         &self,
         (tenant, deployment): (&Name, &Name),
         outage_end: Timestamp,

@@ -207,20 +207,6 @@ impl Deployment {
         found.map_or((self.meta.generation, &self.spec), |(_, generation, spec)| (generation, spec))
     }
 
-    /// An earlier spec with the counts of restarts that the jobs have, so that a rollback restarts only the applications
-    /// that differ.
-    pub fn with_present_restarts(&self, earlier: DeploymentSpec) -> DeploymentSpec {
-        let has_failed = self.rollout.as_ref().is_some_and(|rollout| rollout.has_failed());
-        let is_taken_back =
-            earlier.runs_like(self.stable_spec()) && (has_failed || !earlier.runs_like(&self.spec));
-        let running = if is_taken_back { self.stable_spec() } else { &self.spec };
-        DeploymentSpec {
-            restarts: running.restarts,
-            restarts_of: running.restarts_of.clone(),
-            ..earlier
-        }
-    }
-
     /// The waves of its updates before the last one, which takes all other clusters.
     pub fn waves(&self) -> &[Wave] {
         match self.spec.strategy.waves.as_slice() {

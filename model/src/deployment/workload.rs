@@ -5,8 +5,8 @@ mod sync;
 
 pub use on_cluster::RESTARTS_HERE;
 pub(crate) use on_cluster::{on_one_cluster, overridden};
-pub(crate) use sync::{ReplicaEnd, SyncStep, has_stopped, keeps_place, step, superfluous};
-pub use sync::{is_synced, is_update};
+pub(crate) use sync::{ReplicaEnd, SyncStep, keeps_place, step, superfluous};
+pub use sync::{has_stopped, is_synced, is_update};
 
 use crate::{
     Application, COMPOSE_ANNOTATION, Deployment, DeploymentSpec, JobKey, Name, Package,

@@ -4,7 +4,7 @@ use super::StateWriter;
 use crate::{
     Added, Application, CatalogEntry, Condition, Counts, Deployment, DeploymentCluster,
     DeploymentRevision, DeploymentSpec, DeploymentState, GenerationNote, Indicator, LEVEL_CONSOLE,
-    Meta, Name, Package, ReplicaMode, State, Status, Summary, Version,
+    Meta, Name, Package, ReplicaMode, Revision, State, Status, Summary, Version,
     common::feature_level::{LEVEL_FROZEN_PARTITIONS, LEVEL_SCALE, LEVEL_STEPS, LEVEL_WAVES},
     event::WrittenMeta,
     limits::REVISIONS_MAX,
@@ -97,6 +97,9 @@ impl StateWriter<'_> {
         if self.context.feature_level >= LEVEL_CONSOLE {
             (note.by, note.at) = (self.author_in(tenant).to_string(), self.context.time);
         }
+        if self.context.feature_level >= crate::LEVEL_V0_17 {
+            note.revision.0 = self.context.revision;
+        }
         let row = match before {
             None => Deployment {
                 meta,
@@ -143,7 +146,7 @@ impl StateWriter<'_> {
                 }
                 (row.meta, row.history) = (meta, history);
                 row.spec = spec.clone();
-                if runs_otherwise(self.state, (tenant, before), spec) {
+                if runs_otherwise(self.state, (tenant, before, before.workload_revision), spec) {
                     row.workload_revision = self.context.revision;
                     row.restart.take_if(|restart| !restart.failure.is_empty());
                     if self.context.feature_level >= LEVEL_WAVES {
@@ -297,17 +300,18 @@ impl StateWriter<'_> {
     }
 }
 
-/// Whether `after` changes any workload. Targets, strategy and the number of stateless copies do not.
-pub(super) fn runs_otherwise(
+/// Whether two specs of a deployment have other workloads. Targets, strategy and the number of stateless copies make no
+/// difference. `revision` is the workload revision of the first.
+pub(crate) fn runs_otherwise(
     state: &State,
-    (tenant, row): (&Name, &Deployment),
+    (tenant, row, revision): (&Name, &Deployment, Revision),
     after: &DeploymentSpec,
 ) -> bool {
-    let workloads = state.workloads_of(tenant, &row.meta.name, row.workload_revision);
+    let workloads = state.workloads_of(tenant, &row.meta.name, revision);
     let stateless =
         workloads.filter(|(_, workload)| workload.serving.copies == ReplicaMode::Stateless);
     let stateless: Vec<&Name> = stateless.map(|((.., application), _)| application).collect();
-    workload_fields(&row.spec, &stateless) != workload_fields(after, &stateless)
+    workload_fields(row.spec_at(revision).1, &stateless) != workload_fields(after, &stateless)
 }
 
 /// A spec with only the fields that make its workloads.

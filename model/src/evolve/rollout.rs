@@ -1,6 +1,6 @@
 //! Events about updates that go over the clusters of a deployment.
 
-use super::{StateWriter, deployment::workload_fields};
+use super::{StateWriter, runs_otherwise, workload_fields};
 use crate::{
     Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, HaltCause, LEVEL_CONSOLE,
     Name, OnFailure, PartChange, Revision, Rollout, RolloutPhase, RolloutStep, State,
@@ -27,9 +27,12 @@ impl StateWriter<'_> {
         let parts = targeted(self.state, tenant, name);
         let stable =
             before.rollout.as_ref().map_or(before.workload_revision, |rollout| rollout.stable);
-        let is_back = may_return
-            && before.rollout.is_some()
-            && workload_fields(before.spec_at(stable).1, &[]) == workload_fields(&row.spec, &[]);
+        let is_stable = if self.context.feature_level >= crate::LEVEL_V0_17 {
+            !runs_otherwise(self.state, (tenant, before, stable), &row.spec)
+        } else {
+            workload_fields(before.spec_at(stable).1, &[]) == workload_fields(&row.spec, &[])
+        };
+        let is_back = may_return && before.rollout.is_some() && is_stable;
         if is_back || parts.is_empty() {
             // A return to the last proven spec needs no proof.
             row.workload_revision = if is_back { stable } else { row.workload_revision };

@@ -44,7 +44,7 @@ impl Deployment {
     }
 
     /// The last spec that reached all clusters. New clusters begin with it.
-    pub(crate) fn stable_spec(&self) -> &DeploymentSpec {
+    pub fn stable_spec(&self) -> &DeploymentSpec {
         self.rollout.as_ref().map_or(&self.spec, |rollout| self.spec_at(rollout.stable).1)
     }
 

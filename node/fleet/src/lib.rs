@@ -2,10 +2,12 @@
 //!
 //! Reading order: `health` (of jobs, hosts and clusters), `rows` and `list` (short lists), `problems` (grouped by cause),
 //! `summary`, `places`, `rollout`, and `events` (changes in words). `history` explains past changes, and `forecast`,
-//! `grants`, `labels` and `rollback` show the effect of a change before it is made.
+//! `affected`, `grants`, `labels` and `rollback` show the effect of a change before it is made. `verdict` says whether it
+//! has taken effect.
 
 #![expect(missing_docs, reason = "items are public only for the other layers of the node")]
 
+pub mod affected;
 mod backups;
 pub mod events;
 mod facts;
@@ -24,6 +26,7 @@ mod summary;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod usage;
+pub mod verdict;
 mod versions;
 
 pub use facts::FleetFacts;

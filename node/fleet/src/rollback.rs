@@ -7,10 +7,10 @@ pub use effect::effect;
 pub(crate) use target::suggestion;
 
 use api::{convert, v1};
-use model::{Command, DeploymentSpec, Key, Rejection, Revision, State};
+use model::{Command, Key, Rejection, Revision, State};
 use node_core::rows::{deployment_named, unknown};
 
-/// The command that applies an earlier spec again. Labels and annotations stay.
+/// The command that applies the version and settings of an earlier generation again.
 pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<Command, Rejection> {
     let (tenant, name) = deployment_named(state, &asked.resource)?;
     let key = Key::Deployment(tenant.clone(), name.clone());
@@ -21,20 +21,25 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
         let remedy = "deploy that version again, or choose a generation of the backup with --to";
         return Err(api::reason::bad_field("generation", message, remedy));
     }
-    let wanted = target::choose(state, &tenant, found, asked.generation)?.spec.clone();
-    let follows_certified =
-        (*found.spec.follows_certified && wanted.package == found.spec.package).into();
+    let target = target::choose(state, &tenant, found, asked)?;
+    let mut spec = Box::new(state.rolled_back((&tenant, found), target.spec));
+    if target::restores_targets(found, asked) {
+        spec.targets = target.spec.targets.clone();
+    }
+    // The secret or the restart that an unfinished update has overtaken keeps waiting for windows and freezes.
+    let stable = found.stable_spec();
+    let continues = stable.runs_like(&spec)
+        && (stable.restarts, &stable.restarts_of) != (spec.restarts, &spec.restarts_of);
     let draft = model::Draft {
         name,
         labels: found.meta.labels.clone(),
         annotations: found.meta.annotations.clone(),
         if_revision: asked.if_revision.map(Revision),
     };
-    let wanted = found.with_present_restarts(wanted);
-    let stopped_on = found.spec.stopped_on.clone();
-    let spec = Box::new(DeploymentSpec { follows_certified, stopped_on, ..wanted });
     let mut command = Command::ApplyDeployment { tenant, draft, spec };
     convert::command::add_reason(&mut command, &asked.reason, state);
-    convert::command::add_now(&mut command, state);
+    if !continues {
+        convert::command::add_now(&mut command, state);
+    }
     Ok(convert::command::at_revision(command, asked.at_revision))
 }

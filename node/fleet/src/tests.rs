@@ -80,7 +80,7 @@ fn update_that_waits_for_a_label_names_it() {
     let row = state.deployment(tenant, &name("shop")).unwrap();
     let text = "cluster c01 lacks the label gateway";
     assert_eq!(state.upcoming(tenant).of(&row.meta.name, None).trouble.as_deref(), Some(text));
-    assert_eq!(state.progress(tenant, row, fleet.now).waiting, text);
+    assert_eq!(state.progress((tenant, row), None, fleet.now).waiting, text);
 }
 
 #[test]

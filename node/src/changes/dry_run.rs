@@ -5,7 +5,7 @@ use api::{convert::schedule::DraftSchedule, json::Schema, v1};
 use manifest::{Change, Present, Target, import::compose::Inputs};
 use model::{Caller, Command, Name, Outcome, Rejection, Revision, RowChange, State};
 use node_core::{NodeContext, grpc_status::rejected, validation_time::ValidationTime};
-use node_fleet::{forecast, labels};
+use node_fleet::{affected, forecast, labels};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 use tonic::Status;
@@ -19,6 +19,7 @@ pub(super) struct DryRunDetails {
     pub(super) forecast: Option<v1::Forecast>,
     pub(super) required: Vec<v1::RequiredDeployment>,
     reports: Vec<v1::DeployReport>,
+    affected: Option<v1::AffectedDeployments>,
 }
 
 impl DryRunDetails {
@@ -28,6 +29,7 @@ impl DryRunDetails {
         }
         (response.warnings, response.forecast) = (self.warnings, self.forecast);
         (response.required, response.reports) = (self.required, self.reports);
+        response.affected = self.affected;
     }
 }
 
@@ -277,6 +279,7 @@ impl DryRun {
                 .chain(commands().flat_map(|command| required::warnings(&self.after, command)))
                 .collect(),
             forecast: None,
+            affected: None,
             reports: std::mem::take(&mut self.reports),
             required: required::changes(
                 &self.before,
@@ -321,6 +324,8 @@ impl DryRun {
     ) -> (Command, Option<Outcome>, DryRunDetails) {
         self.annotate(notes);
         let mut details = self.details();
+        details.affected = (!validate_only)
+            .then(|| affected::of_change([&self.before, &self.after], &self.commands));
         let command = match at_revision {
             0 => Command::Batch(self.commands),
             since => Command::BatchSince { since: Revision(since), commands: self.commands },

@@ -16,7 +16,7 @@ use node_core::{
     page::{Page, PageRequest},
     rows::{deployment_named, first_name, of_tenant},
 };
-use node_fleet::rollback;
+use node_fleet::{FleetView, rollback};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use tonic::{Request, Response, Status};
 
@@ -38,16 +38,14 @@ impl Service for Deployments {
         let is_past = call.request.consistency()?.is_past();
         let outage_end =
             node_sessions::recent_outage_end(&self.0.context, &state, now).filter(|_| !is_past);
+        let change = call.request.change.clone().unwrap_or_default();
         let (small, state) = (is_small(&state), Box::new(state));
         let complete = move || {
             if let Ok(Key::Deployment(tenant, name)) = key {
                 add_upcoming(&mut found.status, &state.upcoming(&tenant).of(&name, None), now);
-                found.progress = state.deployment(&tenant, &name).map(|row| {
-                    let progress = state.progress_after((&tenant, row), outage_end, now);
-                    let progress = convert::rollout::progress_to_proto(row, progress);
-                    let in_steps = state.is_in_steps(&tenant, &name).then_some(true);
-                    v1::DeploymentProgress { in_steps, ..progress }
-                });
+                let view = FleetView::new(&state, &tenant, now);
+                let row = state.deployment(&tenant, &name);
+                found.progress = row.map(|row| view.progress(row, outage_end, &change));
             }
             found
         };

@@ -6,7 +6,10 @@ use super::Verb;
 use crate::{
     chart::output_of,
     client::now_ms,
-    command::{Session, get, token, wait::WaitFlag},
+    command::{
+        Session, get, token,
+        wait::{Poll, WaitFlag},
+    },
     failure::{Failure, exit},
     parse,
     registry::RegistryClient,
@@ -21,7 +24,6 @@ use std::{
     process::{Command, Stdio},
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
 
 /// The namespace of the agent.
 const NAMESPACE: &str = "muster";
@@ -144,13 +146,15 @@ pub(super) async fn install(session: &Session, import: &ImportFlags) -> Result<(
     import.apply(&account(&registry, &join, &api))?;
     import.apply(&deployment(import, &image, (&session.client.addresses(), registry.address())))?;
     say(&format!("installed {image} in namespace {NAMESPACE}; waiting for the agent"));
-    let end = Instant::now() + import.wait;
+    let mut poll = Poll::new(session, import.wait);
     loop {
         match ResourceKind::Host.get(&session.client, &host).await {
             Ok(host) if number(&host["contact"]["session"]) > earlier => return Ok(()),
             Err(failure) if failure.code != "NOT_FOUND" => return Err(failure),
-            Ok(_) | Err(_) if Instant::now() < end => sleep(Duration::from_millis(500)).await,
-            Ok(_) | Err(_) => return Err(silent(import)),
+            Ok(_) | Err(_) => {}
+        }
+        if !poll.again().await {
+            return Err(silent(import));
         }
     }
 }

@@ -3,9 +3,8 @@
 use super::Resource;
 use crate::{
     command::{
-        Session,
-        status::{DeploymentProgress, POLL_INTERVAL},
-        volume,
+        Session, volume,
+        wait::{Poll, ProgressBar},
     },
     failure::{Failure, exit},
     render::{count, short},
@@ -22,22 +21,20 @@ pub(super) async fn until_gone(
     let name = short(resource);
     let left = deadline.saturating_duration_since(Instant::now()).as_secs();
     session.printer.say(&format!("waiting up to {left}s until {name} is gone"));
-    let progress = DeploymentProgress::new(&name);
+    let (progress, mut poll) = (ProgressBar::new(&name), Poll::until(session, deadline));
     loop {
         let found = match kind.get(&session.client, resource).await {
             Err(missing) if missing.code == "NOT_FOUND" => break,
             found => found?,
         };
         progress.show(&found);
-        if Instant::now() >= deadline {
+        if !poll.again().await {
             progress.end();
             let text = found["status"]["text"].as_str().unwrap_or_default();
             let message = format!("{name} still exists after the timeout: {text}");
             let remedy = "run the command again with a longer --wait or --timeout; --force skips hosts out of contact";
             return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy));
         }
-        session.client.renew().await;
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
     progress.end();
     Ok(())
@@ -51,17 +48,16 @@ pub(super) async fn until_volumes_are_gone(
 ) -> Result<(), Failure> {
     let deployment = resource.rsplit('/').next().map(str::to_owned);
     let filter = ListFilter { deployment, ..ListFilter::default() };
+    let mut poll = Poll::until(session, deadline);
     loop {
         let left = volume::list(session, &filter, false).await?.len() as u64;
         if left == 0 {
             return Ok(());
         }
-        if Instant::now() >= deadline {
+        if !poll.again().await {
             let message = format!("{} still has {}", short(resource), count(left, "volume"));
             let remedy = "hosts remove them once they are in contact; see `muster get volumes`";
             return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy));
         }
-        session.client.renew().await;
-        tokio::time::sleep(POLL_INTERVAL * 4).await;
     }
 }

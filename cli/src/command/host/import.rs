@@ -32,7 +32,6 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         tenant: session.client.tenant().await?,
         ..Default::default()
     };
-    let rollouts = wait.before_change(session, &request).await?.sets_hosts(true);
     let (mut all, mut seen) = (v1::ApplyResponse::default(), BTreeSet::new());
     for sheet_part in 0.. {
         let part = v1::ApplyManifestsRequest { sheet_part, ..request.clone() };
@@ -49,6 +48,11 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         }
         response.outcomes.splice(..0, all.outcomes);
         response.warnings.splice(..0, all.warnings);
+        if let Some((own, earlier)) = response.affected.as_mut().zip(all.affected) {
+            own.deployments.extend(earlier.deployments);
+            own.deployments.sort_unstable();
+            own.deployments.dedup();
+        }
         all = response;
         if sheet_part + 1 >= all.sheet_parts {
             break;
@@ -57,7 +61,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     if session.printer.is_structured() {
         session.printer.document(&session.client.json(&all)?)?;
     }
-    rollouts.wait(session, &all).await
+    wait.for_change(session, &all).await
 }
 
 /// A control node of an earlier release ignores `sheet`, and rejects the data as manifests in the file `body`.

@@ -2,7 +2,7 @@
 
 use crate::{
     client::request_id,
-    command::{Session, apply, get, print_outcome, programs, status::some_of, volume},
+    command::{Session, apply, get, print_outcome, programs, status::some_of, volume, wait::Poll},
     failure::{Failure, exit},
     parse,
     render::{age, count, number, say, word},
@@ -11,10 +11,8 @@ use crate::{
 use api::{rpc, v1};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
-use tokio::time::{Instant, sleep};
 
 pub(in crate::command) const OPERATION: ResourceKind = ResourceKind::Simple("operation");
-const POLL: Duration = Duration::from_millis(500);
 
 /// The flags that all operations have.
 #[derive(Debug, clap::Args)]
@@ -123,7 +121,7 @@ pub(in crate::command) async fn start(
         apply::print(session, &response)?;
     }
     match wait {
-        Some(span) => follow(session, &name, Instant::now() + span).await,
+        Some(span) => follow(session, &name, Poll::new(session, span)).await,
         None => Ok(()),
     }
 }
@@ -145,14 +143,11 @@ async fn confirm_loss(
     volume::need_consent(session, &format!("this deletes Kubernetes with all its data on {hosts}"))
 }
 
-async fn follow(session: &Session, name: &str, deadline: Instant) -> Result<(), Failure> {
+async fn follow(session: &Session, name: &str, mut poll: Poll<'_>) -> Result<(), Failure> {
     let mut said = String::new();
     let found = loop {
         let found = get::read(session, OPERATION, name).await?;
-        if found["operation"]["finished"] == true
-            || found["operation"]["done"] == true
-            || Instant::now() >= deadline
-        {
+        if found["operation"]["finished"] == true || found["operation"]["done"] == true {
             break found;
         }
         let text = found["operation"]["text"].as_str().unwrap_or_default();
@@ -160,7 +155,9 @@ async fn follow(session: &Session, name: &str, deadline: Instant) -> Result<(), 
             session.printer.say(text);
             text.clone_into(&mut said);
         }
-        sleep(POLL).await;
+        if !poll.again().await {
+            break found;
+        }
     };
     describe(session, &found)?;
     let status = &found["operation"];

@@ -4,12 +4,13 @@ use super::ReleaseArgument;
 use crate::{
     command::{
         Session, get,
-        wait::{self, WaitFlag},
+        wait::{self, Awaited, WaitFlag},
     },
     failure::{Failure, exit},
-    render::{number, word},
+    render::word,
     resource_kind::{ListFilter, ResourceKind},
 };
+use api::v1::WaitGoal;
 
 /// The intended effect of a decision on the followers.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,8 +51,7 @@ pub(super) async fn wait(
         );
         return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy));
     }
-    // A deployment without clusters will never run.
-    followers.retain(|row| number(&row["counts"]["total"]) > 0);
-    let resources: Vec<_> = followers.iter().map(|row| word(&row["meta"]["resource"])).collect();
-    wait::for_deployments(session, &resources, span).await
+    let resources = followers.iter().map(|row| word(&row["meta"]["resource"]));
+    let all = resources.map(|resource| Awaited::affected(&resource, WaitGoal::Update));
+    wait::for_all(session, all.collect(), span).await
 }

@@ -3,13 +3,12 @@
 use super::RestartArguments;
 use crate::{
     client::request_id,
-    command::{Session, print_outcome, status::POLL_INTERVAL},
+    command::{Session, print_outcome, wait::Poll},
     failure::{Failure, exit},
     resource_kind::ResourceKind,
 };
 use api::{rpc, v1};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The name of a job, if `name` has more parts than that of a deployment. Answers put `job/` before it.
 pub(super) fn name_in(name: &str) -> Option<&str> {
@@ -57,7 +56,7 @@ async fn wait(
     order: u64,
     span: Duration,
 ) -> Result<(), Failure> {
-    let deadline = Instant::now() + span;
+    let mut poll = Poll::new(session, span);
     let remedy = format!("see the reason with `muster describe job {name}`");
     loop {
         let request = v1::GetRequest { resource: resource.to_owned(), ..Default::default() };
@@ -68,14 +67,12 @@ async fn wait(
                 let message = format!("job {name} failed after its restart");
                 return Err(Failure::of(exit::FAILED, "FAILED", message, &remedy));
             }
-            _ if Instant::now() >= deadline => {
-                let message = format!("job {name} does not run again after {} s", span.as_secs());
-                return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy));
-            }
             _ => {}
         }
-        session.client.renew().await;
-        tokio::time::sleep(POLL_INTERVAL).await;
+        if !poll.again().await {
+            let message = format!("job {name} does not run again after {} s", span.as_secs());
+            return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy));
+        }
     }
 }
 

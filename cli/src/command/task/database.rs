@@ -2,13 +2,12 @@
 
 use super::{DATABASE, TaskAction, act};
 use crate::{
-    command::{Session, get, status::POLL_INTERVAL},
+    command::{Session, get, wait::Poll},
     failure::{Failure, exit},
     parse,
     render::word,
 };
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The verbs of `muster database`.
 #[derive(Debug, clap::Subcommand)]
@@ -40,7 +39,7 @@ pub(in crate::command) async fn database(
     if session.dry_run {
         return Ok(());
     }
-    let (began, mut said) = (Instant::now(), String::new());
+    let (mut poll, mut said) = (Poll::new(session, wait.unwrap_or_default()), String::new());
     let remedy = format!("see each cluster with `muster describe database {name}`");
     loop {
         let status = get::read(session, DATABASE, &name).await?["status"].take();
@@ -56,7 +55,7 @@ pub(in crate::command) async fn database(
         if status["state"] == "SUCCEEDED" || status["targets"] == 0 {
             return Ok(());
         }
-        if began.elapsed() >= span {
+        if !poll.again().await {
             let message = format!(
                 "the rotation of database {name} is unfinished after {} s: {text}",
                 span.as_secs()
@@ -64,7 +63,5 @@ pub(in crate::command) async fn database(
             return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy));
         }
         said = text;
-        session.client.renew().await;
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

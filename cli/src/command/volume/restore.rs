@@ -3,7 +3,7 @@
 use super::{SHOWN, list, named, need_consent, plain_name};
 use crate::{
     client::request_id,
-    command::Session,
+    command::{Session, wait::Poll},
     failure::{Failure, exit},
     parse,
     render::{age, count, number, visible, word},
@@ -13,9 +13,6 @@ use crate::{
 use api::{rpc, v1};
 use serde_json::Value;
 use std::{collections::BTreeSet, time::Duration};
-use tokio::time::{Instant, sleep};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Flags of `muster volume restore`.
 #[derive(Debug, clap::Args)]
@@ -176,7 +173,7 @@ pub(in crate::command) async fn wait(
     span: Duration,
 ) -> Result<(), Failure> {
     let filter = ListFilter { host: Some(host.to_owned()), ..ListFilter::default() };
-    let (deadline, mut said) = (Instant::now() + span, BTreeSet::new());
+    let (mut poll, mut said) = (Poll::new(session, span), BTreeSet::new());
     loop {
         let mut rows = list(session, &filter, false).await?;
         if volumes.is_empty() {
@@ -198,13 +195,11 @@ pub(in crate::command) async fn wait(
         let Some(first) = pending.first() else {
             return report(session, host, &rows, (&volumes, since));
         };
-        if Instant::now() >= deadline {
+        if !poll.again().await {
             let message = format!("after {} s, {}", span.as_secs(), word(&first["text"]));
             let remedy = "the restore continues, and `muster get volumes` shows it";
             return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy));
         }
-        session.client.renew().await;
-        sleep(POLL_INTERVAL).await;
     }
 }
 

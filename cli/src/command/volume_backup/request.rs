@@ -2,7 +2,7 @@
 
 use super::{list, request_for};
 use crate::{
-    command::Session,
+    command::{Session, wait::Poll},
     failure::{Failure, exit},
     parse,
     render::{bytes, visible},
@@ -15,10 +15,6 @@ use api::{
 };
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
-use tokio::time::{Instant, sleep};
-
-/// The pause between two lists, for each page of them.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Flags of `muster backup run` and `muster backup verify`.
 #[derive(Debug, clap::Args)]
@@ -133,7 +129,7 @@ pub(super) async fn run(
     }
     let waiting = || Answer::Open("not finished yet, and continues");
     let mut answers = answers_of(requested, waiting);
-    let deadline = Instant::now() + wait;
+    let mut poll = Poll::new(session, wait);
     loop {
         let entries = list(session, &filter, Some(&name)).await?;
         for entry in &entries {
@@ -156,10 +152,9 @@ pub(super) async fn run(
             ));
             *answer = found.or(away).unwrap_or_else(waiting);
         }
-        if Instant::now() >= deadline || answers.values().all(|own| *own != waiting()) {
+        if answers.values().all(|own| *own != waiting()) || !poll.again().await {
             return print(session, &resource, &answers);
         }
-        sleep(POLL_INTERVAL * u32::try_from(entries.len() / 500 + 1).unwrap_or(1)).await;
     }
 }
 

@@ -103,15 +103,24 @@ pub fn rollout_step(
         .map(|_| RolloutStep::Interrupt))
 }
 
-/// Gives the update at once to the clusters that have run it since before a restore of the control plane.
+/// Gives the update at once to the clusters that have run it since before a restore of the control plane. If it takes
+/// another update back, it gives it to those that have that one.
 fn adoption(
     state: &State,
     (tenant, row): (&Name, &Deployment),
     wave: u32,
     rest: &[Part<'_>],
 ) -> Option<RolloutStep> {
-    let rest = state.has_newer_jobs(tenant, &row.meta.name, None).then_some(rest)?;
-    let ready = rest.iter().filter(|part| state.runs_newest_already(row, **part));
+    let has_newer = state.has_newer_jobs(tenant, &row.meta.name, None);
+    let takes_back =
+        state.globals.feature_level >= crate::LEVEL_V0_17 && row.spec.runs_like(row.stable_spec());
+    let undone = row.specs().filter(|(.., spec)| takes_back && !spec.runs_like(&row.spec));
+    let undone = Vec::from_iter(undone.map(|(revision, ..)| revision));
+    let rest = (has_newer || !undone.is_empty()).then_some(rest)?;
+    let ready = rest.iter().filter(|part| {
+        undone.contains(&row.revision_on(part.1))
+            || has_newer && state.runs_newest_already(row, **part)
+    });
     let clusters = Vec::from_iter(ready.map(|(at, _)| at.2.clone()));
     (!clusters.is_empty()).then(|| RolloutStep::Begin { wave: wave.max(1), clusters })
 }

@@ -148,7 +148,7 @@ pub(crate) fn superfluous(state: &State, key: &JobKey, job: &Job) -> Vec<(usize,
 }
 
 /// Whether a copy has ended as ordered.
-pub(crate) fn has_stopped(copy: &Placement) -> bool {
+pub fn has_stopped(copy: &Placement) -> bool {
     let current = copy.current.as_ref().filter(|current| current.order == copy.scheduled.revision);
     !copy.scheduled.active && current.is_some_and(|current| current.phase == crate::Phase::Stopped)
 }

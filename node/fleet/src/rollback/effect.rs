@@ -1,6 +1,8 @@
 //! Tells the caller of a rollback which version the clusters will run.
 
-use super::target::{RollbackTarget, before_update, choose, failure_of, further_back};
+use super::target::{
+    RollbackTarget, before_update, choose, failure_of, further_back, restores_targets,
+};
 use api::v1;
 use model::{Deployment, DeploymentSpec, GenerationEvidence, Name, RolloutPhase, State};
 
@@ -12,7 +14,7 @@ pub fn effect(
     asked: &v1::RollbackDeploymentRequest,
 ) -> Option<(v1::RollbackResult, Vec<v1::Warning>)> {
     let row = state.deployment(tenant, name)?;
-    let target = choose(state, tenant, row, asked.generation).ok()?;
+    let target = choose(state, tenant, row, asked).ok()?;
     let (kept, total) = clusters_with(state, tenant, row, target.spec);
     let stable = before_update(row);
     let takes_back = kept > 0 && stable.is_some_and(|stable| stable.spec.runs_like(target.spec));
@@ -24,8 +26,15 @@ pub fn effect(
 
     let (generation, package) = (target.generation, package_of(target.spec));
     let version = format!("{package} with the settings of generation {generation}");
-    let text = if *target.spec.stopped {
-        format!("the deployment will be stopped; after `muster start {name}` it runs {version}")
+    let (has_other_targets, restores) =
+        (target.spec.targets != row.spec.targets, restores_targets(row, asked));
+    let kept_targets = (has_other_targets && !restores).then(|| {
+        format!("generation {generation} had other targets, and the present ones stay; --with-targets restores them too")
+    });
+    let text = if *row.spec.stopped {
+        format!("the deployment stays stopped; after `muster start {name}` it runs {version}")
+    } else if has_other_targets && restores && target.spec.runs_like(&row.spec) {
+        format!("the deployment returns to the targets of generation {generation}")
     } else if stable.is_some() && target.spec.runs_like(&row.spec) {
         format!("the clusters will run {version} only when the update to it has finished")
     } else if kept == 0 {
@@ -38,6 +47,7 @@ pub fn effect(
     };
     let messages = [
         ("VERSION_FAILED", failed(state, tenant, row, target.spec)),
+        ("TARGETS_KEPT", kept_targets),
         ("UPDATE_CANCELLED", (only_cancels || waits).then(|| cancelled(row, target, only_cancels))),
     ];
     let warnings = messages.into_iter().filter_map(|(code, message)| {

@@ -1,6 +1,6 @@
 //! The generation that a rollback returns to.
 
-use api::reason::bad_field;
+use api::{reason::bad_field, v1::RollbackDeploymentRequest};
 use model::{
     Deployment, DeploymentRevision, DeploymentSpec, DeploymentState, GenerationEvidence, Name,
     Rejection, State, limits::REVISIONS_MAX,
@@ -19,13 +19,20 @@ impl<'a> From<&'a DeploymentRevision> for RollbackTarget<'a> {
     }
 }
 
-/// The given generation; for 0, the default one.
+/// Whether a rollback also restores targets. Without another version or other settings there is nothing else to undo.
+pub(super) fn restores_targets(row: &Deployment, asked: &RollbackDeploymentRequest) -> bool {
+    let mut all = row.revisions.iter().map(|own| &own.spec).chain([row.stable_spec()]);
+    asked.with_targets || all.all(|spec| spec.runs_like(&row.spec))
+}
+
+/// The requested generation; for 0, the default one.
 pub(super) fn choose<'a>(
     state: &State,
     tenant: &Name,
     row: &'a Deployment,
-    generation: u64,
+    asked: &RollbackDeploymentRequest,
 ) -> Result<RollbackTarget<'a>, Rejection> {
+    let generation = asked.generation;
     let found = match generation {
         0 => by_default(state, tenant, row)?,
         _ if generation == row.meta.generation => None,
@@ -36,7 +43,7 @@ pub(super) fn choose<'a>(
             // Applying the present spec again takes no label or secret back.
             .filter(|own| {
                 row.revisions.iter().any(|listed| listed.generation == generation)
-                    || row.with_present_restarts(own.1.clone()) != row.spec
+                    || state.rolled_back((tenant, row), own.1) != row.spec
             })
             .map(|(generation, spec, _)| RollbackTarget { generation, spec }),
     };
@@ -63,6 +70,10 @@ fn by_default<'a>(
         let older = further_back(row, stable).filter(|_| fails);
         return Ok(Some(older.unwrap_or(stable)));
     }
+    // The caller has seen the update fail, and does not mean the version before the one that runs.
+    if *row.note.is_automatic_rollback && row.rollout.iter().all(|own| !own.has_failed()) {
+        return Ok(Some(RollbackTarget { generation: row.meta.generation, spec: &row.spec }));
+    }
     if row.is_relabelling() && row.rollout.iter().any(|rollout| rollout.has_failed()) {
         let message = "the failed update was caused by a change of cluster labels";
         let remedy = "correct the labels or `onClusters`, or name a generation with --to";
@@ -77,7 +88,14 @@ fn by_default<'a>(
     }
     let others = || row.revisions.iter().filter(|own| !own.spec.runs_like(&row.spec));
     if others().next().is_none() {
-        return Ok(row.revisions.last().map(Into::into));
+        return match row.revisions.last() {
+            Some(last) if last.spec.targets == row.spec.targets => {
+                let message = "no earlier generation has another version or other settings";
+                let remedy = "undo the change with `muster start`, `muster scale` or a manifest";
+                Err(bad_field("generation", message, remedy))
+            }
+            last => Ok(last.map(Into::into)),
+        };
     }
     let best = others().filter(|own| is_sound(row, own)).max_by_key(|own| {
         // From a flagged version the way back leads to a certified one.
@@ -143,8 +161,13 @@ pub(super) fn failure_of<'a>(row: &'a Deployment, spec: &DeploymentSpec) -> Opti
 
 /// The generation to offer: the default one, unless it has failed.
 pub(crate) fn suggestion(state: &State, tenant: &Name, row: &Deployment) -> Option<u64> {
-    let usual = choose(state, tenant, row, 0).ok()?;
+    let usual = by_default(state, tenant, row).ok()??;
     // The spec that clusters still run may be older than the history.
     let is_listed = row.revisions.iter().any(|own| own.generation == usual.generation);
-    failure_of(row, usual.spec).is_none().then_some(if is_listed { usual.generation } else { 0 })
+    let is_other = usual.generation != row.meta.generation;
+    (is_other && failure_of(row, usual.spec).is_none()).then_some(if is_listed {
+        usual.generation
+    } else {
+        0
+    })
 }

@@ -1,17 +1,15 @@
 //! Decides whether the applied commit runs. All resources of the source count, also those that an earlier commit changed.
-//!
-//! The rollups of deployments and tasks decide. Clusters are read only for the reason of one update, at the gate before
-//! production, and after removals.
 
 use api::v1::{
     self,
     CommitState::{self, Held, Running, Updating},
+    VerdictReason, VerdictState,
 };
 use model::{
-    CommitResult, Deployment, DeploymentState, ManagedKey, Name, ObjectKind, RolloutPhase,
-    SeenCommit, SourceSync, State, Targets, TaskOwner, TaskState, Timestamp,
-    limits::COMMIT_CHANGES_KEPT,
+    CommitResult, Deployment, ManagedKey, Name, ObjectKind, SeenCommit, SourceSync, State, Targets,
+    TaskOwner, TaskState, Timestamp, limits::COMMIT_CHANGES_KEPT,
 };
+use node_fleet::FleetView;
 
 /// The commit that a source applied last.
 pub(super) struct AppliedCommit<'a> {
@@ -42,13 +40,12 @@ impl AppliedCommit<'_> {
             match found {
                 Some((Held, text)) => return (Held, text),
                 Some((Running, text)) => note = text,
-                Some((_, text)) => open.push((key, text)),
+                Some((_, text)) => open.push(text),
                 None => {}
             }
         }
-        let Some((key, text)) = open.first() else {
+        let Some(text) = open.first() else {
             let removal = self.open_steps().or_else(|| self.open_deletion());
-            let removal = removal.or_else(|| self.open_removal());
             let removal =
                 removal.or_else(|| self.open_task_deletion()).or_else(|| self.open_schedule());
             return removal.map_or((Running, note), |text| (Updating, text));
@@ -57,8 +54,7 @@ impl AppliedCommit<'_> {
             0 => String::new(),
             others => format!(" (and {others} more)"),
         };
-        let cause = self.cause(key).map(|cause| format!("; {cause}")).unwrap_or_default();
-        (Updating, format!("{text}{cause}{more}"))
+        (Updating, format!("{text}{more}"))
     }
 
     fn of_deployment(
@@ -68,7 +64,6 @@ impl AppliedCommit<'_> {
         outage_end: Option<Timestamp>,
     ) -> Option<Obstacle> {
         let held = |text: &str| Some((Held, format!("deployment {name} {text}")));
-        let updating = |text: &str| Some((Updating, format!("deployment {name}: {text}")));
         let row =
             self.state.deployment(self.tenant, name).filter(|row| row.meta.deletion.is_none());
         let Some(row) = row else { return held("was deleted by hand") };
@@ -78,39 +73,19 @@ impl AppliedCommit<'_> {
         if is_stopped_by_hand(row) {
             return held(&format!("was stopped by hand; `muster start {name}` starts it"));
         }
-        if row.state == DeploymentState::Stopped {
-            return None;
-        }
-        match row.rollout.as_deref().map(|rollout| (rollout.phase, &rollout.reason)) {
-            Some((RolloutPhase::Held, reason)) => {
-                return held(&format!("was rolled back, because its update failed: {reason}"));
+        let view = FleetView::new(self.state, self.tenant, self.now);
+        let progress = view.progress(row, outage_end, &v1::AwaitedChange::default());
+        let verdict = progress.verdict?;
+        // A deployment may be meant for later clusters, so it holds only the commit that brings it.
+        let is_for_later = row.spec.targets == Targets::Required || !self.may_have_changed(key);
+        match (verdict.state(), verdict.reason()) {
+            (VerdictState::Done, _) => {
+                (progress.absent_total > 0).then_some((Running, verdict.text))
             }
-            Some((RolloutPhase::Paused, reason)) => {
-                return held(&format!("has a paused update: {reason}"));
-            }
-            _ => {}
-        }
-        let text = &row.status.text;
-        let stale =
-            || updating(&self.state.stale_report((self.tenant, name), outage_end?, self.now)?);
-        match row.state {
-            DeploymentState::InternalError => held(&format!("cannot be reconciled: {text}")),
-            DeploymentState::Error if !row.status.retryable => held(&format!("has failed: {text}")),
-            // The clusters that wait at the gate may not be targets yet, so the counts lack them.
-            _ if self.state.waits_at_gate(self.tenant, row) => updating(text),
-            // A deployment may be meant for later clusters, so it holds only the commit that brings it.
-            DeploymentState::NoTargetClusters
-                if row.spec.targets != Targets::Required && self.may_have_changed(key) =>
-            {
-                held("matches no cluster")
-            }
-            DeploymentState::NoTargetClusters => None,
-            DeploymentState::Running if !row.in_progress && row.rollout.is_none() => stale(),
-            // As for `muster status --wait`: some site of a large fleet is always away, and follows when it returns.
-            DeploymentState::Unknown if self.state.progress(self.tenant, row, self.now).is_done => {
-                stale().or_else(|| Some((Running, format!("deployment {name}: {text}"))))
-            }
-            _ => updating(text),
+            (VerdictState::Working, _) => Some((Updating, verdict.text)),
+            (_, VerdictReason::Stopped) => None,
+            (_, VerdictReason::NoClusters) if is_for_later => None,
+            _ => Some((Held, verdict.text)),
         }
     }
 
@@ -149,17 +124,6 @@ impl AppliedCommit<'_> {
         (targets > 0 || counts.in_steps).then_some((verdict, text))
     }
 
-    /// The database, migration, label or required deployment that an update waits for. Its rollup lacks these.
-    fn cause(&self, key: &ManagedKey) -> Option<String> {
-        let ManagedKey::Deployment(name) = key else { return None };
-        let row = self.state.deployment(self.tenant, name)?;
-        let is_explained = row.counts.pending == 0
-            || row.rollout.as_ref().is_some_and(|rollout| !rollout.waiting.is_empty());
-        let cause =
-            (!is_explained).then(|| self.state.progress(self.tenant, row, self.now).waiting);
-        cause.filter(|cause| !cause.is_empty())
-    }
-
     /// The steps that a commit has left, such as those of a region's labels.
     fn open_steps(&self) -> Option<String> {
         let since = self.state.pending_work(self.tenant)?.since;
@@ -187,16 +151,6 @@ impl AppliedCommit<'_> {
             "deployment {} is being deleted, and its jobs have not all stopped",
             row.meta.name
         ))
-    }
-
-    /// A cluster that still has jobs of a deployment that has left it. The counts are only those of the targets.
-    fn open_removal(&self) -> Option<String> {
-        self.sync.inventory.keys().filter(|_| self.has_removals).find_map(|key| {
-            let ManagedKey::Deployment(name) = key else { return None };
-            let mut parts = self.state.deployment_clusters_of(self.tenant, name);
-            let ((.., cluster), _) = parts.find(|(_, part)| !part.targeted)?;
-            Some(format!("deployment {name} still has jobs on cluster {cluster}"))
-        })
     }
 
     /// A deleted task that a host still has. A site that is away keeps running its schedule.

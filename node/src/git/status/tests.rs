@@ -186,7 +186,7 @@ fn removals_count_until_their_jobs_are_gone() {
     let one_site =
         |spec: &mut DeploymentSpec| spec.targets = Targets::Clusters([name("c01")].into());
     commit(&mut fleet, "b", Some(manifest("one", one_site)), &["web leaves 11 clusters"]);
-    assert_newest(&fleet, Updating, "still has jobs on cluster c02");
+    assert_newest(&fleet, Updating, "yet to stop on host h02 of cluster c02");
     let request = v1::DeleteRequest { resource: SHOP.to_owned(), ..Default::default() };
     let delete = api::convert::command::delete(v1::Kind::Deployment, &request).unwrap();
     commit(&mut fleet, "c", Some(delete), &["web leaves 1 cluster"]);

@@ -1,0 +1,221 @@
+//! Reads a deployment until the control plane's verdict on a change ends the wait.
+
+use super::{Poll, ProgressBar, older_nodes};
+use crate::{
+    command::{Session, status},
+    failure::{Failure, exit},
+    parse, render,
+    resource_kind::{ListFilter, ResourceKind},
+};
+use api::{
+    rpc,
+    v1::{self, VerdictReason as Reason, VerdictState, WaitGoal},
+};
+use serde_json::Value;
+use std::{collections::BTreeSet, process::ExitCode, time::Duration};
+
+const KIND: ResourceKind = ResourceKind::Deployment;
+
+/// A change of one deployment.
+pub(in crate::command) struct Awaited {
+    resource: String,
+    change: v1::AwaitedChange,
+    /// The reasons for which the deployment is not meant to run.
+    excuses: &'static [Reason],
+}
+
+impl Awaited {
+    fn new(resource: &str, (goal, revision): (WaitGoal, u64), excuses: &'static [Reason]) -> Self {
+        let change = v1::AwaitedChange { revision, goal: goal.into(), cluster: String::new() };
+        Self { resource: resource.to_owned(), change, excuses }
+    }
+
+    /// The change of this revision; 0 is the newest at the first read.
+    pub(in crate::command) async fn named(
+        session: &Session,
+        name: &str,
+        change: (WaitGoal, u64),
+    ) -> Result<Self, Failure> {
+        Ok(Self::new(&KIND.resource(&session.client.tenant().await?, name)?, change, &[]))
+    }
+
+    /// A manifest may stop its deployment.
+    pub(super) fn applied(outcome: &v1::Outcome) -> Self {
+        Self::new(&outcome.resource, (WaitGoal::Update, outcome.revision), &[Reason::Stopped])
+    }
+
+    /// A deployment that the change does not name.
+    pub(in crate::command) fn affected(resource: &str, goal: WaitGoal) -> Self {
+        Self::new(resource, (goal, 0), &[Reason::Stopped, Reason::Deleted, Reason::NoClusters])
+    }
+
+    /// Limits a start or a stop to one cluster.
+    pub(in crate::command) fn on(mut self, cluster: Option<&String>) -> Self {
+        self.change.cluster = cluster.cloned().unwrap_or_default();
+        self
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.resource.rsplit('/').next().unwrap_or_default()
+    }
+
+    /// Waits, and shows the deployment, also before an error that its status explains.
+    pub(in crate::command) async fn show_once_done(
+        mut self,
+        session: &Session,
+        span: Duration,
+    ) -> Result<ExitCode, Failure> {
+        let (found, verdict) = self.last_verdict(session, &mut Poll::new(session, span)).await?;
+        if verdict.state() == VerdictState::Done {
+            return status::show(session, &found).map(|()| ExitCode::SUCCESS);
+        }
+        if !is_halted(&verdict) {
+            session.printer.before_error(KIND, &found)?;
+            status::absent(&found).inspect(|text| session.printer.say(text));
+        }
+        Err(self.failure(session, (&found, verdict), span).await)
+    }
+
+    /// Waits, and returns the deployment unless it is not meant to run.
+    pub(in crate::command) async fn row_once_done(
+        mut self,
+        session: &Session,
+        poll: &mut Poll<'_>,
+        span: Duration,
+    ) -> Result<Option<Value>, Failure> {
+        let (found, verdict) = match self.last_verdict(session, poll).await {
+            Err(failure)
+                if failure.code == "NOT_FOUND" && self.excuses.contains(&Reason::Deleted) =>
+            {
+                return Ok(None);
+            }
+            last => last?,
+        };
+        let is_done = verdict.state() == VerdictState::Done;
+        if !is_done && !self.is_excused(&found, &verdict) {
+            return Err(self.failure(session, (&found, verdict), span).await);
+        }
+        if !is_done {
+            session.printer.say(&format!("not waiting: {}", verdict.text));
+        }
+        status::absent(&found).inspect(|text| session.printer.say(text));
+        Ok(is_done.then_some(found))
+    }
+
+    fn is_excused(&self, found: &Value, verdict: &v1::Verdict) -> bool {
+        let is_unused =
+            verdict.reason() == Reason::NoClusters && found["spec"]["targets"]["required"] == true;
+        self.excuses.contains(&verdict.reason()) || is_unused && !self.excuses.is_empty()
+    }
+
+    /// Reads the deployment until the verdict ends the wait, or the time is over.
+    async fn last_verdict(
+        &mut self,
+        session: &Session,
+        poll: &mut Poll<'_>,
+    ) -> Result<(Value, v1::Verdict), Failure> {
+        let (mut bar, mut was_restarting) = (ProgressBar::new(self.name()), false);
+        loop {
+            let (resource, change) = (self.resource.clone(), Some(self.change.clone()));
+            let request = v1::GetRequest { resource, change, ..Default::default() };
+            let found = match session.client.call(rpc::deployments::Get, request).await {
+                Ok(found) => found,
+                Err(failure) => {
+                    return Err(KIND.with_suggestion(&session.client, self.name(), failure).await);
+                }
+            };
+            if self.change.revision == 0 && self.change.goal() == WaitGoal::Update {
+                self.change.revision = found.meta.as_ref().map_or(0, |meta| meta.revision);
+            }
+            let progress = found.progress.as_ref();
+            let verdict = match progress.and_then(|progress| progress.verdict.clone()) {
+                Some(verdict) => verdict,
+                None => older_nodes::verdict(session, &found, &self.change, was_restarting).await?,
+            };
+            was_restarting |= self.change.goal() == WaitGoal::Restart
+                && progress.is_some_and(|progress| progress.restarting);
+            let found = session.client.json(&found)?;
+            let has_ended = matches!(verdict.state(), VerdictState::Done | VerdictState::Failed)
+                || is_halted(&verdict)
+                || self.is_excused(&found, &verdict);
+            bar.show(&found);
+            bar.log_downloads(session, &found);
+            if has_ended || !poll.again().await {
+                return Ok((found, verdict));
+            }
+        }
+    }
+
+    async fn failure(
+        &self,
+        session: &Session,
+        (found, verdict): (&Value, v1::Verdict),
+        span: Duration,
+    ) -> Failure {
+        let (name, text) = (self.name(), verdict.text.clone());
+        let failed =
+            |message, remedy: String| Failure::of(exit::FAILED, "FAILED", message, &remedy);
+        let open = |message, remedy: String| {
+            Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy)
+        };
+        let mut failure = match (verdict.state(), verdict.reason()) {
+            (VerdictState::Failed, Reason::Held | Reason::JobFailed) => {
+                let status = found["status"]["text"].as_str().unwrap_or_default();
+                let remedy = format!(
+                    "see the reason with `muster logs {name} --previous` or `muster describe deployment {name}`, then deploy a correction"
+                );
+                failed(format!("deployment {name} failed: {status}"), remedy).for_people(text)
+            }
+            (VerdictState::Failed, Reason::RestartFailed) => {
+                failed(text, format!("correct the cause, and run `muster retry deployment {name}`"))
+            }
+            (VerdictState::Failed, _) => {
+                failed(text, format!("see the changes with `muster rollout history {name}`"))
+            }
+            (VerdictState::NeedsPerson, Reason::Paused) => {
+                open(text, format!("continue with `muster rollout resume {name}`"))
+            }
+            (VerdictState::NeedsPerson, Reason::Stopped) => {
+                open(text, format!("continue with `muster start {name}`"))
+            }
+            _ => {
+                let downloads = status::downloads(found).map(|text| format!("; {text}"));
+                let more = downloads.unwrap_or_default();
+                let remedy = format!(
+                    "the change continues; see the reason with `muster describe deployment {name}`, or wait longer with `muster status {name} --wait`"
+                );
+                open(format!("after {} s, {text}{more}", span.as_secs()), remedy)
+            }
+        };
+        if let Some(reasons) = reasons(session, &self.resource).await {
+            failure.metadata.insert("reasons".into(), reasons);
+        }
+        failure
+    }
+}
+
+/// Whether an operator has to let the change continue. Other obstacles may end during the wait, as when a cluster joins.
+fn is_halted(verdict: &v1::Verdict) -> bool {
+    verdict.state() == VerdictState::NeedsPerson
+        && matches!(verdict.reason(), Reason::Paused | Reason::Stopped)
+}
+
+/// Returns the distinct reasons for which jobs of a deployment do not run; `None` if there are
+/// none.
+async fn reasons(session: &Session, resource: &str) -> Option<String> {
+    let (tenant, name) = resource.strip_prefix("tenants/")?.split_once("/deployments/")?;
+    let (tenant, deployment) = (tenant.to_owned(), Some(name.to_owned()));
+    let filter = ListFilter { tenant, deployment, ..ListFilter::default() };
+    let jobs = ResourceKind::Job.list(&session.client, &filter).await.ok()?;
+    let reasons: BTreeSet<_> = jobs.iter().filter_map(render::reason).collect();
+    let reasons: Vec<_> = reasons.into_iter().collect();
+    (!reasons.is_empty()).then(|| reasons.join(", "))
+}
+
+/// Says how long a verb waits for a deployment.
+pub(in crate::command) fn say_waiting(session: &Session, name: &str, span: Duration) {
+    session.printer.say(&format!(
+        "waiting up to {} until deployment {name} runs",
+        render::duration(parse::ms(span)).replace("m0s", "m")
+    ));
+}

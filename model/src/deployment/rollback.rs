@@ -1,0 +1,90 @@
+//! The spec that a rollback applies. It changes what runs, but not where, how often or whether.
+
+use crate::{Deployment, DeploymentSpec, Name, Override, PreviousValue, ReplicaMode, State};
+
+impl State {
+    /// The present spec of a deployment with the package and the settings of an earlier one.
+    pub fn rolled_back(
+        &self,
+        (tenant, row): (&Name, &Deployment),
+        earlier: &DeploymentSpec,
+    ) -> DeploymentSpec {
+        let (present, restarted) = (&row.spec, self.restarts_to_keep((tenant, row), earlier));
+        // Each field is named, so that a new one has to choose its side.
+        let mut spec = DeploymentSpec {
+            package: earlier.package.clone(),
+            version: earlier.version.clone(),
+            profile: earlier.profile.clone(),
+            parameters: earlier.parameters.clone(),
+            overrides: earlier.overrides.clone(),
+            on_clusters: earlier.on_clusters.clone(),
+
+            targets: present.targets.clone(),
+            strategy: present.strategy.clone(),
+            stopped: present.stopped,
+            stopped_on: present.stopped_on.clone(),
+            follows_certified: (*present.follows_certified && earlier.package == present.package)
+                .into(),
+            restarts: restarted.restarts,
+            restarts_of: restarted.restarts_of.clone(),
+        };
+        // The number of other replicas belongs to their data, and so to their version.
+        let scalable = self.stateless_applications(tenant, present);
+        for name in self.stateless_applications(tenant, earlier) {
+            let num_partitions = present.overrides.get(name).and_then(|own| own.num_partitions);
+            let Override { env, limits, process, targets, num_partitions: before } =
+                spec.overrides.get(name).cloned().unwrap_or_default();
+            if num_partitions != before && scalable.contains(&name) {
+                let changes = Override { env, limits, process, targets, num_partitions };
+                spec.overrides.insert(name.clone(), changes);
+                spec.overrides
+                    .retain(|own, changes| own != name || *changes != Override::default());
+            }
+        }
+        spec
+    }
+
+    fn stateless_applications(&self, tenant: &Name, spec: &DeploymentSpec) -> Vec<&Name> {
+        let all = self.package_of(tenant, spec).into_iter().flat_map(|own| &own.applications);
+        all.filter(|own| own.serving.copies == ReplicaMode::Stateless)
+            .map(|own| &own.name)
+            .collect()
+    }
+
+    /// The spec with the counts of restarts for a rollback. Those that only concern the update are taken back with it,
+    /// so that the clusters which never got it keep running.
+    fn restarts_to_keep<'a>(
+        &self,
+        (tenant, row): (&Name, &'a Deployment),
+        earlier: &DeploymentSpec,
+    ) -> &'a DeploymentSpec {
+        let stable = row.stable_spec();
+        if !earlier.runs_like(stable) || !self.outdated_secrets(tenant, row).is_empty() {
+            &row.spec
+        } else if !row.spec.runs_like(stable) {
+            // The update may have overtaken a restart.
+            let mut all = row.revisions.iter().map(|revision| &revision.spec);
+            all.rfind(|spec| spec.runs_like(stable)).unwrap_or(stable)
+        } else if row.rollout.as_ref().is_some_and(|rollout| rollout.has_failed()) {
+            stable
+        } else {
+            &row.spec
+        }
+    }
+
+    /// The replaced values of secrets that the clusters have until an unfinished update reaches them.
+    pub(crate) fn outdated_secrets(&self, tenant: &Name, row: &Deployment) -> Vec<&PreviousValue> {
+        let Some(stable) = row.rollout.as_ref().map(|rollout| rollout.stable) else {
+            return Vec::new();
+        };
+        let mut values = self.secrets_at(tenant, row, stable);
+        let of_sites = self.site_secrets_at((tenant, row), stable, (None, None));
+        values.extend(of_sites.into_iter().map(|(_, value)| value));
+        let mut outdated = Vec::new();
+        for (name, key) in values {
+            let previous = self.previous_values(tenant, &name).iter();
+            outdated.extend(previous.filter(|old| old.key == key && stable < old.until));
+        }
+        outdated
+    }
+}

@@ -1,0 +1,70 @@
+//! The deployments that a change affects without naming them, so that a client can wait for them.
+
+use api::v1;
+use model::{Command, Deployment, DeploymentState, Name, ObjectKind, State};
+use std::collections::BTreeSet;
+
+/// Compares the states before and after the commands, both without open steps.
+pub fn of_change([before, after]: [&State; 2], commands: &[Command]) -> v1::AffectedDeployments {
+    let (mut tenants, mut named) = (BTreeSet::new(), BTreeSet::new());
+    // The clusters of the commands, each with whether it has other hosts to offer.
+    let mut clusters = Vec::<(&Name, &Name, bool)>::new();
+    let (mut has_labels, mut changes_labels) = (false, false);
+    for command in commands {
+        let (tenant, draft, was) = match command {
+            Command::ApplyDeployment { tenant, draft, .. } => {
+                named.insert((tenant, &draft.name));
+                tenants.insert(tenant);
+                continue;
+            }
+            Command::ApplyCluster { tenant, draft, spec } => {
+                let was = before.cluster(tenant, &draft.name);
+                let is_other = was.is_none_or(|was| was.spec.members != spec.members);
+                clusters.push((tenant, &draft.name, is_other));
+                changes_labels |= was.is_none_or(|was| was.spec != *spec);
+                (tenant, draft, was.map(|row| &row.meta))
+            }
+            Command::ApplyHost { tenant, draft, .. } => {
+                let was = before.host(tenant, &draft.name).map(|row| &row.meta);
+                let is_other = was.is_none_or(|was| was.labels != draft.labels);
+                let cluster = after.cluster_of(tenant, &draft.name);
+                clusters.extend(cluster.map(|cluster| (tenant, cluster, is_other)));
+                (tenant, draft, was)
+            }
+            Command::ApplyObject { tenant, draft, spec } => {
+                tenants.insert(tenant);
+                if !matches!(spec.kind(), ObjectKind::Site | ObjectKind::Region) {
+                    continue;
+                }
+                let was = before.objects.get(&(tenant.clone(), spec.kind(), draft.name.clone()));
+                (tenant, draft, was.map(|row| &row.meta))
+            }
+            _ => continue,
+        };
+        tenants.insert(tenant);
+        has_labels = true;
+        changes_labels |= was.is_none_or(|was| was.labels != draft.labels);
+    }
+    // A repeated command waits like the first. A folder with deployments often repeats its clusters, and need not.
+    let is_repeated = has_labels && !changes_labels && named.is_empty();
+    let mut all = BTreeSet::new();
+    for (tenant, cluster, _) in clusters.into_iter().filter(|own| own.2 || is_repeated) {
+        all.extend(after.deployments_on(tenant, cluster).map(|name| (tenant, name)));
+    }
+    for tenant in tenants {
+        let rows = after.deployments_of(tenant).filter(|row| {
+            // New labels wait behind a rollout that is under way.
+            let is_busy = row.rollout.is_some() || row.state == DeploymentState::Deploying;
+            before.deployment(tenant, &row.meta.name).map(work) != Some(work(row))
+                || (changes_labels || is_repeated) && is_busy
+        });
+        all.extend(rows.map(|row| (tenant, &row.meta.name)));
+    }
+    let resource = |(tenant, name): &(&Name, &Name)| format!("tenants/{tenant}/deployments/{name}");
+    v1::AffectedDeployments { deployments: all.difference(&named).map(resource).collect() }
+}
+
+/// The facts of a deployment that differ once a change has given it something to do.
+fn work(row: &Deployment) -> (u64, model::Revision, u64, bool) {
+    (row.meta.generation, row.workload_revision, row.counts.total, row.rollout.is_some())
+}

@@ -1,0 +1,171 @@
+//! Whether a change of a deployment has taken effect. Waits, Git sources and the console all use this answer.
+
+mod replaced;
+
+use crate::FleetView;
+use api::{
+    convert::rollout::progress_to_proto,
+    v1::{
+        self, AwaitedChange, Verdict, VerdictReason as Reason,
+        VerdictState::{self, Done, Failed, NeedsPerson, Working},
+        WaitGoal,
+    },
+    wording::for_people,
+};
+use model::{
+    Deployment, DeploymentState, Name, RolloutPhase, RolloutProgress, RolloutStep, Timestamp,
+    rollout_step, without_retry_note,
+};
+
+fn verdict(state: VerdictState, reason: Reason, text: String) -> Verdict {
+    Verdict { state: state.into(), reason: reason.into(), text }
+}
+
+impl FleetView<'_> {
+    /// The progress of a deployment, with the verdict on `change`. `outage_end` is that of a recent outage of control.
+    pub fn progress(
+        self,
+        row: &Deployment,
+        outage_end: Option<Timestamp>,
+        change: &AwaitedChange,
+    ) -> v1::DeploymentProgress {
+        let facts = self.state.progress((self.tenant, row), outage_end, self.now);
+        let mut progress = progress_to_proto(row, &facts);
+        progress.in_steps = self.state.is_in_steps(self.tenant, &row.meta.name).then_some(true);
+        let newest = self.of_newest_change(row, &progress);
+        progress.done = newest.state() == Done;
+        let own = match change.goal() {
+            _ if row.meta.deletion.is_some() => None,
+            WaitGoal::Stop => Some(self.of_stop(row, &facts, &change.cluster)),
+            WaitGoal::Restart => self.of_restart(row, &progress, change.revision),
+            _ => replaced::verdict(self, row, change),
+        };
+        v1::DeploymentProgress { verdict: Some(own.unwrap_or(newest)), ..progress }
+    }
+
+    fn of_newest_change(self, row: &Deployment, progress: &v1::DeploymentProgress) -> Verdict {
+        let (name, status) = (&row.meta.name, for_people(&row.status.text));
+        let rollout = row.rollout.as_deref();
+        let phase = rollout.map(|rollout| rollout.phase);
+        let cause =
+            rollout.map_or_else(String::new, |own| for_people(without_retry_note(&own.reason)));
+        let halted = |reason, why: String| {
+            verdict(NeedsPerson, reason, format!("deployment {name} is not progressing: {why}"))
+        };
+        let open = |state, reason, more: &str| {
+            let gap = if more.is_empty() || status.contains(more) { "" } else { "; " };
+            let (word, more) = (row.shown_state(), if gap.is_empty() { "" } else { more });
+            verdict(state, reason, format!("deployment {name} is {word}: {status}{gap}{more}"))
+        };
+        let leaving = progress.leaving.as_deref().map(|text| open(Working, Reason::Leaving, text));
+        if row.meta.deletion.is_some() {
+            verdict(Failed, Reason::Deleted, format!("deployment {name} is being deleted"))
+        } else if progress.in_steps() {
+            open(Working, Reason::InSteps, "")
+        } else if row.state == DeploymentState::Stopped {
+            leaving.unwrap_or_else(|| halted(Reason::Stopped, "it is stopped".to_owned()))
+        } else if !progress.restart_failure.is_empty() {
+            failed_restart(name, progress)
+        } else if phase == Some(RolloutPhase::Paused) {
+            halted(Reason::Paused, format!("its update is paused ({cause})"))
+        } else if let Some(held) = rollout.filter(|own| own.phase == RolloutPhase::Held) {
+            let runs = row.spec_at(held.stable).0;
+            let text = format!(
+                "the update of deployment {name} failed on {cause}; it was rolled back, and generation {runs} keeps running"
+            );
+            verdict(Failed, Reason::Held, text)
+        } else if row.state == DeploymentState::InternalError {
+            halted(Reason::Unreconciled, format!("it cannot be reconciled: {status}"))
+        } else if !progress.done && self.has_failed(row) {
+            verdict(Failed, Reason::JobFailed, format!("deployment {name} failed: {status}"))
+        } else if let Some(leaving) = leaving {
+            leaving
+        } else if self.state.waits_at_gate(self.tenant, row) {
+            // The clusters at the gate may not be targets yet, so the counts lack them.
+            open(Working, Reason::Uncertified, "")
+        } else if progress.done {
+            open(Done, Reason::Running, "")
+        } else if row.state == DeploymentState::NoTargetClusters {
+            halted(Reason::NoClusters, "it matches no cluster".to_owned())
+        } else if row.targetless_since.is_some() {
+            open(Working, Reason::NoClusters, "")
+        } else if !progress.waiting.is_empty() {
+            open(Working, Reason::Waiting, &progress.waiting)
+        } else if progress.restarting {
+            open(Working, Reason::Restarting, "")
+        } else {
+            open(Working, Reason::Updating, "")
+        }
+    }
+
+    /// Whether a job has failed permanently. During a rollout, the failure of an earlier spec may be what the update
+    /// repairs, and a failure that halts the rollout counts only then, so that the verdict does not change once more.
+    fn has_failed(self, row: &Deployment) -> bool {
+        let (tenant, name) = (self.tenant, &row.meta.name);
+        let fails_with_update = || {
+            let mut parts = self.state.deployment_clusters_of(tenant, name);
+            parts.any(|(_, part)| {
+                part.state == DeploymentState::Error
+                    && row.revision_on(part) == row.workload_revision
+            }) && !matches!(
+                rollout_step(self.state, tenant, name, self.now),
+                Some(RolloutStep::Fail { .. })
+            )
+        };
+        row.state == DeploymentState::Error
+            && !row.status.retryable
+            && (row.rollout.is_none() || fails_with_update())
+    }
+
+    /// The verdict on a restart of the running versions. Any other restart is an update.
+    fn of_restart(
+        self,
+        row: &Deployment,
+        progress: &v1::DeploymentProgress,
+        revision: u64,
+    ) -> Option<Verdict> {
+        let name = &row.meta.name;
+        if !progress.restart_failure.is_empty() {
+            return Some(failed_restart(name, progress));
+        }
+        if progress.restarting {
+            let text = format!("deployment {name} has not restarted: {}", progress.waiting);
+            return Some(verdict(Working, Reason::Restarting, text.trim_end_matches(": ").into()));
+        }
+        let mut parts = self.state.deployment_clusters_of(self.tenant, name);
+        parts
+            .any(|(_, part)| {
+                part.restart.as_ref().is_some_and(|own| (1..=own.id.0).contains(&revision))
+            })
+            .then(|| verdict(Done, Reason::Running, format!("deployment {name} has restarted")))
+    }
+
+    /// The verdict on a stop of one cluster, or of all if `cluster` is empty.
+    fn of_stop(self, row: &Deployment, facts: &RolloutProgress<'_>, cluster: &str) -> Verdict {
+        let (name, only) = (&row.meta.name, Name::new(cluster).ok());
+        if !only.as_ref().map_or(*row.spec.stopped, |only| row.spec.is_stopped_on(only)) {
+            let by = only.map_or_else(|| format!(" by {}", row.note.by), |_| String::new());
+            let text = format!("deployment {name} was started again{by}");
+            return verdict(Failed, Reason::Replaced, text);
+        }
+        let is_meant = |own: &Name| only.as_ref().is_none_or(|only| only == own);
+        let working = |why: &str| {
+            verdict(Working, Reason::Leaving, format!("deployment {name} has not stopped: {why}"))
+        };
+        if let Some((_, host)) = facts.leaving.iter().find(|(cluster, _)| is_meant(cluster)) {
+            return working(&format!("a job has yet to stop on host {host}"));
+        }
+        // Without a single host in contact nothing was seen.
+        let jobs = self.state.jobs_of(self.tenant, name).filter(|(key, _)| is_meant(&key.cluster));
+        let mut copies = jobs.flat_map(|(_, job)| &job.placements).peekable();
+        if copies.peek().is_some() && !copies.any(model::has_stopped) {
+            return working("its hosts are out of contact");
+        }
+        verdict(Done, Reason::Stopped, format!("deployment {name} has stopped"))
+    }
+}
+
+fn failed_restart(name: &Name, progress: &v1::DeploymentProgress) -> Verdict {
+    let text = format!("the restart of deployment {name} failed on {}", progress.restart_failure);
+    verdict(Failed, Reason::RestartFailed, text)
+}
