@@ -6,6 +6,7 @@ pub mod compose;
 mod container;
 mod containers;
 mod no_effect;
+mod overrides;
 mod package;
 mod profile;
 mod report;
@@ -26,7 +27,6 @@ use api::{
     v1::{self, document::Draft},
 };
 use model::{Key, Name, Rejection, State, rejection::Code};
-use std::collections::BTreeMap;
 
 /// The thing to deploy.
 #[derive(Clone, Debug)]
@@ -35,12 +35,14 @@ pub enum Source {
     Image(Box<v1::Application>),
     /// Name and version of a stored package.
     Package(Name, String),
+    /// Name and version of the stored package that a Compose file has just been translated to.
+    Compose(Name, String),
     /// The package version that the deployment has.
     Present,
 }
 
 /// Names for `unset` of fields of the deployment, beside `env.NAME`, `label.KEY` and `param.KEY`.
-const UNSETTABLE: [&str; 4] = ["cpu", "memory", "max-unavailable", "profile"];
+const UNSETTABLE: [&str; 5] = ["cpu", "memory", "replicas", "max-unavailable", "profile"];
 
 fn invalid(field: &str, message: impl std::fmt::Display, remedy: impl Into<String>) -> Rejection {
     Rejection { code: INVALID_OPTION.to_owned(), ..bad_field(field, message, remedy) }
@@ -130,8 +132,9 @@ pub fn deploy(
     let mut warnings = no_effect::unknown_names((state, &tenant), &draft, source, request);
     let mut spec = draft.spec.take().unwrap_or_default();
     let mut changes = Vec::new();
+    let current = stored(state, &tenant, &spec.package, &spec.version);
     let (package, selected) = match source {
-        Source::Package(name, version) => {
+        Source::Package(name, version) | Source::Compose(name, version) => {
             let package = stored(state, &tenant, name.as_str(), version).ok_or_else(|| {
                 Code::UnknownPackage
                     .reject(format!("there is no package {name} {version}"))
@@ -140,16 +143,12 @@ pub fn deploy(
             with_selected(package, &request.app)?
         }
         Source::Present => {
-            let package =
-                stored(state, &tenant, &spec.package, &spec.version).ok_or_else(|| {
-                    Code::UnknownDeployment
-                        .reject(format!("there is no deployment {name}"))
-                        .at("name")
-                })?;
+            let package = current.clone().ok_or_else(|| {
+                Code::UnknownDeployment.reject(format!("there is no deployment {name}")).at("name")
+            })?;
             with_selected(package, &request.app)?
         }
         Source::Image(image) => {
-            let current = stored(state, &tenant, &spec.package, &spec.version);
             let built = package::with_image(
                 state,
                 &tenant,
@@ -159,14 +158,16 @@ pub fn deploy(
                 request,
             )?;
             changes.extend(built.change(schema, state, current.as_ref()));
+            warnings.extend(overrides::hiding_values(&draft, &built.hiding));
             (built.package, Some(built.position))
         }
     };
+    let parameters = spec.parameters.clone();
     profile::choose(&mut spec, &package, request);
     spec.package = package.meta.clone().unwrap_or_default().name;
     spec.version.clone_from(&package.version);
-    drop_unknown_overrides(&mut spec, &package);
-    change_overrides(&mut spec, &package, selected, request);
+    let update = overrides::Update { draft: &draft, request, source, package: &package, selected };
+    warnings.extend(update.apply(&mut spec, current.as_ref(), &parameters));
     spec.follows_certified = request.follows_certified.unwrap_or(spec.follows_certified);
     spec.targets = request.targets.clone().or(spec.targets);
     if spec.targets.is_none() {
@@ -183,7 +184,6 @@ pub fn deploy(
         request.stopped,
     )?);
     draft.spec = Some(spec);
-    warnings.extend(no_effect::hidden_parameters(&draft, &package, request));
     changes.push(Change { warnings, ..deployment_change(schema, state, draft) });
     Ok(changes)
 }
@@ -217,14 +217,6 @@ fn with_selected(
 
 fn is_sidecar(application: &v1::Application) -> bool {
     application.process.as_ref().is_some_and(|process| !process.sidecar_of.is_empty())
-}
-
-/// Overrides of applications that the package no longer has would be rejected. The [`report`] names them.
-fn drop_unknown_overrides(spec: &mut v1::DeploymentSpec, package: &v1::Package) {
-    let of_clusters = spec.on_clusters.iter_mut().map(|entry| &mut entry.overrides);
-    for overrides in of_clusters.chain([&mut spec.overrides]) {
-        overrides.retain(|name, _| package.applications.iter().any(|known| known.name == *name));
-    }
 }
 
 /// The change of a `Scale`.
@@ -324,63 +316,6 @@ fn position_of(package: &v1::Package, name: &str, field: &str) -> Result<usize, 
         let message = format!("the deployment has no application {}", crate::path::quoted(name));
         invalid(field, message, format!("name one of {}", names(package)))
     })
-}
-
-/// Changes the override of the `selected` application, or those of all.
-fn change_overrides(
-    spec: &mut v1::DeploymentSpec,
-    package: &v1::Package,
-    selected: Option<usize>,
-    request: &v1::DeployRequest,
-) {
-    let applications = with_profile_limits(package, spec.profile.as_deref());
-    for (position, application) in applications.iter().enumerate() {
-        if selected.is_none() && is_sidecar(application) {
-            // It gets these from its lead. Copies would hide later changes there.
-            let own =
-                v1::DeployRequest { env: BTreeMap::new(), partitions: None, ..request.clone() };
-            change_override(&mut spec.overrides, application, &own);
-        } else if selected.is_none_or(|selected| selected == position) {
-            change_override(&mut spec.overrides, application, request);
-        }
-    }
-}
-
-fn change_override(
-    overrides: &mut BTreeMap<String, v1::Override>,
-    application: &v1::Application,
-    request: &v1::DeployRequest,
-) {
-    let before = overrides.get(&application.name).cloned().unwrap_or_default();
-    let mut after = before.clone();
-    after.env.extend(request.env.clone());
-    for variable in request.unset.iter().filter_map(|field| field.strip_prefix("env.")) {
-        after.env.remove(variable);
-    }
-    after.num_partitions = request.partitions.or(after.num_partitions);
-    // An override has both limits, so the one that is left out keeps its value.
-    let own = application.limits.unwrap_or_default();
-    let reset =
-        |name: &str, own: u64| request.unset.iter().any(|field| field == name).then_some(own);
-    let (cpu, memory) = (reset("cpu", own.cpu_millis), reset("memory", own.memory_bytes));
-    let is_reset = cpu.or(memory).is_some();
-    let (cpu, memory) = (cpu.or(request.cpu_millis), memory.or(request.memory_bytes));
-    if cpu.or(memory).is_some() {
-        let present = after.limits.unwrap_or(own);
-        let limits = v1::Resources {
-            cpu_millis: cpu.unwrap_or(present.cpu_millis),
-            memory_bytes: memory.unwrap_or(present.memory_bytes),
-        };
-        after.limits = Some(limits).filter(|limits| !is_reset || *limits != own);
-    }
-    if after == before {
-        return;
-    }
-    if after == v1::Override::default() {
-        overrides.remove(&application.name);
-    } else {
-        overrides.insert(application.name.clone(), after);
-    }
 }
 
 #[cfg(test)]

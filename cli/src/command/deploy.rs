@@ -120,7 +120,7 @@ pub struct Arguments {
     settings: SettingsFlags,
     #[command(flatten, next_help_heading = "Probes and containers")]
     container: container::ContainerFlags,
-    /// Remove a field: env.NAME, param.NAME, var.NAME, profile, cpu, memory, max-unavailable, host-selector, label.KEY or a flag for the program, such as volume;
+    /// Remove a field: env.NAME, param.NAME, var.NAME, profile, cpu, memory, replicas, max-unavailable, host-selector, label.KEY or a flag for the program, such as volume;
     /// repeat for more
     #[arg(long, value_name = "FIELD", help_heading = "Options")]
     unset: Vec<String>,

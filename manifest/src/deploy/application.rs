@@ -232,6 +232,42 @@ pub(super) fn set(
     application.process.take_if(|process| *process == v1::Process::default());
 }
 
+/// Removes the single values of earlier requests at the paths that the values files have changed since `old`. Returns the
+/// paths at which others still hide the files.
+pub(super) fn follow_values(
+    application: &mut v1::Application,
+    given: &mut Given,
+    old: &v1::Application,
+    settings: &v1::ApplicationSettings,
+) -> Vec<String> {
+    let mut hiding = Vec::new();
+    let has_set = !settings.set.is_empty()
+        || settings.chart.as_ref().is_some_and(|chart| !chart.set.is_empty());
+    if has_set || !chart::has_values(settings) {
+        return hiding;
+    }
+    let Some((was, is)) = chart::documents(old).zip(chart::documents(application)) else {
+        return hiding;
+    };
+    let mut stays = |path: &str, text: &str| {
+        let (before, after) = (chart::value_at(&was, path), chart::value_at(&is, path));
+        let differs = after.is_some_and(|value| {
+            value.as_str() != Some(text) && value.to_string().as_str() != text
+        });
+        if before == after && differs {
+            hiding.push(path.to_owned());
+        }
+        before == after
+    };
+    let mut plain = given.set.clone();
+    plain.retain(|(name, text)| stays(&name.replace("__", "."), text));
+    let chart = application.process.as_ref().and_then(|process| process.chart.as_ref());
+    let mut typed = chart.map(|chart| chart.set.clone()).unwrap_or_default();
+    typed.retain(|path, text| given.typed.set.contains_key(path) && stays(path, text));
+    replace_set(application, given, plain, &typed);
+    hiding
+}
+
 /// Replaces the values files of earlier requests. Those of a manifest stay.
 fn replace_values(
     process: &mut v1::Process,

@@ -3,8 +3,9 @@
 use super::invalid;
 use crate::chart;
 use api::v1;
-use model::{DriverKind, LEVEL_CHARTS, Name, Rejection, State, value_path};
+use model::{DriverKind, LEVEL_CHARTS, Name, PathStep, Rejection, State, value_path};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
@@ -66,6 +67,29 @@ pub(super) fn variable(path: &str) -> Option<String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '.';
     (path.chars().all(is_plain) && !(path.contains("__") && path.contains('.')))
         .then(|| path.replace('.', "__"))
+}
+
+/// Whether a request has a values file.
+pub(super) fn has_values(settings: &v1::ApplicationSettings) -> bool {
+    settings.chart.as_ref().is_some_and(|chart| !chart.values.is_empty())
+}
+
+/// The objects of values of an application; `None` if one is in the content store.
+pub(super) fn documents(application: &v1::Application) -> Option<Vec<Value>> {
+    let chart = application.process.as_ref().and_then(|process| process.chart.as_ref());
+    let texts = chart.into_iter().flat_map(|chart| &chart.values);
+    texts.map(|text| serde_json::from_str::<Value>(text).ok()).collect()
+}
+
+/// The value at a path in the last object that has one.
+pub(super) fn value_at<'a>(documents: &'a [Value], path: &str) -> Option<&'a Value> {
+    let steps = value_path(path)?;
+    documents.iter().rev().find_map(|document| {
+        steps.iter().try_fold(document, |value, step| match step {
+            PathStep::Key(key) => value.get(key.as_str()),
+            PathStep::Index(index) => value.get(*index),
+        })
+    })
 }
 
 pub(super) fn check(settings: &v1::ApplicationSettings) -> Result<(), Rejection> {

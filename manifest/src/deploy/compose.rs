@@ -197,13 +197,13 @@ pub fn check(request: &v1::DeployRequest, project: &v1::ComposeProject) -> Resul
         return Err(invalid(field, message, "leave it out, and change the Compose file instead"));
     }
     let is_known = |field: &&String| {
-        [HOST_SELECTOR, "cpu", "memory", "max-unavailable"].contains(&field.as_str())
+        [HOST_SELECTOR, "cpu", "memory", "replicas", "max-unavailable"].contains(&field.as_str())
             || ["env.", "label.", values::UNSET].iter().any(|start| field.starts_with(start))
     };
     if let Some(field) = request.unset.iter().find(|field| !is_known(field)) {
         let message =
             format!("{} cannot be removed from a Compose project", crate::path::quoted(field));
-        let remedy = "write var.NAME, host-selector, max-unavailable, label.KEY, or for overrides env.NAME, cpu or memory";
+        let remedy = "write var.NAME, host-selector, max-unavailable, label.KEY, or for overrides env.NAME, cpu, memory or replicas";
         return Err(invalid("unset", message, remedy));
     }
     values::check(project)?;
@@ -346,7 +346,7 @@ pub fn deployment(
     choices: &Choices,
 ) -> Result<Vec<Change>, Rejection> {
     let request = v1::DeployRequest { name: name.to_string(), ..request.clone() };
-    let source = Source::Package(name.clone(), version.to_owned());
+    let source = Source::Compose(name.clone(), version.to_owned());
     let mut changes = super::deploy(schema, state, &request, &source)?;
     for change in &mut changes {
         if let Some((annotations, _)) = crate::change::metadata(&mut change.document) {

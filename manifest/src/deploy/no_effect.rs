@@ -1,6 +1,6 @@
 //! Warns of the options of a `Deploy` that have no effect. They are no errors, because a script may repeat them.
 
-use super::{Source, profile::profile, stored};
+use super::{Source, stored};
 use crate::path::quoted;
 use api::v1;
 use model::{Name, State};
@@ -48,38 +48,11 @@ pub(super) fn unknown_names(
     messages.map(|message| warning(before, "NOTHING_TO_REMOVE", message)).collect()
 }
 
-/// The parameters of a request that a variable of the same name overrides.
-pub(super) fn hidden_parameters(
-    after: &v1::DeploymentDraft,
-    package: &v1::Package,
-    request: &v1::DeployRequest,
-) -> Vec<v1::Warning> {
-    let mut warnings = Vec::new();
-    let Some(spec) = &after.spec else { return warnings };
-    let Some(profile) = profile(package, spec.profile.as_deref()) else { return warnings };
-    for (named, name) in request.parameters.keys().map(|key| parts(key)) {
-        for (application, own) in &spec.overrides {
-            let fits = |wanted: Option<&str>| wanted.is_none_or(|wanted| wanted == application);
-            let is_meant =
-                |own: &v1::Parameter| own.name == name && fits(own.application.as_deref());
-            if own.env.contains_key(name) && fits(named) && profile.parameters.iter().any(is_meant)
-            {
-                let message = format!(
-                    "parameter {name} has no effect on application {application}, because a variable overrides it; \
-                     remove that with --unset env.{name}"
-                );
-                warnings.push(warning(after, "PARAMETER_OVERRIDDEN", message));
-            }
-        }
-    }
-    warnings
-}
-
 /// The application and the name in the key of a parameter.
-fn parts(key: &str) -> (Option<&str>, &str) {
+pub(super) fn parts(key: &str) -> (Option<&str>, &str) {
     key.split_once(':').map_or((None, key), |(application, name)| (Some(application), name))
 }
 
-fn warning(draft: &v1::DeploymentDraft, code: &str, message: String) -> v1::Warning {
+pub(super) fn warning(draft: &v1::DeploymentDraft, code: &str, message: String) -> v1::Warning {
     v1::Warning { resource: draft.resource.clone(), code: code.to_owned(), message }
 }

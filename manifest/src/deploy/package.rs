@@ -34,6 +34,8 @@ pub(super) struct Built {
     loses_init: bool,
     /// The paths of earlier single values that the request has replaced by others.
     dropped: Vec<String>,
+    /// The paths of earlier single values that hide the request's values files.
+    pub(super) hiding: Vec<String>,
 }
 
 impl Built {
@@ -66,7 +68,7 @@ impl Built {
             resource: resource.clone(),
             code: "VALUES_REMOVED".to_owned(),
             message: format!(
-                "--set replaces all earlier ones, so this removes {}",
+                "newer values replace those of an earlier --set, so this removes {}",
                 self.dropped.join(", ")
             ),
         });
@@ -126,7 +128,9 @@ pub(super) fn with_image(
         request.unset.iter().filter(|field| !field.strip_prefix("env.").is_some_and(is_overridden));
     let unset: Vec<String> = unset.cloned().collect();
     application::unset(application, &mut given, &unset, is_generated.then_some(image));
-    application::set(application, &mut given, &request.settings.clone().unwrap_or_default());
+    let (before, settings) = (application.clone(), request.settings.clone().unwrap_or_default());
+    application::set(application, &mut given, &settings);
+    let hiding = application::follow_values(application, &mut given, &before, &settings);
     // In the form of a stored one, with which it is compared. The log reports what is invalid.
     if let Ok(read) = convert::package::application_from_proto(application.clone()) {
         *application = convert::package::application_to_proto(&read);
@@ -135,7 +139,8 @@ pub(super) fn with_image(
     taken.restore(state, tenant, &mut package.applications)?;
     let position = position_of(&package, &name, "app")?;
     if current == Some(&package) && given == earlier {
-        return Ok(Built { package, position, is_new: false, loses_init, dropped: Vec::new() });
+        let dropped = Vec::new();
+        return Ok(Built { package, position, is_new: false, loses_init, dropped, hiding });
     }
     let annotations = &mut package.meta.get_or_insert_default().annotations;
     annotations.remove(&key);
@@ -151,6 +156,7 @@ pub(super) fn with_image(
     Ok(Built {
         loses_init,
         dropped,
+        hiding,
         ..with_free_version(state, tenant, package, position, is_plain, given.on_disconnect)
     })
 }
@@ -313,6 +319,7 @@ fn with_free_version(
                     is_new: true,
                     loses_init: false,
                     dropped: Vec::new(),
+                    hiding: Vec::new(),
                 };
             }
             Some(taken)
@@ -329,6 +336,7 @@ fn with_free_version(
                     is_new: false,
                     loses_init: false,
                     dropped: Vec::new(),
+                    hiding: Vec::new(),
                 };
             }
             Some(_) => attempt += 1,

@@ -1,6 +1,7 @@
 //! A deploy replaces the image, and loses no setting.
 
 mod no_effect;
+mod overrides;
 mod sidecars;
 mod stopped;
 

@@ -35,11 +35,22 @@ fn shop() -> Shop {
 #[test]
 fn parameter_that_a_variable_overrides() {
     let mut shop = shop();
+    change(&mut shop, json!({ "parameters": { "CITY": "Rome" } }));
     assert_eq!(change(&mut shop, json!({ "env": { "CITY": "Oslo" } })), [""; 0]);
     let warnings = change(&mut shop, json!({ "parameters": { "CITY": "Rome" } }));
     assert!(warnings.len() == 1 && warnings[0].contains("application web"), "{warnings:?}");
     let remedy = json!({ "parameters": { "CITY": "Rome" }, "unset": ["env.CITY"] });
     assert_eq!(change(&mut shop, remedy), [""; 0]);
+}
+
+#[test]
+fn changed_parameter_removes_an_earlier_variable() {
+    let mut shop = shop();
+    let both = json!({ "app": "web", "env": { "CITY": "Oslo" }, "parameters": { "CITY": "Bern" } });
+    assert!(change(&mut shop, both)[0].contains("has no effect"));
+    let warnings = change(&mut shop, json!({ "parameters": { "CITY": "Rome" } }));
+    assert_eq!(warnings, ["a parameter changes env.CITY in web, so this removes its override"]);
+    assert!(shop.spec().overrides.is_empty());
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::*;
 use model::{Added, CatalogCommand, ImageContainers, ImageParts, JobKey, Slot, Workload};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
