@@ -41,7 +41,8 @@ function view(summary, events) {
   const calm = working === total ? all : `${number(working)} of ${count(total, "cluster")} in service`;
   const fine = updating ? `Jobs are changing on ${count(updating, "cluster")}` : calm;
   const title = total === 0 ? "No clusters yet" : bad ? `${number(bad)} of ${count(total, "cluster")} ${bad === 1 ? "is" : "are"} not healthy` : fine;
-  const text = `${number(summary.hosts_connected)} of ${count(summary.hosts, "host")} in contact. ${number(summary.jobs.running)} of ${count(summary.jobs.total, "job")} running.`;
+  const running = Number(summary.jobs.running) + Number(summary.jobs.running_earlier ?? 0);
+  const text = `${number(summary.hosts_connected)} of ${count(summary.hosts, "host")} in contact. ${number(running)} of ${count(summary.jobs.total, "job")} running.`;
   const actions = [action("Add hosts", "Hosts/Apply", addHosts), action([icon("plus"), "Deploy"], "Deployments/Deploy", link("catalog"), { class: "primary" })];
   return [
     head(title, { text, actions }),

@@ -47,7 +47,7 @@ fn is_ready_on_ordered_ports(reconciler: &JobReconciler<'_>, order: &AcceptedOrd
     let ports = &order.scheduled.workload.serving.ports;
     reconciler.part(order).is_some()
         && reconciler.input.control_level >= model::LEVEL_ROUTES
-        && !ports.is_empty()
+        && (!ports.is_empty() || reconciler.input.control_level >= model::LEVEL_V0_17)
         && reconciler.found.is_some_and(|found| {
             found.is_ready(reconciler.busy)
                 && reconciler

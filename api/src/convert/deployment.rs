@@ -166,6 +166,11 @@ pub fn add_upcoming(status: &mut Option<v1::Status>, upcoming: &UpcomingChanges,
     }
 }
 
+/// Adds the number of jobs that serve with an earlier version.
+pub fn add_earlier(counts: &mut Option<v1::Counts>, earlier: u64) {
+    counts.get_or_insert_default().running_earlier = (earlier > 0).then_some(earlier);
+}
+
 pub(crate) fn targets_to_proto(targets: &Targets) -> v1::Targets {
     let targets = match targets {
         Targets::Clusters(clusters) => v1::targets::Targets::Clusters(v1::ClusterNames {
@@ -298,7 +303,7 @@ fn read_spec(spec: v1::DeploymentSpec) -> FieldResult<DeploymentSpec> {
 
 fn counts_to_proto(counts: &Counts) -> v1::Counts {
     let Counts { total, running, pending, unknown, failed } = *counts;
-    v1::Counts { total, running, pending, unknown, failed }
+    v1::Counts { total, running, pending, unknown, failed, running_earlier: None }
 }
 
 fn state_to_proto(state: DeploymentState) -> v1::DeploymentState {

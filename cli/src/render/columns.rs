@@ -47,6 +47,11 @@ pub(crate) fn columns(kind: ResourceKind, wide: bool) -> Vec<Column> {
 
 pub(crate) const NAME: Column = column("NAME", |resource| word(&resource["meta"]["name"]));
 pub(crate) const AGE: Column = column("AGE", |resource| age(&resource["meta"]["created_at"]));
+/// The jobs of a deployment that serve, with any version, overall or on one cluster.
+pub(crate) const RUNNING: Column = column("RUNNING", |resource| {
+    let count = |field: &str| number(&resource["counts"][field]);
+    format!("{}/{}", count("running") + count("running_earlier"), count("total"))
+});
 const STATUS: Column = column("STATUS", |resource| word(&resource["status"]["text"]));
 
 const TENANT: &[Column] =
@@ -127,13 +132,7 @@ const DEPLOYMENT: &[Column] = &[
     column("STATE", |deployment| {
         word(deployment.get("shown_state").unwrap_or(&deployment["state"]))
     }),
-    column("RUNNING", |deployment| {
-        format!(
-            "{}/{}",
-            number(&deployment["counts"]["running"]),
-            number(&deployment["counts"]["total"])
-        )
-    }),
+    RUNNING,
     STATUS,
     AGE,
 ];

@@ -146,6 +146,7 @@ impl<'a> FleetView<'a> {
         match self.cause(key, job) {
             _ if copy.is_some_and(|copy| self.is_lost(&copy.host)) => Health::Lost,
             Some(cause) if runs || self.may_recover(job, cause) => Health::Degraded,
+            Some(_) if self.state.serves_earlier_version(self.tenant, job) => Health::Degraded,
             Some(_) => Health::Failing,
             None if runs => Health::Healthy,
             None if is_stopped() => Health::Idle,
@@ -225,12 +226,14 @@ impl<'a> FleetView<'a> {
         let reach = reach();
         let is_down = part.counts.running == 0
             && failures.any(|(_, job, cause)| !self.may_recover(job, cause));
+        let serves = || self.state.running_earlier(self.tenant, deployment, Some(cluster)) > 0;
         match part.state {
             _ if reach.connected == 0 && reach.lost > 0 => Health::Lost,
             _ if reach.connected == 0 => Health::Idle,
             DeploymentState::Running => Health::Healthy,
-            DeploymentState::Error | DeploymentState::InternalError => Health::Failing,
-            _ if is_down => Health::Failing,
+            DeploymentState::InternalError => Health::Failing,
+            state if (is_down || state == DeploymentState::Error) && !serves() => Health::Failing,
+            DeploymentState::Error => Health::Degraded,
             _ if fails || part.counts.unknown > 0 => Health::Degraded,
             _ => Health::Updating,
         }
@@ -339,9 +342,17 @@ impl<'a> FleetView<'a> {
         let recurs = || {
             self.state.recurring_jobs(self.tenant, &row.meta.name, None, self.now).next().is_some()
         };
-        let is_paused =
-            row.rollout.as_ref().is_some_and(|rollout| rollout.phase == RolloutPhase::Paused);
+        let phase = row.rollout.as_ref().map(|rollout| rollout.phase);
+        let has_only_fallen_back = || {
+            self.state.running_earlier(self.tenant, &row.meta.name, None) > 0
+                && parts() != Some(Health::Failing)
+        };
         match row.state {
+            DeploymentState::Error
+                if phase != Some(RolloutPhase::Held) && has_only_fallen_back() =>
+            {
+                Health::Degraded
+            }
             DeploymentState::Error | DeploymentState::InternalError => Health::Failing,
             DeploymentState::Stopped | DeploymentState::NoTargetClusters => Health::Idle,
             DeploymentState::Running if row.flag().is_some() || recurs() => Health::Degraded,
@@ -351,7 +362,7 @@ impl<'a> FleetView<'a> {
                     Health::Failing
                 }
                 Some(Health::Failing | Health::Lost | Health::Degraded) => Health::Degraded,
-                _ if is_paused => Health::Idle,
+                _ if phase == Some(RolloutPhase::Paused) => Health::Idle,
                 Some(Health::Idle) if row.rollout.is_none() => Health::Idle,
                 _ => Health::Updating,
             },

@@ -20,9 +20,12 @@ impl<'a> FleetView<'a> {
         let mut cells = Cells::new();
         let failed_on = row.rollout.as_deref().and_then(Rollout::failed_on);
         for member in self.state.waves_of(self.tenant, row) {
+            let has_failed = failed_on.as_ref() == Some(member.cluster);
             let health = match self.of_part(&row.meta.name, member.cluster, member.part) {
+                // A cell shows the result of the update, even if the version before serves.
+                Health::Degraded if has_failed => Health::Failing,
                 health if member.has_update => health,
-                _ if failed_on.as_ref() == Some(member.cluster) => Health::Failing,
+                _ if has_failed => Health::Failing,
                 Health::Lost => Health::Lost,
                 _ => Health::Idle,
             };

@@ -155,7 +155,14 @@ impl<'a> ListItem<'a> {
             ..Default::default()
         };
         self.describe(view, &mut row);
+        let earlier = match self {
+            Self::Deployment(own) | Self::Target(own, ..) => {
+                view.state.running_earlier(view.tenant, &own.meta.name, self.cluster(view))
+            }
+            _ => 0,
+        };
         v1::FleetRow {
+            ready: row.ready.map(|ready| ready + earlier),
             state: row.state.to_lowercase().replace('_', " "),
             detail: cut(&row.detail, DETAIL_MAX),
             ..row

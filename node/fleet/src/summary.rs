@@ -50,6 +50,9 @@ impl FleetView<'_> {
         let deployments = || self.state.deployments_of(self.tenant);
         let sum =
             |count: fn(&model::Counts) -> u64| deployments().map(|row| count(&row.counts)).sum();
+        let earlier: u64 = deployments()
+            .map(|row| self.state.running_earlier(self.tenant, &row.meta.name, None))
+            .sum();
         let group_keys = [group_keys(&clusters), self.place_keys()].concat();
         let usual = USUAL_KEYS.into_iter().find(|key| group_keys.iter().any(|own| own == key));
         let group_by = group_by
@@ -75,6 +78,7 @@ impl FleetView<'_> {
                 pending: sum(|counts| counts.pending),
                 unknown: sum(|counts| counts.unknown),
                 failed: sum(|counts| counts.failed),
+                running_earlier: (earlier > 0).then_some(earlier),
             }),
             problems_total: small(problems.len()),
             problems: problems

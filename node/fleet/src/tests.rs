@@ -1,6 +1,7 @@
 //! The views of a small fleet whose agents the test plays.
 
 mod backups;
+mod fallback;
 mod grants;
 mod kept;
 mod plans;

@@ -5,7 +5,12 @@ use crate::{
     service::{ResourceApi, Rows, WriteOptions, is_small, page_request, tenant_of},
 };
 use api::{
-    convert::{self, computed::add_deletion, deployment::add_upcoming, draft},
+    convert::{
+        self,
+        computed::add_deletion,
+        deployment::{add_earlier, add_upcoming},
+        draft,
+    },
     selector::Selector,
     v1::{self, deployments_server::Deployments as Service, document::Draft, resource::Resource},
 };
@@ -72,6 +77,7 @@ impl Service for Deployments {
                 let mut message = convert::deployment::to_proto(tenant, row);
                 add_upcoming(&mut message.status, &upcoming.of(name, None), now);
                 add_deletion(state, &key, message.meta.as_ref(), &mut message.status);
+                add_earlier(&mut message.counts, state.running_earlier(tenant, name, None));
                 (key, message)
             })))
         });
@@ -261,6 +267,7 @@ fn parts<'a>(
         if let (Some(status), Some(remaining)) = (&mut message.status, remaining) {
             (status.text, status.waits_for_lost_hosts) = (remaining.text, remaining.has_lost_hosts);
         }
+        add_earlier(&mut message.counts, state.running_earlier(tenant, name, Some(cluster)));
         (key, message)
     })))
 }

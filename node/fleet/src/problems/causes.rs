@@ -228,7 +228,9 @@ impl<'a> FleetView<'a> {
         let mut jobs = self.state.jobs_of_deployment_cluster(self.tenant, deployment, cluster);
         part.is_some_and(|part| self.of_part(deployment, cluster, part) == Health::Failing)
             || !jobs.any(|(other, job)| {
-                other.application == key.application && self.of_job(other, job) == Health::Healthy
+                other.application == key.application
+                    && (self.of_job(other, job) == Health::Healthy
+                        || self.state.serves_earlier_version(self.tenant, job))
             })
     }
 

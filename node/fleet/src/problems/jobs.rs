@@ -140,6 +140,9 @@ impl<'a> FleetView<'a> {
             if waits { "waits for a database, migration or task".to_owned() } else { verb(cause) };
         found.title = format!("{subject} {} {verb}", row.spec_at(revision).1.version);
         found.text = match cause.streak {
+            _ if self.state.serves_earlier_version(self.tenant, job) => {
+                format!("{}; the earlier version runs", cut(cause.text, MESSAGE_MAX))
+            }
             Some(streak) => {
                 format!("{} ({} times so far)", cut(cause.text, MESSAGE_MAX), streak.count)
             }

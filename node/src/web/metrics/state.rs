@@ -60,7 +60,10 @@ impl<'a> Scrape<'a> {
         out.of("muster_deployment_status", help, states);
         let total = all().map(|(labels, row)| (labels, row.counts.total as f64));
         out.of("muster_deployment_jobs", "Jobs that a deployment asks for.", total);
-        let running = all().map(|(labels, row)| (labels, row.counts.running as f64));
+        let running = self.deployments().map(|(tenant, row)| {
+            let earlier = self.state.running_earlier(tenant, &row.meta.name, None);
+            (own(tenant, &row.meta.name), (row.counts.running + earlier) as f64)
+        });
         out.of("muster_deployment_jobs_running", "Jobs of a deployment that run.", running);
         let halted = all().map(|(labels, row)| {
             let phase = row.rollout.as_ref().map(|rollout| &rollout.phase);
