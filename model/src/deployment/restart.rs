@@ -41,6 +41,8 @@ pub struct Restart {
     pub soaks_until: Option<Timestamp>,
     /// The failure that has halted it; may be empty.
     pub failure: String,
+    /// The begin of its wave, or its last failure: earlier flapping does not count. It is 0 below feature level 17.
+    pub watched_since: crate::Added<1711, Timestamp>,
 }
 
 /// The place of a cluster in a restart.
@@ -219,9 +221,16 @@ pub fn restart_step(
         (with(Some(RestartPhase::Awaited)), with(Some(RestartPhase::Queued)), with(None));
     let jobs = awaited.iter().flat_map(|at| restart.jobs(state, at));
     let mut jobs = jobs.filter(|(key, job)| !is_due(state, key, job));
-    if let Some((key, text)) = jobs.find_map(|(key, job)| Some((key, breakage(job)?))) {
+    // A job that keeps flapping would interrupt the soak time forever.
+    let flapping =
+        |job: &Job| restart.soaks_until.and_then(|_| job.flapping(*restart.watched_since));
+    let is_timed = state.globals.feature_level >= crate::LEVEL_V0_17;
+    let watched_since = crate::Added(if is_timed { now } else { Timestamp::default() });
+    if let Some((key, text)) =
+        jobs.find_map(|(key, job)| Some((key, breakage(job).or_else(|| flapping(job))?)))
+    {
         let failure = format!("cluster {}: app {}: {text}", key.cluster, key.application);
-        return changed(Restart { failure, soaks_until: None, ..restart.clone() });
+        return changed(Restart { failure, soaks_until: None, watched_since, ..restart.clone() });
     }
     let interrupted = || {
         restart.soaks_until.and_then(|_| changed(Restart { soaks_until: None, ..restart.clone() }))
@@ -272,6 +281,6 @@ pub fn restart_step(
     let Some((wave, clusters)) = candidates.next_wave(state, row.waves(), restart.wave) else {
         return interrupted();
     };
-    let next = Restart { wave, soaks_until: None, ..restart.clone() };
+    let next = Restart { wave, soaks_until: None, watched_since, ..restart.clone() };
     step(Some(next), clusters.into_iter().map(turn).collect())
 }

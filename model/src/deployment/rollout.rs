@@ -114,6 +114,11 @@ impl Rollout {
         self.halt.0.clone().unwrap_or_else(|| crate::legacy_text::halt_cause(&self.reason))
     }
 
+    /// The begin of its present wave.
+    pub(crate) fn wave_began_at(&self) -> Timestamp {
+        self.began.get(&self.wave).copied().unwrap_or_default()
+    }
+
     /// Whether a failure has halted it.
     pub fn has_failed(&self) -> bool {
         matches!(self.phase, RolloutPhase::Held | RolloutPhase::Paused)

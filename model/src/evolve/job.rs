@@ -151,8 +151,8 @@ impl StateWriter<'_> {
             // It may be the server of a database.
             self.state.dirty.task_clusters.insert((key.tenant.clone(), key.cluster.clone()));
         }
-        let now = self.context.time;
-        let remembers = self.context.feature_level >= crate::LEVEL_V0_16;
+        let (now, level) = (self.context.time, self.context.feature_level);
+        let remembers = level >= crate::LEVEL_V0_16;
         self.change_job(key, |job| {
             let mut placements = job.placements.iter_mut();
             let Some(placement) = placements.find(|p| p.assignment == assignment) else { return };
@@ -167,7 +167,7 @@ impl StateWriter<'_> {
             }
             let before = placement.current.replace(current.clone());
             if let Some(before) = before.filter(|_| remembers && placement.scheduled.active) {
-                job.note_report(&before, current, now);
+                job.note_report(&before, current, now, level);
             }
         });
     }

@@ -278,6 +278,10 @@ fn begun(state: &State, (tenant, row): (&Name, &Deployment), wave: u32, names: &
 
 fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Rollout) -> Changes {
     let runs = row.workload_revision;
+    let flapping = rollout.failed_on().filter(|cluster| {
+        let mut jobs = state.jobs_of_deployment_cluster(tenant, &row.meta.name, cluster);
+        jobs.any(|(_, job)| job.has_flapped(rollout.wave_began_at()))
+    });
     if rollout.phase == RolloutPhase::Held {
         (rollout.wave, rollout.began, rollout.has_run) = Default::default();
     }
@@ -288,7 +292,9 @@ fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Roll
     let crashing = crashing_jobs(state, tenant, row);
     let failed = targeted(state, tenant, &row.meta.name).into_iter().filter(|(at, part)| {
         seen && row.revision_on(part) == runs
-            && (part.state == DeploymentState::Error || crashing.contains_key(&at.2))
+            && (part.state == DeploymentState::Error
+                || crashing.contains_key(&at.2)
+                || flapping.as_ref() == Some(&at.2))
     });
     let change = PartChange::Release { runs, awaited: Some(false), clears_wave: false };
     failed.map(|(at, _)| (at.2.clone(), change.clone())).collect()

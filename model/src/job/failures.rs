@@ -3,12 +3,15 @@
 //! It follows from the sequence of reports alone. So it works with agents of any release, and with the reports that a host
 //! has kept while it was out of contact. Failed starts in a row count once: the job's error shows them.
 
-use crate::{CurrentState, Job, JobError, Phase, Revision, Streak, Timestamp};
+use super::counts::runs_current_spec;
+use crate::{Added, CurrentState, Job, JobError, Phase, Revision, Streak, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The reasons for which a program ends by its own fault.
 const CRASHES: [&str; 4] = ["CRASHED", "OOM", "UNHEALTHY", "COMPLETED"];
 const UNREADY: &str = "UNREADY";
+/// A job that loses its readiness this often in one wave does not get another soak time.
+const FLAPS_MAX: usize = 3;
 
 /// Removes the agent's note about the next attempt, which was true when the agent wrote it. Deployed agents send these
 /// phrases, so they cannot change.
@@ -41,6 +44,8 @@ pub struct JobFailures {
     was_down: bool,
     /// Whether the job runs the program of that spec, because the update left it alone or was taken back.
     is_unchanged: bool,
+    /// The last times at which a stable run of the job's present spec lost its readiness, the oldest first.
+    flaps: Added<1710, Vec<Timestamp>>,
 }
 
 impl JobFailures {
@@ -93,7 +98,7 @@ impl JobFailures {
         } else if !goes_on {
             (self.since_update, self.is_unchanged) = (Streak::default(), false);
         }
-        self.crashes = Streak::default();
+        (self.crashes, self.flaps) = Default::default();
         if !goes_on {
             (self.reason, self.text) = Default::default();
         }
@@ -125,6 +130,7 @@ impl Job {
         before: &CurrentState,
         after: &CurrentState,
         now: Timestamp,
+        feature_level: u32,
     ) {
         // The version that a rollback replaces says nothing about the one before.
         if after.spec_revision > self.workload.spec_revision {
@@ -152,6 +158,16 @@ impl Job {
         if (counts || was_unready) && is_ordered && CRASHES.contains(&error.reason.as_str()) {
             failures.crashes.add(now);
         }
+        // The reports that a host has kept while it was away may be days apart, and its link may have been the cause.
+        let is_flap = error.reason == UNREADY
+            && before.stable
+            && before.number.session == after.number.session;
+        if is_flap && is_ordered && feature_level >= crate::LEVEL_V0_17 {
+            failures.flaps.0.push(now);
+            if failures.flaps.len() > FLAPS_MAX {
+                failures.flaps.0.remove(0);
+            }
+        }
         if counts && is_ordered {
             failures.since_update.add(now);
         } else if counts {
@@ -163,6 +179,21 @@ impl Job {
             failures.reason.clone_from(&error.reason);
             failures.text.clone_from(&error.text);
         }
+    }
+
+    /// Whether it has lost its readiness repeatedly since a time.
+    pub(crate) fn has_flapped(&self, since: Timestamp) -> bool {
+        self.failures.as_deref().is_some_and(|failures| {
+            failures.flaps.iter().filter(|at| **at >= since).count() >= FLAPS_MAX
+        })
+    }
+
+    /// Its trouble if it has flapped since a time, and does not run for that reason now. A reboot or a restart is another.
+    pub(crate) fn flapping(&self, since: Timestamp) -> Option<String> {
+        let JobFailures { flaps, reason, text, .. } = self.failures.as_deref()?;
+        let is_down = flaps.last() == Some(&self.progress_since) && !runs_current_spec(self);
+        (self.active && is_down && self.has_flapped(since))
+            .then(|| format!("keeps losing its readiness: {reason}: {}", without_retry_note(text)))
     }
 
     /// The time until which its failures are a problem, even while it runs.

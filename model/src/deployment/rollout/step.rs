@@ -79,7 +79,7 @@ pub fn rollout_step(
         !(outcome.has_slow || outcome.has_break) || outcome.is_proven && !rest.is_empty()
     });
     let Some(outcome) = outcome else {
-        return soaks_until.map(|_| RolloutStep::Interrupt);
+        return soaks_until.map(|_| interruption(state, &updated, rollout.wave_began_at()));
     };
     let wave = (rollout.wave as usize).checked_sub(1).and_then(|wave| row.waves().get(wave));
     let soak_ms = wave.filter(|_| !rest.is_empty()).map_or(0, |wave| wave.soak_ms);

@@ -204,6 +204,76 @@ fn rollout_goes_on_after_lost_readiness_late_reports_or_crashes_on_one_of_many_c
     }
 }
 
+const UNREADY: Reports<'_> = &[(Phase::Starting, Some(("UNREADY", 0)))];
+const READY: Reports<'_> = &[(Phase::Running, None)];
+
+impl Fleet {
+    /// A fleet whose first wave of eleven clusters is watched for a day.
+    fn soaking(level: u32, on_failure: model::OnFailure) -> Self {
+        let (mut fleet, mut update) = (Self::running(), shop("two"));
+        (fleet.level, fleet.state.globals.feature_level) = (level, level);
+        let Command::ApplyDeployment { spec, .. } = &mut update else { unreachable!() };
+        let clusters = model::WaveClusters::Count(11);
+        spec.strategy.waves.0 = vec![model::Wave { clusters, soak_ms: 24 * 60 * MINUTE_MS }];
+        spec.strategy.on_failure.0 = on_failure;
+        fleet.user(update);
+        fleet.settle(|_| false);
+        fleet
+    }
+
+    /// Lets the job of c01 go down after two hours, and return. The rollout takes a step after each.
+    fn interrupt(&mut self, down: Reports<'_>) {
+        for (pause_ms, reports) in [(120 * MINUTE_MS, down), (0, READY)] {
+            self.play(pause_ms, reports);
+            self.advance_rollout();
+        }
+    }
+
+    fn is_soaking(&self) -> bool {
+        matches!(self.rollout_phase(), Some(RolloutPhase::Soaking(_)))
+    }
+}
+
+#[test]
+fn flapping_probe_fails_the_update_from_level_17() {
+    for level in [model::LEVEL_V0_16, model::LEVEL_V0_17] {
+        let mut fleet = Fleet::soaking(level, model::OnFailure::Rollback);
+        (0..2).for_each(|_| fleet.interrupt(UNREADY));
+        assert!(fleet.is_soaking());
+        fleet.interrupt(UNREADY);
+        assert_eq!(fleet.rollout_phase() == Some(RolloutPhase::Held), level == model::LEVEL_V0_17);
+    }
+}
+
+#[test]
+fn reboots_restarts_and_lost_contact_are_no_flapping() {
+    let mut fleet = Fleet::soaking(model::LEVEL_V0_17, model::OnFailure::Rollback);
+    for _ in 0..3 {
+        fleet.interrupt(&[(Phase::Stopping, None), UNREADY[0]]);
+        for first_report in [&[(Phase::Starting, Some(("GUARD_LOST", 1)))][..], UNREADY] {
+            fleet.lose("h01", 0);
+            fleet.reconnect();
+            fleet.interrupt(first_report);
+        }
+    }
+    assert!(fleet.is_soaking());
+}
+
+#[test]
+fn resumed_update_no_longer_waits_for_the_flapping_cluster() {
+    let mut fleet = Fleet::soaking(model::LEVEL_V0_17, model::OnFailure::Pause);
+    (0..3).for_each(|_| fleet.interrupt(UNREADY));
+    assert_eq!(fleet.rollout_phase(), Some(RolloutPhase::Paused));
+    fleet.user(Command::PauseRollout {
+        tenant: name("acme"),
+        deployment: name("shop"),
+        paused: false,
+    });
+    fleet.advance_rollout();
+    fleet.interrupt(UNREADY);
+    assert!(fleet.is_soaking());
+}
+
 #[test]
 fn rollout_goes_on_if_the_job_crashed_as_often_before() {
     let mut fleet = fleet();
