@@ -1,14 +1,4 @@
-// Rewords the texts of control nodes for the console. Stored texts cannot change, and programs read the others.
-
-/**
- * A status with replicas instead of partitions, and with a failure before its effect, as `cli/src/render/wording.rs` words it.
- * @param {string} [text]
- */
-export const plain = (text = "") =>
-  text
-    .replace(/held: generation (\d+) runs, since the update failed on /, "update failed, generation $1 keeps running: ")
-    .replace(/( of \d+) partitions running/g, "$1 replicas running")
-    .replace(/\b(app \S+) partition /g, "$1 replica ");
+// Rewords remedies for the console, which has forms instead of flags.
 
 /** @type {[RegExp, string][]} The flags in remedies, with the words for the same step in a form. */
 const FLAGS = [

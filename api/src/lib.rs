@@ -6,7 +6,7 @@
 //! rpc, from the protos), [`status`] and [`reason`] (errors on the wire and at the client),
 //! [`page`], [`selector`] and [`request_id`] (small text formats inside messages), [`json`]
 //! (messages for people), [`rpc`] (a marker for each method), [`rest`] (calls as HTTP with JSON),
-//! [`job_reason`] (reasons why jobs do not run), [`limits`], [`network`]
+//! [`job_reason`] (reasons why jobs do not run), [`wording`] (statuses for people), [`limits`], [`network`]
 //! (connections between machines: TCP here, simulated in the simulation).
 
 pub mod access;
@@ -34,6 +34,7 @@ mod secret;
 pub mod selector;
 pub mod status;
 pub mod usage;
+pub mod wording;
 
 pub use network::{
     AcceptConfig, BoxFuture, BoxStream, CallerConnection, GrpcConfig, Incoming, Network, Tcp,

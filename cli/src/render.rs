@@ -5,17 +5,20 @@
 mod columns;
 mod table;
 mod text;
-mod wording;
 
-pub(crate) use api::job_reason::without_retry_note;
+pub(crate) use api::{
+    job_reason::without_retry_note,
+    wording::{for_people as plain, held_update},
+};
 pub(crate) use columns::{
     AGE, Column, JOB_ON_HOST, NAME, column, columns, detail, job_name, member_columns, phase,
     placement, reason, short_digest,
 };
 pub(crate) use table::cells;
-pub(crate) use text::{age, arguments, count_ages_from, pairs, shown_ago, time_left, word, words};
+pub(crate) use text::{
+    age, arguments, count_ages_from, pairs, shown_ago, status, time_left, word, words,
+};
 pub use text::{bytes, duration, number};
-pub(crate) use wording::{held_update, plain};
 
 use crate::{
     failure::{Failure, exit},

@@ -11,7 +11,6 @@ import { authorLink } from "../parts/names.js";
 import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
 import { UsageHistory } from "../parts/usage/history.js";
 import { author, clock, count, defused, duration, number, sourceOf, span, sum } from "../text.js";
-import { plain } from "../wording.js";
 import { more, pause, retry, rollBack, rollBackButton } from "./deployment-actions.js";
 import { managedNotice } from "./git/managed.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
@@ -201,7 +200,7 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
           "Status",
           null,
           facts([
-            ["Jobs", plain(found.status.text)],
+            ["Jobs", found.status.shown_text ?? found.status.text],
             ["Downloads", downloads(found)],
             ["Progress deadline", found.spec.strategy.progress_deadline_ms && span(found.spec.strategy.progress_deadline_ms)],
             ["After a failure", found.spec.strategy.on_failure === "pause" ? "The update pauses." : "The update is rolled back."],
@@ -304,7 +303,7 @@ function failure(found, problem, log) {
       ),
     ),
     facts([
-      ["Reason", h("code", null, problem.reason && h("span.fail", null, `${problem.reason} `), plain(problem.text))],
+      ["Reason", h("code", null, problem.reason && h("span.fail", null, `${problem.reason} `), problem.shown_text ?? problem.text)],
       ["In common", compared && [sharedLabels(problem), h("span.dim", null, compared)]],
       [
         "Effect",
@@ -341,7 +340,7 @@ const generation = ({ generation: own, package: version, note, result, changes }
       note?.reason && h("p.note", null, `“${defused(note.reason)}”`),
       note?.ran_at
         ? h("p.note", null, `Ran on all clusters after ${duration(Date.parse(note.ran_at) - Date.parse(note.at))}`)
-        : note?.failure && h("p.note.clamp", null, plain(note.failure)),
+        : note?.failure && h("p.note.clamp", null, note.shown_failure ?? note.failure),
       at < 2 ? diff(changes, 6) : changes.length > 0 && h("details", null, h("summary.note", null, count(changes.length, "change")), diff(changes, 50)),
     ),
   );

@@ -10,7 +10,6 @@ import { chooser } from "../parts/fields.js";
 import { openCluster } from "../parts/list.js";
 import { named } from "../parts/world.js";
 import { age, clock, count, number, sum } from "../text.js";
-import { plain } from "../wording.js";
 import { rollBackButton } from "./deployment-actions.js";
 import { addHosts } from "./hosts.js";
 
@@ -109,7 +108,7 @@ export function problemItem(problem) {
       "div",
       null,
       isHere ? h("b", null, problem.title) : h("a", { href }, h("b", null, problem.title)),
-      h("p.clamp", null, plain(problem.text)),
+      h("p.clamp", null, problem.shown_text ?? problem.text),
       problem.shared.length > 0 && h("p", null, "All have ", sharedLabels(problem)),
       !problem.id.startsWith("control/") && causesView(problem),
     ),

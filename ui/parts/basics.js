@@ -4,7 +4,7 @@ import { details, download } from "../api.js";
 import { app, asked, link, obstacle, toast } from "../app.js";
 import { h } from "../dom.js";
 import { capital, number, pairs, sentence, sum } from "../text.js";
-import { plain, withoutFlags } from "../wording.js";
+import { withoutFlags } from "../wording.js";
 import { withImageNames } from "./image.js";
 
 /** @import * as v1 from "../v1.js" */
@@ -160,7 +160,7 @@ export function problem(error) {
       "p",
       null,
       Boolean(cause.line) && cause.file !== "form" && `${cause.file}, line ${cause.line}: `,
-      h("b", null, sentence(withoutFlags(plain(cause.message)))),
+      h("b", null, sentence(withoutFlags(cause.message))),
       " ",
       sentence(withoutFlags(cause.remedy ?? "")),
     );

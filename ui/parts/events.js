@@ -4,7 +4,6 @@ import { call } from "../api.js";
 import { app, asked, here, resource } from "../app.js";
 import { h } from "../dom.js";
 import { clock } from "../text.js";
-import { plain } from "../wording.js";
 import { card, diff, empty } from "./basics.js";
 import { listView, loadList } from "./list.js";
 import { Log } from "./log.js";
@@ -27,7 +26,7 @@ export function feed(events, isShort) {
       "li",
       { key: `${event.revision} ${event.resource}` },
       h("time", null, isShort ? clock(event.time).slice(-5) : clock(event.time)),
-      h("div", null, h("p", { class: isShort && "cut" }, resourceLink(event.resource), ` ${plain(event.event)}`, by), !isShort && diff(event.changes, 6)),
+      h("div", null, h("p", { class: isShort && "cut" }, resourceLink(event.resource), ` ${event.shown_event ?? event.event}`, by), !isShort && diff(event.changes, 6)),
     );
   };
   return h("ol.feed", { class: !isShort && "dated", "data-steady": true }, events.map(entry));

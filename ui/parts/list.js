@@ -4,7 +4,6 @@ import { ApiError, call } from "../api.js";
 import { app, asked, here, link, narrow, reloadSoon } from "../app.js";
 import { h } from "../dom.js";
 import { age, count, number } from "../text.js";
-import { plain } from "../wording.js";
 import { empty, HEALTH, icon, labels, legend, problem, state, table } from "./basics.js";
 import { chooser } from "./fields.js";
 import { hasUsage, usageColumns, usageNotes, usageOrders } from "./usage/columns.js";
@@ -57,7 +56,7 @@ export const RESTARTS = ["Restarts", ({ restarts }) => h("span", { class: !resta
 /** @type {Record<string, Column<v1.FleetRow>>} */
 const COMMON = {
   state: ["State", (row) => state(HEALTH[row.health].tone, row.state === "lost" ? HEALTH.lost.word : row.state)],
-  detail: ["Detail", ({ detail, last_failure: last }) => plain(detail) || (last && `Last failure: ${failureText(last)}`), "dim text roomy"],
+  detail: ["Detail", ({ detail, shown_detail: shown, last_failure: last }) => (shown ?? detail) || (last && `Last failure: ${failureText(last)}`), "dim text roomy"],
   since: ["For", (row) => age(row.since), "dim num right roomy"],
   labels: ["Labels", (row) => labels(row.labels), "text roomy"],
   host: ["Host", (row) => reference("hosts", row.host), "roomy"],

@@ -7,7 +7,7 @@ use super::{
     package::{env_from_proto, env_to_proto, values_from_proto},
     rollout,
 };
-use crate::{resource, v1};
+use crate::{resource, v1, wording};
 use model::{
     Counts, Dependencies, Deployment, DeploymentCluster, DeploymentRevision, DeploymentSpec,
     DeploymentState, Key, Name, Override, ProcessOverride, ProductHistory, StabilizingJobs,
@@ -85,7 +85,8 @@ fn present_note(
 ) -> Option<v1::GenerationNote> {
     let mut note = rollout::note_to_proto(note)?;
     if let Some(failed) = rollout.filter(|own| own.has_failed() && note.failure.is_empty()) {
-        note.failure.clone_from(&failed.reason);
+        (note.failure, note.shown_failure) =
+            (failed.reason.clone(), wording::shown(&failed.reason));
     }
     Some(note)
 }
@@ -166,9 +167,11 @@ pub fn add_upcoming(status: &mut Option<v1::Status>, upcoming: &UpcomingChanges,
     }
 }
 
-/// Adds the number of jobs that serve with an earlier version.
-pub fn add_earlier(counts: &mut Option<v1::Counts>, earlier: u64) {
-    counts.get_or_insert_default().running_earlier = (earlier > 0).then_some(earlier);
+/// Adds the number of jobs that serve with an earlier version, and words the status anew. Call it after all other additions.
+pub fn add_shown(status: &mut Option<v1::Status>, counts: &mut Option<v1::Counts>, earlier: u64) {
+    let (Some(status), Some(counts)) = (status, counts) else { return };
+    counts.running_earlier = (earlier > 0).then_some(earlier);
+    status.shown_text = wording::shown_status(&status.text, counts);
 }
 
 pub(crate) fn targets_to_proto(targets: &Targets) -> v1::Targets {

@@ -58,6 +58,7 @@ pub(crate) fn status_to_proto(status: &Status) -> v1::Status {
         }
         .into(),
         text: text.clone(),
+        shown_text: crate::wording::shown(text),
         since: (*since != Timestamp::default()).then(|| field::time(*since)),
         retryable: *retryable,
         attempt: *attempt,

@@ -174,5 +174,13 @@ pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
 pub fn note_to_proto(note: &GenerationNote) -> Option<v1::GenerationNote> {
     let GenerationNote { by, at, reason, ran_at, failure, .. } = note.clone();
     let (at, ran_at) = (Some(field::time(at)), ran_at.map(field::time));
-    (!by.is_empty()).then_some(v1::GenerationNote { by, at, reason, ran_at, failure })
+    let shown_failure = crate::wording::shown(&failure);
+    (!by.is_empty()).then_some(v1::GenerationNote {
+        by,
+        at,
+        reason,
+        ran_at,
+        failure,
+        shown_failure,
+    })
 }

@@ -52,7 +52,7 @@ pub(crate) const RUNNING: Column = column("RUNNING", |resource| {
     let count = |field: &str| number(&resource["counts"][field]);
     format!("{}/{}", count("running") + count("running_earlier"), count("total"))
 });
-const STATUS: Column = column("STATUS", |resource| word(&resource["status"]["text"]));
+const STATUS: Column = column("STATUS", super::status);
 
 const TENANT: &[Column] =
     &[NAME, column("DISPLAY NAME", |tenant| word(&tenant["display_name"])), STATUS, AGE];

@@ -37,6 +37,11 @@ pub(crate) fn word(value: &Value) -> String {
     }
 }
 
+/// The status of a resource in the words of the node. One before release 0.17 sends only the stored text.
+pub(crate) fn status(resource: &Value) -> String {
+    word(resource["status"].get("shown_text").unwrap_or(&resource["status"]["text"]))
+}
+
 /// Reads a number that may be a JSON string.
 pub fn number(value: &Value) -> u64 {
     value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or(0)

@@ -289,6 +289,7 @@ impl<'a> FleetView<'a> {
             reason: found.reason.to_owned(),
             health: found.health.into(),
             text: cut(&found.text, TEXT_MAX),
+            shown_text: api::wording::shown(&found.text).map(|text| cut(&text, TEXT_MAX)),
             title: found.title,
             id: found.id,
             rollback_to: found.rollback_to,

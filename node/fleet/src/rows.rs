@@ -161,7 +161,15 @@ impl<'a> ListItem<'a> {
             }
             _ => 0,
         };
+        let counts = v1::Counts {
+            total: row.total(),
+            running: row.ready(),
+            running_earlier: Some(earlier),
+            ..Default::default()
+        };
+        let shown = api::wording::shown_status(&row.detail, &counts);
         v1::FleetRow {
+            shown_detail: shown.map(|text| cut(&text, DETAIL_MAX)),
             ready: row.ready.map(|ready| ready + earlier),
             state: row.state.to_lowercase().replace('_', " "),
             detail: cut(&row.detail, DETAIL_MAX),

@@ -8,7 +8,7 @@ use api::{
     convert::{
         self,
         computed::add_deletion,
-        deployment::{add_earlier, add_upcoming},
+        deployment::{add_shown, add_upcoming},
         draft,
     },
     selector::Selector,
@@ -77,7 +77,11 @@ impl Service for Deployments {
                 let mut message = convert::deployment::to_proto(tenant, row);
                 add_upcoming(&mut message.status, &upcoming.of(name, None), now);
                 add_deletion(state, &key, message.meta.as_ref(), &mut message.status);
-                add_earlier(&mut message.counts, state.running_earlier(tenant, name, None));
+                add_shown(
+                    &mut message.status,
+                    &mut message.counts,
+                    state.running_earlier(tenant, name, None),
+                );
                 (key, message)
             })))
         });
@@ -267,7 +271,11 @@ fn parts<'a>(
         if let (Some(status), Some(remaining)) = (&mut message.status, remaining) {
             (status.text, status.waits_for_lost_hosts) = (remaining.text, remaining.has_lost_hosts);
         }
-        add_earlier(&mut message.counts, state.running_earlier(tenant, name, Some(cluster)));
+        add_shown(
+            &mut message.status,
+            &mut message.counts,
+            state.running_earlier(tenant, name, Some(cluster)),
+        );
         (key, message)
     })))
 }

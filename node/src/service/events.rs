@@ -148,11 +148,12 @@ impl Reader<'_> {
         }
         let passing = entry.changes.iter().rev().filter(|change| self.filter.passes_event(change));
         let mut notable = passing.filter_map(|change| Some((change, events::text(change)?)));
-        let event = |resource, event, changes| v1::Event {
+        let event = |resource, event: String, changes| v1::Event {
             revision: entry.revision.0,
             time: time_to_proto(entry.time),
             caller: entry.caller.to_string(),
             resource,
+            shown_event: api::wording::shown(&event),
             event,
             changes,
         };

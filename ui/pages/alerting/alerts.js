@@ -5,7 +5,6 @@ import { app, asked, definePage, here, link, narrow, reloadSoon } from "../../ap
 import { h } from "../../dom.js";
 import { action, empty, HEALTH, head, icon, mark, segments } from "../../parts/basics.js";
 import { age, capital, clock, count, number, sentence, some } from "../../text.js";
-import { plain } from "../../wording.js";
 import { pageOf, sharedLabels } from "../overview.js";
 import { silence } from "./silences.js";
 
@@ -90,7 +89,7 @@ function item(alert) {
       "div",
       null,
       problem?.id ? h("a", { href: pageOf(problem)[1] }, h("b", null, title)) : h("b", null, title),
-      problem?.text && h("p.clamp", null, plain(problem.text)),
+      problem?.text && h("p.clamp", null, problem.shown_text ?? problem.text),
       problem && problem.shared.length > 0 && h("p", null, "All have ", sharedLabels(problem)),
       note && h("p", null, sentence(note)),
       silenced_by.length > 0 && h("p", null, `${count(silenced_cases, "case")} silenced by`, silenced_by.map(silencer)),

@@ -8,7 +8,6 @@ import { filterField } from "../../parts/list.js";
 import { resourceLink } from "../../parts/names.js";
 import { getObject } from "../../parts/objects.js";
 import { author, capital, clock, count, defused, duration, number, sentence, shortId } from "../../text.js";
-import { plain } from "../../wording.js";
 import { approve, more, pause, reset, sync } from "./actions.js";
 import { METHOD, sourceForm } from "./form.js";
 
@@ -241,7 +240,7 @@ function commitsView({ commits, applied }) {
           commit === lastApplied && at > 0 && ", last applied",
           commit.author && `, by ${commit.author}`,
           commit.revision > 0 && approved_by && `, approved by ${author(approved_by)}`,
-          commit.detail && `. ${sentence(plain(commit.detail))}`,
+          commit.detail && `. ${sentence(commit.detail)}`,
         ),
         errors.length > 0 && folded(count(errors_total, "error"), isOpen, h("div.alert", null, mark("fail"), h("div", null, errors.map(errorView), rest))),
         removals.length > 0 &&

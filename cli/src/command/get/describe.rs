@@ -227,7 +227,7 @@ fn deployment_state(deployment: &Value) -> Vec<Fact> {
             ),
         ),
         ("Running", running),
-        ("Reason", word(&status["text"])),
+        ("Reason", render::status(deployment)),
         ("Rollout", rollout(deployment)),
         ("Next", next_of_deployment(deployment).unwrap_or_default()),
     ]

@@ -71,6 +71,10 @@ fn a_site_that_falls_back_in_a_wave_runs_and_its_wave_has_failed() {
         fleet.fall_back(before, true);
         fleet.assert_site(Health::Degraded, 1);
         assert_eq!(fleet.first_row("deployments").health(), health, "{on_failure:?}");
+        let row = fleet.first_row("deployments");
+        assert!(row.detail.contains("partitions running"), "programs see the stored text");
+        let running = format!("{} of 12 replicas running", row.ready());
+        assert!(row.shown_detail().ends_with(&running), "{row:?}");
         assert_eq!(fleet.report().waves[0].result, "failed");
     }
 }

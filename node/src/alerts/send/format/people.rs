@@ -54,7 +54,7 @@ fn details(alert: &Alert) -> Vec<String> {
         id => format!("{id}, {}", alert.severity.as_str()),
     };
     let facts = [
-        ("Details", text(alert)),
+        ("Details", api::wording::for_people(&text(alert))),
         ("Last lines", alert.logs_command.clone()),
         ("Affected", affected),
         ("Shared labels", list(&alert.shared_labels)),
