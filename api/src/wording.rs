@@ -6,7 +6,7 @@
 use crate::v1;
 
 /// The generation that runs after a failed update, and the place and cause of that failure.
-pub fn held_update(text: &str) -> Option<(&str, &str)> {
+fn held_update(text: &str) -> Option<(&str, &str)> {
     text.split_once("held: generation ")?.1.split_once(" runs, since the update failed on ")
 }
 

@@ -6,13 +6,10 @@ mod columns;
 mod table;
 mod text;
 
-pub(crate) use api::{
-    job_reason::without_retry_note,
-    wording::{for_people as plain, held_update},
-};
+pub(crate) use api::{job_reason::without_retry_note, wording::for_people as plain};
 pub(crate) use columns::{
-    AGE, Column, JOB_ON_HOST, NAME, column, columns, detail, job_name, member_columns, phase,
-    placement, reason, short_digest,
+    AGE, Column, JOB_ON_HOST, NAME, RUNNING, column, columns, detail, job_name, member_columns,
+    phase, placement, reason, short_digest,
 };
 pub(crate) use table::cells;
 pub(crate) use text::{

@@ -111,3 +111,20 @@ fn the_manual_has_the_role_of_each_call() {
     let missing: Vec<_> = missing.map(|(path, _)| path.to_string()).collect();
     compare("docs/permissions.md names each call", &missing, &[]);
 }
+
+/// The exceptions convert the state, judge simulated fleets, or stand in for the verdict of older nodes.
+#[test]
+fn only_the_verdict_says_whether_a_change_is_done() {
+    let mut found = users("", &["DeploymentState::Running", "[\"state\"] == \"RUNNING\""]);
+    found.retain(|name| !name.starts_with("model/") && !name.starts_with("node/fleet/"));
+    let known = [
+        "api/src/convert/deployment.rs",
+        "api/src/convert/release.rs",
+        "cli/src/command/status.rs",
+        "cli/src/command/wait/older_nodes.rs",
+        "simulation/src/scenario/grammar.rs",
+        "what_if/src/report.rs",
+        "what_if/src/synthetic_cluster.rs",
+    ];
+    compare("use FleetView::progress", &found, &known);
+}

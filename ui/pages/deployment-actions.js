@@ -16,7 +16,7 @@ import { muster, sentence } from "../text.js";
  */
 export function rollBack({ meta: { name, resource } }, { generations, rollback_to: offered }) {
   // The default names a generation: "the one before" would mean another one after somebody else's rollback.
-  const values = { to: String(offered ?? ""), reason: "" };
+  const values = { to: String(offered ?? ""), with_targets: false, reason: "" };
   const earlier = generations.slice(1).map((generation) => [generation.generation, `${generation.generation}: ${generation.package}, ${generation.result}`]);
   const choices = { ...(offered === undefined && { "": "Choose one" }), ...(offered === 0 && { 0: "The one before" }), ...Object.fromEntries(earlier) };
   propose({
@@ -26,13 +26,14 @@ export function rollBack({ meta: { name, resource } }, { generations, rollback_t
     name,
     fields: () => [
       field("To generation", values, "to", { choices, note: !values.to && "No earlier generation with other settings is known to work." }),
+      tick("Also restore the targets of that generation", values, "with_targets"),
       field("Reason", values, "reason"),
     ],
     change: () =>
       values.to
         ? {
-            calls: [step("Deployments/Rollback", { resource, generation: values.to, reason: values.reason })],
-            command: muster("rollback", name, values.to !== "0" && `--to=${values.to}`, values.reason && `--reason=${values.reason}`),
+            calls: [step("Deployments/Rollback", { resource, generation: values.to, with_targets: values.with_targets, reason: values.reason })],
+            command: muster("rollback", name, values.to !== "0" && `--to=${values.to}`, values.with_targets && "--with-targets", values.reason && `--reason=${values.reason}`),
           }
         : null,
   });

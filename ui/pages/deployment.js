@@ -10,7 +10,7 @@ import { listView, loadList, loadRow, openCluster, otherVersions, RESTARTS } fro
 import { authorLink } from "../parts/names.js";
 import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
 import { UsageHistory } from "../parts/usage/history.js";
-import { author, clock, count, defused, duration, number, sourceOf, span, sum } from "../text.js";
+import { author, clock, count, defused, duration, number, sentence, sourceOf, span, sum } from "../text.js";
 import { more, pause, retry, rollBack, rollBackButton } from "./deployment-actions.js";
 import { managedNotice } from "./git/managed.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
@@ -200,6 +200,7 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
           "Status",
           null,
           facts([
+            ["Newest change", verdict(found)],
             ["Jobs", found.status.shown_text ?? found.status.text],
             ["Downloads", downloads(found)],
             ["Progress deadline", found.spec.strategy.progress_deadline_ms && span(found.spec.strategy.progress_deadline_ms)],
@@ -212,6 +213,17 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
       card("History", null, h("ol.history", null, generations.map(generation))),
     ),
   ];
+}
+
+/**
+ * The answer that `--wait` gives too.
+ * @param {v1.Deployment} found
+ */
+function verdict({ progress }) {
+  const { state, text } = progress?.verdict ?? {};
+  const absent = progress?.absent_total ? `, except on ${count(progress.absent_total, "cluster")} fully or partly out of contact` : "";
+  const words = { done: `It runs${absent}.`, working: "It is on its way.", needs_person: "It needs an operator.", failed: "It has failed." };
+  return state && [h("b", null, words[state]), state !== "done" && ` ${sentence(text ?? "")}`];
 }
 
 /** @param {v1.Deployment} found */

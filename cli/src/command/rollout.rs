@@ -109,13 +109,11 @@ const CLUSTERS: &[Column] = &[
         |cluster| if cluster["wave"] == 0 { "-".to_owned() } else { word(&cluster["wave"]) },
     ),
     column("STATE", |cluster| word(&cluster["state"])),
-    column("RUNNING", |cluster| {
-        format!("{}/{}", number(&cluster["counts"]["running"]), number(&cluster["counts"]["total"]))
-    }),
+    render::RUNNING,
     column("IMAGES", |cluster| {
         if cluster["images"]["ready"] == true { "ready" } else { "-" }.to_owned()
     }),
-    column("STATUS", |cluster| word(&cluster["status"]["text"])),
+    column("STATUS", render::status),
 ];
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {

@@ -3,12 +3,14 @@
 mod backups;
 mod fallback;
 mod grants;
+mod intent;
 mod kept;
 mod plans;
 mod recurring;
 mod reservations;
 mod rollback;
 mod usage;
+mod verdict;
 mod versions;
 
 use super::testing::{Fleet, shop};

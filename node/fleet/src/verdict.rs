@@ -10,7 +10,7 @@ use api::{
         VerdictState::{self, Done, Failed, NeedsPerson, Working},
         WaitGoal,
     },
-    wording::for_people,
+    wording::{for_people, shown_status},
 };
 use model::{
     Deployment, DeploymentState, Name, RolloutPhase, RolloutProgress, RolloutStep, Timestamp,
@@ -44,7 +44,10 @@ impl FleetView<'_> {
     }
 
     fn of_newest_change(self, row: &Deployment, progress: &v1::DeploymentProgress) -> Verdict {
-        let (name, status) = (&row.meta.name, for_people(&row.status.text));
+        let (name, model::Counts { total, running, .. }) = (&row.meta.name, row.counts);
+        let running_earlier = Some(self.state.running_earlier(self.tenant, name, None));
+        let counts = v1::Counts { total, running, running_earlier, ..Default::default() };
+        let status = shown_status(&row.status.text, &counts).unwrap_or(row.status.text.clone());
         let rollout = row.rollout.as_deref();
         let phase = rollout.map(|rollout| rollout.phase);
         let cause =

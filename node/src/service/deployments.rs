@@ -48,6 +48,8 @@ impl Service for Deployments {
         let complete = move || {
             if let Ok(Key::Deployment(tenant, name)) = key {
                 add_upcoming(&mut found.status, &state.upcoming(&tenant).of(&name, None), now);
+                let earlier = state.running_earlier(&tenant, &name, None);
+                add_shown(&mut found.status, &mut found.counts, earlier);
                 let view = FleetView::new(&state, &tenant, now);
                 let row = state.deployment(&tenant, &name);
                 found.progress = row.map(|row| view.progress(row, outage_end, &change));

@@ -218,6 +218,7 @@ async fn rollback_applies_earlier_spec_as_new_generation() {
     node.decide(deployment("acme", "d1", spec("p1", "c1"))).await;
     let mut changed = spec("p1", "c1");
     changed.strategy.max_unavailable = 7;
+    changed.targets = model::Targets::Selector([("kind".to_owned(), "shop".to_owned())].into());
     node.decide(deployment("acme", "d1", changed)).await;
     let asked = v1::RollbackDeploymentRequest {
         resource: "tenants/acme/deployments/d1".to_owned(),
@@ -227,12 +228,12 @@ async fn rollback_applies_earlier_spec_as_new_generation() {
     let trial = v1::RollbackDeploymentRequest { validate_only: true, ..asked.clone() };
     let plan = deployments.rollback(trial).await.unwrap().into_inner();
     let fields: Vec<_> = plan.changes.iter().map(|change| change.field.as_str()).collect();
-    assert_eq!(fields, ["spec.strategy.maxUnavailable"]);
+    assert!(!fields.is_empty() && fields.iter().all(|own| own.starts_with("spec.targets")));
     assert_eq!(plan.forecast.unwrap().versions[0].after.as_deref(), Some("p1@1"));
     let done = deployments.rollback(asked.clone()).await.unwrap().into_inner();
     assert_eq!(done.rollback.unwrap().package, "p1@1");
     let found = deployment_of(&node, "acme", "d1");
-    assert_eq!((found.spec.strategy.max_unavailable, found.meta.generation), (1, 3));
+    assert_eq!((found.spec.strategy.max_unavailable, found.meta.generation), (7, 3));
 
     // A repeated request gets its first answer, even if its target is gone.
     let request_id = format!("{}-{:032x}", found.meta.created_at.0, 1);

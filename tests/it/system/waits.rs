@@ -94,6 +94,24 @@ fn failed_apply_fails_again_when_repeated_and_a_rollback_ends_the_failure() {
 }
 
 #[test]
+fn wait_fails_if_its_update_is_rolled_back() {
+    let cluster = running_till();
+    let generation =
+        || muster(&cluster, "get deployment/till -o json").json()["meta"]["generation"].take();
+    let first = generation();
+    let waited = std::thread::scope(|scope| {
+        let line = "deploy --name till --keep-version --env OTHER=1 --wait 2m";
+        let pipeline = scope.spawn(|| muster(&cluster, line));
+        until("the update is stored", 30, || generation() != first);
+        muster(&cluster, "rollback till --reason wrong").ok();
+        pipeline.join().unwrap()
+    });
+    assert!(waited.code == 4 && waited.stderr.contains("rolled back by operator:"), "{waited:?}");
+    muster(&cluster, "stop till --wait 2m").ok();
+    assert_eq!(muster(&cluster, "get jobs -o json").json()["items"][0]["phase"], "STOPPED");
+}
+
+#[test]
 fn failed_rollout_of_a_secret_is_a_failure_of_its_command() {
     let failed = muster(&running_till(), "secret set key value=bad --wait 2m");
     assert_eq!(failed.code, 4, "{failed:?}");
@@ -154,7 +172,7 @@ fn change_of_members_waits_until_the_jobs_run_on_them() {
     let second = host();
     assert_ne!(first, second);
     let nowhere = muster(&cluster, &format!("cluster remove-host north {second} --wait 1s"));
-    assert!(nowhere.code == 3 && nowhere.stderr.contains("error: job till/north"), "{nowhere:?}");
+    assert!(nowhere.code == 3 && nowhere.stderr.contains("deployment till is"), "{nowhere:?}");
     muster(&cluster, &format!("cluster add-host north {first} --wait 2m")).ok();
     assert_eq!(host(), first);
 

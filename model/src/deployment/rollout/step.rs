@@ -103,6 +103,17 @@ pub fn rollout_step(
         .map(|_| RolloutStep::Interrupt))
 }
 
+/// Ends a soak time early. A job that keeps flapping would do that forever, so it fails the update.
+fn interruption(state: &State, updated: &[Part<'_>], wave_began_at: Timestamp) -> RolloutStep {
+    let down =
+        updated.iter().filter(|(_, part)| *part.awaited && part.counts.running < part.counts.total);
+    let mut jobs = down.flat_map(|(at, _)| state.jobs_of_deployment_cluster(&at.0, &at.1, &at.2));
+    let flapping = jobs.find_map(|(key, job)| Some((key, job.flapping(wave_began_at)?)));
+    flapping.map_or(RolloutStep::Interrupt, |(JobKey { cluster, application, .. }, text)| {
+        fail(state, Some(cluster.clone()), format!("cluster {cluster}: app {application}: {text}"))
+    })
+}
+
 /// Gives the update at once to the clusters that have run it since before a restore of the control plane. If it takes
 /// another update back, it gives it to those that have that one.
 fn adoption(

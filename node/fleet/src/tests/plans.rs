@@ -14,7 +14,7 @@ use model::{
 use node_core::testing::{application, deployment, digest, draft, host, name, spec};
 use serde_json::json;
 
-fn connect(fleet: &mut Fleet, number: u8) {
+pub(super) fn connect(fleet: &mut Fleet, number: u8) {
     let profile = Box::new(HostProfile {
         capacity: Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 },
         drivers: [DriverKind::Exec, DriverKind::Container].into(),

@@ -1,5 +1,7 @@
 //! A source that manages the deployment of a small fleet whose agents the test plays.
 
+mod readers;
+
 use super::{Present, status_of};
 use crate::changes::drift;
 use api::{
@@ -291,22 +293,4 @@ fn problems_keep_their_keys_and_the_applied_commit_keeps_running() {
     let problem = Some(("UNREACHABLE".to_owned(), "no answer".to_owned()));
     record(&mut fleet, Vec::new(), |guard| SourceStep::Poll { guard, problem });
     assert_eq!(keys(&fleet), ["gitsources/stores/rejected", "gitsources/stores/unreadable"]);
-}
-
-#[test]
-fn commit_does_not_run_on_the_stale_report_of_a_stop_job() {
-    let after_outage = |fleet: &Fleet| status_after(fleet, Some(fleet.now)).commits.remove(0);
-    assert_eq!(after_outage(&following()).state(), Running, "other jobs survive an outage");
-
-    let (mut fleet, mut package) = (Fleet::connected(), package("acme", "shop", digest(1)));
-    fleet.state.globals.feature_level = model::LEVEL_GIT;
-    fleet.must(Caller::System, source("stores"));
-    let Command::ApplyPackage { version, applications, .. } = &mut package else { unreachable!() };
-    (*version, applications[0].on_disconnect) = ("2".to_owned(), model::OnDisconnect::Stop);
-    fleet.user(package);
-    commit(&mut fleet, "b", Some(manifest("one", |spec| spec.version = "2".to_owned())), &[]);
-    fleet.settle(|_| false);
-    assert_newest(&fleet, Running, "");
-    let newest = after_outage(&fleet);
-    assert!(newest.state() == Updating && newest.detail.contains("not reported"), "{newest:?}");
 }

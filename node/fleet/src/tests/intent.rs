@@ -1,0 +1,153 @@
+//! Random commands against a model of what the operator has asked for. Whenever the verdict is "done", and at the end,
+//! the processes on the sites must match the model.
+
+mod commands;
+mod sites;
+
+pub(super) use commands::clusters;
+pub(super) use sites::{BROKEN, Sites};
+
+use api::v1::{VerdictReason, VerdictState, WaitGoal};
+use model::Timestamp;
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+use std::collections::BTreeSet;
+
+#[derive(Debug, Default)]
+struct Intent {
+    /// After a deploy of the broken version, it is any version that was asked for before.
+    version: String,
+    /// The versions of earlier deploys.
+    earlier: BTreeSet<String>,
+    clusters: Vec<u8>,
+    /// The clusters before the last generation, if only they have changed.
+    former_clusters: Option<Vec<u8>>,
+    replicas: u32,
+    is_stopped: bool,
+    password: u8,
+    has_old_scanner: bool,
+    restarted_at: Timestamp,
+}
+
+impl Intent {
+    /// Sends a random command, and returns its words.
+    fn command(&mut self, sites: &mut Sites, random: &mut StdRng) -> String {
+        let generations = |sites: &Sites| sites.row().revisions.last().map(|own| own.generation);
+        let (before, former) = (generations(sites), self.clusters.clone());
+        let words = match random.random_range(0..10) {
+            0..=1 => {
+                self.earlier.insert(self.version.clone());
+                self.version = ["3", "4", "5", BROKEN][random.random_range(0..4)].to_owned();
+                sites.deploy(&self.version);
+                format!("deploy {}", self.version)
+            }
+            2..=3 => format!("rollback to {:?}", self.roll_back(sites)),
+            4 => {
+                self.is_stopped = !self.is_stopped;
+                sites.change(|spec| spec.stopped.0 = self.is_stopped);
+                format!("stopped: {}", self.is_stopped)
+            }
+            5 => {
+                self.clusters = (1..=3).filter(|n| *n == 1 || random.random_bool(0.6)).collect();
+                sites.change(|spec| spec.targets = clusters(&self.clusters));
+                format!("targets {:?}", self.clusters)
+            }
+            6 => {
+                self.replicas = 3 - self.replicas;
+                sites.scale(self.replicas);
+                format!("scale {}", self.replicas)
+            }
+            7 => {
+                self.password += 1;
+                sites.set_password(self.password);
+                "secret".to_owned()
+            }
+            8 => {
+                self.has_old_scanner = !self.has_old_scanner;
+                sites.label(self.has_old_scanner);
+                "label".to_owned()
+            }
+            _ if sites.restart() => {
+                self.restarted_at = sites.fleet.now;
+                "restart".to_owned()
+            }
+            _ => "rejected restart".to_owned(),
+        };
+        if generations(sites) != before {
+            self.former_clusters = Some(former).filter(|former| *former != self.clusters);
+        }
+        words
+    }
+
+    fn roll_back(&mut self, sites: &mut Sites) -> Option<String> {
+        let version = sites.roll_back(0, false)?.0.package.replace("shop@", "");
+        if self.earlier.is_empty() {
+            self.clusters = self.former_clusters.take().expect("nothing to undo");
+        } else {
+            assert!(self.earlier.contains(&version) && version != self.version, "{version}");
+            self.earlier.insert(std::mem::replace(&mut self.version, version.clone()));
+        }
+        Some(version)
+    }
+
+    /// The first difference between the sites and the intent. A held update also holds labels.
+    fn difference(&self, sites: &Sites, is_held: bool) -> Option<String> {
+        for number in 1..=3 {
+            let here = sites.processes.iter();
+            let here = here.filter(|(key, _)| key.cluster.as_str() == format!("c0{number}"));
+            let here: Vec<_> = here.map(|(_, process)| process).collect();
+            let runs = self.clusters.contains(&number) && !self.is_stopped;
+            if here.len() != if runs { self.replicas as usize } else { 0 } {
+                return Some(format!("c0{number} has {} replicas", here.len()));
+            }
+            for process in here {
+                let (version, is_old) =
+                    (&process.workload.version, process.workload.env.get("OLD"));
+                let facts = [
+                    ("version", *version == self.version || self.version == BROKEN),
+                    ("password", process.password == self.password.to_string()),
+                    ("label", is_held || is_old.is_some() == (number == 1 && self.has_old_scanner)),
+                    ("restart", process.since > self.restarted_at),
+                ];
+                if let Some((fact, _)) = facts.into_iter().find(|(_, holds)| !holds) {
+                    return Some(format!("c0{number} has the wrong {fact}"));
+                }
+            }
+        }
+        None
+    }
+}
+
+fn run(seed: u64) {
+    let (mut sites, mut random) = (Sites::running(), StdRng::seed_from_u64(seed));
+    let (version, clusters) = ("2".to_owned(), vec![1, 2, 3]);
+    let mut intent = Intent { version, clusters, replicas: 1, ..Intent::default() };
+    let mut log = Vec::new();
+    for _ in 0..random.random_range(2..10) {
+        log.push(intent.command(&mut sites, &mut random));
+        for _ in 0..[0, 0, 1, 2, 12][random.random_range(0..5)] {
+            let is_done = sites.verdict(WaitGoal::Update, 0).state() == VerdictState::Done;
+            let difference = intent.difference(&sites, false).filter(|_| is_done);
+            assert_eq!(difference, None, "seed {seed} is done too early: {log:?}");
+            sites.step();
+            log.push(".".to_owned());
+        }
+    }
+    (0..25).for_each(|_| sites.step());
+    let verdict = sites.verdict(WaitGoal::Update, 0);
+    let is_held = verdict.reason() == VerdictReason::Held;
+    assert_eq!(intent.difference(&sites, is_held), None, "seed {seed}: {log:?}, {verdict:?}");
+    let has_ended = match intent.is_stopped {
+        true => verdict.reason() == VerdictReason::Stopped,
+        false => verdict.state() == VerdictState::Done || is_held && intent.version == BROKEN,
+    };
+    assert!(has_ended, "seed {seed}: {log:?}, {verdict:?}");
+}
+
+/// `MUSTER_SEEDS` sets the number of seeds.
+#[test]
+fn sites_run_what_the_operator_has_asked_for() {
+    let seeds = std::env::var("MUSTER_SEEDS").map_or(150, |text| text.parse().unwrap());
+    let failed: Vec<_> =
+        (0..seeds).filter(|seed| std::panic::catch_unwind(|| run(*seed)).is_err()).collect();
+    assert_eq!(failed, [0_u64; 0]);
+}

@@ -1,0 +1,115 @@
+//! Agents that follow their orders, and remember what they have really started.
+
+use crate::{testing::Fleet, tests::plans::connect};
+use model::{
+    Caller, Command, FEATURE_LEVEL_MAX, JobError, JobKey, Phase, ReplicaMode, Report, Revision,
+    Timestamp, Value, Workload,
+};
+use node_core::testing::{digest, name, package};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The version of the package whose program crashes.
+pub(in crate::tests) const BROKEN: &str = "9";
+
+/// A program that runs.
+pub(in crate::tests) struct Process {
+    pub(in crate::tests) workload: Arc<Workload>,
+    restarted: Revision,
+    pub(in crate::tests) password: String,
+    pub(in crate::tests) since: Timestamp,
+}
+
+pub(in crate::tests) struct Sites {
+    pub(in crate::tests) fleet: Fleet,
+    pub(in crate::tests) processes: BTreeMap<JobKey, Process>,
+}
+
+impl Sites {
+    /// A fleet with the stateless versions 2 to 9 of `shop`.
+    pub(in crate::tests) fn new() -> Self {
+        let mut fleet = Fleet::connected();
+        fleet.state.globals.feature_level = FEATURE_LEVEL_MAX;
+        (1..=12).for_each(|number| connect(&mut fleet, number));
+        for number in 2..=9 {
+            let mut command = package("acme", "shop", digest(1));
+            let Command::ApplyPackage { version, applications, .. } = &mut command else {
+                unreachable!()
+            };
+            *version = number.to_string();
+            let own = &mut applications[0];
+            (own.version, own.serving.copies) = (number.to_string(), ReplicaMode::Stateless);
+            let (name, key) = (name("db"), "password".to_owned());
+            let (file, path) = Default::default();
+            own.env.insert("PASSWORD".to_owned(), Value::SecretRef { name, key, file, path });
+            fleet.user(command);
+        }
+        Self { fleet, processes: BTreeMap::new() }
+    }
+
+    /// Plans, lets every agent follow its orders, and waits for the anti-flap time.
+    pub(in crate::tests) fn step(&mut self) {
+        let (tenant, deployment) = (name("acme"), name("shop"));
+        let keys = model::expected_jobs(&self.fleet.state, &tenant, &deployment);
+        self.fleet.must(Caller::System, Command::SyncJobs { keys });
+        for cluster in ["c01", "c02", "c03", "c04"] {
+            let plan = planner::place(&self.fleet.state, &tenant, &name(cluster));
+            plan.commands.into_iter().for_each(|command| self.fleet.must(Caller::System, command));
+        }
+        self.fleet.now = self.fleet.now.plus_ms(1);
+        let state = self.fleet.state.clone();
+        for (key, job) in state.jobs_of(&tenant, &deployment) {
+            job.placements.iter().for_each(|copy| self.follow(key, copy));
+        }
+        self.fleet.now = self.fleet.now.plus_ms(11_000);
+        self.fleet.must(Caller::System, Command::AdvanceTime { tenant: tenant.clone() });
+        self.fleet.must(Caller::System, Command::AdvanceRollout { tenant, deployment });
+    }
+
+    fn follow(&mut self, key: &JobKey, copy: &model::Placement) {
+        let (tenant, host, order) = (key.tenant.clone(), copy.host.clone(), &copy.scheduled);
+        if copy.current.as_ref().is_some_and(|current| current.order == order.revision) {
+            return;
+        }
+        let workload = order.workload.clone();
+        let phase = match order.active {
+            false => Phase::Stopped,
+            true if workload.version == BROKEN => Phase::Failed,
+            true => Phase::Running,
+        };
+        let is_same =
+            |own: &Process| own.workload.runs_like(&workload) && own.restarted == *copy.restarted;
+        if phase != Phase::Running {
+            self.processes.remove(key);
+        } else if !self.processes.get(key).is_some_and(is_same) {
+            let (state, value) = (&self.fleet.state, (&name("db"), "password"));
+            let sealed =
+                &state.secret_value(&tenant, value, workload.spec_revision).unwrap().sealed;
+            let process = Process {
+                workload: workload.clone(),
+                restarted: *copy.restarted,
+                password: String::from_utf8_lossy(sealed).into_owned(),
+                since: self.fleet.now,
+            };
+            self.processes.insert(key.clone(), process);
+        }
+        let (reason, text) = ("CRASHED".to_owned(), "exit code 1".to_owned());
+        let error = JobError { reason, text, retryable: false, attempt: 3 };
+        let report = Report {
+            key: key.clone(),
+            assignment: copy.assignment,
+            order: order.revision,
+            phase,
+            spec_revision: workload.spec_revision,
+            image: workload.image,
+            restarts: 0,
+            data_left_behind: false,
+            still_ready: false.into(),
+            download: None.into(),
+            completed: false.into(),
+            error: (phase == Phase::Failed).then_some(error),
+        };
+        let first = self.fleet.state.next_report(&tenant, &host);
+        let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+        self.fleet.must(caller, Command::ReportJobs { tenant, host, first, items: vec![report] });
+    }
+}

@@ -1,0 +1,134 @@
+//! A wait is about its own change, and a rollback keeps the changes beside the update.
+
+use super::intent::{BROKEN, Sites, clusters};
+use api::v1::{
+    VerdictReason as Reason,
+    VerdictState::{self, Done, Failed, Working},
+    WaitGoal::{self, Run, Stop, Update},
+};
+use model::{LEVEL_V0_16, Wave, WaveClusters};
+
+#[track_caller]
+fn assert_verdict(sites: &Sites, change: (WaitGoal, u64), state: VerdictState, words: &str) {
+    let verdict = sites.verdict(change.0, change.1);
+    assert!(verdict.state() == state && verdict.text.contains(words), "{verdict:?}");
+}
+
+fn finish(sites: &mut Sites) {
+    (0..15).for_each(|_| sites.step());
+}
+
+/// The version and the password of each process.
+fn running(sites: &Sites) -> Vec<String> {
+    let all = sites.processes.values();
+    all.map(|own| format!("{} {}", own.workload.version, own.password)).collect()
+}
+
+#[test]
+fn update_that_is_rolled_back_or_replaced_fails_and_names_the_later_change() {
+    let mut sites = Sites::running();
+    let third = sites.deploy("3");
+    let fourth = sites.deploy("4");
+    let repeated = sites.deploy("4");
+    assert_verdict(&sites, (Update, third), Failed, "replaced by operator:ann with generation 3");
+    sites.roll_back(0, false).unwrap();
+    finish(&mut sites);
+    assert_verdict(&sites, (Update, 0), Done, "");
+    for revision in [fourth, repeated] {
+        let words = "rolled back by operator:bob with generation 4 (shop@2";
+        assert_verdict(&sites, (Update, revision), Failed, words);
+    }
+}
+
+#[test]
+fn later_change_that_keeps_an_update_does_not_fail_it() {
+    let mut sites = Sites::running();
+    let own = (Update, sites.deploy("3"));
+    sites.change(|spec| spec.targets = clusters(&[1, 2, 3, 4]));
+    sites.set_password(1);
+    let scale = (Run, sites.scale(2));
+    assert_verdict(&sites, own, Working, "");
+    finish(&mut sites);
+    assert_verdict(&sites, own, Done, "");
+    sites.deploy("4");
+    finish(&mut sites);
+    assert_verdict(&sites, own, Done, "");
+    assert_verdict(&sites, scale, Done, "");
+}
+
+#[test]
+fn scale_targets_and_stop_fail_only_if_they_are_undone() {
+    let mut sites = Sites::running();
+    sites.deploy("3");
+    let scale = (Run, sites.scale(2));
+    sites.roll_back(0, false).unwrap();
+    assert_verdict(&sites, scale, Working, "");
+    sites.scale(1);
+    assert_verdict(&sites, scale, Failed, "replaced");
+
+    let targets = (Update, sites.change(|spec| spec.targets = clusters(&[1, 4])));
+    sites.change(|spec| spec.targets = clusters(&[1, 4, 5]));
+    assert_verdict(&sites, targets, Working, "");
+    sites.change(|spec| spec.targets = clusters(&[1]));
+    assert_verdict(&sites, targets, Failed, "replaced");
+
+    let stop = (Stop, sites.change(|spec| spec.stopped.0 = true));
+    assert_verdict(&sites, stop, Working, "yet to stop on host h01");
+    finish(&mut sites);
+    assert_verdict(&sites, stop, Done, "");
+    sites.change(|spec| spec.stopped.0 = false);
+    assert_verdict(&sites, stop, Failed, "started again by operator:ann");
+}
+
+#[test]
+fn rollback_keeps_targets_and_waves_unless_it_is_asked_for_the_targets() {
+    let mut sites = Sites::running();
+    let waves = vec![Wave { clusters: WaveClusters::Count(2), soak_ms: 0 }];
+    sites.change(|spec| {
+        (spec.version, spec.targets) = ("3".to_owned(), clusters(&[1, 2]));
+        spec.strategy.waves.0.clone_from(&waves);
+    });
+    assert_eq!(sites.roll_back(0, false).unwrap().1.first().unwrap(), "TARGETS_KEPT");
+    assert_eq!(sites.row().spec.targets, clusters(&[1, 2]));
+    sites.roll_back(1, true).unwrap();
+    assert_eq!(sites.row().spec.targets, clusters(&[1, 2, 3]));
+    assert_eq!(*sites.row().spec.strategy.waves, waves);
+}
+
+#[test]
+fn rollback_leaves_the_update_at_once_although_a_secret_continues_in_waves() {
+    let mut sites = Sites::running();
+    let waves = [1, 1].map(|n| Wave { clusters: WaveClusters::Count(n), soak_ms: 600_000 });
+    sites.change(|spec| spec.strategy.waves.0 = waves.into());
+    sites.set_password(1);
+    sites.deploy("3");
+    (0..70).for_each(|_| sites.step());
+    assert_eq!(running(&sites), ["3 1", "3 1", "2 0"]);
+    sites.roll_back(0, false).unwrap();
+    (0..3).for_each(|_| sites.step());
+    assert_eq!(running(&sites), ["2 1", "2 1", "2 0"]);
+}
+
+#[test]
+fn failed_update_does_not_hold_the_secret_that_it_has_overtaken() {
+    let fail = |level: Option<u32>| {
+        let mut sites = Sites::running();
+        level.inspect(|level| sites.fleet.state.globals.feature_level = *level);
+        sites.set_password(1);
+        let revision = sites.deploy(BROKEN);
+        finish(&mut sites);
+        (sites, revision)
+    };
+    let (old, _) = fail(Some(LEVEL_V0_16));
+    assert_eq!(
+        (running(&old), old.verdict(Update, 0).reason()),
+        (vec!["2 0".into(); 3], Reason::Held)
+    );
+
+    let (mut sites, revision) = fail(None);
+    assert_eq!(running(&sites), ["2 1"; 3]);
+    assert_verdict(&sites, (Update, revision), Failed, "it had failed on cluster c01");
+    assert!(sites.fleet.present_problems()[0].title.contains("failed, and was rolled back to 2"));
+    let generation = sites.row().meta.generation;
+    assert_eq!(sites.roll_back(0, false).unwrap().0.generation, generation, "not further back");
+}
