@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::driver::JobSpec;
 use crate::host::naming::DataFolder;
-use crate::host_files::load;
+use crate::host_files::{Unusable, load};
 
 /// The extension of a file with marks.
 pub(super) const MARKS: &str = "marks";
@@ -215,7 +215,13 @@ impl JobFolders {
         all.iter()
             .filter(|other| **other != spec.data_dir)
             .try_for_each(|other| self.detach(other))?;
-        let before = self.info();
+        let before = match load(&self.info_path()) {
+            Ok(info) => Some(info),
+            Err(Unusable::Missing) => None,
+            // The folder may have become a volume, whose data must outlast a stateless job.
+            Err(Unusable::Damaged) => Some(FolderInfo::guessed(&spec.data_dir)),
+            Err(Unusable::Unreadable(error)) => return Err(error),
+        };
         if spec.is_task() && before.is_some() {
             // The folder is described by the application that a migration runs beside.
             return Ok(BTreeSet::new());

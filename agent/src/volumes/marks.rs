@@ -13,7 +13,7 @@ use super::layout::{self, FolderInfo, JobFolders, MARKS};
 use super::{VolumeStore, inventory};
 use crate::driver::JobSpec;
 use crate::host::naming::DataFolder;
-use crate::host_files::load;
+use crate::host_files::{load, load_intact};
 
 /// The marks in one file, by the folder of an unnamed volume. Other volumes have the empty name.
 type Marks = BTreeMap<String, DataMark>;
@@ -45,7 +45,7 @@ impl VolumeStore {
     ) -> io::Result<()> {
         let Some((file, name)) = self.place_of_mark(key) else { return Ok(()) };
         let _alone = storage::lock(&self.marking);
-        let mut marks: Marks = load(&file).unwrap_or_default();
+        let mut marks: Marks = load_intact(&file)?.unwrap_or_default();
         let before = marks.remove(&name);
         let after = change(before);
         marks.extend(after.map(|mark| (name, mark)));

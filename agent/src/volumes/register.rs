@@ -18,7 +18,7 @@ use super::{
 };
 use crate::driver::JobSpec;
 use crate::host::naming::{DataFolder, JOBS};
-use crate::host_files::{Unusable, load};
+use crate::host_files::{Unusable, load, load_intact};
 
 /// The names of volumes, by tenant.
 type Register = BTreeMap<Name, BTreeSet<String>>;
@@ -66,8 +66,9 @@ impl VolumeStore {
         fs::create_dir_all(&jobs)?;
         for dir in fs::read_dir(jobs)? {
             let dir = dir?;
-            if dir.path().join(STATE).exists()
-                && let Ok(spec) = load::<JobSpec>(&dir.path().join(SPEC))
+            if dir.file_type()?.is_dir()
+                && dir.path().join(STATE).try_exists()?
+                && let Some(spec) = load_intact::<JobSpec>(&dir.path().join(SPEC))?
                 && !spec.is_task()
                 && let Some(DataFolder { key, .. }) =
                     DataFolder::of_path(&self.root, &spec.data_dir)

@@ -243,3 +243,15 @@ fn damaged_list_holds_up_only_a_job_whose_volume_has_vanished() {
     host.store.give_up(&key(name)).unwrap();
     assert_eq!(host.store.missing_volume(&spec).unwrap(), None, "an unreadable list is replaced");
 }
+
+#[test]
+fn damaged_description_does_not_make_a_volume_disposable() {
+    let (host, name) = (Host::with(&["data/acme/db/north/pg/0@7-0/rows"]), "db/north/pg/0");
+    let job = JobFolders::of_volume(host.root.path(), &key(name)).unwrap();
+    fs::write(job.info_path(), "{").unwrap();
+    let mut spec = crate::driver::conformance::spec("pg", 7);
+    (spec.data_dir, spec.stateless) = (host.folder(name), true);
+    job.adopt(&spec).unwrap();
+    job.remove_stateless(&spec.data_dir).unwrap();
+    assert!(spec.data_dir.join("rows").exists());
+}
