@@ -229,8 +229,7 @@ impl<'a> ListItem<'a> {
                 )
             }
             Self::Job(key, job) => {
-                let tag = manifest::history::compose_tag(view.state, key, job.workload.image);
-                row.version = tag.or_else(|| Some(job.workload.version.clone()));
+                row.version = Some(view.wanted_version(key, job));
                 let current = job.placements.last().and_then(|copy| copy.current.as_ref());
                 row.restarts = current.map(|current| current.restarts);
                 row.last_failure = convert::job::last_failure(job);

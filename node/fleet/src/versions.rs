@@ -2,6 +2,7 @@
 //! fallback, and at a site that has been away.
 
 use super::{FleetView, rows::ListItem};
+use manifest::history::compose_tag;
 use model::{
     Deployment, DeploymentCluster, DeploymentSpec, DeploymentState, Digest, Job, JobKey, Name,
     Phase, Revision,
@@ -62,16 +63,28 @@ impl<'a> FleetView<'a> {
         }
     }
 
+    /// The version that a job should run. In a Compose project it is the tag of the image.
+    pub(crate) fn wanted_version(self, key: &JobKey, job: &Job) -> String {
+        compose_tag(self.state, key, job.workload.image)
+            .unwrap_or_else(|| job.workload.version.clone())
+    }
+
     fn version_of_job(self, key: &JobKey, job: &Job, started: Started<'_>) -> String {
+        let wanted = self.wanted_version(key, job);
         if started.revision == job.workload.spec_revision {
-            return job.workload.version.clone();
+            return wanted;
         }
         let row = self.state.deployment(self.tenant, &key.deployment);
         let spec = row.and_then(|row| self.spec_of(row, started));
         let package = spec.and_then(|spec| self.state.package_of(self.tenant, spec));
         let mut applications = package.into_iter().flat_map(|package| &package.applications);
         let found = applications.find(|own| own.name == key.application);
-        found.map(|own| own.version.clone()).unwrap_or_default()
+        let version =
+            compose_tag(self.state, key, started.image).or_else(|| Some(found?.version.clone()));
+        // A tag such as `latest` may have moved to another image.
+        version
+            .filter(|version| *version != wanted || started.image == job.workload.image)
+            .unwrap_or_default()
     }
 
     /// Reads single jobs only on the clusters that do not run as asked.

@@ -16,12 +16,29 @@ impl Fleet {
 
     /// Stores a version of the package and deploys it. Returns the revision of the spec before.
     fn update_to(&mut self, version: &str, content: u8) -> Revision {
-        let before = self.state.deployment(&self.tenant, &name("shop")).unwrap().workload_revision;
         let own = Application { version: format!("{version}.0"), ..application(digest(content)) };
+        self.deploy_package(version, draft("shop"), own)
+    }
+
+    /// Deploys a Compose project whose service has the image `box:TAG`.
+    fn update_project(&mut self, tag: &str, content: u8) -> Revision {
+        let (mut package, names) = (draft("shop"), format!(r#"{{"web": "box:{tag}"}}"#));
+        package.annotations.insert("muster/compose-images".to_owned(), names);
+        let before = self.deploy_package(
+            &format!("compose-{content:012}"),
+            package,
+            application(digest(content)),
+        );
+        (0..4).for_each(|_| self.settle(|_| false));
+        before
+    }
+
+    fn deploy_package(&mut self, version: &str, draft: model::Draft, own: Application) -> Revision {
+        let before = self.state.deployment(&self.tenant, &name("shop")).unwrap().workload_revision;
         self.user(Command::ApplyPackage {
             catalog: Default::default(),
             tenant: name("acme"),
-            draft: draft("shop"),
+            draft,
             version: version.to_owned(),
             applications: vec![own],
         });
@@ -93,4 +110,20 @@ fn a_version_from_before_the_last_rollout_is_named_only_if_it_is_certain() {
     // Two packages had this image at that revision.
     fleet.report_spec(Phase::Downloading, second, 1);
     assert_eq!(fleet.versions("deployments"), "=1 shop@4=11");
+}
+
+#[test]
+fn a_compose_job_runs_another_version_only_if_it_is_behind() {
+    for (tag, behind) in [("2.6", "2.5=1"), ("2.5", "=1")] {
+        let mut fleet = Fleet::running();
+        for content in [2, 3] {
+            fleet.must(Caller::Node(model::NodeId(1)), image("acme", digest(content)));
+        }
+        fleet.update_project("2.5", 2);
+        assert_eq!(fleet.versions("jobs"), "2.5=1");
+        let before = fleet.update_project(tag, 3);
+        assert_eq!(fleet.versions("jobs"), format!("{tag}=1"));
+        fleet.report_spec(Phase::Downloading, before, 2);
+        assert_eq!(fleet.versions("jobs"), behind);
+    }
 }
