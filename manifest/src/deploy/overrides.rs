@@ -12,7 +12,7 @@ use super::{
     with_profile_limits,
 };
 use api::v1;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A request with the package that it deploys.
 pub(super) struct Update<'a> {
@@ -55,7 +55,24 @@ impl Update<'_> {
                 spec.overrides.remove(&new.name);
             }
         }
+        warnings.extend(earlier.and_then(|_| self.hiding_on_clusters(spec)));
         warnings
+    }
+
+    /// The warning about the variables of the file that overrides for certain clusters hide.
+    fn hiding_on_clusters(&self, spec: &v1::DeploymentSpec) -> Option<v1::Warning> {
+        let mut hidden = BTreeSet::new();
+        for new in &self.package.applications {
+            let all = spec.on_clusters.iter().filter_map(|entry| entry.overrides.get(&new.name));
+            let variables = all.flat_map(|changes| &changes.env);
+            let hiding =
+                variables.filter(|(name, own)| new.env.get(*name).is_some_and(|it| it != *own));
+            hidden.extend(hiding.map(|(name, _)| format!("env.{name} in {}", new.name)));
+        }
+        let hidden = Vec::from_iter(hidden);
+        let message =
+            format!("on some clusters, `onClusters` hides the file's {}", listed(&hidden));
+        (!hidden.is_empty()).then(|| warning(self.draft, "FILE_OVERRIDDEN", message))
     }
 
     /// Whether the package has the words of a Compose file, an `application.json` or a chart's values file. A stored package
@@ -89,10 +106,19 @@ struct Comparison<'a> {
 impl Comparison<'_> {
     fn follow_file(&mut self, changes: &mut v1::Override, old: &v1::Application) {
         let new = self.new;
-        let Some((was, is)) = chart::documents(old).zip(chart::documents(new)) else { return };
+        let Some((was, is)) = chart::documents(old).zip(chart::documents(new)) else {
+            let message = format!(
+                "the values of {} are too large to compare, so its overrides stay",
+                new.name
+            );
+            return self.warn("FILE_OVERRIDDEN", message);
+        };
         changes.env.retain(|name, value| {
             let of_file = [variable(old, &was, name), variable(new, &is, name)];
-            self.keeps(&format!("env.{name}"), Some(value.clone()), of_file)
+            // A password leaves the file once it is in a secret.
+            let is_moved =
+                of_file[1].is_none() && !matches!(value.value, Some(v1::value::Value::Literal(_)));
+            is_moved || self.keeps(&format!("env.{name}"), Some(value.clone()), of_file)
         });
         changes.set.retain(|path, text| {
             let of_file = [&was, &is].map(|all| Some(chart::value_at(all, path)?.to_string()));

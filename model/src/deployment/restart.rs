@@ -221,9 +221,8 @@ pub fn restart_step(
         (with(Some(RestartPhase::Awaited)), with(Some(RestartPhase::Queued)), with(None));
     let jobs = awaited.iter().flat_map(|at| restart.jobs(state, at));
     let mut jobs = jobs.filter(|(key, job)| !is_due(state, key, job));
-    // A job that keeps flapping would interrupt the soak time forever.
-    let flapping =
-        |job: &Job| restart.soaks_until.and_then(|_| job.flapping(*restart.watched_since));
+    // A job that keeps flapping would hold up its wave forever.
+    let flapping = |job: &Job| job.flapping(*restart.watched_since);
     let is_timed = state.globals.feature_level >= crate::LEVEL_V0_17;
     let watched_since = crate::Added(if is_timed { now } else { Timestamp::default() });
     if let Some((key, text)) =

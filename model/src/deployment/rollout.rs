@@ -11,7 +11,7 @@ mod step;
 
 pub(super) use choice::PendingClusters;
 pub(super) use evidence::{UpdateEvidence, is_affected, is_reachable};
-pub(crate) use evidence::{awaited, can_prove, crashing_jobs, is_proven};
+pub(crate) use evidence::{awaited, can_prove, crashing_jobs, flapping_jobs, is_proven};
 pub(super) use removal::watches_removal;
 pub use step::rollout_step;
 
@@ -112,11 +112,6 @@ pub enum HaltCause {
 impl Rollout {
     pub(crate) fn halt_cause(&self) -> HaltCause {
         self.halt.0.clone().unwrap_or_else(|| crate::legacy_text::halt_cause(&self.reason))
-    }
-
-    /// The begin of its present wave.
-    pub(crate) fn wave_began_at(&self) -> Timestamp {
-        self.began.get(&self.wave).copied().unwrap_or_default()
     }
 
     /// Whether a failure has halted it.

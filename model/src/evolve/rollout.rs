@@ -4,7 +4,7 @@ use super::{StateWriter, runs_otherwise, workload_fields};
 use crate::{
     Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, HaltCause, LEVEL_CONSOLE,
     Name, OnFailure, PartChange, Revision, Rollout, RolloutPhase, RolloutStep, State,
-    deployment::rollout::{awaited, can_prove, crashing_jobs, is_proven},
+    deployment::rollout::{awaited, can_prove, crashing_jobs, flapping_jobs, is_proven},
     state::index::DeploymentClusterKey,
 };
 use std::collections::BTreeSet;
@@ -278,10 +278,7 @@ fn begun(state: &State, (tenant, row): (&Name, &Deployment), wave: u32, names: &
 
 fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Rollout) -> Changes {
     let runs = row.workload_revision;
-    let flapping = rollout.failed_on().filter(|cluster| {
-        let mut jobs = state.jobs_of_deployment_cluster(tenant, &row.meta.name, cluster);
-        jobs.any(|(_, job)| job.has_flapped(rollout.wave_began_at()))
-    });
+    let flapping = flapping_jobs(state, tenant, row);
     if rollout.phase == RolloutPhase::Held {
         (rollout.wave, rollout.began, rollout.has_run) = Default::default();
     }
@@ -294,7 +291,7 @@ fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Roll
         seen && row.revision_on(part) == runs
             && (part.state == DeploymentState::Error
                 || crashing.contains_key(&at.2)
-                || flapping.as_ref() == Some(&at.2))
+                || flapping.contains_key(&at.2))
     });
     let change = PartChange::Release { runs, awaited: Some(false), clears_wave: false };
     failed.map(|(at, _)| (at.2.clone(), change.clone())).collect()

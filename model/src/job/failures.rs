@@ -3,14 +3,13 @@
 //! It follows from the sequence of reports alone. So it works with agents of any release, and with the reports that a host
 //! has kept while it was out of contact. Failed starts in a row count once: the job's error shows them.
 
-use super::counts::runs_current_spec;
 use crate::{Added, CurrentState, Job, JobError, Phase, Revision, Streak, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The reasons for which a program ends by its own fault.
 const CRASHES: [&str; 4] = ["CRASHED", "OOM", "UNHEALTHY", "COMPLETED"];
 const UNREADY: &str = "UNREADY";
-/// A job that loses its readiness this often in one wave does not get another soak time.
+/// A job that loses its readiness this often in one wave is not waited for any longer.
 const FLAPS_MAX: usize = 3;
 
 /// Removes the agent's note about the next attempt, which was true when the agent wrote it. Deployed agents send these
@@ -181,18 +180,10 @@ impl Job {
         }
     }
 
-    /// Whether it has lost its readiness repeatedly since a time.
-    pub(crate) fn has_flapped(&self, since: Timestamp) -> bool {
-        self.failures.as_deref().is_some_and(|failures| {
-            failures.flaps.iter().filter(|at| **at >= since).count() >= FLAPS_MAX
-        })
-    }
-
-    /// Its trouble if it has flapped since a time, and does not run for that reason now. A reboot or a restart is another.
+    /// Its trouble, if it has lost its readiness repeatedly since a time.
     pub(crate) fn flapping(&self, since: Timestamp) -> Option<String> {
         let JobFailures { flaps, reason, text, .. } = self.failures.as_deref()?;
-        let is_down = flaps.last() == Some(&self.progress_since) && !runs_current_spec(self);
-        (self.active && is_down && self.has_flapped(since))
+        (self.active && flaps.iter().filter(|at| **at >= since).count() >= FLAPS_MAX)
             .then(|| format!("keeps losing its readiness: {reason}: {}", without_retry_note(text)))
     }
 

@@ -226,7 +226,12 @@ impl<'a> FleetView<'a> {
         let reach = reach();
         let is_down = part.counts.running == 0
             && failures.any(|(_, job, cause)| !self.may_recover(job, cause));
-        let serves = || self.state.running_earlier(self.tenant, deployment, Some(cluster)) > 0;
+        let serves = || {
+            let mut down = (self.failures(deployment, cluster, part))
+                .filter(|(key, job, _)| self.of_job(key, job) == Health::Failing);
+            self.state.running_earlier(self.tenant, deployment, Some(cluster)) > 0
+                && down.next().is_none()
+        };
         match part.state {
             _ if reach.connected == 0 && reach.lost > 0 => Health::Lost,
             _ if reach.connected == 0 => Health::Idle,

@@ -209,7 +209,7 @@ fn deployment_state(deployment: &Value) -> Vec<Fact> {
     let mut running =
         format!("{} of {}", number(&counts["running"]) + earlier, number(&counts["total"]));
     if earlier > 0 {
-        running.push_str(&format!(", {earlier} with an earlier version"));
+        running.push_str(&format!(" ({earlier} with an earlier version)"));
     }
     for part in ["pending", "unknown", "failed"] {
         match number(&counts[part]) {

@@ -145,6 +145,21 @@ pub(crate) fn crashing_jobs<'a>(
     crashing.collect()
 }
 
+/// The trouble of the jobs that have kept losing their readiness in the present wave of an update, one for each cluster.
+pub(crate) fn flapping_jobs<'a>(
+    state: &'a State,
+    tenant: &Name,
+    row: &Deployment,
+) -> BTreeMap<&'a Name, String> {
+    let began = row.rollout.as_ref().and_then(|rollout| rollout.began.get(&rollout.wave));
+    let jobs = state.recurring_jobs(tenant, &row.meta.name, None, Timestamp(0));
+    let flapping = jobs.filter_map(|(key, job)| {
+        let text = job.flapping(*began?)?;
+        Some((&key.cluster, format!("cluster {}: app {}: {text}", key.cluster, key.application)))
+    });
+    flapping.collect()
+}
+
 /// Whether a host of the cluster is in contact.
 pub(crate) fn is_reachable(state: &State, (tenant, _, cluster): &DeploymentClusterKey) -> bool {
     let members = state.cluster(tenant, cluster).map(|row| &row.spec.members);

@@ -3,8 +3,8 @@
 use super::{
     PendingClusters, RolloutPhase, RolloutStep,
     evidence::{
-        UpdateEvidence, can_prove, crashing_jobs, gets_labels, has_update, is_for_labels,
-        is_proven, is_reachable, is_touched, misses_values,
+        UpdateEvidence, can_prove, crashing_jobs, flapping_jobs, gets_labels, has_update,
+        is_for_labels, is_proven, is_reachable, is_touched, misses_values,
     },
     removal::Removals,
 };
@@ -50,6 +50,15 @@ pub fn rollout_step(
     if let Some((cluster, reason)) = failure(state, row, &removals, &awaited) {
         return Some(fail(state, Some(cluster), reason));
     }
+    // A job that keeps flapping would hold up its wave forever. In a large wave, a few would with any version.
+    let troubles = flapping_jobs(state, tenant, row);
+    let (flapping, awaited): (Vec<_>, Vec<_>) =
+        awaited.into_iter().partition(|(at, _)| troubles.contains_key(&at.2));
+    if let Some(((.., cluster), _)) =
+        flapping.first().filter(|_| 9 * flapping.len() >= awaited.len())
+    {
+        return Some(fail(state, Some(cluster.clone()), troubles[cluster].clone()));
+    }
     if let Some(step) = adoption(state, (tenant, row), rollout.wave, &rest).filter(|_| !is_barred) {
         return Some(step);
     }
@@ -79,7 +88,7 @@ pub fn rollout_step(
         !(outcome.has_slow || outcome.has_break) || outcome.is_proven && !rest.is_empty()
     });
     let Some(outcome) = outcome else {
-        return soaks_until.map(|_| interruption(state, &updated, rollout.wave_began_at()));
+        return soaks_until.map(|_| RolloutStep::Interrupt);
     };
     let wave = (rollout.wave as usize).checked_sub(1).and_then(|wave| row.waves().get(wave));
     let soak_ms = wave.filter(|_| !rest.is_empty()).map_or(0, |wave| wave.soak_ms);
@@ -101,17 +110,6 @@ pub fn rollout_step(
     step.or(soaks_until
         .filter(|_| outcome.removes && !outcome.runs)
         .map(|_| RolloutStep::Interrupt))
-}
-
-/// Ends a soak time early. A job that keeps flapping would do that forever, so it fails the update.
-fn interruption(state: &State, updated: &[Part<'_>], wave_began_at: Timestamp) -> RolloutStep {
-    let down =
-        updated.iter().filter(|(_, part)| *part.awaited && part.counts.running < part.counts.total);
-    let mut jobs = down.flat_map(|(at, _)| state.jobs_of_deployment_cluster(&at.0, &at.1, &at.2));
-    let flapping = jobs.find_map(|(key, job)| Some((key, job.flapping(wave_began_at)?)));
-    flapping.map_or(RolloutStep::Interrupt, |(JobKey { cluster, application, .. }, text)| {
-        fail(state, Some(cluster.clone()), format!("cluster {cluster}: app {application}: {text}"))
-    })
 }
 
 /// Gives the update at once to the clusters that have run it since before a restore of the control plane. If it takes

@@ -208,12 +208,12 @@ const UNREADY: Reports<'_> = &[(Phase::Starting, Some(("UNREADY", 0)))];
 const READY: Reports<'_> = &[(Phase::Running, None)];
 
 impl Fleet {
-    /// A fleet whose first wave of eleven clusters is watched for a day.
-    fn soaking(level: u32, on_failure: model::OnFailure) -> Self {
+    /// A fleet whose first wave has this many clusters, and is watched for a day.
+    fn soaking(clusters: u32, level: u32, on_failure: model::OnFailure) -> Self {
         let (mut fleet, mut update) = (Self::running(), shop("two"));
         (fleet.level, fleet.state.globals.feature_level) = (level, level);
         let Command::ApplyDeployment { spec, .. } = &mut update else { unreachable!() };
-        let clusters = model::WaveClusters::Count(11);
+        let clusters = model::WaveClusters::Count(clusters);
         spec.strategy.waves.0 = vec![model::Wave { clusters, soak_ms: 24 * 60 * MINUTE_MS }];
         spec.strategy.on_failure.0 = on_failure;
         fleet.user(update);
@@ -237,7 +237,7 @@ impl Fleet {
 #[test]
 fn flapping_probe_fails_the_update_from_level_17() {
     for level in [model::LEVEL_V0_16, model::LEVEL_V0_17] {
-        let mut fleet = Fleet::soaking(level, model::OnFailure::Rollback);
+        let mut fleet = Fleet::soaking(10, level, model::OnFailure::Rollback);
         (0..2).for_each(|_| fleet.interrupt(UNREADY));
         assert!(fleet.is_soaking());
         fleet.interrupt(UNREADY);
@@ -246,8 +246,17 @@ fn flapping_probe_fails_the_update_from_level_17() {
 }
 
 #[test]
+fn large_wave_neither_fails_nor_waits_for_one_flapping_cluster() {
+    let mut fleet = Fleet::soaking(11, model::LEVEL_V0_17, model::OnFailure::Rollback);
+    (0..3).for_each(|_| fleet.interrupt(UNREADY));
+    let soaking = fleet.rollout_phase();
+    fleet.interrupt(UNREADY);
+    assert!(fleet.is_soaking() && fleet.rollout_phase() == soaking);
+}
+
+#[test]
 fn reboots_restarts_and_lost_contact_are_no_flapping() {
-    let mut fleet = Fleet::soaking(model::LEVEL_V0_17, model::OnFailure::Rollback);
+    let mut fleet = Fleet::soaking(10, model::LEVEL_V0_17, model::OnFailure::Rollback);
     for _ in 0..3 {
         fleet.interrupt(&[(Phase::Stopping, None), UNREADY[0]]);
         for first_report in [&[(Phase::Starting, Some(("GUARD_LOST", 1)))][..], UNREADY] {
@@ -261,7 +270,7 @@ fn reboots_restarts_and_lost_contact_are_no_flapping() {
 
 #[test]
 fn resumed_update_no_longer_waits_for_the_flapping_cluster() {
-    let mut fleet = Fleet::soaking(model::LEVEL_V0_17, model::OnFailure::Pause);
+    let mut fleet = Fleet::soaking(10, model::LEVEL_V0_17, model::OnFailure::Pause);
     (0..3).for_each(|_| fleet.interrupt(UNREADY));
     assert_eq!(fleet.rollout_phase(), Some(RolloutPhase::Paused));
     fleet.user(Command::PauseRollout {
