@@ -341,6 +341,6 @@ pub enum Event {
     Redeployed { tenant: Name, deployment: Name },
     /// The default lease has changed, or earlier leases have ended.
     LeaseSet { lease: crate::FleetLease },
-    /// The new spec of a deployment is the control plane's rollback of a failed update.
-    DeploymentRolledBack { tenant: Name, deployment: Name },
+    /// The new spec of a deployment is the control plane's rollback of a failed update, or a person has accepted it.
+    DeploymentRolledBack { tenant: Name, deployment: Name, is_accepted: bool },
 }

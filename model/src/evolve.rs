@@ -132,9 +132,9 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::DeploymentExplained { tenant, deployment, reason } => {
             write.change_deployment(tenant, deployment, |row| row.note.0.reason.clone_from(reason));
         }
-        Event::DeploymentRolledBack { tenant, deployment } => {
+        Event::DeploymentRolledBack { tenant, deployment, is_accepted } => {
             write.change_deployment(tenant, deployment, |row| {
-                row.note.0.is_automatic_rollback.0 = true;
+                row.note.0.is_automatic_rollback.0 = !is_accepted;
             });
         }
         Event::LeaseSet { lease } => write.state.globals.lease.0 = *lease,

@@ -126,5 +126,5 @@ fn only_the_verdict_says_whether_a_change_is_done() {
         "what_if/src/report.rs",
         "what_if/src/synthetic_cluster.rs",
     ];
-    compare("use FleetView::progress", &found, &known);
+    compare("use FleetView::judge", &found, &known);
 }

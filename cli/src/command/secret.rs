@@ -125,28 +125,37 @@ async fn set(session: &Session, arguments: SetSecretArguments) -> Result<(), Fai
     let resource = SECRET.resource(&tenant, &name)?;
     let values: BTreeMap<_, _> =
         values.into_iter().map(|(key, value)| (key, value.into())).collect();
-    send(
-        session,
-        v1::SetSecretRequest { resource, values, remove, memory_only, now, ..Default::default() },
-    )
-    .await?;
+    let request =
+        v1::SetSecretRequest { resource, values, remove, memory_only, now, ..Default::default() };
+    let outcome = send(session, request.clone()).await?;
     let Some(span) = wait.span(session) else { return Ok(()) };
     let secret = get::read(session, SECRET, &name).await?;
     let users = secret["spec"]["used_by"].as_array().into_iter().flatten();
     let users = users.filter_map(|user| user.as_str()?.strip_prefix("deployments/"));
     let users = users.map(|user| format!("tenants/{tenant}/deployments/{user}"));
-    let users = users.map(|user| Awaited::affected(&user, v1::WaitGoal::Run));
-    super::wait::for_all(session, users.collect(), span).await
+    let users = users.map(|user| Awaited::affected(&user, (v1::WaitGoal::Run, outcome.revision)));
+    super::wait::for_all(session, users.collect(), span).await?;
+    // Only the control plane can tell whether the secret still has these values.
+    let trial =
+        v1::SetSecretRequest { validate_only: true, remove: Vec::new(), now: false, ..request };
+    if !trial.values.is_empty() && session.client.call(rpc::secrets::Set, trial).await?.changed {
+        return Err(super::wait::failure_of_secret(session, &outcome).await);
+    }
+    Ok(())
 }
 
 /// Sets a secret, and prints the outcome.
-pub(super) async fn send(session: &Session, request: v1::SetSecretRequest) -> Result<(), Failure> {
+pub(super) async fn send(
+    session: &Session,
+    request: v1::SetSecretRequest,
+) -> Result<v1::Outcome, Failure> {
     let outcome = session.change(async |validate_only| {
         let request = v1::SetSecretRequest { validate_only, ..request.clone() };
         // The same values again change nothing.
         session.client.call_as(CallKind::Idempotent, rpc::secrets::Set, request).await
     });
-    session.print_changed(&outcome.await?, "set")
+    let outcome = outcome.await?;
+    session.print_changed(&outcome, "set").map(|()| outcome)
 }
 
 async fn rotate(session: &Session) -> Result<(), Failure> {

@@ -3,10 +3,12 @@
 mod bar;
 mod deployment;
 mod older_nodes;
+mod overwritten;
 mod poll;
 
 pub(super) use bar::ProgressBar;
 pub(super) use deployment::{Awaited, say_waiting};
+pub(super) use overwritten::failure_of_secret;
 pub(super) use poll::Poll;
 
 use crate::{
@@ -65,8 +67,10 @@ impl WaitFlag {
         };
         let own = named.iter().map(|own| Awaited::applied(own));
         let affected = affected.iter().filter(|own| named.iter().all(|it| it.resource != **own));
-        let affected = affected.map(|resource| Awaited::affected(resource, WaitGoal::Run));
+        let affected =
+            affected.map(|resource| Awaited::affected(resource, (WaitGoal::Run, answer.revision)));
         for_all(session, own.chain(affected).collect(), span).await?;
+        overwritten::check_fields(session, &others).await?;
         let sets_members = |own: &&v1::Outcome| {
             own.changes.iter().any(|change| change.field.starts_with("spec.members"))
         };

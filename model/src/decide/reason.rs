@@ -198,8 +198,14 @@ impl Decision<'_> {
         let is_whole = self.context.feature_level >= crate::LEVEL_LOSSES
             && draft.annotations.remove(crate::REDEPLOY_ANNOTATION).is_some();
         let mut reply = self.apply_with_reason(tenant, &draft, spec)?;
+        let accepts =
+            before.as_ref().is_some_and(|row| row.undone_failure().is_some() && row.spec == *spec);
+        if accepts {
+            let (tenant, deployment) = (tenant.clone(), draft.name.clone());
+            self.emit(Event::DeploymentRolledBack { tenant, deployment, is_accepted: true });
+        }
         if let Some(before) = before
-            && self.follow_choice((tenant, &before), spec, is_whole)?
+            && (self.follow_choice((tenant, &before), spec, is_whole)? || accepts)
             && let crate::Reply::Done { changed, .. } = &mut reply
         {
             *changed = true;

@@ -41,6 +41,9 @@ impl Decision<'_> {
             if finishes || fails && self.context.feature_level >= crate::LEVEL_V0_16 {
                 self.roll_out_labels(tenant, deployment, None);
             }
+            if fails && self.context.feature_level >= crate::LEVEL_V0_17 {
+                self.continue_overtaken_change(tenant, deployment);
+            }
         }
         changed
     }
@@ -58,9 +61,6 @@ impl Decision<'_> {
     pub(super) fn advance_rollout(&mut self, tenant: &Name, deployment: &Name) -> Decided {
         self.need_tenant(tenant)?;
         let changed = self.step_rollout(tenant, deployment) | self.step_restart(tenant, deployment);
-        if changed && self.context.feature_level >= crate::LEVEL_V0_17 {
-            self.continue_overtaken_change(tenant, deployment);
-        }
         done(resource(tenant, deployment), changed)
     }
 
@@ -81,12 +81,13 @@ impl Decision<'_> {
             return;
         }
         // A Git source must not take the earlier spec for that of its commit.
-        self.manual.is_watched = !state.syncs.is_empty();
-        let row = row.clone();
+        let (row, has_sources) = (row.clone(), !state.syncs.is_empty());
+        let is_watched = std::mem::replace(&mut self.manual.is_watched, has_sources);
         self.finish_wave(tenant, deployment);
         self.apply_restart(tenant, row, spec);
+        self.manual.is_watched = is_watched;
         let (tenant, deployment) = (tenant.clone(), deployment.clone());
-        self.emit(Event::DeploymentRolledBack { tenant, deployment });
+        self.emit(Event::DeploymentRolledBack { tenant, deployment, is_accepted: false });
     }
 
     pub(super) fn pause_rollout(

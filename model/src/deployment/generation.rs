@@ -33,6 +33,7 @@ pub struct GenerationNote {
     /// The revision of the command that applied it; 0 below feature level 17.
     pub revision: Added<1701, Revision>,
     /// Whether the control plane applied it, to take back a failed update but not the change that this had overtaken.
+    /// It is cleared when a person or a Git source applies the deployment again.
     pub is_automatic_rollback: Added<1702, bool>,
 }
 
@@ -76,6 +77,12 @@ impl Deployment {
             at,
             failure: failure.to_owned(),
         })
+    }
+
+    /// The failure of the update that the control plane has rolled back as a new generation, until a person reacts.
+    pub fn undone_failure(&self) -> Option<&str> {
+        let failed = self.revisions.last().filter(|_| *self.note.is_automatic_rollback)?;
+        Some(&failed.note.failure)
     }
 
     /// Its history, the oldest generation first. A [`FailedChange`] has an entry beside that of its spec.

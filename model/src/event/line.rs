@@ -212,7 +212,8 @@ impl fmt::Display for Event {
                 write!(f, "deployment {tenant}/{deployment} requires {providers}{}", if links.automatic { ", and goes with its last user" } else { "" })
             }
             Self::ExtensionSourceSet { tenant: Some(tenant) } => write!(f, "new tenants get the extensions of {tenant}"),
-            Self::DeploymentRolledBack { tenant, deployment } => write!(f, "deployment {tenant}/{deployment} is rolled back"),
+            Self::DeploymentRolledBack { tenant, deployment, is_accepted: false } => write!(f, "deployment {tenant}/{deployment} is rolled back"),
+            Self::DeploymentRolledBack { tenant, deployment, .. } => write!(f, "the rollback of deployment {tenant}/{deployment} is accepted"),
             Self::DeploymentExplained { tenant, deployment, reason } => write!(f, "deployment {tenant}/{deployment} has the reason {reason:?}"),
             Self::ExtensionSourceSet { tenant: None } => f.write_str("new tenants get no extensions"),
             Self::TaskStored { key, target } if target.reason.is_empty() => write!(f, "{key} is {}", target.state.as_str()),

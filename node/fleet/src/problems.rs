@@ -36,7 +36,6 @@ use std::{
 const EXAMPLES_MAX: usize = 5;
 const SHARED_MAX: usize = 3;
 const TEXT_MAX: usize = 500;
-const ROLLBACK_SHOWN_MS: u64 = 3_600_000;
 
 /// One cause, before it becomes a message.
 #[derive(Clone)]
@@ -213,13 +212,10 @@ impl<'a> FleetView<'a> {
             )),
             RolloutPhase::Updating | RolloutPhase::Soaking(_) => None,
         });
-        // No update is held after such a rollback, so the problem ends by itself.
-        let is_recent = self.now.since_ms(row.note.at) < ROLLBACK_SHOWN_MS;
-        let failed = row.revisions.last().filter(|_| *row.note.is_automatic_rollback && is_recent);
-        let halted = halted.or(failed.map(|failed| {
+        let halted = halted.or(row.undone_failure().map(|failure| {
             let title =
                 format!("The last update of {name} failed, and was rolled back to {version}");
-            found("held", Health::Degraded, title, &failed.note.failure)
+            found("held", Health::Failing, title, failure)
         }));
         let flagged = row.flag().map(|text| {
             found(

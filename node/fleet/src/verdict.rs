@@ -23,7 +23,7 @@ fn verdict(state: VerdictState, reason: Reason, text: String) -> Verdict {
 
 impl FleetView<'_> {
     /// The progress of a deployment, with the verdict on `change`. `outage_end` is that of a recent outage of control.
-    pub fn progress(
+    pub fn judge(
         self,
         row: &Deployment,
         outage_end: Option<Timestamp>,
@@ -32,24 +32,29 @@ impl FleetView<'_> {
         let facts = self.state.progress((self.tenant, row), outage_end, self.now);
         let mut progress = progress_to_proto(row, &facts);
         progress.in_steps = self.state.is_in_steps(self.tenant, &row.meta.name).then_some(true);
-        let newest = self.of_newest_change(row, &progress);
-        progress.done = newest.state() == Done;
         let own = match change.goal() {
             _ if row.meta.deletion.is_some() => None,
             WaitGoal::Stop => Some(self.of_stop(row, &facts, &change.cluster)),
             WaitGoal::Restart => self.of_restart(row, &progress, change.revision),
             _ => replaced::verdict(self, row, change),
         };
-        v1::DeploymentProgress { verdict: Some(own.unwrap_or(newest)), ..progress }
+        let is_update = matches!(change.goal(), WaitGoal::Unspecified | WaitGoal::Update);
+        let verdict = own.or_else(|| Some(self.of_newest_change(row, &progress, is_update)));
+        v1::DeploymentProgress { verdict, ..progress }
     }
 
-    fn of_newest_change(self, row: &Deployment, progress: &v1::DeploymentProgress) -> Verdict {
+    /// `is_update` says whether the caller needs the version that was last asked for.
+    fn of_newest_change(
+        self,
+        row: &Deployment,
+        progress: &v1::DeploymentProgress,
+        is_update: bool,
+    ) -> Verdict {
         let (name, model::Counts { total, running, .. }) = (&row.meta.name, row.counts);
         let running_earlier = Some(self.state.running_earlier(self.tenant, name, None));
         let counts = v1::Counts { total, running, running_earlier, ..Default::default() };
         let status = shown_status(&row.status.text, &counts).unwrap_or(row.status.text.clone());
         let rollout = row.rollout.as_deref();
-        let phase = rollout.map(|rollout| rollout.phase);
         let cause =
             rollout.map_or_else(String::new, |own| for_people(without_retry_note(&own.reason)));
         let halted = |reason, why: String| {
@@ -69,21 +74,19 @@ impl FleetView<'_> {
             leaving.unwrap_or_else(|| halted(Reason::Stopped, "it is stopped".to_owned()))
         } else if !progress.restart_failure.is_empty() {
             failed_restart(name, progress)
-        } else if phase == Some(RolloutPhase::Paused) {
-            halted(Reason::Paused, format!("its update is paused ({cause})"))
+        } else if let Some(paused) = rollout.filter(|own| own.phase == RolloutPhase::Paused) {
+            halted(Reason::Paused, format!("its update is paused ({})", cause(&paused.reason)))
         } else if let Some(held) = rollout.filter(|own| own.phase == RolloutPhase::Held) {
-            let runs = row.spec_at(held.stable).0;
-            let text = format!(
-                "the update of deployment {name} failed on {cause}; it was rolled back, and generation {runs} keeps running"
-            );
-            verdict(Failed, Reason::Held, text)
+            rolled_back(&held.reason, row.spec_at(held.stable).0)
+        } else if let Some(failure) = row.undone_failure().filter(|_| is_update) {
+            rolled_back(failure, row.meta.generation)
         } else if row.state == DeploymentState::InternalError {
             halted(Reason::Unreconciled, format!("it cannot be reconciled: {status}"))
         } else if !progress.done && self.has_failed(row) {
             verdict(Failed, Reason::JobFailed, format!("deployment {name} failed: {status}"))
         } else if let Some(leaving) = leaving {
             leaving
-        } else if self.state.waits_at_gate(self.tenant, row) {
+        } else if is_update && self.state.waits_at_gate(self.tenant, row) {
             // The clusters at the gate may not be targets yet, so the counts lack them.
             open(Working, Reason::Uncertified, "")
         } else if progress.done {

@@ -52,7 +52,7 @@ impl Service for Deployments {
                 add_shown(&mut found.status, &mut found.counts, earlier);
                 let view = FleetView::new(&state, &tenant, now);
                 let row = state.deployment(&tenant, &name);
-                found.progress = row.map(|row| view.progress(row, outage_end, &change));
+                found.progress = row.map(|row| view.judge(row, outage_end, &change));
             }
             found
         };

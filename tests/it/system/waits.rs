@@ -5,9 +5,9 @@ use serde_json::json;
 use std::fs;
 use tests::{Cluster, ClusterSettings, CommandOutput, until};
 
-/// The program fails unless all its variables are `good`.
+/// The program fails unless all its variables are `good`, or one is `slow`.
 const PROGRAM: &str =
-    "#!/bin/sh\ntest \"$OWN$SECRET$LABEL\" = goodgoodgood || exit 3\nexec sleep 600\n";
+    "#!/bin/sh\ncase $OWN$SECRET$LABEL in goodgoodgood | *slow*) exec sleep 600; esac\nexit 3\n";
 
 pub(super) fn muster(cluster: &Cluster, line: &str) -> CommandOutput {
     cluster.cli(&["-t", "acme"].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
@@ -94,20 +94,29 @@ fn failed_apply_fails_again_when_repeated_and_a_rollback_ends_the_failure() {
 }
 
 #[test]
-fn wait_fails_if_its_update_is_rolled_back() {
+fn wait_fails_if_a_later_change_undoes_its_own() {
     let cluster = running_till();
     let generation =
         || muster(&cluster, "get deployment/till -o json").json()["meta"]["generation"].take();
-    let first = generation();
-    let waited = std::thread::scope(|scope| {
-        let line = "deploy --name till --keep-version --env OTHER=1 --wait 2m";
-        let pipeline = scope.spawn(|| muster(&cluster, line));
-        until("the update is stored", 30, || generation() != first);
-        muster(&cluster, "rollback till --reason wrong").ok();
-        pipeline.join().unwrap()
-    });
-    assert!(waited.code == 4 && waited.stderr.contains("rolled back by operator:"), "{waited:?}");
-    muster(&cluster, "stop till --wait 2m").ok();
+    // An update counts as running only after ten seconds, so the later command comes first.
+    let overtaken = |first: &str, later: &str| {
+        let before = generation();
+        std::thread::scope(|scope| {
+            let pipeline = scope.spawn(|| muster(&cluster, &format!("{first} --wait 2m")));
+            until("the change is stored", 30, || generation() != before);
+            muster(&cluster, later).ok();
+            pipeline.join().unwrap()
+        })
+    };
+    for (first, later) in [
+        ("deploy --name till --keep-version --env OTHER=1", "rollback till"),
+        ("secret set key value=slow", "secret set key value=good"),
+        ("cluster label north mood=slow", "cluster label north mood=good"),
+    ] {
+        let waited = overtaken(first, later);
+        assert!(waited.code == 4 && waited.stderr.contains(" by operator:"), "{first}: {waited:?}");
+    }
+    assert_eq!(overtaken("secret set key value=slow", "stop till --wait 2m").code, 3);
     assert_eq!(muster(&cluster, "get jobs -o json").json()["items"][0]["phase"], "STOPPED");
 }
 

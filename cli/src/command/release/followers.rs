@@ -52,6 +52,6 @@ pub(super) async fn wait(
         return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy));
     }
     let resources = followers.iter().map(|row| word(&row["meta"]["resource"]));
-    let all = resources.map(|resource| Awaited::affected(&resource, WaitGoal::Update));
+    let all = resources.map(|resource| Awaited::affected(&resource, (WaitGoal::Update, 0)));
     wait::for_all(session, all.collect(), span).await
 }

@@ -45,8 +45,8 @@ impl Awaited {
     }
 
     /// A deployment that the change does not name.
-    pub(in crate::command) fn affected(resource: &str, goal: WaitGoal) -> Self {
-        Self::new(resource, (goal, 0), &[Reason::Stopped, Reason::Deleted, Reason::NoClusters])
+    pub(in crate::command) fn affected(resource: &str, change: (WaitGoal, u64)) -> Self {
+        Self::new(resource, change, &[Reason::Stopped, Reason::Deleted, Reason::NoClusters])
     }
 
     /// Limits a start or a stop to one cluster.
@@ -105,7 +105,11 @@ impl Awaited {
     fn is_excused(&self, found: &Value, verdict: &v1::Verdict) -> bool {
         let is_unused =
             verdict.reason() == Reason::NoClusters && found["spec"]["targets"]["required"] == true;
-        self.excuses.contains(&verdict.reason()) || is_unused && !self.excuses.is_empty()
+        // A later stop ends the change before it has run.
+        let is_overtaken = verdict.reason() == Reason::Stopped
+            && render::number(&found["meta"]["spec_revision"]) > self.change.revision;
+        self.excuses.contains(&verdict.reason()) && !is_overtaken
+            || is_unused && !self.excuses.is_empty()
     }
 
     /// Reads the deployment until the verdict ends the wait, or the time is over.

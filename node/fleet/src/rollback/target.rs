@@ -71,7 +71,7 @@ fn by_default<'a>(
         return Ok(Some(older.unwrap_or(stable)));
     }
     // The caller has seen the update fail, and does not mean the version before the one that runs.
-    if *row.note.is_automatic_rollback && row.rollout.iter().all(|own| !own.has_failed()) {
+    if row.undone_failure().is_some() && row.rollout.iter().all(|own| !own.has_failed()) {
         return Ok(Some(RollbackTarget { generation: row.meta.generation, spec: &row.spec }));
     }
     if row.is_relabelling() && row.rollout.iter().any(|rollout| rollout.has_failed()) {

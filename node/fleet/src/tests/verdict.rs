@@ -129,6 +129,9 @@ fn failed_update_does_not_hold_the_secret_that_it_has_overtaken() {
     assert_eq!(running(&sites), ["2 1"; 3]);
     assert_verdict(&sites, (Update, revision), Failed, "it had failed on cluster c01");
     assert!(sites.fleet.present_problems()[0].title.contains("failed, and was rolled back to 2"));
+    assert_verdict(&sites, (Update, 0), Failed, "it was rolled back");
+    assert_verdict(&sites, (Run, 0), Done, "");
     let generation = sites.row().meta.generation;
     assert_eq!(sites.roll_back(0, false).unwrap().0.generation, generation, "not further back");
+    assert_verdict(&sites, (Update, 0), Done, "");
 }

@@ -67,14 +67,14 @@ impl AppliedCommit<'_> {
         let row =
             self.state.deployment(self.tenant, name).filter(|row| row.meta.deletion.is_none());
         let Some(row) = row else { return held("was deleted by hand") };
-        if let Some(by) = self.respecified_by(key) {
+        if let Some(by) = self.respecified_by(key).filter(|_| row.undone_failure().is_none()) {
             return held(&format!("differs from Git: {by} changed it by hand"));
         }
         if is_stopped_by_hand(row) {
             return held(&format!("was stopped by hand; `muster start {name}` starts it"));
         }
         let view = FleetView::new(self.state, self.tenant, self.now);
-        let progress = view.progress(row, outage_end, &v1::AwaitedChange::default());
+        let progress = view.judge(row, outage_end, &v1::AwaitedChange::default());
         let verdict = progress.verdict?;
         // A deployment may be meant for later clusters, so it holds only the commit that brings it.
         let is_for_later = row.spec.targets == Targets::Required || !self.may_have_changed(key);

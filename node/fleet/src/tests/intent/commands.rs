@@ -40,7 +40,7 @@ impl Sites {
 
     pub(in crate::tests) fn verdict(&self, goal: v1::WaitGoal, revision: u64) -> v1::Verdict {
         let change = v1::AwaitedChange { revision, goal: goal.into(), ..Default::default() };
-        self.fleet.view().progress(self.row(), None, &change).verdict.unwrap()
+        self.fleet.view().judge(self.row(), None, &change).verdict.unwrap()
     }
 
     /// Changes the spec, and returns the revision of that change.

@@ -97,7 +97,7 @@ fn every_reader_gives_the_same_answer() {
         let row = fleet.state.deployment(&name("acme"), &name("shop")).unwrap();
         for revision in [0, row.meta.spec_revision.0] {
             let change = v1::AwaitedChange { revision, ..Default::default() };
-            let progress = fleet.view().progress(row, outage_end, &change);
+            let progress = fleet.view().judge(row, outage_end, &change);
             let verdict = progress.verdict.unwrap();
             assert_eq!((verdict.state(), verdict.reason()), (state, reason), "{situation}");
             assert_eq!(progress.done, state == Done, "{situation}");

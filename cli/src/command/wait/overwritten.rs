@@ -1,0 +1,71 @@
+//! Finds the later change that has overwritten a label or a secret. The deployments then run, but not with the awaited value.
+
+use crate::{
+    command::Session,
+    failure::{Failure, exit},
+    render::short,
+};
+use api::{limits::WATCH_RESOURCES_MAX, rpc, v1};
+
+/// Fails if a later change has set one of the fields that these outcomes have changed.
+pub(super) async fn check_fields(
+    session: &Session,
+    outcomes: &[&v1::Outcome],
+) -> Result<(), Failure> {
+    let is_labelled = |own: &&v1::Outcome| own.changes.iter().any(is_for_jobs);
+    let outcomes: Vec<_> = outcomes.iter().copied().filter(is_labelled).collect();
+    let tenant = |own: &v1::Outcome| api::resource::tenant(&own.resource);
+    let of_tenants = outcomes.chunk_by(|one, next| tenant(one) == tenant(next));
+    for part in of_tenants.flat_map(|all| all.chunks(WATCH_RESOURCES_MAX)) {
+        for event in later_events(session, part).await? {
+            let own = part.iter().filter(|own| own.resource == event.resource);
+            let mut fields = own.flat_map(|own| &own.changes).filter(|own| is_for_jobs(own));
+            if let Some(change) =
+                fields.find(|own| event.changes.iter().any(|later| later.field == own.field))
+            {
+                return Err(failure(&change.field, &event.resource, Some(&event)));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The failure of a wait whose secret has other values by now.
+pub(in crate::command) async fn failure_of_secret(session: &Session, own: &v1::Outcome) -> Failure {
+    let events = later_events(session, &[own]).await.unwrap_or_default();
+    failure("the value", &own.resource, events.first())
+}
+
+fn is_for_jobs(change: &v1::FieldChange) -> bool {
+    ["metadata.labels", "spec.members"].iter().any(|start| change.field.starts_with(start))
+}
+
+/// The events of these resources of one tenant since their change, the newest first.
+async fn later_events(
+    session: &Session,
+    outcomes: &[&v1::Outcome],
+) -> Result<Vec<v1::Event>, Failure> {
+    let Some(tenant) = api::resource::tenant(&outcomes[0].resource) else { return Ok(Vec::new()) };
+    let mut request = v1::ListEventsRequest {
+        tenant: tenant.to_string(),
+        resources: outcomes.iter().map(|own| own.resource.clone()).collect(),
+        after_revision: outcomes.iter().map(|own| own.revision).max().unwrap_or(0),
+        ..Default::default()
+    };
+    let mut events = Vec::new();
+    loop {
+        let page = session.client.call(rpc::events::List, request.clone()).await?;
+        events.extend(page.events);
+        request.up_to_revision = page.next_revision;
+        if page.next_revision == 0 {
+            return Ok(events);
+        }
+    }
+}
+
+fn failure(what: &str, resource: &str, later: Option<&v1::Event>) -> Failure {
+    let by = later.map(|event| format!(" by {} at revision {}", event.caller, event.revision));
+    let message =
+        format!("{what} of {} was changed again{}", short(resource), by.unwrap_or_default());
+    Failure::of(exit::FAILED, "FAILED", message, "see the changes with `muster get events`")
+}
