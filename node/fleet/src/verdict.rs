@@ -55,8 +55,14 @@ impl FleetView<'_> {
         let counts = v1::Counts { total, running, running_earlier, ..Default::default() };
         let status = shown_status(&row.status.text, &counts).unwrap_or(row.status.text.clone());
         let rollout = row.rollout.as_deref();
-        let cause =
-            rollout.map_or_else(String::new, |own| for_people(without_retry_note(&own.reason)));
+        let cause = |reason: &str| for_people(without_retry_note(reason));
+        let rolled_back = |reason: &str, runs: u64| {
+            let text = format!(
+                "the update of deployment {name} failed on {}; it was rolled back, and generation {runs} keeps running",
+                cause(reason)
+            );
+            verdict(Failed, Reason::Held, text)
+        };
         let halted = |reason, why: String| {
             verdict(NeedsPerson, reason, format!("deployment {name} is not progressing: {why}"))
         };

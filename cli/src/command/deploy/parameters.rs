@@ -170,6 +170,7 @@ pub(super) async fn ask_for_missing(
     let resource = format!("tenants/{}/secrets/{name}", request.tenant);
     secret::send(session, v1::SetSecretRequest { resource, values: secrets, ..Default::default() })
         .await
+        .map(drop)
 }
 
 /// The keys that a secret has. Other deployments may use their values.
