@@ -185,6 +185,10 @@ export type AcceptLossRequest = {
   at_revision: number;
 };
 
+export type AffectedDeployments = {
+  deployments: string[];
+};
+
 export type AgentToken = {
   tenant: string;
   approval: boolean;
@@ -341,6 +345,7 @@ export type ApplyResponse = {
   secret_variables: string[];
   sheet_parts: number;
   reports: DeployReport[];
+  affected?: AffectedDeployments;
   site_values: { [key: string]: Value };
 };
 
@@ -399,6 +404,12 @@ export type AuditRecord = {
 export type Authority = {
   ca_pem: string;
   cluster_id: string;
+};
+
+export type AwaitedChange = {
+  revision: number;
+  goal?: WaitGoal;
+  cluster: string;
 };
 
 export type BackedUpVolume = {
@@ -690,6 +701,7 @@ export type Counts = {
   pending: number;
   unknown: number;
   failed: number;
+  running_earlier?: number;
 };
 
 export type CreateLinkRequest = {
@@ -916,6 +928,7 @@ export type DeploymentProgress = {
   downloads_total: number;
   in_steps?: boolean;
   leaving?: string;
+  verdict?: Verdict;
 };
 
 export type DeploymentRevision = {
@@ -1119,6 +1132,7 @@ export type Event = {
   resource: string;
   event: string;
   changes: FieldChange[];
+  shown_event?: string;
 };
 
 export type ExecCheck = {
@@ -1225,6 +1239,7 @@ export type FleetRow = {
   restarts?: number;
   last_failure?: JobFailure;
   running: { [key: string]: number };
+  shown_detail?: string;
 };
 
 export type FleetSummary = {
@@ -1292,6 +1307,7 @@ export type GenerationNote = {
   reason: string;
   ran_at?: string;
   failure: string;
+  shown_failure?: string;
 };
 
 export type GetAuthorityRequest = {
@@ -1328,6 +1344,7 @@ export type GetRequest = {
   stale: boolean;
   at_least: number;
   at: string;
+  change?: AwaitedChange;
 };
 
 export type GetRevisionRequest = {
@@ -2537,6 +2554,7 @@ export type Problem = {
   compared: number;
   examples: FleetRow[];
   rollback_to?: number;
+  shown_text?: string;
 };
 
 export type Process = {
@@ -2994,6 +3012,7 @@ export type RollbackDeploymentRequest = {
   request_id: string;
   at_revision: number;
   reason: string;
+  with_targets: boolean;
 };
 
 export type RollbackResult = {
@@ -3282,6 +3301,7 @@ export type Status = {
   next_retry_at?: string;
   last_error?: string;
   waits_for_lost_hosts: boolean;
+  shown_text?: string;
 };
 
 export type StoredVolume = {
@@ -3686,6 +3706,16 @@ export type ValuePart = {
   secret?: SecretRef;
 };
 
+export type Verdict = {
+  state?: VerdictState;
+  reason?: VerdictReason;
+  text: string;
+};
+
+export type VerdictReason = "running" | "updating" | "in_steps" | "leaving" | "waiting" | "restarting" | "uncertified" | "no_clusters" | "paused" | "stopped" | "unreconciled" | "held" | "job_failed" | "restart_failed" | "replaced" | "deleted";
+
+export type VerdictState = "done" | "working" | "needs_person" | "failed";
+
 export type VersionChange = {
   resource: string;
   before?: string;
@@ -3741,6 +3771,8 @@ export type VolumesRestore = {
   backup: string;
   taken_at?: string;
 };
+
+export type WaitGoal = "update" | "run" | "restart" | "stop";
 
 export type Warning = {
   resource: string;

@@ -122,6 +122,7 @@ fn only_the_verdict_says_whether_a_change_is_done() {
         "api/src/convert/release.rs",
         "cli/src/command/status.rs",
         "cli/src/command/wait/older_nodes.rs",
+        "muster/src/dev/report.rs",
         "simulation/src/scenario/grammar.rs",
         "what_if/src/report.rs",
         "what_if/src/synthetic_cluster.rs",

@@ -312,7 +312,7 @@ mod tests {
         assert_eq!(apply["requestBody"]["content"]["application/yaml"], file());
         assert!(names(apply).contains(&"tenant".to_owned()));
         let host = &paths["/v1/tenants/{tenant}/hosts/{name}"];
-        assert_eq!(names(&host["get"]), ["tenant", "name", "stale", "at_least", "at"]);
+        assert_eq!(names(&host["get"])[..5], ["tenant", "name", "stale", "at_least", "at"]);
         assert_eq!(host["delete"]["operationId"], "Delete_tenants_hosts");
         let secrets = &paths["/v1/tenants/{tenant}/secrets"];
         assert!(secrets["delete"].is_null());

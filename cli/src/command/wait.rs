@@ -66,7 +66,8 @@ impl WaitFlag {
             None => older_nodes::affected(session, &others).await?,
         };
         let own = named.iter().map(|own| Awaited::applied(own));
-        let affected = affected.iter().filter(|own| named.iter().all(|it| it.resource != **own));
+        let affected =
+            affected.iter().filter(|resource| named.iter().all(|own| own.resource != **resource));
         let affected =
             affected.map(|resource| Awaited::affected(resource, (WaitGoal::Run, answer.revision)));
         for_all(session, own.chain(affected).collect(), span).await?;

@@ -65,8 +65,8 @@ impl Update<'_> {
         for new in &self.package.applications {
             let all = spec.on_clusters.iter().filter_map(|entry| entry.overrides.get(&new.name));
             let variables = all.flat_map(|changes| &changes.env);
-            let hiding =
-                variables.filter(|(name, own)| new.env.get(*name).is_some_and(|it| it != *own));
+            let hiding = variables
+                .filter(|(name, own)| new.env.get(*name).is_some_and(|value| value != *own));
             hidden.extend(hiding.map(|(name, _)| format!("env.{name} in {}", new.name)));
         }
         let hidden = Vec::from_iter(hidden);

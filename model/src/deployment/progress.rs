@@ -2,11 +2,11 @@
 
 use super::{
     rollout::{UpdateEvidence, is_reachable, watches_removal},
-    workload::has_stopped,
+    workload::{has_stopped, stateless_copies},
 };
 use crate::{
-    Contact, Deployment, DeploymentCluster, DeploymentState, Download, Job, JobKey, Name,
-    OnDisconnect, Placement, ReplicaMode, RolloutPhase, Slot, State, Timestamp, expected_workload,
+    Contact, Deployment, DeploymentCluster, DeploymentState, Download, Name, OnDisconnect,
+    Placement, ReplicaMode, RolloutPhase, Slot, State, Timestamp, expected_workload,
     job::counts::runs_current_order, state::index::DeploymentClusterKey,
 };
 use std::collections::BTreeSet;
@@ -69,20 +69,24 @@ impl State {
         if !own.is_done {
             return own;
         }
-        let name = (tenant, &row.meta.name);
-        let stale = || self.stale_report(name, outage_end?, now);
-        own.leaving.extend(self.on_former_member(name));
+        let stale = || self.stale_report((tenant, &row.meta.name), outage_end?, now);
+        own.leaving.extend(self.surplus_copy(tenant, row));
         match self.open_database_change(tenant, row).or_else(stale) {
             Some(waiting) => RolloutProgress { is_done: false, waiting, ..own },
             None => RolloutProgress { is_done: own.leaving.is_empty(), ..own },
         }
     }
 
-    /// The cluster and the host of a job that has yet to stop on a host that has left the cluster.
-    fn on_former_member(&self, (tenant, deployment): (&Name, &Name)) -> Option<(&Name, &Name)> {
-        self.jobs_of(tenant, deployment).find_map(|(key, job)| {
+    /// The cluster and the host of a job that has yet to stop, because its host has left the cluster or fewer replicas are
+    /// wanted.
+    fn surplus_copy(&self, tenant: &Name, row: &Deployment) -> Option<(&Name, &Name)> {
+        self.jobs_of(tenant, &row.meta.name).find_map(|(key, job)| {
+            let wanted = stateless_copies(row, &key.application, &job.workload);
+            let is_surplus = matches!(key.slot, Slot::Partition(number) if number >= wanted)
+                && expected_workload(self, key).is_none();
             let copy = job.placements.iter().find(|copy| {
-                self.cluster_of(tenant, &copy.host) != Some(&key.cluster)
+                (self.cluster_of(tenant, &copy.host) != Some(&key.cluster)
+                    || is_surplus && !*copy.standby && !has_stopped(copy))
                     && self.is_awaited_to_stop(tenant, copy)
             })?;
             Some((&key.cluster, &copy.host))
@@ -117,9 +121,8 @@ impl State {
                     || matches!(key.slot, Slot::Host(_)) && expected_workload(self, key).is_none()
             });
             // A stopped job keeps its host. An update keeps a standby copy, and its rollout decides when that ends.
-            let stays = |copy: &Placement| match is_stopped {
-                true => has_stopped(copy),
-                false => part.targeted && *copy.standby,
+            let stays = |copy: &Placement| {
+                if is_stopped { has_stopped(copy) } else { part.targeted && *copy.standby }
             };
             let (mut is_absent, mut awaited) = (false, None);
             for copy in jobs.flat_map(|(_, job)| &job.placements).filter(|copy| !stays(copy)) {

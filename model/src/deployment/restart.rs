@@ -142,6 +142,15 @@ impl Restart {
         })
     }
 
+    /// The trouble of the first restarted job that fails, or that keeps flapping and would hold up its wave forever.
+    fn new_failure(&self, state: &State, awaited: &[&DeploymentClusterKey]) -> Option<String> {
+        let jobs = awaited.iter().flat_map(|at| self.jobs(state, at));
+        jobs.filter(|(key, job)| !is_due(state, key, job)).find_map(|(key, job)| {
+            let text = breakage(job).or_else(|| job.flapping(*self.watched_since))?;
+            Some(format!("cluster {}: app {}: {text}", key.cluster, key.application))
+        })
+    }
+
     /// The wait of the first cluster that is queued for a window.
     pub(super) fn waiting(
         &self,
@@ -219,16 +228,9 @@ pub fn restart_step(
     };
     let (awaited, queued, rest) =
         (with(Some(RestartPhase::Awaited)), with(Some(RestartPhase::Queued)), with(None));
-    let jobs = awaited.iter().flat_map(|at| restart.jobs(state, at));
-    let mut jobs = jobs.filter(|(key, job)| !is_due(state, key, job));
-    // A job that keeps flapping would hold up its wave forever.
-    let flapping = |job: &Job| job.flapping(*restart.watched_since);
     let is_timed = state.globals.feature_level >= crate::LEVEL_V0_17;
     let watched_since = crate::Added(if is_timed { now } else { Timestamp::default() });
-    if let Some((key, text)) =
-        jobs.find_map(|(key, job)| Some((key, breakage(job).or_else(|| flapping(job))?)))
-    {
-        let failure = format!("cluster {}: app {}: {text}", key.cluster, key.application);
+    if let Some(failure) = restart.new_failure(state, &awaited) {
         return changed(Restart { failure, soaks_until: None, watched_since, ..restart.clone() });
     }
     let interrupted = || {

@@ -180,10 +180,16 @@ impl Job {
         }
     }
 
-    /// Its trouble, if it has lost its readiness repeatedly since a time.
+    /// Whether it has lost its readiness repeatedly since a time.
+    pub(crate) fn has_flapped(&self, since: Timestamp) -> bool {
+        let flaps = self.failures.iter().flat_map(|failures| failures.flaps.iter());
+        self.active && flaps.filter(|at| **at >= since).count() >= FLAPS_MAX
+    }
+
+    /// Its trouble in that case.
     pub(crate) fn flapping(&self, since: Timestamp) -> Option<String> {
-        let JobFailures { flaps, reason, text, .. } = self.failures.as_deref()?;
-        (self.active && flaps.iter().filter(|at| **at >= since).count() >= FLAPS_MAX)
+        let JobFailures { reason, text, .. } = self.failures.as_deref()?;
+        self.has_flapped(since)
             .then(|| format!("keeps losing its readiness: {reason}: {}", without_retry_note(text)))
     }
 

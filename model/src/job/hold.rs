@@ -6,7 +6,7 @@ use crate::{
 };
 use std::fmt;
 
-/// What a job waits for. Its text is stored and hashed, so a change of it needs a feature level.
+/// The thing that a job waits for. Its text is stored and hashed, so a change of it needs a feature level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hold<'a> {
     /// The cluster or a host lacks labels that placeholders need.

@@ -212,11 +212,9 @@ impl<'a> FleetView<'a> {
             )),
             RolloutPhase::Updating | RolloutPhase::Soaking(_) => None,
         });
-        let halted = halted.or(row.undone_failure().map(|failure| {
-            let title =
-                format!("The last update of {name} failed, and was rolled back to {version}");
-            found("held", Health::Failing, title, failure)
-        }));
+        let title =
+            || format!("The last update of {name} failed, and was rolled back to {version}");
+        let undone = row.undone_failure().map(|text| found("held", Health::Failing, title(), text));
         let flagged = row.flag().map(|text| {
             found(
                 "uncertified",
@@ -251,7 +249,7 @@ impl<'a> FleetView<'a> {
                 &restart.failure,
             )
         });
-        [halted, restart, flagged, other].into_iter().flatten().collect()
+        [halted.or(undone), restart, flagged, other].into_iter().flatten().collect()
     }
 
     /// The clusters that lack a problem although they could have it. `healthy` are all healthy clusters.

@@ -205,12 +205,7 @@ type Fact = (&'static str, String);
 
 fn deployment_state(deployment: &Value) -> Vec<Fact> {
     let (counts, status) = (&deployment["counts"], &deployment["status"]);
-    let earlier = number(&counts["running_earlier"]);
-    let mut running =
-        format!("{} of {}", number(&counts["running"]) + earlier, number(&counts["total"]));
-    if earlier > 0 {
-        running.push_str(&format!(" ({earlier} with an earlier version)"));
-    }
+    let mut running = (render::RUNNING.cell)(deployment).replace('/', " of ");
     for part in ["pending", "unknown", "failed"] {
         match number(&counts[part]) {
             0 => {}

@@ -45,19 +45,11 @@ pub fn rollout_step(
     // All waves wait, so that none of those for production is skipped.
     let is_barred = state.is_barred(tenant, Some(row), &row.spec)
         && rest.iter().any(|part| state.updates_production(row, *part));
-    let awaited: Vec<_> = updated.iter().copied().filter(|(_, part)| *part.awaited).collect();
+    let mut awaited: Vec<_> = updated.iter().copied().filter(|(_, part)| *part.awaited).collect();
     let removals = Removals::of(state, tenant, row);
-    if let Some((cluster, reason)) = failure(state, row, &removals, &awaited) {
+    let failed = failure(state, row, &removals, &awaited);
+    if let Some((cluster, reason)) = failed.or_else(|| drop_flapping(state, row, &mut awaited)) {
         return Some(fail(state, Some(cluster), reason));
-    }
-    // A job that keeps flapping would hold up its wave forever. In a large wave, a few would with any version.
-    let troubles = flapping_jobs(state, tenant, row);
-    let (flapping, awaited): (Vec<_>, Vec<_>) =
-        awaited.into_iter().partition(|(at, _)| troubles.contains_key(&at.2));
-    if let Some(((.., cluster), _)) =
-        flapping.first().filter(|_| 9 * flapping.len() >= awaited.len())
-    {
-        return Some(fail(state, Some(cluster.clone()), troubles[cluster].clone()));
     }
     if let Some(step) = adoption(state, (tenant, row), rollout.wave, &rest).filter(|_| !is_barred) {
         return Some(step);
@@ -110,6 +102,19 @@ pub fn rollout_step(
     step.or(soaks_until
         .filter(|_| outcome.removes && !outcome.runs)
         .map(|_| RolloutStep::Interrupt))
+}
+
+/// Stops waiting for the clusters on which a job keeps flapping, which would hold up their wave forever. Returns the
+/// trouble if they are a tenth of all. In a large wave, a few would flap with any version.
+fn drop_flapping(
+    state: &State,
+    row: &Deployment,
+    awaited: &mut Vec<Part<'_>>,
+) -> Option<(Name, String)> {
+    let (all, troubles) = (awaited.len(), flapping_jobs(state, &awaited.first()?.0.0, row));
+    let first = awaited.iter().find_map(|(at, _)| troubles.get_key_value(&at.2))?;
+    awaited.retain(|(at, _)| !troubles.contains_key(&at.2));
+    (10 * (all - awaited.len()) >= all).then(|| ((*first.0).clone(), first.1.clone()))
 }
 
 /// Gives the update at once to the clusters that have run it since before a restore of the control plane. If it takes

@@ -27,6 +27,11 @@ fn stable_at(job: &Job) -> Option<Timestamp> {
     job.placements.iter().filter_map(deadlines::of_placement).max()
 }
 
+/// A job that loses its readiness only every few hours is no problem, but a rollout has to find it.
+fn recurs_until(job: &Job) -> Option<Timestamp> {
+    job.recurs_until().or(job.has_flapped(Timestamp(0)).then_some(Timestamp(0)))
+}
+
 /// The lowest job key of a deployment, or of one of its clusters, and a test for the keys that belong to it.
 fn scope(
     tenant: &Name,
@@ -57,7 +62,7 @@ impl State {
     ) {
         let [had, has] = [before, after].map(|job| job.is_some_and(has_error));
         let [was, is] = [before, after].map(|job| job.and_then(stable_at));
-        let [recurred, recurs] = [before, after].map(|job| job.and_then(Job::recurs_until));
+        let [recurred, recurs] = [before, after].map(|job| job.and_then(recurs_until));
         if (had, was, recurred) == (has, is, recurs) {
             return;
         }

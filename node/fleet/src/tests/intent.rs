@@ -9,8 +9,20 @@ pub(super) use sites::{BROKEN, Sites};
 
 use api::v1::{VerdictReason, VerdictState, WaitGoal};
 use model::Timestamp;
-use rand::{RngExt, SeedableRng, rngs::StdRng};
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    hash::{DefaultHasher, Hasher},
+};
+
+/// Numbers that follow from a seed.
+struct Random(DefaultHasher);
+
+impl Random {
+    fn below(&mut self, end: u64) -> usize {
+        self.0.write_u64(end);
+        usize::try_from(self.0.finish() % end).unwrap()
+    }
+}
 
 #[derive(Debug, Default)]
 struct Intent {
@@ -30,13 +42,13 @@ struct Intent {
 
 impl Intent {
     /// Sends a random command, and returns its words.
-    fn command(&mut self, sites: &mut Sites, random: &mut StdRng) -> String {
+    fn command(&mut self, sites: &mut Sites, random: &mut Random) -> String {
         let generations = |sites: &Sites| sites.row().revisions.last().map(|own| own.generation);
         let (before, former) = (generations(sites), self.clusters.clone());
-        let words = match random.random_range(0..10) {
+        let words = match random.below(10) {
             0..=1 => {
                 self.earlier.insert(self.version.clone());
-                self.version = ["3", "4", "5", BROKEN][random.random_range(0..4)].to_owned();
+                self.version = ["3", "4", "5", BROKEN][random.below(4)].to_owned();
                 sites.deploy(&self.version);
                 format!("deploy {}", self.version)
             }
@@ -47,7 +59,7 @@ impl Intent {
                 format!("stopped: {}", self.is_stopped)
             }
             5 => {
-                self.clusters = (1..=3).filter(|n| *n == 1 || random.random_bool(0.6)).collect();
+                self.clusters = (1..=3).filter(|n| *n == 1 || random.below(3) > 0).collect();
                 sites.change(|spec| spec.targets = clusters(&self.clusters));
                 format!("targets {:?}", self.clusters)
             }
@@ -89,6 +101,14 @@ impl Intent {
         Some(version)
     }
 
+    /// A restart that meets the broken version fails, and says so.
+    fn step(&mut self, sites: &mut Sites) {
+        sites.step();
+        if sites.verdict(WaitGoal::Restart, 0).reason() == VerdictReason::RestartFailed {
+            self.restarted_at = Timestamp::default();
+        }
+    }
+
     /// The first difference between the sites and the intent. A held update also holds labels.
     fn difference(&self, sites: &Sites, is_held: bool) -> Option<String> {
         for number in 1..=3 {
@@ -118,27 +138,29 @@ impl Intent {
 }
 
 fn run(seed: u64) {
-    let (mut sites, mut random) = (Sites::running(), StdRng::seed_from_u64(seed));
+    let (mut sites, mut random) = (Sites::running(), Random(DefaultHasher::new()));
+    random.0.write_u64(seed);
     let (version, clusters) = ("2".to_owned(), vec![1, 2, 3]);
     let mut intent = Intent { version, clusters, replicas: 1, ..Intent::default() };
     let mut log = Vec::new();
-    for _ in 0..random.random_range(2..10) {
+    for _ in 0..2 + random.below(8) {
         log.push(intent.command(&mut sites, &mut random));
-        for _ in 0..[0, 0, 1, 2, 12][random.random_range(0..5)] {
+        for _ in 0..[0, 0, 1, 2, 12][random.below(5)] {
             let is_done = sites.verdict(WaitGoal::Update, 0).state() == VerdictState::Done;
             let difference = intent.difference(&sites, false).filter(|_| is_done);
             assert_eq!(difference, None, "seed {seed} is done too early: {log:?}");
-            sites.step();
+            intent.step(&mut sites);
             log.push(".".to_owned());
         }
     }
-    (0..25).for_each(|_| sites.step());
+    (0..25).for_each(|_| intent.step(&mut sites));
     let verdict = sites.verdict(WaitGoal::Update, 0);
-    let is_held = verdict.reason() == VerdictReason::Held;
+    let is_held = matches!(verdict.reason(), VerdictReason::Held | VerdictReason::RestartFailed);
     assert_eq!(intent.difference(&sites, is_held), None, "seed {seed}: {log:?}, {verdict:?}");
-    let has_ended = match intent.is_stopped {
-        true => verdict.reason() == VerdictReason::Stopped,
-        false => verdict.state() == VerdictState::Done || is_held && intent.version == BROKEN,
+    let has_ended = if intent.is_stopped {
+        verdict.reason() == VerdictReason::Stopped
+    } else {
+        verdict.state() == VerdictState::Done || is_held && intent.version == BROKEN
     };
     assert!(has_ended, "seed {seed}: {log:?}, {verdict:?}");
 }

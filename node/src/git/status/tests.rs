@@ -16,7 +16,7 @@ use model::{
     ManagedKey, ObjectKind, ObjectSpec, SourceCommand, SourceGuard, SourceStep, Targets, TaskKey,
     TaskOwner, TaskTarget, Value,
 };
-use node_core::testing::{digest, draft, name, package};
+use node_core::testing::{digest, draft, name};
 use node_fleet::testing::{Fleet, shop};
 
 const SHOP: &str = "tenants/acme/deployments/shop";

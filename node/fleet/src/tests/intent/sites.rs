@@ -38,6 +38,7 @@ impl Sites {
             *version = number.to_string();
             let own = &mut applications[0];
             (own.version, own.serving.copies) = (number.to_string(), ReplicaMode::Stateless);
+            own.env.insert("VERSION".to_owned(), Value::Literal(number.to_string()));
             let (name, key) = (name("db"), "password".to_owned());
             let (file, path) = Default::default();
             own.env.insert("PASSWORD".to_owned(), Value::SecretRef { name, key, file, path });
@@ -71,11 +72,8 @@ impl Sites {
             return;
         }
         let workload = order.workload.clone();
-        let phase = match order.active {
-            false => Phase::Stopped,
-            true if workload.version == BROKEN => Phase::Failed,
-            true => Phase::Running,
-        };
+        let started = if workload.version == BROKEN { Phase::Failed } else { Phase::Running };
+        let phase = if order.active { started } else { Phase::Stopped };
         let is_same =
             |own: &Process| own.workload.runs_like(&workload) && own.restarted == *copy.restarted;
         if phase != Phase::Running {

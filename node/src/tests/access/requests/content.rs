@@ -86,7 +86,8 @@ pub(super) async fn content(
         "/muster.v1.Deployments/Rollback" => {
             node.decide(deployment("acme", new, spec("p1", "c1"))).await;
             let mut changed = spec("p1", "c1");
-            changed.strategy.max_unavailable = 2;
+            changed.overrides.entry(node_core::testing::name("web")).or_default().limits =
+                Some(model::Resources { cpu_millis: 50, memory_bytes: 16 << 20 });
             node.decide(deployment("acme", new, changed)).await;
             let asked = v1::RollbackDeploymentRequest { resource, ..Default::default() };
             ask!(channel, deployments_client::DeploymentsClient.rollback(asked))
