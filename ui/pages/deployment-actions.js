@@ -33,7 +33,13 @@ export function rollBack({ meta: { name, resource } }, { generations, rollback_t
       values.to
         ? {
             calls: [step("Deployments/Rollback", { resource, generation: values.to, with_targets: values.with_targets, reason: values.reason })],
-            command: muster("rollback", name, values.to !== "0" && `--to=${values.to}`, values.with_targets && "--with-targets", values.reason && `--reason=${values.reason}`),
+            command: muster(
+              "rollback",
+              name,
+              values.to !== "0" && `--to=${values.to}`,
+              values.with_targets && "--with-targets",
+              values.reason && `--reason=${values.reason}`,
+            ),
           }
         : null,
   });

@@ -26,7 +26,12 @@ export function feed(events, isShort) {
       "li",
       { key: `${event.revision} ${event.resource}` },
       h("time", null, isShort ? clock(event.time).slice(-5) : clock(event.time)),
-      h("div", null, h("p", { class: isShort && "cut" }, resourceLink(event.resource), ` ${event.shown_event ?? event.event}`, by), !isShort && diff(event.changes, 6)),
+      h(
+        "div",
+        null,
+        h("p", { class: isShort && "cut" }, resourceLink(event.resource), ` ${event.shown_event ?? event.event}`, by),
+        !isShort && diff(event.changes, 6),
+      ),
     );
   };
   return h("ol.feed", { class: !isShort && "dated", "data-steady": true }, events.map(entry));

@@ -56,7 +56,11 @@ export const RESTARTS = ["Restarts", ({ restarts }) => h("span", { class: !resta
 /** @type {Record<string, Column<v1.FleetRow>>} */
 const COMMON = {
   state: ["State", (row) => state(HEALTH[row.health].tone, row.state === "lost" ? HEALTH.lost.word : row.state)],
-  detail: ["Detail", ({ detail, shown_detail: shown, last_failure: last }) => (shown ?? detail) || (last && `Last failure: ${failureText(last)}`), "dim text roomy"],
+  detail: [
+    "Detail",
+    ({ detail, shown_detail: shown, last_failure: last }) => (shown ?? detail) || (last && `Last failure: ${failureText(last)}`),
+    "dim text roomy",
+  ],
   since: ["For", (row) => age(row.since), "dim num right roomy"],
   labels: ["Labels", (row) => labels(row.labels), "text roomy"],
   host: ["Host", (row) => reference("hosts", row.host), "roomy"],
