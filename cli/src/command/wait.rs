@@ -71,7 +71,7 @@ impl WaitFlag {
         let affected =
             affected.map(|resource| Awaited::affected(resource, (WaitGoal::Run, answer.revision)));
         for_all(session, own.chain(affected).collect(), span).await?;
-        overwritten::check_fields(session, &others).await?;
+        overwritten::check_labels(session, &others).await?;
         let sets_members = |own: &&v1::Outcome| {
             own.changes.iter().any(|change| change.field.starts_with("spec.members"))
         };

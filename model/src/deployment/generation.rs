@@ -81,8 +81,8 @@ impl Deployment {
 
     /// The failure of the update that the control plane has rolled back as a new generation, until a person reacts.
     pub fn undone_failure(&self) -> Option<&str> {
-        let failed = self.revisions.last().filter(|_| *self.note.is_automatic_rollback)?;
-        Some(&failed.note.failure)
+        let earlier = self.note.is_automatic_rollback.then_some(&self.revisions)?;
+        Some(&earlier.iter().rfind(|own| !own.spec.runs_like(&self.spec))?.note.failure)
     }
 
     /// Its history, the oldest generation first. A [`FailedChange`] has an entry beside that of its spec.

@@ -128,6 +128,10 @@ impl StateWriter<'_> {
                     let restarted =
                         DeploymentSpec { restarts, restarts_of, stopped_on, ..row.spec.clone() };
                     if restarted != *spec {
+                        // A scale, a stop or another target is no answer to the failure, but a commit is.
+                        note.is_automatic_rollback.0 = *row.note.is_automatic_rollback
+                            && spec.runs_like(&row.spec)
+                            && !matches!(self.context.caller, crate::Caller::Source { .. });
                         row.note.0.failure = self.state.failure_when_replaced(tenant, before);
                         row.note.0.evidence.0 =
                             self.state.generation_evidence(tenant, before, spec);

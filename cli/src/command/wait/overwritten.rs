@@ -7,23 +7,27 @@ use crate::{
 };
 use api::{limits::WATCH_RESOURCES_MAX, rpc, v1};
 
-/// Fails if a later change has set one of the fields that these outcomes have changed.
-pub(super) async fn check_fields(
+/// Fails if a later change has given another value to a label that these outcomes have changed.
+pub(super) async fn check_labels(
     session: &Session,
     outcomes: &[&v1::Outcome],
 ) -> Result<(), Failure> {
-    let is_labelled = |own: &&v1::Outcome| own.changes.iter().any(is_for_jobs);
+    let is_labelled = |own: &&v1::Outcome| own.changes.iter().any(is_label);
     let outcomes: Vec<_> = outcomes.iter().copied().filter(is_labelled).collect();
     let tenant = |own: &v1::Outcome| api::resource::tenant(&own.resource);
     let of_tenants = outcomes.chunk_by(|one, next| tenant(one) == tenant(next));
     for part in of_tenants.flat_map(|all| all.chunks(WATCH_RESOURCES_MAX)) {
-        for event in later_events(session, part).await? {
-            let own = part.iter().filter(|own| own.resource == event.resource);
-            let mut fields = own.flat_map(|own| &own.changes).filter(|own| is_for_jobs(own));
-            if let Some(change) =
-                fields.find(|own| event.changes.iter().any(|later| later.field == own.field))
-            {
-                return Err(failure(&change.field, &event.resource, Some(&event)));
+        let events = later_events(session, part).await?;
+        for own in part {
+            for change in own.changes.iter().filter(|change| is_label(change)) {
+                let mut later = events.iter().filter(|event| event.resource == own.resource);
+                let newest = later.find_map(|event| {
+                    Some((event, event.changes.iter().find(|own| own.field == change.field)?))
+                });
+                if let Some((event, _)) = newest.filter(|(_, newest)| newest.after != change.after)
+                {
+                    return Err(failure(&change.field, &own.resource, Some(event)));
+                }
             }
         }
     }
@@ -36,8 +40,8 @@ pub(in crate::command) async fn failure_of_secret(session: &Session, own: &v1::O
     failure("the value", &own.resource, events.first())
 }
 
-fn is_for_jobs(change: &v1::FieldChange) -> bool {
-    ["metadata.labels", "spec.members"].iter().any(|start| change.field.starts_with(start))
+fn is_label(change: &v1::FieldChange) -> bool {
+    change.field.starts_with("metadata.labels.")
 }
 
 /// The events of these resources of one tenant since their change, the newest first.

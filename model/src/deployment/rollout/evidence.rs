@@ -153,7 +153,8 @@ pub(crate) fn flapping_jobs<'a>(
 ) -> BTreeMap<&'a Name, String> {
     let began = row.rollout.as_ref().and_then(|rollout| rollout.began.get(&rollout.wave));
     let jobs = state.recurring_jobs(tenant, &row.meta.name, None, Timestamp(0));
-    let flapping = jobs.filter_map(|(key, job)| {
+    let updated = jobs.filter(|(_, job)| job.workload.spec_revision == row.workload_revision);
+    let flapping = updated.filter_map(|(key, job)| {
         let text = job.flapping(*began?)?;
         Some((&key.cluster, format!("cluster {}: app {}: {text}", key.cluster, key.application)))
     });

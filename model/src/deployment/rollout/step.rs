@@ -105,16 +105,23 @@ pub fn rollout_step(
 }
 
 /// Stops waiting for the clusters on which a job keeps flapping, which would hold up their wave forever. Returns the
-/// trouble if they are a tenth of all. In a large wave, a few would flap with any version.
+/// trouble if they are a tenth of a wave. In a large wave, a few would flap with any version.
 fn drop_flapping(
     state: &State,
     row: &Deployment,
     awaited: &mut Vec<Part<'_>>,
 ) -> Option<(Name, String)> {
-    let (all, troubles) = (awaited.len(), flapping_jobs(state, &awaited.first()?.0.0, row));
-    let first = awaited.iter().find_map(|(at, _)| troubles.get_key_value(&at.2))?;
-    awaited.retain(|(at, _)| !troubles.contains_key(&at.2));
-    (10 * (all - awaited.len()) >= all).then(|| ((*first.0).clone(), first.1.clone()))
+    let troubles = flapping_jobs(state, &awaited.first()?.0.0, row);
+    let is_flapping = |part: &Part<'_>| troubles.contains_key(&part.0.2);
+    let mut waves = BTreeMap::<u32, Vec<Part<'_>>>::new();
+    for part in awaited.iter().filter(|_| !troubles.is_empty()) {
+        waves.entry(*part.1.wave).or_default().push(*part);
+    }
+    awaited.retain(|part| !is_flapping(part));
+    let mut all = waves.values();
+    let wave =
+        all.find(|all| 10 * all.iter().filter(|part| is_flapping(part)).count() >= all.len())?;
+    wave.iter().find_map(|(at, _)| Some((at.2.clone(), troubles.get(&at.2)?.clone())))
 }
 
 /// Gives the update at once to the clusters that have run it since before a restore of the control plane. If it takes

@@ -129,6 +129,8 @@ fn failed_update_does_not_hold_the_secret_that_it_has_overtaken() {
     assert_eq!(running(&sites), ["2 1"; 3]);
     assert_verdict(&sites, (Update, revision), Failed, "it had failed on cluster c01");
     assert!(sites.fleet.present_problems()[0].title.contains("failed, and was rolled back to 2"));
+    sites.scale(2);
+    finish(&mut sites);
     assert_verdict(&sites, (Update, 0), Failed, "it was rolled back");
     assert_verdict(&sites, (Run, 0), Done, "");
     let generation = sites.row().meta.generation;
