@@ -1,6 +1,7 @@
 //! The spec that a rollback applies. It changes what runs, but not where, how often or whether.
 
 use crate::{Deployment, DeploymentSpec, Name, Override, PreviousValue, ReplicaMode, State};
+use std::collections::BTreeMap;
 
 impl State {
     /// The present spec of a deployment with the package and the settings of an earlier one.
@@ -28,13 +29,15 @@ impl State {
             restarts: restarted.restarts,
             restarts_of: restarted.restarts_of.clone(),
         };
-        // The number of other replicas belongs to their data, and so to their version.
-        let scalable = self.stateless_applications(tenant, present);
-        for name in self.stateless_applications(tenant, earlier) {
+        let scalable = self.scalable_applications(tenant, present);
+        for (name, default) in self.scalable_applications(tenant, earlier) {
             let num_partitions = present.overrides.get(name).and_then(|own| own.num_partitions);
+            // A number that the newer package has brought is no word of the operator.
+            let is_kept =
+                scalable.get(name).is_some_and(|own| num_partitions.is_some() || *own == default);
             let Override { env, limits, process, targets, num_partitions: before } =
                 spec.overrides.get(name).cloned().unwrap_or_default();
-            if num_partitions != before && scalable.contains(&name) {
+            if is_kept && num_partitions != before {
                 let changes = Override { env, limits, process, targets, num_partitions };
                 spec.overrides.insert(name.clone(), changes);
                 spec.overrides
@@ -44,11 +47,12 @@ impl State {
         spec
     }
 
-    fn stateless_applications(&self, tenant: &Name, spec: &DeploymentSpec) -> Vec<&Name> {
+    /// The applications whose number of replicas may change, each with the number in its package.
+    fn scalable_applications(&self, tenant: &Name, spec: &DeploymentSpec) -> BTreeMap<&Name, u32> {
+        let is_scalable = self.is_scalable(tenant, spec);
         let all = self.package_of(tenant, spec).into_iter().flat_map(|own| &own.applications);
-        all.filter(|own| own.serving.copies == ReplicaMode::Stateless)
-            .map(|own| &own.name)
-            .collect()
+        let all = all.filter(|own| is_scalable || own.serving.copies == ReplicaMode::Stateless);
+        all.map(|own| (&own.name, own.num_partitions)).collect()
     }
 
     /// The spec with the counts of restarts for a rollback. Those that only concern the update are taken back with it,

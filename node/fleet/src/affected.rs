@@ -9,7 +9,7 @@ pub fn of_change([before, after]: [&State; 2], commands: &[Command]) -> v1::Affe
     let (mut tenants, mut named) = (BTreeSet::new(), BTreeSet::new());
     // The clusters of the commands, each with whether it has other hosts to offer.
     let mut clusters = Vec::<(&Name, &Name, bool)>::new();
-    let (mut has_labels, mut changes_labels) = (false, false);
+    let (mut has_labels, mut changes_labels, mut has_places) = (false, false, false);
     for command in commands {
         let (tenant, draft, was) = match command {
             Command::ApplyDeployment { tenant, draft, .. } => {
@@ -36,6 +36,7 @@ pub fn of_change([before, after]: [&State; 2], commands: &[Command]) -> v1::Affe
                 if !matches!(spec.kind(), ObjectKind::Site | ObjectKind::Region) {
                     continue;
                 }
+                has_places = true;
                 let was = before.objects.get(&(tenant.clone(), spec.kind(), draft.name.clone()));
                 (tenant, draft, was.map(|row| &row.meta))
             }
@@ -47,16 +48,24 @@ pub fn of_change([before, after]: [&State; 2], commands: &[Command]) -> v1::Affe
     }
     // A repeated command waits like the first. A folder with deployments often repeats its clusters, and need not.
     let is_repeated = has_labels && !changes_labels && named.is_empty();
+    // New labels wait behind a rollout that is under way.
+    let delays_labels = |row: &Deployment| {
+        (changes_labels || is_repeated)
+            && (row.rollout.is_some() || row.state == DeploymentState::Deploying)
+    };
     let mut all = BTreeSet::new();
-    for (tenant, cluster, _) in clusters.into_iter().filter(|own| own.2 || is_repeated) {
-        all.extend(after.deployments_on(tenant, cluster).map(|name| (tenant, name)));
+    for (tenant, cluster, has_other_hosts) in clusters {
+        let names = after.deployments_on(tenant, cluster).filter(|name| {
+            has_other_hosts
+                || is_repeated
+                || after.deployment(tenant, name).is_some_and(delays_labels)
+        });
+        all.extend(names.map(|name| (tenant, name)));
     }
     for tenant in tenants {
         let rows = after.deployments_of(tenant).filter(|row| {
-            // New labels wait behind a rollout that is under way.
-            let is_busy = row.rollout.is_some() || row.state == DeploymentState::Deploying;
             before.deployment(tenant, &row.meta.name).map(work) != Some(work(row))
-                || (changes_labels || is_repeated) && is_busy
+                || has_places && delays_labels(row)
         });
         all.extend(rows.map(|row| (tenant, &row.meta.name)));
     }

@@ -34,6 +34,11 @@ impl FleetView<'_> {
         progress.in_steps = self.state.is_in_steps(self.tenant, &row.meta.name).then_some(true);
         let own = match change.goal() {
             _ if row.meta.deletion.is_some() => None,
+            _ if change.revision > self.state.globals.revision.0 => {
+                let text =
+                    format!("the control plane has not reached revision {}", change.revision);
+                Some(verdict(Working, Reason::Waiting, text))
+            }
             WaitGoal::Stop => Some(self.of_stop(row, &facts, &change.cluster)),
             WaitGoal::Restart => self.of_restart(row, &progress, change.revision),
             _ => replaced::verdict(self, row, change),

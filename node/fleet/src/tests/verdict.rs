@@ -54,6 +54,7 @@ fn later_change_that_keeps_an_update_does_not_fail_it() {
     finish(&mut sites);
     assert_verdict(&sites, own, Done, "");
     assert_verdict(&sites, scale, Done, "");
+    assert_verdict(&sites, (Update, u64::MAX), Working, "has not reached revision");
 }
 
 #[test]

@@ -69,3 +69,20 @@ async fn file_wins_again_after_a_rollback_and_clusters_keep_their_overrides() {
     deploy(&node, web("BACKEND: final")).await;
     assert_eq!(overridden(&node), [""; 0]);
 }
+
+#[tokio::test]
+async fn rollback_keeps_the_replicas_of_a_flag() {
+    let node = start().await;
+    deploy(&node, web("BACKEND: first")).await;
+    let first = deployment_of(&node, "acme", "shop").spec;
+    send(&node, v1::DeployRequest { partitions: Some(3), ..request(web("BACKEND: second")) })
+        .await
+        .unwrap();
+    let row = deployment_of(&node, "acme", "shop");
+    let (state, _) = node.context.fork();
+    let spec = state.rolled_back((&name("acme"), &row), &first);
+    assert_eq!(
+        (spec.version, spec.overrides[&name("web")].num_partitions),
+        (first.version, Some(3))
+    );
+}
