@@ -182,7 +182,11 @@ impl Awaited {
             (VerdictState::NeedsPerson, Reason::Stopped) => {
                 open(text, format!("continue with `muster start {name}`"))
             }
-            _ => {
+            (_, reason) => {
+                // The status also has the error of a job that is retried.
+                let (state, status) = (render::word(&found["state"]), render::status(found));
+                let own = format!("deployment {name} is {state}: {status}");
+                let text = if reason == Reason::Updating { own } else { text };
                 let downloads = status::downloads(found).map(|text| format!("; {text}"));
                 let more = downloads.unwrap_or_default();
                 let remedy = format!(

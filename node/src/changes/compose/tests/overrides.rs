@@ -79,7 +79,7 @@ async fn rollback_keeps_the_replicas_of_a_flag() {
         .await
         .unwrap();
     let row = deployment_of(&node, "acme", "shop");
-    let (state, _) = node.context.fork();
+    let state = node.context.ledger.read(State::clone);
     let spec = state.rolled_back((&name("acme"), &row), &first);
     assert_eq!(
         (spec.version, spec.overrides[&name("web")].num_partitions),
