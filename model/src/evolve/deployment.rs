@@ -83,6 +83,18 @@ impl StateWriter<'_> {
         }
     }
 
+    /// The note of a generation that the present command creates.
+    fn new_note(&self, tenant: &Name) -> Box<GenerationNote> {
+        let mut note = Box::<GenerationNote>::default();
+        if self.context.feature_level >= LEVEL_CONSOLE {
+            (note.by, note.at) = (self.author_in(tenant).to_string(), self.context.time);
+        }
+        if self.context.feature_level >= crate::LEVEL_V0_17 {
+            note.revision.0 = self.context.revision;
+        }
+        note
+    }
+
     pub(super) fn deployment_applied(
         &mut self,
         tenant: &Name,
@@ -93,13 +105,7 @@ impl StateWriter<'_> {
         let before = self.state.deployments.get(&at);
         let meta = Meta::written(before.map(|row| &row.meta), written, self.context);
         let history = Added(self.state.history_after(tenant, before, spec, self.context.revision));
-        let mut note = Box::<GenerationNote>::default();
-        if self.context.feature_level >= LEVEL_CONSOLE {
-            (note.by, note.at) = (self.author_in(tenant).to_string(), self.context.time);
-        }
-        if self.context.feature_level >= crate::LEVEL_V0_17 {
-            note.revision.0 = self.context.revision;
-        }
+        let mut note = self.new_note(tenant);
         let row = match before {
             None => Deployment {
                 meta,

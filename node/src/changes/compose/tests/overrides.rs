@@ -75,9 +75,10 @@ async fn rollback_keeps_the_replicas_of_a_flag() {
     let node = start().await;
     deploy(&node, web("BACKEND: first")).await;
     let first = deployment_of(&node, "acme", "shop").spec;
-    send(&node, v1::DeployRequest { partitions: Some(3), ..request(web("BACKEND: second")) })
-        .await
-        .unwrap();
+    deploy(&node, web("BACKEND: second")).await;
+    let (source, partitions) = (Some(Source::KeepVersion(true)), Some(3));
+    let asked = v1::DeployRequest { name: "shop".into(), source, partitions, ..request(web("")) };
+    send(&node, asked).await.unwrap();
     let row = deployment_of(&node, "acme", "shop");
     let state = node.context.ledger.read(State::clone);
     let spec = state.rolled_back((&name("acme"), &row), &first);
