@@ -27,6 +27,7 @@ use api::{
     v1::{self, document::Draft},
 };
 use model::{Key, Name, Rejection, State, rejection::Code};
+use std::collections::BTreeMap;
 
 /// The thing to deploy.
 #[derive(Clone, Debug)]
@@ -166,7 +167,9 @@ pub fn deploy(
     profile::choose(&mut spec, &package, request);
     spec.package = package.meta.clone().unwrap_or_default().name;
     spec.version.clone_from(&package.version);
-    let update = overrides::Update { draft: &draft, request, source, package: &package, selected };
+    let serving = before_failed_update(state, &tenant, &name);
+    let update =
+        overrides::Update { draft: &draft, request, source, package: &package, selected, serving };
     warnings.extend(update.apply(&mut spec, current.as_ref(), &parameters));
     spec.follows_certified = request.follows_certified.unwrap_or(spec.follows_certified);
     spec.targets = request.targets.clone().or(spec.targets);
@@ -186,6 +189,18 @@ pub fn deploy(
     draft.spec = Some(spec);
     changes.push(Change { warnings, ..deployment_change(schema, state, draft) });
     Ok(changes)
+}
+
+/// The package and the overrides that all clusters had before an update that has failed.
+fn before_failed_update(
+    state: &State,
+    tenant: &Name,
+    name: &Name,
+) -> Option<(v1::Package, BTreeMap<String, v1::Override>)> {
+    let row = state.deployment(tenant, name)?;
+    row.rollout.as_ref().filter(|rollout| rollout.has_failed())?;
+    let spec = convert::deployment::spec_to_proto(row.stable_spec());
+    Some((stored(state, tenant, &spec.package, &spec.version)?, spec.overrides))
 }
 
 fn no_targets(name: &Name) -> Rejection {

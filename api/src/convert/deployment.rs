@@ -254,7 +254,8 @@ pub(crate) fn overrides_from_proto(
     })
 }
 
-pub(crate) fn spec_to_proto(spec: &DeploymentSpec) -> v1::DeploymentSpec {
+/// The spec of a deployment as the API shows it.
+pub fn spec_to_proto(spec: &DeploymentSpec) -> v1::DeploymentSpec {
     v1::DeploymentSpec {
         package: spec.package.to_string(),
         version: spec.version.clone(),

@@ -247,7 +247,7 @@ pub(super) fn follow_values(
         return hiding;
     }
     let Some((was, is)) = chart::documents(old).zip(chart::documents(application)) else {
-        return hiding;
+        return Vec::from_iter(given.paths());
     };
     let mut stays = |path: &str, text: &str| {
         let (before, after) = (chart::value_at(&was, path), chart::value_at(&is, path));

@@ -71,14 +71,18 @@ pub(super) fn variable(path: &str) -> Option<String> {
 
 /// Whether a request has a values file.
 pub(super) fn has_values(settings: &v1::ApplicationSettings) -> bool {
-    settings.chart.as_ref().is_some_and(|chart| !chart.values.is_empty())
+    !settings.values.is_empty()
+        || settings.chart.as_ref().is_some_and(|chart| !chart.values.is_empty())
 }
 
 /// The objects of values of an application; `None` if one is in the content store.
 pub(super) fn documents(application: &v1::Application) -> Option<Vec<Value>> {
-    let chart = application.process.as_ref().and_then(|process| process.chart.as_ref());
-    let texts = chart.into_iter().flat_map(|chart| &chart.values);
-    texts.map(|text| serde_json::from_str::<Value>(text).ok()).collect()
+    let process = application.process.clone().unwrap_or_default();
+    // Agents without typed values get the files themselves.
+    let files = process.files.iter().filter(|(name, _)| name.ends_with("-values.yaml"));
+    let files = files.flat_map(|(_, text)| chart::values(text).unwrap_or_default());
+    let texts = files.chain(process.chart.unwrap_or_default().values);
+    texts.map(|text| serde_json::from_str(&text).ok()).collect()
 }
 
 /// The value at a path in the last object that has one.

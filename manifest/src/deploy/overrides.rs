@@ -2,16 +2,16 @@
 //! changes, then an earlier override.
 //!
 //! A file is compared with the package of the deployment's spec, so a rollback also brings back the earlier side of that
-//! comparison. Overrides for certain clusters stay.
+//! comparison. So does a failed update. Overrides for certain clusters stay.
+
+mod comparison;
 
 use super::{
-    GENERATED, Source, chart, is_sidecar,
-    no_effect::{parts, warning},
-    profile::profile,
-    report::listed,
+    GENERATED, Source, chart, is_sidecar, no_effect::warning, profile::profile, report::listed,
     with_profile_limits,
 };
 use api::v1;
+use comparison::{Comparison, application};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A request with the package that it deploys.
@@ -23,6 +23,8 @@ pub(super) struct Update<'a> {
     pub(super) package: &'a v1::Package,
     /// The position of the only application that gets the flags.
     pub(super) selected: Option<usize>,
+    /// The package and the overrides that the hosts still run, if the last update has failed.
+    pub(super) serving: Option<(v1::Package, BTreeMap<String, v1::Override>)>,
 }
 
 impl Update<'_> {
@@ -39,39 +41,48 @@ impl Update<'_> {
         let profile = profile(self.package, spec.profile.as_deref());
         let mut warnings = Vec::new();
         for (position, new) in self.package.applications.iter().enumerate() {
-            let Some(changes) = spec.overrides.get_mut(&new.name) else { continue };
-            let before = changes.clone();
+            let before = spec.overrides.get(&new.name).cloned();
+            let changes = spec.overrides.entry(new.name.clone()).or_default();
             let has_flags = self.selected.is_none_or(|selected| selected == position);
             let mut comparison =
                 Comparison { update: self, new, has_flags, warnings: &mut warnings };
-            let mut all = earlier.into_iter().flat_map(|package| &package.applications);
-            if let Some(old) = all.find(|old| old.name == new.name) {
-                comparison.follow_file(changes, old);
+            if let Some(package) = earlier {
+                let old = application(package, &new.name);
+                old.inspect(|old| comparison.follow_file(changes, old));
+                comparison.follow_serving_file(changes, old);
             }
             if let Some(profile) = profile {
                 comparison.follow_parameters(changes, profile, parameters);
             }
-            if *changes != before && *changes == v1::Override::default() {
+            if before.as_ref() != Some(&*changes) && *changes == v1::Override::default() {
                 spec.overrides.remove(&new.name);
             }
         }
-        warnings.extend(earlier.and_then(|_| self.hiding_on_clusters(spec)));
+        warnings.extend(earlier.and_then(|_| self.hiding_from_elsewhere(spec)));
         warnings
     }
 
-    /// The warning about the variables of the file that overrides for certain clusters hide.
-    fn hiding_on_clusters(&self, spec: &v1::DeploymentSpec) -> Option<v1::Warning> {
+    /// The warning about the variables of the file that overrides for certain clusters, or those of a sidecar's lead, hide.
+    fn hiding_from_elsewhere(&self, spec: &v1::DeploymentSpec) -> Option<v1::Warning> {
         let mut hidden = BTreeSet::new();
         for new in &self.package.applications {
-            let all = spec.on_clusters.iter().filter_map(|entry| entry.overrides.get(&new.name));
-            let variables = all.flat_map(|changes| &changes.env);
-            let hiding = variables
-                .filter(|(name, own)| new.env.get(*name).is_some_and(|value| value != *own));
-            hidden.extend(hiding.map(|(name, _)| format!("env.{name} in {}", new.name)));
+            let lead = new.process.as_ref().map_or("", |process| &process.sidecar_of);
+            let on_clusters = spec.on_clusters.iter().flat_map(|entry| {
+                [&*new.name, lead].map(|name| (entry.overrides.get(name), "`onClusters`"))
+            });
+            for (changes, place) in on_clusters.chain([(spec.overrides.get(lead), lead)]) {
+                let variables = changes.into_iter().flat_map(|changes| &changes.env);
+                let hiding = variables.filter(|(name, value)| {
+                    new.env.get(*name).is_some_and(|of_file| of_file != *value)
+                        && (place != lead || !self.request.env.contains_key(*name))
+                });
+                hidden.extend(
+                    hiding.map(|(name, _)| format!("env.{name} in {} (from {place})", new.name)),
+                );
+            }
         }
         let hidden = Vec::from_iter(hidden);
-        let message =
-            format!("on some clusters, `onClusters` hides the file's {}", listed(&hidden));
+        let message = format!("other overrides hide the file's {}", listed(&hidden));
         (!hidden.is_empty()).then(|| warning(self.draft, "FILE_OVERRIDDEN", message))
     }
 
@@ -94,179 +105,10 @@ impl Update<'_> {
     }
 }
 
-/// The override of one application against the request. Its warnings name fields, and never values.
-struct Comparison<'a> {
-    update: &'a Update<'a>,
-    new: &'a v1::Application,
-    /// Whether the flags of the request are for this application.
-    has_flags: bool,
-    warnings: &'a mut Vec<v1::Warning>,
-}
-
-impl Comparison<'_> {
-    fn follow_file(&mut self, changes: &mut v1::Override, old: &v1::Application) {
-        let new = self.new;
-        let Some((was, is)) = chart::documents(old).zip(chart::documents(new)) else {
-            let message = format!(
-                "the values of {} are too large to compare, so its overrides stay",
-                new.name
-            );
-            return self.warn("FILE_OVERRIDDEN", message);
-        };
-        changes.env.retain(|name, value| {
-            let of_file = [variable(old, &was, name), variable(new, &is, name)];
-            // A password leaves the file once it is in a secret.
-            let is_moved =
-                of_file[1].is_none() && !matches!(value.value, Some(v1::value::Value::Literal(_)));
-            is_moved || self.keeps(&format!("env.{name}"), Some(value.clone()), of_file)
-        });
-        changes.set.retain(|path, text| {
-            let of_file = [&was, &is].map(|all| Some(chart::value_at(all, path)?.to_string()));
-            self.keeps(&format!("set.{path}"), Some(text.clone()), of_file)
-        });
-        let [was, is] = [old, new].map(|side| side.process.clone().unwrap_or_default());
-        changes.files.retain(|path, text| {
-            let of_file = [was.files.get(path), is.files.get(path)];
-            self.keeps(&format!("files.{path}"), Some(&*text), of_file)
-        });
-        let of_file = [&was.args, &is.args].map(|args| (!args.is_empty()).then_some(args));
-        if !changes.args.is_empty() && !self.keeps("args", Some(&changes.args), of_file) {
-            changes.args.clear();
-        }
-        if new.driver() != v1::DriverKind::Helm {
-            self.follow_sizes(changes, old);
-        }
-    }
-
-    fn follow_sizes(&mut self, changes: &mut v1::Override, old: &v1::Application) {
-        let new = self.new;
-        // The first deploy has fixed the number of other replicas.
-        let is_scalable = new.stateless || matches!(self.update.source, Source::Compose(..));
-        let of_file = [Some(old.num_partitions), Some(new.num_partitions)];
-        if is_scalable {
-            changes
-                .num_partitions
-                .take_if(|number| !self.keeps("replicas", Some(*number), of_file));
-        }
-        let Some(limits) = &mut changes.limits else { return };
-        let [was, is] = [old, new].map(|side| side.limits.unwrap_or_default());
-        // An override has both limits, and 0 stands for none.
-        let limit = |amount: u64| (amount > 0).then_some(amount);
-        for (field, amount, of_file) in [
-            ("cpu", &mut limits.cpu_millis, [was.cpu_millis, is.cpu_millis]),
-            ("memory", &mut limits.memory_bytes, [was.memory_bytes, is.memory_bytes]),
-        ] {
-            if !self.keeps(field, limit(*amount), of_file.map(limit)) {
-                *amount = of_file[1];
-            }
-        }
-        changes.limits.take_if(|limits| was != is && *limits == is);
-    }
-
-    /// A variable hides the parameter of the same name, until a request changes that parameter.
-    fn follow_parameters(
-        &mut self,
-        changes: &mut v1::Override,
-        profile: &v1::Profile,
-        earlier: &BTreeMap<String, v1::Value>,
-    ) {
-        let (request, new) = (self.update.request, self.new);
-        let application = new.name.as_str();
-        let fits = |wanted: Option<&str>| wanted.is_none_or(|wanted| wanted == application);
-        for (key, value) in &request.parameters {
-            let (named, name) = parts(key);
-            let is_meant = |parameter: &v1::Parameter| {
-                parameter.name == name && fits(parameter.application.as_deref())
-            };
-            let is_hidden = changes.env.contains_key(name) && fits(named);
-            if !is_hidden || !profile.parameters.iter().any(is_meant) {
-                continue;
-            }
-            let field = format!("env.{name}");
-            if earlier.get(key) == Some(value) || self.is_given(&field) {
-                let message = format!(
-                    "parameter {name} has no effect on application {application}, because a variable overrides it; \
-                     remove that with --unset {field}"
-                );
-                self.warn("PARAMETER_OVERRIDDEN", message);
-            } else {
-                changes.env.remove(name);
-                self.warn_of_removal(&field, "a parameter");
-            }
-        }
-    }
-
-    /// Whether the override of a field stays. `was` and `is` are the values of the earlier file and of the new one.
-    fn keeps<T: PartialEq>(
-        &mut self,
-        field: &str,
-        value: Option<T>,
-        [was, is]: [Option<T>; 2],
-    ) -> bool {
-        if self.is_given(field) {
-            return true;
-        }
-        if was != is && value != was && value != is {
-            self.warn_of_removal(field, "the file");
-        } else if was == is && is.is_some() && value != is {
-            let (draft, application) = (self.update.draft, &self.new.name);
-            let name = draft.resource.rsplit('/').next().unwrap_or_default();
-            let remedy = if field.starts_with("env.") || super::UNSETTABLE.contains(&field) {
-                format!(
-                    "with `muster deploy --name {name} --keep-version --app {application} --unset {field}`"
-                )
-            } else {
-                "from `overrides` in the deployment's manifest, and run `muster apply`".to_owned()
-            };
-            let message = format!(
-                "an override of {field} in {application} hides the value of the file; remove it {remedy}"
-            );
-            self.warn("FILE_OVERRIDDEN", message);
-        }
-        was == is
-    }
-
-    /// Whether a flag of the request sets a field.
-    fn is_given(&self, field: &str) -> bool {
-        let request = self.update.request;
-        let is_given = match field {
-            "replicas" => request.partitions.is_some(),
-            "cpu" => request.cpu_millis.is_some(),
-            "memory" => request.memory_bytes.is_some(),
-            _ => field.strip_prefix("env.").is_some_and(|name| request.env.contains_key(name)),
-        };
-        is_given && self.has_flags
-    }
-
-    fn warn_of_removal(&mut self, field: &str, cause: &str) {
-        let application = &self.new.name;
-        let message =
-            format!("{cause} changes {field} in {application}, so this removes its override");
-        self.warn("OVERRIDE_REMOVED", message);
-    }
-
-    fn warn(&mut self, code: &str, message: String) {
-        self.warnings.push(warning(self.update.draft, code, message));
-    }
-}
-
-/// The variable of an application, or the value of its chart that such a variable would hide.
-fn variable(
-    application: &v1::Application,
-    values: &[serde_json::Value],
-    name: &str,
-) -> Option<v1::Value> {
-    application.env.get(name).cloned().or_else(|| {
-        let value = chart::value_at(values, &name.replace("__", "."))?;
-        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        Some(v1::Value { value: Some(v1::value::Value::Literal(text)) })
-    })
-}
-
-/// The warning about the paths at which an earlier `--set` hides a values file.
+/// The warning about the paths at which an earlier `--set` hides a values file, or may do so.
 pub(super) fn hiding_values(draft: &v1::DeploymentDraft, paths: &[String]) -> Option<v1::Warning> {
     let message = format!(
-        "an earlier --set hides {} of the values file; to remove all of --set, add `--unset set` to this command",
+        "an earlier --set of {} wins over the values file; to remove all of --set, add `--unset set` to this command",
         listed(paths)
     );
     (!paths.is_empty()).then(|| warning(draft, "FILE_OVERRIDDEN", message))

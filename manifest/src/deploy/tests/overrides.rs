@@ -3,7 +3,7 @@
 use super::*;
 
 /// Deploys an image as `shop`, and returns the warnings about overrides that hide a file.
-fn hiding(shop: &mut Shop, image: &v1::Application, mut request: Value) -> Vec<String> {
+pub(super) fn hiding(shop: &mut Shop, image: &v1::Application, mut request: Value) -> Vec<String> {
     (request["tenant"], request["name"]) = ("acme".into(), "shop".into());
     request["targets"] = json!({ "clusters": ["north"] });
     let source = Source::Image(Box::new(image.clone()));
@@ -60,6 +60,18 @@ fn values_file_wins_over_earlier_single_values_where_it_changes() {
     assert_eq!(first, ("image.tag size".to_owned(), String::new()));
     for _ in 0..2 {
         let (left, warning) = deploy(json!({ "values": ["{image: {tag: 2}, size: 1}"] }));
-        assert!(left == "size" && warning.contains("hides size of"), "{left} {warning}");
+        assert!(left == "size" && warning.contains("--set of size wins"), "{left} {warning}");
     }
+}
+
+#[test]
+fn values_file_wins_also_for_agents_without_typed_values() {
+    let mut shop = Shop::new();
+    let image = shop.image('a', "web", &json!({ "driver": "helm", "stateless": false }));
+    let first = json!({ "values": ["{tag: a, size: a}"], "set": { "tag": "z", "size": "z" } });
+    hiding(&mut shop, &image, json!({ "settings": first }));
+    let warnings =
+        hiding(&mut shop, &image, json!({ "settings": { "values": ["{tag: b, size: a}"] } }));
+    assert!(warnings.concat().contains("--set of size wins"), "{warnings:?}");
+    assert_eq!(Vec::from_iter(shop.applications().remove(0).env.into_keys()), ["size"]);
 }

@@ -232,3 +232,17 @@ fn copy_and_export_of_a_package_keep_its_containers() {
         assert_eq!(imported.applications, own.applications);
     }
 }
+
+#[test]
+fn override_of_the_lead_that_hides_a_variable_of_its_sidecar_is_named() {
+    let mut shop = Shop::new();
+    let image = shop.app_image('a', "exec", &[("cache", '1')]);
+    let image = v1::Application {
+        limits: Some(v1::Resources { cpu_millis: 100, memory_bytes: 64 << 20 }),
+        ..image
+    };
+    let flag = json!({ "env": { "MODE": "given" } });
+    assert_eq!(super::overrides::hiding(&mut shop, &image, flag), [""; 0]);
+    let warnings = super::overrides::hiding(&mut shop, &image, json!({}));
+    assert_eq!(warnings, ["other overrides hide the file's env.MODE in shop-cache (from shop)"]);
+}

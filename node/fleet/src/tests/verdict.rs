@@ -138,3 +138,27 @@ fn failed_update_does_not_hold_the_secret_that_it_has_overtaken() {
     assert_eq!(sites.roll_back(0, false).unwrap().0.generation, generation, "not further back");
     assert_verdict(&sites, (Update, 0), Done, "");
 }
+
+#[test]
+fn hot_fix_outlasts_the_failed_file_that_has_removed_it() {
+    let schema = api::json::Schema::load().unwrap();
+    let deploy = |sites: &mut Sites, version: &str, variable: Option<&str>| {
+        let value = api::v1::Value { value: Some(api::v1::value::Value::Literal("hot".into())) };
+        let env = variable.map(|variable| (variable.to_owned(), value)).into_iter().collect();
+        let (tenant, name) = ("acme".to_owned(), "shop".to_owned());
+        let source = manifest::deploy::Source::Compose(name.parse().unwrap(), version.to_owned());
+        let request = api::v1::DeployRequest { tenant, name, env, ..Default::default() };
+        let changes = manifest::deploy::deploy(&schema, &sites.fleet.state, &request, &source);
+        let documents = changes.unwrap().into_iter().map(|change| change.document).collect();
+        sites.fleet.user(api::convert::draft::batch(documents).unwrap());
+        finish(sites);
+        let overrides = sites.row().spec.overrides.values();
+        Vec::from_iter(overrides.flat_map(|changes| changes.env.keys().cloned())).join(" ")
+    };
+    for (correction, overridden) in [("2", "BUILD VERSION"), ("3", "BUILD")] {
+        let mut sites = Sites::running();
+        assert_eq!(deploy(&mut sites, "2", Some("VERSION")), "VERSION");
+        assert_eq!(deploy(&mut sites, BROKEN, Some("BUILD")), "BUILD");
+        assert_eq!(deploy(&mut sites, correction, None), overridden);
+    }
+}
