@@ -176,9 +176,12 @@ impl Awaited {
             (VerdictState::Failed, _) => {
                 failed(text, format!("see the changes with `muster rollout history {name}`"))
             }
-            (VerdictState::NeedsPerson, Reason::Paused) => {
-                open(text, format!("continue with `muster rollout resume {name}`"))
-            }
+            (VerdictState::NeedsPerson, Reason::Paused) => open(
+                text,
+                format!(
+                    "continue with `muster rollout resume {name}`, or undo it with `muster rollback {name}`"
+                ),
+            ),
             (VerdictState::NeedsPerson, Reason::Stopped) => {
                 open(text, format!("continue with `muster start {name}`"))
             }
