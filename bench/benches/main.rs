@@ -9,6 +9,7 @@ mod life;
 mod log_append;
 mod memory;
 mod plan;
+mod progress;
 mod react;
 
 use criterion::Criterion;
@@ -17,13 +18,14 @@ use std::path::Path;
 type Benchmark = fn(&mut Criterion);
 
 /// `memory` comes first, because it measures the growth of this process.
-const BENCHMARKS: [(&str, Benchmark); 9] = [
+const BENCHMARKS: [(&str, Benchmark); 10] = [
     ("memory", |_| memory::run()),
     ("apply", apply::run),
     ("codec", codec::run),
     ("ledger", ledger::run),
     ("log_append", log_append::run),
     ("plan", plan::run),
+    ("progress", progress::run),
     ("react", |_| react::run()),
     ("quiet", |_| life::quiet::tell()),
     ("endless", |_| life::endless::tell()),
