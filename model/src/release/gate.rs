@@ -163,9 +163,9 @@ impl State {
             && !PlantedBug::AdmitUncertified.is_planted()
     }
 
-    /// Whether a production cluster waits for the certification of a deployment's version. Clusters are read only if the
-    /// deployment has a flag.
-    pub fn waits_at_gate(&self, tenant: &Name, row: &Deployment) -> bool {
+    /// Whether any production cluster, or `only` this one, waits for the certification of a deployment's version. Clusters
+    /// are read only if the deployment has a flag.
+    pub fn waits_at_gate(&self, tenant: &Name, row: &Deployment, only: Option<&Name>) -> bool {
         let is_barred =
             |spec: &DeploymentSpec| row.flag().is_some() && self.is_barred(tenant, Some(row), spec);
         let (holds_updates, holds_new) = (is_barred(&row.spec), is_barred(row.stable_spec()));
@@ -173,10 +173,12 @@ impl State {
             Some(part) => holds_updates && !row.spec_on(part).has_version_of(&row.spec),
             None => holds_new,
         };
-        let all = self.clusters.range((tenant.clone(), Name::first())..);
-        let mut own = all.take_while(|((of, _), _)| of == tenant).map(|(_, cluster)| cluster);
+        let all =
+            self.clusters.range((tenant.clone(), only.cloned().unwrap_or_else(Name::first))..);
+        let all =
+            all.take_while(|((of, name), _)| of == tenant && only.is_none_or(|only| only == name));
         (holds_updates || holds_new)
-            && own.any(|cluster| {
+            && all.map(|(_, cluster)| cluster).any(|cluster| {
                 cluster.is_production()
                     && cluster.meta.deletion.is_none()
                     && self.is_meant_for(tenant, Some(row), &row.spec, cluster)

@@ -134,8 +134,8 @@ pub fn warnings(state: &State, commands: &[Command]) -> Vec<v1::Warning> {
     all.into_iter().take(WARNINGS_MAX).map(|((user, ..), finding)| finding.warning(&user)).collect()
 }
 
-/// One warning for each deployment that a freeze or window keeps from the labels of these commands.
-pub fn waits(state: &State, commands: &[Command]) -> Vec<v1::Warning> {
+/// One warning for each deployment that a freeze, a window or the gate keeps from the labels of these commands.
+pub fn waits([before, state]: [&State; 2], commands: &[Command]) -> Vec<v1::Warning> {
     let patient = commands.iter().filter(|command| match command {
         Command::ApplyCluster { draft, .. }
         | Command::ApplyHost { draft, .. }
@@ -157,14 +157,30 @@ pub fn waits(state: &State, commands: &[Command]) -> Vec<v1::Warning> {
                 "deployment {name} does not get the labels of cluster {cluster} yet: it is {}; to override that, set them again with the `label` command and --now",
                 wait.text
             );
-            let resource = format!("tenants/{tenant}/deployments/{name}");
-            found.insert(
-                (tenant, name),
-                v1::Warning { resource, code: "LABEL_WAITS".to_owned(), message },
-            );
+            found.insert((tenant, name), label_waits(tenant, name, message));
+        }
+    }
+    for (tenant, cluster) in commands.iter().flat_map(|command| relabelled(state, command)) {
+        let waits = |state: &State, name| {
+            let row = state.deployment(tenant, name)?;
+            Some(state.waits_at_gate(tenant, row, Some(cluster)))
+        };
+        for row in state.deployments_of(tenant).filter(|row| row.flag().is_some()) {
+            let name = &row.meta.name;
+            if (waits(before, name), waits(state, name)) == (Some(false), Some(true)) {
+                let message = format!(
+                    "deployment {name} waits for the certification of its version, because cluster {cluster} is in production"
+                );
+                found.insert((tenant, name), label_waits(tenant, name, message));
+            }
         }
     }
     found.into_values().take(WARNINGS_MAX).collect()
+}
+
+fn label_waits(tenant: &Name, deployment: &Name, message: String) -> v1::Warning {
+    let resource = format!("tenants/{tenant}/deployments/{deployment}");
+    v1::Warning { resource, code: "LABEL_WAITS".to_owned(), message }
 }
 
 /// A deployment and all that it requires.

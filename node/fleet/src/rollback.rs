@@ -30,11 +30,13 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
     let stable = found.stable_spec();
     let continues = stable.runs_like(&spec)
         && (stable.restarts, &stable.restarts_of) != (spec.restarts, &spec.restarts_of);
+    let has_guard = state.globals.feature_level >= model::LEVEL_V0_17;
     let draft = model::Draft {
         name,
         labels: found.meta.labels.clone(),
         annotations: found.meta.annotations.clone(),
-        if_revision: asked.if_revision.map(Revision),
+        // The spec has the present targets and stops, so it must not overwrite a change that comes first.
+        if_revision: asked.if_revision.map(Revision).or(has_guard.then_some(found.meta.revision)),
     };
     let mut command = Command::ApplyDeployment { tenant, draft, spec };
     convert::command::add_reason(&mut command, &asked.reason, state);

@@ -97,7 +97,7 @@ impl FleetView<'_> {
             verdict(Failed, Reason::JobFailed, format!("deployment {name} failed: {status}"))
         } else if let Some(leaving) = leaving {
             leaving
-        } else if is_update && self.state.waits_at_gate(self.tenant, row) {
+        } else if is_update && self.state.waits_at_gate(self.tenant, row, None) {
             // The clusters at the gate may not be targets yet, so the counts lack them.
             open(Working, Reason::Uncertified, "")
         } else if progress.done {

@@ -260,7 +260,7 @@ impl DryRun {
                 .chain(warnings)
                 .chain(labels::warnings(&self.after, &self.commands))
                 .chain(node_fleet::grants::warnings(&self.after, &self.commands))
-                .chain(labels::waits(&self.after, &self.commands))
+                .chain(labels::waits([&self.before, &self.after], &self.commands))
                 .chain(of_clusters)
                 .chain(of_charts)
                 .chain(commands().filter_map(|command| people::of_change(&self.before, command)))

@@ -3,7 +3,7 @@
 use super::ProblemGroup;
 use crate::FleetView;
 use api::{json::Schema, v1::Health};
-use model::{CommitResult, Name, SeenCommit, SourceSync, Timestamp};
+use model::{CommitResult, ManagedKey, Name, SeenCommit, SourceSync, Timestamp};
 use std::{mem::discriminant, sync::LazyLock};
 
 /// Loaded when a resource of a source is first changed by hand.
@@ -34,6 +34,16 @@ impl<'a> FleetView<'a> {
     fn of_drift(self, source: &Name, sync: &SourceSync) -> Option<ProblemGroup<'a>> {
         let drifted = sync.inventory.iter().filter_map(|(key, managed)| {
             let (change, schema) = (managed.drift.as_ref()?, SCHEMA.as_ref()?);
+            // The failed update has a problem of its own, and a reset would only repeat it.
+            if let ManagedKey::Deployment(name) = key
+                && change.by == model::Caller::System.to_string()
+                && self
+                    .state
+                    .deployment(self.tenant, name)
+                    .is_some_and(|row| row.undone_failure().is_some())
+            {
+                return None;
+            }
             manifest::drift::as_noted(schema, self.state, self.tenant, (key, managed))?;
             Some((change.at, key, &change.by))
         });

@@ -164,10 +164,39 @@ fn a_label_that_waits_names_the_freeze() {
     draft.labels.insert("scanner".to_owned(), "other".to_owned());
     let commands = [Command::ApplyCluster { tenant, draft, spec: cluster.spec }];
     fleet.user(commands[0].clone());
-    let warnings = labels::waits(&fleet.state, &commands);
+    let warnings = labels::waits([&fleet.state; 2], &commands);
     assert!(warnings[0].message.contains("sale"), "{warnings:?}");
     let mut urgent = commands[0].clone();
     api::convert::command::add_now(&mut urgent, &fleet.state);
     fleet.user(urgent);
-    assert!(labels::waits(&fleet.state, &commands).is_empty());
+    assert!(labels::waits([&fleet.state; 2], &commands).is_empty());
+}
+
+#[test]
+fn a_label_that_brings_a_cluster_to_the_gate_waits() {
+    let mut fleet = newest();
+    let policy = model::Policy { all_packages: true, ..Default::default() };
+    let (tenant, spec) = (name("acme"), Box::new(ObjectSpec::Policy(policy)));
+    fleet.user(Command::ApplyObject { tenant, draft: draft("production"), spec });
+    let mut label = |key: &str, value: &str| {
+        let (tenant, mut draft, before) = (name("acme"), draft("live"), fleet.state.clone());
+        let mut spec = model::ClusterSpec::of(Default::default());
+        spec.environment = Some(name(model::PRODUCTION));
+        draft.labels.insert(key.to_owned(), value.to_owned());
+        let commands = [Command::ApplyCluster { tenant, draft, spec }];
+        fleet.user(commands[0].clone());
+        labels::waits([&before, &fleet.state], &commands)
+    };
+    assert_eq!(label("kind", "office"), []);
+    assert!(label("kind", "shop")[0].message.contains("waits for the certification"));
+}
+
+#[test]
+fn a_rollback_does_not_overwrite_a_stop_that_comes_first() {
+    let mut sites = super::intent::Sites::running();
+    sites.deploy("3");
+    let command = rollback::command(&sites.fleet.state, &request(0)).unwrap();
+    sites.change(|spec| spec.stopped.0 = true);
+    let outcome = sites.fleet.apply(model::Caller::Operator(name("bob")), &command);
+    assert_eq!(outcome.result.unwrap_err().code, "CONFLICT");
 }
