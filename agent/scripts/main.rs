@@ -79,8 +79,7 @@ impl Runner for HostScript {
             // hear REVISION: the full set of orders arrives.
             "hear" => {
                 let revision = Revision(args.next_pos().ok_or("no revision")?.parse()?);
-                let orders = self.orders.clone();
-                let set = OrderSet::complete(revision, orders);
+                let set = OrderSet::complete(revision, self.orders.clone());
                 for rejected in self.host.hear(&set) {
                     writeln!(out, "rejected: {rejected}")?;
                 }
@@ -127,6 +126,7 @@ impl Runner for HostScript {
             // disk free|reserve|full: the agent has room, has only its reserve, or cannot write its state.
             "disk" => self.set_disk(args.next_pos()),
             "disconnect" => self.host.orders_received = false,
+            "level" => self.host.control_level = args.next_pos().ok_or("no level")?.parse()?,
             "restart" => self.host.restart(),
             "reboot" => self.host.reboot(),
             "blame-driver" => self.host.blame_driver(),
@@ -237,6 +237,9 @@ fn describe_report(report: &Report) -> String {
     }
     if *report.still_ready {
         text.push_str(" still_ready");
+    }
+    if *report.ready_on_other_ports {
+        text.push_str(" ready_on_other_ports");
     }
     if let Some(download) = report.download.as_deref() {
         text.push_str(&format!(" ({download})"));

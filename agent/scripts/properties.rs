@@ -363,6 +363,7 @@ fn state_stays_within_its_bounds() {
         restarts,
         data_left_behind: false,
         still_ready: false.into(),
+        ready_on_other_ports: false.into(),
         download: None.into(),
         completed: false.into(),
         error: None,

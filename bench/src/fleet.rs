@@ -250,6 +250,7 @@ pub fn report(key: &JobKey, job: &Job, phase: Phase) -> Option<Report> {
         restarts: 0,
         data_left_behind: false,
         still_ready: false.into(),
+        ready_on_other_ports: false.into(),
         download: None.into(),
         completed: false.into(),
         error: None,

@@ -445,6 +445,7 @@ fn report(state: &State, a: u32, b: u32, c: u32) -> Command {
         restarts: c >> 8 & 1,
         data_left_behind: false,
         still_ready: false.into(),
+        ready_on_other_ports: false.into(),
         download: None.into(),
         completed: false.into(),
         error: (phase != Phase::Running).then_some(error),

@@ -120,6 +120,7 @@ fn carry_out(state: &State, tenant: &Name, host: &Name) -> Vec<Report> {
             restarts: 0,
             data_left_behind: false,
             still_ready: false.into(),
+            ready_on_other_ports: false.into(),
             download: None.into(),
             completed: false.into(),
             error: None,

@@ -98,6 +98,7 @@ fn reported(order: &Order, current: &CurrentState) -> Report {
         restarts: current.restarts,
         data_left_behind: current.data_left_behind,
         still_ready: current.still_ready.0.into(),
+        ready_on_other_ports: current.ready_on_other_ports.0.into(),
         download: None.into(),
         completed: current.completed.0.into(),
         error: current.error.as_deref().cloned(),

@@ -148,6 +148,7 @@ mod tests {
             data_left_behind: false,
             error: None,
             still_ready: Default::default(),
+            ready_on_other_ports: false.into(),
             download: None.into(),
             completed: Default::default(),
         };

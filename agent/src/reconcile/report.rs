@@ -21,6 +21,7 @@ pub(super) fn report(
     let phase = phase(reconciler, order);
     let is_awaited = order.scheduled.active && !matches!(phase, Phase::Running | Phase::Failed);
     let download = reconciler.input.downloads.get(reconciler.key).copied().filter(|_| is_awaited);
+    let has_ordered_ports = ready_copy(reconciler, order).filter(|_| phase != Phase::Running);
     let report = Report {
         key: reconciler.key.clone(),
         assignment: order.assignment,
@@ -35,25 +36,23 @@ pub(super) fn report(
         completed: (phase == Phase::Running
             && reconciler.has_completed(order, &order.scheduled.workload))
         .into(),
-        still_ready: (phase != Phase::Running && is_ready_on_ordered_ports(reconciler, order))
-            .into(),
+        still_ready: (has_ordered_ports == Some(true)).into(),
+        ready_on_other_ports: (has_ordered_ports == Some(false)).into(),
     };
     if reconciler.job.reported.as_ref() != Some(&report) {
         reconciler.note(StateRecord::Reported { report });
     }
 }
 
-fn is_ready_on_ordered_ports(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> bool {
-    let ports = &order.scheduled.workload.serving.ports;
-    reconciler.part(order).is_some()
-        && reconciler.input.control_level >= model::LEVEL_ROUTES
-        && (!ports.is_empty() || reconciler.input.control_level >= model::LEVEL_V0_17)
-        && reconciler.found.is_some_and(|found| {
-            found.is_ready(reconciler.busy)
-                && reconciler
-                    .launch_of(found)
-                    .is_none_or(|launch| launch.workload.serving.ports == *ports)
-        })
+/// Whether the copy that is ready has the order's ports; `None` if there is none, or control is too old to be told.
+fn ready_copy(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<bool> {
+    let (ports, level) = (&order.scheduled.workload.serving.ports, reconciler.input.control_level);
+    reconciler.part(order)?;
+    let found = reconciler.found.filter(|found| found.is_ready(reconciler.busy))?;
+    let has_ports =
+        reconciler.launch_of(found).is_none_or(|launch| launch.workload.serving.ports == *ports);
+    let is_for_routes = has_ports && !ports.is_empty() && level >= model::LEVEL_ROUTES;
+    (is_for_routes || level >= model::LEVEL_V0_17).then_some(has_ports)
 }
 
 /// The job's phase, from the driver's answer and the step in progress.

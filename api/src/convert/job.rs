@@ -264,6 +264,7 @@ fn current_to_proto(key: &JobKey, current: &CurrentState) -> v1::Current {
         data_left_behind,
         error,
         still_ready,
+        ready_on_other_ports,
         completed,
         download,
     } = current;
@@ -278,7 +279,7 @@ fn current_to_proto(key: &JobKey, current: &CurrentState) -> v1::Current {
         restarts: *restarts,
         settled: *stable,
         data_left_behind: *data_left_behind,
-        still_ready: **still_ready,
+        still_ready: **still_ready || **ready_on_other_ports,
         completed: **completed,
         download: download.as_deref().map(download_to_proto),
         error: error.as_deref().map(error_to_proto),

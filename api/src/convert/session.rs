@@ -116,6 +116,7 @@ pub fn report_to_proto(report: &Report) -> v1::Report {
         restarts: report.restarts,
         data_left_behind: report.data_left_behind,
         still_ready: *report.still_ready,
+        ready_on_other_ports: *report.ready_on_other_ports,
         completed: *report.completed,
         download: report.download.as_deref().map(super::job::download_to_proto),
         error: report.error.as_ref().map(error_to_proto),
@@ -156,6 +157,7 @@ pub fn report_from_proto(report: v1::Report) -> FieldResult<Report> {
         restarts: report.restarts,
         data_left_behind: report.data_left_behind,
         still_ready: report.still_ready.into(),
+        ready_on_other_ports: report.ready_on_other_ports.into(),
         completed: report.completed.into(),
         download: report
             .download

@@ -329,6 +329,7 @@ pub(super) fn report() -> impl Strategy<Value = Report> {
                 restarts,
                 data_left_behind,
                 still_ready: (restarts % 2 == 1).into(),
+                ready_on_other_ports: (restarts % 4 == 2).into(),
                 download: (restarts % 4 == 1)
                     .then(|| {
                         Box::new(model::Download {
@@ -687,6 +688,7 @@ pub(super) fn a_report() -> Report {
         restarts: 0,
         data_left_behind: false,
         still_ready: false.into(),
+        ready_on_other_ports: false.into(),
         download: None.into(),
         completed: false.into(),
         error: None,

@@ -235,6 +235,7 @@ pub(crate) mod tests {
             stable: number.is_multiple_of(3),
             data_left_behind: true,
             still_ready: false.into(),
+            ready_on_other_ports: false.into(),
             download: None.into(),
             completed: false.into(),
             error: number.is_multiple_of(2).then(|| Box::new(error)),

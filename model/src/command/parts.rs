@@ -96,6 +96,9 @@ pub struct Report {
     /// The download that the order waits for, while bytes arrive. A quick one is not reported.
     #[serde(default)]
     pub download: Added<1651, Option<Box<crate::Download>>>,
+    /// Like `still_ready`, for a version that lacks the order's ports. No route leads to it.
+    #[serde(default)]
+    pub ready_on_other_ports: Added<1713, bool>,
 }
 
 /// An agent's description of its machine.

@@ -161,6 +161,7 @@ mod tests {
             stable: false,
             data_left_behind: false,
             still_ready: false.into(),
+            ready_on_other_ports: false.into(),
             download: None.into(),
             completed: false.into(),
             error: Some(Box::new(error.clone())),

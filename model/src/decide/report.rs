@@ -152,6 +152,7 @@ impl Decision<'_> {
             stable: goes_on.is_some_and(|before| before.stable),
             data_left_behind: item.data_left_behind,
             still_ready: item.still_ready.0.into(),
+            ready_on_other_ports: item.ready_on_other_ports.0.into(),
             completed: item.completed.0.into(),
             download: item.download.0.clone().into(),
             error,

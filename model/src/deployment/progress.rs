@@ -7,7 +7,8 @@ use super::{
 use crate::{
     Contact, Deployment, DeploymentCluster, DeploymentState, Download, Name, OnDisconnect,
     Placement, ReplicaMode, RolloutPhase, Slot, State, Timestamp, expected_workload,
-    job::counts::runs_current_order, state::index::DeploymentClusterKey,
+    job::counts::{has_rolled_back, runs_current_order},
+    state::index::DeploymentClusterKey,
 };
 use std::collections::BTreeSet;
 
@@ -229,7 +230,7 @@ impl State {
         }
     }
 
-    /// The version of the first copy on a cluster that was not ordered to run the newest one.
+    /// The version of the first copy on a cluster that was not ordered to run the newest one, or has fallen back.
     fn older_version(
         &self,
         row: &Deployment,
@@ -238,9 +239,12 @@ impl State {
         let mut jobs = self.jobs_of_deployment_cluster(tenant, name, cluster);
         jobs.find_map(|(key, job)| {
             let at = (tenant.clone(), name.clone(), row.workload_revision, key.application.clone());
-            let (own, newest) = (&job.workload, self.index.workloads.get(&at)?);
-            let differs = (own.image, &own.version) != (newest.image, &newest.version);
-            (job.active && differs && !job.placements.is_empty()).then_some(own.version.as_str())
+            let newest = self.index.workloads.get(&at)?;
+            let fallback = job.placements.iter().find(|copy| has_rolled_back(copy));
+            let runs = fallback.and_then(|copy| self.reported_workload(key, copy));
+            let runs = runs.unwrap_or(&job.workload);
+            let differs = (runs.image, &runs.version) != (newest.image, &newest.version);
+            (job.active && differs && !job.placements.is_empty()).then_some(runs.version.as_str())
         })
     }
 

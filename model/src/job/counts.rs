@@ -136,7 +136,7 @@ impl State {
                 && copy.current.as_ref().is_some_and(|current| {
                     let is_earlier = current.spec_revision < copy.scheduled.workload.spec_revision;
                     // A rollback orders the version that the host has restored before the host reports on that order.
-                    *current.still_ready
+                    (*current.still_ready || *current.ready_on_other_ports)
                         && current.error.is_some()
                         && (is_earlier || current.phase == Phase::Failed)
                 })
@@ -148,7 +148,18 @@ impl State {
             )
     }
 
-    /// The number of such jobs of a deployment, on all clusters or on one. The stored counts have them as failed or pending.
+    /// The workload that a copy has last reported, while the deployment keeps its spec.
+    pub(crate) fn reported_workload(
+        &self,
+        key: &crate::JobKey,
+        copy: &Placement,
+    ) -> Option<&crate::Workload> {
+        let revision = copy.current.as_ref()?.spec_revision;
+        let at = (key.tenant.clone(), key.deployment.clone(), revision, key.application.clone());
+        self.index.workloads.get(&at).map(|workload| &**workload)
+    }
+
+    /// The number of jobs that serve an earlier version, on all clusters or on one. The stored counts have them as failed or pending.
     pub fn running_earlier(&self, tenant: &Name, deployment: &Name, cluster: Option<&Name>) -> u64 {
         let jobs = self.jobs_with_errors(tenant, deployment, cluster);
         jobs.filter(|(_, job)| self.serves_earlier_version(tenant, job)).count() as u64

@@ -381,6 +381,7 @@ async fn changed_orders_are_sent_and_stale_reports_are_rejected() {
         restarts: 0,
         data_left_behind: false,
         still_ready: false.into(),
+        ready_on_other_ports: false.into(),
         download: None.into(),
         completed: false.into(),
         error: None,

@@ -356,6 +356,7 @@ impl TestState {
             restarts: 0,
             data_left_behind: false,
             still_ready: false.into(),
+            ready_on_other_ports: false.into(),
             download: None.into(),
             completed: false.into(),
             error: None,

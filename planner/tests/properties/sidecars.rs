@@ -197,6 +197,7 @@ fn drain_moves_one_pair_at_a_time_although_its_sidecars_fail() {
             restarts: 0,
             data_left_behind: false,
             still_ready: false.into(),
+            ready_on_other_ports: false.into(),
             download: None.into(),
             completed: false.into(),
             error: None,

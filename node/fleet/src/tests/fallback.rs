@@ -32,6 +32,7 @@ impl Fleet {
             restarts: 3,
             data_left_behind: false,
             still_ready: is_ready.into(),
+            ready_on_other_ports: false.into(),
             download: None.into(),
             completed: false.into(),
             error: Some(JobError { reason, text, retryable: false, attempt: 3 }),

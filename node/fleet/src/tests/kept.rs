@@ -29,6 +29,7 @@ impl Fleet {
             restarts: (self.state.globals.revision.0 / 10) as u32,
             data_left_behind: false,
             still_ready: false.into(),
+            ready_on_other_ports: false.into(),
             download: None.into(),
             completed: false.into(),
             error: (!reason.is_empty()).then_some(error),

@@ -39,6 +39,7 @@ impl Fleet {
             restarts: 0,
             data_left_behind: false,
             still_ready: false.into(),
+            ready_on_other_ports: false.into(),
             download: None.into(),
             completed: false.into(),
             error: error.map(|(reason, attempt)| JobError {

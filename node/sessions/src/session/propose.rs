@@ -31,6 +31,7 @@ impl Session {
         let level = super::begin::level_of(self.sessions.context());
         for item in &mut items {
             *item.still_ready &= level >= model::LEVEL_ROUTES;
+            *item.ready_on_other_ports &= level >= model::LEVEL_V0_17;
             *item.completed &= level >= model::LEVEL_GROUPS;
             item.download.take_if(|_| level < model::LEVEL_V0_16);
         }

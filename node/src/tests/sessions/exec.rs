@@ -30,6 +30,7 @@ pub(super) async fn running_job(fixture: &SessionFixture) -> JobKey {
         restarts: 0,
         data_left_behind: false,
         still_ready: false.into(),
+        ready_on_other_ports: false.into(),
         download: None.into(),
         completed: false.into(),
         error: None,

@@ -125,6 +125,7 @@ async fn report_that_takes_a_copy_out_of_its_routes_waits_for_no_round() {
             restarts: 0,
             data_left_behind: false,
             still_ready: false.into(),
+            ready_on_other_ports: false.into(),
             download: None.into(),
             completed: false.into(),
             error: None,

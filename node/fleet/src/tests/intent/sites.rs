@@ -102,6 +102,7 @@ impl Sites {
             restarts: 0,
             data_left_behind: false,
             still_ready: false.into(),
+            ready_on_other_ports: false.into(),
             download: None.into(),
             completed: false.into(),
             error: (phase == Phase::Failed).then_some(error),
