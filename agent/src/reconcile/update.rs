@@ -200,6 +200,10 @@ impl<'a> Unit<'a> {
             {
                 Role::Held
             }
+            // The version that runs has removed it, and the next one brings it back.
+            Some(Stage::Overtaken { is_whole: true, .. }) if member.was_stopped() => {
+                Role::Untouched
+            }
             None if member.has_fallen_back() => Role::Ordered,
             // The rest of its new version may not arrive for days.
             None if (is_held || !self.is_complete()) && member.is_stranded() => Role::Restored,

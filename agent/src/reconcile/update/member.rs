@@ -99,11 +99,16 @@ impl<'a> Member<'a> {
             })
     }
 
+    /// Whether the agent has ended its last run.
+    pub(super) fn was_stopped(&self) -> bool {
+        let exit = self.found().and_then(|found| found.exit.as_ref());
+        exit.is_some_and(|exit| exit.reason == ExitReason::Stopped)
+    }
+
     /// Whether its good version was stopped, as by an abandoned switch, and is ordered again with a further dependency.
     pub(super) fn is_stranded(&self) -> bool {
-        let exit = self.found().and_then(|found| found.exit.as_ref());
         let mut needed = self.ordered().process.depends_on.keys();
-        exit.is_some_and(|exit| exit.reason == ExitReason::Stopped)
+        self.was_stopped()
             && !self.is_pending()
             && self.fallback().is_some_and(|good| {
                 self.order.asks_for(good)
