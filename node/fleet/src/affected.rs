@@ -55,25 +55,44 @@ pub fn of_change([before, after]: [&State; 2], commands: &[Command]) -> v1::Affe
     };
     let mut all = BTreeSet::new();
     for (tenant, cluster, has_other_hosts) in clusters {
-        let names = after.deployments_on(tenant, cluster).filter(|name| {
+        let rows =
+            after.deployments_on(tenant, cluster).filter_map(|name| after.deployment(tenant, name));
+        let rows = rows.filter(|row| {
+            let at = (tenant.clone(), row.meta.name.clone(), cluster.clone());
             has_other_hosts
-                || is_repeated
-                || after.deployment(tenant, name).is_some_and(delays_labels)
-        });
-        all.extend(names.map(|name| (tenant, name)));
-    }
-    for tenant in tenants {
-        let rows = after.deployments_of(tenant).filter(|row| {
-            before.deployment(tenant, &row.meta.name).map(work) != Some(work(row))
-                || has_places && delays_labels(row)
+                || (is_repeated || delays_labels(row))
+                    && after
+                        .deployment_clusters
+                        .get(&at)
+                        .is_none_or(|part| may_await_labels(row, part))
         });
         all.extend(rows.map(|row| (tenant, &row.meta.name)));
     }
-    let resource = |(tenant, name): &(&Name, &Name)| format!("tenants/{tenant}/deployments/{name}");
+    for tenant in tenants {
+        let rows = after.deployments_of(tenant).filter(|row| {
+            let mut parts = after.deployment_clusters_of(tenant, &row.meta.name);
+            before.deployment(tenant, &row.meta.name).map(work) != Some(work(row))
+                || has_places
+                    && delays_labels(row)
+                    && parts.any(|(_, part)| may_await_labels(row, part))
+        });
+        all.extend(rows.map(|row| (tenant, &row.meta.name)));
+    }
     v1::AffectedDeployments { deployments: all.difference(&named).map(resource).collect() }
+}
+
+fn resource((tenant, name): &(&Name, &Name)) -> String {
+    format!("tenants/{tenant}/deployments/{name}")
 }
 
 /// The facts of a deployment that differ once a change has given it something to do.
 fn work(row: &Deployment) -> (u64, model::Revision, u64, bool) {
     (row.meta.generation, row.workload_revision, row.counts.total, row.rollout.is_some())
+}
+
+/// A failed update holds only the labels whose earlier values or overrides the cluster has kept.
+fn may_await_labels(row: &Deployment, part: &model::DeploymentCluster) -> bool {
+    row.rollout.as_ref().is_none_or(|rollout| !rollout.has_failed())
+        || !part.pinned.is_empty()
+        || *part.kept_labels != model::KeptLabels::default()
 }
