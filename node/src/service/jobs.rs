@@ -164,7 +164,8 @@ fn add_host_facts(state: &State, tenant: Option<&Name>, job: &mut v1::Job) {
     if let Some(key) = &key {
         show_tags(state, key, job);
     }
-    job.volumes_left_on = key.map(|key| volumes_left_on(state, &key)).unwrap_or_default();
+    job.volumes_left_on = key.as_ref().map(|key| volumes_left_on(state, key)).unwrap_or_default();
+    let stored = key.and_then(|key| state.jobs.get(&key)).map_or(&[][..], |row| &row.placements);
     for placement in &mut job.placements {
         let host = Name::new(&placement.host).ok();
         let host = tenant.zip(host).and_then(|(tenant, host)| state.host(tenant, &host));
@@ -180,7 +181,12 @@ fn add_host_facts(state: &State, tenant: Option<&Name>, job: &mut v1::Job) {
         let ports = placement.scheduled.iter().flat_map(|scheduled| &scheduled.ports);
         let endpoint =
             |(name, port): (&String, &u32)| (name.clone(), model::socket_address(address, port));
-        placement.endpoints = ports.map(endpoint).collect();
+        // Nothing listens on the ordered ports then, and the host does not report the others.
+        let has_other_ports = stored.iter().any(|copy| {
+            copy.host == host.meta.name
+                && copy.current.as_ref().is_some_and(|current| *current.ready_on_other_ports)
+        });
+        placement.endpoints = ports.filter(|_| !has_other_ports).map(endpoint).collect();
     }
     job.set_phase(convert::job::phase_of(job));
 }
