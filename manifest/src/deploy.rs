@@ -167,7 +167,7 @@ pub fn deploy(
     profile::choose(&mut spec, &package, request);
     spec.package = package.meta.clone().unwrap_or_default().name;
     spec.version.clone_from(&package.version);
-    let serving = before_failed_update(state, &tenant, &name);
+    let serving = before_unproven_update(state, &tenant, &name);
     let update =
         overrides::Update { draft: &draft, request, source, package: &package, selected, serving };
     warnings.extend(update.apply(&mut spec, current.as_ref(), &parameters));
@@ -191,14 +191,16 @@ pub fn deploy(
     Ok(changes)
 }
 
-/// The package and the overrides that all clusters had before an update that has failed.
-fn before_failed_update(
+/// The package and the overrides that all clusters had before an update that has failed, or does not run yet.
+fn before_unproven_update(
     state: &State,
     tenant: &Name,
     name: &Name,
 ) -> Option<(v1::Package, BTreeMap<String, v1::Override>)> {
     let row = state.deployment(tenant, name)?;
-    row.rollout.as_ref().filter(|rollout| rollout.has_failed())?;
+    row.rollout
+        .as_ref()
+        .filter(|_| !state.progress((tenant, row), None, state.globals.time).is_done)?;
     let spec = convert::deployment::spec_to_proto(row.stable_spec());
     Some((stored(state, tenant, &spec.package, &spec.version)?, spec.overrides))
 }

@@ -23,7 +23,7 @@ pub(super) struct Update<'a> {
     pub(super) package: &'a v1::Package,
     /// The position of the only application that gets the flags.
     pub(super) selected: Option<usize>,
-    /// The package and the overrides that the hosts still run, if the last update has failed.
+    /// The package and the overrides that the hosts still run, unless the last update has succeeded.
     pub(super) serving: Option<(v1::Package, BTreeMap<String, v1::Override>)>,
 }
 

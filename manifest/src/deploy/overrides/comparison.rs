@@ -55,11 +55,11 @@ impl Comparison<'_> {
         }
     }
 
-    /// Brings back the overrides that the file of a `failed` update has removed, and compares them with the file that runs.
+    /// Brings back the overrides that the file of an `unproven` update has removed, and compares them with the file that runs.
     pub(super) fn follow_serving_file(
         &mut self,
         changes: &mut v1::Override,
-        failed: Option<&v1::Application>,
+        unproven: Option<&v1::Application>,
     ) {
         let (update, name) = (self.update, &self.new.name);
         let Some((package, overrides)) = &update.serving else { return };
@@ -67,7 +67,7 @@ impl Comparison<'_> {
             return;
         };
         let (mut kept, mut lost) = (v1::Override::default(), serving.clone());
-        if let Some(new) = failed {
+        if let Some(new) = unproven {
             kept.clone_from(serving);
             Comparison { update, new, has_flags: false, warnings: &mut Vec::new() }
                 .follow_file(&mut kept, old);

@@ -7,6 +7,7 @@ use api::v1::{
     WaitGoal::{self, Run, Stop, Update},
 };
 use model::{LEVEL_V0_16, Wave, WaveClusters};
+use node_core::testing::{draft, name};
 
 #[track_caller]
 fn assert_verdict(sites: &Sites, change: (WaitGoal, u64), state: VerdictState, words: &str) {
@@ -151,14 +152,38 @@ fn hot_fix_outlasts_the_failed_file_that_has_removed_it() {
         let changes = manifest::deploy::deploy(&schema, &sites.fleet.state, &request, &source);
         let documents = changes.unwrap().into_iter().map(|change| change.document).collect();
         sites.fleet.user(api::convert::draft::batch(documents).unwrap());
-        finish(sites);
         let overrides = sites.row().spec.overrides.values();
         Vec::from_iter(overrides.flat_map(|changes| changes.env.keys().cloned())).join(" ")
     };
-    for (correction, overridden) in [("2", "BUILD VERSION"), ("3", "BUILD")] {
+    for (has_failed, correction, overridden) in
+        [(true, "2", "BUILD VERSION"), (false, "2", "BUILD VERSION"), (true, "3", "BUILD")]
+    {
         let mut sites = Sites::running();
         assert_eq!(deploy(&mut sites, "2", Some("VERSION")), "VERSION");
+        finish(&mut sites);
         assert_eq!(deploy(&mut sites, BROKEN, Some("BUILD")), "BUILD");
+        if has_failed {
+            finish(&mut sites);
+        }
         assert_eq!(deploy(&mut sites, correction, None), overridden);
+    }
+}
+
+#[test]
+fn label_waits_for_a_held_update_only_if_that_holds_the_label() {
+    let mut sites = Sites::running();
+    sites.deploy(BROKEN);
+    finish(&mut sites);
+    let mut affected = |cluster: &str, scanner: &str| {
+        let (tenant, mut draft) = (name("acme"), draft(cluster));
+        let before = sites.fleet.state.clone();
+        let spec = before.cluster(&tenant, &draft.name).unwrap().spec.clone();
+        draft.labels.insert("scanner".to_owned(), scanner.to_owned());
+        let commands = [model::Command::ApplyCluster { tenant, draft, spec }];
+        sites.fleet.user(commands[0].clone());
+        crate::affected::of_change([&before, &sites.fleet.state], &commands).deployments.len()
+    };
+    for _ in 0..2 {
+        assert_eq!((affected("c01", "newer"), affected("c02", "old")), (0, 1));
     }
 }
