@@ -1,0 +1,158 @@
+"""The steps that move data or replace machines and programs."""
+
+import copy
+import shutil
+import signal
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+from . import steps
+from .fleet import LOST_AFTER, join_token
+from .intent import SITES, Fate
+from .plan import step
+from .soak import Soak
+from .waiting import eventually, until
+
+
+@step(1.5, "a|c")
+def backup(soak: Soak, name: str) -> None:
+    site = soak.sites[name]
+    before = set(site.required)
+    if soak.ann.run(f"backup run shop/{name}", 40).code == 0:
+        site.saved = before
+    else:
+        soak.intent.excused.add("backuppolicies/")
+
+
+@step(1, "a|c")
+def restore(soak: Soak, name: str) -> None:
+    site, was_moving = soak.sites[name], soak.sites[name].is_moving
+    site.is_moving = True
+    soak.intent.without_fallback.add(name)
+    answer = soak.ann.run(f"volume restore shop/{name} --allow-newer --yes", 40)
+    if answer.fate is Fate.REJECTED and not was_moving:
+        site.is_moving = False
+        return
+    if answer.code != 0:
+        site.saved &= site.required
+        soak.intent.excused |= {"restore/", "data/", "backuppolicies/"}
+    site.required = set(site.saved)
+    site.is_moving = answer.code != 0
+
+
+@step(0.7, "c")
+def drain(soak: Soak, name: str) -> None:
+    """Moves the stack to the other host. The data follows by a backup."""
+    site = soak.sites[name]
+    backup(soak, name)
+    site.is_moving = True
+    site.required = set()
+    host = max(site.hosts, key=lambda host: len(host.containers())).name
+    soak.ann.run(f"drain {host} --yes", soak.seconds("wait"))
+    soak.ann.must(f"uncordon {host}")
+    restore(soak, name)
+
+
+@step(0.5, "a|b")
+def replace(soak: Soak, name: str) -> None:
+    """A machine dies. The status and an alert must say so, and a new machine takes its place."""
+    site, ann = soak.sites[name], soak.ann
+    (host,) = site.hosts
+    backup(soak, name)
+    with host.disturbed():
+        host.power_off()
+        soak.intent.without_fallback.add(name)
+        soak.harm([name])
+
+        def unreported() -> str:
+            problems = [problem for problem in ann.read("status")["fleet"]["problems"] if problem["id"] == "lost"]
+            if name not in {row["name"] for problem in problems for row in problem["examples"]}:
+                return f"site {name} is off, and the status does not say so"
+            return "" if "lost" in soak.fleet.receiver.alerts() else f"site {name} is off, and no alert has arrived"
+
+        soak.judge.check("unreported", eventually(unreported, every=1))
+        line = f"host replace {host.name} --yes --allow-newer --overwrite"
+        if ann.run(f"{line} --dry-run").error.get("reason") == "NO_BACKUP":
+            line += f" --empty shop/{name}/data"
+        token = join_token(ann.must(line))
+        # The writes since the last backup die with the disk.
+        site.acknowledged, site.required = set(site.saved), set(site.saved)
+        host.insert_empty_disk()
+        host.boot("--join", token)
+
+
+@step(0.4, "none|deploy", "keep|accept")
+def restore_control(soak: Soak, lost_change: str, choice: str) -> None:
+    """All control nodes die some time after a backup. The operator follows docs/recovery.md."""
+    fleet, ann, intent = soak.fleet, soak.ann, soak.intent
+    soak.end_faults()
+    Path("state.backup").unlink(missing_ok=True)
+    ann.must("control backup state.backup")
+    version, history = copy.deepcopy((intent.version, intent.history))
+    if lost_change == "deploy":
+        steps.deploy(soak, "none", "good", "wait")
+    is_settled = soak.judge.report().is_done
+    before = {site: soak.sites[site].page() for site in soak.judge.undisturbed_sites()} if is_settled else {}
+
+    with ExitStack() as stack:
+        for machine in fleet.machines.values():
+            stack.enter_context(machine.disturbed())
+        _replace_control_nodes(soak)
+    fleet.receiver.close_all()
+    soak.judge.repeatable.update(soak.judge.tasks)
+    soak.harm(SITES)
+    until(fleet.absent_hosts)
+
+    pages = {site: soak.sites[site].page() for site in before}
+    changed = [site for site, page in before.items() if page and (now := pages[site]) and now.version != page.version]
+    soak.judge.check("downgrade", f"the restore has changed the version of {changed}" if changed else "", needs_time=False)
+    version.since_rest |= intent.version.since_rest
+    intent.version, intent.history = version, history
+    if choice == "keep":
+        until(lambda: soak.deploy(soak.next_stack("none", "good"), "go").errors)
+    intent.excused.add("newer/")
+    if choice == "accept":
+        ann.run("rollout accept-backup shop")
+
+
+def _replace_control_nodes(soak: Soak) -> None:
+    nodes = soak.fleet.nodes
+    first = nodes[0]
+    for node in nodes:
+        node.power_off()
+    shutil.rmtree("rescued", ignore_errors=True)
+    for node in nodes:
+        shutil.copytree(node.data / "blobs", "rescued/blobs", dirs_exist_ok=True)
+    shutil.copytree(first.data / "identity", "rescued/identity")
+    # The manual demands this pause, in which all leases end.
+    time.sleep(LOST_AFTER)
+    for node in nodes:
+        node.insert_empty_disk()
+    shutil.copytree("rescued/blobs", first.data / "blobs")
+    first.boot("--restore", "state.backup", "--authority", "rescued/identity")
+    soak.fleet.add_other_nodes()
+    until(soak.fleet.absent_nodes)
+
+
+@step(0)
+def old(soak: Soak) -> None:
+    """As the first step, it makes the fleet start on the last release."""
+
+
+@step(0)
+def upgrade(soak: Soak) -> None:
+    """Upgrades the next control node, or else the next agent, or else the command line."""
+    fleet, program = soak.fleet, soak.fleet.program_under_test
+    machine = next((machine for machine in fleet.machines.values() if machine.program != program), None)
+    if not machine:
+        fleet.ann.program = fleet.bob.program = program
+        return
+    with machine.disturbed():
+        machine.install(program)
+        before = machine.daemon()
+        for daemon in before:
+            daemon.send(signal.SIGTERM)
+        until(lambda: f"{machine.name} does not restart" if machine.daemon() in ([], before) else "")
+    if machine in fleet.nodes:
+        until(fleet.absent_nodes)

@@ -1,0 +1,98 @@
+"""A round: its steps, the rest that must follow without help, and the repairs that prepare the next round."""
+
+from threading import Thread
+
+from . import faults, recoveries, steps
+from .intent import SITES
+from .plan import action_of
+from .soak import Soak
+from .waiting import eventually, say, until
+
+STEP_MODULES = (steps, recoveries, faults)
+"""Importing a module adds its steps."""
+
+
+def begin(soak: Soak) -> None:
+    soak.fleet.start()
+    for site in soak.sites.values():
+        Thread(target=site.be_a_client, daemon=True).start()
+    Thread(target=soak.sites["c"].watch_stop_job, daemon=True).start()
+    answer = soak.deploy(soak.next_stack("none", "good"), "patient", is_first=True)
+    soak.judge.check("good-deploy", answer.errors)
+    soak.judge.check_growth()
+
+
+def play(soak: Soak, texts: list[str]) -> None:
+    judge = soak.judge
+    judge.watchdog.reset()
+    say(f"ROUND {' '.join(texts)}")
+    for text in texts:
+        say(f"  {text}")
+        action, words = action_of(text)
+        action(soak, *words)
+        judge.counts["steps"] += action not in (steps.sleep, recoveries.old)
+    soak.end_faults()
+    steps.thaw(soak)
+    if soak.intent.is_paused:
+        until(lambda: resume(soak))
+    say("  the faults have ended")
+    if judge.check_rest("no-rest") and repair(soak) and not judge.complaints():
+        pages = {name: page for name, site in soak.sites.items() if (page := site.page())}
+        if judge.check("no-rest", "" if len(pages) == len(SITES) else f"only {list(pages)} still serve"):
+            soak.intent.come_to_rest(pages["a"].version, pages["a"].secret, {name: page.label for name, page in pages.items()})
+    judge.check_safety()
+    judge.check_growth()
+    judge.tasks.clear()
+    judge.interrupted.clear()
+    soak.fleet.receiver.closed_by_hand &= {"hosts/flapping"}
+    judge.counts["rounds"] += 1
+
+
+def resume(soak: Soak) -> str:
+    steps.resume(soak, "go")
+    return "the update cannot be resumed" if soak.intent.is_paused else ""
+
+
+def repair(soak: Soak) -> bool:
+    """Does what the reported problems ask of an operator. Then all sites must run, without any problem or alert."""
+    intent, judge, ann = soak.intent, soak.judge, soak.ann
+    report = judge.report()
+    problems = " ".join(report.other_problems)
+    say(f"  at rest with {sorted(report.failures | report.other_problems) or 'no problem'}")
+    for name in judge.tasks:
+        ann.delete(f"task {name}")
+    for name, site in soak.sites.items():
+        if site.is_moving:
+            ann.run(f"volume restore shop/{name} --cancel")
+            ann.run(f"volume accept-loss shop/{name} --yes")
+    if any(intent.started[site].values != {True} for site in SITES):
+        steps.start(soak, "go")
+    if intent.targets.values != {"abc"}:
+        steps.targets(soak, "abc", "go")
+    if any("bad" in value for value in intent.secret.values):
+        steps.secret(soak, "s", "go")
+    is_new_on_a_site = any(sight.page is None for sight in judge.look().values())
+    if report.failures or "newer/" in problems or is_new_on_a_site and intent.may_fail():
+        answer = soak.deploy(soak.next_stack("none", "good"), "patient")
+        if not judge.check("good-deploy", answer.errors):
+            return False
+    if "drift" in problems:
+        ann.delete("gitsource stores")
+        soak.has_source = False
+    intent.forgive()
+    if not judge.check_rest("no-recovery"):
+        return False
+    for site in soak.sites.values():
+        site.is_moving = False
+    if "backuppolicies/" in problems:
+        for name in SITES:
+            recoveries.backup(soak, name)
+    # A host counts as flapping for a while after its last return, and no command ends that.
+    intent.excused &= {"hosts/flapping"}
+    return judge.check_rest("no-recovery")
+
+
+def end(soak: Soak) -> None:
+    for name in "shop", "solo":
+        soak.ann.delete(f"deployment {name}")
+    soak.judge.check("leftovers", eventually(soak.judge.leftovers))
