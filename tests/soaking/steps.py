@@ -74,7 +74,21 @@ def start(soak: Soak, wait: str) -> None:
     soak.change("start shop", wait, note, [])
 
 
-@step(2, "all|a|c", EDITS, WAIT)
+@step(2, "secret|secret|label|restart", EDITS, "0|2", "wait|go")
+def overtake(soak: Soak, change: str, edits: str, seconds: str, wait: str) -> None:
+    """An update overtakes an unfinished change, and the operator takes the update back."""
+    if change == "secret":
+        secret(soak, "s", "go")
+    elif change == "label":
+        label(soak, "c", "go")
+    else:
+        restart(soak, "all", "go")
+    deploy(soak, edits, "good", "go")
+    sleep(soak, seconds)
+    rollback(soak, wait)
+
+
+@step(2, "all|all|a|c", EDITS, WAIT)
 def deploy_stopped(soak: Soak, where: str, edits: str, wait: str) -> None:
     """The usual order of an update that needs a break."""
     stop(soak, where, "go")
