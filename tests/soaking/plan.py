@@ -42,7 +42,7 @@ def action_of(text: str) -> tuple[Callable[..., object], list[str]]:
 
 
 def draw_from(dice: random.Random, kinds: list[Kind], count: int) -> list[str]:
-    pauses = dice.choice(["0", "0|0|1|2", "0|0|1|4|11"]).split("|")
+    pauses = dice.choice(["0", "0|0|0|1|2", "0|0|0|0|0|1|4|11"]).split("|")
     steps = []
     for kind in dice.choices(kinds, [kind.weight for kind in kinds], k=count):
         steps += [kind.draw(dice), f"sleep:{dice.choice(pauses)}"]
@@ -52,7 +52,8 @@ def draw_from(dice: random.Random, kinds: list[Kind], count: int) -> list[str]:
 def draw_round(dice: random.Random) -> list[str]:
     """A round leaves out most kinds of steps, so that the others meet each other more often."""
     kinds = [kind for kind in KINDS if dice.random() < 0.4 or kind.action.__name__ in ALWAYS]
-    return draw_from(dice, kinds, dice.randint(8, 14))
+    steps = draw_from(dice, kinds, dice.randint(8, 14))
+    return ["strategy:canary", *steps] if dice.random() < 0.25 else steps
 
 
 def draw_upgrade(dice: random.Random, machines: int) -> list[str]:

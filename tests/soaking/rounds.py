@@ -19,6 +19,7 @@ def begin(soak: Soak) -> None:
     Thread(target=soak.sites["c"].watch_stop_job, daemon=True).start()
     answer = soak.deploy(soak.next_stack("none", "good"), "patient", is_first=True)
     soak.judge.check("good-deploy", answer.errors)
+    steps.strategy(soak, "together")
     soak.judge.check_growth()
 
 
@@ -59,6 +60,9 @@ def repair(soak: Soak) -> bool:
     report = judge.report()
     problems = " ".join(report.other_problems)
     say(f"  at rest with {sorted(report.failures | report.other_problems) or 'no problem'}")
+    # Rounds and repairs take half the time without a canary.
+    if soak.strategy != "together":
+        steps.strategy(soak, "together")
     for name in judge.tasks:
         ann.delete(f"task {name}")
     for name, site in soak.sites.items():
@@ -71,12 +75,11 @@ def repair(soak: Soak) -> bool:
         steps.targets(soak, "abc", "go")
     if any("bad" in value for value in intent.secret.values):
         steps.secret(soak, "s", "go")
-    is_new_on_a_site = any(sight.page is None for sight in judge.look().values())
-    if report.failures or "newer/" in problems or is_new_on_a_site and intent.may_fail():
+    if report.failures or "newer/" in problems or not all(map(intent.is_good, intent.version.values)):
         answer = soak.deploy(soak.next_stack("none", "good"), "patient")
         if not judge.check("good-deploy", answer.errors):
             return False
-    if "drift" in problems:
+    if soak.has_source:
         ann.delete("gitsource stores")
         soak.has_source = False
     intent.forgive()
@@ -84,7 +87,7 @@ def repair(soak: Soak) -> bool:
         return False
     for site in soak.sites.values():
         site.is_moving = False
-    if "backuppolicies/" in problems:
+    if any(problem.startswith("backuppolicies/") for problem in judge.report().other_problems):
         for name in SITES:
             recoveries.backup(soak, name)
     # A host counts as flapping for a while after its last return, and no command ends that.

@@ -107,6 +107,8 @@ def unrest(intent: Intent, sights: dict[str, Sight], report: Report) -> str:
     if report.failures:
         if not intent.may_fail():
             return f"the status reports {sorted(report.failures)}, although nothing that was asked for can fail"
+        if report.state in ("DEPLOYING", "UPDATING") and not intent.without_fallback:
+            return f"the update still goes on, with {sorted(report.failures)}"
         return bad_fallback(intent, sights)
     if text := differences(intent, sights):
         return f"{text}; the status reports no failure, and the state {report.state}"

@@ -51,9 +51,9 @@ def draw_rounds(seed: int, steps: list[str]) -> Iterator[list[str]]:
 
 
 def replay_line(seed: int, steps: list[str], soak: Soak) -> str:
-    """A command for the next round alone. Its first steps rebuild what earlier rounds have left."""
+    """A command for the next round alone. Its first step rebuilds what earlier rounds have left."""
     if soak.judge.counts["rounds"]:
-        steps = [f"strategy:{soak.strategy}", f"deploy:{'+'.join(sorted(soak.stack.edits)) or 'none'}:good:wait", *steps]
+        steps = [f"deploy:{'+'.join(sorted(soak.stack.edits)) or 'none'}:good:wait", *steps]
     return f"tests/soak {seed} 0 {' '.join(steps)}"
 
 

@@ -14,7 +14,7 @@ from .rules import ALL_FACTS
 from .stack import Stack
 from .waiting import PATIENCE
 
-WAIT = "wait|go|go|go"
+WAIT = "wait|go|go|go|go"
 """The choices of a step that may use `--wait`."""
 
 SELECTORS = {"abc": "kind=shop", "ab": "kind=shop,name!=c", "bc": "kind=shop,name!=a"}

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 PORTS = (8080, 8081)
-EDITS = "none|image|store|front|extra|setup|workers|port"
+EDITS = "none|none|none|none|image|store|front|extra|setup|workers|port"
 FLAWS = "crash|sick|typo|store|setup"
 
 # Each line of /data/numbers names the run of the store that wrote it, which shows a second writer.

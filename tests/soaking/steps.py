@@ -88,12 +88,14 @@ def overtake(soak: Soak, change: str, edits: str, seconds: str, wait: str) -> No
     rollback(soak, wait)
 
 
-@step(2, "all|all|a|c", EDITS, WAIT)
-def deploy_stopped(soak: Soak, where: str, edits: str, wait: str) -> None:
-    """The usual order of an update that needs a break."""
+@step(2, "all|all|a|c", EDITS, "go|go|undo")
+def deploy_stopped(soak: Soak, where: str, edits: str, then: str) -> None:
+    """An update during a break, which the operator may take back once it runs."""
     stop(soak, where, "go")
     deploy(soak, edits, "good", "go")
-    start(soak, wait)
+    start(soak, "go" if then == "go" else "wait")
+    if then == "undo":
+        rollback(soak, "wait")
 
 
 @step(2, "abc|ab|bc", WAIT)
@@ -111,7 +113,7 @@ def reselect(soak: Soak, site: str, seconds: str) -> None:
     soak.ann.must(f"cluster label {site} kind=shop")
 
 
-@step(1, "canary|together|together")
+@step(0, "canary|together")
 def strategy(soak: Soak, name: str) -> None:
     def patch() -> str:
         # The revision keeps the export from undoing an automatic rollback.
@@ -220,7 +222,7 @@ def task(soak: Soak, where: str, wait: str) -> None:
         soak.judge.check("false-success", soak.judge.missing_runs(name, set(sites) & set(soak.judge.undisturbed_sites())))
 
 
-@step(2.5, "deploy|deploy|rollback|restart|secret", "together|after")
+@step(2, "deploy|deploy|rollback|restart|secret", "together|after")
 def two_operators(soak: Soak, command: str, order: str) -> None:
     """Ann deploys and waits. Bob gives his command at the same time, or as soon as he sees hers."""
     intent, bob = soak.intent, soak.fleet.bob
