@@ -49,7 +49,7 @@ class Soak:
 
     def seconds(self, wait: str) -> int:
         """The limit of `--wait`. It is short where the change probably cannot finish."""
-        is_held_up = self.intent.is_frozen or self.intent.is_paused or not any(True in self.intent.should_run(site) for site in SITES)
+        is_held_up = self.intent.is_frozen or self.intent.is_paused
         return {"go": 0, "wait": 3 if is_held_up else 40, "patient": PATIENCE}[wait]
 
     def change(self, line: str, wait: str, note: Callable[[Fate], object], facts: Iterable[str] = ALL_FACTS, sites: Iterable[str] = SITES) -> Answer:
