@@ -10,6 +10,7 @@ from functools import cache
 from pathlib import Path
 
 from . import cgroups, rules
+from .cli import Answer
 from .fleet import LOST_AFTER, Fleet
 from .intent import SITES, Intent
 from .machine import Machine
@@ -74,6 +75,14 @@ class Judge:
         if self.fleet.is_upgraded():
             sights = self.look(site for site in self.undisturbed_sites() if site in sites)
             self.check("false-success", rules.differences(self.intent, sights, facts))
+
+    def check_failure(self, answer: Answer) -> None:
+        """A wait has given up before its time was over, which needs a cause."""
+        intent = self.intent
+        is_stopped = any(started.values != {True} for started in intent.started.values())
+        is_recovering = "newer/" in intent.excused or any(site.is_moving for site in self.sites.values())
+        if self.fleet.is_upgraded() and not (intent.may_fail() or intent.is_paused or intent.is_frozen or is_stopped or is_recovering):
+            self.check("false-failure", f"nothing holds the change up, but its wait exits with {answer.code}: {answer.error['message']}")
 
     def _read_version(self, package: str) -> int:
         applications = self.fleet.ann.read(f"get package shop@{package}")

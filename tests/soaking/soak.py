@@ -2,6 +2,7 @@
 
 import itertools
 import random
+import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
@@ -54,11 +55,15 @@ class Soak:
 
     def change(self, line: str, wait: str, note: Callable[[Fate], object], facts: Iterable[str] = ALL_FACTS, sites: Iterable[str] = SITES) -> Answer:
         """Runs a command, and lets `note` put it into the intent. After a successful wait, these facts must hold on these sites."""
-        answer = self.ann.run(line, self.seconds(wait))
+        seconds = self.seconds(wait)
+        end = time.monotonic() + seconds
+        answer = self.ann.run(line, seconds)
         self.intent.changes += 1
         note(answer.fate)
         if answer.code == 0 and wait != "go":
             self.judge.check_success(facts, sites)
+        elif wait != "go" and (answer.code == 4 or answer.code == 3 and time.monotonic() < end):
+            self.judge.check_failure(answer)
         return answer
 
     def next_stack(self, edits: str, flaw: str) -> Stack:
