@@ -84,6 +84,7 @@ def run_inside(seed: int, minutes: float, steps: list[str]) -> int:
         subprocess.run(["tar", "--sparse", "-czf", "disks.tar.gz", *fleet.machines], stderr=subprocess.DEVNULL, check=False)
         say(f"REPLAY {replay}")
         say(f"KEPT {Path.cwd()}")
+    judge.counts["acknowledged writes"] = sum(len(site.acknowledged) for site in soak.sites.values())
     counts = ", ".join(f"{count} {name}" for name, count in judge.counts.items())
     say(f"END seed {seed} after {time.monotonic() - started:.0f} s: {counts}")
     return code
