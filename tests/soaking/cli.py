@@ -26,6 +26,10 @@ class Answer:
         return json.loads(lines[-1])["error"] if lines else {"message": self.errors}
 
     @property
+    def complaint(self) -> str:
+        return f"exit code {self.code}: {self.error['message']}" if self.code else ""
+
+    @property
     def fate(self) -> Fate:
         if self.code in (0, 3, 4):
             return Fate.ACCEPTED
@@ -49,7 +53,8 @@ class Operator:
         """Runs a command that may fail, and logs its result."""
         line += f" --wait={wait}s" if wait else ""
         answer = self.call(f"-o json {line}")
-        say(f"    muster {line} -> {answer.code} {answer.error.get('reason', '')} {answer.error['message'][:400]}".rstrip())
+        message = " ".join(answer.error["message"].split())[:400]
+        say(f"    muster {line} -> {answer.code} {answer.error.get('reason', '')} {message}".rstrip())
         if answer.code == 2:
             raise RuntimeError(f"muster {line}: {answer.errors}")
         return answer

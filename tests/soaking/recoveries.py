@@ -110,7 +110,7 @@ def restore_control(soak: Soak, lost_change: str, choice: str) -> None:
     version.since_rest |= intent.version.since_rest
     intent.version, intent.history = version, history
     if choice == "keep":
-        until(lambda: soak.deploy(soak.next_stack("none", "good"), "go").errors)
+        until(lambda: soak.deploy(soak.next_stack("none", "good"), "go").complaint)
     intent.excused.add("newer/")
     if choice == "accept":
         ann.run("rollout accept-backup shop")

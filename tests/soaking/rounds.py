@@ -18,7 +18,7 @@ def begin(soak: Soak) -> None:
         Thread(target=site.be_a_client, daemon=True).start()
     Thread(target=soak.sites["c"].watch_stop_job, daemon=True).start()
     answer = soak.deploy(soak.next_stack("none", "good"), "patient", is_first=True)
-    soak.judge.check("good-deploy", answer.errors)
+    soak.judge.check("good-deploy", answer.complaint)
     steps.strategy(soak, "together")
     soak.judge.check_growth()
 
@@ -77,7 +77,7 @@ def repair(soak: Soak) -> bool:
         steps.secret(soak, "s", "go")
     if report.failures or "newer/" in problems or not all(map(intent.is_good, intent.version.values)):
         answer = soak.deploy(soak.next_stack("none", "good"), "patient")
-        if not judge.check("good-deploy", answer.errors):
+        if not judge.check("good-deploy", answer.complaint):
             return False
     if soak.has_source:
         ann.delete("gitsource stores")

@@ -122,7 +122,7 @@ def strategy(soak: Soak, name: str) -> None:
         head, _, spec = text.partition("\nspec:\n")
         fields = [field for field in re.split(r"(?m)^(?=  \w)", spec + "\n") if not field.startswith("  strategy:")]
         Path("shop.yaml").write_text(f"{head}\nspec:\n{''.join(fields)}  strategy: {json.dumps(STRATEGIES[name])}\n")
-        return soak.ann.run(f"apply -f shop.yaml --at-revision {revision}").errors
+        return soak.ann.run(f"apply -f shop.yaml --at-revision {revision}").complaint
 
     soak.strategy = name
     soak.intent.changes += 1
@@ -179,7 +179,7 @@ def recreate(soak: Soak) -> None:
         started.ask(Fate.ACCEPTED, True)
     soak.strategy = "canary"
     stack = soak.next_stack("none", "good")
-    until(lambda: soak.deploy(stack, "go", is_first=True).errors)
+    until(lambda: soak.deploy(stack, "go", is_first=True).complaint)
 
 
 @step(3, EDITS, f"good|good|good|good|good|good|good|good|{FLAWS}", WAIT)
