@@ -11,7 +11,7 @@ from typing import Any
 from .intent import Fate
 from .waiting import PATIENCE, Stuck, say, until
 
-REFUSALS = {"INVALID_ARGUMENT", "FAILED_PRECONDITION", "NOT_FOUND", "ALREADY_EXISTS", "ABORTED", "PERMISSION_DENIED"}
+REFUSALS = {"INVALID_ARGUMENT", "FAILED_PRECONDITION", "NOT_FOUND", "ALREADY_EXISTS", "ABORTED", "PERMISSION_DENIED", "REGISTRY"}
 
 
 @dataclass(frozen=True)

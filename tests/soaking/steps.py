@@ -200,7 +200,12 @@ def commit(soak: Soak, edits: str, flaw: str, wait: str) -> None:
 
     def unapplied() -> str:
         answer = soak.ann.call("source sync stores -o json")
-        return "" if json.loads(answer.output or "{}").get("applied") == commit_id else f"the commit is not applied: {answer}"
+        status = json.loads(answer.output or "{}")
+        if answer.error.get("reason") == "COMMIT_WAITING":
+            # No version gives up the volume, and the source may remove applications.
+            soak.judge.check("needless-approval", f"the commit waits because of {status['commits'][0]['removals']}", needs_time=False)
+            soak.ann.run("source approve stores --yes")
+        return "" if status.get("applied") == commit_id else f"the commit is not applied: {answer.complaint}"
 
     def note(_: Fate) -> None:
         intent.deploy(Fate.ACCEPTED, stack.version)
