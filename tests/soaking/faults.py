@@ -4,7 +4,7 @@ import functools
 import signal
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 from .intent import SITES
 from .machine import DISK_SIZE, Machine, Process, shell
@@ -53,7 +53,7 @@ def suspend(processes: list[Process]) -> Iterator[None]:
 
 def any_guard(soak: Soak, machine: Machine) -> list[Process]:
     """One of the processes that run a job or its network, if there is any."""
-    guards = machine.processes("guard")
+    guards = [process for process in machine.processes("guard") if "--init" not in process.words()]
     chosen = [soak.dice.choice(guards)] if guards else []
     for guard in chosen:
         say(f"    the fault hits process {guard.folder.name}: {' '.join(guard.words())}")
@@ -134,3 +134,19 @@ def clock(soak: Soak, machine: Machine) -> Iterator[None]:
     machine.set_clock(seconds)
     yield
     machine.set_clock(0)
+
+
+@fault(2.5, HOSTS, ends_jobs=True, fails_updates=True)
+def bad_boot(soak: Soak, machine: Machine) -> Iterator[None]:
+    """A host reboots without its link, with a full disk, or with a wrong clock."""
+    other = soak.dice.choice([cut, cut, full_disk, clock])
+    say(f"    {machine.name} boots with the fault {other.__name__}")
+    machine.power_off()
+    with ExitStack() as faults:
+        # The rules of a cut belong to the namespace of one boot.
+        if other is cut:
+            machine.boot()
+        faults.enter_context(contextmanager(other)(soak, machine))
+        if other is not cut:
+            machine.boot()
+        yield

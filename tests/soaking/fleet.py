@@ -78,6 +78,8 @@ class Fleet:
         for name in "ci", "bob":
             ann.must(f"role bind {name} operator --tenant acme")
         self.bob.must(f"login --token {ann.must('token create --kind operator --name bob')}")
+        # While the nodes join, a push may get 503, which skopeo does not try again.
+        until(self.absent_nodes)
         self._push_images()
         for site, members in SITES.items():
             ann.must(f"cluster create {site} --members {','.join(members)} --label kind=shop --label name={site} --label tag=l0")

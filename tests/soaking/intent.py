@@ -66,6 +66,8 @@ class Intent:
     """A fault has hit jobs since the last rest, so that a good update may have failed."""
     without_fallback: set[str] = field(default_factory=set)
     """The sites whose jobs have started afresh since the last rest. They may have no working version to return to."""
+    restarted_runs: set[str] = field(default_factory=set)
+    """The runs of web servers that a restart has to end."""
     excused: set[str] = field(default_factory=set)
     """The beginnings of the ids of problems that need an operator's command."""
 
@@ -117,8 +119,15 @@ class Intent:
     def had_bad_secret(self) -> bool:
         return any("bad" in value for value in self.secret.since_rest)
 
+    def asks_for_bad(self) -> bool:
+        return not all(map(self.is_good, self.version.values)) or any("bad" in value for value in self.secret.values)
+
     def may_fail(self) -> bool:
-        return self.is_harmed or self.had_bad_secret() or not all(map(self.is_good, self.version.values))
+        return self.is_harmed or self.had_bad_secret() or self.asks_for_bad()
+
+    def can_roll_back(self) -> bool:
+        """Whether an earlier version has certainly run, and is still kept."""
+        return not self.may_fail() and all(self._earlier_than(present)[1] for present in self.version.values)
 
     def forgive(self) -> None:
         """The operator has corrected what could fail, so no further failure is allowed."""

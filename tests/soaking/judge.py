@@ -134,6 +134,16 @@ class Judge:
     def check_rest(self, rule: str) -> bool:
         return self.check(rule, eventually(self.unrest, every=1))
 
+    def check_writes(self) -> None:
+        """At rest, each site stores new numbers and serves them."""
+        before = {name: len(site.required) for name, site in self.sites.items()}
+
+        def idle() -> str:
+            names = [name for name, site in self.sites.items() if len(site.required) == before[name] or not site.numbers()]
+            return f"{names} do not store and serve numbers" if names else ""
+
+        self.check("no-rest", eventually(idle))
+
     def check_safety(self) -> None:
         """These rules hold at any time, and at any speed."""
         for name, site in self.sites.items():

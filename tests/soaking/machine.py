@@ -14,13 +14,13 @@ from pathlib import Path
 from threading import Lock
 
 from . import cgroups
-from .waiting import until
+from .waiting import PATIENCE, until
 
 DISK_SIZE = "4G"
 
 
 def shell(line: str) -> str:
-    done = subprocess.run(line, shell=True, capture_output=True, text=True, check=False)
+    done = subprocess.run(line, shell=True, capture_output=True, text=True, timeout=PATIENCE, check=False)
     if done.returncode:
         raise RuntimeError(f"{line}: {done.stderr}")
     return done.stdout.strip()

@@ -7,10 +7,10 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from . import steps
+from . import rules, steps
 from .fleet import LOST_AFTER, join_token
 from .intent import SITES, Fate
-from .plan import step
+from .plan import action_of, step
 from .soak import Soak
 from .waiting import eventually, until
 
@@ -29,16 +29,31 @@ def backup(soak: Soak, name: str) -> None:
 def restore(soak: Soak, name: str) -> None:
     site, was_moving = soak.sites[name], soak.sites[name].is_moving
     site.is_moving = True
-    soak.intent.without_fallback.add(name)
     answer = soak.ann.run(f"volume restore shop/{name} --allow-newer --yes", 40)
     if answer.fate is Fate.REJECTED and not was_moving:
         site.is_moving = False
+        is_unknown = site.saved and answer.error.get("reason") == "NO_BACKUP"
+        soak.judge.check("lost-data", answer.complaint if is_unknown else "", needs_time=False)
         return
+    soak.intent.without_fallback.add(name)
     if answer.code != 0:
         site.saved &= site.required
         soak.intent.excused |= {"restore/", "data/", "backuppolicies/"}
     site.required = set(site.saved)
     site.is_moving = answer.code != 0
+
+
+@step(2, "a|c", "deploy|rename|rollback|stop|reboot|kill", "0|1|2")
+def restore_amid(soak: Soak, name: str, other: str, seconds: str) -> None:
+    """A command or a fault meets a restore that is under way."""
+    host = max(soak.sites[name].hosts, key=lambda host: len(host.containers())).name
+    texts = {"deploy": "deploy:none:good:go", "rename": "deploy:store:good:go", "rollback": "rollback:go", "stop": f"stop:{name}:go"}
+    action, words = action_of(texts.get(other, f"{other}:{host}:1"))
+    backup(soak, name)
+    running = soak.threads.submit(restore, soak, name)
+    steps.sleep(soak, seconds)
+    action(soak, *words)
+    running.result()
 
 
 @step(0.7, "c")
@@ -82,7 +97,7 @@ def replace(soak: Soak, name: str) -> None:
         host.boot("--join", token)
 
 
-@step(0.4, "none|deploy", "keep|accept")
+@step(0.7, "none|deploy|deploy|drain", "keep|accept")
 def restore_control(soak: Soak, lost_change: str, choice: str) -> None:
     """All control nodes die some time after a backup. The operator follows docs/recovery.md."""
     fleet, ann, intent = soak.fleet, soak.ann, soak.intent
@@ -92,6 +107,8 @@ def restore_control(soak: Soak, lost_change: str, choice: str) -> None:
     version, history = copy.deepcopy((intent.version, intent.history))
     if lost_change == "deploy":
         steps.deploy(soak, "none", "good", "wait")
+    elif lost_change == "drain":
+        drain(soak, "c")
     is_settled = soak.judge.report().is_done
     before = {site: soak.sites[site].page() for site in soak.judge.undisturbed_sites()} if is_settled else {}
 
@@ -104,9 +121,14 @@ def restore_control(soak: Soak, lost_change: str, choice: str) -> None:
     soak.harm(SITES)
     until(fleet.absent_hosts)
 
-    pages = {site: soak.sites[site].page() for site in before}
-    changed = [site for site, page in before.items() if page and (now := pages[site]) and now.version != page.version]
-    soak.judge.check("downgrade", f"the restore has changed the version of {changed}" if changed else "", needs_time=False)
+    def changed() -> str:
+        pages = {site: (page, soak.sites[site].page()) for site, page in before.items() if page}
+        return rules.first(f"site {site} went from {was} to {now}" for site, (was, now) in pages.items() if not now or now.version != was.version)
+
+    # The agents need some seconds to get and follow their orders.
+    eventually(lambda: "" if changed() else "unchanged", 8)
+    soak.judge.check("downgrade", changed())
+    intent.restarted_runs.clear()
     version.since_rest |= intent.version.since_rest
     intent.version, intent.history = version, history
     if choice == "keep":

@@ -27,6 +27,8 @@ def play(soak: Soak, texts: list[str]) -> None:
     judge = soak.judge
     judge.watchdog.reset()
     say(f"ROUND {' '.join(texts)}")
+    # A replay has the same last steps, and so makes the same choices.
+    soak.dice.seed(" ".join(texts[-3:]))
     for text in texts:
         say(f"  {text}")
         action, words = action_of(text)
@@ -41,12 +43,28 @@ def play(soak: Soak, texts: list[str]) -> None:
         pages = {name: page for name, site in soak.sites.items() if (page := site.page())}
         if judge.check("no-rest", "" if len(pages) == len(SITES) else f"only {list(pages)} still serve"):
             soak.intent.come_to_rest(pages["a"].version, pages["a"].secret, {name: page.label for name, page in pages.items()})
+            judge.check_writes()
+            if soak.dice.random() < 0.3:
+                disturb_at_rest(soak)
     judge.check_safety()
     judge.check_growth()
     judge.tasks.clear()
     judge.interrupted.clear()
     soak.fleet.receiver.closed_by_hand &= {"hosts/flapping"}
     judge.counts["rounds"] += 1
+
+
+def disturb_at_rest(soak: Soak) -> None:
+    """A short fault of one agent or control node restarts no job."""
+    before = soak.judge.look()
+    text = f"{soak.dice.choice(['kill', 'hang', 'cut'])}:{soak.dice.choice(list(soak.fleet.machines))}:3"
+    say(f"  {text} at rest")
+    action, words = action_of(text)
+    action(soak, *words)
+    soak.end_faults()
+    if soak.judge.check_rest("no-rest"):
+        after = soak.judge.look()
+        soak.judge.check("interrupted", "" if after == before else f"{text} has changed {before} to {after}")
 
 
 def resume(soak: Soak) -> str:

@@ -89,7 +89,7 @@ def bad_fallback(intent: Intent, sights: dict[str, Sight]) -> str:
     facts = ["stop"] if intent.is_harmed or intent.had_bad_secret() else ["stop", "secret"]
     with_fallback = {site: sight for site, sight in sights.items() if site not in intent.without_fallback}
     for site, sight in sights.items():
-        if True in intent.should_run(site) and site not in with_fallback and broken(intent, sight):
+        if intent.asks_for_bad() and True in intent.should_run(site) and site not in with_fallback and broken(intent, sight):
             continue
         if text := site_difference(intent, site, sight, facts) or sight.page and broken(intent, sight):
             return f"after a failed update, site {site} {text}"
@@ -112,6 +112,8 @@ def unrest(intent: Intent, sights: dict[str, Sight], report: Report) -> str:
         return bad_fallback(intent, sights)
     if text := differences(intent, sights):
         return f"{text}; the status reports no failure, and the state {report.state}"
+    if old := [site for site, sight in sights.items() if sight.page and sight.page.run in intent.restarted_runs]:
+        return f"the restart has not reached {old}, and the status reports no failure"
     served = {sight.page.version for sight in sights.values() if sight.page}
     if report.version not in (served or intent.version.values):
         return f"the status names version {report.version} instead of {served or intent.version.values}"
@@ -127,7 +129,7 @@ def miscount(said: Counter[tuple[str, str]], real: Counter[tuple[str, str]]) -> 
 
 def subjects(keys: set[str]) -> set[str]:
     """The ids of problems and the keys of their alerts differ in details, but not in these subjects."""
-    return {"shop" if key.startswith(("update/shop", "jobs/shop")) else key.partition("/")[0] for key in keys}
+    return {"shop" if key.startswith(("update/shop", "jobs/shop", "restart/shop")) else key.partition("/")[0] for key in keys}
 
 
 def false_alerts(report: Report, firing: set[str], closed_by_hand: set[str]) -> str:

@@ -75,9 +75,11 @@ def run_inside(seed: int, minutes: float, steps: list[str]) -> int:
     except Stuck as stuck:
         judge.check("stuck", str(stuck))
         judge.check_safety()
-    except (Exception, KeyboardInterrupt):  # noqa: BLE001
-        traceback.print_exc()
+    except KeyboardInterrupt:
         code = BROKEN
+    except Exception:  # noqa: BLE001
+        traceback.print_exc()
+        code = NO_VERDICT if judge.watchdog.starvation() else BROKEN
     code = VIOLATION if judge.counts["violations"] else code or (NO_VERDICT if judge.complaints() else PASSED)
     if code:
         # The disks are in memory, and vanish with the namespaces.

@@ -33,6 +33,8 @@ class Soak:
         self.stack = Stack()
         self.strategy = "canary"
         self.has_source = False
+        self.frozen_updates: list[tuple[int, set[str]]] = []
+        """The versions that the present freeze holds, each with the sites that served when it was deployed."""
         self.threads = ThreadPoolExecutor(32)
         self._faults: list[Future[None]] = []
 
@@ -84,6 +86,9 @@ class Soak:
     def confirm(self, answer: Answer, wait: str) -> None:
         if answer.code == 0 and wait != "go" and any(self.intent.should_run(site) == {True} for site in self.judge.undisturbed_sites()):
             self.intent.confirm_version()
+            if all(self.intent.should_run(site) == {True} and site in self.judge.undisturbed_sites() for site in SITES):
+                # A later failure must return to this version.
+                self.intent.version.since_rest = set(self.intent.version.values)
 
     def generation(self, operator: Operator) -> int:
         return int(operator.read("status shop")["meta"]["generation"])

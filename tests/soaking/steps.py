@@ -30,7 +30,11 @@ def deploy(soak: Soak, edits: str, flaw: str, wait: str) -> None:
 
 @step(3.5, WAIT)
 def rollback(soak: Soak, wait: str) -> None:
-    soak.confirm(soak.change("rollback shop", wait, soak.intent.roll_back), wait)
+    is_possible = soak.intent.can_roll_back()
+    answer = soak.change("rollback shop", wait, soak.intent.roll_back)
+    is_refused = is_possible and answer.error.get("reason") == "FIELD"
+    soak.judge.check("false-failure", answer.complaint if is_refused else "", needs_time=False)
+    soak.confirm(answer, wait)
 
 
 @step(5, "s|s|s|s|bad", WAIT)
@@ -49,6 +53,8 @@ def label(soak: Soak, site: str, wait: str) -> None:
 def restart(soak: Soak, where: str, wait: str) -> None:
     before = {site: soak.sites[site].page() for site in sites_of(where)}
     answer = soak.change(f"restart shop{cluster_flag(where)}", wait, lambda fate: None, [], sites_of(where))
+    if answer.fate is Fate.ACCEPTED and soak.fleet.is_upgraded():
+        soak.intent.restarted_runs |= {page.run for page in before.values() if page}
     if answer.code == 0 and wait != "go" and soak.fleet.is_upgraded():
         running = [site for site in soak.judge.undisturbed_sites() if soak.intent.should_run(site) == {True}]
         same = [site for site in running if before.get(site) and soak.sites[site].page() == before[site]]
@@ -60,7 +66,8 @@ def stop(soak: Soak, where: str, wait: str) -> None:
     def note(fate: Fate) -> None:
         for site in sites_of(where):
             soak.intent.started[site].ask(fate, False)
-            soak.intent.without_fallback.add(site)
+            if fate is not Fate.REJECTED:
+                soak.intent.without_fallback.add(site)
 
     soak.change(f"stop shop{cluster_flag(where)}", "patient" if wait == "wait" else wait, note, ["stop"], sites_of(where))
 
@@ -152,6 +159,10 @@ def freeze(soak: Soak) -> None:
 @step(1)
 def thaw(soak: Soak) -> None:
     if soak.intent.is_frozen:
+        for version, sites in soak.frozen_updates:
+            updated = [site for site in sites - soak.intent.without_fallback if version in soak.sites[site].versions_seen]
+            soak.judge.check("freeze", f"version {version} has reached {updated} during a freeze" if updated else "", needs_time=False)
+        soak.frozen_updates.clear()
         soak.ann.delete("window holidays")
         soak.intent.is_frozen = False
 
@@ -160,10 +171,8 @@ def thaw(soak: Soak) -> None:
 def deploy_frozen(soak: Soak, edits: str) -> None:
     """A site that serves must not get an update during a freeze."""
     freeze(soak)
-    serving = [site for site in SITES if site not in soak.intent.without_fallback]
     deploy(soak, edits, "good", "wait")
-    updated = [site for site in serving if soak.stack.version in soak.sites[site].versions_seen]
-    soak.judge.check("freeze", f"the update has reached {updated} during a freeze" if updated else "", needs_time=False)
+    soak.frozen_updates.append((soak.stack.version, set(SITES) - soak.intent.without_fallback))
 
 
 @step(0.5)
@@ -222,7 +231,7 @@ def task(soak: Soak, where: str, wait: str) -> None:
     flags = " ".join(f"--cluster {site}" for site in sites) + (" --detach" if wait == "go" else "")
     script = f"echo run >>/runs/{name}-$SITE; sleep 1"
     answer = soak.ann.run(f"run box:1 --name {name} {flags} -e SITE=${{cluster.name}} -v {soak.fleet.shared}/tasks:/runs -- /bin/sh -c '{script}'")
-    soak.judge.tasks[name] = set(sites) if answer.code == 0 else set()
+    soak.judge.tasks[name] = set(sites) if answer.fate is Fate.ACCEPTED else set()
     if answer.code == 0 and wait == "wait":
         soak.judge.check("false-success", soak.judge.missing_runs(name, set(sites) & set(soak.judge.undisturbed_sites())))
 

@@ -95,3 +95,12 @@ class Rules(unittest.TestCase):
         self.assertEqual(steps, plan.draw_round(random.Random(1)))
         for text in steps:
             plan.action_of(text)
+
+    def test_a_restart_must_reach_its_sites(self) -> None:
+        self.intent.restarted_runs.add("run")
+        self.assertIn("restart has not reached", self.unrest(everywhere(serving(1)), running(1)))
+
+    def test_a_fault_does_not_excuse_a_site_that_stays_down(self) -> None:
+        self.intent.is_harmed = True
+        self.intent.without_fallback.add("a")
+        self.assertIn("does not serve", self.unrest(everywhere(serving(1)) | {"a": DOWN}, HELD))
