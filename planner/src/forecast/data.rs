@@ -69,7 +69,8 @@ impl<'a> Losses<'a> {
         let (before, after) = (self.before, self.after);
         let mounted = std::cell::LazyCell::new(|| {
             let of = |key: &JobKey| Some(after.declared_volumes(key, &*wanted(after, key)?));
-            keys.iter().filter_map(of).flatten().collect::<BTreeSet<VolumeId>>()
+            let unstarted = keys.first().map(|key| first_jobs(after, key)).unwrap_or_default();
+            keys.iter().chain(&unstarted).filter_map(of).flatten().collect::<BTreeSet<VolumeId>>()
         });
         for key in keys {
             let copy = before.jobs.get(key).and_then(|job| job.placements.last());
@@ -221,4 +222,16 @@ fn wanted(state: &State, key: &JobKey) -> Option<Arc<Workload>> {
         let found = all.find(|((.., application), _)| *application == key.application);
         found.map(|(_, workload)| workload.clone())
     })
+}
+
+/// The first job of each application beside `key`. A stopped cluster gets no job of a new application until it starts.
+fn first_jobs(state: &State, key: &JobKey) -> Vec<JobKey> {
+    let Some(row) = state.deployment(&key.tenant, &key.deployment) else { return Vec::new() };
+    let all = state.workloads_of(&key.tenant, &key.deployment, row.workload_revision);
+    let job = |application: &Name| JobKey {
+        application: application.clone(),
+        slot: Slot::Partition(0),
+        ..key.clone()
+    };
+    all.map(|((.., application), _)| job(application)).collect()
 }

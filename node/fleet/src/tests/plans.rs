@@ -190,6 +190,21 @@ fn changes_of_a_deployment_name_its_versions_and_the_data_that_it_drops() {
 }
 
 #[test]
+fn a_renamed_application_keeps_its_volume_on_a_stopped_cluster() {
+    let mut fleet = with_data();
+    let stopped = |version: &str| {
+        db(|spec| {
+            spec.version = version.to_owned();
+            spec.stopped.0 = true;
+        })
+    };
+    fleet.user(stopped("1"));
+    place(&mut fleet);
+    assert_eq!(losses(&fleet, &stopped("3")), [""; 0]);
+    assert_eq!(losses(&fleet, &stopped("2")).len(), 1);
+}
+
+#[test]
 fn a_rollback_restarts_only_the_clusters_that_the_update_has_reached() {
     let mut fleet = newest();
     fleet.user(shop("two"));
