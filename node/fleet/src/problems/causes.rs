@@ -107,6 +107,10 @@ impl ProblemGroup<'_> {
     /// The update that a case belongs to. Its failing jobs, its halt and its rollback make one alert.
     fn update_of(&self, item: Option<ListItem<'_>>) -> Option<String> {
         let (row, revision) = self.of?;
+        // The failure outlasts the rollout that has taken it back.
+        if self.kind() == "held" && row.undone_failure().is_some() {
+            return Some(update_key(&row.meta.name));
+        }
         let stable = row.rollout.as_ref()?.stable;
         // Just after a rollback a job still reports on the spec that failed.
         let reports_on_update = matches!(item, Some(ListItem::Job(_, job)) if job.placements.iter().any(|copy| {
