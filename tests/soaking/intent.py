@@ -126,8 +126,8 @@ class Intent:
         return self.is_harmed or self.had_bad_secret() or self.asks_for_bad()
 
     def can_roll_back(self) -> bool:
-        """Whether an earlier version has certainly run, and is still kept."""
-        return not self.may_fail() and all(self._earlier_than(present)[1] for present in self.version.values)
+        """Whether an earlier version has certainly run, and is still kept. A restored control plane may lack it."""
+        return not self.may_fail() and "newer/" not in self.excused and all(self._earlier_than(present)[1] for present in self.version.values)
 
     def forgive(self) -> None:
         """The operator has corrected what could fail, so no further failure is allowed."""

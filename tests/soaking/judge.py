@@ -98,9 +98,7 @@ class Judge:
 
     def _miscount(self) -> str:
         copies = [(copy, job["key"]["application"]) for job in self.fleet.ann.read("get jobs")["items"] for copy in job["placements"]]
-        said = Counter(
-            (copy["host"], service) for copy, service in copies if (now := copy.get("current")) and now["phase"] == "RUNNING" and not now["completed"]
-        )
+        said = Counter((copy["host"], service) for copy, service in copies if rules.is_said_to_run(copy.get("current", {})))
         real = Counter((host.name, service) for host in self.fleet.hosts for service in host.containers())
         copies_of_solo = sum(count for (_, service), count in real.items() if service == "solo")
         return rules.miscount(said, real) or ("" if copies_of_solo == 1 else f"the stop job runs {copies_of_solo} times")

@@ -122,6 +122,11 @@ def unrest(intent: Intent, sights: dict[str, Sight], report: Report) -> str:
     return ""
 
 
+def is_said_to_run(report: dict[str, object]) -> bool:
+    """A job that has fallen back has failed, and its earlier version is still ready."""
+    return report.get("phase") == "RUNNING" and not report["completed"] or report.get("phase") == "FAILED" and bool(report["still_ready"])
+
+
 def miscount(said: Counter[tuple[str, str]], real: Counter[tuple[str, str]]) -> str:
     """Compares the running jobs, by host and service."""
     return "" if said == real else f"only said to run: {list(said - real)}; run unreported: {list(real - said)}"
