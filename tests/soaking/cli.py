@@ -11,7 +11,7 @@ from typing import Any
 from .intent import Fate
 from .waiting import PATIENCE, Stuck, say, until
 
-REFUSALS = {"INVALID_ARGUMENT", "FAILED_PRECONDITION", "NOT_FOUND", "ALREADY_EXISTS", "ABORTED", "PERMISSION_DENIED", "REGISTRY"}
+REFUSALS = {"INVALID_ARGUMENT", "FAILED_PRECONDITION", "NOT_FOUND", "ALREADY_EXISTS", "ABORTED", "PERMISSION_DENIED", "REGISTRY", "USAGE"}
 
 
 @dataclass(frozen=True)
@@ -55,7 +55,8 @@ class Operator:
         answer = self.call(f"-o json {line}")
         message = " ".join(answer.error["message"].split())[:400]
         say(f"    muster {line} -> {answer.code} {answer.error.get('reason', '')} {message}".rstrip())
-        if answer.code == 2:
+        # A restart of a site without jobs is a usage error too.
+        if answer.code == 2 and "no such jobs" not in message:
             raise RuntimeError(f"muster {line}: {answer.errors}")
         return answer
 
