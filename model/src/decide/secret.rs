@@ -181,7 +181,10 @@ impl Decision<'_> {
             if self.context.feature_level >= crate::LEVEL_V0_16 {
                 let restart = SecretRestart { state: &self.state, tenant, row: &row, revision };
                 let of_sites = restart.count_rotation(&mut spec, &new.changed);
-                if !restart.count_in(&mut spec, &(&new.changed | &new.added)) && !of_sites {
+                let is_counted = restart.count_in(&mut spec, &(&new.changed | &new.added));
+                let of_earlier = self.context.feature_level >= crate::LEVEL_V0_17
+                    && restart.count_earlier_users(&mut spec, &new.changed);
+                if !(is_counted || of_sites || of_earlier) {
                     continue;
                 }
                 self.keep_out_failed_values((tenant, &row), revision, &new.changed);

@@ -30,6 +30,15 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
     let stable = found.stable_spec();
     let continues = stable.runs_like(&spec)
         && (stable.restarts, &stable.restarts_of) != (spec.restarts, &spec.restarts_of);
+    // The log accepts no other count of restarts for an application that the package lacks.
+    let package = state.package_of(&tenant, &spec).map_or(&[][..], |package| &package.applications);
+    let has = |application: &str| package.iter().any(|known| known.name.as_str() == application);
+    spec.restarts_of.retain(|scope, count| {
+        found.spec.restarts_of.get(scope) == Some(count)
+            || scope
+                .split_once('/')
+                .is_none_or(|(_, application)| application == "*" || has(application))
+    });
     let has_guard = state.globals.feature_level >= model::LEVEL_V0_17;
     let draft = model::Draft {
         name,

@@ -97,6 +97,28 @@ impl<'a> SecretRestart<'a> {
         true
     }
 
+    /// Counts the restart also for the versions that an unfinished update replaces. It may have renamed a user of the
+    /// `changed` values, which keeps running if the update is taken back. Returns whether there is such a user.
+    pub(super) fn count_earlier_users(&self, spec: &mut DeploymentSpec, changed: &Values) -> bool {
+        let Self { state, tenant, row, revision } = *self;
+        let mut has_user = false;
+        for (at, _, earlier) in row.specs().filter(|_| revision == row.workload_revision) {
+            if earlier.runs_like(&row.spec)
+                || state.secrets_at(tenant, row, at).is_disjoint(changed)
+            {
+                continue;
+            }
+            let mut counted = row.spec.clone();
+            has_user |= Self { state, tenant, row, revision: at }.count_in(&mut counted, changed);
+            spec.restarts.0 = counted.restarts.0.max(spec.restarts.0);
+            for (scope, count) in counted.restarts_of.0 {
+                let highest = spec.restarts_of.entry(scope).or_default();
+                *highest = count.max(*highest);
+            }
+        }
+        has_user
+    }
+
     /// The distance to a number that no job has had: after a return to an earlier spec, one may have a higher one.
     fn step(&self, spec: &DeploymentSpec, (cluster, application): Scope<'_>) -> u32 {
         let number = |spec: &DeploymentSpec| {

@@ -7,7 +7,7 @@ use api::v1::{
     WaitGoal::{self, Run, Stop, Update},
 };
 use model::{LEVEL_V0_16, Wave, WaveClusters};
-use node_core::testing::{draft, name};
+use node_core::testing::{digest, draft, name, package};
 
 #[track_caller]
 fn assert_verdict(sites: &Sites, change: (WaitGoal, u64), state: VerdictState, words: &str) {
@@ -186,5 +186,28 @@ fn label_waits_for_a_held_update_only_if_that_holds_the_label() {
     };
     for _ in 0..2 {
         assert_eq!((affected("c01", "newer"), affected("c02", "old")), (0, 1));
+    }
+}
+
+#[test]
+fn secret_reaches_its_users_when_an_update_without_them_is_taken_back() {
+    for is_rollback in [true, false] {
+        let mut sites = Sites::running();
+        let mut command = package("acme", "shop", digest(1));
+        let model::Command::ApplyPackage { version, applications, .. } = &mut command else {
+            unreachable!()
+        };
+        *version = "10".to_owned();
+        applications[0].serving.copies = model::ReplicaMode::Stateless;
+        sites.fleet.user(command);
+        sites.deploy("10");
+        sites.set_password(1);
+        if is_rollback {
+            sites.roll_back(0, false).unwrap();
+        } else {
+            sites.deploy("2");
+        }
+        finish(&mut sites);
+        assert_eq!(running(&sites), ["2 1"; 3], "{is_rollback}");
     }
 }
