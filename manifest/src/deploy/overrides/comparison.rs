@@ -88,7 +88,17 @@ impl Comparison<'_> {
         });
         let has_flag =
             ["cpu", "memory"].iter().any(|field| is_unset(field) || self.is_given(field));
+        // A later flag for one limit stays.
+        let [left, now] = [&kept, &*changes]
+            .map(|side| side.limits.or(unproven.and_then(|new| new.limits)).unwrap_or_default());
         lost.limits.take_if(|limits| has_flag || kept.limits == Some(*limits));
+        if let Some(limits) = &mut lost.limits {
+            let newest = |lost: u64, left: u64, now: u64| {
+                if lost == left && changes.limits.is_some() { now } else { lost }
+            };
+            limits.cpu_millis = newest(limits.cpu_millis, left.cpu_millis, now.cpu_millis);
+            limits.memory_bytes = newest(limits.memory_bytes, left.memory_bytes, now.memory_bytes);
+        }
         self.follow_file(&mut lost, old);
         changes.env.append(&mut lost.env);
         changes.set.append(&mut lost.set);

@@ -75,3 +75,15 @@ fn values_file_wins_also_for_agents_without_typed_values() {
     assert!(warnings.concat().contains("--set of size wins"), "{warnings:?}");
     assert_eq!(Vec::from_iter(shop.applications().remove(0).env.into_keys()), ["size"]);
 }
+
+#[test]
+fn limit_of_an_unfinished_update_outlasts_the_next_deploy() {
+    let mut shop = Shop::new();
+    shop.0.globals.feature_level = FEATURE_LEVEL_MAX;
+    let (first, second) = (program(&mut shop, 'a', 1, 100), program(&mut shop, 'b', 1, 200));
+    hiding(&mut shop, &first, json!({ "memory_bytes": 128 << 20 }));
+    hiding(&mut shop, &second, json!({ "memory_bytes": 256 << 20 }));
+    hiding(&mut shop, &second, json!({}));
+    let limits = v1::Resources { cpu_millis: 200, memory_bytes: 256 << 20 };
+    assert_eq!(shop.spec().overrides["web"].limits, Some(limits));
+}
