@@ -70,6 +70,8 @@ pub struct Trial {
     pub was_unwell: bool,
     /// The stage, which all jobs of the group share.
     pub stage: Stage,
+    /// Whether the unproved version that runs has removed the job.
+    pub is_removed: model::Added<1714, bool>,
 }
 
 /// The stage of an update. Times are in ms of `CLOCK_BOOTTIME`.

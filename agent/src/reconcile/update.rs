@@ -200,10 +200,8 @@ impl<'a> Unit<'a> {
             {
                 Role::Held
             }
-            // The version that runs has removed it, and the next one brings it back.
-            Some(Stage::Overtaken { is_whole: true, .. }) if member.was_stopped() => {
-                Role::Untouched
-            }
+            // The next version brings it back.
+            Some(Stage::Overtaken { is_whole: true, .. }) if member.is_removed() => Role::Untouched,
             None if member.has_fallen_back() => Role::Ordered,
             // The rest of its new version may not arrive for days.
             None if (is_held || !self.is_complete()) && member.is_stranded() => Role::Restored,
@@ -215,10 +213,18 @@ impl<'a> Unit<'a> {
     /// Records a changed stage for all members.
     fn note(&self, stage: Option<Stage>, is_proved: bool, plan: &mut ReconcilePlan) {
         for member in self.members.iter().filter(|member| member.takes_part()) {
+            let is_removed = match stage {
+                Some(Stage::Switched { .. }) => {
+                    member.is_standby() && self.input.control_level >= model::LEVEL_V0_17
+                }
+                Some(Stage::Overtaken { .. }) => member.is_removed(),
+                _ => false,
+            };
             let trial = stage.map(|stage| Trial {
                 order: member.order.scheduled.revision,
                 was_unwell: member.was_unwell(),
                 stage,
+                is_removed: is_removed.into(),
             });
             if is_proved && member.is_healthy() {
                 plan.records.push(StateRecord::BecameGood { key: member.key.clone() });

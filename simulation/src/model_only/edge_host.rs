@@ -247,7 +247,7 @@ impl ModelSimulation {
             let lease = agent.lease.at(now_boot_ms);
             let round = reconcile(&ReconcileInput {
                 downloads: &Default::default(),
-                control_level: model::LEVEL_V0_16,
+                control_level: model::FEATURE_LEVEL_MAX,
                 unusable_secrets: &Default::default(),
                 agent_state: &agent.memory,
                 orders_received: agent.heard,

@@ -99,16 +99,16 @@ impl<'a> Member<'a> {
             })
     }
 
-    /// Whether the agent has ended its last run.
-    pub(super) fn was_stopped(&self) -> bool {
-        let exit = self.found().and_then(|found| found.exit.as_ref());
-        exit.is_some_and(|exit| exit.reason == ExitReason::Stopped)
+    /// See [`Trial::is_removed`](crate::agent_state::Trial::is_removed).
+    pub(super) fn is_removed(&self) -> bool {
+        self.job.update.trial.is_some_and(|trial| *trial.is_removed)
     }
 
     /// Whether its good version was stopped, as by an abandoned switch, and is ordered again with a further dependency.
     pub(super) fn is_stranded(&self) -> bool {
+        let exit = self.found().and_then(|found| found.exit.as_ref());
         let mut needed = self.ordered().process.depends_on.keys();
-        self.was_stopped()
+        exit.is_some_and(|exit| exit.reason == ExitReason::Stopped)
             && !self.is_pending()
             && self.fallback().is_some_and(|good| {
                 self.order.asks_for(good)
