@@ -211,6 +211,9 @@ pub(super) fn summary(deployment: &Value) -> String {
         None if deployment["progress"]["leaving"].is_string() => {
             format!("{update} has not left its former hosts")
         }
+        None if deployment["progress"]["verdict"]["reason"] == "held" => {
+            format!("{update} has taken a failed update back; `muster status` says why")
+        }
         None if deployment["progress"]["done"] == false => {
             format!("{update} does not run on all clusters now; `muster status` says why")
         }

@@ -45,7 +45,9 @@ impl FleetView<'_> {
         };
         let is_update = matches!(change.goal(), WaitGoal::Unspecified | WaitGoal::Update);
         let verdict = own.or_else(|| Some(self.of_newest_change(row, &progress, is_update)));
-        v1::DeploymentProgress { verdict, ..progress }
+        // Clients of 0.16 know no verdict, and must not take the rollback for their update.
+        let done = progress.done && !(is_update && row.undone_failure().is_some());
+        v1::DeploymentProgress { verdict, done, ..progress }
     }
 
     /// `is_update` says whether the caller needs the version that was last asked for.
