@@ -1,5 +1,9 @@
 //! The one reader of tar archives. The library keeps long names and extended headers in memory, whatever their size.
 
+mod entry;
+mod pax;
+
+pub use self::{entry::TarEntry, pax::PaxRecord};
 use crate::read_budget::{ReadBudget, too_large};
 use std::{
     io::{self, Read},
@@ -12,9 +16,6 @@ const HEADERS_BYTES_MAX: u64 = 8 << 20;
 const PATH_BYTES_MAX: usize = 4_096;
 const BLOCK_BYTES: u64 = 512;
 
-/// A file, folder or link with its content.
-pub type TarEntry<'a, 'r> = tar::Entry<'a, &'r mut dyn Read>;
-
 /// Visits the entries of a plain archive whose files have up to `bytes_max` together, until `visit` breaks.
 ///
 /// # Errors
@@ -26,14 +27,16 @@ pub fn visit(
 ) -> io::Result<()> {
     let allowance =
         ReadBudget::new(HEADERS_BYTES_MAX, "the name and attributes of one of its files have");
-    let mut limited = allowance.limit(plain);
+    let headers = pax::Headers::default();
+    let mut limited = headers.filter(allowance.limit(plain));
     let mut archive = tar::Archive::new(&mut limited as &mut dyn Read);
     // The holes of sparse files, which take no room in the archive.
     let mut holes = 0_u64;
     for entry in archive.entries()? {
-        let mut entry = entry?;
+        let mut entry = TarEntry { inner: entry?, extensions: headers.extensions.take() };
         let stored = if entry.header().entry_type().is_gnu_sparse() {
-            entry.header().entry_size()?
+            let size = entry.extensions.field("size").and_then(|record| record.number());
+            size.unwrap_or(entry.header().entry_size()?)
         } else {
             entry.size()
         };
@@ -46,6 +49,7 @@ pub fn visit(
             let message = format!("one of its paths has more than {PATH_BYTES_MAX} bytes");
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
+        headers.expect_after(allowance.position(), stored);
         allowance.renew(stored.saturating_add(BLOCK_BYTES));
         // It describes the archive, as with the commit in one from Git.
         let is_comment = entry.header().entry_type().is_pax_global_extensions();
@@ -129,5 +133,44 @@ mod tests {
         };
         each(archive(&"a".repeat(4_096)), u64::MAX, |_| Ok(())).unwrap();
         assert!(error(archive(&"a".repeat(4_097)), u64::MAX).ends_with("4096 bytes"));
+    }
+
+    #[test]
+    fn pax_records_are_read_by_their_lengths() {
+        let values: [&[u8]; 5] =
+            [b"\x9f\n\x71", b"\n\n", b"", b"\n13 path=evil\n14 linkpath=x\n", b"\n9 size=0\n"];
+        let mut archive = tar::Builder::new(Vec::new());
+        for value in values {
+            let records: [(&str, &[u8]); 6] = [
+                ("gid", b"3000000"),
+                ("SCHILY.xattr.user.a", value),
+                ("linkpath", b""),
+                ("path", b"two\nlines"),
+                ("size", b"3"),
+                ("uid", b"4000000"),
+            ];
+            archive.append_pax_extensions(records).unwrap();
+            let block = header(EntryType::Regular, 0).into_inner();
+            archive.append(Header::from_byte_slice(&block), &b"abc"[..]).unwrap();
+        }
+        let mut found = Vec::new();
+        each(&archive.into_inner().unwrap()[..], u64::MAX, |entry| {
+            assert_eq!(entry.path()?.to_str(), Some("two\nlines"));
+            assert!(entry.link_name()?.is_none());
+            assert_eq!((entry.header().uid()?, entry.header().gid()?), (4_000_000, 3_000_000));
+            assert_eq!(content(entry, 3)?, b"abc");
+            found.push(entry.pax_records().nth(1).unwrap().value.to_vec());
+            Ok(())
+        })
+        .unwrap();
+        assert_eq!(found, values.map(<[u8]>::to_vec));
+    }
+
+    #[test]
+    fn pax_record_with_a_wrong_length_is_refused() {
+        for record in ["0 path=b\n", "8 path=b\n", "99 path=b\n", "9 path b\n"] {
+            let archive = header(EntryType::XHeader, record.len() as u64).chain(record.as_bytes());
+            assert_eq!(error(archive, u64::MAX), "it has a damaged PAX header");
+        }
     }
 }

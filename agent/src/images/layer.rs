@@ -280,7 +280,7 @@ impl<'a> Layer<'a> {
     fn finish_entry(
         &self,
         at: &Path,
-        entry: &mut LayerEntry<'_, '_>,
+        entry: &LayerEntry<'_, '_>,
         (mode, time): (u32, TimeSpec),
     ) -> io::Result<()> {
         let kind = entry.header().entry_type();
@@ -294,9 +294,8 @@ impl<'a> Layer<'a> {
             let mode = if self.is_root { mode } else { mode | 0o400 };
             fs::set_permissions(at, PermissionsExt::from_mode(mode))?;
         }
-        for extension in entry.pax_extensions()?.into_iter().flatten() {
-            let extension = extension?;
-            let key = extension.key().unwrap_or_default();
+        for record in entry.pax_records() {
+            let key = std::str::from_utf8(record.key).unwrap_or_default();
             if key.starts_with("GNU.sparse.") {
                 return Err(invalid("sparse files in the PAX format are not supported"));
             }
@@ -305,7 +304,7 @@ impl<'a> Layer<'a> {
                 !name.contains(".overlay.") && (self.is_root || name.starts_with("user."))
             };
             let Some(name) = key.strip_prefix(ATTRIBUTE).filter(allowed) else { continue };
-            match xattr::set(at, name, extension.value_bytes()) {
+            match xattr::set(at, name, record.value) {
                 // Linux has no attributes of macOS, none of users on links and devices, and only its own SELinux labels.
                 Err(error)
                     if [EOPNOTSUPP, EPERM, EINVAL].map(Some).contains(&error.raw_os_error()) => {}

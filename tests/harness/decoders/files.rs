@@ -40,9 +40,7 @@ pub(super) fn archives(bytes: &[u8]) -> bool {
     drop(artifact::chart::chart_yaml(bytes));
     drop(tar_file::each(bytes, 16 << 20, |entry| {
         drop((entry.link_name()?, entry.header().mode(), entry.header().device_major()));
-        if entry.header().entry_type().is_file() {
-            entry.pax_extensions()?.into_iter().flatten().for_each(drop);
-        }
+        entry.pax_records().for_each(drop);
         tar_file::content(entry, 1 << 20).map(drop)
     }));
     if let Ok((project, _)) = artifact::project::ProjectFolder::unpack(bytes) {

@@ -139,3 +139,22 @@ fn global_headers_and_foreign_attributes_are_ignored() {
     assert_eq!(fs::read_dir(&folder).unwrap().count(), 2);
     assert_eq!(fs::read_to_string(folder.join("link")).unwrap(), "x");
 }
+
+#[test]
+fn attribute_with_a_line_break_is_unpacked_also_before_a_long_name() {
+    let (folder, name) = (tempfile::tempdir().unwrap(), "long\n".repeat(30));
+    let (bytes, _) = packed(|tar| {
+        tar.append_pax_extensions([("SCHILY.xattr.user.sum", &b"\x9f\n\x71"[..])]).unwrap();
+        let mut header = Header::new_gnu();
+        header.set_mode(0o640);
+        header.set_size(0);
+        tar.append_data(&mut header, &name, io::empty()).unwrap();
+    });
+    let to = folder.path().join("volume");
+    unpack_volume(&bytes[..], &to).unwrap();
+    assert!(to.join(&name).is_file());
+    // Some file systems have no attributes.
+    if xattr::set(&to, "user.trial", b"y").is_ok() {
+        assert_eq!(xattr::get(to.join(&name), "user.sum").unwrap().unwrap(), b"\x9f\n\x71");
+    }
+}
