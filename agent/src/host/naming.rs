@@ -29,6 +29,8 @@ pub(crate) const CACHE: &str = "cache";
 pub(crate) const FORMER_LOGS: &str = "former-logs";
 /// The file beside a job's logs that names them for the log sinks.
 pub(crate) const LOG_LABEL: &str = "log-label.json";
+/// The file beside a removed job's logs with the uid of its deployment.
+pub(crate) const LOG_OWNER: &str = "log-owner.json";
 
 /// Maximum length of the readable part of a job's name, in bytes.
 const READABLE_BYTES_MAX: usize = 100;

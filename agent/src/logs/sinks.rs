@@ -38,7 +38,7 @@ use tokio::task::JoinSet;
 use self::delivery::SinkFailure;
 use self::worker::SinkWorker;
 use crate::config::LogForwardingConfig;
-use crate::host::naming::{FORMER_LOGS, LOG_LABEL};
+use crate::host::naming::{FORMER_LOGS, LOG_LABEL, LOG_OWNER};
 use crate::host_files::{blocking, load};
 
 /// The folder with the orders and the positions of all sinks, in the agent's folder.
@@ -235,10 +235,12 @@ fn write_orders(folder: &Path, orders: &[SinkOrder]) -> io::Result<()> {
     write_json(&folder.join(ORDERS), &orders)
 }
 
-/// Forgets all sinks, and keeps the stored logs from later ones: the machine has become another host.
+/// Forgets all sinks, and keeps the stored logs from later sinks and jobs: the machine has become another host.
 pub(crate) fn forget(data: &Path) -> io::Result<()> {
     for entry in fs::read_dir(data.join(FORMER_LOGS)).into_iter().flatten() {
-        removed(fs::remove_file(entry?.path().join(LOG_LABEL)))?;
+        let dir = entry?.path();
+        removed(fs::remove_file(dir.join(LOG_OWNER)))?;
+        removed(fs::remove_file(dir.join(LOG_LABEL)))?;
     }
     removed(fs::remove_dir_all(data.join(FOLDER)))
 }

@@ -1,19 +1,26 @@
 //! Keeps the logs of removed jobs, so that operators can read what a copy wrote before its job moved.
+//! A job that returns to the host continues its log.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
-use guard::files::removed;
-use guard::logs::stem;
+use guard::files::{SPEC, read_json, removed, wall_ms, write_json_volatile};
+use guard::logs::{self, stem};
+use model::Uid;
 
 use super::{GuardedDriver, private_dir, unknown};
-use crate::driver::{DriverError, JobId, LogStream};
-use crate::host::naming::{FORMER, FORMER_LOGS, LOG_LABEL};
+use crate::driver::{DriverError, JobId, JobSpec, LogStream};
+use crate::host::naming::{DataFolder, FORMER, FORMER_LOGS, LOG_LABEL, LOG_OWNER};
 
 /// The oldest logs are deleted when all have more bytes than this, or are of more jobs.
 const BYTES_MAX: u64 = 64 << 20;
 const JOBS_MAX: usize = 256;
+const STREAMS: [LogStream; 2] = [LogStream::Stdout, LogStream::Stderr];
+
+/// Held while the kept logs change, so that no folder is pruned while its job takes it back.
+static KEPT: Mutex<()> = Mutex::new(());
 
 impl GuardedDriver {
     /// The folder with the logs of a job, or of a removed one.
@@ -34,13 +41,45 @@ pub(super) fn keep_logs(root: &Path, job: &JobId, dir: &Path) {
     if crate::host::naming::is_task(job) {
         return;
     }
-    let all = root.join(FORMER_LOGS);
-    if let Err(error) = move_logs(dir, &all.join(job.as_str())).and_then(|()| prune(&all)) {
+    let (all, _turn) = (root.join(FORMER_LOGS), storage::lock(&KEPT));
+    let moved = move_logs(dir, &all.join(job.as_str()), owner_of_logs(root, dir));
+    if let Err(error) = moved.and(prune(&all)) {
         tracing::debug!(%job, %error, "could not keep the logs of a removed job");
     }
 }
 
-fn move_logs(from: &Path, to: &Path) -> io::Result<()> {
+/// Gives a job's directory the earlier logs of its own deployment, and takes away those of a deleted one of the same name.
+/// It is called before `spec` is written there. A failure costs only the logs.
+pub(super) fn continue_logs(root: &Path, job: &JobId, dir: &Path, spec: &JobSpec) {
+    let Some(owner) = owner_of(root, spec) else { return };
+    let has_files = |stream| logs::ends(dir, stream).is_ok_and(|ends| !ends.is_empty());
+    if owner_of_logs(root, dir).is_some_and(|earlier| earlier != owner)
+        && STREAMS.into_iter().any(has_files)
+    {
+        keep_logs(root, job, dir);
+    }
+    let (kept, _turn) = (root.join(FORMER_LOGS).join(job.as_str()), storage::lock(&KEPT));
+    // It replaces only an empty directory. The label comes along, so log sinks keep their positions.
+    if owner_of_logs(root, &kept) == Some(owner) && fs::rename(&kept, dir).is_ok() {
+        for stream in STREAMS {
+            drop(logs::end_line(dir, stream, &spec.logs, wall_ms()));
+        }
+    }
+}
+
+fn owner_of(root: &Path, spec: &JobSpec) -> Option<Uid> {
+    DataFolder::of_path(root, &spec.data_dir)?.deployment
+}
+
+/// The deployment that wrote the logs in a folder, if that is known.
+fn owner_of_logs(root: &Path, dir: &Path) -> Option<Uid> {
+    match read_json::<JobSpec>(&dir.join(SPEC)) {
+        Ok(spec) => owner_of(root, &spec),
+        Err(_) => read_json(&dir.join(LOG_OWNER)).ok(),
+    }
+}
+
+fn move_logs(from: &Path, to: &Path, owner: Option<Uid>) -> io::Result<()> {
     let entries = fs::read_dir(from)?;
     removed(fs::remove_dir_all(to))?;
     private_dir(to)?;
@@ -53,7 +92,7 @@ fn move_logs(from: &Path, to: &Path) -> io::Result<()> {
             fs::rename(from.join(&name), to.join(&name))?;
         }
     }
-    Ok(())
+    owner.map_or(Ok(()), |owner| write_json_volatile(&to.join(LOG_OWNER), &owner))
 }
 
 fn prune(all: &Path) -> io::Result<()> {
@@ -76,4 +115,38 @@ fn prune(all: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::driver::conformance;
+
+    #[test]
+    fn job_continues_only_the_log_of_its_own_deployment() {
+        let (folder, job) = (tempfile::tempdir().unwrap(), JobId::new("shop.web.0").unwrap());
+        let (root, dir) = (folder.path(), folder.path().join("jobs/shop.web.0"));
+        let log = dir.join("stdout.0");
+        let prepare = |uid: &str| {
+            let data_dir = root.join(format!("data/acme/shop/north/web/0@{uid}"));
+            let spec = JobSpec { data_dir, ..conformance::spec("web", 1) };
+            private_dir(&dir).unwrap();
+            continue_logs(root, &job, &dir, &spec);
+            write_json_volatile(&dir.join(SPEC), &spec).unwrap();
+            fs::read_to_string(&log).unwrap_or_default()
+        };
+        let remove = || {
+            keep_logs(root, &job, &dir);
+            fs::remove_dir_all(&dir).unwrap();
+        };
+        prepare("7-0");
+        fs::write(&log, "before").unwrap();
+        remove();
+        assert_eq!(prepare("7-0"), "before\n");
+        remove();
+        assert_eq!(prepare("8-0"), "", "a new deployment after a removal");
+        fs::write(&log, "other\n").unwrap();
+        assert_eq!(prepare("8-0"), "other\n");
+        assert_eq!(prepare("9-0"), "", "a new deployment without a removal");
+    }
 }

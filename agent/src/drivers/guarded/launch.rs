@@ -22,7 +22,7 @@ use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 use super::host_access::{SEEN, check_host_paths, check_privileges};
-use super::{GuardedDriver, POLL_MS, blocking, guard_error, private_dir, running};
+use super::{GuardedDriver, POLL_MS, blocking, former, guard_error, private_dir, running};
 use crate::driver::{
     Cause, Driver, DriverError, DriverKind, ExitReason, GuardPhase, JobId, JobSpec, JobState,
     SecretVariable,
@@ -86,6 +86,7 @@ impl GuardedDriver {
             remove_files(&spec, &earlier_files.unwrap_or_default());
             // The old state does not apply to the new specification.
             removed(fs::remove_file(dir.join(files::STATE)))?;
+            former::continue_logs(&root, &named, &dir, &spec);
             files::write_json(&dir.join(files::SPEC), &spec)
         })
         .await

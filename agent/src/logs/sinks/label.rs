@@ -1,6 +1,6 @@
-//! A file beside the logs of a job that says whose output they are. It moves with them when the job is removed.
+//! A file beside the logs of a job that says whose output they are. It moves with them when the job is removed or returns.
 //!
-//! The name of the folder is not enough: a job that leaves and returns begins a new log under the same name.
+//! The name of the folder is not enough: the job of a later deployment begins a new log under the same name.
 //!
 //! Logs without this file, such as those of tasks, are never sent.
 
@@ -54,6 +54,11 @@ impl LogLabel {
         }
         // A start must not wait for a sync. The label is synced before a position in its log is.
         write_json_volatile(&dir.join(LOG_LABEL), &label)
+    }
+
+    /// The end of a stream when it got its label.
+    pub(super) fn labelled_at(&self, stream: usize) -> Offset {
+        self.versions.first().map_or((0, 0), |(_, from)| from[stream])
     }
 
     /// The version that wrote the line at a position.

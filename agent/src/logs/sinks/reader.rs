@@ -9,7 +9,7 @@ use model::{JobKey, Name};
 
 use super::SinkOrder;
 use super::batch::{Batch, Record, Source};
-use super::label::{LogLabel, end_of};
+use super::label::{LogLabel, Offset, end_of};
 use super::lines::{LineRules, StoredLog, StreamLines, seek};
 use super::positions::{Cursor, LogState, PositionFiles, Positions};
 use crate::host::naming::{FORMER_LOGS, JOBS};
@@ -117,7 +117,7 @@ impl LogReader {
         }
     }
 
-    /// Closes those of these fully sent logs that cannot grow.
+    /// Closes those of these fully sent logs whose jobs are gone.
     fn mark_sent<'a>(&mut self, logs: impl Iterator<Item = &'a StoredLog>) {
         let mut has_changed = false;
         for log in logs.filter(|log| log.is_former) {
@@ -163,16 +163,21 @@ impl LogReader {
         self.rounds += 1;
         if lists_former {
             logs.extend(list(&self.data.join(FORMER_LOGS), true)?);
+            // A job may have taken its log back between the two lists.
+            let mut returned = list(&self.data.join(JOBS), false)?;
+            returned.retain(|log| logs.iter().all(|known| known.label.id != log.label.id));
+            logs.extend(returned);
         }
         logs.retain(|log| is_wanted(&log.label.key));
         let present: BTreeSet<String> = logs.iter().map(|log| log.label.id.clone()).collect();
         let mut has_changed = is_new;
         for log in &logs {
-            if !self.positions.logs.contains_key(&log.label.id) {
-                // Later logs are newer than the sink, whatever the host's clock says.
-                let begin = |stream: usize| {
-                    if is_new { seek(&log.dir, stream, order.created_at.0) } else { Ok((0, 0)) }
-                };
+            if let Some(cursor) = self.positions.logs.get_mut(&log.label.id) {
+                if cursor.state == LogState::Sent && has_returned(log, cursor) {
+                    (cursor.state, has_changed) = (LogState::Open, true);
+                }
+            } else {
+                let begin = |stream: usize| first_unsent(log, stream, order, is_new);
                 let (key, at) = (log.label.key.clone(), [begin(0)?, begin(1)?]);
                 let cursor = Cursor { key, at, state: LogState::Open };
                 self.positions.logs.insert(log.label.id.clone(), cursor);
@@ -209,6 +214,30 @@ impl LogReader {
         let has_files = |stream: usize| matches!(end_of(&from, stream), Ok(Some(_)));
         (has_files(0) || has_files(1)) && !matches!(LogLabel::read(&from), Ok(Some(_)))
     }
+}
+
+/// Where a sink begins in a stream that it has not seen.
+fn first_unsent(
+    log: &StoredLog,
+    stream: usize,
+    order: &SinkOrder,
+    is_new_sink: bool,
+) -> io::Result<Offset> {
+    let by_time = || seek(&log.dir, stream, order.created_at.0);
+    // Lines after a later label are newer than the sink, whatever the host's clock says. A job that returns may bring older ones.
+    match log.label.labelled_at(stream) {
+        _ if is_new_sink => by_time(),
+        (0, 0) => Ok((0, 0)),
+        labelled_at => Ok(by_time()?.min(labelled_at)),
+    }
+}
+
+/// Whether the job of a fully sent log is back, or has been back and written more.
+fn has_returned(log: &StoredLog, cursor: &Cursor) -> bool {
+    let has_grown = |stream: usize| {
+        end_of(&log.dir, stream).ok().flatten().is_some_and(|end| end > cursor.at[stream])
+    };
+    !log.is_former || has_grown(0) || has_grown(1)
 }
 
 /// The logs with a label in a folder. Tasks have none: their output would have to be masked.

@@ -89,6 +89,11 @@ impl Folder {
         fs::rename(self.dir(JOBS, deployment), kept).unwrap();
     }
 
+    fn bring_back(&self, deployment: &str, at_ms: u64) {
+        fs::rename(self.dir(FORMER_LOGS, deployment), self.dir(JOBS, deployment)).unwrap();
+        self.start(deployment, "1", at_ms);
+    }
+
     fn reader(&self, boot_id: &str) -> LogReader {
         let files = PositionFiles::new(self.data.path(), &self.order.id, boot_id);
         LogReader::open(self.data.path(), &name("acme"), files)
@@ -223,6 +228,41 @@ fn log_of_a_removed_job_is_finished_and_its_next_one_begins_anew() {
     let lines = folder.send(&mut reader);
     assert!(lines.len() == 1 && lines[0].contains("its log was deleted"), "{lines:?}");
     assert!(folder.send(&mut reader).is_empty());
+}
+
+#[test]
+fn log_of_a_job_that_returns_is_sent_once() {
+    let folder = Folder::new();
+    folder.start("shop", "1", 0);
+    let mut reader = folder.reader("first");
+    folder.print("shop", "one\n", 1);
+    folder.remove("shop");
+    assert_eq!(folder.send(&mut reader), ["one"]);
+    assert!(folder.send(&mut reader).is_empty());
+    folder.bring_back("shop", 2);
+    folder.print("shop", "two\n", 2);
+    assert_eq!(folder.send(&mut reader), ["two"]);
+    folder.remove("shop");
+    assert!(folder.send(&mut reader).is_empty());
+
+    // The job comes and goes between two rounds.
+    folder.bring_back("shop", 3);
+    folder.print("shop", "three\n", 3);
+    folder.remove("shop");
+    assert_eq!(folder.send(&mut folder.reader("first")), ["three"]);
+}
+
+#[test]
+fn job_that_returns_sends_no_lines_from_before_the_sink() {
+    let folder = Folder::new();
+    fs::create_dir_all(folder.dir(JOBS, "shop")).unwrap();
+    folder.print("shop", "before the sink\n", -5);
+    folder.remove("shop");
+    let mut reader = folder.reader("first");
+    assert!(folder.send(&mut reader).is_empty());
+    folder.bring_back("shop", 1);
+    folder.print("shop", "one\n", 2);
+    assert_eq!(folder.send(&mut reader), ["one"]);
 }
 
 #[test]
