@@ -6,6 +6,7 @@ mod current;
 pub(crate) mod download;
 pub(crate) mod ending;
 pub(crate) mod failures;
+mod fallback;
 pub(crate) mod feasible;
 pub(crate) mod group;
 pub(crate) mod hold;

@@ -123,8 +123,8 @@ def unrest(intent: Intent, sights: dict[str, Sight], report: Report) -> str:
 
 
 def is_said_to_run(report: dict[str, object]) -> bool:
-    """A job that has fallen back has failed, and its earlier version is still ready."""
-    return report.get("phase") == "RUNNING" and not report["completed"] or report.get("phase") == "FAILED" and bool(report["still_ready"])
+    """A job that has fallen back has failed, and a copy on standby is stopping. Both run if they are still ready."""
+    return report.get("phase") == "RUNNING" and not report["completed"] or report.get("phase") in ("FAILED", "STOPPING") and bool(report["still_ready"])
 
 
 def miscount(said: Counter[tuple[str, str]], real: Counter[tuple[str, str]]) -> str:

@@ -89,6 +89,10 @@ class Rules(unittest.TestCase):
         self.assertIn("from 2 to 2", rules.missing({1, 2}, text))
         self.assertIn("aaaaaaaa wrote after", rules.second_writer(text + "<aaaaaaaa 0>\n"))
 
+    def test_a_copy_on_standby_runs_only_while_it_is_ready(self) -> None:
+        self.assertTrue(rules.is_said_to_run({"phase": "STOPPING", "still_ready": True}))
+        self.assertFalse(rules.is_said_to_run({"phase": "STOPPING", "still_ready": False}))
+
     def test_a_seed_repeats_its_steps(self) -> None:
         self.assertTrue(rounds.STEP_MODULES)
         steps = plan.draw_round(random.Random(1))

@@ -128,26 +128,6 @@ pub(crate) fn has_rolled_back(placement: &Placement) -> bool {
 }
 
 impl State {
-    /// Whether the update of a job has an error, and an earlier version is ready on a host in contact, as after a fallback.
-    /// Views count such a job as running. No decision does, because it proves nothing about the update.
-    pub fn serves_earlier_version(&self, tenant: &Name, job: &Job) -> bool {
-        let serves = |copy: &Placement| {
-            copy.scheduled.active
-                && copy.current.as_ref().is_some_and(|current| {
-                    let is_earlier = current.spec_revision < copy.scheduled.workload.spec_revision;
-                    // A rollback orders the version that the host has restored before the host reports on that order.
-                    (*current.still_ready || *current.ready_on_other_ports)
-                        && current.error.is_some()
-                        && (is_earlier || current.phase == Phase::Failed)
-                })
-        };
-        job.placements.iter().any(serves)
-            && !matches!(
-                job_health(self, tenant, job),
-                JobHealth::Retired | JobHealth::Running(_) | JobHealth::Unknown { .. }
-            )
-    }
-
     /// The workload that a copy has last reported, while the deployment keeps its spec.
     pub(crate) fn reported_workload(
         &self,
@@ -157,12 +137,6 @@ impl State {
         let revision = copy.current.as_ref()?.spec_revision;
         let at = (key.tenant.clone(), key.deployment.clone(), revision, key.application.clone());
         self.index.workloads.get(&at).map(|workload| &**workload)
-    }
-
-    /// The number of jobs that serve an earlier version, on all clusters or on one. The stored counts have them as failed or pending.
-    pub fn running_earlier(&self, tenant: &Name, deployment: &Name, cluster: Option<&Name>) -> u64 {
-        let jobs = self.jobs_with_errors(tenant, deployment, cluster);
-        jobs.filter(|(_, job)| self.serves_earlier_version(tenant, job)).count() as u64
     }
 }
 

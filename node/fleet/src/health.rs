@@ -146,7 +146,7 @@ impl<'a> FleetView<'a> {
         match self.cause(key, job) {
             _ if copy.is_some_and(|copy| self.is_lost(&copy.host)) => Health::Lost,
             Some(cause) if runs || self.may_recover(job, cause) => Health::Degraded,
-            Some(_) if self.state.serves_earlier_version(self.tenant, job) => Health::Degraded,
+            Some(_) if self.state.is_covered_by_earlier_version(key, job) => Health::Degraded,
             Some(_) => Health::Failing,
             None if runs => Health::Healthy,
             None if is_stopped() => Health::Idle,

@@ -234,7 +234,7 @@ impl<'a> FleetView<'a> {
             || !jobs.any(|(other, job)| {
                 other.application == key.application
                     && (self.of_job(other, job) == Health::Healthy
-                        || self.state.serves_earlier_version(self.tenant, job))
+                        || self.state.is_covered_by_earlier_version(other, job))
             })
     }
 

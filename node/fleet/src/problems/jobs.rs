@@ -140,7 +140,7 @@ impl<'a> FleetView<'a> {
             if waits { "waits for a database, migration or task".to_owned() } else { verb(cause) };
         found.title = format!("{subject} {} {verb}", row.spec_at(revision).1.version);
         found.text = match cause.streak {
-            _ if self.state.serves_earlier_version(self.tenant, job) => {
+            _ if self.state.is_covered_by_earlier_version(key, job) => {
                 format!("{}; the earlier version runs", cut(cause.text, MESSAGE_MAX))
             }
             Some(streak) => {
