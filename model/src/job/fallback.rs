@@ -4,7 +4,7 @@
 
 use crate::{
     CurrentState, Job, JobKey, Name, Phase, Placement, StartCondition, State, Workload,
-    job::counts::{JobHealth, job_health, runs_current_order},
+    job::counts::{JobHealth, has_failed, job_health, runs_current_order},
     state::index::in_contact,
 };
 use std::collections::BTreeMap;
@@ -93,6 +93,14 @@ impl State {
         let earlier = self.predecessors(key, job);
         earlier.iter().any(|(_, copy)| self.serves_on_standby(&key.tenant, copy))
             && earlier.iter().all(|(other, copy)| self.is_well_on_standby(other, copy))
+    }
+
+    /// Whether the orders of a cluster name a version that has failed, so that only its hosts keep an earlier one running.
+    pub fn relies_on_fallback(&self, tenant: &Name, deployment: &Name, cluster: &Name) -> bool {
+        let jobs =
+            || self.jobs_of_deployment_cluster(tenant, deployment, cluster).map(|(_, job)| job);
+        jobs().any(has_failed)
+            && jobs().flat_map(|job| &job.placements).any(Placement::runs_earlier_version)
     }
 
     /// The number of jobs that serve an earlier version, on all clusters or on one. The stored counts have them as failed or pending.
