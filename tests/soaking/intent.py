@@ -62,6 +62,8 @@ class Intent:
     """An upper bound of the number of generations."""
     is_frozen: bool = False
     is_paused: bool = False
+    keeps_failed_updates: bool = False
+    """The strategy has had `onFailure: pause` since the last rest, so that no site returns as a whole."""
     is_harmed: bool = False
     """A fault has hit jobs since the last rest, so that a good update may have failed."""
     without_fallback: set[str] = field(default_factory=set)
@@ -144,3 +146,4 @@ class Intent:
             self.started[site].settle(True)
         self.confirm_version()
         self.without_fallback.clear()
+        self.keeps_failed_updates = False

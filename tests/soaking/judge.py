@@ -96,11 +96,14 @@ class Judge:
         others = {problem["id"] for problem in problems} - failures
         return Report(self._version_of(shop["spec"]["version"]), shop["state"], shop["progress"]["done"], failures, others)
 
-    def _miscount(self) -> str:
+    def _miscount(self, report: Report) -> str:
         copies = [(copy, job["key"]["application"]) for job in self.fleet.ann.read("get jobs")["items"] for copy in job["placements"]]
         said = Counter((copy["host"], service) for copy, service in copies if rules.is_said_to_run(copy.get("current", {})))
         real = Counter((host.name, service) for host in self.fleet.hosts for service in host.containers())
         copies_of_solo = sum(count for (_, service), count in real.items() if service == "solo")
+        if report.failures and self.intent.keeps_failed_updates:
+            # Jobs of the failed update keep their containers without ever counting as running.
+            real &= said
         return rules.miscount(said, real) or ("" if copies_of_solo == 1 else f"the stop job runs {copies_of_solo} times")
 
     def _task_runs(self, name: str) -> Counter[str]:
@@ -114,7 +117,7 @@ class Judge:
         report = self.report()
         return (
             rules.unrest(self.intent, self.look(), report)
-            or self._miscount()
+            or self._miscount(report)
             or self._false_exit(report)
             or rules.first(self.missing_runs(name, sites - self.interrupted) for name, sites in self.tasks.items())
             or rules.false_alerts(report, self.fleet.receiver.alerts(), self.fleet.receiver.closed_by_hand)

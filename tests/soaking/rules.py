@@ -107,6 +107,9 @@ def unrest(intent: Intent, sights: dict[str, Sight], report: Report) -> str:
     if report.failures:
         if not intent.may_fail():
             return f"the status reports {sorted(report.failures)}, although nothing that was asked for can fail"
+        if intent.keeps_failed_updates:
+            # Only jobs that keep crashing fall back, each alone, so a site may be down or run any mixture.
+            return differences(intent, {site: sight for site, sight in sights.items() if True not in intent.should_run(site)}, ["stop"])
         if report.state in ("DEPLOYING", "UPDATING") and not intent.without_fallback:
             return f"the update still goes on, with {sorted(report.failures)}"
         return bad_fallback(intent, sights)

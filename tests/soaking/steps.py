@@ -13,7 +13,7 @@ from .soak import SELECTORS, WAIT, Soak, cluster_flag, sites_of
 from .stack import EDITS, FLAWS
 from .waiting import PATIENCE, eventually, until
 
-STRATEGIES: dict[str, dict[str, Any]] = {"canary": {}, "together": {"waves": [{"percent": 100}]}}
+STRATEGIES: dict[str, dict[str, Any]] = {"canary": {}, "together": {"waves": [{"percent": 100}]}, "pause": {"onFailure": "pause"}}
 
 
 @step(0, "SECONDS")
@@ -120,7 +120,7 @@ def reselect(soak: Soak, site: str, seconds: str) -> None:
     soak.ann.must(f"cluster label {site} kind=shop")
 
 
-@step(0, "canary|together")
+@step(0, "canary|together|pause")
 def strategy(soak: Soak, name: str) -> None:
     def patch() -> str:
         # The revision keeps the export from undoing an automatic rollback.
@@ -132,6 +132,7 @@ def strategy(soak: Soak, name: str) -> None:
         return soak.ann.run(f"apply -f shop.yaml --at-revision {revision}").complaint
 
     soak.strategy = name
+    soak.intent.keeps_failed_updates |= name == "pause"
     soak.intent.changes += 1
     until(patch)
 

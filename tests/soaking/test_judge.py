@@ -73,6 +73,14 @@ class Rules(unittest.TestCase):
         self.assertIn("reports no failure", self.unrest(everywhere(serving(1)), running(1)))
         self.assertIn("does not serve", self.unrest(everywhere(serving(1)) | {"a": DOWN}, HELD))
 
+    def test_a_paused_failure_may_stay_but_is_reported_and_obeys_a_stop(self) -> None:
+        self.intent.keeps_failed_updates = True
+        self.deploy(2, "crash")
+        self.assertEqual(self.unrest(everywhere(serving(1)) | {"a": DOWN}, HELD), "")
+        self.assertIn("reports no failure", self.unrest(everywhere(serving(1)), running(1)))
+        self.intent.started["a"].ask(Fate.ACCEPTED, False)
+        self.assertIn("should be stopped", self.unrest(everywhere(serving(1)), HELD))
+
     def test_a_stopped_site_runs_nothing(self) -> None:
         self.intent.started["a"].ask(Fate.ACCEPTED, False)
         self.assertEqual(self.unrest(everywhere(serving(1)) | {"a": DOWN}, running(1)), "")
