@@ -1,15 +1,16 @@
 //! Makes and restores the backups of this host's volumes. Scheduled backups need no link to control.
 //!
 //! ```text
-//! capture -> local set -> upload, closing record -> retention -> prune      one piece of work at a time
-//! download, check -> exchange the volumes -> load a dump                    for each restore
+//! capture -> local set -> upload, check, closing record -> retention -> prune    one piece of work at a time
+//! download, check -> exchange the volumes -> load a dump, or undo all that       for each restore
 //! ```
 //!
 //! This file saves the `journal`, and only then deletes local sets and tells control. `backing_up` and `restoring`
-//! choose the next work and take its result. `operations` and `restore` do that work through the traits of `parts`,
+//! choose the next work and take its result. `upload`, `operations` and `restore` do that work through the traits of `parts`,
 //! which `local` and `repositories` implement.
 
 mod backing_up;
+mod health;
 mod history;
 mod journal;
 mod local;
@@ -22,6 +23,7 @@ mod restoring;
 mod retention;
 #[cfg(test)]
 mod tests;
+mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -58,6 +60,7 @@ enum Kind {
     Capture,
     Upload,
     Verify,
+    Sample,
     Retention,
     Prune,
     Restore,
@@ -110,7 +113,7 @@ pub(crate) struct BackupRunner<D: Disk> {
     /// The local sets that may exist.
     sets: BTreeSet<String>,
     attempts: BTreeMap<(Key, Kind), Attempt>,
-    /// The work on backups: at most one verification, and one piece of another kind.
+    /// The work on backups: at most one verification or sample, and one piece of another kind.
     running: Vec<backing_up::Running>,
     restores: BTreeMap<Key, restoring::OpenRestore>,
     tasks: JoinSet<Finished>,

@@ -1,19 +1,22 @@
 //! The volumes on this host: listed for control, measured, exported, imported, and deleted when control orders it.
 //!
 //! `layout` says where they are, `inventory` lists them, `marks` keeps their history, `register` notices lost ones, and `archive` reads and writes tar
-//! files. `users` finds their jobs, and `exchange` replaces several at once. `tasks` serves the requests of operators,
+//! files. `copy` follows a volume in use, with `walk` and `properties`. `users` finds their jobs, and `exchange` replaces several at once. `tasks` serves the requests of operators,
 //! and `docker` imports Docker's data. Nothing here deletes data by its own decision.
 
 pub(crate) mod archive;
+pub(crate) mod copy;
 mod docker;
 pub(crate) mod exchange;
 pub(crate) mod inventory;
 pub(crate) mod layout;
 mod marks;
 pub mod offline;
+pub(crate) mod properties;
 pub mod register;
 pub(crate) mod tasks;
 pub(crate) mod users;
+pub(crate) mod walk;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -172,8 +175,8 @@ impl VolumeStore {
     ) -> Result<Digest, VolumeError> {
         self.check_can_fill(key, replace)?;
         let (new, digest) = self.unpack(key, from)?;
-        let all = vec![Filling { key: key.clone(), driver, new: Some(new) }];
-        self.exchange(all, Exchange { purpose: Purpose::Import, revision, replace })?;
+        let all = vec![Filling { key: key.clone(), driver, new: Some(new.0.clone()) }];
+        self.exchange(all, Exchange { purpose: Purpose::Import, revision, replace }, vec![new])?;
         Ok(digest)
     }
 

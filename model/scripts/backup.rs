@@ -50,6 +50,7 @@ fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
             application: Name::new(application).unwrap(),
             dump: vec!["dump".to_owned()],
             load: vec!["load".to_owned()],
+            files: Default::default(),
         }),
         None => BackupMethod::Pause,
     };
@@ -71,6 +72,7 @@ fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
         credentials: words.take("login").map(|name| parse::name(&name)).transpose()?,
         retention: Some(Retention::DEFAULT),
         rate: words.take("rate").unwrap_or_default(),
+        format: words.number("format")?.map_or(0, |format| format as u32).into(),
     })
 }
 
@@ -103,6 +105,8 @@ fn report(
         volumes: order.iter().flat_map(|own| &own.volumes).map(volume).collect(),
         version: order.as_ref().map(|own| own.version.clone()).unwrap_or_default(),
         repository: repository.unwrap_or_default(),
+        has_folders: order.as_ref().is_some_and(|own| *own.format == BackupPolicy::FOLDERS).into(),
+        omission: None.into(),
     });
     let detail = words.take("detail").unwrap_or_default();
     let cause =
@@ -112,6 +116,7 @@ fn report(
     let verified = order.as_ref().filter(|_| words.flag("verified") || damaged.is_some());
     Ok(BackupReport {
         newest,
+        damage: None.into(),
         failure: cause.map(|cause| BackupFailure { cause, detail }),
         ran: order.as_ref().filter(|_| words.flag("ran")).map_or(Revision(0), |own| own.run),
         verification: verified.map(|own| BackupVerification {
@@ -142,8 +147,13 @@ pub(crate) fn show(state: &State, words: &mut ScriptWords) -> ParseResult<String
             "order {name}: {mode:?} {volumes:?} to {} {:?}",
             order.repository, order.login_keys
         )?;
-        let flags =
-            [(" held", order.hold), (" run", order.run.0 > 0), (" verify", order.verify.0 > 0)];
+        let flags = [
+            (" held", order.hold),
+            (" run", order.run.0 > 0),
+            (" verify", order.verify.0 > 0),
+            (" folders", *order.format == BackupPolicy::FOLDERS),
+            (" exists", *order.has_backups),
+        ];
         writeln!(out, "{}", String::from_iter(flags.iter().filter(|own| own.1).map(|own| own.0)))?;
     }
     for (key, record) in state.backups_of(&tenant, None, None).filter(|(key, _)| key.host == host) {

@@ -16,7 +16,7 @@ fn list(words: &mut ScriptWords, key: &str) -> Vec<String> {
 }
 
 /// `replace acme/h1 [with=h2] [empty=shop/north/data] [overwrite] [allow-newer] [powered-off]`, or
-/// `recover begin|cancel|fetched|emptied|done|failed|not-empty acme/h1 shop/north`. All but the first two are reports.
+/// `recover begin|cancel|fetched|emptied|done|undone|failed|not-empty acme/h1 shop/north`. All but the first two are reports.
 pub(crate) fn command(
     world: &ScriptRunner,
     words: &mut ScriptWords,
@@ -52,7 +52,12 @@ pub(crate) fn command(
     let progress = match action.as_str() {
         "begin" => {
             let (backup, allow_newer) = (words.take("backup"), words.flag("allow-newer"));
-            return Ok((operator(), wrap(RestoreCommand::Begin { key, backup, allow_newer })));
+            let from = words.take("from").map(|name| parse::name(&name)).transpose()?;
+            let options = model::RestoreOptions { from, ..Default::default() }.into();
+            return Ok((
+                operator(),
+                wrap(RestoreCommand::Begin { key, backup, allow_newer, options }),
+            ));
         }
         "cancel" => return Ok((operator(), wrap(RestoreCommand::Cancel(key)))),
         // By default the backup is the one that was asked for, and has the volumes that wait.
@@ -73,6 +78,7 @@ pub(crate) fn command(
         }
         "fetching" => RestoreProgress::Fetching,
         "emptied" => RestoreProgress::Emptied,
+        "undone" => RestoreProgress::Undone,
         "done" => RestoreProgress::Done,
         "not-empty" => RestoreProgress::NotEmpty,
         _ => RestoreProgress::Failed(words.next()?),

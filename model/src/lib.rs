@@ -196,6 +196,7 @@ pub use volume::marks::{
 };
 pub use volume::replacement::{ReplaceHost, Replaced, ReplacedVolume, Succession, VolumeFate};
 pub use volume::restore::{
-    Restore, RestoreCommand, RestoreProgress, RestoreSet, RestoreSource, RestoreStep,
+    EarlierVolume, Restore, RestoreCommand, RestoreOptions, RestoreProgress, RestoreSet,
+    RestoreSource, RestoreStep,
 };
 pub use volume::{DataOwner, StoredVolume, VolumeCommand, VolumeId, VolumeKey};

@@ -6,6 +6,7 @@
 //! The copy that was used last is the current one, and `binding` keeps the job there.
 
 pub(crate) mod binding;
+mod kept;
 pub(crate) mod loss;
 pub(crate) mod marks;
 pub(crate) mod replacement;
@@ -191,13 +192,6 @@ impl VolumeId {
     pub fn of_job(job: &JobKey, path: &str) -> Self {
         let (application, slot) = (job.application.clone(), job.slot.clone());
         Self::OfJob { application, slot, path: path.to_owned() }
-    }
-
-    /// Whether it has the kind of name under which a restore keeps the data that it replaces: `replaced-REVISION-NAME`.
-    pub fn is_replaced(&self) -> bool {
-        let Self::Named(name) = self else { return false };
-        let parts = name.as_str().strip_prefix("replaced-").and_then(|rest| rest.split_once('-'));
-        parts.is_some_and(|(revision, _)| revision.parse::<u64>().is_ok())
     }
 
     /// Whether it is the data folder of a job.

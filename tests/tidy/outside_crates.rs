@@ -51,8 +51,8 @@ const ALLOWED_IN: &[(&str, &[&str])] = &[
     ("tokio-postgres", &["agent"]),
     ("landlock", &["guard", "storage/restic"]),
     // Agent and guard use it, `api` for sockets, and `muster dev` to stop the processes that it started: those are
-    // children of the binary, not of an agent.
-    ("nix", &["agent", "guard", "api", "bench", "muster"]),
+    // children of the binary, not of an agent. restic reads volumes through mounts.
+    ("nix", &["agent", "guard", "api", "bench", "muster", "storage/restic"]),
     // Terminals, at both ends of `muster exec`, the free space of disks, and signals and files in memory for restic.
     ("rustix", &["agent", "guard", "cli", "node", "storage", "storage/restic"]),
     ("criterion", &["bench"]),

@@ -1,4 +1,4 @@
-//! Chooses the next work on backups, and takes its result. One piece runs at a time, and a verification beside it.
+//! Chooses the next work on backups, and takes its result. One piece runs at a time, and a verification or a sample beside it.
 //!
 //! An upload is never interrupted for a newer capture, so a backup completes on a link of any speed.
 
@@ -7,20 +7,28 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::retry::Backoff;
-use model::{BackupCause, BackupMethod, BackupOrder, BackupVerification, Revision, Timestamp};
+use model::{
+    BackupCause, BackupMethod, BackupOrder, BackupPolicy, BackupVerification, DumpFiles, Revision,
+    Timestamp,
+};
 use storage::Disk;
 use tokio::time::Instant;
 
+use super::health::RepositoryHealth;
 use super::journal::{BegunCapture, Entry, Key};
 use super::retention::Scope;
+use super::upload::Upload;
 use super::{
-    Attempt, BackupError, BackupRunner, CaptureMethod, CaptureRequest, Captured, Finished,
-    JobProgram, Kind, Task, Uploaded,
+    Attempt, BackupError, BackupRunner, CaptureMethod, CaptureRequest, Captured, Damage, Depth,
+    Finished, JobProgram, Kind, Task, Uploaded,
 };
 
 /// A failed capture may have paused jobs, so the attempts become rare.
 const CAPTURE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(3_600));
 const REPOSITORY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(900));
+/// Each attempt to upload into a damaged repository leaves an incomplete set.
+const DAMAGED_BACKOFF: Backoff =
+    Backoff::new(Duration::from_secs(900), Duration::from_secs(6 * 3_600));
 /// Failures that are not reported if their cause tends to pass, as while a job starts.
 const QUIET_FAILURES: u32 = 2;
 /// Attempts to remove old backups while other hosts use the repository: about an hour.
@@ -40,9 +48,9 @@ pub(super) struct Running {
 /// The success of a piece of work.
 pub(super) enum Progress {
     Captured(Box<BegunCapture>, Captured),
-    Uploaded(Uploaded),
-    /// The set to upload no longer has its digests.
-    Spoiled,
+    /// An upload has ended, with the knowledge from before it. It may have learned something also if it has failed.
+    Tried(Box<(RepositoryHealth, Upload)>, Result<Option<Uploaded>, BackupError>),
+    Sampled(Option<Damage>),
     Verified(String),
     Retained {
         has_removed: bool,
@@ -61,6 +69,7 @@ fn needs(entry: &Entry, is_restoring: bool, now: Timestamp) -> impl Iterator<Ite
         (Kind::Capture, is_free && (entry.is_due || entry.is_requested())),
         (Kind::Upload, !entry.waiting.is_empty()),
         (Kind::Verify, entry.needs_verification()),
+        (Kind::Sample, is_free && entry.health.needs_sample),
         (Kind::Prune, may_remove && entry.is_prune_due(now)),
     ];
     all.into_iter().filter_map(|(kind, is_needed)| is_needed.then_some(kind))
@@ -80,11 +89,15 @@ impl<D: Disk> BackupRunner<D> {
                     _ if order.repository != begun.repository => true,
                     Kind::Upload => order.bytes_per_second != begun.bytes_per_second,
                     Kind::Retention => order.hold || order.retention != begun.retention,
-                    Kind::Verify | Kind::Prune | Kind::Restore => false,
+                    Kind::Verify | Kind::Sample | Kind::Prune | Kind::Restore => false,
                 })
         };
         // A prune yields to an operator. It would never end on a slow link if it yielded to the schedule too.
-        let yields = |running: &Running| running.kind == Kind::Prune && is_requested;
+        let is_verifying = entry.is_some_and(Entry::needs_verification);
+        let yields = |running: &Running| {
+            running.kind == Kind::Prune && is_requested
+                || running.kind == Kind::Sample && is_verifying
+        };
         self.running.retain(|running| !is_outdated(running) && !yields(running));
         for (_, attempt) in self.attempts.iter_mut().filter(|((own, _), _)| own == key) {
             if attempt.failures > 0 || is_requested {
@@ -114,16 +127,20 @@ impl<D: Disk> BackupRunner<D> {
         // The first attempt to upload a set comes before other captures, which may need its room.
         let due = queue.iter().filter(|(attempt, _)| attempt.at <= now);
         let first = due.min_by_key(|(attempt, (_, kind))| {
-            (*kind == Kind::Prune, *kind != Kind::Upload || attempt.failures > 0, attempt.at)
+            (
+                matches!(kind, Kind::Sample | Kind::Prune),
+                *kind != Kind::Upload || attempt.failures > 0,
+                attempt.at,
+            )
         });
         let Some((_, (key, kind))) = first.cloned() else {
             return queue.iter().map(|(attempt, _)| attempt.at).min();
         };
-        let set = (kind == Kind::Capture).then(|| self.new_set());
+        let set = matches!(kind, Kind::Capture | Kind::Verify).then(|| self.new_set());
         let entry = self.journal.entries.get(&key)?;
         let work = match set.clone() {
-            Some((number, set)) => self.capture(entry, number, set, time),
-            None => self.repository_work(entry, kind),
+            Some((number, set)) if kind == Kind::Capture => self.capture(entry, number, set, time),
+            set => self.repository_work(entry, kind, set.unwrap_or_default().1),
         };
         let (order, set) = (entry.order.clone(), set.map(|(_, set)| set));
         let task = self.spawn(work, Finished::Backup);
@@ -134,11 +151,13 @@ impl<D: Disk> BackupRunner<D> {
     /// A verification may take days, so backups go on meanwhile. Its own backup must not be removed, though.
     fn may_begin(&self, key: &Key, kind: Kind) -> bool {
         self.running.iter().all(|running| match (running.kind, kind) {
-            (Kind::Verify, other) | (other, Kind::Verify) => match other {
-                Kind::Capture | Kind::Upload => true,
-                Kind::Retention => running.key != *key,
-                Kind::Verify | Kind::Prune | Kind::Restore => false,
-            },
+            (Kind::Verify | Kind::Sample, other) | (other, Kind::Verify | Kind::Sample) => {
+                match other {
+                    Kind::Capture | Kind::Upload => true,
+                    Kind::Retention => running.key != *key,
+                    Kind::Verify | Kind::Sample | Kind::Prune | Kind::Restore => false,
+                }
+            }
             _ => false,
         })
     }
@@ -148,30 +167,42 @@ impl<D: Disk> BackupRunner<D> {
         let method = match &order.method {
             BackupMethod::Pause => CaptureMethod::Pause,
             BackupMethod::Live => CaptureMethod::Live,
-            BackupMethod::Dump(dump) => CaptureMethod::Dump(JobProgram {
-                application: Some(dump.application.clone()),
-                command: dump.dump.clone(),
-            }),
+            BackupMethod::Dump(dump) => {
+                let (application, command) = (Some(dump.application.clone()), dump.dump.clone());
+                let files = if *order.format == 0 { DumpFiles::Omitted } else { *dump.files };
+                CaptureMethod::Dump(JobProgram { application, command }, files)
+            }
         };
         let whole_name = |id| format!("{}/{}/{id}", order.deployment, order.cluster);
         let required = order.volumes.iter().map(whole_name).collect();
         let (owner, is_requested) = (self.host.owner(&order), entry.is_requested());
-        let request = CaptureRequest { set, owner, method, required, is_requested };
+        let has_folders = *order.format == BackupPolicy::FOLDERS;
+        let request = CaptureRequest { set, owner, method, required, is_requested, has_folders };
         let (host, host_key) = (self.host.name.clone(), self.host.parts.host_key.clone());
         let begun = Box::new(BegunCapture { order, number, time, next_time, host, host_key });
         let local = self.host.parts.local.clone();
         async move { Ok(Progress::Captured(begun, local.capture(&request).await?)) }.boxed()
     }
 
-    fn repository_work(&self, entry: &Entry, kind: Kind) -> Work {
+    fn repository_work(&self, entry: &Entry, kind: Kind, local_set: String) -> Work {
         let (host, order) = (self.host.clone(), entry.order.clone());
         let newest = entry.report.newest.as_ref().map_or(&entry.restored_id, |own| &own.id).clone();
         match (kind, entry.waiting.first().cloned(), order.retention) {
-            (Kind::Upload, Some(set), _) => Box::pin(async move {
-                if !host.are_intact(&set.archives).await {
-                    return Ok(Progress::Spoiled);
-                }
-                host.upload(&order, &set).await.map(Progress::Uploaded)
+            (Kind::Upload, Some(set), _) => {
+                let (mut health, all) = (entry.health.0.clone(), self.journal.entries.values());
+                let sharing = all.filter(|other| other.order.repository == order.repository);
+                health.corrupt.extend(sharing.flat_map(|other| &other.health.corrupt).cloned());
+                let last = entry.report.newest.as_ref().map(|backup| backup.id.clone());
+                let mut upload = Upload { order, set, last, health: health.clone(), damage: None };
+                Box::pin(async move {
+                    let result =
+                        host.upload(&mut upload).await.map_err(|error| host.cleaned(&error));
+                    Ok(Progress::Tried(Box::new((health, upload)), result))
+                })
+            }
+            (Kind::Sample, ..) => Box::pin(async move {
+                let access = host.access(&order).await?;
+                host.parts.repositories.check(&access, Depth::Sample).await.map(Progress::Sampled)
             }),
             (Kind::Retention, _, Some(retention)) => {
                 let (deployment, copies) = (order.deployment.clone(), entry.copies.clone());
@@ -187,7 +218,7 @@ impl<D: Disk> BackupRunner<D> {
             }),
             _ => Box::pin(async move {
                 let id = if order.verify_id.is_empty() { &newest } else { &order.verify_id };
-                host.verify(&order, id).await.map(Progress::Verified)
+                host.verify(&order, id, &local_set).await.map(Progress::Verified)
             }),
         }
     }
@@ -196,6 +227,7 @@ impl<D: Disk> BackupRunner<D> {
         let found = self.running.extract_if(.., |running| running.task.number == number).next();
         let Some(running) = found else { return };
         let progress = match result {
+            Ok(Progress::Tried(both, result)) => return self.take_upload(&running, *both, result),
             Ok(progress) => progress,
             Err(error) => return self.take_failure(&running, &error),
         };
@@ -207,15 +239,8 @@ impl<D: Disk> BackupRunner<D> {
                 entry.add_set(*begun, set.unwrap_or_default(), captured);
                 self.attempts.remove(&(key, Kind::Upload));
             }
-            Progress::Uploaded(uploaded) => {
-                tracing::info!(deployment = %key.0, backup = uploaded.id, "made a backup");
-                entry.uploaded(&uploaded);
-            }
-            Progress::Spoiled => {
-                tracing::warn!(deployment = %key.0, "a local copy is damaged, and is made again");
-                entry.waiting.remove(0);
-                entry.is_due = true;
-            }
+            Progress::Tried(..) => {}
+            Progress::Sampled(damage) => entry.sampled(damage),
             Progress::Verified(id) => {
                 let request = order.verify;
                 entry.report.verification = Some(BackupVerification { request, id, failure: None });
@@ -238,12 +263,42 @@ impl<D: Disk> BackupRunner<D> {
         }
     }
 
+    fn take_upload(
+        &mut self,
+        running: &Running,
+        (before, upload): (RepositoryHealth, Upload),
+        result: Result<Option<Uploaded>, BackupError>,
+    ) {
+        let Some(entry) = self.journal.entries.get_mut(&running.key) else { return };
+        let deployment = &running.key.0;
+        entry.checked(&before, upload.health);
+        match result {
+            Ok(Some(uploaded)) => {
+                tracing::info!(%deployment, backup = uploaded.id, "made a backup");
+                entry.uploaded(&uploaded);
+                entry.report_damage(upload.damage);
+                entry.plan_sample(self.host.clock.now());
+            }
+            Ok(None) => {
+                tracing::warn!(%deployment, "a local copy is damaged, and is made again");
+                entry.waiting.remove(0);
+                entry.is_due = true;
+            }
+            Err(error) => return self.take_failure(running, &error),
+        }
+        self.attempts.remove(&(running.key.clone(), Kind::Upload));
+    }
+
     fn take_failure(&mut self, Running { key, kind, order, .. }: &Running, error: &BackupError) {
         use BackupCause::{
             CannotPause, Interrupted, Locked, NotRunning, PauseTooLong, RepositoryFull, Secret,
         };
         tracing::warn!(deployment = %key.0, work = ?kind, error = %error.failure(), "work on a backup failed");
-        let backoff = if *kind == Kind::Capture { CAPTURE_BACKOFF } else { REPOSITORY_BACKOFF };
+        let backoff = match (kind, error.cause) {
+            (Kind::Capture, _) => CAPTURE_BACKOFF,
+            (_, BackupCause::Damaged) => DAMAGED_BACKOFF,
+            _ => REPOSITORY_BACKOFF,
+        };
         let failures = self.pause(key, *kind, backoff);
         let Some(entry) = self.journal.entries.get_mut(key) else { return };
         let quiet = if *kind < Kind::Retention { QUIET_FAILURES } else { LOCKED_ATTEMPTS };
@@ -267,7 +322,9 @@ impl<D: Disk> BackupRunner<D> {
                 }
                 return;
             }
+            Kind::Sample => entry.sampled(None),
             Kind::Verify => {
+                entry.health.is_suspect |= error.cause == BackupCause::Damaged && *order.format > 0;
                 let newest = entry.report.newest.as_ref().filter(|_| order.verify_id.is_empty());
                 entry.report.verification = Some(BackupVerification {
                     request: order.verify,

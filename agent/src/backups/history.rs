@@ -28,9 +28,13 @@ impl HistoryReader {
 
     /// The complete backups of `DEPLOYMENT/CLUSTER`, the newest first.
     pub(crate) async fn list(&self, name: &str) -> Result<v1::BackupHistory, Rejection> {
-        let is_named =
-            |order: &&BackupOrder| format!("{}/{}", order.deployment, order.cluster) == name;
-        let order = storage::lock(&self.orders).iter().find(is_named).cloned();
+        let (deployment, cluster) = name.split_once('/').unwrap_or_default();
+        let mut orders = storage::lock(&self.orders).clone();
+        orders.retain(|order| order.cluster.as_str() == cluster);
+        // A deployment that was renamed or deleted has no order, but its repository may have one.
+        let order = orders.into_iter().max_by_key(|order| order.deployment.as_str() == deployment);
+        let order = order.zip(model::Name::new(deployment).ok());
+        let order = order.map(|(order, deployment)| BackupOrder { deployment, ..order });
         let order = order.ok_or_else(|| {
             Code::NoBackup.reject(format!("host {} has no backup order for {name}", self.host.name))
         })?;

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use api::schedule::CronSchedule;
 use model::retry::stable_hash;
 use model::{
-    BackupCause, BackupMethod, BackupMode, BackupOrder, BackupReport, Name, Revision, Timestamp,
+    Added, BackupCause, BackupMethod, BackupMode, BackupOrder, BackupPolicy, BackupReport,
+    DumpFiles, Name, Revision, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 use storage::codec::Versioned;
 
+use super::health::RepositoryHealth;
 use super::restore::SavedRestore;
 use super::{BackupError, Captured, ClosingRecord, LocalArchive, Uploaded};
 use crate::tasks::schedule::PlannedTimes;
@@ -74,6 +76,7 @@ pub(super) struct Entry {
     /// Whether sets were removed since the last prune.
     pub(super) needs_prune: bool,
     pub(super) pruned_at: Option<Timestamp>,
+    pub(super) health: Added<1744, RepositoryHealth>,
 }
 
 /// A complete set on this machine.
@@ -155,6 +158,7 @@ impl Entry {
             needs_retention: false,
             needs_prune: false,
             pruned_at: None,
+            health: Added::default(),
         }
     }
 
@@ -177,6 +181,7 @@ impl Entry {
         if order.repository != self.order.repository {
             self.is_due |= self.report.newest.take().is_some();
             (self.needs_retention, self.needs_prune) = (false, false);
+            (self.health, self.report.damage) = Default::default();
         }
         if order.retention != self.order.retention {
             self.clear_retention_failure();
@@ -221,7 +226,7 @@ impl Entry {
     /// Takes a new set. It replaces the waiting ones, except those with data that it lacks.
     pub(super) fn add_set(&mut self, begun: BegunCapture, name: String, captured: Captured) {
         let BegunCapture { order, number, time, next_time, host, host_key } = begun;
-        let Captured { archives, origins, paused_ms } = captured;
+        let Captured { archives, origins, paused_ms, dumped, needs_dump, omission } = captured;
         let is_other = |(volume, origin)| self.origins.get(volume).is_some_and(|own| own != origin);
         if self.copies.is_empty()
             || self.origins.is_empty() && !origins.is_empty()
@@ -232,24 +237,22 @@ impl Entry {
             self.copies.truncate(COPIES_MAX);
             self.origins.clear();
         }
-        let is_archived = |volume: &String| {
-            archives.iter().any(|own| own.archive.volume.as_ref() == Some(volume))
-        };
         let has_dump = archives.iter().any(|local| local.archive.volume.is_none());
-        let (mode, dump_application) = match &order.method {
+        let (mode, mut dump) = match &order.method {
             BackupMethod::Dump(dump) if has_dump => {
-                (BackupMode::Dump, Some(dump.application.clone()))
+                (BackupMode::Dump, Some((dump.application.clone(), dumped)))
             }
+            BackupMethod::Dump(dump) if *dump.files == DumpFiles::Live => (BackupMode::Live, None),
             BackupMethod::Dump(_) | BackupMethod::Pause => (BackupMode::Pause, None),
             BackupMethod::Live => (BackupMode::Live, None),
         };
-        let dumped = origins.keys().filter(|name| dump_application.is_some() && !is_archived(name));
+        let (dump_application, dumped_volumes) = dump.take_if(|_| needs_dump).unzip();
         let files = archives.iter().map(|local| {
             let file = local.path.file_name().unwrap_or_default().to_string_lossy();
             (file.into_owned(), local.archive.clone())
         });
         let record = ClosingRecord {
-            format: ClosingRecord::FORMAT,
+            format: BackupPolicy::TAR.max(*order.format),
             mode,
             deployment: order.deployment,
             cluster: order.cluster,
@@ -262,7 +265,9 @@ impl Entry {
             version: order.version,
             pause_ms: paused_ms,
             files: files.collect(),
-            dumped_volumes: dumped.cloned().collect(),
+            dumped_volumes: dumped_volumes.unwrap_or_default(),
+            spare_dump: dump.into(),
+            omission: omission.as_ref().map(BackupError::failure).into(),
             dump_application,
         };
         self.origins.extend(origins);
@@ -306,7 +311,11 @@ impl Entry {
         }
         self.copies.truncate(COPIES_MAX);
         self.origins.clear();
-        (self.report.newest, self.restored_id) = (None, id.to_owned());
+        // A return to data that was set aside has no id, and control goes on naming the last backup.
+        let last = self.report.newest.take().map(|backup| backup.id);
+        if let Some(id) = Some(id.to_owned()).filter(|id| !id.is_empty()).or(last) {
+            self.restored_id = id;
+        }
         self.waiting.iter_mut().for_each(|set| set.is_superseded = true);
         // Until the next backup, another restore would begin from the data that this one has replaced.
         self.is_due = true;

@@ -1,12 +1,14 @@
 //! The machine's part of backups: sets of local archives, made from volumes or a dump, and put back.
 //!
-//! `capture` copies the volumes, `pause` stops their writers meanwhile, `command` runs the programs for dumps, and
-//! `place` restores.
+//! `capture` chooses the volumes, `files` copies them, `pause` stops their writers for the last changes, and `survey`
+//! describes a folder. `command` runs the programs for dumps, and `place` restores.
 
 mod capture;
 mod command;
+mod files;
 mod pause;
 mod place;
+pub(super) mod survey;
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
@@ -21,15 +23,17 @@ use futures::future::BoxFuture;
 use model::{BackupCause, Digest, VolumeKey};
 
 use crate::backups::{
-    BackupError, CaptureMethod, CaptureRequest, Captured, DataOwner, JobProgram, LocalBackups,
-    Outcome, PlaceRequest,
+    BackupError, CaptureMethod, CaptureRequest, Captured, DataOwner, InPlace, JobProgram,
+    LocalArchive, LocalBackups, Outcome, PlaceRequest, PutBackRequest,
 };
 use crate::drivers::guarded::{GuardedConfig, GuardedDriver};
 use crate::host_files::blocking;
-use crate::volumes::{Temporary, VolumeError, VolumeStore, inventory, layout};
+use crate::volumes::{Temporary, VolumeError, VolumeStore, copy::Stamps, inventory, layout};
 
 /// Bytes in one read or write of an archive.
 const PART_BYTES: usize = 256 << 10;
+/// Most folders of a volume that an upload reads in place. Each takes a mount.
+const IN_PLACE_MAX: usize = 4_096;
 
 /// The backups of the volumes in an agent's folder. Clones share their state.
 #[derive(Clone)]
@@ -38,8 +42,16 @@ pub struct DiskBackups {
     /// The program to run as `guard --join`.
     program: PathBuf,
     pause_ms_max: u64,
-    /// The last pause that was in vain, by the folder of its deployment and cluster.
-    setbacks: Arc<Mutex<BTreeMap<PathBuf, pause::Setback>>>,
+    /// The last pause that was in vain, by the folder of its deployment and cluster, and its number of volumes.
+    setbacks: Arc<Mutex<BTreeMap<(PathBuf, usize), pause::Setback>>>,
+    /// By the folder of the copy.
+    originals: Arc<Mutex<BTreeMap<PathBuf, Arc<Original>>>>,
+}
+
+/// A volume as it was when it was copied.
+struct Original {
+    volume: PathBuf,
+    stamps: Stamps,
 }
 
 /// Tells work on another thread whether its result is still awaited.
@@ -112,7 +124,7 @@ impl DiskBackups {
 
     fn new(store: Arc<VolumeStore>, config: &GuardedConfig) -> Self {
         let (program, pause_ms_max) = (config.program.clone(), config.pause_ms_max);
-        Self { store, program, pause_ms_max, setbacks: Arc::default() }
+        Self { store, program, pause_ms_max, setbacks: Arc::default(), originals: Arc::default() }
     }
 
     /// Runs blocking work on another thread.
@@ -165,12 +177,12 @@ impl DiskBackups {
         let name = request.set.clone();
         let set = self.run(move |own, _| own.new_set(&name)).await?;
         let dump = match &request.method {
-            CaptureMethod::Dump(program)
+            CaptureMethod::Dump(program, _)
                 if self.count_jobs(&request.owner, program).await? == 1 =>
             {
                 Some(self.dump(&request.owner, program, &set.0).await?)
             }
-            CaptureMethod::Dump(_) | CaptureMethod::Pause | CaptureMethod::Live => None,
+            CaptureMethod::Dump(..) | CaptureMethod::Pause | CaptureMethod::Live => None,
         };
         let copy = move |own: &Self, caller: &Caller| {
             own.complete_set(&request, dump, &set.0, caller).map(|captured| (captured, set))
@@ -190,14 +202,37 @@ impl LocalBackups for DiskBackups {
         let set = set.to_owned();
         let stage = move |own: &Self, _: &Caller| {
             let set = own.new_set(&set)?;
-            own.check_space(bytes.saturating_mul(2), 0).map(|()| set.keep())
+            own.check_space(bytes, 0).map(|()| set.keep())
         };
         self.run(stage).boxed()
     }
 
-    fn digest<'a>(&'a self, path: &'a Path) -> Outcome<'a, Digest> {
-        let path = path.to_owned();
-        self.run(move |_, caller| Ok(measure(&path, caller)?.1)).boxed()
+    fn is_intact<'a>(&'a self, local: &'a LocalArchive) -> BoxFuture<'a, bool> {
+        let LocalArchive { archive, path, live } = local.clone();
+        let look = move |_: &Self, caller: &Caller| {
+            Ok(match live.0 {
+                Some((volume, origin)) => path.exists() && capture::origin_of(&volume)? == origin,
+                None if *archive.is_folder => survey::Survey::of(&path)?.digest() == archive.digest,
+                None => measure(&path, caller)?.1 == archive.digest,
+            })
+        };
+        self.run(look).map(|found| found == Ok(true)).boxed()
+    }
+
+    fn in_place<'a>(&'a self, local: &'a LocalArchive) -> BoxFuture<'a, Option<InPlace>> {
+        let copy = local.path.clone();
+        async move {
+            if let Some((volume, _)) = local.live.0.clone() {
+                return Some(InPlace { volume, copy, folders: vec![PathBuf::new()] });
+            }
+            let original = storage::lock(&self.originals).get(&copy)?.clone();
+            let volume = original.volume.clone();
+            let unchanged = blocking(move || original.stamps.unchanged_folders(&original.volume));
+            let mut folders = unchanged.await.ok().filter(|folders| !folders.is_empty())?;
+            folders.truncate(IN_PLACE_MAX);
+            Some(InPlace { volume, copy, folders })
+        }
+        .boxed()
     }
 
     fn sets(&self) -> BoxFuture<'_, Vec<String>> {
@@ -211,8 +246,17 @@ impl LocalBackups for DiskBackups {
     fn discard<'a>(&'a self, set: &'a str) -> BoxFuture<'a, ()> {
         let name = set.to_owned();
         async move {
-            let remove =
-                self.run(move |own, _| Ok(guard::files::remove_tree(&own.folder_of_set(&name)?)?));
+            let remove = self.run(move |own, _| {
+                let folder = own.folder_of_set(&name)?;
+                storage::lock(&own.originals).retain(|copy, _| !copy.starts_with(&folder));
+                if !own.store.settle_all() {
+                    return Err(BackupError::new(
+                        BackupCause::Disk,
+                        "an exchange still needs them",
+                    ));
+                }
+                Ok(guard::files::remove_tree(&folder)?)
+            });
             if let Err(error) = remove.await {
                 tracing::warn!(set, %error, "could not remove the local archives of a backup");
             }
@@ -223,6 +267,11 @@ impl LocalBackups for DiskBackups {
     fn place<'a>(&'a self, request: &'a PlaceRequest) -> Outcome<'a, ()> {
         let request = request.clone();
         self.run(move |own, caller| own.put_in_place(&request, caller)).boxed()
+    }
+
+    fn put_back<'a>(&'a self, request: &'a PutBackRequest) -> Outcome<'a, ()> {
+        let request = request.clone();
+        self.run(move |own, _| own.put_kept_back(&request)).boxed()
     }
 
     fn has_files<'a>(&'a self, owner: &'a DataOwner, volumes: &'a [String]) -> Outcome<'a, bool> {

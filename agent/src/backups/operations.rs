@@ -1,4 +1,4 @@
-//! The work on repositories that runs beside the agent's loop: uploads, retention, verification and listing.
+//! The work on repositories that runs beside the agent's loop: retention, verification and listing.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,14 +6,11 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use identity::{Mask, Secret};
-use model::{BackupCause, BackupOrder, Clock, Name, PlantedBug, Retention};
+use model::{BackupCause, BackupOrder, Clock, Name, Retention};
 
-use super::journal::WaitingSet;
+use super::restore::load_program;
 use super::retention::{Scope, expired};
-use super::{
-    Archive, BackupError, BackupParts, ClosingRecord, DataOwner, LocalArchive, NewSet,
-    RepositoryAccess, Uploaded,
-};
+use super::{Archive, BackupError, BackupParts, ClosingRecord, DataOwner, RepositoryAccess};
 
 /// Most characters of an error that control gets.
 const MESSAGE_CHARS_MAX: usize = 250;
@@ -83,34 +80,6 @@ impl BackupHost {
         })
     }
 
-    /// Whether local archives still have their digests.
-    pub(super) async fn are_intact(&self, archives: &[LocalArchive]) -> bool {
-        for local in archives {
-            if self.parts.local.digest(&local.path).await != Ok(local.archive.digest) {
-                return false;
-            }
-        }
-        true
-    }
-
-    pub(super) async fn upload(
-        &self,
-        order: &BackupOrder,
-        set: &WaitingSet,
-    ) -> Result<Uploaded, BackupError> {
-        let new = NewSet {
-            files: set.archives.iter().map(|local| local.path.clone()).collect(),
-            tags: vec![ClosingRecord::tag(&order.deployment)],
-            record: serde_json::to_string(&set.record)
-                .map_err(|error| BackupError::new(BackupCause::Other, error.to_string()))?,
-        };
-        let saved = self.parts.repositories.save(&self.access(order).await?, &new).await;
-        if saved.is_err() && PlantedBug::ReportUnfinishedBackup.is_planted() {
-            return Ok(Uploaded { id: set.name.clone(), added_bytes: 0 });
-        }
-        saved
-    }
-
     /// Removes the sets that have expired. Returns whether there were any.
     pub(super) async fn apply_retention(
         &self,
@@ -140,23 +109,30 @@ impl BackupHost {
         Ok(all)
     }
 
-    /// Reads the backup with this id back, or the newest if it is empty. Returns its id.
+    /// Downloads the backup with this id, or the newest if it is empty, into a local set as a restore would. Without ample
+    /// room it only reads the backup. Returns its id.
     pub(super) async fn verify(
         &self,
         order: &BackupOrder,
         id: &str,
+        set: &str,
     ) -> Result<String, BackupError> {
         let mut all = self.backups(order).await?.into_iter();
         let (id, record) =
             all.find(|(own, _)| id.is_empty() || own == id).ok_or_else(|| not_found(id))?;
         let access = self.access(order).await?;
         for (file, archive) in &record.files {
-            self.download(&access, &id, file, archive, None).await?;
+            let folder = self.parts.local.stage(set, archive.bytes.saturating_mul(2)).await.ok();
+            let to = folder.map(|folder| folder.join("0"));
+            while !self.download(&access, &id, file, archive, to.as_deref()).await? {}
+        }
+        if record.dump_application.is_some() {
+            load_program(order, &record)?;
         }
         Ok(id)
     }
 
-    /// Reads one file of a backup, and compares it with the closing record.
+    /// Reads one file of a backup, and compares it with the closing record. Returns whether it is complete.
     pub(super) async fn download(
         &self,
         access: &RepositoryAccess,
@@ -164,13 +140,15 @@ impl BackupHost {
         file: &str,
         archive: &Archive,
         to: Option<&Path>,
-    ) -> Result<(), BackupError> {
-        let error =
-            match self.parts.repositories.download(access, id, file, archive.bytes, to).await {
-                Ok(digest) if digest == archive.digest => return Ok(()),
-                Ok(_) => BackupError::new(BackupCause::Damaged, "its digest differs"),
-                Err(error) => error,
-            };
+    ) -> Result<bool, BackupError> {
+        let error = match self.parts.repositories.download(access, id, (file, archive), to).await {
+            Ok(None) => return Ok(false),
+            Ok(Some(digest)) if [digest, Archive::UNKNOWN].contains(&archive.digest) => {
+                return Ok(true);
+            }
+            Ok(Some(_)) => BackupError::new(BackupCause::Damaged, "its digest differs"),
+            Err(error) => error,
+        };
         Err(BackupError::new(error.cause, format!("{file} of backup {id}: {error}")))
     }
 }

@@ -1,13 +1,16 @@
 //! The I/O of backups, as two traits: the files of this machine, and the repository. The simulation has its own
 //! implementations, so paths are opaque to everything else.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use identity::Secret;
-use model::{BackupCause, BackupFailure, DataMark, Digest, DriverKind, Name, Revision};
+use model::{
+    Added, BackupCause, BackupFailure, DataMark, Digest, DriverKind, DumpFiles, Name, Revision,
+};
+pub use restic::{Damage, Depth, InPlace};
 
 /// The parts with which an agent makes and restores backups.
 #[derive(Clone)]
@@ -72,8 +75,8 @@ pub enum CaptureMethod {
     Pause,
     /// Copy the volumes while their users run.
     Live,
-    /// Keep the output of a command.
-    Dump(JobProgram),
+    /// Keep the output of a command, and save the files beside it in this way.
+    Dump(JobProgram, DumpFiles),
 }
 
 /// A request for local archives.
@@ -89,23 +92,33 @@ pub struct CaptureRequest {
     pub required: Vec<String>,
     /// Whether an operator has asked for it. Jobs are then paused although the last pause was in vain.
     pub is_requested: bool,
+    /// Whether volumes are saved as folders, and not as tar files.
+    pub has_folders: bool,
 }
 
-/// The archive of a volume, or a dump.
+/// The tar file or the folder of a volume, or a dump.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Archive {
     /// The volume, as `DEPLOYMENT/CLUSTER/NAME`; `None` for a dump.
     pub volume: Option<String>,
-    /// Its size.
+    /// Its size. In a folder, the holes of files do not count.
     pub bytes: u64,
     /// Whether the volume has no files.
     pub is_empty: bool,
-    /// The digest of its bytes.
+    /// The digest of its bytes. That of a folder covers only its size, because restic checks the files.
     pub digest: Digest,
     /// The volume's mark.
     pub mark: DataMark,
     /// The driver of the job that owns a data folder.
     pub driver: Option<DriverKind>,
+    /// Whether it is a folder.
+    #[serde(default)]
+    pub is_folder: Added<1740, bool>,
+}
+
+impl Archive {
+    /// The digest of a volume that restic has read while its jobs ran.
+    pub(super) const UNKNOWN: Digest = Digest([0; 32]);
 }
 
 /// An archive on this machine.
@@ -113,12 +126,14 @@ pub struct Archive {
 pub struct LocalArchive {
     /// Its description.
     pub archive: Archive,
-    /// Its file, whose name people see in the repository.
+    /// Its file or folder, whose name people see in the repository. A download has a folder for each volume.
     pub path: PathBuf,
+    /// The volume that the upload reads in place of an empty folder, with its origin.
+    pub live: Added<1741, Option<(PathBuf, String)>>,
 }
 
 /// A complete set of local archives, which survives a power cut.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Captured {
     /// At least one archive.
     pub archives: Vec<LocalArchive>,
@@ -127,6 +142,12 @@ pub struct Captured {
     pub origins: BTreeMap<String, String>,
     /// The length of the pause.
     pub paused_ms: u64,
+    /// The volumes whose data the dump has too.
+    pub dumped: Vec<String>,
+    /// Whether a restore has to load the dump, because the archives do not have all its data from one instant.
+    pub needs_dump: bool,
+    /// The reason why files beside the dump are missing.
+    pub omission: Option<BackupError>,
 }
 
 /// A request to replace volumes with downloaded archives.
@@ -144,17 +165,41 @@ pub struct PlaceRequest {
     pub overwrite: bool,
 }
 
+/// A request to replace volumes with data that a restore has set aside.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PutBackRequest {
+    /// The deployment.
+    pub owner: DataOwner,
+    /// The revision of the order.
+    pub revision: Revision,
+    /// The volumes.
+    pub volumes: Vec<String>,
+    /// The data to put back.
+    pub data: KeptData,
+}
+
+/// Data that a restore has set aside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeptData {
+    /// That of the earlier restore of this revision.
+    Earlier(Revision),
+    /// That of this order, if it was placed. The present data is kept under the name of this revision, or else deleted.
+    Undo(Option<Revision>),
+}
+
 /// The volumes of this machine, and its sets of local archives.
 pub trait LocalBackups: Send + Sync + 'static {
     /// Writes a new set. A failure leaves nothing.
     fn capture<'a>(&'a self, request: &'a CaptureRequest) -> Outcome<'a, Captured>;
 
-    /// Creates an empty set for downloads and returns its folder, if the disk has room for these bytes of archives and
-    /// for unpacking them.
+    /// Creates an empty set for downloads and returns its folder, if the disk has room for these bytes.
     fn stage<'a>(&'a self, set: &'a str, bytes: u64) -> Outcome<'a, PathBuf>;
 
-    /// The digest of a local archive as it is now.
-    fn digest<'a>(&'a self, path: &'a Path) -> Outcome<'a, Digest>;
+    /// Whether a local archive is as it was written.
+    fn is_intact<'a>(&'a self, local: &'a LocalArchive) -> BoxFuture<'a, bool>;
+
+    /// The folders of a volume that an upload can read in place of those of its archive, as of now.
+    fn in_place<'a>(&'a self, local: &'a LocalArchive) -> BoxFuture<'a, Option<InPlace>>;
 
     /// The names of all sets, complete or not.
     fn sets(&self) -> BoxFuture<'_, Vec<String>>;
@@ -164,6 +209,9 @@ pub trait LocalBackups: Send + Sync + 'static {
 
     /// Replaces all volumes or none, also across a power cut. Changes nothing if this revision was placed before.
     fn place<'a>(&'a self, request: &'a PlaceRequest) -> Outcome<'a, ()>;
+
+    /// Like [`Self::place`], with data that is on this machine.
+    fn put_back<'a>(&'a self, request: &'a PutBackRequest) -> Outcome<'a, ()>;
 
     /// Whether one of these volumes has files.
     fn has_files<'a>(&'a self, owner: &'a DataOwner, volumes: &'a [String]) -> Outcome<'a, bool>;
@@ -214,10 +262,14 @@ pub struct StoredSet {
 pub struct NewSet {
     /// Local archives in one folder. They keep their file names.
     pub files: Vec<PathBuf>,
+    /// Their size.
+    pub bytes: u64,
+    /// See [`LocalBackups::in_place`].
+    pub in_place: Vec<InPlace>,
     /// Its tags.
     pub tags: Vec<String>,
-    /// Its closing record.
-    pub record: String,
+    /// Whether the repository is known to have had backups, so that it must not be created.
+    pub must_exist: bool,
 }
 
 /// The result of an upload.
@@ -229,24 +281,53 @@ pub struct Uploaded {
     pub added_bytes: u64,
 }
 
+/// The ids of files in a repository that hold data.
+pub type Packs = BTreeSet<String>;
+
 /// Opens repositories. Each call fails after a time of silence, and deals with stale locks itself.
 pub trait BackupRepositories: Send + Sync + 'static {
-    /// Stores the files, and then the closing record. Creates the repository unless it exists.
+    /// Stores the files of a set, which is incomplete until it is closed.
     fn save<'a>(&'a self, access: &'a RepositoryAccess, set: &'a NewSet) -> Outcome<'a, Uploaded>;
+
+    /// Completes a set with its closing record.
+    fn close<'a>(
+        &'a self,
+        access: &'a RepositoryAccess,
+        id: &'a str,
+        record: &'a str,
+    ) -> Outcome<'a, ()>;
+
+    /// Looks for damage.
+    fn check<'a>(
+        &'a self,
+        access: &'a RepositoryAccess,
+        depth: Depth,
+    ) -> Outcome<'a, Option<Damage>>;
+
+    /// Keeps later sets from building on absent packs, or on these corrupt ones. Returns those for which that fails.
+    fn repair<'a>(&'a self, access: &'a RepositoryAccess, corrupt: &'a Packs)
+    -> Outcome<'a, Packs>;
+
+    /// Whether a set needs data from one of these packs.
+    fn needs_packs<'a>(
+        &'a self,
+        access: &'a RepositoryAccess,
+        id: &'a str,
+        packs: &'a Packs,
+    ) -> Outcome<'a, bool>;
 
     /// All sets that muster has written. Fails if the repository does not exist.
     fn list<'a>(&'a self, access: &'a RepositoryAccess) -> Outcome<'a, Vec<StoredSet>>;
 
-    /// Reads a file of a set, writes it durably to `to` if that is given, and returns its digest. A file with more
-    /// than `bytes_max` bytes counts as damaged.
+    /// Reads an archive of a set, and returns its digest; `None` if it has got further, and has to be called again. With
+    /// `to` it durably writes a dump as that file, and a volume as that folder.
     fn download<'a>(
         &'a self,
         access: &'a RepositoryAccess,
         id: &'a str,
-        file: &'a str,
-        bytes_max: u64,
+        file: (&'a str, &'a Archive),
         to: Option<&'a Path>,
-    ) -> Outcome<'a, Digest>;
+    ) -> Outcome<'a, Option<Digest>>;
 
     /// Removes sets.
     fn forget<'a>(&'a self, access: &'a RepositoryAccess, ids: &'a [String]) -> Outcome<'a, ()>;

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use model::{
-    BackedUpVolume, Backup, BackupMode, DataMark, Name, Timestamp, Version, VolumeId, VolumeKey,
+    Added, BackedUpVolume, Backup, BackupFailure, BackupMode, BackupPolicy, DataMark, Name,
+    Timestamp, Version, VolumeId, VolumeKey,
 };
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +13,7 @@ use super::{Archive, StoredSet};
 /// The description of a complete backup. Repositories have it as JSON, and the journal by the order of its fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClosingRecord {
-    /// [`Self::FORMAT`]. Agents neither restore nor remove a backup of another format.
+    /// See [`BackupPolicy::format`]. Agents neither restore nor remove a backup of a format that they do not know.
     pub format: u32,
     /// The deployment.
     pub deployment: Name,
@@ -38,21 +39,37 @@ pub struct ClosingRecord {
     pub pause_ms: u64,
     /// Its archives, by their file names.
     pub files: BTreeMap<String, Archive>,
-    /// The application that wrote its dump.
+    /// The application into which a restore loads its dump.
     pub dump_application: Option<Name>,
-    /// The volumes that its dump stands for.
+    /// The volumes that this dump stands for, also if the backup has their files.
     pub dumped_volumes: Vec<String>,
+    /// The same two for a dump that a restore loads only on request, because the files are of one instant.
+    #[serde(default)]
+    pub spare_dump: Added<1742, Option<(Name, Vec<String>)>>,
+    /// See [`Backup::omission`].
+    #[serde(default)]
+    pub omission: Added<1743, Option<BackupFailure>>,
 }
 
 impl ClosingRecord {
-    /// The format that this release writes and reads.
-    pub const FORMAT: u32 = 1;
-
     /// The record of a set, if it is a complete backup of this deployment.
     pub(super) fn of(set: &StoredSet, deployment: &Name) -> Option<Self> {
         let record: Self = serde_json::from_str(set.record.as_ref()?).ok()?;
-        let is_usable = record.format == Self::FORMAT && !record.files.is_empty();
+        let is_usable = (BackupPolicy::TAR..=BackupPolicy::FOLDERS).contains(&record.format)
+            && !record.files.is_empty();
         (is_usable && record.deployment == *deployment).then_some(record)
+    }
+
+    /// The record with only the archives that a restore needs.
+    pub(super) fn for_restore(mut self, uses_dump: bool) -> Self {
+        if let Some((application, volumes)) = self.spare_dump.0.take().filter(|_| uses_dump) {
+            (self.dump_application, self.dumped_volumes) = (Some(application), volumes);
+        }
+        self.files.retain(|_, archive| match &archive.volume {
+            Some(volume) => !self.dumped_volumes.contains(volume),
+            None => self.dump_application.is_some(),
+        });
+        self
     }
 
     /// The tag of a deployment's sets.
@@ -93,7 +110,14 @@ impl ClosingRecord {
             .files
             .values()
             .filter_map(|archive| Some((archive.volume.as_ref()?, archive.bytes, archive.mark)));
-        let dumped = self.dumped_volumes.iter().map(|name| (name, 0, DataMark::default()));
+        let has_no_files = |name: &&String| {
+            self.files.values().all(|archive| archive.volume.as_ref() != Some(*name))
+        };
+        let dumped = self
+            .dumped_volumes
+            .iter()
+            .filter(has_no_files)
+            .map(|name| (name, 0, DataMark::default()));
         let volumes = archived.chain(dumped).filter_map(|(name, size_bytes, mark)| {
             Some(BackedUpVolume { id: self.volume_id(name)?, size_bytes, mark })
         });
@@ -109,6 +133,8 @@ impl ClosingRecord {
             volumes: volumes.collect(),
             version: self.version.clone(),
             repository: repository.to_owned(),
+            has_folders: (self.format == BackupPolicy::FOLDERS).into(),
+            omission: self.omission.0.clone().into(),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Opens real repositories with the restic program, and checks that this host allows a folder.
 
+mod download;
+
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -9,11 +11,11 @@ use artifact::Hasher;
 use identity::{RotatingCertificate, Secret};
 use model::{BackupCause, Digest, RepositoryAddress};
 use restic::{Kind, Repository, Settings};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
+use super::local::survey::Notes;
 use super::{
-    BackupError, BackupParts, BackupRepositories, DiskBackups, NewSet, Outcome, RepositoryAccess,
-    StoredSet, Uploaded,
+    Archive, BackupError, BackupParts, BackupRepositories, Damage, Depth, DiskBackups, NewSet,
+    Outcome, Packs, RepositoryAccess, StoredSet, Uploaded,
 };
 use crate::config::AgentConfig;
 use crate::host::{interpreters::find_program, mounts::check_folder};
@@ -21,7 +23,6 @@ use crate::host_files::blocking;
 use crate::volumes::spare_bytes_at;
 
 const PROGRAM: &str = "restic";
-const PART_BYTES: usize = 256 << 10;
 
 /// The restic program in the agent's `PATH`.
 pub fn find_restic() -> Option<PathBuf> {
@@ -104,18 +105,55 @@ impl BackupRepositories for ResticRepositories {
             let folder = set.files.first().and_then(|file| file.parent()).unwrap_or(&self.data);
             let names =
                 set.files.iter().filter_map(|file| Some(file.file_name()?.to_str()?.to_owned()));
-            let names: Vec<String> = names.collect();
-            let new =
-                restic::NewSet { folder, names: &names, tags: &set.tags, record: &set.record };
+            let mut names: Vec<String> = names.collect();
+            let notes = Vec::from_iter(names.iter().map(|name| Notes::file_name(name)));
+            names.extend(notes.into_iter().filter(|name| folder.join(name).exists()));
             let repository = self.open(access).await?;
             if access.address.starts_with('/') {
-                let (data, to, files) =
-                    (self.data.clone(), PathBuf::from(&access.address), set.files.clone());
-                blocking(move || Ok(check_room(&data, &to, &files))).await??;
+                let (data, to, bytes) =
+                    (self.data.clone(), PathBuf::from(&access.address), set.bytes);
+                blocking(move || Ok(check_room(&data, &to, bytes))).await??;
             }
-            let saved = repository.save(new).await?;
+            let NewSet { tags, in_place, must_exist, .. } = set;
+            let files =
+                restic::NewFiles { folder, names: &names, tags, in_place, must_exist: *must_exist };
+            let saved = repository.save_files(files).await?;
             Ok(Uploaded { id: saved.id, added_bytes: saved.bytes_added })
         })
+    }
+
+    fn close<'a>(
+        &'a self,
+        access: &'a RepositoryAccess,
+        id: &'a str,
+        record: &'a str,
+    ) -> Outcome<'a, ()> {
+        Box::pin(async move { Ok(self.open(access).await?.close(id, record).await?) })
+    }
+
+    fn check<'a>(
+        &'a self,
+        access: &'a RepositoryAccess,
+        depth: Depth,
+    ) -> Outcome<'a, Option<Damage>> {
+        Box::pin(async move { Ok(self.open(access).await?.check(depth).await?) })
+    }
+
+    fn repair<'a>(
+        &'a self,
+        access: &'a RepositoryAccess,
+        corrupt: &'a Packs,
+    ) -> Outcome<'a, Packs> {
+        Box::pin(async move { Ok(self.open(access).await?.repair(corrupt).await?) })
+    }
+
+    fn needs_packs<'a>(
+        &'a self,
+        access: &'a RepositoryAccess,
+        id: &'a str,
+        packs: &'a Packs,
+    ) -> Outcome<'a, bool> {
+        Box::pin(async move { Ok(self.open(access).await?.needs_packs(id, packs).await?) })
     }
 
     fn list<'a>(&'a self, access: &'a RepositoryAccess) -> Outcome<'a, Vec<StoredSet>> {
@@ -134,19 +172,12 @@ impl BackupRepositories for ResticRepositories {
         &'a self,
         access: &'a RepositoryAccess,
         id: &'a str,
-        file: &'a str,
-        bytes_max: u64,
+        (name, archive): (&'a str, &'a Archive),
         to: Option<&'a Path>,
-    ) -> Outcome<'a, Digest> {
+    ) -> Outcome<'a, Option<Digest>> {
         Box::pin(async move {
-            let repository = self.open(access).await?;
-            let (mut sent, received) = tokio::io::duplex(PART_BYTES);
-            let read =
-                async move { Ok::<_, BackupError>(repository.read(id, file, &mut sent).await?) };
-            // The receiver comes first: when it fails, restic only sees a closed pipe.
-            let (digest, _) =
-                futures::future::try_join(receive(received, bytes_max, to), read).await?;
-            Ok(digest)
+            let repository = &*self.open(access).await?;
+            download::Download { repository, id, name, archive }.run(to).await
         })
     }
 
@@ -157,37 +188,6 @@ impl BackupRepositories for ResticRepositories {
     fn prune<'a>(&'a self, access: &'a RepositoryAccess) -> Outcome<'a, ()> {
         Box::pin(async move { Ok(self.open(access).await?.prune().await?) })
     }
-}
-
-async fn receive(
-    mut from: DuplexStream,
-    bytes_max: u64,
-    to: Option<&Path>,
-) -> Result<Digest, BackupError> {
-    let mut file = match to {
-        Some(path) => Some(tokio::fs::File::create(path).await?),
-        None => None,
-    };
-    let (mut hasher, mut part) = (Hasher::new(), vec![0; PART_BYTES]);
-    while let count @ 1.. = from.read(&mut part).await? {
-        hasher.update(&part[..count]);
-        if hasher.length_bytes() > bytes_max {
-            return Err(BackupError::new(
-                BackupCause::Damaged,
-                "a file is longer than its record says",
-            ));
-        }
-        if let Some(file) = &mut file {
-            file.write_all(&part[..count]).await?;
-        }
-        // The lease is renewed on this thread.
-        tokio::task::yield_now().await;
-    }
-    if let Some(file) = &mut file {
-        file.flush().await?;
-        file.sync_all().await?;
-    }
-    Ok(Digest(*hasher.finish().as_bytes()))
 }
 
 /// The allowed folder that has the repository, which has to be on a mounted disk. Containers may write there too, so a link on the
@@ -224,14 +224,13 @@ fn check_repository(
     Ok(top)
 }
 
-/// Fails if a repository shares its disk with the system or the volumes, and these files might fill that.
-fn check_room(data: &Path, folder: &Path, files: &[PathBuf]) -> Result<(), BackupError> {
+/// Fails if a repository shares its disk with the system or the volumes, and these bytes might fill that.
+fn check_room(data: &Path, folder: &Path, bytes: u64) -> Result<(), BackupError> {
     let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
     let existing = folder.ancestors().find(|above| above.exists()).unwrap_or(folder);
     if ![Path::new("/"), data, &data.join("data")].map(device).contains(&device(existing)) {
         return Ok(());
     }
-    let bytes: u64 = files.iter().filter_map(|file| Some(file.metadata().ok()?.len())).sum();
     let spare = spare_bytes_at(existing)?;
     if bytes <= spare {
         return Ok(());
@@ -271,11 +270,10 @@ mod tests {
     #[test]
     fn repository_on_the_agents_disk_must_not_fill_it() {
         let root = tempfile::tempdir().unwrap();
-        let (files, folder) = ([root.path().join("data.tar")], root.path().join("backups/north"));
-        let file = fs::File::create(&files[0]).unwrap();
-        assert_eq!(check_room(root.path(), &folder, &files), Ok(()));
-        file.set_len(spare_bytes_at(root.path()).unwrap() * 2 + (1 << 30)).unwrap();
-        let error = check_room(root.path(), &folder, &files).unwrap_err();
+        let folder = root.path().join("backups/north");
+        assert_eq!(check_room(root.path(), &folder, 0), Ok(()));
+        let bytes = spare_bytes_at(root.path()).unwrap() * 2 + (1 << 30);
+        let error = check_room(root.path(), &folder, bytes).unwrap_err();
         assert_eq!(error.cause, BackupCause::RepositoryFull);
     }
 

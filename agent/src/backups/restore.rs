@@ -1,21 +1,18 @@
-//! The steps of a restore: download and check a backup, put it in place, and load its dump.
+//! The durable progress of a restore, and its next step. `steps` carries them out.
 //!
 //! Each step may be repeated after a kill, except the load: the journal notes its beginning first.
+
+mod steps;
 
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use api::v1::{self, RestoreStep, restore_report::State};
-use model::{BackupCause, BackupMethod, BackupOrder, Revision, Slot, VolumeId};
+use model::{BackupCause, Revision};
 use serde::{Deserialize, Serialize};
 
-use super::operations::{BackupHost, not_found};
-use super::{
-    Archive, BackupError, ClosingRecord, JobProgram, LocalArchive, PlaceRequest, RepositoryAccess,
-};
-
-/// Interval at which the job of a dump is asked whether it is ready.
-const READY_EVERY: Duration = Duration::from_secs(2);
+pub(super) use self::steps::load_program;
+use super::{BackupError, BackupHost, ClosingRecord, KeptData, LocalArchive};
 
 /// The progress of a deployment's last restore.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -43,6 +40,9 @@ pub(super) enum Stage {
     Loading,
     /// The load has failed for this reason. A second one would meet half of the first.
     Broken(String),
+    /// The earlier data is back.
+    #[serde(serialize_with = "model::added_variant::<17, _>")]
+    Undone,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -67,11 +67,12 @@ pub(super) enum Step {
     Choose,
     /// See whether the repository answers again, so that a failure does not stand for the hours of a download.
     Reconnect,
-    /// Download one file, so that a broken link costs only that one.
+    /// Download one archive, or a further part of it.
     Download,
     Place,
     AwaitJob,
     Load,
+    Undo,
 }
 
 impl SavedRestore {
@@ -116,10 +117,29 @@ impl SavedRestore {
         (self.done_id, self.stage, self.downloads) = (self.id, Stage::Untouched, None);
     }
 
+    pub(super) fn undo(&mut self) {
+        (self.done_id, self.stage, self.downloads) =
+            (self.done_id.max(self.id), Stage::Undone, None);
+    }
+
+    /// The data that this step of an order puts back, if it needs no backup.
+    pub(super) fn kept_data(&self, order: &v1::RestoreOrder, step: Step) -> Option<KeptData> {
+        let kept = (order.kept > 0).then_some(Revision(order.kept));
+        if step != Step::Undo {
+            return kept.map(KeptData::Earlier);
+        }
+        // If the order has ended once, which forgets its backup, jobs may have written to the present data.
+        let written = self.chosen.is_none().then_some(Revision(order.id + 1));
+        Some(KeptData::Undo(kept.or(written)))
+    }
+
     /// The step that the order allows next.
     pub(super) fn next_step(&self, order: &v1::RestoreOrder) -> Option<Step> {
         match (&self.stage, order.step()) {
+            (Stage::Undone, _) => None,
+            (_, RestoreStep::Undo) => Some(Step::Undo),
             _ if !self.is_open() => None,
+            (_, step) if order.kept > 0 => (step == RestoreStep::Exchange).then_some(Step::Place),
             (Stage::Loading | Stage::Broken(_), _) => None,
             _ if self.downloads.is_none() => Some(Step::Choose),
             _ if !self.is_downloaded() => Some(Step::Download),
@@ -137,6 +157,8 @@ impl SavedRestore {
         failure: Option<&BackupError>,
     ) -> Option<v1::RestoreReport> {
         let (state, message) = match (&self.stage, failure) {
+            (Stage::Undone, _) => (State::Undone, String::new()),
+            _ if order.step() == RestoreStep::Undo => (State::Failed, with_remedy(failure?)),
             _ if !self.is_open() => (State::Done, String::new()),
             // A control plane that was restored does not know that the volumes have changed.
             (stage, _) if *stage != Stage::Untouched && order.step() == RestoreStep::Fetch => {
@@ -180,158 +202,5 @@ fn with_remedy(error: &BackupError) -> String {
         BackupCause::Damaged => format!("{failure}; `muster backup list` shows the other backups"),
         BackupCause::NoSpace => format!("{error}; make room on the host's disk"),
         cause => format!("{failure}; {}", cause.remedy()),
-    }
-}
-
-/// Finds the backup of an order. It is never older than the one that control names, and never of another copy.
-pub(super) fn choose(
-    newest_first: Vec<(String, ClosingRecord)>,
-    order: &v1::RestoreOrder,
-) -> Result<Chosen, BackupError> {
-    // In later steps control has already checked the named one.
-    let may_be_newer = order.step() == RestoreStep::Fetch;
-    let found = newest_first.into_iter().find(|(id, record)| {
-        *id == order.backup
-            || may_be_newer && record.copy == order.copy && record.number >= order.number
-    });
-    found.map(|(id, record)| Chosen { id, record }).ok_or_else(|| not_found(&order.backup))
-}
-
-fn whole_name(order: &v1::RestoreOrder, name: &str) -> String {
-    format!("{}/{}/{name}", order.deployment, order.cluster)
-}
-
-fn load_program(policy: &BackupOrder, record: &ClosingRecord) -> Result<JobProgram, BackupError> {
-    match &policy.method {
-        BackupMethod::Dump(dump) if record.dump_application.as_ref() == Some(&dump.application) => {
-            Ok(JobProgram {
-                application: record.dump_application.clone(),
-                command: dump.load.clone(),
-            })
-        }
-        _ => {
-            let message =
-                "the backup is a dump, and the policy has no load command for its application";
-            Err(BackupError::new(BackupCause::Command, message))
-        }
-    }
-}
-
-impl BackupHost {
-    /// The name that a volume of a record has on this host, without deployment and cluster.
-    fn name_here(&self, record: &ClosingRecord, name: &str) -> Option<String> {
-        let mut id = record.volume_id(name)?;
-        if let VolumeId::OfJob { slot: Slot::Host(host), .. } = &mut id
-            && *host == record.host
-        {
-            *host = self.name.clone();
-        }
-        Some(id.to_string())
-    }
-
-    /// Chooses the backup unless that is done, and creates the local set for it.
-    pub(super) async fn prepare(
-        &self,
-        policy: &BackupOrder,
-        order: &v1::RestoreOrder,
-        chosen: Option<Chosen>,
-        set: String,
-    ) -> Result<(Chosen, Downloads), BackupError> {
-        let local = &self.parts.local;
-        let volumes: Vec<_> = order.volumes.iter().map(|name| whole_name(order, name)).collect();
-        if order.step() == RestoreStep::Fetch
-            && !order.overwrite
-            && local.has_files(&self.owner(policy), &volumes).await?
-        {
-            return Err(BackupError::new(BackupCause::NotEmpty, "a volume has files on this host"));
-        }
-        let chosen = match chosen {
-            Some(chosen) => chosen,
-            None => choose(self.backups(policy).await?, order)?,
-        };
-        if chosen.record.dump_application.is_some() {
-            // Without the command, the volumes would be emptied in vain.
-            load_program(policy, &chosen.record)?;
-        }
-        let folder = local.stage(&set, chosen.record.size_bytes()).await?;
-        Ok((chosen, Downloads { set, folder, archives: Vec::new() }))
-    }
-
-    /// Downloads and checks the first file that is missing.
-    pub(super) async fn download_next(
-        &self,
-        policy: &BackupOrder,
-        Chosen { id, record }: &Chosen,
-        downloads: &Downloads,
-    ) -> Result<LocalArchive, BackupError> {
-        let number = downloads.archives.len();
-        let (file, archive) = record.files.iter().nth(number).ok_or_else(|| not_found(id))?;
-        // Names from a repository never become paths.
-        let path = downloads.folder.join(number.to_string());
-        // Jobs wait for this data, so the policy's rate does not apply.
-        let access = RepositoryAccess { bytes_per_second: 0, ..self.access(policy).await? };
-        self.download(&access, id, file, archive, Some(&path)).await?;
-        Ok(LocalArchive { archive: archive.clone(), path })
-    }
-
-    /// Exchanges the volumes that the order names.
-    pub(super) async fn place(
-        &self,
-        policy: &BackupOrder,
-        order: &v1::RestoreOrder,
-        record: &ClosingRecord,
-        downloads: &[LocalArchive],
-    ) -> Result<(), BackupError> {
-        let ordered = |name: &String| {
-            // The name of a folder does not tell `+` from `/`.
-            let own = self.name_here(record, name)?.replace('+', "/");
-            let found = order.volumes.iter().find(|name| name.replace('+', "/") == own)?;
-            Some(whole_name(order, found))
-        };
-        let archives = downloads.iter().filter_map(|local| {
-            let volume = Some(ordered(local.archive.volume.as_ref()?)?);
-            let archive = Archive { volume, ..local.archive.clone() };
-            Some(LocalArchive { archive, path: local.path.clone() })
-        });
-        let request = PlaceRequest {
-            owner: self.owner(policy),
-            revision: Revision(order.id),
-            archives: archives.collect(),
-            emptied: record.dumped_volumes.iter().filter_map(ordered).collect(),
-            overwrite: order.overwrite,
-        };
-        if request.archives.len() + request.emptied.len() < order.volumes.len() {
-            let message = "the backup lacks one of the volumes that wait for it";
-            return Err(BackupError::new(BackupCause::NotFound, message));
-        }
-        self.parts.local.place(&request).await
-    }
-
-    /// Waits until the dump can be loaded.
-    pub(super) async fn await_job(
-        &self,
-        policy: &BackupOrder,
-        record: &ClosingRecord,
-        downloads: &[LocalArchive],
-    ) -> Result<(), BackupError> {
-        let (owner, program) = (self.owner(policy), load_program(policy, record)?);
-        if !self.are_intact(downloads).await {
-            return Err(BackupError::new(BackupCause::Disk, "the downloaded dump has changed"));
-        }
-        while !self.parts.local.is_ready(&owner, &program).await {
-            tokio::time::sleep(READY_EVERY).await;
-        }
-        Ok(())
-    }
-
-    pub(super) async fn load(
-        &self,
-        policy: &BackupOrder,
-        record: &ClosingRecord,
-        downloads: &[LocalArchive],
-    ) -> Result<(), BackupError> {
-        let dump = downloads.iter().find(|local| local.archive.volume.is_none());
-        let dump = dump.ok_or_else(|| BackupError::new(BackupCause::Damaged, "it has no dump"))?;
-        self.parts.local.load(&self.owner(policy), &load_program(policy, record)?, &dump.path).await
     }
 }

@@ -44,8 +44,10 @@ pub(super) struct Running {
 /// The success of a step.
 pub(super) enum Progress {
     Chosen(Box<(Chosen, Downloads)>),
-    Downloaded(LocalArchive),
+    /// Without an archive, a part of one.
+    Downloaded(Option<LocalArchive>),
     Placed,
+    Undone,
     Reconnected,
     JobIsReady,
     Loaded,
@@ -55,7 +57,7 @@ pub(super) enum Progress {
 /// restore, so a download outlasts about half an hour without a link.
 fn quiet_failures(error: &BackupError, is_downloading: bool) -> u32 {
     match error.cause {
-        BackupCause::Secret | BackupCause::NotRunning => 4,
+        BackupCause::Secret | BackupCause::NotRunning | BackupCause::InUse => 4,
         BackupCause::Unreachable if is_downloading => 11,
         BackupCause::Unreachable | BackupCause::NoRestic => 1,
         _ => 0,
@@ -78,8 +80,14 @@ impl<D: Disk> BackupRunner<D> {
                 Some(open) if open.order == order => open,
                 known => {
                     self.attempts.remove(&(key.clone(), Kind::Restore));
-                    let (running, awaits_journal) =
+                    let (mut running, mut awaits_journal) =
                         known.map_or((None, false), |open| (open.running, open.awaits_journal));
+                    if order.step() == v1::RestoreStep::Undo {
+                        // An exchange goes on after its task has ended, so it has to come first.
+                        running
+                            .take_if(|running| !matches!(running.step, Step::Place | Step::Undo));
+                        awaits_journal = false;
+                    }
                     OpenRestore {
                         order,
                         running,
@@ -141,7 +149,12 @@ impl<D: Disk> BackupRunner<D> {
         let policy: Option<BackupOrder> = policy.map(|entry| entry.order.clone());
         let (host, order, name) = (self.host.clone(), open.order.clone(), set.clone());
         let SavedRestore { chosen, downloads, .. } = saved.clone();
+        let kept = saved.kept_data(&order, step).map(|data| (key.clone(), data));
         let work: BoxFuture<'static, Result<Progress, BackupError>> = Box::pin(async move {
+            if let Some((key, data)) = kept {
+                host.put_back(key, &order, data).await?;
+                return Ok(if step == Step::Undo { Progress::Undone } else { Progress::Placed });
+            }
             let policy = policy.ok_or_else(|| {
                 BackupError::new(BackupCause::NoRepository, "no backup policy names the deployment")
             })?;
@@ -155,7 +168,7 @@ impl<D: Disk> BackupRunner<D> {
                     host.download_next(&policy, backup, downloads).await.map(Progress::Downloaded)
                 }
                 Step::Reconnect => host.backups(&policy).await.map(|_| Progress::Reconnected),
-                Step::Place => {
+                Step::Place | Step::Undo => {
                     host.place(&policy, &order, record, archives).await.map(|()| Progress::Placed)
                 }
                 Step::AwaitJob => {
@@ -197,7 +210,12 @@ impl<D: Disk> BackupRunner<D> {
                 (saved.chosen, saved.downloads) = (Some(both.0), Some(both.1))
             }
             (_, Ok(Progress::Reconnected)) => {}
-            (_, Ok(Progress::Downloaded(archive))) => {
+            (_, Ok(Progress::Undone)) => saved.undo(),
+            // Any number of breaks may follow while each attempt gets further.
+            (_, Ok(Progress::Downloaded(None))) => {
+                _ = self.attempts.remove(&(key.clone(), Kind::Restore))
+            }
+            (_, Ok(Progress::Downloaded(Some(archive)))) => {
                 if let Some(downloads) = &mut saved.downloads {
                     downloads.archives.push(archive);
                 }
@@ -234,6 +252,7 @@ impl<D: Disk> BackupRunner<D> {
         self.pause(key, Kind::Restore, if is_damaged { DAMAGED_BACKOFF } else { BACKOFF });
         let Some(saved) = self.journal.restores.get_mut(key) else { return };
         match step {
+            Step::Undo => {}
             Step::Load if error.cause == BackupCause::NotRunning => saved.stage = Stage::Emptied,
             Step::Load => saved.break_off(&error.failure().to_string()),
             Step::Download if error.cause == BackupCause::NotFound => {

@@ -36,6 +36,8 @@ fn hourly() -> BackupOrder {
         run: Revision(0),
         verify: Revision(0),
         verify_id: String::new(),
+        format: 0.into(),
+        has_backups: false.into(),
     }
 }
 
@@ -274,8 +276,12 @@ async fn broken_download_fails_late_and_only_until_it_continues() {
 #[tokio::test(start_paused = true)]
 async fn dump_waits_for_its_job_and_an_interrupted_load_is_not_repeated() {
     let (application, command) = (Name::new("db").unwrap(), vec!["psql".to_owned()]);
-    let method =
-        BackupMethod::Dump(BackupDump { application, dump: command.clone(), load: command });
+    let method = BackupMethod::Dump(BackupDump {
+        application,
+        dump: command.clone(),
+        load: command,
+        files: Default::default(),
+    });
     let mut site = backed_up(BackupOrder { method, ..hourly() }).await;
     let order = v1::RestoreOrder { overwrite: true, ..site.replacement() };
     assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Emptied);
@@ -296,4 +302,57 @@ async fn dump_waits_for_its_job_and_an_interrupted_load_is_not_repeated() {
     assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Emptied);
     assert_eq!(site.allow(&order, RestoreStep::Load).await, State::Done);
     assert_eq!(site.world().data, "rows 1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_load_is_undone_once_also_after_a_restart() {
+    let (application, dump) = (Name::new("db").unwrap(), vec!["psql".to_owned()]);
+    let dump = BackupDump { application, load: dump.clone(), dump, files: Default::default() };
+    let mut site = backed_up(BackupOrder { method: BackupMethod::Dump(dump), ..hourly() }).await;
+    let order = v1::RestoreOrder { overwrite: true, ..site.replacement() };
+    site.world().data = "rows 2".to_owned();
+    site.world().failures.insert("load", BackupCause::Command);
+    assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Emptied);
+    assert_eq!(site.allow(&order, RestoreStep::Load).await, State::Failed);
+    site.restart().await;
+    assert_eq!(site.allow(&order, RestoreStep::Undo).await, State::Undone);
+    // A control plane that was restored orders the earlier step again.
+    site.restart().await;
+    assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Undone);
+    assert_eq!(site.world().data, "rows 2");
+
+    // A cancellation also ends the wait for a job that never becomes ready.
+    let order = v1::RestoreOrder { id: 60, ..order };
+    site.world().failures.insert("is_ready", BackupCause::NotRunning);
+    site.allow(&order, RestoreStep::Exchange).await;
+    assert_eq!(site.allow(&order, RestoreStep::Load).await, State::Emptied);
+    assert_eq!(site.allow(&order, RestoreStep::Undo).await, State::Undone);
+    assert_eq!(site.world().data, "rows 2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn samples_are_limited_and_no_backup_builds_on_the_damage_that_they_find() {
+    let mut site = backed_up(BackupOrder { format: 2.into(), retention: None, ..hourly() }).await;
+    site.pass_minutes(12 * 60).await;
+    assert_eq!((site.count("check"), site.count("read")), (13, 6));
+
+    site.world().corrupt = (["a".to_owned()].into(), false);
+    site.pass_minutes(7 * 60).await;
+    assert!(site.report.damage.is_some() && site.cause() == Some(BackupCause::Damaged));
+    let before = site.stored();
+    site.restart().await;
+    site.write_and_pass_an_hour("rows 2").await;
+    assert_eq!(site.stored(), before);
+
+    site.world().corrupt.1 = true;
+    site.send_orders();
+    site.pass_minutes(5).await;
+    assert_eq!((site.cause(), site.stored().pop().unwrap()), (None, "rows 2".to_owned()));
+    assert!(site.report.damage.clone().0.unwrap().detail.contains("mended"));
+    site.pass_minutes(60).await;
+    assert_eq!(*site.report.damage, None);
+
+    site.world().repository.clear();
+    site.pass_minutes(60).await;
+    assert!(site.report.damage.clone().0.unwrap().detail.contains("vanished"));
 }

@@ -6,7 +6,7 @@
 //! The archive of a volume is unpacked by the same rules, without whiteouts and devices.
 
 mod folders;
-mod sparse;
+pub(crate) mod sparse;
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};

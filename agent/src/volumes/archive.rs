@@ -1,74 +1,27 @@
 //! A volume as a tar archive, with owners, modes, links and extended attributes.
-//!
-//! A job may change its volume while it is read. So every file is opened through its folder's descriptor, and no link
-//! is followed: the agent would read the host's files otherwise.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use artifact::{Digest, Hasher};
 use guard::files::copy_permissions;
-use nix::libc::{O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK};
+use rustix::fs::{FallocateFlags, fallocate};
 use tar::{Builder, EntryType, Header, HeaderMode};
 use xattr::FileExt;
 
+use super::walk::{Entry, open, walk};
 use crate::images::layer;
 
-/// Most folders within each other.
-const DEPTH_MAX: usize = 256;
 /// The unit of a tar archive.
 const BLOCK_BYTES: u64 = 512;
 /// Bytes in one read of a file. `Builder` would take 8 KiB, and a job may be paused meanwhile.
 const READ_BYTES: u64 = 256 << 10;
 
-/// An entry of a volume. `at` leads to it through its folder's descriptor.
-struct Entry<'a> {
-    path: &'a Path,
-    at: &'a Path,
-    found: &'a Metadata,
-}
-
-fn open(at: &Path, flags: i32) -> io::Result<File> {
-    File::options().read(true).custom_flags(O_NOFOLLOW | O_NONBLOCK | flags).open(at)
-}
-
-/// Visits a file, or a folder and everything below it. Entries that disappear meanwhile are left out.
-fn walk(
-    path: &Path,
-    at: &Path,
-    visit: &mut impl FnMut(&Entry<'_>) -> io::Result<()>,
-) -> io::Result<()> {
-    if path.components().count() > DEPTH_MAX {
-        return Err(io::Error::other(format!(
-            "the volume's folders are nested more than {DEPTH_MAX} levels deep"
-        )));
-    }
-    let opened = fs::symlink_metadata(at).and_then(|found| {
-        visit(&Entry { path, at, found: &found })?;
-        found.is_dir().then(|| open(at, O_DIRECTORY)).transpose()
-    });
-    let folder = match opened {
-        Ok(Some(folder)) => folder,
-        Ok(None) => return Ok(()),
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(error) => {
-            return Err(io::Error::new(error.kind(), format!("{}: {error}", path.display())));
-        }
-    };
-    let inside = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
-    let names: io::Result<Vec<_>> =
-        fs::read_dir(&inside)?.map(|entry| Ok(entry?.file_name())).collect();
-    let mut names = names?;
-    names.sort_unstable();
-    names.iter().try_for_each(|name| walk(&path.join(name), &inside.join(name), visit))
-}
-
 /// The bytes that a folder takes on the disk.
-pub(super) fn disk_usage(folder: &Path) -> io::Result<u64> {
+pub(crate) fn disk_usage(folder: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     walk(Path::new("."), folder, &mut |entry| {
         let links = if entry.found.is_dir() { 1 } else { entry.found.nlink().max(1) };
@@ -89,18 +42,26 @@ pub(crate) fn size(folder: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
+/// The fate of the files of an archive.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Files {
+    Keep,
+    /// They are a copy, which gives its room to the archive.
+    Consume,
+}
+
 /// Like [`write`], and returns the archive's digest.
 pub(super) fn pack(parts: &[(PathBuf, PathBuf)], to: impl Write) -> io::Result<Digest> {
-    Ok(write(parts, Hashed(to, Hasher::new()))?.1.finish())
+    Ok(write(parts, Hashed(to, Hasher::new()), Files::Keep)?.1.finish())
 }
 
 /// Writes files or folders as an archive; each part is a path in the archive and one on the disk. After an error the
 /// archive lacks its end, so that no reader takes it for complete.
-pub(crate) fn write<W: Write>(parts: &[(PathBuf, PathBuf)], to: W) -> io::Result<W> {
+pub(crate) fn write<W: Write>(parts: &[(PathBuf, PathBuf)], to: W, files: Files) -> io::Result<W> {
     let mut archive = Builder::new(Closable(Some(to)));
     let mut linked = BTreeMap::new();
     let packed = parts.iter().try_for_each(|(path, at)| {
-        walk(path, at, &mut |entry| add(&mut archive, &mut linked, entry))
+        walk(path, at, &mut |entry| add(&mut archive, &mut linked, entry, files))
     });
     if packed.is_err() {
         archive.get_mut().0 = None;
@@ -140,7 +101,8 @@ impl<W: Write> Write for Closable<W> {
 fn add(
     archive: &mut Builder<impl Write>,
     linked: &mut BTreeMap<(u64, u64), PathBuf>,
-    Entry { path, at, found }: &Entry<'_>,
+    Entry { path, at, found, .. }: &Entry<'_>,
+    files: Files,
 ) -> io::Result<()> {
     let mut header = Header::new_gnu();
     header.set_metadata_in_mode(found, HeaderMode::Complete);
@@ -179,17 +141,29 @@ fn add(
     let mut data = file.take(found.len()).chain(io::repeat(0));
     let mut left = found.len().next_multiple_of(BLOCK_BYTES);
     let mut buffer = vec![0; left.min(READ_BYTES) as usize];
+    let consumed = (files == Files::Consume).then(|| File::options().write(true).open(at).ok());
+    let mut done = 0;
     while left > 0 {
         let part = &mut buffer[..left.min(READ_BYTES) as usize];
         data.read_exact(part)?;
         archive.get_mut().write_all(part)?;
         left -= part.len() as u64;
+        if let Some(Some(file)) = &consumed {
+            // Without holes, the copy stays until the archive is complete.
+            _ = fallocate(
+                file,
+                FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+                done,
+                READ_BYTES,
+            );
+            done += READ_BYTES;
+        }
     }
     Ok(())
 }
 
 /// Unpacks an archive into the new folder `to`, and returns the digest of its plain bytes.
-pub(super) fn unpack(from: impl Read, to: &Path, before: Option<&Path>) -> io::Result<Digest> {
+pub(crate) fn unpack(from: impl Read, to: &Path, before: Option<&Path>) -> io::Result<Digest> {
     let (has_top, digest) = layer::unpack_volume(from, to)?;
     if !has_top {
         complete_top(to, before)?;

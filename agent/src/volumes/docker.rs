@@ -114,10 +114,15 @@ pub(super) fn import(
     measure(store, &mut plan, task.replace)?;
     let mut copied_bytes = 0;
     if !task.validate_only {
-        let mut new = Vec::new();
+        let (mut new, mut folders) = (Vec::new(), Vec::new());
         for (key, filling) in &plan.volumes {
             let copied = copy(store, (key, filling), (&mut copied_bytes, progress))?;
-            new.push(exchange::Filling { key: key.clone(), driver: None, new: Some(copied) });
+            new.push(exchange::Filling {
+                key: key.clone(),
+                driver: None,
+                new: Some(copied.0.clone()),
+            });
+            folders.push(copied);
         }
         // A silent link proves nothing: the operator may have given up long ago.
         if !progress(v1::DockerImport { copied_bytes, copied: true, ..Default::default() }) {
@@ -134,7 +139,7 @@ pub(super) fn import(
             return Err(failed(message.to_owned(), "stop the project, and repeat the import"));
         }
         let terms = Exchange { purpose: Purpose::Import, revision, replace: task.replace };
-        store.exchange(new, terms).map_err(|error| rejection_of(&error))?;
+        store.exchange(new, terms, folders).map_err(|error| rejection_of(&error))?;
     }
     let Plan { mounts, warnings, .. } = plan;
     Ok(v1::DockerImport { copied_bytes, done: true, mounts, warnings, ..Default::default() })

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use guard::files::{read_json, removed, write_json};
 use guard::layout::NAMED;
-use model::{DataMark, DriverKind, Name, Revision, VolumeKey};
+use model::{DataMark, DriverKind, Revision, VolumeKey};
 use serde::{Deserialize, Serialize};
 
 use super::{Temporary, VolumeError, VolumeStore, inventory, layout, sync_above};
@@ -24,7 +24,7 @@ pub(crate) struct Filling {
     /// The driver of the job, if the volume is a data folder.
     pub(crate) driver: Option<DriverKind>,
     /// `None` removes the volume, so that its job makes a new one.
-    pub(crate) new: Option<Temporary>,
+    pub(crate) new: Option<PathBuf>,
 }
 
 /// The reason for an exchange.
@@ -34,6 +34,8 @@ pub(crate) enum Purpose {
     Import,
     /// The earlier files become a volume of another name, and the revision is noted.
     Restore,
+    /// The note of the restore is removed. Its files are deleted, or kept as if the restore of this revision had replaced them.
+    Undo(Option<Revision>),
 }
 
 /// The terms of an exchange.
@@ -95,15 +97,19 @@ impl Move {
 }
 
 impl VolumeStore {
-    /// Replaces all these volumes of one deployment and cluster, or none.
-    pub(crate) fn exchange(&self, all: Vec<Filling>, terms: Exchange) -> Result<(), VolumeError> {
+    /// Replaces all these volumes of one deployment and cluster, or none. `trash` has the new folders that a failure deletes.
+    pub(crate) fn exchange(
+        &self,
+        all: Vec<Filling>,
+        terms: Exchange,
+        mut trash: Vec<Temporary>,
+    ) -> Result<(), VolumeError> {
         let Some(first) = all.first() else { return Ok(()) };
         let cluster = layout::cluster_of(&self.root, &first.key);
         for new in all.iter().flat_map(|filling| &filling.new) {
-            nix::unistd::syncfs(File::open(&new.0)?).map_err(io::Error::from)?;
+            nix::unistd::syncfs(File::open(new)?).map_err(io::Error::from)?;
         }
-        // Dropped after the lock: removing the files may take long, and must not delay a start.
-        let mut trash = Vec::new();
+        // The trash is dropped after the lock: removing its files may take long, and must not delay a start.
         let lock = self.start_lock(&cluster);
         let _no_starts = lock.blocking_write();
         self.settle(&cluster)?;
@@ -120,7 +126,7 @@ impl VolumeStore {
             .and_then(|()| self.carry_out(&file, &intent));
         if done.is_err() && !matches!(exists(&file), Ok(false)) {
             // The folders are needed to complete it.
-            std::mem::forget((all, trash));
+            std::mem::forget(trash);
         }
         Ok(done?)
     }
@@ -133,16 +139,20 @@ impl VolumeStore {
     ) -> Result<Intent, VolumeError> {
         let below = |path: &Path| path.strip_prefix(&self.root).unwrap_or(path).to_owned();
         let mut moves: Vec<Move> = Vec::new();
-        for Filling { key, driver, new } in all {
+        let kept_as = match terms.purpose {
+            Purpose::Import => None,
+            Purpose::Restore => Some(terms.revision),
+            Purpose::Undo(revision) => revision,
+        };
+        let keys = Vec::from_iter(all.iter().map(|filling| &filling.key));
+        for (position, Filling { key, driver, new }) in all.iter().enumerate() {
             let folder = match new {
                 Some(_) => self.place_for(key, *driver)?,
                 None => layout::folder_of(&self.root, key).ok_or(VolumeError::Missing)?,
             };
-            let is_kept =
-                terms.purpose == Purpose::Restore && inventory::has_files(&self.root, key);
-            let aside = if is_kept {
-                let named = layout::cluster_of(&self.root, key).join(NAMED);
-                let places = (1..).map(|number| named.join(kept_name(key, terms.revision, number)));
+            let kept_as = kept_as.filter(|_| inventory::has_files(&self.root, key));
+            let aside = if let Some(revision) = kept_as {
+                let places = self.kept_places(key, revision, &keys[..position]);
                 let is_taken = |path: &Path| moves.iter().any(|other| other.aside == below(path));
                 let mut free = places.filter(|path| !path.exists() && !is_taken(path));
                 free.next().ok_or(VolumeError::Missing)?
@@ -152,7 +162,7 @@ impl VolumeStore {
                 trash.push(temporary);
                 path
             };
-            let new = new.as_ref().map(|new| below(&new.0));
+            let new = new.as_deref().map(below);
             moves.push(Move {
                 key: key.clone(),
                 folder: below(&folder),
@@ -161,6 +171,20 @@ impl VolumeStore {
             });
         }
         Ok(Intent { terms, moves })
+    }
+
+    /// The places for the data of a volume that the restore of a revision replaces, the usual one first. Long names can
+    /// come out the same, so the volumes `before` it in that exchange count too.
+    pub(crate) fn kept_places(
+        &self,
+        key: &VolumeKey,
+        revision: Revision,
+        before: &[&VolumeKey],
+    ) -> impl Iterator<Item = PathBuf> {
+        let (named, usual) =
+            (layout::cluster_of(&self.root, key).join(NAMED), key.id.kept_name(revision, 1));
+        let same = before.iter().filter(|other| other.id.kept_name(revision, 1) == usual).count();
+        (same + 1..).map(move |number| named.join(key.id.kept_name(revision, number)))
     }
 
     /// Completes an exchange, or takes it back if a rename fails. Its file stays if neither is possible.
@@ -184,8 +208,10 @@ impl VolumeStore {
             if let Some(first) = moves.first() {
                 self.register_present(&first.key.tenant);
             }
-            if terms.purpose == Purpose::Restore {
-                let note = layout::last_restore(root, file.parent().unwrap_or(root));
+            let note = layout::last_restore(root, file.parent().unwrap_or(root));
+            if matches!(terms.purpose, Purpose::Undo(_)) {
+                removed(fs::remove_file(&note)).and_then(|()| sync_above(&note, root))?;
+            } else if terms.purpose == Purpose::Restore {
                 fs::create_dir_all(note.parent().unwrap_or(root))?;
                 write_json(&note, &terms.revision).and_then(|()| sync_above(&note, root))?;
             }
@@ -229,16 +255,6 @@ impl VolumeStore {
         let errors = clusters.filter_map(|cluster| self.settle(&cluster.folder).err());
         errors.inspect(|error| tracing::warn!(%error, "a deployment cannot start")).count() == 0
     }
-}
-
-/// A name for the data that a restore replaces. Numbers above 1 give other names.
-fn kept_name(key: &VolumeKey, revision: Revision, number: u32) -> String {
-    let id = key.id.to_string().to_ascii_lowercase();
-    let words = id.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-    let mut name = format!("replaced-{revision}-{}", Vec::from_iter(words).join("-"));
-    let end = if number > 1 { format!("-{number}") } else { String::new() };
-    name.truncate(Name::BYTES_MAX - end.len());
-    name.trim_end_matches('-').to_owned() + &end
 }
 
 #[cfg(test)]

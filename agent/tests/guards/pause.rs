@@ -12,7 +12,7 @@ use agent::driver::{CommandSpec, Driver, DriverKind, ExitReason, GuardPhase, Job
 use agent::drivers::guarded::{GuardedConfig, GuardedDriver};
 use guard::pause::{JobPause, PauseError};
 use guard::spec::OnDisconnect;
-use model::{BackupCause, Name, Probe, ProbeCheck};
+use model::{BackupCause, DumpFiles, Name, Probe, ProbeCheck};
 use tokio::time::sleep;
 
 use crate::container;
@@ -161,7 +161,14 @@ fn request(method: CaptureMethod) -> CaptureRequest {
     let [tenant, deployment, cluster] =
         ["acme", "shop", "north"].map(|own| Name::new(own).unwrap());
     let owner = DataOwner { tenant, deployment, cluster };
-    CaptureRequest { set: "1".to_owned(), owner, method, required: Vec::new(), is_requested: false }
+    CaptureRequest {
+        set: "1".to_owned(),
+        owner,
+        method,
+        required: Vec::new(),
+        is_requested: false,
+        has_folders: false,
+    }
 }
 
 /// A job that appends to the files `a` and `z` in turn, between which lies a large one.
@@ -170,7 +177,7 @@ async fn with_writer() -> GuardedFixture {
     let spec = JobSpec { data_dir: fixture.path(DATA), ..fixture.exec(&["count", "a,z"]) };
     fixture.up(&name("writer"), spec).await;
     all_grow(&fixture.path(DATA), 2).await;
-    fs::File::create(fixture.path(DATA).join("m")).unwrap().set_len(64 << 20).unwrap();
+    fs::write(fixture.path(DATA).join("m"), vec![1; 32 << 20]).unwrap();
     fixture
 }
 
@@ -182,8 +189,7 @@ pub(crate) async fn backup_is_of_one_instant_or_none() {
     let sizes = Vec::from_iter(archive.entries().unwrap().map(|entry| entry.unwrap().size()));
     assert!(sizes[1] - sizes[3] <= 1 && captured.paused_ms > 0, "{sizes:?}");
 
-    // Reading it takes less than two such pauses, or it is not paused at all.
-    let config = GuardedConfig { pause_ms_max: 15, ..GuardedConfig::new(fixture.path("")) };
+    let config = GuardedConfig { pause_ms_max: 1, ..GuardedConfig::new(fixture.path("")) };
     let hasty = DiskBackups::of(&must(GuardedDriver::open(config).await, "open"));
     for _again in 0..2 {
         let error = hasty.capture(&request(CaptureMethod::Pause)).await.unwrap_err();
@@ -193,6 +199,13 @@ pub(crate) async fn backup_is_of_one_instant_or_none() {
         );
         assert!(hasty.sets().await.is_empty());
     }
+    let program = JobProgram { application: None, command: vec!["echo".to_owned()] };
+    let dumped =
+        hasty.capture(&request(CaptureMethod::Dump(program, DumpFiles::Paused))).await.unwrap();
+    assert!(
+        dumped.archives.len() == 1 && dumped.needs_dump && dumped.omission.is_some(),
+        "{dumped:?}"
+    );
     assert_eq!(hasty.capture(&request(CaptureMethod::Live)).await.unwrap().paused_ms, 0);
     fs::remove_file(fixture.path(DATA).join("m")).unwrap();
     all_grow(&fixture.path(DATA), 2).await;
@@ -212,8 +225,12 @@ pub(crate) async fn dump_stands_only_for_the_volumes_of_its_application() {
     }
     must(fixture.driver.stop(&name("web"), 0).await, "stop");
     let command = ["/job", "job", "tell", "rows"].map(String::from).into();
-    let dump =
-        request(CaptureMethod::Dump(JobProgram { application: Name::new("db").ok(), command }));
+    let program = JobProgram { application: Name::new("db").ok(), command };
+    let both = request(CaptureMethod::Dump(program.clone(), DumpFiles::Paused));
+    let captured = DiskBackups::of(&fixture.driver).capture(&both).await.unwrap();
+    assert!(captured.archives.len() == 4 && !captured.needs_dump, "{captured:?}");
+    assert_eq!(captured.dumped, ["shop/north/rows"]);
+    let dump = request(CaptureMethod::Dump(program, DumpFiles::Omitted));
     let captured = DiskBackups::of(&fixture.driver).capture(&dump).await.unwrap();
     let files = captured.archives.iter().map(|local| local.path.file_name().unwrap());
     assert_eq!(Vec::from_iter(files), ["dump", "pages.tar", "uploads.tar"]);
@@ -236,7 +253,9 @@ pub(crate) async fn dump_counts_only_if_its_command_succeeds() {
         application: None,
         command: ["sh", "-c", script].map(String::from).into(),
     };
-    let dump = async |script| local.capture(&request(CaptureMethod::Dump(shell(script)))).await;
+    let dump = async |script| {
+        local.capture(&request(CaptureMethod::Dump(shell(script), DumpFiles::Omitted))).await
+    };
     for (script, message) in [
         ("echo half; echo no table >&2; exit 3", "ended with code 3: no table"),
         ("echo half; kill -9 $$", "ended with code 137"),

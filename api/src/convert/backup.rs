@@ -11,8 +11,8 @@ use crate::{
 };
 use model::{
     BackedUpVolume, Backup, BackupCause, BackupDump, BackupFailure, BackupMethod, BackupMode,
-    BackupOrder, BackupPolicy, BackupReport, BackupVerification, DataMark, Name, Rejection,
-    Retention, Revision, Timestamp, VolumeId, VolumeKey,
+    BackupOrder, BackupPolicy, BackupReport, BackupVerification, DataMark, DumpFiles, Name,
+    Rejection, Retention, Revision, Timestamp, VolumeId, VolumeKey,
 };
 use std::collections::BTreeMap;
 
@@ -48,9 +48,17 @@ const CAUSES: [(BackupCause, Cause); 25] = [
 ];
 
 pub(super) fn policy_to_proto(policy: &BackupPolicy) -> v1::BackupPolicySpec {
-    let BackupPolicy { deployments, schedule, repository, password, credentials, retention, rate } =
-        policy.clone();
-    let live = deployments.iter().filter(|(_, method)| **method == BackupMethod::Live);
+    let BackupPolicy {
+        deployments,
+        schedule,
+        repository,
+        password,
+        credentials,
+        retention,
+        rate,
+        format,
+    } = policy.clone();
+    let live = deployments.iter().filter(|(_, method)| is_live(method));
     let dump = |(name, method): (&Name, _)| Some((name.to_string(), dump_to_proto(method)?));
     v1::BackupPolicySpec {
         deployments: deployments.keys().map(Name::to_string).collect(),
@@ -63,28 +71,38 @@ pub(super) fn policy_to_proto(policy: &BackupPolicy) -> v1::BackupPolicySpec {
         credentials: credentials.as_ref().map(Name::to_string),
         retention: retention_to_proto(retention),
         rate,
+        format: Some(*format).filter(|format| *format > 0),
     }
+}
+
+fn is_live(method: &BackupMethod) -> bool {
+    *method == BackupMethod::Live || method.dump_files() == Some(DumpFiles::Live)
 }
 
 pub(super) fn policy_from_proto(spec: v1::BackupPolicySpec) -> FieldResult<BackupPolicy> {
     let names = field::name_set("deployments", &spec.deployments)?;
     let mut deployments: BTreeMap<_, _> =
         names.into_iter().map(|name| (name, BackupMethod::Pause)).collect();
-    let live = field::name_set("live", &spec.live)?
-        .into_iter()
-        .map(|name| ("live", name, BackupMethod::Live));
     let dumps = field::name_map("dumps", spec.dumps, dump_from_proto)?;
-    for (at, name, method) in
-        live.chain(dumps.into_iter().map(|(name, dump)| ("dumps", name, dump)))
-    {
-        let (message, remedy) = match deployments.insert(name.clone(), method) {
-            Some(BackupMethod::Pause) => continue,
-            Some(_) => (format!("{name} is in both live and dumps"), "remove it from one of them"),
-            None => {
-                (format!("{name} is not among the policy's deployments"), "add it to deployments")
+    let unknown = |at, name: &Name| {
+        bad_field(
+            at,
+            format!("{name} is not among the policy's deployments"),
+            "add it to deployments",
+        )
+    };
+    for (name, dump) in dumps {
+        *deployments.get_mut(&name).ok_or_else(|| unknown("dumps", &name))? = dump;
+    }
+    for name in field::name_set("live", &spec.live)? {
+        match deployments.get_mut(&name).ok_or_else(|| unknown("live", &name))? {
+            BackupMethod::Dump(dump) if *dump.files == DumpFiles::Omitted => {
+                let message = format!("{name} is in live, but its dump has withoutFiles");
+                return Err(bad_field("live", message, "remove one of the two"));
             }
-        };
-        return Err(bad_field(at, message, remedy));
+            BackupMethod::Dump(dump) => *dump.files = DumpFiles::Live,
+            method => *method = BackupMethod::Live,
+        }
     }
     let written = if spec.schedule.is_empty() { NIGHTLY } else { &spec.schedule };
     line::check_steps(written)?;
@@ -104,6 +122,7 @@ pub(super) fn policy_from_proto(spec: v1::BackupPolicySpec) -> FieldResult<Backu
         credentials: field::optional_name("credentials", spec.credentials.as_deref())?,
         retention: retention_from_proto(&spec.retention)?,
         rate: spec.rate,
+        format: spec.format.unwrap_or(0).into(),
     })
 }
 
@@ -126,16 +145,18 @@ fn retention_from_proto(text: &str) -> FieldResult<Option<Retention>> {
 }
 
 fn dump_to_proto(method: &BackupMethod) -> Option<v1::BackupDump> {
-    let BackupMethod::Dump(BackupDump { application, dump, load }) = method.clone() else {
+    let BackupMethod::Dump(BackupDump { application, dump, load, files }) = method.clone() else {
         return None;
     };
-    Some(v1::BackupDump { application: application.to_string(), dump, load })
+    let without_files = *files == DumpFiles::Omitted;
+    Some(v1::BackupDump { application: application.to_string(), dump, load, without_files })
 }
 
 fn dump_from_proto(spec: v1::BackupDump) -> FieldResult<BackupMethod> {
     let named = Some(spec.application).filter(|name| !name.is_empty());
     let application = field::name("application", &field::required("application", named)?)?;
-    Ok(BackupMethod::Dump(BackupDump { application, dump: spec.dump, load: spec.load }))
+    let files = if spec.without_files { DumpFiles::Omitted } else { DumpFiles::Paused }.into();
+    Ok(BackupMethod::Dump(BackupDump { application, dump: spec.dump, load: spec.load, files }))
 }
 
 fn mode_to_proto(mode: BackupMode) -> i32 {
@@ -184,6 +205,9 @@ pub fn order_to_proto(order: &BackupOrder) -> v1::BackupOrder {
         run: order.run.0,
         verify: order.verify.0,
         verify_id: order.verify_id.clone(),
+        format: *order.format,
+        has_backups: *order.has_backups,
+        live: is_live(&order.method),
     }
 }
 
@@ -198,7 +222,12 @@ pub fn order_from_proto(order: v1::BackupOrder) -> Result<BackupOrder, Rejection
         method: match mode_from_proto(order.mode)? {
             BackupMode::Pause => BackupMethod::Pause,
             BackupMode::Live => BackupMethod::Live,
-            BackupMode::Dump => dump_from_proto(field::required("dump", order.dump)?)?,
+            BackupMode::Dump => match dump_from_proto(field::required("dump", order.dump)?)? {
+                BackupMethod::Dump(dump) if order.live => {
+                    BackupMethod::Dump(BackupDump { files: DumpFiles::Live.into(), ..dump })
+                }
+                method => method,
+            },
         },
         volumes: order
             .volumes
@@ -218,6 +247,8 @@ pub fn order_from_proto(order: v1::BackupOrder) -> Result<BackupOrder, Rejection
         run: Revision(order.run),
         verify: Revision(order.verify),
         verify_id: order.verify_id,
+        format: order.format.into(),
+        has_backups: order.has_backups.into(),
     })
 }
 
@@ -235,6 +266,8 @@ pub fn to_proto(backup: &Backup, host: &str) -> v1::VolumeBackup {
         number,
         version,
         repository,
+        has_folders,
+        omission,
     } = backup.clone();
     let volume = |BackedUpVolume { id, size_bytes, mark }| v1::BackedUpVolume {
         name: id.to_string(),
@@ -256,6 +289,8 @@ pub fn to_proto(backup: &Backup, host: &str) -> v1::VolumeBackup {
         version,
         repository,
         host: host.to_owned(),
+        format: if *has_folders { BackupPolicy::FOLDERS } else { BackupPolicy::TAR },
+        omission: omission.as_ref().map(failure_to_proto),
     }
 }
 
@@ -284,6 +319,8 @@ pub fn from_proto(backup: v1::VolumeBackup) -> Result<Backup, Rejection> {
         number: backup.number,
         version: backup.version,
         repository: backup.repository,
+        has_folders: (backup.format == BackupPolicy::FOLDERS).into(),
+        omission: backup.omission.as_ref().map(failure_from_proto).into(),
     })
 }
 
@@ -334,6 +371,7 @@ pub fn report_to_proto(
         newest: report.newest.as_ref().map(|backup| to_proto(backup, "")),
         failure: report.failure.as_ref().map(failure_to_proto),
         ran: report.ran.0,
+        damage: report.damage.as_ref().map(failure_to_proto),
         verification: report.verification.as_ref().map(|own| verification_to_proto(own, None)),
     }
 }
@@ -349,6 +387,7 @@ pub fn report_from_proto(
         newest: report.newest.map(from_proto).transpose().within("newest")?,
         failure: report.failure.as_ref().map(failure_from_proto),
         ran: Revision(report.ran),
+        damage: report.damage.as_ref().map(failure_from_proto).into(),
         verification: report.verification.map(|own| BackupVerification {
             request: Revision(own.request),
             id: own.id,

@@ -17,6 +17,7 @@ fn step_to_proto(step: RestoreStep) -> v1::RestoreStep {
         RestoreStep::Fetch => v1::RestoreStep::Fetch,
         RestoreStep::Exchange => v1::RestoreStep::Exchange,
         RestoreStep::Load => v1::RestoreStep::Load,
+        RestoreStep::Undo => v1::RestoreStep::Undo,
     }
 }
 
@@ -42,6 +43,7 @@ pub(super) fn pending(
 /// The order for a restore.
 pub fn order_to_proto(state: &State, set: &RestoreSet<'_>) -> v1::RestoreOrder {
     let (copy, number) = set.restore.source.or_later.clone().unwrap_or_default();
+    let options = &set.restore.source.options;
     v1::RestoreOrder {
         id: set.restore.id.0,
         deployment: set.key.deployment.to_string(),
@@ -52,6 +54,9 @@ pub fn order_to_proto(state: &State, set: &RestoreSet<'_>) -> v1::RestoreOrder {
         volumes: set.volumes.iter().map(|key| key.id.to_string()).collect(),
         overwrite: set.restore.overwrite,
         step: step_to_proto(state.allowed_step(set)).into(),
+        from: options.from.as_ref().map(Name::to_string).unwrap_or_default(),
+        dump: options.uses_dump,
+        kept: options.kept.unwrap_or_default().0,
     }
 }
 
@@ -91,6 +96,7 @@ pub fn report_from_proto(
         }
         Reported::Fetching => RestoreProgress::Fetching,
         Reported::Emptied => RestoreProgress::Emptied,
+        Reported::Undone => RestoreProgress::Undone,
         Reported::Done => RestoreProgress::Done,
         Reported::Failed => RestoreProgress::Failed(text(&report.message)),
         Reported::NotEmpty => RestoreProgress::NotEmpty,

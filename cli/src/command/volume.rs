@@ -1,5 +1,6 @@
 //! Volumes: `muster get volumes`, `muster delete volume`, and the verbs of `muster volume`.
 
+mod choose;
 mod docker;
 mod loss;
 pub(super) mod restore;
@@ -47,18 +48,8 @@ pub enum Verb {
     Import(transfer::ImportArguments),
     /// Fill a deployment's volumes from a stopped Docker Compose project on the same host
     ImportDocker(docker::Arguments),
-    /// Choose the copy of a volume that its job starts on
-    #[command(after_help = "Examples:\n  \
-        muster volume use shop/north/data --host edge-2\n\
-        \n\
-        The job then runs on that host. If the host has no copy, the job starts with an empty one.")]
-    Use {
-        /// Name of the volume, or DEPLOYMENT[/CLUSTER] if that has only one
-        name: String,
-        /// Host of the copy
-        #[arg(long)]
-        host: String,
-    },
+    /// Choose the copy of a volume that its job starts on, or return to the data before a restore
+    Use(choose::Arguments),
     /// Bring a backup back into the volumes of a deployment
     Restore(restore::Arguments),
     /// Go on without the data that a volume has lost
@@ -84,7 +75,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Export(arguments) => transfer::export(session, &arguments).await,
         Verb::Import(arguments) => transfer::import(session, &arguments).await,
         Verb::ImportDocker(arguments) => docker::import(session, arguments).await,
-        Verb::Use { name, host } => choose(session, &name, &host).await,
+        Verb::Use(arguments) => choose::run(session, arguments).await,
         Verb::Restore(arguments) => restore::run(session, arguments).await,
         Verb::AcceptLoss(arguments) => loss::accept(session, arguments).await,
         Verb::Delete { name, host } => delete(session, &name, host).await,
@@ -267,32 +258,6 @@ pub(super) fn need_consent(session: &Session, what: &str) -> Result<(), Failure>
         return Ok(());
     }
     super::require_consent(what)
-}
-
-/// `muster volume use`.
-async fn choose(session: &Session, name: &str, host: &str) -> Result<(), Failure> {
-    let (resource, rows) = find(session, name, false).await?;
-    let send = async |validate_only, at_revision| {
-        let (resource, host) = (resource.clone(), host.to_owned());
-        let request = v1::UseVolumeRequest {
-            resource,
-            host,
-            validate_only,
-            request_id: request_id()?,
-            at_revision,
-        };
-        session.client.change(rpc::volumes::Use, request).await
-    };
-    let mut at_revision = 0;
-    if rows.iter().all(|row| row["host"] != host) {
-        // A rejection comes before the question.
-        at_revision = session.guard(send(true, 0).await?.revision);
-        need_consent(
-            session,
-            &format!("host {host} has no known copy, so the job may start with an empty volume"),
-        )?;
-    }
-    session.print_changed(&send(session.dry_run, at_revision).await?, "chosen")
 }
 
 /// `muster delete volume`.

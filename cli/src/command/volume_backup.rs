@@ -7,12 +7,13 @@ use crate::{
     failure::Failure,
     global::Output,
     pages::all_pages,
-    render::{Column, age, bytes, column, number, say, word},
+    render::{Column, age, bytes, column, number, say, visible, word},
     resource_kind::{ListFilter, ResourceKind},
     retry::CallKind,
 };
 use api::{rpc, v1};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 const COLUMNS: [Column; 7] = [
     column("NAME", name),
@@ -75,7 +76,7 @@ pub enum Verb {
         \n\
         A backup policy has to name the deployment. The backup continues if you stop waiting.")]
     Run(request::Arguments),
-    /// Read a backup back from its repository, and compare its digests
+    /// Read a backup back from its repository, as a restore would
     #[command(after_help = "Examples:\n  \
         muster backup verify shop/north\n  \
         muster backup verify shop/north --backup 4f2a9c1e\n\
@@ -157,6 +158,9 @@ fn state(row: &Value) -> String {
         _ if row["running"] == true => format!("{state}, backup requested"),
         // `muster status` has the host's own words.
         Some(text) => format!("{state}: {}", text.split(": ").next().unwrap_or(text)),
+        None if row["warning"].as_str().is_some_and(|text| !text.is_empty()) => {
+            format!("{state}: only the dump was saved")
+        }
         None => state,
     }
 }
@@ -222,7 +226,12 @@ pub(super) async fn print(
     if session.printer.output == Output::Wide {
         columns.splice(COLUMNS.len() - 1..COLUMNS.len() - 1, WIDE);
     }
-    show(session, &columns, &rows, name)
+    show(session, &columns, &rows, name)?;
+    let suggestions = entries.iter().map(|entry| &entry.suggestion).filter(|text| !text.is_empty());
+    for text in BTreeSet::from_iter(suggestions) {
+        session.printer.say(&visible(text));
+    }
+    Ok(())
 }
 
 fn show(

@@ -1,9 +1,9 @@
 //! Finds the hosts that have data to back up, and builds their orders.
 
-use super::{BackupKey, BackupMethod, BackupPolicy, Retention};
+use super::{BackupKey, BackupMethod, BackupPolicy, DumpFiles, Retention};
 use crate::{
-    BackupCause, Component, Facts, HostState, Meta, Name, RepositoryAddress, Revision, Schedule,
-    Slot, State, StoredVolume, Timestamp, Version, VolumeId, VolumeKey,
+    Added, BackupCause, Component, Facts, HostState, LEVEL_V0_17, Meta, Name, RepositoryAddress,
+    Revision, Schedule, Slot, State, StoredVolume, Timestamp, Version, VolumeId, VolumeKey,
     infrastructure::download_rate,
 };
 use serde::{Deserialize, Serialize};
@@ -46,6 +46,10 @@ pub struct BackupOrder {
     pub verify: Revision,
     /// The id of the backup to verify.
     pub verify_id: String,
+    /// See [`BackupPolicy::format`]. It is 0 below feature level 17, which can store neither damage nor files beside a dump.
+    pub format: Added<1721, u32>,
+    /// Whether control knows a backup in the repository, so that it must not be created again.
+    pub has_backups: Added<1722, bool>,
 }
 
 /// Data on a host that a policy names.
@@ -125,7 +129,8 @@ impl State {
                 is_here && self.other_writer(tenant, &key.deployment, &dump.application).is_none();
             // A restore needs the load command before its job has a host.
             if !can_dump && !self.volumes_to_back_up(&key).any(|(_, copy)| copy.restore.is_some()) {
-                method = &BackupMethod::Pause;
+                let is_live = *dump.files == DumpFiles::Live;
+                method = if is_live { &BackupMethod::Live } else { &BackupMethod::Pause };
             }
         }
         let has_data = !volumes.is_empty() || matches!(method, BackupMethod::Dump(_));
@@ -251,13 +256,20 @@ impl State {
         });
         let record = self.backups.get(key);
         let verifies = record.filter(|own| own.is_verifying());
+        let (repository, is_new) =
+            (policy.repository_of(&key.cluster), self.globals.feature_level >= LEVEL_V0_17);
+        let all = self.backups_of(&key.tenant, Some(&key.deployment), Some(&key.cluster));
+        let mut known = all.filter_map(|(_, record)| record.newest.as_ref());
+        let has_backups = is_new && known.any(|backup| backup.repository == repository);
         BackupOrder {
             deployment: key.deployment.clone(),
             cluster: key.cluster.clone(),
             method: target.method.clone(),
             volumes: target.volumes.clone(),
             schedule: self.backup_schedule(target),
-            repository: policy.repository_of(&key.cluster),
+            repository,
+            format: if is_new { BackupPolicy::TAR.max(*policy.format) } else { 0 }.into(),
+            has_backups: has_backups.into(),
             password: policy.password.clone(),
             credentials: policy.credentials.clone(),
             login_keys: self.backup_login_keys(&key.tenant, policy).unwrap_or_default(),

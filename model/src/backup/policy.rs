@@ -2,8 +2,8 @@
 
 use super::BackupMode;
 use crate::{
-    Meta, Name, ObjectKind, ObjectSpec, Rejection, RepositoryAddress, RepositoryKind, Schedule,
-    State,
+    Added, Meta, Name, ObjectKind, ObjectSpec, Rejection, RepositoryAddress, RepositoryKind,
+    Schedule, State,
     decide::check::{self, CheckResult},
     infrastructure::download_rate,
     limits::{BACKUP_DEPLOYMENTS_MAX, TEXT_MAX_BYTES},
@@ -29,6 +29,9 @@ pub struct BackupPolicy {
     pub retention: Option<Retention>,
     /// The upload rate of each host, as the user wrote it; empty: no limit.
     pub rate: String,
+    /// [`Self::TAR`] or [`Self::FOLDERS`]. A stored 0 means tar files. In a command, 0 keeps the stored value, and gives
+    /// a new policy folders.
+    pub format: Added<1715, u32>,
 }
 
 /// The way in which the data of a deployment is read. Variants are appended only.
@@ -52,6 +55,20 @@ pub struct BackupDump {
     pub dump: Vec<String>,
     /// The command that reads it from its standard input.
     pub load: Vec<String>,
+    /// The way in which the files of that application are saved beside it.
+    pub files: Added<1716, DumpFiles>,
+}
+
+/// The way in which files are saved beside a dump. Variants are appended only.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum DumpFiles {
+    /// They are copied in a pause, and a restore takes them.
+    #[default]
+    Paused,
+    /// They are read while the jobs run, so a restore takes the dump.
+    Live,
+    /// The volumes of the dump's application are left out on purpose.
+    Omitted,
 }
 
 /// The numbers of backups that stay, as for restic's `--keep-last` and its siblings.
@@ -77,6 +94,11 @@ impl BackupMethod {
             Self::Live => BackupMode::Live,
             Self::Dump(_) => BackupMode::Dump,
         }
+    }
+
+    /// The way in which it saves files beside a dump; `None` if it makes no dump.
+    pub fn dump_files(&self) -> Option<DumpFiles> {
+        if let Self::Dump(dump) = self { Some(*dump.files) } else { None }
     }
 }
 
@@ -125,6 +147,10 @@ fn invalid(field: &str, rule: impl Into<String>) -> CheckResult {
 impl BackupPolicy {
     /// The key of the password in its secret.
     pub const PASSWORD_KEY: &str = "password";
+    /// The format with one tar file for each volume.
+    pub const TAR: u32 = 1;
+    /// The format with one folder for each volume.
+    pub const FOLDERS: u32 = 2;
 
     /// The address of a cluster's repository.
     pub fn repository_of(&self, cluster: &Name) -> String {
@@ -171,6 +197,14 @@ impl BackupPolicy {
         }
         if self.retention == Some(Retention::default()) {
             return invalid("retention", "retention keeps at least one backup");
+        }
+        if *self.format > Self::FOLDERS {
+            return invalid("format", "format is 1 for tar files, or 2 for folders");
+        }
+        // An agent of 0.16 would load the dump on top of those files.
+        let has_both = |method: &BackupMethod| method.dump_files() == Some(DumpFiles::Live);
+        if *self.format < Self::FOLDERS && self.deployments.values().any(has_both) {
+            return invalid("format", "a deployment in both live and dumps needs `format: 2`");
         }
         self.check_repository()
     }

@@ -3,7 +3,7 @@
 use super::{Decided, Decision, check, check::CheckResult, done};
 use crate::{
     Backup, BackupCause, BackupCommand, BackupFailure, BackupKey, BackupPolicy, BackupRecord,
-    BackupReport, Event, Name, Rejection, Secret,
+    BackupReport, Event, LEVEL_V0_17, Name, ObjectSpec, Rejection, Secret,
     limits::{BACKUP_POLICIES_MAX, HOST_VOLUMES_MAX, PATH_MAX_BYTES, TEXT_MAX_BYTES},
     rejection::Code,
 };
@@ -29,11 +29,12 @@ fn is_bounded(report: &BackupReport) -> bool {
     let is_valid = |backup: &Backup| {
         Backup::is_id(&backup.id)
             && [&backup.copy, &backup.version, &backup.repository].into_iter().all(is_short)
+            && backup.omission.iter().all(is_brief)
             && backup.volumes.len() <= HOST_VOLUMES_MAX
             && backup.volumes.iter().all(|own| own.id.to_string().len() <= 2 * PATH_MAX_BYTES)
     };
     report.newest.iter().all(is_valid)
-        && report.failure.iter().all(is_brief)
+        && report.failure.iter().chain(&*report.damage).all(is_brief)
         && report
             .verification
             .iter()
@@ -41,6 +42,21 @@ fn is_bounded(report: &BackupReport) -> bool {
 }
 
 impl Decision<'_> {
+    /// Completes a policy that names no format. People's scripts may read the tar files of one that exists.
+    pub(super) fn with_backup_format(
+        &self,
+        spec: &ObjectSpec,
+        before: Option<&ObjectSpec>,
+    ) -> Option<ObjectSpec> {
+        let ObjectSpec::BackupPolicy(policy) = spec else { return None };
+        let format = match before {
+            Some(ObjectSpec::BackupPolicy(before)) => before.format,
+            _ => BackupPolicy::FOLDERS.into(),
+        };
+        (*policy.format == 0 && self.context.feature_level >= LEVEL_V0_17)
+            .then(|| ObjectSpec::BackupPolicy(BackupPolicy { format, ..policy.clone() }))
+    }
+
     pub(super) fn check_backup_policy(
         &self,
         tenant: &Name,
@@ -263,6 +279,11 @@ impl Decision<'_> {
             }
             (Some(was), Some(_)) if !is_news && now.since_ms(was.1) < FAILURE_STAYS_MS => Some(was),
             (_, Some(is)) => Some((is.clone(), now)),
+        };
+        record.repository_damage.0 = match (record.repository_damage.0.take(), &*report.damage) {
+            (_, None) => None,
+            (Some((was, since)), Some(is)) => Some((if is_news { is.clone() } else { was }, since)),
+            (None, Some(is)) => Some((is.clone(), now)),
         };
         let known = record.verification.as_ref().map(|(own, _)| own.request);
         if let Some(own) = &report.verification

@@ -19,6 +19,8 @@ impl Decision<'_> {
         let before = self.state.objects.get(&(tenant.clone(), kind, draft.name.clone())).cloned();
         let meta = before.as_ref().map(|row| &row.meta);
         check::envelope(self.context, meta, draft, kind.word())?;
+        let completed = self.with_backup_format(spec, before.as_ref().map(|row| &row.spec));
+        let spec = completed.as_ref().unwrap_or(spec);
         spec.check(self.context.feature_level)?;
         let rewritten = before.as_ref().is_some_and(|row| row.spec != *spec);
         let resource = resource(tenant, kind, &draft.name);

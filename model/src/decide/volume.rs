@@ -4,6 +4,8 @@ mod loss;
 mod replace;
 mod restore;
 mod restore_end;
+mod restore_source;
+mod restore_undo;
 mod restored;
 
 use super::{Decided, Decision, done, package::in_use};
@@ -181,6 +183,7 @@ impl Decision<'_> {
             if copy.restore.is_some() {
                 self.check_not_restoring(key)?;
             }
+            self.check_not_kept_for_restore(key)?;
             if let Some(job) = self.state.users_of_volume(key).next() {
                 return Err(in_use(&format!("volume {key}"), &format!("jobs/{job}")).at("volume"));
             }
@@ -244,6 +247,12 @@ impl Decision<'_> {
     }
 
     fn choose_volume(&mut self, key: &VolumeKey) -> Decided {
+        if let Some(revision) = key.id.replaced_at()
+            && self.context.feature_level >= crate::LEVEL_V0_17
+            && self.state.users_of_volume(key).next().is_none()
+        {
+            return self.return_to_kept(key, revision);
+        }
         self.check_can_become_current(key)?;
         let is_same = self.state.current_copy(key.clone()).is_some_and(|(current, copy)| {
             current == key && matches!(*copy.doubt, None | Some(CopyConflict::Superseded))

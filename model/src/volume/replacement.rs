@@ -1,9 +1,10 @@
 //! Plans the replacement of a dead machine: the fate of each of its volumes.
 
-use super::restore::RestoreSource;
+use super::restore::{RestoreOptions, RestoreSource};
 use crate::{
-    BackupKey, Contact, HostState, Name, Rejection, Revision, Slot, State, StoredVolume, Timestamp,
-    VolumeId, VolumeKey, deployment::versions::is_lower, rejection::Code,
+    BackupKey, Contact, HostState, LEVEL_V0_16, LEVEL_V0_17, Name, Rejection, Revision, Slot,
+    State, StoredVolume, Timestamp, VolumeId, VolumeKey, deployment::versions::is_lower,
+    rejection::Code,
 };
 use serde::{Deserialize, Serialize};
 
@@ -99,7 +100,11 @@ fn listed<'a>(
 impl State {
     /// The backup that has the data of a copy: that of its restore, or the newest one of the host that had the data.
     pub(crate) fn source_of(&self, key: &VolumeKey, copy: &StoredVolume) -> Option<RestoreSource> {
-        if let Some(restore) = copy.restore.as_deref() {
+        // Data that was set aside has died with its machine.
+        let is_asked = |restore: &&crate::Restore| {
+            restore.source.options.kept.is_none() && restore.step != crate::RestoreStep::Undo
+        };
+        if let Some(restore) = copy.restore.as_deref().filter(is_asked) {
             return Some(restore.source.clone());
         }
         self.newest_source(key, copy)
@@ -128,6 +133,7 @@ impl State {
             time: Some(backup.time),
             version: backup.version.clone(),
             host: Some(key.host.clone()),
+            options: Default::default(),
         })
     }
 
@@ -164,12 +170,39 @@ impl State {
         Err(Rejection { remedy, ..Code::NoBackup.reject(message) })
     }
 
+    /// Whether a host is known to have an agent that cannot restore this backup of a deployment.
+    pub(crate) fn is_too_old_for(
+        &self,
+        host: &Name,
+        key: &BackupKey,
+        source: &RestoreSource,
+    ) -> bool {
+        let of_source = source.host.clone().map(|host| BackupKey { host, ..key.clone() });
+        let newest = of_source.and_then(|key| self.backups.get(&key)?.newest.as_ref());
+        let is_new = newest.is_some_and(|backup| *backup.has_folders && backup.id == source.id)
+            || *source.options != RestoreOptions::default();
+        let needed = if is_new { LEVEL_V0_17 } else { LEVEL_V0_16 };
+        self.globals.feature_level >= LEVEL_V0_17
+            && self.host(&key.tenant, host).is_some_and(|row| {
+                row.contact != Contact::Never && row.agent.feature_level < needed
+            })
+    }
+
     /// Rejects a backup that the deployment's version may be unable to read.
     pub(crate) fn check_backup_version(
         &self,
         key: &BackupKey,
-        version: &str,
+        (version, options): (&str, &RestoreOptions),
     ) -> Result<(), Rejection> {
+        let is_of_own_package = |row: &crate::Deployment| {
+            self.package(&key.tenant, &row.spec.package, version).is_some()
+        };
+        // The versions of two packages have no order.
+        if options.from.is_some()
+            && !self.deployment(&key.tenant, &key.deployment).is_some_and(is_of_own_package)
+        {
+            return Ok(());
+        }
         let Some(own) = self.version_below(key, version) else { return Ok(()) };
         let BackupKey { deployment, cluster, .. } = key;
         let message = format!(
@@ -274,7 +307,10 @@ impl State {
                 self.check_repository(&BackupKey::of(key), source)?;
                 if !request.allow_newer && !copy.restore.as_ref().is_some_and(|own| own.allow_newer)
                 {
-                    self.check_backup_version(&BackupKey::of(key), &source.version)?;
+                    self.check_backup_version(
+                        &BackupKey::of(key),
+                        (&source.version, &source.options),
+                    )?;
                 }
                 written.extend(successor.filter(|_| !request.overwrite).map(|other| (key, other)));
                 VolumeFate::Restored

@@ -2,13 +2,15 @@
 //!
 //! All volumes that one backup fills have the same [`Restore`] in their rows. The host first downloads and checks the
 //! backup, so a wrong password stops no job. Control then stops the jobs, and the host exchanges all volumes at once.
-//! A failure never starts a job on other data: the host keeps trying. Only a download that fails beside data in use ends the
-//! restore, which would otherwise replace that data at a time that nobody has chosen.
+//! A failure never starts a job on other data. If the jobs had data, the restore ends and they continue on that, which may
+//! take the step [`RestoreStep::Undo`]. Otherwise the host keeps trying.
+
+mod text;
 
 use super::{StoredVolume, VolumeId, VolumeKey, replacement::ReplaceHost};
 use crate::{
-    BackupKey, DatabaseServer, JobKey, Name, PlantedBug, Revision, Slot, State, Timestamp, Version,
-    Workload, state::index::in_contact,
+    Added, BackupKey, CopyConflict, DataLoss, DatabaseServer, JobKey, Name, PlantedBug, Revision,
+    Slot, State, Timestamp, Version, Workload,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -22,6 +24,9 @@ pub enum RestoreStep {
     Exchange,
     /// The application of a dump starts, and the host loads the dump into it.
     Load,
+    /// It has failed or was cancelled. The jobs stop, and the host puts the earlier data back.
+    #[serde(serialize_with = "crate::added_variant::<17, _>")]
+    Undo,
 }
 
 impl RestoreStep {
@@ -31,6 +36,7 @@ impl RestoreStep {
             Self::Fetch => "fetch",
             Self::Exchange => "exchange",
             Self::Load => "load",
+            Self::Undo => "undo",
         }
     }
 }
@@ -49,6 +55,28 @@ pub struct RestoreSource {
     pub version: Version,
     /// The host whose record named it.
     pub host: Option<Name>,
+    /// The operator's further choices.
+    pub options: Added<1723, RestoreOptions>,
+}
+
+/// The choices of a restore that need an agent of 0.17.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RestoreOptions {
+    /// The deployment that has made the backup, if that had another name.
+    pub from: Option<Name>,
+    /// Whether the dump is loaded, although the backup has the files too.
+    pub uses_dump: bool,
+    /// In place of a backup, the data that the restore of this revision has set aside.
+    pub kept: Option<Revision>,
+}
+
+/// The fields of a volume's row that a restore changes before it has succeeded.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct EarlierVolume {
+    pub(crate) id: VolumeId,
+    pub(crate) used: Revision,
+    pub(crate) loss: Option<Box<DataLoss>>,
+    pub(crate) doubt: Option<CopyConflict>,
 }
 
 /// A restore that has not succeeded yet.
@@ -70,6 +98,8 @@ pub struct Restore {
     pub dump_application: Option<Name>,
     /// Why its last attempt has failed, with the way out.
     pub failure: Option<String>,
+    /// The host's volumes before the exchange; `None` if the restore cannot be undone.
+    pub earlier: Added<1724, Option<Vec<EarlierVolume>>>,
 }
 
 /// A restore with its volumes.
@@ -111,6 +141,9 @@ pub enum RestoreProgress {
     NotEmpty,
     /// The download continues, so an earlier failure has passed.
     Fetching,
+    /// The earlier data is back.
+    #[serde(serialize_with = "crate::added_variant::<17, _>")]
+    Undone,
 }
 
 /// A command about restores. Variants are appended only.
@@ -126,8 +159,10 @@ pub enum RestoreCommand {
         backup: Option<String>,
         /// See [`Restore::allow_newer`].
         allow_newer: bool,
+        /// Further choices.
+        options: Added<1725, RestoreOptions>,
     },
-    /// End a restore. Data that was lost stays lost.
+    /// End a restore, and return to the earlier data. Data that was lost stays lost.
     Cancel(BackupKey),
     /// An agent's report.
     Report {
@@ -242,7 +277,7 @@ impl State {
         };
         let mut copies = set.volumes.iter().flat_map(|key| self.displaced_copies(key));
         match set.restore.step {
-            RestoreStep::Exchange if copies.any(is_used) => RestoreStep::Fetch,
+            RestoreStep::Exchange | RestoreStep::Undo if copies.any(is_used) => RestoreStep::Fetch,
             step => step,
         }
     }
@@ -331,34 +366,5 @@ impl State {
     fn dump_in(&self, tenant: &Name, deployment: &Name, cluster: &Name) -> Option<RestoreSet<'_>> {
         let all = self.restores_in(tenant, deployment, cluster);
         all.into_iter().find(|set| set.restore.dump_application.is_some())
-    }
-
-    /// The state of a restore in one line.
-    pub fn restore_text(&self, set: &RestoreSet<'_>) -> String {
-        let BackupKey { tenant, deployment, cluster, host } = &set.key;
-        let subject = format!("the restore of {deployment}/{cluster} on {host}");
-        let row = self.host(tenant, host);
-        if let Some(failure) = &set.restore.failure {
-            let end = if set.has_ended { ", and has changed nothing" } else { "" };
-            return format!("{subject} failed{end}: {failure}");
-        }
-        let state = if row.is_some_and(|row| row.replaced.is_some()) {
-            "waits for the new machine"
-        } else if self.cluster_of(tenant, host) != Some(cluster) {
-            "waits, because the host is not in the cluster"
-        } else if !row.is_some_and(in_contact) {
-            "waits, because the host is out of contact"
-        } else if row.is_some_and(|row| row.agent.feature_level < crate::LEVEL_V0_16) {
-            "waits for an upgrade of the agent"
-        } else if self.backup_target(tenant, set.key.clone()).is_none() {
-            "waits for a backup policy that names the deployment"
-        } else {
-            match set.restore.step {
-                RestoreStep::Fetch => "downloads the backup",
-                RestoreStep::Exchange => "stops the jobs and exchanges the volumes",
-                RestoreStep::Load => "starts the server and loads the dump",
-            }
-        };
-        format!("{subject} {state}")
     }
 }

@@ -7,8 +7,8 @@ use api::{
     v1::{self, backup_entry::State as EntryState},
 };
 use model::{
-    Backup, BackupCause, BackupFailure, BackupKey, BackupRecord, BackupTarget, Contact, Name,
-    Timestamp,
+    Backup, BackupCause, BackupFailure, BackupKey, BackupMode, BackupPolicy, BackupRecord,
+    BackupTarget, Contact, DumpFiles, Name, Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,6 +40,8 @@ pub(crate) struct Verdict {
     pub(crate) overdue: Option<Timestamp>,
     /// The reason why it has no good backup or gets none, and since when.
     pub(crate) failure: Option<(BackupFailure, Timestamp)>,
+    /// The reason why its newest backup has only a dump of some data, and that backup's time.
+    pub(crate) omission: Option<(String, Timestamp)>,
     pub(crate) is_agent_old: bool,
     next: Option<Timestamp>,
 }
@@ -52,6 +54,26 @@ impl Times {
         let required = schedule.until(Timestamp(now.0.saturating_sub(grace_ms)));
         Self { schedule, grace_ms, required, next }
     }
+}
+
+/// The way out of a backup that has only a dump.
+pub(crate) const OMISSION_REMEDY: &str = "remove the cause and run `muster backup run`, or list the deployment under live; \
+    if the dump covers all data, set withoutFiles in the policy's dump";
+
+/// The reason why a backup lacks files that its policy asks for.
+fn omission(target: &BackupTarget<'_>, backup: &Backup) -> Option<String> {
+    let lacks_volume = target.volumes.iter().any(|id| !backup.has(id));
+    if target.method.dump_files()? == DumpFiles::Omitted && !lacks_volume {
+        return None;
+    }
+    // Control knows no sizes of an earlier backup that was restored.
+    let has_only_dump = backup.mode == BackupMode::Dump
+        && backup.size_bytes > 0
+        && backup.volumes.iter().any(|volume| volume.size_bytes == 0)
+        && target.method.dump_files() != Some(DumpFiles::Omitted);
+    let earlier =
+        || has_only_dump.then(|| "an earlier policy or an agent of 0.16 has made it".to_owned());
+    backup.omission.as_ref().map(BackupFailure::to_string).or_else(earlier)
 }
 
 impl<'a> BackupJudge<'a> {
@@ -76,10 +98,12 @@ impl<'a> BackupJudge<'a> {
         let failure = (secret.map(|detail| known(BackupCause::Secret, detail)))
             .or_else(|| Some(known(state.backup_obstacle(target)?, String::new())))
             .or_else(|| record?.damage.clone())
-            .or_else(|| record?.failure.clone());
+            .or_else(|| record?.failure.clone())
+            .or_else(|| record?.repository_damage.0.clone());
         Verdict {
             overdue: missed.and_then(|own| Some(own.schedule.after(last)?.plus_ms(own.grace_ms))),
             failure,
+            omission: newest.and_then(|backup| Some((omission(target, backup)?, backup.time))),
             is_agent_old,
             next: times.as_ref().and_then(|times| times.next),
         }
@@ -130,10 +154,24 @@ impl<'a> BackupJudge<'a> {
             failure,
             running: record.is_running(),
             verifying: record.is_verifying(),
+            warning: verdict.omission.map_or_else(String::new, |(reason, _)| {
+                format!("only the dump was saved, because {reason}; {OMISSION_REMEDY}")
+            }),
+            suggestion: suggestion(state, &target).unwrap_or_default(),
             next_at: verdict.next.and_then(time_to_proto),
             ..kept
         })
     }
+}
+
+fn suggestion(state: &model::State, target: &BackupTarget<'_>) -> Option<String> {
+    let is_possible = state.globals.feature_level >= model::LEVEL_V0_17;
+    (is_possible && *target.policy.format < BackupPolicy::FOLDERS).then(|| {
+        format!(
+            "the policy {} stores tar files; `format: 2` sends less and needs less room, but scripts then find folders",
+            target.meta.name
+        )
+    })
 }
 
 impl<'a> FleetView<'a> {

@@ -77,12 +77,12 @@ impl Service for Backups {
 
     async fn run(&self, request: Request<v1::BackupsRequest>) -> Requested {
         let call = self.0.0.context.granted_in_tenant(request).await?;
-        self.request(&call, self.keys(&call, false).await?, BackupCommand::Run).await
+        self.request(&call, self.keys(&call, Scope::Targets).await?, BackupCommand::Run).await
     }
 
     async fn verify(&self, request: Request<v1::BackupsRequest>) -> Requested {
         let call = self.0.0.context.granted_in_tenant(request).await?;
-        let (id, mut keys) = (call.request.id.clone(), self.keys(&call, false).await?);
+        let (id, mut keys) = (call.request.id.clone(), self.keys(&call, Scope::Targets).await?);
         if !id.is_empty() {
             keys = vec![self.reader(keys)?];
         }
@@ -91,7 +91,7 @@ impl Service for Backups {
 
     async fn forget(&self, request: Request<v1::BackupsRequest>) -> Requested {
         let call = self.0.0.context.granted_in_tenant(request).await?;
-        self.request(&call, self.keys(&call, true).await?, BackupCommand::Forget).await
+        self.request(&call, self.keys(&call, Scope::Records).await?, BackupCommand::Forget).await
     }
 
     async fn history(
@@ -99,7 +99,7 @@ impl Service for Backups {
         request: Request<v1::BackupsRequest>,
     ) -> Result<Response<v1::BackupHistory>, Status> {
         let call = self.0.0.context.granted_in_tenant(request).await?;
-        let key = self.reader(self.keys(&call, false).await?)?;
+        let key = self.reader(self.keys(&call, Scope::Readers).await?)?;
         let task = v1::VolumeTask {
             action: Action::ListBackups.into(),
             volumes: vec![format!("{}/{}", key.deployment, key.cluster)],
@@ -120,8 +120,8 @@ impl Service for Backups {
 }
 
 impl Backups {
-    /// The targets that a request names, or else its `records`.
-    async fn keys(&self, call: &Call, records: bool) -> Result<Vec<BackupKey>, Status> {
+    /// The keys that a request names.
+    async fn keys(&self, call: &Call, scope: Scope) -> Result<Vec<BackupKey>, Status> {
         let (resources, asked) = (&self.0.0, &call.request);
         let Key::Deployment(tenant, deployment) =
             api::resource::parse("resource", &asked.resource).map_err(rejected)?
@@ -133,6 +133,7 @@ impl Backups {
         let (cluster, host) = (name("cluster", &asked.cluster)?, name("host", &asked.host)?);
         resources.context.linearize(call.deadline).await?;
         let state = resources.context.ledger.read(State::clone);
+        let records = scope == Scope::Records;
         let is_small = super::is_small(&state);
         let find = move || {
             let mut keys: Vec<BackupKey> = if records {
@@ -147,6 +148,9 @@ impl Backups {
                     .map(|own| own.key)
                     .collect()
             };
+            if keys.is_empty() && scope == Scope::Readers {
+                keys = readers_without_data(&state, (&tenant, &deployment), cluster.as_ref());
+            }
             let place = if keys.is_empty() { "" } else { " on that cluster or host" };
             keys.retain(|key| is_at(key, cluster.as_ref(), host.as_ref()));
             let message = match state.backup_policy_of(&tenant, &deployment) {
@@ -213,6 +217,31 @@ impl Backups {
         let items = answers.into_iter().map(|(_, item)| item).collect();
         Ok(Response::new(v1::BackupsRequested { items, revision }))
     }
+}
+
+/// The keys that a request can name.
+#[derive(Clone, Copy, PartialEq)]
+enum Scope {
+    /// The data that policies cover.
+    Targets,
+    /// The backups that control knows.
+    Records,
+    /// The hosts that can list the deployment's backups.
+    Readers,
+}
+
+/// The hosts that back up other data of a cluster, and so can list the backups of a renamed or deleted deployment.
+fn readers_without_data(
+    state: &State,
+    (tenant, deployment): (&Name, &Name),
+    cluster: Option<&Name>,
+) -> Vec<BackupKey> {
+    let known = state.backups_of(tenant, Some(deployment), cluster).map(|(key, _)| &key.cluster);
+    let clusters: std::collections::BTreeSet<&Name> = known.chain(cluster).collect();
+    let rows = clusters.into_iter().filter_map(|name| state.cluster(tenant, name));
+    let hosts = rows.flat_map(|row| &row.spec.members);
+    let targets = hosts.filter_map(|host| state.backup_targets_on(tenant, host).pop());
+    targets.map(|target| BackupKey { deployment: deployment.clone(), ..target.key }).collect()
 }
 
 fn is_at(key: &BackupKey, cluster: Option<&Name>, host: Option<&Name>) -> bool {

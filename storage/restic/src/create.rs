@@ -17,6 +17,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+const VANISHED: &str = "it had backups, so it is not created again; bring its storage back, name another repository, \
+    or run `restic init` for it";
+
 #[derive(serde::Deserialize)]
 struct Key {
     id: String,
@@ -50,7 +53,7 @@ impl Repository {
         Ok(())
     }
 
-    pub(crate) async fn open_or_create(&self) -> Result<(), Error> {
+    pub(crate) async fn open_or_create(&self, must_exist: bool) -> Result<(), Error> {
         let started = Instant::now();
         let Err(mut error) = self.open().await else { return Ok(()) };
         let pause = (started.elapsed() * 2).clamp(Duration::from_secs(2), Duration::from_secs(20));
@@ -59,6 +62,9 @@ impl Repository {
         let (mut looks, mut not_created) = (4, None);
         if error.kind == Kind::Missing {
             self.check_disk().await?;
+            if must_exist || fs::try_exists(self.use_note()).await? {
+                return Err(Kind::Missing.because(VANISHED));
+            }
             let (init, started) = (Call::of(&["init"]), Instant::now());
             not_created = self.run(Call { password: Some(&first_password), ..init }).await.err();
             // A rival that has found no repository needs about as long to store its configuration.
@@ -102,6 +108,11 @@ impl Repository {
             drop(self.run(Call::of(&["key", "remove", &key.id])).await);
         }
         Ok(())
+    }
+
+    /// The file that exists once this machine has completed a backup in the repository.
+    pub(crate) fn use_note(&self) -> PathBuf {
+        self.settings.work_folder.join(format!("used-{}", hash(&self.settings.address.to_string())))
     }
 
     /// The file that names the mount point at which the repository was last seen.

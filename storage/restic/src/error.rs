@@ -150,6 +150,14 @@ pub struct Error {
 }
 
 impl Error {
+    /// A full disk during a restore is not that of the repository.
+    pub(crate) fn of_target(self, target: &Path) -> Self {
+        match self.kind {
+            Kind::Full => Kind::Failed.because(format!("no space left for {}", target.display())),
+            _ => self,
+        }
+    }
+
     pub(crate) fn of_start(program: &Path, error: &io::Error) -> Self {
         let is_absent = error.kind() == io::ErrorKind::NotFound;
         let kind = if is_absent { Kind::NotInstalled } else { Kind::Failed };

@@ -2,21 +2,28 @@
 //!
 //! Dropping a future interrupts its process. Secrets reach restic in its environment or in files in memory.
 //!
-//! Reading order: `sets` (the operations), `create` (a new repository), `locks`, `login` (arguments and environment),
-//! `process` (time limits), `confine` (folders that others write), `error` (restic's messages).
+//! Reading order: `sets` (the operations), `restore` (downloads that continue), `check` (damage), `create` (a new
+//! repository), `locks`, `login` (arguments and environment), `process` (time limits), `messages` and `error` (restic's
+//! output), `confine` (folders that others write).
 
+mod check;
 mod confine;
 mod create;
 mod error;
 mod locks;
 mod login;
+mod messages;
 mod process;
+mod restore;
 mod sets;
 #[cfg(test)]
 mod tests;
 
+pub use check::{Damage, Depth};
+pub use confine::{InPlace, can_read_in_place};
 pub use error::{Error, Kind};
-pub use sets::{NewSet, Saved, Set};
+pub use restore::{Leaf, Restored};
+pub use sets::{NewFiles, NewSet, Saved, Set};
 
 use identity::Secret;
 use model::RepositoryAddress;
@@ -76,6 +83,11 @@ impl Repository {
         settings.work_folder = std::path::absolute(&settings.work_folder)?;
         Ok(Self { settings, bypasses_proxy: AtomicBool::new(false), writable: None })
     }
+
+    /// Whether restic is 0.17 or later, which continues restores, restores holes, and replaces damaged packs.
+    pub async fn is_modern(&self) -> Result<bool, Error> {
+        Ok(is_at_least(&version(&self.settings.program).await?, 17))
+    }
 }
 
 /// The version of the program, if it is installed and new enough.
@@ -87,9 +99,13 @@ pub async fn version(program: &Path) -> Result<String, Error> {
     let output = output.map_err(|error| Error::of_start(program, &error))?;
     let text = String::from_utf8_lossy(&output.stdout);
     let version = text.split_whitespace().nth(1).unwrap_or_default();
-    let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
-    if numbers < vec![0, 14] {
+    if !is_at_least(version, 14) {
         return Err(Kind::NotInstalled.because(format!("{} is older", program.display())));
     }
     Ok(version.to_owned())
+}
+
+fn is_at_least(version: &str, minor: u32) -> bool {
+    let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
+    numbers >= vec![0, minor]
 }

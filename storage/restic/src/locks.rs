@@ -1,6 +1,9 @@
 //! Waits for the locks of other writers, and removes abandoned ones.
 
-use crate::{Error, Kind, Repository, process::Call};
+use crate::{
+    Error, Kind, Repository,
+    process::{Call, Finished},
+};
 use model::retry::Backoff;
 use std::{path::PathBuf, time::Duration};
 use tokio::{fs, time::sleep};
@@ -22,10 +25,10 @@ impl Repository {
     }
 
     /// Runs a command that takes a lock.
-    pub(crate) async fn run_locking(&self, call: Call<'_>) -> Result<String, Error> {
+    pub(crate) async fn run_locking(&self, call: Call<'_>) -> Result<Finished, Error> {
         let pauses = Backoff::new(Duration::from_secs(2), Duration::from_secs(30));
         for earlier in 0..TRIES_MAX - 1 {
-            match self.run(call).await {
+            match self.run_to(call, None).await {
                 Err(error) if error.kind == Kind::Locked => {}
                 result => return result,
             }
@@ -34,7 +37,7 @@ impl Repository {
             }
             sleep(pauses.pause(earlier)).await;
         }
-        self.run(call).await
+        self.run_to(call, None).await
     }
 
     /// `restic unlock` also removes the live lock of another machine with the same hostname, which cloned machines have.

@@ -65,7 +65,7 @@ impl Repository {
         let proxies = PROXIES.into_iter().chain(["NO_PROXY", "no_proxy"]).filter(|_| uses_proxy);
         let inherited = INHERITED.into_iter().chain(proxies);
         command.env_clear().envs(inherited.filter_map(|name| Some((name, env::var_os(name)?))));
-        command.envs([("HOME", work), ("TMPDIR", work), ("RESTIC_CACHE_DIR", &work.join("cache"))]);
+        command.envs([("HOME", work), ("TMPDIR", work), ("RESTIC_CACHE_DIR", &self.cache())]);
         // Progress goes to a pipe, so a restic that outlives this process soon ends with SIGPIPE.
         command.envs([("RESTIC_PROGRESS_FPS", "0.2"), ("GOMAXPROCS", "2")]);
         // Small packs lose little when a link breaks, and two connections leave room for the lease.

@@ -3,16 +3,17 @@
 //! restic itself repeats every failed request for up to 15 minutes, even with a wrong login.
 
 use crate::{
-    Error, Kind, Repository,
-    error::{is_about_absence, is_about_opening},
+    Error, InPlace, Kind, Repository,
+    check::Findings,
     login::{MemoryFile, has_proxy},
+    messages::Messages,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io,
     path::Path,
-    process::Stdio,
+    process::{ExitStatus, Stdio},
     sync::atomic::Ordering,
     time::Duration,
 };
@@ -31,11 +32,11 @@ pub(crate) const TRANSFER_SILENCE: Duration = Duration::from_secs(20 * 60);
 const PROGRESS_BYTES_PER_SECOND: u64 = 250;
 /// Time for an interrupted process to remove its lock.
 const STOP_WITHIN: Duration = Duration::from_secs(3);
-const LINE_BYTES_MAX: u64 = 4 << 10;
 const OUTPUT_BYTES_MAX: usize = 64 << 20;
 /// restic itself tries no more keys than this.
 const LOST_KEYS_MAX: usize = 20;
-const RETRY: &str = " returned error, retrying after ";
+/// The exit code of a backup that lacks some files.
+const INCOMPLETE: i32 = 3;
 
 pub(crate) type Output<'a> = &'a mut (dyn AsyncWrite + Send + Unpin);
 
@@ -48,11 +49,16 @@ pub(crate) struct Call<'a> {
     pub(crate) folder: Option<&'a Path>,
     pub(crate) input: &'a str,
     pub(crate) silence: Duration,
+    /// Files of these folders may vanish while they are read.
+    pub(crate) in_place: &'a [InPlace],
+    /// The folder that a restore writes to.
+    pub(crate) target: Option<&'a Path>,
 }
 
 impl<'a> Call<'a> {
     pub(crate) fn of(arguments: &'a [&'a str]) -> Self {
-        Self { arguments, password: None, folder: None, input: "", silence: READ_SILENCE }
+        let (password, folder, input, in_place, target) = Default::default();
+        Self { arguments, password, folder, input, silence: READ_SILENCE, in_place, target }
     }
 }
 
@@ -63,6 +69,7 @@ pub(crate) struct Finished {
     /// The size of the output that went elsewhere.
     pub(crate) bytes: u64,
     pub(crate) has_skipped_snapshots: bool,
+    pub(crate) findings: Findings,
 }
 
 /// A process that is interrupted when it is dropped, and killed a little later.
@@ -81,84 +88,6 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         self.stop();
-    }
-}
-
-/// The findings in the messages of one process.
-#[derive(Default)]
-struct Messages {
-    /// The failures of each request.
-    retries: BTreeMap<String, u32>,
-    last_retry: String,
-    /// The line that explains a failure best.
-    cause: Option<(Kind, String)>,
-    failed_to_open: bool,
-    has_skipped_snapshots: bool,
-    /// A key that restic has listed and then not found, which has ended its run.
-    lost_key: Option<String>,
-}
-
-fn lost_key(line: &str) -> Option<String> {
-    let (key, _) = line.strip_prefix("Load(<key/")?.split_once('>')?;
-    is_about_absence(line).then(|| key.to_owned())
-}
-
-impl Messages {
-    /// Returns whether restic may continue.
-    fn add(&mut self, line: &str) -> bool {
-        let json = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
-        let text = json["message"].as_str().or(json["error"]["message"].as_str()).unwrap_or(line);
-        let text = text.trim().trim_start_matches("Fatal: ");
-        let kind = Kind::of_line(text);
-        self.has_skipped_snapshots |= text.contains(" load snapshot ") && !is_about_absence(text);
-        // Other writers remove their locks and snapshots at any time.
-        let is_harmless = ["Load(<lock", "Remove(<lock", "Load(<snapshot"];
-        if text.is_empty() || is_harmless.iter().any(|request| text.starts_with(request)) {
-            return true;
-        }
-        let Some((request, rest)) = text.split_once(RETRY) else {
-            self.lost_key = self.lost_key.take().or_else(|| lost_key(text));
-            self.failed_to_open |= text.contains("unable to open config file");
-            let is_better = |(known, _): &(Kind, String)| {
-                *known == Kind::Failed && (kind != Kind::Failed || text.len() < line.trim().len())
-            };
-            if self.cause.as_ref().is_none_or(is_better) {
-                self.cause = Some((kind, text.to_owned()));
-            }
-            return true;
-        };
-        let reason = rest.split_once(": ").map_or(rest, |(_, reason)| reason);
-        reason.clone_into(&mut self.last_retry);
-        let failures = self.retries.entry(request.to_owned()).or_default();
-        *failures += 1;
-        let failures_max = match kind {
-            Kind::Login | Kind::Untrusted | Kind::Missing | Kind::AppendOnly => 1,
-            _ if is_about_opening(text) => 2,
-            Kind::Full => 3,
-            Kind::Damaged => 4,
-            Kind::Unreachable => u32::MAX,
-            _ => 9,
-        };
-        if *failures < failures_max {
-            return true;
-        }
-        self.failed_to_open = is_about_opening(text);
-        self.lost_key = lost_key(text);
-        let is_guess = kind == Kind::Full && Kind::of_line(reason) != Kind::Full;
-        let guess = if is_guess { "probably, because every write ends with " } else { "" };
-        self.cause = Some((kind, format!("{guess}{reason}")));
-        false
-    }
-
-    async fn read(&mut self, from: impl AsyncRead + Unpin) -> io::Result<()> {
-        let (mut from, mut line) = (BufReader::new(from), Vec::new());
-        while (&mut from).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await? > 0 {
-            if !self.add(&String::from_utf8_lossy(&line)) {
-                return Err(io::ErrorKind::Interrupted.into());
-            }
-            line.clear();
-        }
-        Ok(())
     }
 }
 
@@ -198,6 +127,15 @@ async fn silence_of(pid: u32, limit: Duration) {
             since = Instant::now();
         }
         mark = bytes;
+    }
+}
+
+fn has_result(status: ExitStatus, call: Call<'_>, messages: &Messages) -> bool {
+    match status.code() {
+        // restic 0.18 reports success although it could not delete.
+        Some(0) => !matches!(messages.cause, Some((Kind::AppendOnly, _))),
+        Some(INCOMPLETE) => !call.in_place.is_empty() && !messages.has_unread_files,
+        _ => messages.findings.is_verdict(),
     }
 }
 
@@ -266,7 +204,7 @@ impl Repository {
         let command =
             prepared.command.args(call.arguments).current_dir(call.folder.unwrap_or(work));
         command.stdin(MemoryFile::new(call.input)?.0).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let started = self.start(command.kill_on_drop(true));
+        let started = self.start(command.kill_on_drop(true), call);
         let child = started.map_err(|error| Error::of_start(&self.settings.program, &error))?;
         let (pid, mut running) = (child.id().unwrap_or_default(), Running(None));
         let child = running.0.insert(child);
@@ -286,18 +224,13 @@ impl Repository {
         let fallback = match read {
             Ok((bytes, ())) => {
                 let status = child.wait().await?;
-                // restic 0.18 reports success although it could not delete.
-                let is_refused = matches!(messages.cause, Some((Kind::AppendOnly, _)));
                 if status.code().is_some() {
                     drop(fs::remove_file(self.trace_of(pid)).await);
                 }
-                if status.success() && !is_refused {
+                if has_result(status, call, messages) {
                     let text = String::from_utf8_lossy(&kept).into_owned();
-                    return Ok(Finished {
-                        text,
-                        bytes,
-                        has_skipped_snapshots: messages.has_skipped_snapshots,
-                    });
+                    let Messages { has_skipped_snapshots, findings, .. } = std::mem::take(messages);
+                    return Ok(Finished { text, bytes, has_skipped_snapshots, findings });
                 }
                 (Kind::Failed, status.to_string())
             }

@@ -4,13 +4,18 @@
 //! snapshot, its closing record. That has the record in a tag too, so that one call lists all records.
 
 use crate::{
-    Error, Kind, Repository,
+    Error, InPlace, Kind, Repository,
     process::{Call, TRANSFER_SILENCE},
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use model::Timestamp;
 use serde::Deserialize;
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs::Metadata,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 use tokio::{fs, io::AsyncWrite};
 
 const DATA_TAG: &str = "muster";
@@ -34,7 +39,22 @@ pub struct NewSet<'a> {
     pub record: &'a str,
 }
 
-/// A set that was saved completely.
+/// Files to save without their closing record. See [`NewSet`].
+#[derive(Clone, Copy, Debug)]
+pub struct NewFiles<'a> {
+    /// Their folder.
+    pub folder: &'a Path,
+    /// The files and folders in it.
+    pub names: &'a [String],
+    /// Their tags.
+    pub tags: &'a [String],
+    /// The folders among them that are read from volumes in use.
+    pub in_place: &'a [InPlace],
+    /// Whether the repository is known to have had backups.
+    pub must_exist: bool,
+}
+
+/// The files of a set that were saved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saved {
     /// The short id of the snapshot with its files.
@@ -90,48 +110,60 @@ struct Summary {
     data_added_packed: Option<u64>,
 }
 
-fn check_id(id: &str) -> Result<(), Error> {
+pub(crate) fn check_id(id: &str) -> Result<(), Error> {
     let is_valid = id.len() == ID_DIGITS && id.bytes().all(|digit| digit.is_ascii_hexdigit());
     is_valid.then_some(()).ok_or_else(|| Kind::NotFound.because("an id has 8 hexadecimal digits"))
 }
 
 impl Repository {
-    /// Saves the files and then the closing record. Creates the repository if there is none.
+    /// Saves the files and then the closing record. Creates the repository if this machine has never used it.
     pub async fn save(&self, set: NewSet<'_>) -> Result<Saved, Error> {
-        if set.record.len() > RECORD_BYTES_MAX {
-            return Err(Kind::Failed.because("the closing record has more than 64 KiB"));
-        }
+        let NewSet { folder, names, tags, record } = set;
+        let saved = self
+            .save_files(NewFiles { folder, names, tags, in_place: &[], must_exist: false })
+            .await?;
+        self.close(&saved.id, record).await.map(|()| saved)
+    }
+
+    /// Saves a set that stays incomplete until [`Self::close`].
+    pub async fn save_files(&self, files: NewFiles<'_>) -> Result<Saved, Error> {
         // restic would skip a missing file, and report success.
-        for name in set.names {
-            let found = fs::symlink_metadata(set.folder.join(name)).await;
+        for name in files.names {
+            let found = fs::symlink_metadata(files.folder.join(name)).await;
             found.map_err(|error| Kind::Failed.because(format!("{name}: {error}")))?;
         }
         self.trim_work_folder().await;
-        Box::pin(self.open_or_create()).await?;
-        let tags = [&[DATA_TAG.to_owned()], set.tags].concat().join(",");
-        let mut files = vec!["--tag", &tags, "--"];
-        files.extend(set.names.iter().map(String::as_str));
-        let data = self.backup(&files, Some(set.folder), "").await?;
+        Box::pin(self.open_or_create(files.must_exist)).await?;
+        let tags = [&[DATA_TAG.to_owned()], files.tags].concat().join(",");
+        let mut source = vec!["--tag", &tags, "--"];
+        source.extend(files.names.iter().map(String::as_str));
+        let call =
+            Call { folder: Some(files.folder), in_place: files.in_place, ..Call::of(&source) };
+        let data = self.backup(call).await?;
         let id: String = data.snapshot_id.chars().take(ID_DIGITS).collect();
         check_id(&id)?;
-        let tags =
-            format!("{RECORD_TAG},closes={id},record={}", URL_SAFE_NO_PAD.encode(set.record));
-        let record = ["--tag", &tags, "--stdin", "--stdin-filename=record.json"];
-        self.backup(&record, None, &format!("{}\n", set.record)).await?;
         Ok(Saved { id, bytes_added: data.data_added_packed.unwrap_or(data.data_added) })
     }
 
-    async fn backup(
-        &self,
-        source: &[&str],
-        folder: Option<&Path>,
-        input: &str,
-    ) -> Result<Summary, Error> {
+    /// Completes a set with its closing record, of at most 64 KiB.
+    pub async fn close(&self, id: &str, record: &str) -> Result<(), Error> {
+        if record.len() > RECORD_BYTES_MAX {
+            return Err(Kind::Failed.because("the closing record has more than 64 KiB"));
+        }
+        let tags = format!("{RECORD_TAG},closes={id},record={}", URL_SAFE_NO_PAD.encode(record));
+        let source = ["--tag", &tags, "--stdin", "--stdin-filename=record.json"];
+        self.backup(Call { input: &format!("{record}\n"), ..Call::of(&source) }).await?;
+        // A full disk must not fail the backup.
+        drop(fs::write(self.use_note(), "").await);
+        Ok(())
+    }
+
+    async fn backup(&self, source: Call<'_>) -> Result<Summary, Error> {
         // With `--force`, restic reads every file, instead of trusting its size and time.
-        let arguments = [&["backup", "--json", "--force", "--host", &self.settings.writer], source];
-        let arguments = arguments.concat();
-        let call = Call { folder, input, silence: TRANSFER_SILENCE, ..Call::of(&arguments) };
-        let output = self.run_locking(call).await?;
+        let arguments = ["backup", "--json", "--force", "--host", &self.settings.writer];
+        let arguments = [&arguments, source.arguments].concat();
+        let call = Call { arguments: &arguments, silence: TRANSFER_SILENCE, ..source };
+        let output = self.run_locking(call).await?.text;
         let summary = output.lines().rev().find_map(|line| serde_json::from_str(line).ok());
         summary.ok_or_else(|| Kind::Failed.because("it has not named the new snapshot"))
     }
@@ -179,7 +211,7 @@ impl Repository {
         Ok((sets, is_damaged))
     }
 
-    /// Writes one file of a set to `to`, and returns its size. Like [`Self::restore`], it takes no lock, so it works with
+    /// Writes one file of a set to `to`, or a folder as a tar archive, and returns its size. Like [`Self::restore`], it takes no lock, so it works with
     /// a full or read-only repository, and uses no cache, which could hide damage.
     pub async fn read(
         &self,
@@ -199,10 +231,7 @@ impl Repository {
         fs::create_dir_all(target).await?;
         let arguments = ["restore", "--no-lock", "--no-cache", id, "--target=."];
         let call = Call { folder: Some(target), silence: TRANSFER_SILENCE, ..Call::of(&arguments) };
-        self.run(call).await.map(drop).map_err(|error| match error.kind {
-            Kind::Full => Kind::Failed.because(format!("the disk of {} is full", target.display())),
-            _ => error,
-        })
+        self.run(call).await.map(drop).map_err(|error| error.of_target(target))
     }
 
     /// Removes sets. Their data takes space until [`Self::prune`].
@@ -236,20 +265,32 @@ impl Repository {
     /// Keeps the cache within its limit, and removes old traces of killed processes.
     async fn trim_work_folder(&self) {
         let traces = self.settings.work_folder.join("running");
-        let (mut folders, mut bytes) =
-            (vec![self.settings.work_folder.join("cache"), traces.clone()], 0);
-        while let Some(folder) = folders.pop() {
-            let Ok(mut entries) = fs::read_dir(&folder).await else { continue };
-            while let Ok(Some(entry)) = entries.next_entry().await {
-                let Ok(file) = entry.metadata().await else { continue };
-                let age = file.modified().ok().and_then(|at| at.elapsed().ok());
-                bytes += file.len();
-                if file.is_dir() {
-                    folders.push(entry.path());
-                } else if bytes > CACHE_BYTES_MAX || (folder == traces && age > Some(TRACES_KEPT)) {
-                    drop(fs::remove_file(entry.path()).await);
-                }
+        let mut bytes = 0;
+        for (path, file) in files_below(vec![self.cache(), traces.clone()]).await {
+            let age = file.modified().ok().and_then(|at| at.elapsed().ok());
+            bytes += file.len();
+            if bytes > CACHE_BYTES_MAX || (path.starts_with(&traces) && age > Some(TRACES_KEPT)) {
+                drop(fs::remove_file(path).await);
             }
         }
     }
+
+    pub(crate) fn cache(&self) -> PathBuf {
+        self.settings.work_folder.join("cache")
+    }
+}
+
+pub(crate) async fn files_below(mut folders: Vec<PathBuf>) -> Vec<(PathBuf, Metadata)> {
+    let mut files = Vec::new();
+    while let Some(folder) = folders.pop() {
+        let Ok(mut entries) = fs::read_dir(&folder).await else { continue };
+        while let Ok(Some(entry)) = entries.next_entry().await {
+            match entry.metadata().await {
+                Ok(found) if found.is_dir() => folders.push(entry.path()),
+                Ok(found) => files.push((entry.path(), found)),
+                Err(_) => {}
+            }
+        }
+    }
+    files
 }

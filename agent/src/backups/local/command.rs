@@ -36,6 +36,26 @@ pub(super) struct Dump {
     pub(super) path: PathBuf,
 }
 
+impl Dump {
+    /// Its name in a set.
+    pub(super) const FILE: &str = "dump";
+
+    /// Whether its job can write to a folder of the host, which no archive has.
+    pub(super) fn may_have_other_data(&self) -> bool {
+        let is_of_system = |path: &Path| {
+            !path.starts_with("/run/media")
+                && ["/dev", "/proc", "/run", "/sys", "/var/run"]
+                    .iter()
+                    .any(|top| path.starts_with(top))
+        };
+        let mut writable = self.job.spec.process.volumes.iter().filter(|volume| !volume.read_only);
+        writable.any(|volume| {
+            let path = Path::new(&*volume.host_path);
+            path.is_dir() && !is_of_system(path)
+        })
+    }
+}
+
 /// A job that can run commands.
 pub(super) struct RunningJob {
     user: User,
@@ -103,7 +123,7 @@ impl DiskBackups {
         program: &JobProgram,
         set: &Path,
     ) -> Result<Dump, BackupError> {
-        let (job, path) = (self.job_of(owner, program).await?.user, set.join("dump"));
+        let (job, path) = (self.job_of(owner, program).await?.user, set.join(Dump::FILE));
         let mut file = File::create(&path).await?;
         let save = |input: Input, mut output: Output| async move {
             drop(input);

@@ -1,6 +1,5 @@
 //! Keeps the volumes of a deployment unchanged while they are copied: their writers are paused, and no job starts.
 
-use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
@@ -9,11 +8,11 @@ use guard::files::boottime_ms;
 use guard::pause::{JobPause, PauseError};
 use model::BackupCause;
 
-use super::capture::{Check, Source, interrupted};
-use super::{Caller, DiskBackups};
+use super::capture::{Source, interrupted};
+use super::{DiskBackups, of_volume};
 use crate::backups::{BackupError, CaptureRequest};
 use crate::driver::{GuardPhase, JobState};
-use crate::volumes::users::User;
+use crate::volumes::{archive, users::User};
 
 /// The hours without another attempt after the first, second and later pauses that were in vain.
 const REST_HOURS: [u64; 3] = [1, 48, 168];
@@ -41,6 +40,9 @@ impl Setback {
     }
 }
 
+/// Decides before each write whether the copy goes on.
+pub(super) type Check<'a> = &'a mut dyn FnMut(u64) -> Result<(), BackupError>;
+
 /// Copies the volumes, and makes a check before each write.
 type CopyAll<'a> = &'a mut dyn FnMut(Check<'_>) -> Result<(), BackupError>;
 
@@ -53,22 +55,32 @@ fn job_name(user: &User) -> String {
 }
 
 impl DiskBackups {
+    /// Fails if a pause is known to be in vain, before anything is copied for it. Returns the size of the sources.
+    pub(super) fn check_may_pause(
+        &self,
+        request: &CaptureRequest,
+        sources: &[&Source],
+    ) -> Result<u64, BackupError> {
+        let (cluster, mut bytes) = (self.cluster(&request.owner), 0);
+        for Source { key, folder, .. } in sources {
+            bytes += archive::disk_usage(folder).map_err(|error| of_volume(key, error.into()))?;
+        }
+        if self.writers(&cluster, sources)?.is_empty() || request.is_requested {
+            return Ok(bytes);
+        }
+        let setbacks = storage::lock(&self.setbacks);
+        let last = setbacks.get(&(cluster, sources.len()));
+        last.and_then(|last| last.repeated(bytes, boottime_ms())).map_or(Ok(bytes), Err)
+    }
+
     /// Runs `copy` while nothing changes the sources, which have these bytes. Returns the length of the pause in ms.
     pub(super) fn while_paused(
         &self,
         request: &CaptureRequest,
         (sources, bytes): (&[&Source], u64),
-        caller: &Caller,
         copy: CopyAll<'_>,
     ) -> Result<u64, BackupError> {
         let cluster = &self.cluster(&request.owner);
-        if !self.writers(cluster, sources)?.is_empty() {
-            let setbacks = storage::lock(&self.setbacks);
-            let last = setbacks.get(cluster).filter(|_| !request.is_requested);
-            let earlier = last.and_then(|last| last.repeated(bytes, boottime_ms()));
-            drop(setbacks);
-            earlier.map_or_else(|| self.rehearse(sources, bytes, caller), Err)?;
-        }
         let lock = self.store.start_lock(cluster);
         let no_starts = lock.blocking_write();
         let writers = self.writers(cluster, sources)?;
@@ -89,13 +101,13 @@ impl DiskBackups {
         let copied = self.copy_paused(&writers, &is_late, bytes, copy);
         let now_ms = boottime_ms();
         let was_long = now_ms.saturating_sub(since_ms) >= self.pause_ms_max / 3;
-        let mut setbacks = storage::lock(&self.setbacks);
+        let (mut setbacks, key) = (storage::lock(&self.setbacks), (cluster.clone(), sources.len()));
         match &copied {
-            Ok(()) => drop(setbacks.remove(cluster)),
+            Ok(()) => drop(setbacks.remove(&key)),
             Err(error) if was_long && error.cause != BackupCause::Interrupted => {
-                let earlier = setbacks.get(cluster).map_or(0, |last| last.earlier + 1);
+                let earlier = setbacks.get(&key).map_or(0, |last| last.earlier + 1);
                 let setback = Setback { error: error.clone(), bytes, at_ms: now_ms, earlier };
-                setbacks.insert(cluster.to_owned(), setback);
+                setbacks.insert(key, setback);
             }
             Err(_) => {}
         }
@@ -123,21 +135,6 @@ impl DiskBackups {
             }
         }
         Ok(users)
-    }
-
-    /// Reads the volumes while their jobs run. The copy then comes from the kernel's cache, and volumes that are far too
-    /// large cause no pause at all.
-    fn rehearse(
-        &self,
-        sources: &[&Source],
-        bytes: u64,
-        caller: &Caller,
-    ) -> Result<(), BackupError> {
-        let until_ms = boottime_ms().saturating_add(2 * self.pause_ms_max);
-        let mut check = |_| {
-            if boottime_ms() >= until_ms { Err(self.too_large(bytes)) } else { caller.check() }
-        };
-        sources.iter().try_for_each(|source| source.pack(io::sink(), &mut check))
     }
 
     fn copy_paused(
@@ -173,10 +170,11 @@ impl DiskBackups {
         copy(&mut check).and_then(|()| check(0))
     }
 
-    fn too_large(&self, bytes: u64) -> BackupError {
+    pub(super) fn too_large(&self, bytes: u64) -> BackupError {
         let (size, seconds) = (bytes.div_ceil(1 << 20), self.pause_ms_max.div_ceil(1_000));
-        let message =
-            format!("{size} MiB of volumes cannot be copied within a pause of {seconds} s");
+        let message = format!(
+            "the changes in {size} MiB of volumes cannot be copied within a pause of {seconds} s"
+        );
         BackupError::new(BackupCause::PauseTooLong, message)
     }
 }

@@ -1,36 +1,18 @@
-//! Puts the archives of a backup in place of the volumes.
+//! Puts the folders of a backup in place of the volumes, or the data that a restore has set aside.
 
-use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, BufReader, ErrorKind, Read};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::PathBuf;
 
-use model::{BackupCause, VolumeKey};
+use model::{BackupCause, DriverKind, VolumeKey};
 
-use super::{Caller, DiskBackups, PART_BYTES, key_of, of_volume};
-use crate::backups::{BackupError, LocalArchive, PlaceRequest};
-use crate::volumes::{Temporary, VolumeError, layout};
-use crate::volumes::{
-    VolumeInventory,
-    exchange::{Exchange, Filling, Purpose},
-};
+use super::{Caller, DiskBackups, key_of, of_volume};
+use crate::backups::{BackupError, KeptData, PlaceRequest, PutBackRequest};
+use crate::volumes::exchange::{Exchange, Filling, Purpose};
+use crate::volumes::{VolumeInventory, layout};
 
-/// Reads an archive as long as the caller waits and the disk has room for its files.
-struct Checked<'a> {
-    file: File,
-    backups: &'a DiskBackups,
-    caller: &'a Caller,
-    refusal: Option<BackupError>,
-}
-
-impl Read for Checked<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.read(buffer)?;
-        match self.caller.check().and_then(|()| self.backups.check_space(count as u64, 0)) {
-            Ok(()) => Ok(count),
-            Err(refusal) => Err(io::Error::other(self.refusal.insert(refusal).clone())),
-        }
-    }
-}
+/// The new folder of each volume, with the driver of its job. A volume without one becomes empty.
+type NewFolders = BTreeMap<VolumeKey, Option<(PathBuf, Option<DriverKind>)>>;
 
 impl DiskBackups {
     pub(super) fn put_in_place(
@@ -43,79 +25,75 @@ impl DiskBackups {
         if store.has_restored(&self.cluster(owner), request.revision) {
             return Ok(());
         }
-        let mut wanted = BTreeMap::new();
+        let mut wanted = NewFolders::new();
         for name in &request.emptied {
             wanted.insert(key_of(owner, name)?, None);
         }
         for local in &request.archives {
-            if let Some(name) = &local.archive.volume {
-                wanted.insert(key_of(owner, name)?, Some(local));
+            let Some(name) = &local.archive.volume else { continue };
+            // An agent of 0.16 has downloaded a tar file.
+            if !local.path.is_dir() {
+                let message = format!("the download of {name} has to be repeated");
+                return Err(BackupError::new(BackupCause::Disk, message));
             }
-        }
-        for key in wanted.keys() {
-            store.check_can_fill(key, request.overwrite).map_err(|error| of_volume(key, error))?;
-        }
-        let sizes = wanted.values().flatten().map(|local| local.archive.bytes);
-        self.check_space(sizes.fold(0, u64::saturating_add), 0)?;
-        let mut all = Vec::new();
-        for (key, local) in wanted {
-            let new = match local {
-                Some(local) => Some(self.unpack(&key, local, caller)?),
-                None if !key.id.is_data_folder() => None,
-                // A job that is prepared expects its data folder.
-                None => match layout::folder_of(store.root(), &key).filter(|old| old.exists()) {
-                    Some(old) => {
-                        let new = store.temporary()?;
-                        fs::create_dir(&new.0)?;
-                        guard::files::copy_permissions(
-                            &old,
-                            &new.0,
-                            nix::unistd::geteuid().is_root(),
-                        )?;
-                        Some(new)
-                    }
-                    None => {
-                        store.give_up(&key)?;
-                        continue;
-                    }
-                },
-            };
-            all.push(Filling { key, driver: local.and_then(|local| local.archive.driver), new });
+            wanted.insert(key_of(owner, name)?, Some((local.path.clone(), local.archive.driver)));
         }
         caller.check()?;
-        let Some(first) = all.first().map(|filling| filling.key.clone()) else { return Ok(()) };
         let (revision, replace) = (request.revision, request.overwrite);
-        store
-            .exchange(all, Exchange { purpose: Purpose::Restore, revision, replace })
-            .map_err(|error| BackupError { message: error.to_string(), ..of_volume(&first, error) })
+        self.exchange(wanted, Exchange { purpose: Purpose::Restore, revision, replace })
     }
 
-    fn unpack(
-        &self,
-        key: &VolumeKey,
-        local: &LocalArchive,
-        caller: &Caller,
-    ) -> Result<Temporary, BackupError> {
-        let file = File::open(&local.path).map_err(|error| of_volume(key, error.into()))?;
-        let mut checked = Checked { file, backups: self, caller, refusal: None };
-        let unpacked = self.store.unpack(key, BufReader::with_capacity(PART_BYTES, &mut checked));
-        let why = match (unpacked, checked.refusal) {
-            (Ok((new, digest)), _) if *digest.as_bytes() == local.archive.digest.0 => {
-                return Ok(new);
+    pub(super) fn put_kept_back(&self, request: &PutBackRequest) -> Result<(), BackupError> {
+        let (PutBackRequest { owner, revision, .. }, store) = (request, &self.store);
+        store.check_disks()?;
+        store.settle(&self.cluster(owner))?;
+        let (purpose, kept) =
+            match (request.data, store.has_restored(&self.cluster(owner), *revision)) {
+                (KeptData::Earlier(kept), false) => (Purpose::Restore, kept),
+                (KeptData::Undo(present), true) => (Purpose::Undo(present), *revision),
+                _ => return Ok(()),
+            };
+        let keys = request.volumes.iter().map(|name| key_of(owner, name));
+        let keys = keys.collect::<Result<BTreeSet<_>, _>>()?;
+        let (keys, mut wanted) = (Vec::from_iter(&keys), NewFolders::new());
+        for (position, key) in keys.iter().copied().enumerate() {
+            let folder = store.kept_places(key, kept, &keys[..position]).next().unwrap_or_default();
+            let is_kept = folder.try_exists()?;
+            // A restore keeps nothing of a volume without files.
+            if !is_kept && purpose == Purpose::Restore {
+                let message = format!("the earlier data of {key} is gone");
+                return Err(BackupError::new(BackupCause::VolumeMissing, message));
             }
-            (Ok(_), _) => "its digest differs from that of the backup".to_owned(),
-            (Err(_), Some(refusal)) => return Err(refusal),
-            (Err(VolumeError::Archive(error)), _)
-                if matches!(
-                    error.kind(),
-                    ErrorKind::InvalidData | ErrorKind::UnexpectedEof | ErrorKind::Other
-                ) =>
-            {
-                error.to_string()
+            wanted.insert(key.clone(), is_kept.then_some((folder, None)));
+        }
+        self.exchange(wanted, Exchange { purpose, revision: *revision, replace: true })
+    }
+
+    fn exchange(&self, wanted: NewFolders, terms: Exchange) -> Result<(), BackupError> {
+        let (store, mut all, mut made) = (&self.store, Vec::new(), Vec::new());
+        for key in wanted.keys() {
+            store.check_can_fill(key, terms.replace).map_err(|error| of_volume(key, error))?;
+        }
+        for (key, new) in wanted {
+            let (mut new, driver) = new.unzip();
+            // A job that is prepared expects its data folder.
+            if new.is_none() && key.id.is_data_folder() {
+                let Some(old) = layout::folder_of(store.root(), &key).filter(|old| old.exists())
+                else {
+                    store.give_up(&key)?;
+                    continue;
+                };
+                let empty = store.temporary()?;
+                fs::create_dir(&empty.0)?;
+                guard::files::copy_permissions(&old, &empty.0, nix::unistd::geteuid().is_root())?;
+                new = Some(empty.0.clone());
+                made.push(empty);
             }
-            (Err(error), _) => return Err(of_volume(key, error)),
-        };
-        let message = format!("the archive of volume {key} is damaged: {why}");
-        Err(BackupError::new(BackupCause::Damaged, message))
+            all.push(Filling { key, driver: driver.flatten(), new });
+        }
+        let Some(first) = all.first().map(|filling| filling.key.clone()) else { return Ok(()) };
+        store
+            .exchange(all, terms, made)
+            .map_err(|error| BackupError { message: error.to_string(), ..of_volume(&first, error) })
     }
 }

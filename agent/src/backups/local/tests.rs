@@ -1,8 +1,9 @@
 //! Backups of volumes without jobs. The tests of guards have those with running ones.
 
-use model::{Name, Revision};
+use model::{DumpFiles, Name, Revision};
 
 use super::*;
+use crate::backups::KeptData;
 use crate::volumes::{VolumeInventory, tests::Host};
 
 const FILES: [&str; 4] = [
@@ -29,6 +30,7 @@ fn request(set: &str) -> CaptureRequest {
         method: CaptureMethod::Pause,
         required: Vec::new(),
         is_requested: false,
+        has_folders: true,
     }
 }
 
@@ -52,9 +54,12 @@ async fn set_brings_all_volumes_of_a_deployment_to_an_empty_host() {
     let (from, to) = (Host::with(&FILES), Host::with(&[]));
     let first = backups(&from).capture(&request("1")).await.unwrap();
     let files = first.archives.iter().map(|local| local.path.file_name().unwrap());
-    assert_eq!(Vec::from_iter(files), ["data.tar", "pg_0.tar", "pg_0_var_lib.tar"]);
+    assert_eq!(Vec::from_iter(files), ["data", "pg_0", "pg_0_var_lib"]);
     // A stopped deployment writes no dump.
-    let method = CaptureMethod::Dump(JobProgram { application: None, command: Vec::new() });
+    let method = CaptureMethod::Dump(
+        JobProgram { application: None, command: Vec::new() },
+        DumpFiles::Omitted,
+    );
     let second = backups(&from).capture(&CaptureRequest { method, ..request("2") }).await.unwrap();
     assert_eq!((digests(&first), &first.origins), (digests(&second), &second.origins));
 
@@ -88,7 +93,7 @@ async fn volumes_for_a_dump_are_set_aside_and_not_missed() {
     let host = Host::with(&FILES[..3]);
     let (local, owner, emptied) = (backups(&host), request("").owner, NAMES.map(String::from));
     let missing = || host.store.scan(&owner.tenant, &BTreeMap::new()).missing;
-    let captured = Captured { archives: Vec::new(), origins: BTreeMap::new(), paused_ms: 0 };
+    let captured = Captured::default();
     assert!(missing().is_empty() && local.has_files(&owner, &emptied).await.unwrap());
     local
         .place(&PlaceRequest { emptied: emptied.to_vec(), ..restore(&captured, 9) })
@@ -100,24 +105,48 @@ async fn volumes_for_a_dump_are_set_aside_and_not_missed() {
 }
 
 #[tokio::test]
-async fn one_damaged_archive_changes_no_volume() {
+async fn one_missing_folder_changes_no_volume() {
     let host = Host::with(&FILES[..3]);
     let local = backups(&host);
     let captured = local.capture(&request("1")).await.unwrap();
     fs::write(host.folder(NAMES[0]).join("newer"), "").unwrap();
-    let last = &captured.archives[2].path;
-    let whole = fs::read(last).unwrap();
-    let mut flipped = whole.clone();
-    flipped[1_030] ^= 1;
-    for bytes in [&flipped, &whole[..1_030], &[b'x'; 2_048]] {
-        fs::write(last, bytes).unwrap();
-        let error = local.place(&restore(&captured, 9)).await.unwrap_err();
-        assert_eq!(error.cause, BackupCause::Damaged, "{error}");
-    }
+    let last = &captured.archives[2];
+    assert!(local.is_intact(last).await);
+    fs::remove_file(last.path.join("rows")).unwrap();
+    assert!(!local.is_intact(last).await);
+    fs::remove_dir(&last.path).unwrap();
+    assert_eq!(local.place(&restore(&captured, 9)).await.unwrap_err().cause, BackupCause::Disk);
     let mut foreign = restore(&captured, 9);
     foreign.archives[0].archive.volume = Some("other/north/data".to_owned());
     assert_eq!(local.place(&foreign).await.unwrap_err().cause, BackupCause::Damaged);
     assert!(host.names() == NAMES && host.folder(NAMES[0]).join("newer").exists());
+}
+
+#[tokio::test]
+async fn data_that_was_set_aside_returns_and_only_a_fresh_download_is_deleted() {
+    let host = Host::with(&FILES[..3]);
+    let local = backups(&host);
+    let rows = || NAMES.map(|name| fs::read_to_string(host.folder(name).join("rows")).unwrap());
+    let put_back = async |revision, data| {
+        let (owner, volumes) = (request("").owner, NAMES.map(String::from).into());
+        let request = PutBackRequest { owner, revision: Revision(revision), volumes, data };
+        // Each step may be repeated.
+        local.put_back(&request).await.and(local.put_back(&request).await)
+    };
+    let (first, second) = (local.capture(&request("1")).await, local.capture(&request("2")).await);
+    NAMES.iter().for_each(|name| fs::write(host.folder(name).join("rows"), "newer").unwrap());
+    local.place(&restore(&first.unwrap(), 9)).await.unwrap();
+    put_back(9, KeptData::Undo(None)).await.unwrap();
+    assert!(rows() == ["newer"; 3] && host.names() == NAMES);
+
+    local.place(&restore(&second.unwrap(), 10)).await.unwrap();
+    let gone = put_back(11, KeptData::Earlier(Revision(9))).await;
+    assert_eq!(gone.unwrap_err().cause, BackupCause::VolumeMissing);
+    put_back(12, KeptData::Earlier(Revision(10))).await.unwrap();
+    assert_eq!(rows(), ["newer"; 3]);
+    put_back(12, KeptData::Undo(Some(Revision(10)))).await.unwrap();
+    assert_eq!(rows(), FILES[..3]);
+    assert_eq!(fs::read(host.folder("db/north/replaced-10-data").join("rows")).unwrap(), b"newer");
 }
 
 #[tokio::test]
@@ -141,11 +170,13 @@ async fn backup_that_would_miss_data_or_fill_the_disk_leaves_nothing() {
     std::os::unix::fs::symlink(host.root.path().join("jobs"), &folder).unwrap();
     assert_eq!(cause(request("1")).await, BackupCause::Disk);
 
-    // The archive of a sparse file has all its bytes.
+    // The tar file of a sparse file has all its bytes.
     fs::remove_file(&folder).and_then(|()| fs::create_dir(&folder)).unwrap();
     let too_much = 2 * host.store.spare_bytes().unwrap();
     File::create(folder.join("sparse")).unwrap().set_len(too_much).unwrap();
-    assert_eq!(cause(request("1")).await, BackupCause::NoSpace);
+    let as_tar = CaptureRequest { has_folders: false, ..request("1") };
+    assert_eq!(cause(as_tar).await, BackupCause::NoSpace);
     assert_eq!(local.stage("1", too_much).await.unwrap_err().cause, BackupCause::NoSpace);
     assert!(local.sets().await.is_empty() && local.stage("../+tmp", 0).await.is_err());
+    assert!(local.capture(&request("1")).await.unwrap().archives[0].archive.bytes < 1 << 20);
 }

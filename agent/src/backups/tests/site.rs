@@ -32,7 +32,11 @@ pub(super) struct World {
     pub(super) failures: BTreeMap<&'static str, BackupCause>,
     pub(super) minutes: BTreeMap<&'static str, u64>,
     pub(super) clock_error_ms: i64,
+    /// The packs with wrong content, and whether a repair removes them.
+    pub(super) corrupt: (Packs, bool),
     placed: Revision,
+    /// The data that the last restore has set aside.
+    kept: String,
 }
 
 pub(super) struct Fake(Mutex<World>, Instant);
@@ -87,11 +91,14 @@ impl LocalBackups for Fake {
                 digest: digest(&world.data),
                 mark: Default::default(),
                 driver: None,
+                is_folder: false.into(),
             };
             let path = Path::new(&request.set).join("data.tar");
             world.files.insert(path.clone(), world.data.clone());
             let origins = [(VOLUME.to_owned(), world.origin.to_string())].into();
-            Captured { archives: vec![LocalArchive { archive, path }], origins, paused_ms: 1 }
+            let (needs_dump, dumped) = (true, vec![VOLUME.to_owned()]);
+            let archives = vec![LocalArchive { archive, path, live: None.into() }];
+            Captured { archives, origins, paused_ms: 1, dumped, needs_dump, omission: None }
         })
     }
 
@@ -99,8 +106,12 @@ impl LocalBackups for Fake {
         self.call("stage", move |_| set.into())
     }
 
-    fn digest<'a>(&'a self, path: &'a Path) -> Outcome<'a, Digest> {
-        self.call("digest", move |world| digest(&world.files[path]))
+    fn is_intact<'a>(&'a self, local: &'a LocalArchive) -> BoxFuture<'a, bool> {
+        Box::pin(ready(digest(&storage::lock(&self.0).files[&local.path]) == local.archive.digest))
+    }
+
+    fn in_place<'a>(&'a self, _: &'a LocalArchive) -> BoxFuture<'a, Option<InPlace>> {
+        Box::pin(ready(None))
     }
 
     fn sets(&self) -> BoxFuture<'_, Vec<String>> {
@@ -118,8 +129,16 @@ impl LocalBackups for Fake {
         self.call("place", |world| {
             if world.placed != request.revision {
                 let new = request.archives.first().map(|local| world.files[&local.path].clone());
-                world.data = new.unwrap_or_default();
+                world.kept = std::mem::replace(&mut world.data, new.unwrap_or_default());
                 (world.placed, world.origin) = (request.revision, world.origin + 1);
+            }
+        })
+    }
+
+    fn put_back<'a>(&'a self, request: &'a PutBackRequest) -> Outcome<'a, ()> {
+        self.call("put_back", |world| {
+            if std::mem::take(&mut world.placed) == request.revision {
+                world.data = world.kept.clone();
             }
         })
     }
@@ -141,11 +160,51 @@ impl BackupRepositories for Fake {
     fn save<'a>(&'a self, access: &'a RepositoryAccess, new: &'a NewSet) -> Outcome<'a, Uploaded> {
         self.call("save", |world| {
             let (id, host) = (format!("b{}", world.calls.len()), access.host.to_string());
-            let (tags, record) = (new.tags.clone(), Some(new.record.clone()));
+            let (tags, record) = (new.tags.clone(), None);
             let set = StoredSet { id: id.clone(), host, tags, record };
             world.repository.push((set, world.files[&new.files[0]].clone()));
             Uploaded { id, added_bytes: 1 }
         })
+    }
+
+    fn close<'a>(
+        &'a self,
+        _: &'a RepositoryAccess,
+        id: &'a str,
+        record: &'a str,
+    ) -> Outcome<'a, ()> {
+        self.call("close", move |world| {
+            let set = world.repository.iter_mut().find(|(set, _)| set.id == id).unwrap();
+            set.0.record = Some(record.to_owned());
+        })
+    }
+
+    fn check<'a>(&'a self, _: &'a RepositoryAccess, depth: Depth) -> Outcome<'a, Option<Damage>> {
+        self.call(if depth == Depth::Structure { "check" } else { "read" }, move |world| {
+            let (corrupt, detail) = (world.corrupt.0.clone(), "a pack is damaged".to_owned());
+            (depth != Depth::Structure && !corrupt.is_empty()).then(|| Damage {
+                detail,
+                needs_repair: true,
+                corrupt,
+                ..Damage::default()
+            })
+        })
+    }
+
+    fn repair<'a>(&'a self, _: &'a RepositoryAccess, _: &'a Packs) -> Outcome<'a, Packs> {
+        self.call("repair", |World { corrupt: (packs, can_repair), .. }| {
+            packs.retain(|_| !*can_repair);
+            packs.clone()
+        })
+    }
+
+    fn needs_packs<'a>(
+        &'a self,
+        _: &'a RepositoryAccess,
+        _: &'a str,
+        _: &'a Packs,
+    ) -> Outcome<'a, bool> {
+        self.call("needs_packs", |_| true)
     }
 
     fn list<'a>(&'a self, _: &'a RepositoryAccess) -> Outcome<'a, Vec<StoredSet>> {
@@ -156,14 +215,13 @@ impl BackupRepositories for Fake {
         &'a self,
         _: &'a RepositoryAccess,
         id: &'a str,
-        _: &'a str,
-        _: u64,
+        _: (&'a str, &'a Archive),
         to: Option<&'a Path>,
-    ) -> Outcome<'a, Digest> {
+    ) -> Outcome<'a, Option<Digest>> {
         let found = self.call("download", move |world| {
             let (_, data) = world.repository.iter().find(|(set, _)| set.id == id)?;
             world.files.extend(to.map(|path| (path.to_owned(), data.clone())));
-            Some(digest(data))
+            Some(Some(digest(data)))
         });
         Box::pin(async { found.await?.ok_or_else(|| BackupError::new(BackupCause::NotFound, "")) })
     }
@@ -231,7 +289,9 @@ impl Site {
 
     /// The data of the backups in the repository, oldest first.
     pub(super) fn stored(&self) -> Vec<String> {
-        self.world().repository.iter().map(|(_, data)| data.clone()).collect()
+        let world = self.world();
+        let complete = world.repository.iter().filter(|(set, _)| set.record.is_some());
+        complete.map(|(_, data)| data.clone()).collect()
     }
 
     pub(super) fn send_orders(&mut self) {

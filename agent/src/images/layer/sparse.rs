@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 const BLOCK: [u8; 4_096] = [0; 4_096];
 
 /// Copies into a new file, and skips each block that has only zeros.
-pub(super) fn copy(from: &mut impl Read, file: &File) -> io::Result<()> {
+pub(crate) fn copy(from: &mut impl Read, file: &File) -> io::Result<()> {
     let (mut to, mut block) = (BufWriter::with_capacity(128 << 10, file), Vec::new());
     let (mut size, mut is_in_hole) = (0, false);
     while from.by_ref().take(BLOCK.len() as u64).read_to_end(&mut block)? > 0 {

@@ -14,8 +14,8 @@ fn prepare(purpose: Purpose) -> (Host, Vec<Filling>, Exchange) {
     let old = ["a", "b", "gone"].map(|name| format!("{CLUSTER}/+named/{name}/old"));
     let host = Host::with(&old.each_ref().map(String::as_str));
     let fillings = NAMES.map(|name| {
-        let new = (name != "db/north/gone").then(|| host.store.temporary().unwrap());
-        for Temporary(folder) in new.iter() {
+        let new = (name != "db/north/gone").then(|| host.store.temporary().unwrap().keep());
+        if let Some(folder) = &new {
             fs::create_dir(folder).and_then(|()| fs::write(folder.join("new"), "")).unwrap();
         }
         Filling { key: key(name), driver: None, new }
@@ -84,10 +84,12 @@ async fn exchange_that_cannot_end_bars_only_its_deployment_and_keeps_its_folders
 fn kept_data_has_a_valid_name_of_its_own() {
     let long = format!("db/north/pg/0/{}/Ü+x", "d".repeat(46));
     for name in ["db/north/data", "db/north/pg/0", &long] {
-        let names = [1, 2].map(|number| kept_name(&key(name), Revision(9), number));
+        let names = [1, 2].map(|number| key(name).id.kept_name(Revision(9), number));
         assert_ne!(names[0], names[1]);
         assert!(
-            names.iter().all(|own| model::VolumeId::Named(Name::new(own).unwrap()).is_replaced())
+            names
+                .iter()
+                .all(|own| model::VolumeId::Named(model::Name::new(own).unwrap()).is_replaced())
         );
     }
 }

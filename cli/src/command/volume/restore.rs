@@ -19,11 +19,13 @@ use std::{collections::BTreeSet, time::Duration};
 #[command(after_help = "Examples:\n  \
     muster volume restore shop/north --wait\n  \
     muster volume restore shop/north --backup 4f2a9c1e\n  \
+    muster volume restore store/north --from shop\n  \
     muster volume restore shop/north --cancel\n\
     \n\
     A backup has all volumes of the deployment on one host, and all are restored. Their\n\
     jobs stop once the backup is downloaded, and start again afterwards. The data that\n\
-    it replaces is kept in volumes whose names begin with `replaced-`.")]
+    it replaces is kept in volumes whose names begin with `replaced-`, and\n\
+    `muster volume use` returns to it. After a failure the jobs continue on that data.")]
 pub struct Arguments {
     /// DEPLOYMENT/CLUSTER, one of its volumes, or DEPLOYMENT if that has volumes on only one cluster
     name: String,
@@ -36,8 +38,14 @@ pub struct Arguments {
     /// Restore the backup even if a newer version of the package wrote it
     #[arg(long)]
     allow_newer: bool,
-    /// End a restore that has failed or still waits
-    #[arg(long, conflicts_with_all = ["backup", "allow_newer", "wait"])]
+    /// Deployment that made the backup, if that had another name
+    #[arg(long, value_name = "DEPLOYMENT")]
+    from: Option<String>,
+    /// Load the backup's dump, although the backup has the files too
+    #[arg(long)]
+    dump: bool,
+    /// End a restore that has not succeeded, and return to the earlier data
+    #[arg(long, conflicts_with_all = ["backup", "allow_newer", "wait", "from", "dump"])]
     cancel: bool,
     /// Wait until the data is back, at most this long [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1, default_missing_value = "1h", require_equals = true)]
@@ -74,6 +82,8 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
         backup: arguments.backup.unwrap_or_default(),
         allow_newer: arguments.allow_newer,
         cancel: arguments.cancel,
+        from: arguments.from.unwrap_or_default(),
+        dump: arguments.dump,
         validate_only: true,
         request_id: request_id()?,
     };
@@ -120,7 +130,11 @@ async fn look_up(
     request: &v1::RestoreVolumesRequest,
     plan: &v1::VolumesRestore,
 ) -> Result<Option<v1::VolumeBackup>, Failure> {
-    let (resource, cluster) = (request.resource.clone(), request.cluster.clone());
+    let (mut resource, cluster) = (request.resource.clone(), request.cluster.clone());
+    if !request.from.is_empty() {
+        resource =
+            ResourceKind::Deployment.resource(&session.client.tenant().await?, &request.from)?;
+    }
     let asked = v1::BackupsRequest { resource, cluster, ..Default::default() };
     let listed = session.client.call_as(CallKind::Read, rpc::backups::History, asked).await;
     let Ok(history) = listed else { return Ok(None) };
@@ -132,7 +146,7 @@ async fn look_up(
             "the repository of {} has no backup {} of this deployment",
             request.cluster, plan.backup
         );
-        let remedy = "`muster backup list DEPLOYMENT/CLUSTER` shows the ids";
+        let remedy = "`muster backup list DEPLOYMENT/CLUSTER` shows the ids; --from names an earlier name of the deployment";
         return Err(Failure::of(exit::ERROR, "NO_BACKUP", message, remedy).at("backup"));
     }
     Ok(found)
@@ -183,7 +197,10 @@ pub(in crate::command) async fn wait(
         rows.retain(|row| volumes.contains(&word(&row["name"])));
         let pending: Vec<&Value> =
             rows.iter().map(|row| &row["restore"]).filter(|own| own.is_object()).collect();
-        if let Some(failed) = pending.iter().find(|own| own["failed"] == true) {
+        let is_undoing =
+            |row: &Value| row["restore"]["step"] == "undo" && row["state"] == "restoring";
+        let failed = pending.iter().find(|own| own["failed"] == true);
+        if let Some(failed) = failed.filter(|_| !rows.iter().any(is_undoing)) {
             let remedy = "`muster volume restore` begins again, with --backup from another backup; --cancel gives up";
             return Err(Failure::of(exit::FAILED, "RESTORE_FAILED", word(&failed["text"]), remedy));
         }

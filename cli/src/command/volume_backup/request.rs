@@ -70,8 +70,9 @@ fn of_run(entry: &v1::BackupEntry, before: Option<&str>) -> Option<Answer> {
                 _ if own.pause_ms == 0 => String::new(),
                 _ => format!(", paused for {}ms", own.pause_ms),
             };
-            let note =
-                failure.as_ref().map(|own| format!("; warning: {}", own.text)).unwrap_or_default();
+            let warnings = failure.iter().map(|own| &own.text).chain([&entry.warning]);
+            let warnings = warnings.filter(|text| !text.is_empty());
+            let note: String = warnings.map(|text| format!("; warning: {text}")).collect();
             Answer::Done(format!("backup {} complete: {size}, {sent} sent{pause}{note}", own.id))
         }
         (_, Some(failure)) => failed(failure),

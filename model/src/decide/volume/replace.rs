@@ -43,6 +43,19 @@ impl Decision<'_> {
             self.check_spare((tenant, host), spare, cluster.as_ref())?;
         }
         let plan = self.state.replacement(request)?;
+        let needs_newer = |volume: &&ReplacedVolume| {
+            let both = spare.as_ref().zip(volume.source.as_ref());
+            volume.fate == VolumeFate::Restored
+                && both.is_some_and(|(spare, source)| {
+                    self.state.is_too_old_for(spare, &BackupKey::of(&volume.key), source)
+                })
+        };
+        if let Some((volume, spare)) = plan.iter().find(needs_newer).zip(spare.as_ref()) {
+            let message =
+                format!("the agent of host {spare} is too old for the backup of {}", volume.key);
+            let remedy = format!("upgrade it first with `muster host upgrade {spare}`");
+            return Err(refusal(Code::Replacement, "spare", message, remedy));
+        }
         self.bar_machine(tenant, &old, spare.as_ref())?;
         let target = spare.as_ref().unwrap_or(host);
         for volume in &plan {
@@ -211,7 +224,7 @@ impl Decision<'_> {
                 format!("host {} is restoring or deleting volumes of {}", new.host, key.deployment);
             return Err(refusal(Code::Replacement, "spare", message, "wait until that has ended"));
         }
-        let before = old.restore.as_deref();
+        let before = old.restore.as_deref().filter(|own| own.step != RestoreStep::Undo);
         let mut restore = joined.unwrap_or_else(|| Restore {
             id: self.context.revision,
             since: self.context.time,
@@ -221,6 +234,7 @@ impl Decision<'_> {
             step: RestoreStep::Fetch,
             dump_application: before.and_then(|own| own.dump_application.clone()),
             failure: None,
+            earlier: None.into(),
         });
         // The spare's own copy is an older one, or the request has named it.
         restore.overwrite |= present.is_some();
@@ -297,9 +311,14 @@ impl Decision<'_> {
         restore: &Restore,
         volumes: &[VolumeKey],
     ) {
-        let RestoreSource { id, time: Some(time), version, host, .. } = &restore.source else {
+        let RestoreSource { id, time: Some(time), version, host, options, .. } = &restore.source
+        else {
             return;
         };
+        if options.from.is_some() {
+            // An order for that id would not find it under this name.
+            return;
+        }
         let policy = self.state.backup_policy_of(&key.tenant, &key.deployment);
         let Some((_, policy)) = policy else { return };
         let from = BackupKey { host: host.as_ref().unwrap_or(&key.host).clone(), ..key.clone() };
@@ -320,6 +339,8 @@ impl Decision<'_> {
             volumes: Vec::new(),
             version: version.clone(),
             repository: policy.repository_of(&key.cluster),
+            has_folders: (*policy.format == crate::BackupPolicy::FOLDERS).into(),
+            omission: None.into(),
         });
         // Later backups of that copy have the data which the restore has replaced.
         backup.number = u64::MAX;

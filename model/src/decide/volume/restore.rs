@@ -1,8 +1,9 @@
 //! Begins and advances restores. `volume::restore` has the rules.
 
+use super::restore_source::no_backup;
 use crate::{
     Backup, BackupKey, DataLoss, DriverKind, Event, LossCause, Placement, Rejection, Restore,
-    RestoreCommand, RestoreProgress, RestoreSource, RestoreStep, RetireReason, Revision, Slot,
+    RestoreCommand, RestoreOptions, RestoreProgress, RestoreStep, RetireReason, Revision, Slot,
     VolumeId, VolumeKey,
     decide::{Decided, Decision, check, check::CheckResult, done},
     limits::{HOST_VOLUMES_MAX, TEXT_MAX_BYTES},
@@ -17,10 +18,6 @@ fn resource(key: &BackupKey) -> String {
     format!("tenants/{}/deployments/{}", key.tenant, key.deployment)
 }
 
-fn no_backup<T>(field: &str, message: String, remedy: &str) -> Result<T, Rejection> {
-    Err(Rejection { remedy: remedy.to_owned(), ..Code::NoBackup.reject(message).at(field) })
-}
-
 /// The command that begins the restore anew.
 fn command_for(key: &BackupKey) -> String {
     format!("muster volume restore {}/{} --host {}", key.deployment, key.cluster, key.host)
@@ -30,12 +27,12 @@ impl Decision<'_> {
     pub(super) fn restore_command(&mut self, command: &RestoreCommand) -> Decided {
         match command {
             RestoreCommand::ReplaceHost(request) => self.replace_host(request),
-            RestoreCommand::Begin { key, backup, allow_newer } => {
-                self.begin_restore(key, backup.as_deref(), *allow_newer)
+            RestoreCommand::Begin { key, backup, allow_newer, options } => {
+                self.begin_restore(key, (backup.as_deref(), options), *allow_newer)
             }
             RestoreCommand::Cancel(key) => {
                 self.need_tenant(&key.tenant)?;
-                let changed = self.cancel_restore(key);
+                let changed = self.cancel_with_undo(key);
                 done(resource(key), changed)
             }
             RestoreCommand::Adopt { tenant, host, agent_key, issued_at } => {
@@ -66,75 +63,15 @@ impl Decision<'_> {
         Some((set.restore.clone(), set.volumes.into_iter().cloned().collect()))
     }
 
-    fn store_restore(&mut self, volumes: &[VolumeKey], restore: Restore) {
+    pub(super) fn store_restore(&mut self, volumes: &[VolumeKey], restore: Restore) {
         let restore = Arc::new(restore);
         for key in volumes {
             self.store_volume(key.clone(), |copy| copy.restore.0 = Some(restore.clone()));
         }
     }
 
-    /// The copies whose data a restore on the host of `key` replaces: its own, or else those of the only other host.
-    fn copies_to_replace(&self, key: &BackupKey) -> Result<Vec<VolumeKey>, Rejection> {
-        let all = self.state.volumes_in(&key.tenant, &key.deployment, &key.cluster);
-        let live = all.filter(|(at, _)| !at.id.is_replaced() && self.state.is_live_copy(at));
-        let (own, others): (Vec<_>, Vec<_>) =
-            live.map(|(at, _)| at.clone()).partition(|at| at.host == key.host);
-        if !own.is_empty() {
-            return Ok(own);
-        }
-        if others.iter().any(|at| at.host != others[0].host) {
-            let message = format!(
-                "several hosts have volumes of {}, and {} is none of them",
-                key.deployment, key.host
-            );
-            let remedy = "name the host whose volumes are to be restored".to_owned();
-            return Err(Rejection { remedy, ..Code::NoBackup.reject(message).at("host") });
-        }
-        Ok(others)
-    }
-
-    /// The backup with this id, or else the newest one of the data that the `replaced` copies should have.
-    fn choose_source(
-        &self,
-        key: &BackupKey,
-        id: Option<&str>,
-        replaced: &[VolumeKey],
-    ) -> Result<RestoreSource, Rejection> {
-        let mut copies: Vec<_> =
-            replaced.iter().filter_map(|at| Some((at, self.state.volumes.get(at)?))).collect();
-        copies.sort_by_key(|(_, copy)| copy.loss.is_none());
-        let newest = copies.iter().find_map(|(at, copy)| self.state.newest_source(at, copy));
-        let newest =
-            newest.or_else(|| self.state.recorded_source(key, None).filter(|_| copies.is_empty()));
-        let list =
-            "`muster backup list` shows the backups in the repository: name one with --backup";
-        let source = match (id, newest) {
-            (None, Some(newest)) => newest,
-            (Some(id), Some(newest)) if newest.id == id => {
-                RestoreSource { or_later: None, ..newest }
-            }
-            (Some(id), _) if Backup::is_id(id) => RestoreSource {
-                id: id.to_owned(),
-                or_later: None,
-                time: None,
-                version: String::new(),
-                host: None,
-            },
-            (Some(_), _) => {
-                return no_backup("backup", "this is not the id of a backup".to_owned(), list);
-            }
-            (None, None) => {
-                return no_backup("backup", format!("no backup of {key} is known"), list);
-            }
-        };
-        if id.is_none() {
-            self.state.check_repository(key, &source)?;
-        }
-        Ok(source)
-    }
-
-    fn begin_restore(&mut self, key: &BackupKey, id: Option<&str>, allow_newer: bool) -> Decided {
-        let BackupKey { tenant, deployment, cluster, host } = key;
+    pub(super) fn check_host_of_restore(&self, key: &BackupKey) -> CheckResult {
+        let BackupKey { tenant, cluster, host, .. } = key;
         self.need_live_tenant(tenant)?;
         check::need_live(
             Some(&self.need_trusted_host(tenant, host)?.meta),
@@ -144,6 +81,17 @@ impl Decision<'_> {
             let message = format!("host {host} is not in the cluster {cluster}");
             return no_backup("host", message, "name a host of that cluster with --host");
         }
+        Ok(())
+    }
+
+    fn begin_restore(
+        &mut self,
+        key: &BackupKey,
+        (id, options): (Option<&str>, &RestoreOptions),
+        allow_newer: bool,
+    ) -> Decided {
+        let BackupKey { tenant, deployment, cluster, host } = key;
+        self.check_host_of_restore(key)?;
         if self.state.backup_policy_of(tenant, deployment).is_none() {
             let message = format!("no backup policy names the deployment {deployment}");
             return no_backup(
@@ -154,13 +102,14 @@ impl Decision<'_> {
         }
         let pending = self.restore_with_volumes(key);
         let replaced = self.copies_to_replace(key)?;
-        let source = self.choose_source(key, id, &replaced)?;
+        let source = self.choose_source(key, (id, options), &replaced)?;
         if !allow_newer {
-            self.state.check_backup_version(key, &source.version)?;
+            self.state.check_backup_version(key, (&source.version, options))?;
         }
         let mut volumes: Vec<VolumeKey> = replaced.iter().map(|at| at.moved_to(host)).collect();
         if volumes.is_empty() {
             let recorded = self.state.backups.get(key).and_then(|record| record.newest.as_ref());
+            let recorded = options.from.as_ref().map_or(recorded, |name| self.newest_of(key, name));
             volumes.extend(
                 recorded.iter().flat_map(|own| &own.volumes).map(|own| key.volume(own.id.clone())),
             );
@@ -187,6 +136,7 @@ impl Decision<'_> {
             // A server that has half a dump stays hidden from its users.
             dump_application: pending.and_then(|(own, _)| own.dump_application),
             failure: None,
+            earlier: None.into(),
         };
         self.store_restore(&volumes, restore);
         done(resource(key), true)
@@ -203,6 +153,10 @@ impl Decision<'_> {
         let Some((before, mut volumes)) = pending else { return done(resource(key), false) };
         let (events, mut restore) = (self.events.len(), before.clone());
         let again = command_for(key);
+        if before.step == RestoreStep::Undo || *progress == RestoreProgress::Undone {
+            self.report_undo(key, (restore, &volumes), progress);
+            return done(resource(key), self.events.len() > events);
+        }
         match progress {
             // After a restore of the control plane, the host may be further than the state.
             RestoreProgress::Done => {
@@ -216,7 +170,7 @@ impl Decision<'_> {
                 if restore.step == RestoreStep::Exchange && restore.dump_application.is_some() =>
             {
                 (restore.step, restore.failure) = (RestoreStep::Load, None);
-                volumes.iter().for_each(|volume| self.await_dump(volume));
+                volumes.iter().for_each(|volume| self.await_dump(volume, &restore));
             }
             RestoreProgress::Emptied if restore.step == RestoreStep::Fetch => {
                 restore.failure = Some(format!("its progress was lost; `{again}` begins anew"));
@@ -224,6 +178,7 @@ impl Decision<'_> {
             }
             RestoreProgress::Fetched { .. }
             | RestoreProgress::Emptied
+            | RestoreProgress::Undone
             | RestoreProgress::Fetching => restore.failure = None,
             RestoreProgress::Failed(text) => {
                 restore.failure = Some(check::cut(text, TEXT_MAX_BYTES / 2).to_owned());
@@ -237,10 +192,12 @@ impl Decision<'_> {
         }
         let is_untouched = *progress != RestoreProgress::Emptied;
         if restore != before && !(is_untouched && self.end_failed_restore(&restore, &volumes)) {
-            let has_begun =
-                before.step == RestoreStep::Fetch && restore.step == RestoreStep::Exchange;
+            if restore.failure.is_some() && restore.earlier.is_some() {
+                restore.step = RestoreStep::Undo;
+            }
+            let stops_jobs = restore.step != before.step && restore.step != RestoreStep::Load;
             self.store_restore(&volumes, restore);
-            if has_begun {
+            if stops_jobs {
                 self.stop_for_restore(key);
             }
         }
@@ -268,7 +225,7 @@ impl Decision<'_> {
         {
             return Err("the host has fetched another backup".to_owned());
         }
-        if let Err(newer) = self.state.check_backup_version(key, version)
+        if let Err(newer) = self.state.check_backup_version(key, (version, &restore.source.options))
             && !restore.allow_newer
         {
             let again = command_for(key);
@@ -306,6 +263,10 @@ impl Decision<'_> {
             self.leave_restore(volume, restore);
         }
         volumes.extend(unknown);
+        // Half of an earlier dump is no data to return to.
+        if restore.dump_application.is_none() {
+            restore.earlier.0 = self.earlier_volumes(key, volumes);
+        }
         let source = &mut restore.source;
         (source.id, source.time, source.version) = (backup.clone(), Some(*time), version.clone());
         (restore.step, restore.dump_application) =
@@ -329,16 +290,18 @@ impl Decision<'_> {
     }
 
     /// Makes an emptied copy the one on which the server starts. Its loss stays open until the dump is loaded.
-    fn await_dump(&mut self, key: &VolumeKey) {
+    fn await_dump(&mut self, key: &VolumeKey, restore: &Restore) {
         let used = self.context.revision;
         self.store_volume(key.clone(), |copy| {
             (copy.used, copy.left_on, copy.doubt.0, copy.exported.0) = (used, None, None, None);
         });
-        self.end_other_losses(key);
+        if restore.earlier.is_none() {
+            self.end_other_losses(key);
+        }
     }
 
     /// Stops the jobs that have to wait for a restore.
-    fn stop_for_restore(&mut self, key: &BackupKey) {
+    pub(super) fn stop_for_restore(&mut self, key: &BackupKey) {
         let (state, mut all) = (&self.state, Vec::new());
         for deployment in state.deployments_on(&key.tenant, &key.cluster) {
             for (job, row) in

@@ -27,15 +27,11 @@ impl Decision<'_> {
 
     /// Ends a restore whose download has failed, if jobs may write to the data that it would replace. Returns whether it has.
     pub(super) fn end_failed_restore(&mut self, restore: &Restore, volumes: &[VolumeKey]) -> bool {
-        let is_written = |key: &VolumeKey| {
-            let has_data = |copy: &StoredVolume| !copy.is_lost() && copy.used > Revision(0);
-            self.state.is_live_copy(key) && self.state.volumes.get(key).is_some_and(has_data)
-        };
         let ends = restore.failure.is_some()
             && restore.step == RestoreStep::Fetch
             // A server that has half a dump has to stay hidden from its users.
             && restore.dump_application.is_none()
-            && volumes.iter().flat_map(|key| self.state.displaced_copies(key)).any(is_written);
+            && self.have_data(volumes);
         let failed = Arc::new(restore.clone());
         for key in volumes.iter().filter(|_| ends) {
             self.store_volume(key.clone(), |copy| {
@@ -43,6 +39,15 @@ impl Decision<'_> {
             });
         }
         ends
+    }
+
+    /// Whether jobs have data in the copies that a restore of these volumes displaces.
+    pub(super) fn have_data(&self, volumes: &[VolumeKey]) -> bool {
+        let is_written = |key: &VolumeKey| {
+            let has_data = |copy: &StoredVolume| !copy.is_lost() && copy.used > Revision(0);
+            self.state.is_live_copy(key) && self.state.volumes.get(key).is_some_and(has_data)
+        };
+        volumes.iter().flat_map(|key| self.state.displaced_copies(key)).any(is_written)
     }
 
     /// Also forgets the restores of the cluster that have failed and ended. Returns whether there was any restore.

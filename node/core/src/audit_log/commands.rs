@@ -232,9 +232,13 @@ fn restore(command: &model::RestoreCommand) -> Option<Entry> {
                 .with_flag("allow_newer", request.allow_newer)
                 .with_flag("powered_off", request.powered_off)
         }
-        RestoreCommand::Begin { key, backup, allow_newer } => of_set("volume.restore", key)
-            .with_all("backup", backup)
-            .with_flag("allow_newer", *allow_newer),
+        RestoreCommand::Begin { key, backup, allow_newer, options } => {
+            of_set("volume.restore", key)
+                .with_all("backup", backup)
+                .with_all("from", &options.from)
+                .with_flag("dump", options.uses_dump)
+                .with_flag("allow_newer", *allow_newer)
+        }
         RestoreCommand::Adopt { tenant, host, .. } => of("host.adopt", (tenant, "hosts"), host),
         RestoreCommand::Cancel(key) => of_set("volume.restore.cancel", key),
         RestoreCommand::Report { key, progress, .. } => match progress {
@@ -242,6 +246,7 @@ fn restore(command: &model::RestoreCommand) -> Option<Entry> {
                 of_set("volume.restore.fetch", key).with("backup", backup)
             }
             RestoreProgress::Done => of_set("volume.restore.finish", key),
+            RestoreProgress::Undone => of_set("volume.restore.undo", key),
             _ => return None,
         },
     })

@@ -3,7 +3,7 @@
 use super::ProblemGroup;
 use crate::{
     FleetView,
-    backups::{BackupJudge, Verdict},
+    backups::{BackupJudge, OMISSION_REMEDY, Verdict},
     counted,
     rows::ListItem,
 };
@@ -48,6 +48,11 @@ fn trouble(verdict: Verdict, target: &BackupTarget<'_>, host: &Host) -> Option<T
                 remedy: failure.cause.remedy(),
                 detail: failure.detail,
             })
+        }
+        None if verdict.overdue.is_none() => {
+            let (detail, since) = verdict.omission?;
+            let title = "need attention: only the dump was saved";
+            Some(Trouble { detail, ..plain("only-dump", since, title, OMISSION_REMEDY) })
         }
         None if matches!(host.contact, Contact::Connected { .. }) => {
             let remedy = "the upload may be too slow for the schedule; `muster backup run` makes a backup now";

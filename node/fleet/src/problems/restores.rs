@@ -37,6 +37,10 @@ impl<'a> FleetView<'a> {
                     format!(
                         "`{command} --backup {id}` tries again, and `{command} --cancel` ends this problem."
                     )
+                } else if set.restore.step == model::RestoreStep::Undo {
+                    format!(
+                        "Its jobs then start again. If the host is away, `muster volume restore {name}/{cluster} --cancel` ends the wait."
+                    )
                 } else if has_failed {
                     format!(
                         "The host keeps trying until `muster volume restore {name}/{cluster} --cancel`; --backup takes another backup."

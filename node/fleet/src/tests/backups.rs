@@ -45,6 +45,7 @@ fn fleet(third: Option<&str>) -> Fleet {
         credentials: None,
         retention: None,
         rate: String::new(),
+        format: 0.into(),
     };
     let secret =
         Secret { values: [("password".to_owned(), Default::default())].into(), memory_only: false };
@@ -68,6 +69,8 @@ fn report(fleet: &mut Fleet, number: u8, result: Result<Timestamp, BackupCause>)
         size_bytes: 1,
         sent_bytes: 1,
         pause_ms: 1,
+        has_folders: false.into(),
+        omission: None.into(),
         volumes: Vec::new(),
         version: "1".to_owned(),
         repository: format!("rest:https://nas/c{number:02}"),

@@ -6,7 +6,9 @@ use api::{
     reason::bad_field,
     v1,
 };
-use model::{BackupKey, Command, Key, Name, Rejection, RestoreCommand, State, VolumeCommand};
+use model::{
+    BackupKey, Command, Key, Name, Rejection, RestoreCommand, RestoreOptions, State, VolumeCommand,
+};
 use node_core::{access::AuthorizedCall, grpc_status::rejected, rows::name_in};
 use std::collections::BTreeSet;
 use tonic::Status;
@@ -85,7 +87,12 @@ impl ResourceApi {
             RestoreCommand::Cancel(key.clone())
         } else {
             let backup = Some(asked.backup.clone()).filter(|id| !id.is_empty());
-            RestoreCommand::Begin { key: key.clone(), backup, allow_newer: asked.allow_newer }
+            let from =
+                (!asked.from.is_empty()).then(|| name_in("from", &asked.from)).transpose()?;
+            let from = from.filter(|name| *name != key.deployment);
+            let options = RestoreOptions { from, uses_dump: asked.dump, kept: None }.into();
+            let allow_newer = asked.allow_newer;
+            RestoreCommand::Begin { key: key.clone(), backup, allow_newer, options }
         });
         if !asked.cancel {
             self.context.try_on(&mut state, call.caller.clone(), &command, &Default::default());
@@ -98,6 +105,8 @@ impl ResourceApi {
         let set = state.restore_at(&key);
         let mut volumes = set.iter().flat_map(|set| &set.volumes).filter(|_| !asked.cancel);
         outcome.warnings.extend(volumes.find_map(|volume| newer_copy(&state, volume)));
+        let fallback = || node_fleet::rollback::restore_warning(&state, &key);
+        outcome.warnings.extend((!asked.cancel).then(fallback).flatten());
         let source = set.as_ref().map(|set| &set.restore.source);
         Ok(v1::VolumesRestore {
             outcome: Some(outcome),

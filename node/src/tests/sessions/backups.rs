@@ -47,6 +47,7 @@ fn policy() -> ObjectSpec {
         credentials: Some(name("login")),
         retention: None,
         rate: String::new(),
+        format: 0.into(),
     })
 }
 

@@ -3,15 +3,15 @@
 
 use super::{
     VolumeDisk, sites,
-    volumes::{DiskVolume, names},
+    volumes::{Contents, DiskVolume, names},
 };
 use crate::oracle::{DataSet, Write};
 use agent::backups::{
-    Archive, BackupError, BackupParts, CaptureMethod, CaptureRequest, Captured, DataOwner,
-    JobProgram, LocalArchive, LocalBackups, Outcome, PlaceRequest,
+    Archive, BackupError, BackupParts, CaptureMethod, CaptureRequest, Captured, DataOwner, InPlace,
+    JobProgram, KeptData, LocalArchive, LocalBackups, Outcome, PlaceRequest, PutBackRequest,
 };
 use futures::future::{BoxFuture, ready};
-use model::{BackupCause, DataMark, Digest};
+use model::{BackupCause, DataMark, Digest, Revision};
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
@@ -40,6 +40,21 @@ impl ArchiveFile {
 
 fn set_of(owner: &DataOwner) -> DataSet {
     (owner.deployment.clone(), owner.cluster.clone())
+}
+
+fn kept_name(name: &str, revision: Revision) -> String {
+    let (above, volume) = name.rsplit_once('/').unwrap_or_default();
+    format!("{above}/replaced-{revision}-{volume}")
+}
+
+impl Contents {
+    /// Removes a volume, and keeps its data for the restore of a revision if that is given.
+    fn set_aside(&mut self, name: &String, revision: Option<Revision>) {
+        if let Some((old, revision)) = self.remove(name).filter(|old| old.write > 0).zip(revision) {
+            let kept = DiskVolume { mark: DataMark::default(), ..old };
+            self.volumes.insert(kept_name(name, revision), kept);
+        }
+    }
 }
 
 pub(super) fn failure(cause: BackupCause) -> BackupError {
@@ -79,11 +94,12 @@ impl VolumeDisk {
     fn copy(&self, request: &CaptureRequest) -> Result<Captured, BackupError> {
         self.check_room()?;
         let (set, is_dump) =
-            (set_of(&request.owner), matches!(request.method, CaptureMethod::Dump(_)));
+            (set_of(&request.owner), matches!(request.method, CaptureMethod::Dump(..)));
         if is_dump && !self.serves(&request.owner) {
             return Err(failure(BackupCause::NotRunning));
         }
-        let mut captured = Captured { archives: Vec::new(), origins: [].into(), paused_ms: 0 };
+        let mut captured = Captured { needs_dump: is_dump, ..Captured::default() };
+        captured.dumped.extend(names(&set).into_iter().filter(|_| is_dump));
         for (short, name) in sites::VOLUMES.into_iter().zip(names(&set)) {
             let volume = self.contents().volumes.get(&name).copied();
             let DiskVolume { write, mark, origin, .. } =
@@ -108,9 +124,10 @@ impl VolumeDisk {
                 digest: file.digest(),
                 mark,
                 driver: None,
+                is_folder: (request.has_folders && !is_dump).into(),
             };
             self.store(&path, file)?;
-            captured.archives.push(LocalArchive { archive, path });
+            captured.archives.push(LocalArchive { archive, path, live: None.into() });
         }
         self.note(format_args!(
             "copies {set:?} as {}: {:?}",
@@ -139,12 +156,7 @@ impl VolumeDisk {
             return Err(failure(BackupCause::NotEmpty));
         }
         for name in files.iter().map(|(name, _)| name).chain(&request.emptied) {
-            if let Some(old) = contents.remove(name).filter(|old| old.write > 0)
-                && let Some((above, own)) = name.rsplit_once('/')
-            {
-                let kept = DiskVolume { mark: DataMark::default(), ..old };
-                contents.volumes.insert(format!("{above}/replaced-{revision}-{own}"), kept);
-            }
+            contents.set_aside(name, Some(revision));
         }
         let mark = DataMark { revision, ..DataMark::default() };
         for (name, file) in &files {
@@ -160,6 +172,42 @@ impl VolumeDisk {
         ));
         if !files.is_empty() {
             self.judge_restore(&set);
+        }
+        Ok(())
+    }
+
+    fn return_kept(&self, request: &PutBackRequest) -> Result<(), BackupError> {
+        let (set, revision) = (set_of(&request.owner), request.revision);
+        let is_placed = self.contents().placed.get(&set).is_some_and(|(own, _)| *own == revision);
+        let (kept, present) = match (request.data, is_placed) {
+            (KeptData::Earlier(kept), false) => (kept, Some(revision)),
+            (KeptData::Undo(present), true) => (revision, present),
+            _ => return Ok(()),
+        };
+        if !self.running(&set).is_empty() {
+            return Err(failure(BackupCause::InUse));
+        }
+        self.note(format_args!("puts {:?} back for {revision}", request.data));
+        let (new, mut contents) = (self.new_volume(), self.contents());
+        let is_gone = |name: &String| !contents.volumes.contains_key(&kept_name(name, kept));
+        if !is_placed && request.volumes.iter().any(is_gone) {
+            return Err(failure(BackupCause::VolumeMissing));
+        }
+        for name in &request.volumes {
+            let earlier = contents.volumes.remove(&kept_name(name, kept));
+            contents.set_aside(name, present);
+            let Some(mut volume) = earlier else { continue };
+            if !is_placed {
+                volume = DiskVolume { write: volume.write, is_restored: true, ..new };
+            }
+            volume.mark.revision = revision;
+            contents.volumes.insert(name.clone(), volume);
+            contents.register.insert(name.clone());
+        }
+        if is_placed {
+            contents.placed.remove(&set);
+        } else {
+            contents.placed.insert(set, (revision, 0));
         }
         Ok(())
     }
@@ -213,8 +261,14 @@ impl LocalBackups for VolumeDisk {
         })
     }
 
-    fn digest<'a>(&'a self, path: &'a Path) -> Outcome<'a, Digest> {
-        Box::pin(ready(self.read(path).map(|file| file.digest())))
+    fn is_intact<'a>(&'a self, local: &'a LocalArchive) -> BoxFuture<'a, bool> {
+        Box::pin(ready(
+            self.read(&local.path).is_ok_and(|file| file.digest() == local.archive.digest),
+        ))
+    }
+
+    fn in_place<'a>(&'a self, _: &'a LocalArchive) -> BoxFuture<'a, Option<InPlace>> {
+        Box::pin(ready(None))
     }
 
     fn sets(&self) -> BoxFuture<'_, Vec<String>> {
@@ -233,6 +287,15 @@ impl LocalBackups for VolumeDisk {
             if placed != Some(request.revision) {
                 self.exchange(request)?;
             }
+            self.step().await;
+            Ok(())
+        })
+    }
+
+    fn put_back<'a>(&'a self, request: &'a PutBackRequest) -> Outcome<'a, ()> {
+        Box::pin(async move {
+            self.step().await;
+            self.return_kept(request)?;
             self.step().await;
             Ok(())
         })
@@ -260,7 +323,7 @@ impl LocalBackups for VolumeDisk {
                 return Err(failure(BackupCause::NotRunning));
             }
             self.step().await;
-            if !self.serves(owner) {
+            if !self.serves(owner) || self.world.fails_load() {
                 return Err(failure(BackupCause::Command));
             }
             self.fill(owner, &dump);

@@ -35,7 +35,7 @@ fn restore(command: RestoreCommand) -> Command {
 }
 
 fn begin(key: BackupKey, backup: Option<String>) -> Command {
-    restore(RestoreCommand::Begin { key, backup, allow_newer: false })
+    restore(RestoreCommand::Begin { key, backup, allow_newer: false, options: Default::default() })
 }
 
 fn set_of(key: &VolumeKey) -> DataSet {
@@ -170,7 +170,7 @@ fn repair(world: &BackupWorld, state: &State, set: &DataSet, rng: &mut Rng) -> O
     Some(Command::Batch(ways.into_iter().map(volume).collect()))
 }
 
-/// At times a backup, a verification, or the restore of any backup of the data.
+/// At times a backup, a verification, the restore of any backup of the data, or the return to data that was set aside.
 fn whim(world: &BackupWorld, state: &State, set: &DataSet, rng: &mut Rng) -> Option<Command> {
     let targets = state
         .backup_targets_of(&sites::tenant(), &set.0)
@@ -186,6 +186,11 @@ fn whim(world: &BackupWorld, state: &State, set: &DataSet, rng: &mut Rng) -> Opt
         0..=9 => volume(VolumeCommand::Backup(key, BackupCommand::Run)),
         10 | 11 => volume(VolumeCommand::Backup(key, BackupCommand::Verify { id: id? })),
         12 | 13 => begin(key, id),
+        14 => {
+            let all = state.volumes_on(&key.tenant, &key.host).map(|(key, _)| key);
+            let kept = all.filter(|key| set_of(key) == *set && key.id.is_replaced());
+            volume(VolumeCommand::Choose(kept.last()?.clone()))
+        }
         _ => return None,
     })
 }

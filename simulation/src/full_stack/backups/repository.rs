@@ -7,8 +7,8 @@ use super::{
 };
 use crate::{oracle::CompleteBackup, rng::Rng};
 use agent::backups::{
-    BackupError, BackupRepositories, ClosingRecord, NewSet, Outcome, RepositoryAccess, StoredSet,
-    Uploaded,
+    Archive, BackupError, BackupRepositories, ClosingRecord, Damage, Depth, NewSet, Outcome, Packs,
+    RepositoryAccess, StoredSet, Uploaded,
 };
 use model::{BackupCause, Digest};
 use std::{collections::BTreeMap, path::Path, time::Duration};
@@ -51,6 +51,11 @@ impl BackupWorld {
         }
     }
 
+    /// Whether a load command fails now, so that its restore has to be undone.
+    pub(super) fn fails_load(&self) -> bool {
+        self.rng().permille(300) && !self.lock().repository.is_calm
+    }
+
     pub(super) fn end_faults(&self) {
         let repository = &mut self.lock().repository;
         (repository.refusal, repository.is_calm) = (None, true);
@@ -82,7 +87,7 @@ impl VolumeDisk {
     }
 
     /// Stores the closing record of a set, unless that was removed meanwhile.
-    fn close(&self, id: &str, record: &str) -> Result<(), BackupError> {
+    fn store_record(&self, id: &str, record: &str) -> Result<(), BackupError> {
         let mut shared = self.world.lock();
         let snapshot = shared.repository.snapshots.get_mut(id);
         let snapshot = snapshot.ok_or_else(|| failure(BackupCause::NotFound))?;
@@ -117,12 +122,52 @@ impl BackupRepositories for VolumeDisk {
             let listed = StoredSet { id: id.clone(), host, tags, record: None };
             let snapshot = Snapshot { address: access.address.clone(), listed, files };
             self.world.lock().repository.snapshots.insert(id.clone(), snapshot);
-            self.call(access, true).await?;
-            self.close(&id, &set.record)?;
-            // The answer may get lost.
-            self.call(access, false).await?;
             Ok(Uploaded { id, added_bytes: 1_000 })
         })
+    }
+
+    fn close<'a>(
+        &'a self,
+        access: &'a RepositoryAccess,
+        id: &'a str,
+        record: &'a str,
+    ) -> Outcome<'a, ()> {
+        Box::pin(async move {
+            self.call(access, true).await?;
+            self.store_record(id, record)?;
+            // The answer may get lost.
+            self.call(access, false).await
+        })
+    }
+
+    /// Sets share no data here, so damage never needs a repair.
+    fn check<'a>(
+        &'a self,
+        access: &'a RepositoryAccess,
+        depth: Depth,
+    ) -> Outcome<'a, Option<Damage>> {
+        Box::pin(async move {
+            self.call(access, false).await?;
+            let shared = self.world.lock();
+            let all =
+                shared.repository.snapshots.values().filter(|set| set.address == access.address);
+            let is_damaged = all.flat_map(|set| set.files.values()).any(|file| file.is_damaged);
+            let damage = Damage { detail: "simulated".to_owned(), ..Damage::default() };
+            Ok((is_damaged && depth != Depth::Structure).then_some(damage))
+        })
+    }
+
+    fn repair<'a>(&'a self, access: &'a RepositoryAccess, _: &'a Packs) -> Outcome<'a, Packs> {
+        Box::pin(async move { self.call(access, true).await.map(|()| Packs::new()) })
+    }
+
+    fn needs_packs<'a>(
+        &'a self,
+        access: &'a RepositoryAccess,
+        _: &'a str,
+        _: &'a Packs,
+    ) -> Outcome<'a, bool> {
+        Box::pin(async move { self.call(access, false).await.map(|()| false) })
     }
 
     fn list<'a>(&'a self, access: &'a RepositoryAccess) -> Outcome<'a, Vec<StoredSet>> {
@@ -139,10 +184,9 @@ impl BackupRepositories for VolumeDisk {
         &'a self,
         access: &'a RepositoryAccess,
         id: &'a str,
-        file: &'a str,
-        _bytes_max: u64,
+        (file, _): (&'a str, &'a Archive),
         to: Option<&'a Path>,
-    ) -> Outcome<'a, Digest> {
+    ) -> Outcome<'a, Option<Digest>> {
         Box::pin(async move {
             self.call(access, false).await?;
             let found = |own: &Snapshot| {
@@ -151,7 +195,7 @@ impl BackupRepositories for VolumeDisk {
             let found = self.world.lock().repository.snapshots.get(id).and_then(found);
             let file = found.ok_or_else(|| failure(BackupCause::NotFound))?;
             let digest = file.digest();
-            to.map_or(Ok(()), |path| self.store(path, file)).map(|()| digest)
+            to.map_or(Ok(()), |path| self.store(path, file)).map(|()| Some(digest))
         })
     }
 

@@ -99,7 +99,8 @@ fn package() -> Vec<Command> {
 
 fn policy() -> Command {
     let (dump, load) = (vec!["dump".to_owned()], vec!["load".to_owned()]);
-    let dump = BackupMethod::Dump(BackupDump { application: name(SERVER), dump, load });
+    let files = model::DumpFiles::Omitted.into();
+    let dump = BackupMethod::Dump(BackupDump { application: name(SERVER), dump, load, files });
     let spec = ObjectSpec::BackupPolicy(BackupPolicy {
         deployments: [(name(PAUSED), BackupMethod::Pause), (name(DUMPED), dump)].into(),
         schedule: Schedule {
@@ -115,6 +116,7 @@ fn policy() -> Command {
         credentials: None,
         retention: Some(Retention { last: 2, ..Retention::default() }),
         rate: String::new(),
+        format: 0.into(),
     });
     Command::ApplyObject { tenant: tenant(), draft: draft(POLICY), spec: Box::new(spec) }
 }

@@ -46,6 +46,7 @@ fn found() -> Vec<Command> {
         credentials: None,
         retention: None,
         rate: String::new(),
+        format: 0.into(),
     };
     let policy = apply_object("nightly", ObjectSpec::BackupPolicy(policy));
     vec![secret(PASSWORD, BackupPolicy::PASSWORD_KEY, 0), policy]
@@ -63,7 +64,12 @@ fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
         0..=3 if lost.is_some() => volume(VolumeCommand::AcceptLoss(key.clone())),
         0..=3 => volume(VolumeCommand::Backup(of, BackupCommand::Run)),
         4 => restore(RestoreCommand::Cancel(of)),
-        _ => restore(RestoreCommand::Begin { key: of, backup: None, allow_newer: true }),
+        _ => restore(RestoreCommand::Begin {
+            key: of,
+            backup: None,
+            allow_newer: true,
+            options: Default::default(),
+        }),
     })
 }
 
@@ -133,6 +139,7 @@ fn next_step(state: &State, key: &BackupKey) -> Option<Command> {
             dump_application: None,
         },
         (_, RestoreStep::Fetch) => return None,
+        (_, RestoreStep::Undo) => RestoreProgress::Undone,
         _ => RestoreProgress::Done,
     };
     Some(restore(RestoreCommand::Report { key: key.clone(), id: set.restore.id, progress }))
@@ -162,6 +169,8 @@ fn work(world: &mut ModelSimulation, node: usize, host: usize) {
                 size_bytes: 1,
                 sent_bytes: 1,
                 pause_ms: 1,
+                has_folders: false.into(),
+                omission: None.into(),
                 volumes: order.volumes.into_iter().map(saved).collect(),
                 version: order.version,
                 repository: order.repository,

@@ -1,0 +1,232 @@
+//! Saves the files of volumes in a set: as a copy from one instant, or by a reference to a volume in use.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use guard::files::{boottime_ms, remove_tree};
+use model::DumpFiles;
+
+use super::capture::{Source, interrupted};
+use super::pause::Check;
+use super::survey::{Notes, Survey};
+use super::{Caller, DiskBackups, Original, PART_BYTES, measure, of_volume};
+use crate::backups::{Archive, BackupError, CaptureMethod, CaptureRequest, LocalArchive};
+use crate::volumes::archive::{self, Files};
+use crate::volumes::copy::{self, REST_MS, TreeCopy};
+use crate::volumes::inventory;
+
+/// Most updates of a copy before the pause.
+const UPDATES_MAX: u32 = 3;
+/// For larger files on average, restic's list of them is too small to matter.
+const SMALL_FILE_BYTES: u64 = 1 << 20;
+
+/// The work on the volumes of one capture.
+pub(super) struct Saving<'a> {
+    pub(super) backups: &'a DiskBackups,
+    pub(super) request: &'a CaptureRequest,
+    /// All volumes of the deployment.
+    pub(super) all: &'a [Source],
+    pub(super) set: &'a Path,
+    pub(super) caller: &'a Caller,
+}
+
+struct Checked<'a, W>(W, copy::Check<'a>);
+
+impl<W: Write> Write for Checked<'_, W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        (self.1)(bytes.len() as u64)?;
+        self.0.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "it waits for time to pass, on a thread of its own")]
+fn wait_for_rest(since_ms: u64) {
+    let until_ms = since_ms + REST_MS.unsigned_abs() + 20;
+    std::thread::sleep(Duration::from_millis(until_ms.saturating_sub(boottime_ms())));
+}
+
+impl Saving<'_> {
+    fn is_live(&self) -> bool {
+        matches!(self.request.method, CaptureMethod::Live | CaptureMethod::Dump(_, DumpFiles::Live))
+    }
+
+    /// Returns the archives of these volumes, and the length of the pause.
+    pub(super) fn save(
+        &self,
+        sources: &[&Source],
+    ) -> Result<(Vec<LocalArchive>, u64), BackupError> {
+        let (mut archives, mut copied, mut bytes) = (Vec::new(), Vec::new(), 0_u64);
+        let can_clone = copy::can_clone(self.set);
+        for source in sources.iter().copied() {
+            let survey = self.on(source, &mut |_| Ok(()), |_| Survey::of(&source.folder))?;
+            let is_in_place = self.is_live() && self.request.has_folders && !survey.has_mounts;
+            if is_in_place && restic::can_read_in_place(&source.folder) {
+                archives.push(self.refer_to(source, &survey)?);
+                continue;
+            }
+            let mut size = if can_clone { 0 } else { survey.bytes };
+            if !self.request.has_folders {
+                size = self.on(source, &mut |_| Ok(()), |_| archive::size(&source.folder))?;
+            }
+            bytes = bytes.saturating_add(size);
+            copied.push(source);
+        }
+        self.backups.check_space(bytes, 0)?;
+        let new = |source: &&Source| {
+            TreeCopy::new(source.folder.clone(), self.copy_of(source), can_clone)
+        };
+        let mut copies = Vec::from_iter(copied.iter().map(new));
+        let mut paused_ms = 0;
+        if !self.is_live() && !copied.is_empty() {
+            paused_ms = self.copy_one_instant(&copied, &mut copies)?;
+        } else if self.request.has_folders {
+            self.update(&copied, &mut copies, &mut |_| Ok(()))?;
+        }
+        for (source, copy) in copied.into_iter().zip(copies) {
+            let is_folder = self.request.has_folders;
+            archives.push(if is_folder { self.keep(source, copy)? } else { self.pack(source)? });
+        }
+        self.check_sources()?;
+        Ok((archives, paused_ms))
+    }
+
+    fn copy_of(&self, source: &Source) -> PathBuf {
+        self.set.join(&source.name)
+    }
+
+    fn check_sources(&self) -> Result<(), BackupError> {
+        if self.backups.sources(self.request)? != self.all {
+            return Err(interrupted("a volume was created, replaced or deleted during the copy"));
+        }
+        Ok(())
+    }
+
+    /// Does work on a volume, as long as the caller waits, the disk has room, and `check` agrees.
+    fn on<T>(
+        &self,
+        source: &Source,
+        check: Check<'_>,
+        work: impl FnOnce(copy::Check<'_>) -> io::Result<T>,
+    ) -> Result<T, BackupError> {
+        let (mut refusal, mut written) = (None, 0);
+        let result = work(&mut |bytes| {
+            let room = || if bytes > 0 { self.backups.check_space(bytes, written) } else { Ok(()) };
+            let checked = self.caller.check().and_then(|()| check(bytes)).and_then(|()| room());
+            written += bytes;
+            checked.map_err(|error| io::Error::other(refusal.insert(error).clone()))
+        });
+        result.map_err(|error| refusal.unwrap_or_else(|| of_volume(&source.key, error.into())))
+    }
+
+    /// Returns whether all files were at rest.
+    fn update(
+        &self,
+        sources: &[&Source],
+        copies: &mut [TreeCopy],
+        check: Check<'_>,
+    ) -> Result<bool, BackupError> {
+        let mut is_quiet = true;
+        for (source, copy) in sources.iter().zip(copies) {
+            is_quiet &= self.on(source, check, |check| copy.update(check))?;
+        }
+        Ok(is_quiet)
+    }
+
+    fn copy_one_instant(
+        &self,
+        sources: &[&Source],
+        copies: &mut [TreeCopy],
+    ) -> Result<u64, BackupError> {
+        let backups = self.backups;
+        let bytes = backups.check_may_pause(self.request, sources)?;
+        for number in 1..=UPDATES_MAX {
+            let (flushed_ms, mut has_times) = (boottime_ms(), true);
+            for copy in copies.iter_mut() {
+                has_times &= copy.flush()?;
+            }
+            let began_ms = boottime_ms();
+            let is_quiet = self.update(sources, copies, &mut |_| Ok(()))?;
+            let took_ms = boottime_ms() - began_ms;
+            // The first update writes everything, so only a later one foretells the pause.
+            if number == UPDATES_MAX && took_ms > 2 * backups.pause_ms_max {
+                return Err(backups.too_large(bytes));
+            } else if (is_quiet || number > 1) && took_ms < backups.pause_ms_max.min(1_000) {
+                break;
+            } else if number == 1 && has_times && !is_quiet {
+                wait_for_rest(flushed_ms);
+            }
+        }
+        backups.while_paused(self.request, (sources, bytes), &mut |check| {
+            self.update(sources, copies, check).and_then(|_| self.check_sources())
+        })
+    }
+
+    fn describe(
+        &self,
+        source: &Source,
+        path: PathBuf,
+        (bytes, digest): (u64, model::Digest),
+    ) -> LocalArchive {
+        let (store, key) = (&self.backups.store, &source.key);
+        let archive = Archive {
+            volume: Some(key.to_string()),
+            bytes,
+            is_empty: !inventory::has_files(store.root(), key),
+            digest,
+            mark: store.mark(key).unwrap_or_default(),
+            driver: self.backups.driver_of(key, &source.folder),
+            is_folder: self.request.has_folders.into(),
+        };
+        LocalArchive { archive, path, live: None.into() }
+    }
+
+    fn write_notes(&self, source: &Source, survey: &Survey) -> io::Result<()> {
+        fs::write(self.set.join(Notes::file_name(&source.name)), serde_json::to_vec(&survey.notes)?)
+    }
+
+    fn refer_to(&self, source: &Source, survey: &Survey) -> Result<LocalArchive, BackupError> {
+        fs::create_dir(self.copy_of(source))?;
+        self.write_notes(source, survey)?;
+        let local = self.describe(source, self.copy_of(source), (survey.bytes, Archive::UNKNOWN));
+        Ok(LocalArchive {
+            live: Some((source.folder.clone(), source.origin.clone())).into(),
+            ..local
+        })
+    }
+
+    fn keep(&self, source: &Source, copy: TreeCopy) -> Result<LocalArchive, BackupError> {
+        let (path, volume) = (self.copy_of(source), source.folder.clone());
+        let survey = Survey::of(&path)?;
+        self.write_notes(source, &survey)?;
+        if survey.bytes / survey.entries.max(1) <= SMALL_FILE_BYTES
+            && restic::can_read_in_place(&volume)
+        {
+            let original = Arc::new(Original { volume, stamps: copy.into_stamps() });
+            storage::lock(&self.backups.originals).insert(path.clone(), original);
+        }
+        Ok(self.describe(source, path, (survey.bytes, survey.digest())))
+    }
+
+    fn pack(&self, source: &Source) -> Result<LocalArchive, BackupError> {
+        let (copy, path) = (self.copy_of(source), self.set.join(format!("{}.tar", source.name)));
+        let (from, files) = if self.is_live() {
+            (source.folder.clone(), Files::Keep)
+        } else {
+            (copy.clone(), Files::Consume)
+        };
+        self.on(source, &mut |_| Ok(()), |check| {
+            let to = BufWriter::with_capacity(PART_BYTES, Checked(File::create(&path)?, check));
+            archive::write(&[(".".into(), from)], to, files).map(drop)
+        })?;
+        remove_tree(&copy)?;
+        let measured = measure(&path, self.caller)?;
+        Ok(self.describe(source, path, measured))
+    }
+}

@@ -1,0 +1,43 @@
+//! Describes a restore to people.
+
+use super::{RestoreSet, RestoreStep};
+use crate::{BackupKey, State, state::index::in_contact};
+
+impl State {
+    /// The state of a restore in one line.
+    pub fn restore_text(&self, set: &RestoreSet<'_>) -> String {
+        let BackupKey { tenant, deployment, cluster, host } = &set.key;
+        let subject = format!("the restore of {deployment}/{cluster} on {host}");
+        let row = self.host(tenant, host);
+        if let Some(failure) = &set.restore.failure {
+            let end = match (set.restore.step, set.has_ended) {
+                (RestoreStep::Undo, true) => ", and the earlier data is back",
+                (RestoreStep::Undo, false) => ", and is being undone",
+                (_, true) => ", and has changed nothing",
+                (_, false) => "",
+            };
+            return format!("{subject} failed{end}: {failure}");
+        }
+        let state = if row.is_some_and(|row| row.replaced.is_some()) {
+            "waits for the new machine"
+        } else if self.cluster_of(tenant, host) != Some(cluster) {
+            "waits, because the host is not in the cluster"
+        } else if !row.is_some_and(in_contact) {
+            "waits, because the host is out of contact"
+        } else if row.is_some_and(|row| row.agent.feature_level < crate::LEVEL_V0_16) {
+            "waits for an upgrade of the agent"
+        } else if set.restore.source.options.kept.is_none()
+            && self.backup_target(tenant, set.key.clone()).is_none()
+        {
+            "waits for a backup policy that names the deployment"
+        } else {
+            match set.restore.step {
+                RestoreStep::Fetch => "downloads the backup",
+                RestoreStep::Exchange => "stops the jobs and exchanges the volumes",
+                RestoreStep::Load => "starts the server and loads the dump",
+                RestoreStep::Undo => "is cancelled, and puts the earlier data back",
+            }
+        };
+        format!("{subject} {state}")
+    }
+}
