@@ -284,15 +284,19 @@ impl<D: Disk> BackupRunner<D> {
                 entry.waiting.remove(0);
                 entry.is_due = true;
             }
+            Err(error) if error.cause == BackupCause::RepositoryFull => {
+                (entry.needs_retention, entry.pruned_at) = (true, None);
+                if !entry.give_up_files(&error) {
+                    return self.take_failure(running, &error);
+                }
+            }
             Err(error) => return self.take_failure(running, &error),
         }
         self.attempts.remove(&(running.key.clone(), Kind::Upload));
     }
 
     fn take_failure(&mut self, Running { key, kind, order, .. }: &Running, error: &BackupError) {
-        use BackupCause::{
-            CannotPause, Interrupted, Locked, NotRunning, PauseTooLong, RepositoryFull, Secret,
-        };
+        use BackupCause::{CannotPause, Interrupted, Locked, NotRunning, PauseTooLong, Secret};
         tracing::warn!(deployment = %key.0, work = ?kind, error = %error.failure(), "work on a backup failed");
         let backoff = match (kind, error.cause) {
             (Kind::Capture, _) => CAPTURE_BACKOFF,
@@ -316,11 +320,7 @@ impl<D: Disk> BackupRunner<D> {
                 entry.is_due = false;
             }
             Kind::Upload => {
-                entry.fail(error, entry.waiting.last().map_or(Revision(0), |set| set.run));
-                if error.cause == RepositoryFull {
-                    (entry.needs_retention, entry.pruned_at) = (true, None);
-                }
-                return;
+                return entry.fail(error, entry.waiting.last().map_or(Revision(0), |set| set.run));
             }
             Kind::Sample => entry.sampled(None),
             Kind::Verify => {

@@ -284,6 +284,19 @@ impl Entry {
         self.is_due &= self.next_time() != next_time;
     }
 
+    /// Takes the files that its dump stands for out of the oldest waiting set. Returns whether it had any.
+    pub(super) fn give_up_files(&mut self, why: &BackupError) -> bool {
+        let Some(set) = self.waiting.first_mut() else { return false };
+        let mut record = set.record.clone().for_restore(true);
+        if record.dump_application.is_none() || record.files.len() == set.record.files.len() {
+            return false;
+        }
+        set.archives.retain(|local| record.files.values().any(|kept| *kept == local.archive));
+        record.omission.0 = Some(why.failure());
+        set.record = record;
+        true
+    }
+
     /// Takes the result of the upload of the oldest waiting set.
     pub(super) fn uploaded(&mut self, uploaded: &Uploaded) {
         let WaitingSet { record, run, is_superseded, .. } = self.waiting.remove(0);

@@ -211,7 +211,12 @@ impl LocalBackups for DiskBackups {
         let LocalArchive { archive, path, live } = local.clone();
         let look = move |_: &Self, caller: &Caller| {
             Ok(match live.0 {
-                Some((volume, origin)) => path.exists() && capture::origin_of(&volume)? == origin,
+                // The retention trusts the size in the record.
+                Some((volume, origin)) => {
+                    path.exists()
+                        && capture::origin_of(&volume)? == origin
+                        && survey::Survey::of(&volume)?.bytes >= archive.bytes / 2
+                }
                 None if *archive.is_folder => survey::Survey::of(&path)?.digest() == archive.digest,
                 None => measure(&path, caller)?.1 == archive.digest,
             })

@@ -86,9 +86,13 @@ impl BackupHost {
                 Err(error) => return Err(error),
             }
             damage = self.check(access, Depth::Structure, upload).await?;
-            if is_last || !damage.needs_repair {
+            // The lost data may be that of this set, and a second save stores all that the index lacks.
+            if is_last || damage == Damage::default() {
                 break;
-            } else if damage.absent.is_empty() && upload.health.corrupt.is_empty() {
+            } else if damage.needs_repair
+                && damage.absent.is_empty()
+                && upload.health.corrupt.is_empty()
+            {
                 // Only a check that reads the packs can name them.
                 self.check(access, Depth::All, upload).await?;
             }

@@ -258,7 +258,9 @@ impl State {
         let verifies = record.filter(|own| own.is_verifying());
         let (repository, is_new) =
             (policy.repository_of(&key.cluster), self.globals.feature_level >= LEVEL_V0_17);
-        let all = self.backups_of(&key.tenant, Some(&key.deployment), Some(&key.cluster));
+        let neighbours = self.deployments_on(&key.tenant, &key.cluster);
+        let all = (neighbours.chain([&key.deployment]))
+            .flat_map(|name| self.backups_of(&key.tenant, Some(name), Some(&key.cluster)));
         let mut known = all.filter_map(|(_, record)| record.newest.as_ref());
         let has_backups = is_new && known.any(|backup| backup.repository == repository);
         BackupOrder {

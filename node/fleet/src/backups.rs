@@ -98,8 +98,9 @@ impl<'a> BackupJudge<'a> {
         let failure = (secret.map(|detail| known(BackupCause::Secret, detail)))
             .or_else(|| Some(known(state.backup_obstacle(target)?, String::new())))
             .or_else(|| record?.damage.clone())
-            .or_else(|| record?.failure.clone())
-            .or_else(|| record?.repository_damage.0.clone());
+            .or_else(|| record?.failure.clone().filter(|(own, _)| !is_minor(own.cause)))
+            .or_else(|| record?.repository_damage.0.clone())
+            .or_else(|| record?.failure.clone());
         Verdict {
             overdue: missed.and_then(|own| Some(own.schedule.after(last)?.plus_ms(own.grace_ms))),
             failure,
@@ -162,6 +163,11 @@ impl<'a> BackupJudge<'a> {
             ..kept
         })
     }
+}
+
+/// Whether a failure must not hide damage of the repository.
+fn is_minor(cause: BackupCause) -> bool {
+    matches!(cause, BackupCause::Retention | BackupCause::Locked | BackupCause::Interrupted)
 }
 
 fn suggestion(state: &model::State, target: &BackupTarget<'_>) -> Option<String> {

@@ -106,11 +106,13 @@ impl Repository {
             // restic 0.14 does not mend a damaged cache.
             drop(fs::remove_dir_all(self.cache()).await);
         }
-        let second = self.find_damage(&["check", "--with-cache"]).await?;
+        let second = self.find_damage(&["check", "--with-cache"]).await;
         if first.corrupt.is_empty() {
-            return Ok(second);
+            return second;
         }
-        Ok(Some(Damage { absent: second.map(|damage| damage.absent).unwrap_or_default(), ..first }))
+        // Wrong content needs no confirmation, and the next sample would read other packs.
+        let absent = second.ok().flatten().map(|damage| damage.absent).unwrap_or_default();
+        Ok(Some(Damage { absent, ..first }))
     }
 
     async fn find_damage(&self, arguments: &[&str]) -> Result<Option<Damage>, Error> {

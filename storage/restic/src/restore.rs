@@ -116,17 +116,32 @@ async fn noted(file: &Path) -> u64 {
 }
 
 /// An ordinary user cannot add files to a read-only folder that an earlier batch has made. restic sets its mode again.
-async fn open_folders_above(target: &Path, leaf: &Leaf) {
+/// Returns whether all these folders exist.
+async fn open_folders_above(target: &Path, leaf: &Leaf) -> bool {
     let (mut folder, path) = (target.to_owned(), Path::new(&leaf.path));
     for part in path.parent().into_iter().flat_map(Path::components) {
-        let Component::Normal(name) = part else { continue };
+        let name = match part {
+            Component::Normal(name) => name,
+            Component::RootDir => continue,
+            _ => return false,
+        };
         folder.push(name);
         match fs::symlink_metadata(&folder).await {
             Ok(found) if found.is_dir() => {
                 let mode = PermissionsExt::from_mode(found.permissions().mode() | 0o700);
                 drop(fs::set_permissions(&folder, mode).await);
             }
-            _ => return,
+            _ => return false,
+        }
+    }
+    true
+}
+
+/// An old restic fails at the links and pipes that an interrupted batch has made.
+async fn remove_empty_leaves(target: &Path, batch: &[Leaf]) {
+    for leaf in batch.iter().filter(|leaf| leaf.size == 0) {
+        if open_folders_above(target, leaf).await {
+            drop(fs::remove_file(target.join(leaf.path.trim_start_matches('/'))).await);
         }
     }
 }
@@ -215,6 +230,7 @@ impl Repository {
             let mut arguments = vec!["restore", id, "--target=."];
             arguments.extend(includes.iter().flat_map(|pattern| ["--include", pattern]));
             open_folders_above(target, next).await;
+            remove_empty_leaves(target, &leaves[batch.clone()]).await;
             match self.read_into(target, &arguments, &mut tokio::io::sink()).await {
                 Ok(()) => {
                     let folder = std::fs::File::open(target)?;

@@ -71,6 +71,10 @@ impl DiskBackups {
         };
         let (dumped, others): (Vec<&Source>, Vec<&Source>) = all.iter().partition(is_dumped);
         let files = match (&dump, &request.method) {
+            // An agent of 0.16 would load this dump on top of the files.
+            (Some(dump), _) if !request.has_folders && dump.may_have_other_data() => {
+                DumpFiles::Omitted
+            }
             (Some(_), CaptureMethod::Dump(_, files)) => *files,
             _ => DumpFiles::Paused,
         };

@@ -79,6 +79,9 @@ impl Download<'_> {
                 };
                 self.read(name, bytes_max, unpack).await?
             }
+            Some(to) if *name == "dump" && self.repository.is_modern().await? => {
+                return self.dump(to).await;
+            }
             to => self.read(name, bytes_max, move |from| receive(from, to)).await?,
         };
         Ok(Some(Digest(*digest.as_bytes())))
@@ -115,6 +118,24 @@ impl Download<'_> {
         }
     }
 
+    /// Downloads a dump as [`Self::folder`] does, so that it continues after a break.
+    async fn dump(&self, to: PathBuf) -> Result<Option<Digest>, BackupError> {
+        let target = to.with_extension("parts");
+        if self.repository.restore_folder(self.id, self.name, &target).await? == Restored::Partly {
+            return Ok(None);
+        }
+        let new = target.join(self.name);
+        let digest = blocking(move || {
+            if !new.symlink_metadata()?.is_file() {
+                return Err(io::Error::other("the dump is not a file"));
+            }
+            let digest = receive(&mut File::open(&new)?, None)?;
+            fs::rename(new, &to).and_then(|()| remove_tree(&target))?;
+            sync(&to).map(|()| digest)
+        });
+        Ok(Some(Digest(*digest.await?.as_bytes())))
+    }
+
     /// restic writes below a folder beside `to`, which also has its progress.
     async fn folder(&self, to: PathBuf) -> Result<Option<Digest>, BackupError> {
         let (Self { repository, id, name, .. }, target) = (self, to.with_extension("parts"));
@@ -127,6 +148,7 @@ impl Download<'_> {
         let restored = if to.exists() {
             Restored::Wholly
         } else if repository.is_modern().await? {
+            self.remove_sparse_files(target.join(name)).await?;
             repository.restore_folder(id, name, &target).await?
         } else {
             self.in_batches(&target).await?
@@ -143,12 +165,27 @@ impl Download<'_> {
         ))
     }
 
+    async fn notes(&self) -> Result<Notes, BackupError> {
+        let parse = |from: &mut dyn Read| Ok(serde_json::from_reader::<_, Notes>(from)?);
+        self.read(&Notes::file_name(self.name), NOTES_BYTES_MAX, parse).await
+    }
+
+    /// restic fills the holes of a file that an earlier attempt has begun.
+    async fn remove_sparse_files(&self, top: PathBuf) -> Result<(), BackupError> {
+        if top.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+            for path in self.notes().await?.sparse.keys() {
+                // It fails if that attempt has not come so far.
+                drop(add_file(&top, path, |_| Ok(())));
+            }
+        }
+        Ok(())
+    }
+
     /// Such a restic fills the holes of files, and gives each batch its own copy of a file with several names.
     async fn in_batches(&self, target: &Path) -> Result<Restored, BackupError> {
         let Self { repository, id, name, .. } = *self;
         let mut leaves = repository.leaves(id, name, target).await?;
-        let parse = |from: &mut dyn Read| Ok(serde_json::from_reader::<_, Notes>(from)?);
-        let mut notes = self.read(&Notes::file_name(name), NOTES_BYTES_MAX, parse).await?;
+        let mut notes = self.notes().await?;
         let sizes = skip_noted(name, &mut notes, &mut leaves);
         if repository.restore_in_batches((id, name), &leaves, target).await? == Restored::Partly {
             return Ok(Restored::Partly);

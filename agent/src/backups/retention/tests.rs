@@ -22,9 +22,12 @@ fn set(copy: &str, number: u64, time: u64, bytes: u64) -> StoredSet {
         digest: Digest([0; 32]),
         mark: DataMark::default(),
         driver: None,
+        is_folder: false.into(),
     };
     let record = ClosingRecord {
-        format: ClosingRecord::FORMAT,
+        format: 1,
+        spare_dump: None.into(),
+        omission: None.into(),
         deployment: name("shop"),
         cluster: name("north"),
         host: name("h1"),

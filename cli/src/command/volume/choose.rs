@@ -1,7 +1,14 @@
 //! `muster volume use`.
 
-use super::{find, need_consent, restore};
-use crate::{client::request_id, command::Session, failure::Failure, parse, render::word};
+use super::{find, list, need_consent, restore};
+use crate::{
+    client::request_id,
+    command::Session,
+    failure::{Failure, exit},
+    parse,
+    render::{number, word},
+    resource_kind::ListFilter,
+};
 use api::{rpc, v1};
 use std::{collections::BTreeSet, time::Duration};
 
@@ -62,5 +69,17 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
     let outcome = send(session.dry_run, at_revision).await?;
     session.print_changed(&outcome, if is_kept { "return requested" } else { "chosen" })?;
     let Some(span) = arguments.wait.filter(|_| is_kept && !session.dry_run) else { return Ok(()) };
-    restore::wait(session, &host, (BTreeSet::new(), outcome.revision), span).await
+    let filter = ListFilter { host: Some(host.clone()), ..ListFilter::default() };
+    let mut rows = list(session, &filter, false).await?;
+    let place: Vec<&str> = resource.split('/').skip(3).take(2).collect();
+    rows.retain(|row| {
+        [&row["deployment"], &row["cluster"]].map(word) == place[..]
+            && (row["restore"].is_object() || number(&row["current_since"]) > outcome.revision)
+    });
+    let volumes: BTreeSet<String> = rows.iter().map(|row| word(&row["name"])).collect();
+    if volumes.is_empty() {
+        let (message, remedy) = ("the return was cancelled", "`muster get volumes` shows the data");
+        return Err(Failure::of(exit::FAILED, "RESTORE_FAILED", message.to_owned(), remedy));
+    }
+    restore::wait(session, &host, (volumes, outcome.revision), span).await
 }

@@ -311,14 +311,16 @@ impl Decision<'_> {
         restore: &Restore,
         volumes: &[VolumeKey],
     ) {
-        let RestoreSource { id, time: Some(time), version, host, options, .. } = &restore.source
-        else {
-            return;
-        };
-        if options.from.is_some() {
-            // An order for that id would not find it under this name.
+        let RestoreSource { id, time, version, host, options, .. } = &restore.source;
+        if options.from.is_some() || options.kept.is_some() {
+            // No backup of this name has that data, and the last one has the data that was replaced.
+            if let Some(before) = self.state.backups.get(key).filter(|own| own.newest.is_some()) {
+                let record = Some(Box::new(BackupRecord { newest: None, ..before.clone() }));
+                self.emit(Event::BackupStored { key: key.clone(), record });
+            }
             return;
         }
+        let Some(time) = time else { return };
         let policy = self.state.backup_policy_of(&key.tenant, &key.deployment);
         let Some((_, policy)) = policy else { return };
         let from = BackupKey { host: host.as_ref().unwrap_or(&key.host).clone(), ..key.clone() };

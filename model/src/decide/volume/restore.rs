@@ -101,6 +101,10 @@ impl Decision<'_> {
             );
         }
         let pending = self.restore_with_volumes(key);
+        if let Some((_, volumes)) = pending.as_ref().filter(|(own, _)| own.earlier.is_some()) {
+            // The way back to the earlier data would end with it.
+            volumes.iter().try_for_each(|volume| self.check_not_restoring(volume))?;
+        }
         let replaced = self.copies_to_replace(key)?;
         let source = self.choose_source(key, (id, options), &replaced)?;
         if !allow_newer {

@@ -38,13 +38,19 @@ impl Decision<'_> {
             restore.earlier.is_some() && (is_able || restore.step != RestoreStep::Undo)
         });
         let Some((before, volumes)) = pending else { return self.cancel_restore(key) };
-        let restore = Restore { step: RestoreStep::Undo, failure: None, ..before.clone() };
-        let changed = restore != before;
-        if changed {
+        if before.step == RestoreStep::Undo {
+            return false;
+        }
+        let allowed = self.state.restore_at(key).map(|set| self.state.allowed_step(&set));
+        let restore = Restore { step: RestoreStep::Undo, failure: None, ..before };
+        if allowed == Some(RestoreStep::Fetch) {
+            // A job has yet to stop, perhaps on an absent host, so nothing was exchanged.
+            self.finish_undo(restore, &volumes);
+        } else {
             self.store_restore(&volumes, restore);
             self.stop_for_restore(key);
         }
-        changed
+        true
     }
 
     /// Takes a report on a restore that is being undone. After a restore of the control plane, only its host may know that.
