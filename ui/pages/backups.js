@@ -28,7 +28,7 @@ function add() {
     title: "Create a backup policy",
     label: "Create",
     method: METHOD,
-    text: "Hosts pause the jobs for a local copy, and then upload it with restic.",
+    text: "Hosts make a local copy, pause the jobs for its last changes, and upload it with restic.",
     fields: () =>
       h(
         "div.fields",
@@ -68,12 +68,12 @@ function more({ deployment, cluster, host, newest, state: own }) {
     });
   offer(title, [
     own !== "kept" && ["Back up now…", "Backups/Run", request("Back up", "Backups/Run", "The jobs may be paused for up to 30 seconds.")],
-    Boolean(newest) && ["Verify…", "Backups/Verify", request("Verify", "Backups/Verify", "The host downloads the newest backup and compares its digests.")],
+    Boolean(newest) && ["Verify…", "Backups/Verify", request("Verify", "Backups/Verify", "The host downloads the newest backup and checks its data.")],
   ]);
 }
 
 /** @param {v1.BackupEntry} entry */
-function detail({ failure, verification: checked, running, verifying, held, connected, state: own }) {
+function detail({ failure, verification: checked, running, verifying, held, connected, warning, suggestion, state: own }) {
   const trouble = failure ?? checked?.failure;
   const notes = [
     running && "A backup was requested.",
@@ -82,13 +82,24 @@ function detail({ failure, verification: checked, running, verifying, held, conn
     own === "kept" ? "No policy keeps it up to date." : !connected && "The host is out of contact.",
     checked?.time && !checked.failure && `Verified ${age(checked.time)} ago.`,
   ];
-  return [trouble && h("p.fail", null, `${sentence(trouble.text)} ${sentence(trouble.remedy)}`), notes.filter(Boolean).join(" ")];
+  return [
+    trouble && h("p.fail", null, `${sentence(trouble.text)} ${sentence(trouble.remedy)}`),
+    warning && h("p.warn", null, sentence(warning)),
+    notes.filter(Boolean).join(" "),
+    suggestion && h("p.note", null, sentence(suggestion)),
+  ];
+}
+
+/** @param {v1.BackupEntry} entry */
+function condition({ state: own, warning }) {
+  if (own === "ok") return warning ? state("wait", "only the dump") : state("ok", "up to date");
+  return state(TONES[own ?? "pending"], own ?? "");
 }
 
 /** @type {Column<v1.BackupEntry>[]} */
 const BACKUPS = [
   ["Deployment", ({ deployment, cluster, host }) => [h("b", null, deployment), h("p.note", null, `${cluster}, host ${host}`)]],
-  ["State", (row) => state(TONES[row.state ?? "pending"], row.state === "ok" ? "up to date" : (row.state ?? ""))],
+  ["State", condition],
   ["Age", ({ newest }) => (newest?.time ? h("span", { title: moment(newest.time) }, age(newest.time)) : "none yet"), "num"],
   [
     "Size",
