@@ -1,5 +1,7 @@
 //! Tests with the real restic, and with rclone as its REST server.
 
+mod folders;
+
 use super::*;
 use crate::process::Call;
 use std::{fs, process::Stdio};
