@@ -1,5 +1,5 @@
 //! PostgreSQL is backed up to S3 under writes. Its machine dies and is replaced, then the control plane, then the new
-//! machine too. Each time the rows are back.
+//! machine too. Each time the rows are back. The policy is that of docs/backups.md.
 
 use super::{
     Steps,
@@ -19,6 +19,7 @@ use std::{
 };
 use tests::{Cluster, ClusterSettings, Process, free_addr, job_port_flags, until, until_some};
 
+const GUIDE: &str = include_str!("../../../docs/backups.md");
 const PASSWORD: &str = "correct-horse";
 const LOGIN: [(&str, &str); 2] =
     [("AWS_ACCESS_KEY_ID", "access"), ("AWS_SECRET_ACCESS_KEY", "secretsecret")];
@@ -30,16 +31,18 @@ metadata: {name: shop}
 spec:
   version: "1"
   applications:
-    - name: db
+    - name: postgres
       version: "1"
       driver: container
       numPartitions: 1
       image: postgres:1
-      ports: {sql: auto}
+      ports: {sql: NUMBER}
       readinessProbe: {tcpSocket: {port: sql}, periodSeconds: 1}
       volumes: [{name: data, path: /var/lib/postgresql/data}]
       files: {/etc/settings.conf: ""}
       env:
+        PGHOST: /tmp
+        PGPORT: "NUMBER"
         SETTINGS: /etc/settings.conf
         POSTGRES_PASSWORD_FILE: {secret: {name: pg, key: password, file: true}}
 ---
@@ -49,28 +52,28 @@ metadata: {name: shop}
 spec: {package: shop, version: "1", targets: {clusters: [north]}}
 "#;
 
-/// Its schedule makes no backup during the story.
-const POLICY: &str = r#"
-apiVersion: muster/v1
-kind: BackupPolicy
-metadata: {name: nightly}
-spec:
-  deployments: [shop]
-  schedule: "30 2 29 2 *"
-  repository: s3:http://SERVER/sites
-  password: backups
-  credentials: s3
-"#;
+/// The manual's policy, for the story's server and its only deployment. Its schedule makes no backup during the story.
+fn policy(server: &str) -> String {
+    let block = GUIDE.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next());
+    let mut policy = block.unwrap().to_owned();
+    for (from, to) in [
+        ("https://s3.example.com/backups", &*format!("http://{server}/sites")),
+        ("[shop, pg]", "[shop]\n  schedule: \"30 2 29 2 *\""),
+        ("    pg:\n", "    shop:\n"),
+    ] {
+        assert!(policy.contains(from), "the manual's policy lacks {from}");
+        policy = policy.replace(from, to);
+    }
+    policy
+}
 
-const DUMP: &str = r#"  dumps:
-    shop:
-      application: db
-      dump: [sh, -c, 'pg_dump -h /tmp -p "$PORT_SQL" postgres']
-      load: [sh, -c, 'psql -q -1 -v ON_ERROR_STOP=1 -h /tmp -p "$PORT_SQL" postgres']
-"#;
-
-/// The answer of the database at an address.
+/// The rows are not in the database `postgres`, because a plain `pg_dump` would save that one too.
 fn query(address: &str, sql: &str) -> Option<String> {
+    query_in(address, "sales", sql)
+}
+
+/// The answer of a database at an address.
+fn query_in(address: &str, database: &str, sql: &str) -> Option<String> {
     let (host, port) = address.split_once(':')?;
     let mut psql = Command::new(image::programs()?.join("psql"));
     psql.args([
@@ -86,7 +89,7 @@ fn query(address: &str, sql: &str) -> Option<String> {
         "-c",
         sql,
     ]);
-    let output = psql.env("PGPASSWORD", PASSWORD).output().unwrap();
+    let output = psql.env("PGPASSWORD", PASSWORD).env("PGDATABASE", database).output().unwrap();
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
@@ -117,7 +120,7 @@ impl Story {
     fn database(&self) -> String {
         until_some("the database answers", 180, || {
             let (_, address) = endpoints(&self.cluster).pop()?;
-            query(&address, "select 1").map(|_| address)
+            query_in(&address, "postgres", "select 1").map(|_| address)
         })
     }
 
@@ -137,6 +140,7 @@ impl Story {
     fn two_backups(&mut self) -> u64 {
         let (address, committed, is_over) =
             (self.database(), AtomicU64::new(0), AtomicBool::new(false));
+        query_in(&address, "postgres", "create database sales").unwrap();
         query(&address, "create table orders (id bigint primary key, note text)").unwrap();
         let write = || {
             while !is_over.load(Ordering::SeqCst) {
@@ -225,8 +229,13 @@ impl Story {
 
     /// The spare needs the image and the secrets from the restored control plane.
     fn replace_by_spare(&mut self, rows: u64) {
-        apply(&self.cluster, &(POLICY.replace("SERVER", &self.server) + DUMP)).ok();
-        self.muster("backup run shop");
+        let only_dump =
+            policy(&self.server).replace("    shop:\n", "    shop:\n      withoutFiles: true\n");
+        apply(&self.cluster, &only_dump).ok();
+        let said = run(&self.cluster, &["backup", "run", "shop"]);
+        let said = said.stderr.clone() + &said.ok();
+        assert!(said.contains("complete") && !said.contains("paused"), "{said}");
+        assert!(!said.contains("only the dump"), "{said}");
         add_host(&mut self.cluster, "spare");
         self.destroy(1);
         self.muster("host replace till-17 --with spare --yes --wait=5m");
@@ -283,13 +292,14 @@ fn dead_machine_and_control_plane_return_with_their_data() {
     let mut story = Story { cluster, steps, server, safe };
     story.muster("cluster create north --members till-17");
     story.muster(&format!("secret set pg password={PASSWORD}"));
-    story.muster("secret set backups password=of-the-sites-backups");
+    story.muster("secret set backup-password password=of-the-sites-backups");
     story.muster(&format!(
-        "secret set s3 {}",
+        "secret set backup-login {}",
         LOGIN.map(|(key, value)| format!("{key}={value}")).join(" ")
     ));
-    apply(&story.cluster, SHOP).ok();
-    apply(&story.cluster, &POLICY.replace("SERVER", &story.server)).ok();
+    // The manual's commands name no port, so the job needs a fixed one in `PGPORT`.
+    apply(&story.cluster, &SHOP.replace("NUMBER", free_addr().rsplit(':').next().unwrap())).ok();
+    apply(&story.cluster, &policy(&story.server)).ok();
     story.muster("status shop --wait=5m");
     story.steps.done("PostgreSQL runs, with a backup policy");
 

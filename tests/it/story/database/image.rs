@@ -43,6 +43,7 @@ pub(in crate::story) fn build(folder: &Path, releases: &[&str]) -> Vec<PathBuf> 
         "bin/pg_isready",
         "bin/psql",
         "bin/pg_dump",
+        "bin/pg_dumpall",
         "bin/pg_restore",
         "lib/pg_buffercache.so",
         "lib/pg_trgm.so",
@@ -103,7 +104,7 @@ fn base(folder: &Path) -> PathBuf {
         fs::set_permissions(root.join(path), PermissionsExt::from_mode(mode)).unwrap();
     }
     fs::copy(output("sh", &["-c", "command -v busybox"]).trim(), root.join("bin/busybox")).unwrap();
-    for program in ["sh", "cat", "ls", "touch", "sleep"] {
+    for program in ["sh", "cat", "ls", "touch", "sed", "sleep"] {
         symlink("busybox", root.join("bin").join(program)).unwrap();
     }
     fs::write(root.join("bin/entrypoint"), ENTRYPOINT).unwrap();
