@@ -122,12 +122,12 @@ impl BackupCause {
             Self::RepositoryFull => "add space to the repository, or shorten the retention",
             Self::Locked => "wait for the other restic to end, or run `restic unlock`",
             Self::Damaged => {
-                "find the damage with `restic check --read-data`, and repair it or use a new repository"
+                "check its storage; if `muster backup run` does not mend it, use `restic check --read-data` or a new repository"
             }
             Self::NotFound => "`muster backup list` shows the backups in the repository",
             Self::NoSpace => "make room on the host's disk, and the host tries again",
             Self::PauseTooLong => {
-                "name a dump command in the policy, or list the deployment under live"
+                "list the deployment under live, and name a dump command for its database"
             }
             Self::CannotPause => "restart the deployment once with `muster restart`",
             Self::Interrupted => "the host tries again; check whether the job keeps restarting",
