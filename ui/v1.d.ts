@@ -429,6 +429,7 @@ export type BackupDump = {
   application: string;
   dump: string[];
   load: string[];
+  without_files: boolean;
 };
 
 export type BackupEntry = {
@@ -445,6 +446,8 @@ export type BackupEntry = {
   verifying: boolean;
   connected: boolean;
   next_at?: string;
+  warning: string;
+  suggestion: string;
 };
 
 export type BackupEntryState = "ok" | "pending" | "failing" | "overdue" | "kept";
@@ -476,6 +479,7 @@ export type BackupPolicySpec = {
   rate: string;
   live: string[];
   dumps: { [key: string]: BackupDump };
+  format?: number;
 };
 
 export type BackupRequest = {
@@ -2934,7 +2938,7 @@ export type RestartJobRequest = {
 
 export type RestartPolicy = "always" | "on_failure" | "never";
 
-export type RestoreStep = "fetch" | "exchange" | "load";
+export type RestoreStep = "fetch" | "exchange" | "load" | "undo";
 
 export type RestoreVolumesRequest = {
   resource: string;
@@ -2945,6 +2949,8 @@ export type RestoreVolumesRequest = {
   cancel: boolean;
   validate_only: boolean;
   request_id: string;
+  from: string;
+  dump: boolean;
 };
 
 export type RetryDeploymentRequest = {
@@ -3746,6 +3752,8 @@ export type VolumeBackup = {
   version: string;
   repository: string;
   host: string;
+  format: number;
+  omission?: BackupFailure;
 };
 
 export type VolumeChunk = {
