@@ -34,7 +34,7 @@ impl<'a> PaxRecord<'a> {
     }
 }
 
-/// What the headers before an entry say about it.
+/// The facts about an entry in the headers before it.
 #[derive(Default)]
 pub(super) struct Extensions {
     pax: Vec<u8>,

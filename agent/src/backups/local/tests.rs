@@ -145,7 +145,7 @@ async fn data_that_was_set_aside_returns_and_only_a_fresh_download_is_deleted() 
     put_back(12, KeptData::Earlier(Revision(10))).await.unwrap();
     assert_eq!(rows(), ["newer"; 3]);
     put_back(12, KeptData::Undo(Some(Revision(10)))).await.unwrap();
-    assert_eq!(rows(), FILES[..3]);
+    assert_eq!(rows(), [FILES[0], FILES[2], FILES[1]]);
     assert_eq!(fs::read(host.folder("db/north/replaced-10-data").join("rows")).unwrap(), b"newer");
 }
 

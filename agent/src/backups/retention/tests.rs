@@ -112,7 +112,7 @@ fn only_own_incomplete_sets_and_known_records_are_removed() {
             (set.record, set.tags) = (None, vec!["deployment=shop2".to_owned()])
         }),
         with("other-deployment", |set| rewrite(set, "\"shop\"", "\"pos\"")),
-        with("newer-format", |set| rewrite(set, "\"format\":1", "\"format\":2")),
+        with("newer-format", |set| rewrite(set, "\"format\":1", "\"format\":3")),
         with("unreadable", |set| rewrite(set, "{", "")),
         set("a", 2, MONDAY, 9_000),
     ];

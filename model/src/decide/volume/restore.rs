@@ -118,6 +118,11 @@ impl Decision<'_> {
                 recorded.iter().flat_map(|own| &own.volumes).map(|own| key.volume(own.id.clone())),
             );
         }
+        if let Some(name) = options.from.as_ref().filter(|_| volumes.is_empty()) {
+            let earlier = self.state.volumes_in(tenant, name, cluster).map(|(at, _)| &at.id);
+            volumes.extend(earlier.filter(|id| !id.is_replaced()).map(|id| key.volume(id.clone())));
+            volumes.dedup();
+        }
         if volumes.is_empty() {
             let message = format!("deployment {deployment} has no volume on the cluster {cluster}");
             return no_backup("resource", message, "start it once, and then restore");
