@@ -115,8 +115,9 @@ impl BackupHost {
         {
             upload.damage = Some(format!("the backup {last} has vanished from the repository"));
         }
-        let mended =
-            || "its storage has lost or changed data, which the last backup has mended".to_owned();
+        let mended = || {
+            "its storage has lost or changed data, which the last backup has mended; the next one ends this problem".to_owned()
+        };
         upload.damage = upload.damage.take().or_else(|| was_repaired.then(mended));
         Ok(Uploaded { id, added_bytes })
     }

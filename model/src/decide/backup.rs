@@ -267,7 +267,11 @@ impl Decision<'_> {
         let is_news = new.is_some() || report.ran.min(record.run) > record.ran;
         if let Some(backup) = new {
             let has_moved = known.is_some_and(|own| own.repository != address);
-            record.damage.take_if(|_| has_moved);
+            // The new backup has been checked, so its repository is there again.
+            let is_checked = self.context.feature_level >= crate::LEVEL_V0_17;
+            record.damage.take_if(|(failure, _)| {
+                has_moved || is_checked && failure.cause == crate::BackupCause::NoRepository
+            });
             record.newest = Some(Backup { time: backup.time.min(now), ..backup.clone() });
             record.password = Some(target.policy.password.clone());
         }

@@ -1,6 +1,7 @@
 //! Measures the folder of a volume, and notes what a restic older than 0.17 cannot restore in batches.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -23,6 +24,8 @@ pub(in crate::backups) struct Notes {
     /// The further names of files, each with the first.
     pub(in crate::backups) links: BTreeMap<String, String>,
     pub(in crate::backups) sparse: BTreeMap<String, Properties>,
+    /// The targets of symbolic links that are not UTF-8, which such a restic changes when it saves them.
+    pub(in crate::backups) targets: BTreeMap<String, OsString>,
 }
 
 impl Notes {
@@ -53,6 +56,9 @@ impl Survey {
             if entry.found.is_file() {
                 return survey.add_file(entry, &mut firsts);
             }
+            let target = entry.found.is_symlink().then(|| entry.at.read_link().ok()).flatten();
+            let odd = target.filter(|target| target.to_str().is_none()).map(OsString::from);
+            survey.notes.targets.extend(entry.path.to_str().map(str::to_owned).zip(odd));
             survey.bytes += if entry.found.is_dir() { BLOCK_BYTES } else { 0 };
             Ok(())
         })?;

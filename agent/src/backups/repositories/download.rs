@@ -1,9 +1,10 @@
 //! Downloads one archive of a backup. A volume arrives as a folder in both formats, so it takes its room only once.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
@@ -58,6 +59,17 @@ fn add_file(top: &Path, path: &str, make: impl FnOnce(&Path) -> io::Result<()>) 
     let at = folder.join(path.file_name().ok_or(ErrorKind::InvalidData)?);
     guard::files::removed(fs::remove_file(&at)).and_then(|()| make(&at))?;
     before.apply(&folder)
+}
+
+/// Gives a symbolic link its target back, if restic has replaced bytes of that.
+fn mend_link(top: &Path, path: &str, target: &OsStr) -> io::Result<()> {
+    let at = top.join(path);
+    let is_changed = |own: &str| own.contains(char::REPLACEMENT_CHARACTER);
+    if !at.read_link().is_ok_and(|own| own.to_str().is_some_and(is_changed)) {
+        return Ok(());
+    }
+    let properties = Properties::read(&at, &at.symlink_metadata()?)?;
+    add_file(top, path, |at| symlink(target, at).and_then(|()| properties.apply(at)))
 }
 
 impl Download<'_> {
@@ -156,9 +168,10 @@ impl Download<'_> {
         if restored == Restored::Partly {
             return Ok(None);
         }
-        let new = target.join(name);
+        let (new, Notes { targets, .. }) = (target.join(name), self.notes().await?);
         Ok(Some(
             blocking(move || {
+                targets.iter().try_for_each(|(path, target)| mend_link(&new, path, target))?;
                 complete(&new, &to).and_then(|digest| remove_tree(&target).map(|()| digest))
             })
             .await?,
