@@ -464,6 +464,7 @@ export type BackupFailureCause = "other" | "no_restic" | "secret" | "not_allowed
 export type BackupHistory = {
   backups: VolumeBackup[];
   cluster: string;
+  warning?: string;
 };
 
 export type BackupMode = "pause" | "live" | "dump";
@@ -480,6 +481,7 @@ export type BackupPolicySpec = {
   live: string[];
   dumps: { [key: string]: BackupDump };
   format?: number;
+  before_update?: BeforeUpdate;
 };
 
 export type BackupRequest = {
@@ -509,6 +511,8 @@ export type BackupsRequestedItem = {
   host: string;
   rejection?: Rejection;
 };
+
+export type BeforeUpdate = "optional" | "required" | "never";
 
 export type BeginUploadRequest = {
   tenant: string;
@@ -697,6 +701,7 @@ export type CordonHostRequest = {
   request_id: string;
   drain: boolean;
   at_revision: number;
+  without_data: boolean;
 };
 
 export type Counts = {
@@ -933,6 +938,7 @@ export type DeploymentProgress = {
   in_steps?: boolean;
   leaving?: string;
   verdict?: Verdict;
+  data_warning?: string;
 };
 
 export type DeploymentRevision = {
@@ -1419,6 +1425,8 @@ export type Host = {
   metered: boolean;
   readmission?: Readmission;
   newer_jobs: NewerJob[];
+  drains_with_data: boolean;
+  moves: HostMove[];
 };
 
 export type HostAction = "reboot" | "update" | "upgrade" | "install_kubernetes" | "upgrade_kubernetes" | "remove_kubernetes";
@@ -1430,6 +1438,15 @@ export type HostDraft = {
   if_revision?: number;
   site?: string;
   zone?: string;
+};
+
+export type HostMove = {
+  deployment: string;
+  to: string;
+  text: string;
+  copied_bytes: number;
+  total_bytes: number;
+  stuck: boolean;
 };
 
 export type HostProgram = {
@@ -3019,6 +3036,7 @@ export type RollbackDeploymentRequest = {
   at_revision: number;
   reason: string;
   with_targets: boolean;
+  with_data: boolean;
 };
 
 export type RollbackResult = {
@@ -3335,6 +3353,7 @@ export type Strategy = {
   respect_maintenance: boolean;
   max_surge: number;
   progress_deadline_ms?: number;
+  restore_data?: boolean;
 };
 
 export type SubmitReleaseRequest = {
@@ -3754,6 +3773,7 @@ export type VolumeBackup = {
   host: string;
   format: number;
   omission?: BackupFailure;
+  before_update?: boolean;
 };
 
 export type VolumeChunk = {
@@ -3770,7 +3790,7 @@ export type VolumeTask = {
   docker?: DockerTask;
 };
 
-export type VolumeTaskAction = "MEASURE" | "EXPORT" | "IMPORT" | "REPLACE" | "IMPORT_DOCKER" | "LIST_BACKUPS";
+export type VolumeTaskAction = "MEASURE" | "EXPORT" | "IMPORT" | "REPLACE" | "IMPORT_DOCKER" | "LIST_BACKUPS" | "SEND_MOVE";
 
 export type VolumesRestore = {
   outcome?: Outcome;

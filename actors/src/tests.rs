@@ -252,7 +252,13 @@ async fn host_change_wakes_only_its_cluster() {
     assert!(south > 0, "it has run once");
     let (tenant, host) = (name("acme"), name("h1"));
     fixture
-        .propose(Command::CordonHost { tenant, host, cordoned: true, drain: Default::default() })
+        .propose(Command::CordonHost {
+            tenant,
+            host,
+            cordoned: true,
+            drain: Default::default(),
+            without_data: false.into(),
+        })
         .await;
     fixture.until("its cluster actor runs", |_| runs(NORTH) > north).await;
     tokio::time::sleep(Duration::from_secs(1)).await;

@@ -128,6 +128,33 @@ impl HostScript {
                     writeln!(out, "{}", describe_report(report))?;
                 }
             }
+            other => out = self.run_for_copies(other, args)?,
+        }
+        Ok(out)
+    }
+
+    fn run_for_copies(
+        &mut self,
+        command: &str,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> Result<String, Box<dyn Error>> {
+        let mut out = String::new();
+        match command {
+            // copy [cleared=SPEC]: updates wait for a copy of the data, except the one to this spec.
+            "copy" => {
+                let cleared = Revision(args.take_key("cleared").unwrap_or("0").parse()?);
+                let rule = agent::reconcile::CopyRule { cleared, ..Default::default() };
+                self.host.copy_rules = [((key(0).deployment, key(0).cluster), rule)].into();
+            }
+            // users: prints what the plan says about the users of the data.
+            "users" => {
+                for users in self.host.plan().data_users.into_values() {
+                    let due = users.due.map(|due| (due.revision.0, due.writers.len()));
+                    let settled = users.settled_at.map(|revision| revision.0);
+                    let (back, failing) = (users.has_fallen_back, users.is_failing);
+                    writeln!(out, "due={due:?} settled={settled:?} back={back} failing={failing}")?;
+                }
+            }
             other => return Err(format!("no command {other}").into()),
         }
         Ok(out)

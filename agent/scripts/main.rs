@@ -118,13 +118,12 @@ impl Runner for HostScript {
                 found.unready = (word == "unready").then(|| "connection refused".to_owned());
             }
             // lease MS: renews the lease for this long.
-            "lease" => {
-                let ms: u64 = args.next_pos().ok_or("no time")?.parse()?;
-                self.host.lease = LeaseState::Alive { until_boot_ms: self.host.now_boot_ms + ms };
-            }
+            "lease" => self.renew_lease(args.next_pos().ok_or("no time")?.parse()?),
             "tick" => self.host.tick(args.next_pos().ok_or("no time")?.parse()?),
             // disk free|reserve|full: the agent has room, has only its reserve, or cannot write its state.
             "disk" => self.set_disk(args.next_pos()),
+            // suspend [PARTITION...]: exactly these jobs have to stay down.
+            "suspend" => self.suspend(std::iter::from_fn(|| args.next_pos()).collect())?,
             "disconnect" => self.host.orders_received = false,
             "level" => self.host.control_level = args.next_pos().ok_or("no level")?.parse()?,
             "restart" => self.host.restart(),
@@ -147,6 +146,18 @@ impl Runner for HostScript {
 }
 
 impl HostScript {
+    fn suspend(&mut self, partitions: Vec<&str>) -> Result<(), Box<dyn Error>> {
+        self.host.suspended.clear();
+        for partition in partitions {
+            self.host.suspended.insert(key(partition.parse()?), "its data is copied".to_owned());
+        }
+        Ok(())
+    }
+
+    fn renew_lease(&mut self, ms: u64) {
+        self.host.lease = LeaseState::Alive { until_boot_ms: self.host.now_boot_ms + ms };
+    }
+
     fn set_disk(&mut self, word: Option<&str>) {
         self.host.agent_state.set_disk_full(word == Some("full"));
         self.host.agent_state.set_on_reserve(word == Some("reserve"));

@@ -7,9 +7,10 @@
 //!
 //! This file saves the `journal`, and only then deletes local sets and tells control. `backing_up` and `restoring`
 //! choose the next work and take its result. `upload`, `operations` and `restore` do that work through the traits of `parts`,
-//! which `local` and `repositories` implement.
+//! which `local` and `repositories` implement. `before_update` makes the copies that updates wait for.
 
 mod backing_up;
+mod before_update;
 mod health;
 mod history;
 mod journal;
@@ -48,6 +49,7 @@ pub use self::record::ClosingRecord;
 pub use self::repositories::find_restic;
 use crate::control::{OutboundQueues, message};
 use crate::host_files::{read_checked, write_checked};
+use crate::reconcile::DataUsers;
 
 /// The journal's name in the agent's folder. It exists once the host has had an order.
 pub const JOURNAL_FILE: &str = "backup-state";
@@ -98,6 +100,8 @@ pub(crate) struct BackupWorkResult(Finished);
 enum Finished {
     Backup(u64, Result<backing_up::Progress, BackupError>),
     Restore(u64, Result<restoring::Progress, BackupError>),
+    Copy(u64, Result<Captured, BackupError>),
+    Return(u64, Result<String, BackupError>),
     Nothing,
 }
 
@@ -116,6 +120,11 @@ pub(crate) struct BackupRunner<D: Disk> {
     /// The work on backups: at most one verification or sample, and one piece of another kind.
     running: Vec<backing_up::Running>,
     restores: BTreeMap<Key, restoring::OpenRestore>,
+    copying: BTreeMap<Key, before_update::CopyWork>,
+    /// Whether copies from before updates have to give their room back.
+    lacks_room: bool,
+    /// The jobs as of the last plan.
+    users: BTreeMap<Key, DataUsers>,
     tasks: JoinSet<Finished>,
     /// The number of the last task.
     task_number: u64,
@@ -148,6 +157,9 @@ impl<D: Disk> BackupRunner<D> {
             attempts: BTreeMap::new(),
             running: Vec::new(),
             restores: BTreeMap::new(),
+            copying: BTreeMap::new(),
+            lacks_room: false,
+            users: BTreeMap::new(),
             tasks: JoinSet::new(),
             task_number: 0,
             discards: JoinSet::new(),
@@ -193,6 +205,7 @@ impl<D: Disk> BackupRunner<D> {
         if let Some(orders) = backups {
             for key in self.journal.accept(orders, &self.host.name) {
                 self.follow_changed_order(&key);
+                self.retry_copy(&key);
             }
             self.history.follow(self.orders());
         }
@@ -225,10 +238,13 @@ impl<D: Disk> BackupRunner<D> {
         let ordered = self.journal.entries.values().filter(|entry| entry.is_ordered);
         let planned = ordered.filter_map(journal::Entry::next_time).min();
         let planned = planned.map(|at| Instant::now() + Duration::from_millis(at.since_ms(now)));
+        self.release_copies();
+        // Jobs that were down for that work have to start again.
+        let given_up = self.follow_updates(now).then(Instant::now);
         self.save().await;
         self.discard_unused_sets();
-        let mut wake_at =
-            [planned, (self.journal != self.saved).then_some(self.save_at), None, None];
+        let unsaved = (self.journal != self.saved).then_some(self.save_at);
+        let mut wake_at = [planned, unsaved, None, None, given_up, self.advance_copies()];
         // New work may need the room of those sets.
         if self.discards.is_empty() {
             (wake_at[2], wake_at[3]) = (self.begin_restores(), self.begin_backup());
@@ -255,6 +271,7 @@ impl<D: Disk> BackupRunner<D> {
             self.restores.values().filter_map(|open| open.running.as_ref()?.set.as_ref());
         let being_written =
             being_written.chain(self.running.iter().flat_map(|running| &running.set));
+        let being_written = being_written.chain(self.copying.values().flat_map(|work| &work.set));
         let needed: BTreeSet<&String> = self.journal.sets().chain(being_written).collect();
         for set in self.sets.extract_if(.., |set| !needed.contains(set)) {
             let local = self.host.parts.local.clone();
@@ -312,6 +329,8 @@ impl<D: Disk> BackupRunner<D> {
         match finished {
             Finished::Backup(number, result) => self.take_backup(number, result),
             Finished::Restore(number, result) => self.take_restore(number, result),
+            Finished::Copy(number, result) => self.take_copy(number, result),
+            Finished::Return(number, result) => self.take_return(number, result),
             Finished::Nothing => {}
         }
     }

@@ -26,6 +26,7 @@ use crate::driver::{CommandSpec, Driver, DriverError, JobCommand, LogStream};
 use crate::drivers::guarded::command::start_command;
 use crate::host::naming;
 use crate::logs::{rejection_of, unknown_job};
+use crate::moves::DiskMoves;
 use crate::port_forward::PortForwarder;
 use crate::volumes::VolumeStore;
 
@@ -46,6 +47,7 @@ pub(crate) struct CommandRunner {
     forwarder: Arc<PortForwarder>,
     pub(crate) backups: Option<HistoryReader>,
     pub(crate) volumes: Option<Arc<VolumeStore>>,
+    pub(crate) moves: Option<DiskMoves>,
     /// With their ids. A node may ask twice for one command, and gives it to the first call.
     tasks: Mutex<Vec<(u64, JoinHandle<()>)>>,
 }
@@ -53,15 +55,23 @@ pub(crate) struct CommandRunner {
 impl CommandRunner {
     pub(crate) fn new(driver: Arc<dyn Driver>, forward: ForwardConfig) -> Self {
         let forwarder = Arc::new(PortForwarder::new(forward));
-        Self { driver, forwarder, backups: None, volumes: None, tasks: Mutex::default() }
+        Self {
+            driver,
+            forwarder,
+            backups: None,
+            volumes: None,
+            moves: None,
+            tasks: Mutex::default(),
+        }
     }
 
     /// Asks the node behind `calls` for the command `id`, and runs it.
     pub(crate) fn start(&self, id: u64, calls: RpcChannel) {
         let (driver, forwarder) = (self.driver.clone(), self.forwarder.clone());
         let (backups, volumes) = (self.backups.clone(), self.volumes.clone());
+        let moves = self.moves.clone();
         let task = tokio::spawn(async move {
-            let work = run(&*driver, &forwarder, backups, volumes, id, calls);
+            let work = run(&*driver, &forwarder, backups, volumes, moves, id, calls);
             if let Err(status) = Box::pin(work).await {
                 tracing::info!(error = status.message(), "an exec command was interrupted");
             }
@@ -134,11 +144,41 @@ async fn list_backups(
     output.send(answer).await.ok().map(Ok)
 }
 
+/// Passes a request of a move's new host on, and the answer back. Returns the exit code; `None` if that host has gone.
+async fn send_move(
+    moves: &DiskMoves,
+    id: u64,
+    input: &mut Streaming<v1::ExecInput>,
+    output: &Output,
+) -> Option<i32> {
+    let (request, mut answer) = moves.send(id, None);
+    let feed = async {
+        while let Ok(Some(message @ v1::ExecInput { end: false, .. })) = input.message().await {
+            drop(request.send(message.data).await);
+        }
+        // The decoder may hold back the last frame until its input ends.
+        drop(request);
+        while let Ok(Some(_)) = input.message().await {}
+    };
+    let pass = async {
+        while let Some(data) = answer.recv().await {
+            output.send(v1::ExecOutput { data, ..Default::default() }).await.ok()?;
+        }
+        Some(0)
+    };
+    tokio::select! {
+        biased;
+        code = pass => code,
+        () = feed => None,
+    }
+}
+
 async fn run(
     driver: &dyn Driver,
     forwarder: &PortForwarder,
     backups: Option<HistoryReader>,
     volumes: Option<Arc<VolumeStore>>,
+    moves: Option<DiskMoves>,
     id: u64,
     calls: RpcChannel,
 ) -> Result<(), Status> {
@@ -153,6 +193,10 @@ async fn run(
         (Some(task), _) if task.action() == Action::ListBackups => {
             let name = task.volumes.first().map_or("", String::as_str);
             list_backups(backups, name, &mut input, &output).await.ok_or_else(gone)?.map(|()| 0)
+        }
+        (Some(task), _) if task.action() == Action::SendMove => {
+            let moves = moves.ok_or_else(gone)?;
+            Ok(send_move(&moves, task.revision, &mut input, &output).await.ok_or_else(gone)?)
         }
         (Some(_), Some(store)) => {
             crate::volumes::tasks::run(store, asked, &mut input, &output).await.map(|()| 0)

@@ -39,6 +39,7 @@ use crate::host_files::load_or_default;
 use crate::images::distribution::DistributionSource;
 use crate::images::{HostImages, StoredImages};
 use crate::machine::{AgentUpgrade, HostKubernetes, OperationRunner};
+use crate::moves::DiskMoves;
 use crate::peers::PeerNetwork;
 use crate::run::{AgentDependencies, HostParts, RunError, run_with};
 use crate::usage::UsageHandle;
@@ -201,18 +202,17 @@ async fn run_identities(
         let operator = operator.with_kubernetes(kubernetes.clone());
         let secrets_key = renewal.certificate.current().sealing_keys().key(&[]);
         let volumes = backups.as_ref().map(|local| local.store.clone());
+        let (own, nodes) = ((tenant.clone(), host.clone()), renewal.control_nodes.clone());
+        let moves = volumes.clone().map(|store| DiskMoves::serve(store, own, nodes, peers.clone()));
         let with_restic =
             |local| BackupParts::of_host(&renewal.config, local, &renewal.certificate);
+        let ways = (last_peer.clone(), renewal.control_nodes.clone());
         let deps = AgentDependencies {
             disk: renewal.disk.clone(),
             driver: driver.clone(),
             images: images.clone(),
             control_nodes: renewal.control_nodes.clone(),
-            profile: Arc::new(profile_reader(
-                &renewal.config,
-                driver.clone(),
-                (last_peer.clone(), renewal.control_nodes.clone()),
-            )),
+            profile: Arc::new(profile_reader(&renewal.config, driver.clone(), ways)),
             clock: renewal.clock.clone(),
             tenant,
             host,
@@ -220,6 +220,7 @@ async fn run_identities(
             run_id: u64::from(std::process::id()),
             volumes: volumes.clone().map(|store| store as _),
             backups: backups.clone().map(with_restic),
+            mover: moves.clone().map(|moves| Arc::new(moves) as _),
             peers: Some(peers.clone()),
         };
         let owner = renewal.certificate.current().identity().to_string();
@@ -238,7 +239,7 @@ async fn run_identities(
                 next = operator.run() => handover = Some(next),
             }
         };
-        let parts = HostParts { notices, link: Some(link), usage: usage.clone(), volumes };
+        let parts = HostParts { notices, link: Some(link), usage: usage.clone(), volumes, moves };
         Box::pin(run_with(renewal.config.clone(), deps, parts, ends)).await?;
         if let Some(usage) = usage {
             usage.stop().await;
@@ -274,7 +275,7 @@ fn profile_reader(
     driver: Arc<dyn Driver>,
     (last_peer, servers): (LastPeer, Arc<ControlNodePool>),
 ) -> impl Fn() -> HostProfile + use<> {
-    let capacity = config.capacity;
+    let (capacity, has_volumes) = (config.capacity, config.kubernetes.is_none());
     let (serial, uuid) = (config.machine.serial.clone(), config.machine.uuid.clone());
     let fingerprint = model::MachineId { serial, uuid }.fingerprint(model::LEVEL_V0_16);
     let folder = folder_id(&config.data, Path::new("/sys/class/net"));
@@ -308,6 +309,9 @@ fn profile_reader(
         let name = if restic.is_some() { Component::RESTIC } else { "none" };
         add_component(&mut profile.facts, Component::BACKUP, name, &restic.unwrap_or_default());
         add_component(&mut profile.facts, Component::LOG_FORWARDER, "otlp, syslog", "");
+        if has_volumes {
+            add_component(&mut profile.facts, Component::MOVER, "1", "");
+        }
         add_component(&mut profile.facts, Component::FOLDER, Component::FOLDER, &folder);
         profile
     }

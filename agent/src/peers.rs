@@ -16,10 +16,12 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use api::{site, v1};
+use bytes::Bytes;
 use identity::RotatingCertificate;
 use model::{Endpoint, Name, limits::HOST_ADDRESSES_MAX, socket_address};
 use serde::{Deserialize, Serialize};
 use storage::lock;
+use tokio::sync::mpsc;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -103,7 +105,12 @@ struct Shared {
     view: Sender<SiteView>,
     known: Mutex<BTreeMap<PeerKey, KnownPeer>>,
     wishes: Mutex<Vec<Weak<sharing::OwnWish>>>,
+    moves: Mutex<Option<MoveServer>>,
 }
+
+/// Begins the answer for a move with this id, to this peer. Returns the way in for the request, and the answer.
+pub(crate) type MoveServer =
+    Arc<dyn Fn(u64, Name) -> (mpsc::Sender<Bytes>, mpsc::Receiver<Bytes>) + Send + Sync>;
 
 /// The peers of this host. Without a list it opens no port.
 #[derive(Clone)]
@@ -136,6 +143,7 @@ impl Peers {
             view: Sender::default(),
             known: Mutex::default(),
             wishes: Mutex::default(),
+            moves: Mutex::default(),
         }))
     }
 
@@ -148,6 +156,19 @@ impl Peers {
     /// Sets the replicas that this host names to its peers.
     pub(crate) fn announce(&self, replicas: Vec<site::ReadyReplica>) {
         *lock(&self.0.replicas) = replicas;
+    }
+
+    pub(crate) fn serve_moves(&self, server: MoveServer) {
+        *lock(&self.0.moves) = Some(server);
+    }
+
+    /// The connection for large transfers to a peer that answers.
+    pub(crate) fn client_of(
+        &self,
+        name: &str,
+    ) -> Option<site::site_client::SiteClient<tonic::transport::Channel>> {
+        let peer = self.all_listed().into_iter().find(|peer| peer.name.as_str() == name)?;
+        Some(lock(&self.0.known).get(&peer.key)?.link.as_ref()?.downloads.clone())
     }
 
     pub(crate) fn view(&self) -> Receiver<SiteView> {

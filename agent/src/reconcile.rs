@@ -14,6 +14,7 @@
 //!   started it.
 //! - A group switches to a new version once all of it is on the disk. If that version fails, the last good one runs
 //!   again until the order changes, and the reports say so: see `update`.
+//! - An update waits for the copy of the data that it may convert: see `update::copy`.
 //! - A job stops after those that depend on it: see `stop_order`.
 //! - A job starts after those in its `dependsOn`, and the version before runs until then. A job whose restart policy
 //!   allows it may complete: see `start_order`.
@@ -43,6 +44,7 @@ use crate::download_watch::DownloadState;
 
 pub use failure::{Failure, FailureStage, failed, retry_now};
 pub(crate) use failure::{IMAGE, failure_of_program, reason};
+pub use update::{CopyRule, CopyRules, DataUsers, DueCopy, GoodVersions, Programs};
 
 /// Everything that a plan depends on.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +65,10 @@ pub struct ReconcileInput<'a> {
     pub unusable_secrets: &'a BTreeMap<JobKey, Failure>,
     /// Jobs whose data directory is not empty.
     pub data: &'a BTreeSet<JobKey>,
+    /// Jobs that stay down although they are ordered, because their data is being copied. Each has the reason.
+    pub suspended: &'a BTreeMap<JobKey, String>,
+    /// The copies of data that updates wait for.
+    pub copy_rules: &'a CopyRules,
     /// The host's lease.
     pub lease: LeaseState,
     /// `CLOCK_BOOTTIME` in milliseconds.
@@ -279,6 +285,8 @@ pub struct ReconcilePlan {
     pub wake_at_boot_ms: Option<u64>,
     /// Whether a job waits for one that has just started, so that the next probe should come early.
     pub probe_soon: bool,
+    /// The jobs of each deployment and cluster in [`ReconcileInput::copy_rules`].
+    pub data_users: BTreeMap<(model::Name, model::Name), DataUsers>,
 }
 
 impl ReconcilePlan {

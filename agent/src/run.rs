@@ -22,8 +22,10 @@ mod host;
 mod last_lines;
 mod log_sinks;
 mod machine;
+mod moves;
 mod networks;
 mod peers;
+mod planning;
 mod rechecks;
 mod repairs;
 mod rest;
@@ -63,9 +65,7 @@ use crate::executor::{Executor, FinishedStep};
 use crate::host::naming::DataFolder;
 use crate::host::restart::RestartRequests;
 use crate::logs::{LogSenders, last_lines::LastLinesOutbox, sinks::LogSinks};
-use crate::reconcile::{
-    ActiveStep, Failure, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, reconcile,
-};
+use crate::reconcile::{ActiveStep, Failure, LeaseState, ObservedJob};
 use crate::routes::HostRoutes;
 use crate::session::{HelloInfo, SessionClient, SessionEvent};
 use crate::tasks::TaskRunner;
@@ -95,7 +95,7 @@ pub fn run<D: Disk>(
 pub(crate) async fn run_with<D: Disk>(
     config: AgentConfig,
     deps: AgentDependencies<D>,
-    HostParts { notices, link, usage, volumes }: HostParts,
+    HostParts { notices, link, usage, volumes, moves }: HostParts,
     until: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
     let mut log = AgentStateLog::open_or_replace(
@@ -136,7 +136,9 @@ pub(crate) async fn run_with<D: Disk>(
         AgentLoop::new(config, deps, (log, data_gc, secrets), (hello, control_level)).await?;
     (agent.machine.link, agent.usage.handle) = (link, usage);
     (agent.tasks.volumes, session.commands.volumes) = (volumes.clone(), volumes);
-    session.commands.backups = Box::pin(agent.open_backups()).await?;
+    (session.commands.backups, session.commands.moves) =
+        (Box::pin(agent.open_backups()).await?, moves);
+    Box::pin(agent.open_moves()).await?;
     if agent.deps.driver.watcher().is_some() {
         agent.restarts = RestartRequests::watch(&agent.config.data);
     }
@@ -191,6 +193,7 @@ struct AgentLoop<D: Disk> {
     volumes: volumes::VolumeSync,
     tasks: TaskRunner<D>,
     backups: Option<crate::backups::BackupRunner<D>>,
+    moves: Option<crate::moves::MoveRunner<D>>,
     routes: HostRoutes,
     /// The revision of the routing table that control has not been told to be written.
     routes_untold: Option<u64>,
@@ -224,6 +227,7 @@ impl<D: Disk> AgentLoop<D> {
             )
             .await?,
             backups: None,
+            moves: None,
             executor,
             log,
             data_gc,
@@ -277,24 +281,7 @@ impl<D: Disk> AgentLoop<D> {
         let mut discover_at = Instant::now() + discover_every;
         let mut check_at = Instant::now() + watches::CHECK_EVERY;
         loop {
-            self.rest.has_work_left = self.has_unsettled_job();
-            let wake_at = self.reconcile(&mut probe_at).await?;
-            self.renew_certificates().await;
-            self.publish_routes().await;
-            let wake_at = self
-                .tasks
-                .advance(self.deps.clock.now())
-                .await?
-                .map_or(wake_at, |at| at.min(wake_at));
-            let wake_at = self.advance_backups(wake_at).await;
-            self.follow_guards();
-            self.report_full_disk();
-            self.follow_machine();
-            self.follow_usage();
-            self.report_log_sinks();
-            self.begin_recheck();
-            let report_at = self.send_reports();
-            let next = wake_at.min(discover_at).min(check_at).min(report_at);
+            let next = self.advance(&mut probe_at).await?.min(discover_at).min(check_at);
             let next = if self.is_at_rest() { next } else { next.min(probe_at) };
             tokio::select! {
                 biased;
@@ -319,7 +306,10 @@ impl<D: Disk> AgentLoop<D> {
                         self.volumes.job_stopped();
                     }
                 }
-                Some(done) = backups::finished(&mut self.backups) => self.take_backup_result(done),
+                Some(done) = backups::finished(&mut self.backups) => {
+                    Box::pin(self.take_backup_result(done)).await?;
+                }
+                Some(()) = moves::finished(&mut self.moves) => {}
                 () = self.rest.news(&mut self.machine, &mut self.usage, &mut self.log_sinks) => {}
                 Some(()) = self.peers.changed() => {}
                 () = sleep_until(next) => {}
@@ -339,6 +329,25 @@ impl<D: Disk> AgentLoop<D> {
                 self.refresh_host().await;
             }
         }
+    }
+
+    /// Begins all due work, and sends the reports. Returns when there is more.
+    async fn advance(&mut self, probe_at: &mut Instant) -> Result<Instant, RunError> {
+        self.rest.has_work_left = self.has_unsettled_job();
+        let move_at = self.advance_moves().await;
+        let wake_at = self.reconcile(probe_at).await?;
+        self.renew_certificates().await;
+        self.publish_routes().await;
+        let task_at = self.tasks.advance(self.deps.clock.now()).await?;
+        let wake_at = task_at.into_iter().chain(move_at).fold(wake_at, Instant::min);
+        let wake_at = self.advance_backups(wake_at).await;
+        self.follow_guards();
+        self.report_full_disk();
+        self.follow_machine();
+        self.follow_usage();
+        self.report_log_sinks();
+        self.begin_recheck();
+        Ok(wake_at.min(self.send_reports()))
     }
 
     /// Carries out plans until one is empty. Returns when to reconcile next, and may advance the next probe.
@@ -374,25 +383,5 @@ impl<D: Disk> AgentLoop<D> {
         }
         let sleep_ms = wake_at.map_or(SLEEP_MS_MAX, |at| at.saturating_sub(now)).min(SLEEP_MS_MAX);
         Ok(Instant::now() + Duration::from_millis(sleep_ms.max(1)))
-    }
-
-    fn plan(&mut self) -> ReconcilePlan {
-        self.log.follow_reserve();
-        self.follow_downloads();
-        let now_boot_ms = self.deps.driver.boottime_ms();
-        reconcile(&ReconcileInput {
-            control_level: self.control_level,
-            agent_state: self.log.state(),
-            orders_received: self.orders_received,
-            found: &self.found,
-            busy: &self.busy,
-            downloads: &self.downloads.states(),
-            images: &self.images,
-            unusable_secrets: &self.unusable_secrets,
-            data: &self.data,
-            lease: self.lease.at(now_boot_ms),
-            now_boot_ms,
-            tuning: &self.config.tuning,
-        })
     }
 }

@@ -5,6 +5,7 @@
 //! journal has that number before the job starts. So a restarted agent looks for the job, and never starts it again.
 
 mod attempt;
+mod copies;
 mod download;
 pub(crate) mod input;
 pub(crate) mod journal;
@@ -32,7 +33,7 @@ use crate::control::{OutboundQueues, message};
 use crate::download_watch::DownloadWatch;
 use crate::executor::Executor;
 use crate::host_files::reserve::Need;
-use crate::reconcile::Failure;
+use crate::reconcile::{CopyRules, Failure};
 
 /// Time for which the log of an attempt stays, for a reader that follows it.
 const KEEP_LOGS: Duration = Duration::from_secs(30);
@@ -76,6 +77,8 @@ pub(crate) struct TaskRunner<D: Disk> {
     has_inputs: bool,
     /// Inputs lie beside the volumes, so a host without them has none.
     pub(crate) volumes: Option<Arc<crate::volumes::VolumeStore>>,
+    /// The copies of data that migrations wait for.
+    pub(crate) copy_rules: CopyRules,
     activities: BTreeMap<u64, Activity>,
     work: JoinSet<TaskWorkResult>,
     /// The reports that control has answered in this session, by target, assignment and run.
@@ -113,6 +116,7 @@ impl<D: Disk> TaskRunner<D> {
             is_current,
             has_inputs: false,
             volumes: None,
+            copy_rules: CopyRules::new(),
             activities,
             work,
             told,
@@ -224,7 +228,8 @@ impl<D: Disk> TaskRunner<D> {
 
     /// Takes the next step of a run. Returns whether that is the start of an attempt, which the journal needs first.
     fn step(&mut self, at: usize, now: Timestamp) -> bool {
-        let may_start = self.journal.may_start(at, self.is_current);
+        let may_start =
+            self.journal.may_start(at, self.is_current) && self.awaited_copy(at).is_none();
         let run = &mut self.journal.runs[at];
         let (claim, is_cancelled) = (run.claim, run.is_cancelled());
         match self.activities.get(&claim) {

@@ -1,7 +1,7 @@
 //! The volumes on this host: listed for control, measured, exported, imported, and deleted when control orders it.
 //!
 //! `layout` says where they are, `inventory` lists them, `marks` keeps their history, `register` notices lost ones, and `archive` reads and writes tar
-//! files. `copy` follows a volume in use, with `walk` and `properties`. `users` finds their jobs, and `exchange` replaces several at once. `tasks` serves the requests of operators,
+//! files. `copy` follows a volume in use, with `walk` and `properties`, and `mirror` does so across a link. `users` finds their jobs, and `exchange` replaces several at once. `tasks` serves the requests of operators,
 //! and `docker` imports Docker's data. Nothing here deletes data by its own decision.
 
 pub(crate) mod archive;
@@ -11,6 +11,7 @@ pub(crate) mod exchange;
 pub(crate) mod inventory;
 pub(crate) mod layout;
 mod marks;
+pub(crate) mod mirror;
 pub mod offline;
 pub(crate) mod properties;
 pub mod register;

@@ -236,6 +236,7 @@ mod tests {
             "PeerRelay/Exec",
             "Raft/Snapshot",
             "Tasks/SendInput",
+            "Volumes/FetchMove",
             "Volumes/ImportDocker",
             "Volumes/Upload",
         ];

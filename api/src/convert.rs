@@ -26,6 +26,7 @@ pub mod job;
 mod joined;
 pub mod log_sink;
 mod meta;
+pub mod moves;
 pub mod notifier;
 pub mod object;
 pub mod operation;

@@ -41,6 +41,7 @@ fn measure(criterion: &mut Criterion, shape: FleetSize) {
                 host: host_name(host),
                 cordoned,
                 drain: Default::default(),
+                without_data: false.into(),
             }
         };
         let commands: Vec<_> =
@@ -58,6 +59,7 @@ fn measure(criterion: &mut Criterion, shape: FleetSize) {
             host,
             cordoned: true,
             drain: Default::default(),
+            without_data: false.into(),
         };
         cycle(b, &fleet, &[command]);
     });

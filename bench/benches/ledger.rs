@@ -79,8 +79,17 @@ async fn turn_over(ledger: &RaftLedger, host: usize, times: u64) {
     for _ in 0..times {
         cordoned = !cordoned;
         let (tenant, host) = (tenant.clone(), host.clone());
-        propose(ledger, Command::CordonHost { tenant, host, cordoned, drain: Default::default() })
-            .await;
+        propose(
+            ledger,
+            Command::CordonHost {
+                tenant,
+                host,
+                cordoned,
+                drain: Default::default(),
+                without_data: false.into(),
+            },
+        )
+        .await;
     }
 }
 

@@ -69,8 +69,17 @@ async fn react(ledger: &MemoryLedger, clusters: usize, changes: usize) -> (Durat
     for number in 0..changes {
         let host = host_name(number / 2 % clusters);
         let (tenant, cordoned) = (bench::must_name("acme"), number % 2 == 0);
-        propose(ledger, Command::CordonHost { tenant, host, cordoned, drain: Default::default() })
-            .await;
+        propose(
+            ledger,
+            Command::CordonHost {
+                tenant,
+                host,
+                cordoned,
+                drain: Default::default(),
+                without_data: false.into(),
+            },
+        )
+        .await;
         sleep(LOOK).await;
     }
     let each = (cpu_time().unwrap() - began) / u32::try_from(changes).unwrap();

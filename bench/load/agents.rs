@@ -144,6 +144,7 @@ async fn machine(
     let disk = SimulatedDisk::new(SimulatedDiskConfig { sync_us: (0, 0), ..Default::default() });
     disk.create_dir(&config.data).await?;
     let dependencies = AgentDependencies {
+        mover: None,
         peers: None,
         backups: None,
         volumes: None,

@@ -282,8 +282,8 @@ fn people(state: &State, [what, a, b, c, d, _]: RandomInput) -> Command {
         },
         53 => Command::DeclareHostLost { tenant, host: host(a), lost: c % 4 != 0 },
         54 => {
-            let drain = (force && d % 2 == 0).into();
-            Command::CordonHost { tenant, host: host(a), cordoned: force, drain }
+            let (drain, without_data) = ((force && d % 2 == 0).into(), false.into());
+            Command::CordonHost { tenant, host: host(a), cordoned: force, drain, without_data }
         }
         63 if b % 2 == 0 => match c % 4 {
             0 | 1 => Command::AdvanceRollout { tenant, deployment: deployment(a) },

@@ -73,6 +73,7 @@ fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
         retention: Some(Retention::DEFAULT),
         rate: words.take("rate").unwrap_or_default(),
         format: words.number("format")?.map_or(0, |format| format as u32).into(),
+        before_update: Default::default(),
     })
 }
 
@@ -117,6 +118,7 @@ fn report(
     Ok(BackupReport {
         newest,
         damage: None.into(),
+        update: copies(&world.state, key, words)?.into(),
         failure: cause.map(|cause| BackupFailure { cause, detail }),
         ran: order.as_ref().filter(|_| words.flag("ran")).map_or(Revision(0), |own| own.run),
         verification: verified.map(|own| BackupVerification {
@@ -125,6 +127,41 @@ fn report(
             failure: damaged,
         }),
     })
+}
+
+/// `copies="a:1:2:Needed"` is the copy `a`, written by generation 1 and made before generation 2. With `returned` the
+/// host has restored a copy by itself.
+fn copies(
+    state: &State,
+    key: &BackupKey,
+    words: &mut ScriptWords,
+) -> ParseResult<model::UpdateCopies> {
+    let revision = |generation: &str| -> ParseResult<Revision> {
+        let row = state.deployment(&key.tenant, &key.deployment).ok_or("no such deployment")?;
+        let mut all = row.generations().into_iter();
+        let found = all.find(|(number, ..)| number.to_string() == generation);
+        Ok(*found.ok_or("no such generation")?.2.revision)
+    };
+    let mut all = model::UpdateCopies::default();
+    for text in words.take("copies").unwrap_or_default().split_terminator(',') {
+        let [id, written_by, before, word] = text.split(':').collect::<Vec<_>>()[..] else {
+            return Err("a copy has four parts".into());
+        };
+        all.copies.push(model::UpdateCopy {
+            id: id.to_owned(),
+            volumes: state.volumes_to_back_up(key).map(|(volume, _)| volume.id.clone()).collect(),
+            written_by: revision(written_by)?,
+            before: revision(before)?,
+            state: serde_json::from_value(word.into())?,
+            ..Default::default()
+        });
+    }
+    all.event = words.flag("returned").then_some(model::CopyEvent {
+        kind: model::CopyEventKind::Returned(Revision(1)),
+        before: Revision(1),
+        time: state.globals.time,
+    });
+    Ok(all)
 }
 
 /// `show backups acme/h1`: the policies' problems, and the orders and records of a host.

@@ -17,6 +17,7 @@ mod growth_fleet;
 mod growth_kinds;
 mod infrastructure;
 mod loops;
+mod moves;
 mod newer;
 mod parse;
 mod people;

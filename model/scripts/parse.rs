@@ -241,6 +241,9 @@ pub(crate) fn profile(words: &mut ScriptWords) -> ParseResult<HostProfile> {
         name: String::new(),
         detail: String::new(),
     }));
+    let mover =
+        model::Component { kind: model::Component::MOVER.into(), ..interpreter(String::new()) };
+    components.extend(words.flag("mover").then_some(mover));
     let restic = interpreter(model::Component::RESTIC.into());
     components.extend(
         words

@@ -16,7 +16,7 @@ fn list(words: &mut ScriptWords, key: &str) -> Vec<String> {
 }
 
 /// `replace acme/h1 [with=h2] [empty=shop/north/data] [overwrite] [allow-newer] [powered-off]`, or
-/// `recover begin|cancel|fetched|emptied|done|undone|failed|not-empty acme/h1 shop/north`. All but the first two are reports.
+/// `recover begin|cancel|copy|fetched|emptied|done|undone|failed|not-empty acme/h1 shop/north`. All but the first three are reports.
 pub(crate) fn command(
     world: &ScriptRunner,
     words: &mut ScriptWords,
@@ -59,6 +59,7 @@ pub(crate) fn command(
                 wrap(RestoreCommand::Begin { key, backup, allow_newer, options }),
             ));
         }
+        "copy" => return Ok((operator(), wrap(copy_for_present_spec(&world.state, key)?))),
         "cancel" => return Ok((operator(), wrap(RestoreCommand::Cancel(key)))),
         // By default the backup is the one that was asked for, and has the volumes that wait.
         "fetched" => {
@@ -86,6 +87,16 @@ pub(crate) fn command(
     let id =
         words.number("of")?.map(Revision).or(set.map(|set| set.restore.id)).unwrap_or_default();
     Ok((Caller::Agent { tenant, host }, wrap(RestoreCommand::Report { key, id, progress })))
+}
+
+/// `recover copy acme/h1 shop/north`: the second half of a rollback with data.
+fn copy_for_present_spec(state: &model::State, key: BackupKey) -> ParseResult<RestoreCommand> {
+    let row = state.deployment(&key.tenant, &key.deployment).ok_or("no such deployment")?;
+    let copy = state.backups.get(&key).and_then(|own| own.update.for_rollback(row, &row.spec));
+    let id = copy.map_or("none", |copy| copy.id.as_str()).to_owned();
+    let BackupKey { tenant, deployment, cluster, host } = key;
+    let copies = vec![(cluster, host, id)];
+    Ok(RestoreCommand::ReturnCopies(model::ReturnCopies { tenant, deployment, copies }))
 }
 
 /// `restores acme`: each restore, with the step that its host may take.

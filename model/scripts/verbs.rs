@@ -47,6 +47,8 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         "data" => crate::volume::report(words)?,
         "doubt" => return crate::volume::doubt(world, words),
         "replace" | "recover" | "successor" => crate::restores::command(world, words)?,
+        "moving" => crate::moves::command(world, words)?,
+        "moves" => return crate::moves::show(world, words),
         "restores" => return crate::restores::show(world, words),
         "backup" => crate::backup::command(world, words)?,
         "volume" => crate::volume::command(words)?,
@@ -98,6 +100,13 @@ pub(crate) fn draft(name: Name, words: &mut ScriptWords) -> ParseResult<Draft> {
     })
 }
 
+fn cordon(words: &mut ScriptWords) -> ParseResult<Command> {
+    let (tenant, host) = words.pair()?;
+    let (cordoned, drain) = (words.verb() != "uncordon", (words.verb() == "drain").into());
+    let without_data = words.flag("without-data").into();
+    Ok(Command::CordonHost { tenant, host, cordoned, drain, without_data })
+}
+
 fn person(words: &mut ScriptWords) -> ParseResult<Command> {
     Ok(match words.verb() {
         "tenant" => {
@@ -106,11 +115,7 @@ fn person(words: &mut ScriptWords) -> ParseResult<Command> {
             Command::ApplyTenant { draft: draft(name, words)?, display_name }
         }
         "host" => host(words)?,
-        "cordon" | "uncordon" | "drain" => {
-            let (tenant, host) = words.pair()?;
-            let drain = (words.verb() == "drain").into();
-            Command::CordonHost { tenant, host, cordoned: words.verb() != "uncordon", drain }
-        }
+        "cordon" | "uncordon" | "drain" => cordon(words)?,
         "pause" | "resume" => {
             let (tenant, deployment) = words.pair()?;
             Command::PauseRollout { tenant, deployment, paused: words.verb() == "pause" }

@@ -7,11 +7,16 @@ mod coverage;
 mod failure;
 mod order;
 mod policy;
+mod update_copy;
 
 pub use coverage::Unprotected;
 pub use failure::{BackupCause, BackupFailure};
 pub use order::{BackupOrder, BackupTarget};
 pub use policy::{BackupDump, BackupMethod, BackupPolicy, DumpFiles, Retention};
+pub use update_copy::{
+    BeforeUpdate, CopyEvent, CopyEventKind, CopyState, ReturnCopies, UpdateCopies, UpdateCopy,
+    UpdateTerms,
+};
 
 use crate::{Added, DataMark, Name, Revision, State, Timestamp, Version, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -108,6 +113,8 @@ pub struct BackupReport {
     pub verification: Option<BackupVerification>,
     /// The damage that its own checks of the repository have found.
     pub damage: Added<1719, Option<BackupFailure>>,
+    /// Its copies from before updates.
+    pub update: Added<1751, UpdateCopies>,
 }
 
 /// The backups of one deployment on one host, as far as control knows them.
@@ -134,6 +141,8 @@ pub struct BackupRecord {
     pub damage: Option<(BackupFailure, Timestamp)>,
     /// See [`BackupReport::damage`].
     pub repository_damage: Added<1720, Option<(BackupFailure, Timestamp)>>,
+    /// See [`BackupReport::update`].
+    pub update: Added<1752, UpdateCopies>,
 }
 
 /// A command about the record of a [`BackupKey`]. Variants are appended only.
@@ -192,6 +201,9 @@ impl fmt::Display for BackupRecord {
         for (failure, _) in self.failure.iter().chain(&self.damage).chain(&*self.repository_damage)
         {
             write!(f, "; {failure}")?;
+        }
+        for copy in &self.update.copies {
+            write!(f, "; copy {} from before revision {}", copy.id, copy.before)?;
         }
         if self.is_running() {
             f.write_str("; backup requested")?;

@@ -48,6 +48,8 @@ pub enum Command {
         cordoned: bool,
         /// Whether its jobs move to other hosts.
         drain: Added<613, bool>,
+        /// Whether they leave their volumes behind.
+        without_data: Added<1726, bool>,
     },
     /// Declare that the host will not return, or revoke that.
     DeclareHostLost {

@@ -206,7 +206,7 @@ impl<'a> Decision<'a> {
             Command::ApplyTenant { draft, display_name } => self.apply_tenant(draft, display_name),
             Command::DeleteTenant { tenant } => self.delete_tenant(tenant),
             Command::ApplyHost { tenant, draft, site, zone } => self.with_urgency((tenant, draft), labels::Labelled::Host, |decider, draft| decider.apply_host(tenant, draft, site.as_ref(), zone.as_ref())),
-            Command::CordonHost { tenant, host, cordoned, drain } => self.cordon_host(tenant, host, *cordoned, **drain),
+            Command::CordonHost { tenant, host, cordoned, drain, without_data } => self.cordon_host(tenant, host, volume::moves::Cordon { cordoned: *cordoned, drain: **drain, without_data: **without_data }),
             Command::AdvanceRollout { tenant, deployment } => self.advance_rollout(tenant, deployment),
             Command::PauseRollout { tenant, deployment, paused } => self.pause_rollout(tenant, deployment, *paused),
             Command::MoveJobs { items } => self.move_jobs(items),

@@ -109,6 +109,8 @@ pub struct Strategy {
     pub max_surge: Added<1516, u32>,
     /// See [`Strategy::progress_deadline`]; `None`: the default.
     pub progress_deadline_ms: Added<1630, Option<u64>>,
+    /// Whether a host restores its copy from before a failed update if the earlier version fails too.
+    pub restore_data: Added<1754, bool>,
 }
 
 impl Strategy {
@@ -121,6 +123,7 @@ impl Strategy {
             respect_maintenance: Added::default(),
             max_surge: Added::default(),
             progress_deadline_ms: Added::default(),
+            restore_data: Added::default(),
         }
     }
 

@@ -80,7 +80,13 @@ pub enum Event {
     /// A host was registered or changed.
     HostApplied { tenant: Name, written: WrittenMeta, site: Option<Name>, zone: Option<Name> },
     /// A host was cordoned or uncordoned.
-    HostCordoned { tenant: Name, host: Name, cordoned: bool, drain: Added<613, bool> },
+    HostCordoned {
+        tenant: Name,
+        host: Name,
+        cordoned: bool,
+        drain: Added<613, bool>,
+        with_data: Added<1729, bool>,
+    },
     /// An operator declared a host lost, or revoked that.
     HostDeclaredLost { tenant: Name, host: Name, lost: bool },
     /// A host was distrusted and left its cluster.
@@ -343,4 +349,10 @@ pub enum Event {
     LeaseSet { lease: crate::FleetLease },
     /// The new spec of a deployment is the control plane's rollback of a failed update, or a person has accepted it.
     DeploymentRolledBack { tenant: Name, deployment: Name, is_accepted: bool },
+    /// A move of volumes began or changed.
+    MoveStored { tenant: Name, stored: std::sync::Arc<crate::DataMove> },
+    /// A move between these hosts ended, with or without success.
+    MoveEnded { tenant: Name, hosts: [Name; 2], id: crate::Revision },
+    /// The data of a job was handed over to this host.
+    JobDataMoved { key: JobKey, host: Name },
 }

@@ -40,12 +40,19 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
                 write.host_applied(tenant, written, site.as_ref(), zone.as_ref());
             });
         }
-        Event::HostCordoned { tenant, host, cordoned, drain } => {
+        Event::HostCordoned { tenant, host, cordoned, drain, with_data } => {
             write.change_host(tenant, host, |row| {
-                row.cordoned = *cordoned;
-                row.draining.0 = **drain;
+                (row.cordoned, row.draining.0, row.sends_data.0) =
+                    (*cordoned, **drain, **with_data);
             });
         }
+        Event::MoveStored { tenant, stored } => {
+            write.replace_move(tenant, [&stored.from, &stored.to], stored.id, Some(stored));
+        }
+        Event::MoveEnded { tenant, hosts, id } => {
+            write.replace_move(tenant, hosts.each_ref(), *id, None)
+        }
+        Event::JobDataMoved { key, host } => write.job_data_moved(key, host),
         Event::HostDeclaredLost { tenant, host, lost } => {
             write.change_host(tenant, host, |row| row.declared_lost = *lost);
         }

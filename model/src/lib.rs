@@ -194,6 +194,9 @@ pub use volume::loss::{DataLoss, LossCause};
 pub use volume::marks::{
     CopyConflict, DataConflict, DataMark, DataReport, FoundCopy, RunningCopy, data_doubt,
 };
+pub use volume::moves::{
+    CopyProgress, DataMove, MoveCommand, MoveProgress, MoveStatus, MoveStep, MovedGroup,
+};
 pub use volume::replacement::{ReplaceHost, Replaced, ReplacedVolume, Succession, VolumeFate};
 pub use volume::restore::{
     EarlierVolume, Restore, RestoreCommand, RestoreOptions, RestoreProgress, RestoreSet,

@@ -83,6 +83,8 @@ bugs! {
     StartBeforeReports = "start-before-reports",
     /// A job gets its order although its volumes are still being restored.
     StartBeforeRestore = "start-before-restore",
+    /// A move hands the data over before the new host has put its copy in place.
+    HandOverUnplaced = "hand-over-unplaced",
     // planner
     /// No copy is evicted from a lost host.
     NeverEvict = "never-evict",
@@ -115,6 +117,8 @@ bugs! {
     StayWithFailedNode = "stay-with-failed-node",
     /// The agent reports a backup as complete although its closing record was not stored.
     ReportUnfinishedBackup = "report-unfinished-backup",
+    /// A restarted agent has forgotten the seals of its moves.
+    ForgetSeal = "forget-seal",
     // consensus
     /// An entry counts as durable before it is synced.
     AckBeforeSync = "ack-before-sync",

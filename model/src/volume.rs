@@ -2,13 +2,14 @@
 //!
 //! A row says that a host has a volume. Control adds the rows of declared volumes when it gives a job its host, and
 //! agents report the others that they find. A row is removed only when the agent has confirmed a requested deletion,
-//! or together with its host; `loss` has the exceptions. Data does not follow a job, so a volume has a copy on each host on which its job ran.
+//! or together with its host; `loss` has the exceptions. Data follows a job only in `moves`, and a volume has a copy on each host on which its job ran.
 //! The copy that was used last is the current one, and `binding` keeps the job there.
 
 pub(crate) mod binding;
 mod kept;
 pub(crate) mod loss;
 pub(crate) mod marks;
+pub(crate) mod moves;
 pub(crate) mod replacement;
 pub(crate) mod restore;
 
@@ -149,6 +150,8 @@ pub enum VolumeCommand {
     AcceptLoss(VolumeKey),
     /// A step of a restore.
     Restore(Box<crate::RestoreCommand>),
+    /// A step of a move.
+    Move(crate::MoveCommand),
 }
 
 impl VolumeCommand {
@@ -164,6 +167,7 @@ impl VolumeCommand {
             | Self::Exported(..)
             | Self::ImportedArchive(..) => LEVEL_DATA,
             Self::Restore(_) => crate::LEVEL_LOSSES,
+            Self::Move(_) => crate::LEVEL_V0_17,
             Self::Backup(..) => crate::ObjectKind::BackupPolicy.level(),
             Self::ReportMissing { .. } | Self::Recheck { .. } | Self::AcceptLoss(_) => {
                 crate::LEVEL_LOSSES

@@ -1,13 +1,14 @@
 //! Moves jobs away from drained hosts, as far as their deployments allow it.
 //!
 //! A job moves only if another host can take it, so that no job ends without another place. A group moves as a
-//! whole: `MoveJobs` names one member, and stops all.
+//! whole: `MoveJobs` names one member, and stops all. Jobs that take their data along follow the rules of
+//! [`MoveCommand`] instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    Command, Group, JobKey, Name, Resources, Slot, State, Workload, expected_workload, feasible,
-    rollout_allowance,
+    Command, Group, JobKey, MoveCommand, MovedGroup, Name, Resources, Slot, State, VolumeCommand,
+    Workload, expected_workload, feasible, rollout_allowance,
 };
 
 use crate::{Plan, PlanReport, chunk::chunks, rollout::runs};
@@ -34,6 +35,10 @@ pub(crate) fn drain(
             if expected_workload(state, key).is_none() || moves.groups.contains_key(key) {
                 continue;
             }
+            if MovedGroup::of(state, key, host).is_some() {
+                report.held_back += 1;
+                continue;
+            }
             // `decide` also counts the newer copy of a `replace` job.
             let is_up = job.placements.iter().any(|copy| copy.scheduled.active && runs(copy));
             if moves.begin(key, &job.workload, (host, is_up)) {
@@ -43,8 +48,12 @@ pub(crate) fn drain(
             }
         }
     }
-    let commands = chunks(items).into_iter().map(|items| Command::MoveJobs { items }).collect();
-    Plan { commands, report }
+    let advance = state.has_move_to_advance(tenant, cluster).then(|| {
+        let own = MoveCommand::Advance { tenant: tenant.clone(), cluster: cluster.clone() };
+        Command::Volume(Box::new(VolumeCommand::Move(own)))
+    });
+    let stops = chunks(items).into_iter().map(|items| Command::MoveJobs { items });
+    Plan { commands: stops.chain(advance).collect(), report }
 }
 
 /// The moves of one plan.
@@ -100,6 +109,9 @@ impl<'a> Moves<'a> {
 
     /// Whether a host other than `from` can take a job. If so, reserves the job's resources there.
     pub(crate) fn reserve(&mut self, key: &JobKey, workload: &Workload, from: &Name) -> bool {
+        if let Some(group) = MovedGroup::of(self.state, key, from) {
+            return group.target(self.state, from).is_ok();
+        }
         let of = (key.deployment.clone(), key.application.clone());
         if let Some(moves) = self.groups.get(key) {
             return *moves;

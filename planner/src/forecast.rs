@@ -130,7 +130,8 @@ pub fn forecast_of(
     {
         let (tenant, host) = (tenant.clone(), host.clone());
         let key = Key::Host(tenant.clone(), host.clone());
-        let undo = Event::HostCordoned { tenant, host, cordoned: true, drain: false.into() };
+        let (drain, with_data) = Default::default();
+        let undo = Event::HostCordoned { tenant, host, cordoned: true, drain, with_data };
         let mut undrained = before.clone();
         evolve(&mut undrained, &context_of(before), &undo);
         let change = RowChange { key, before: None, after: None };
@@ -139,7 +140,8 @@ pub fn forecast_of(
     found
 }
 
-fn context_of(state: &State) -> Context {
+/// The context for trying out an event on a copy of the state.
+pub fn context_of(state: &State) -> Context {
     Context {
         revision: state.globals.revision,
         time: state.globals.time,

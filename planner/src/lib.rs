@@ -34,8 +34,8 @@ pub use advance_rollouts::advance_rollouts;
 pub use advance_time::{advance_time, next_wake};
 pub use evict::evict;
 pub use forecast::{
-    DataFate, DataLoss, Forecast, JobChange, JobForecast, LostData, VersionChange, forecast,
-    forecast_of,
+    DataFate, DataLoss, Forecast, JobChange, JobForecast, LostData, VersionChange, context_of,
+    forecast, forecast_of,
 };
 pub use model::retry;
 pub use place::place;

@@ -36,10 +36,16 @@ pub struct FaultKinds {
     /// Machines with volumes die and are replaced, and their backups meet full disks, power cuts and a failing
     /// repository. Only in the full-stack simulation.
     pub backups: bool,
+    /// Hosts with volumes are drained and uncordoned, and the moves of their data meet faults at each step. Only in the
+    /// full-stack simulation, and not with `backups`.
+    pub moves: bool,
+    /// Deployments with a backup policy are updated, fail, and are rolled back with their data. Only in the full-stack
+    /// simulation, and not with `backups` or `moves`.
+    pub updates: bool,
 }
 
 impl FaultKinds {
-    /// All but `slow`, `alerts` and `backups`, which need minutes to show an effect.
+    /// All but `slow`, `alerts`, `backups`, `moves` and `updates`, which need minutes to show an effect.
     pub const ALL: Self = Self {
         nodes: true,
         links: true,
@@ -54,6 +60,8 @@ impl FaultKinds {
         slow: false,
         alerts: false,
         backups: false,
+        moves: false,
+        updates: false,
     };
     /// None of them.
     pub const NONE: Self = Self {
@@ -70,11 +78,18 @@ impl FaultKinds {
         slow: false,
         alerts: false,
         backups: false,
+        moves: false,
+        updates: false,
     };
 }
 
 impl FaultKinds {
-    pub(crate) fn words(self) -> [(&'static str, bool); 13] {
+    /// Whether the run has hosts with volumes.
+    pub(crate) fn has_volumes(self) -> bool {
+        self.backups || self.moves || self.updates
+    }
+
+    pub(crate) fn words(self) -> [(&'static str, bool); 15] {
         [
             ("nodes", self.nodes),
             ("links", self.links),
@@ -89,6 +104,8 @@ impl FaultKinds {
             ("slow", self.slow),
             ("alerts", self.alerts),
             ("backups", self.backups),
+            ("moves", self.moves),
+            ("updates", self.updates),
         ]
     }
 }
@@ -110,6 +127,8 @@ impl FaultKinds {
             "slow" => &mut self.slow,
             "alerts" => &mut self.alerts,
             "backups" => &mut self.backups,
+            "moves" => &mut self.moves,
+            "updates" => &mut self.updates,
             other => return Err(format!("no kind of fault is called {other:?}")),
         };
         *fault = true;
@@ -143,6 +162,9 @@ impl FromStr for FaultKinds {
             text.strip_prefix("all,").map_or((Self::NONE, text), |more| (Self::ALL, more));
         for word in words.split(',') {
             faults.switch_on(word.trim())?;
+        }
+        if u8::from(faults.backups) + u8::from(faults.moves) + u8::from(faults.updates) > 1 {
+            return Err("backups, moves and updates need the same hosts: choose one".to_owned());
         }
         Ok(faults)
     }

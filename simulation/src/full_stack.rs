@@ -28,6 +28,8 @@
 //! | `slow link` | a host on a slow link has a lease at least once a minute while it can reach a node of a healthy majority | four times a second |
 //! | `alerts` | a lost host or cluster is named by one firing incident in time and until it returns, and the incident is then resolved in time; none fires before `for` | each accepted message, four times a second; with `--faults alerts` |
 //! | `data` | restores bring the volumes of one instant, jobs wait for them, shown backups are complete, no loss is silent, and a barred machine gets no lease | each start, restore and removal, four times a second; with `--faults backups` |
+//! | `data` | a move loses no write, and no volume has two writers | each start; with `--faults moves` |
+//! | `data` | a listed copy has the data that its update found; data is set aside only on request, while no job runs, and is kept | each exchange, four times a second; with `--faults updates` |
 //! | `memory` | an agent has synced a start before the job starts | each start |
 //! | `panic` | nothing panics | four times a second |
 //! | `log` | a crash of a healthy disk never leaves a log that cannot be opened | each start |

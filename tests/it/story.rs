@@ -11,6 +11,7 @@ mod containers;
 mod database;
 mod developer;
 mod docker;
+mod drain;
 mod editor;
 mod fallback;
 mod forms;

@@ -187,4 +187,5 @@ class Judge:
             found += [line for line in init.read("mounts").splitlines() if f"{host.data}/" in line]
             found += map(str, cgroups.find(f"{host.cgroup}/*/"))
             found += map(str, Path(host.data).glob("jobs/*"))
+            found += map(str, Path(host.data).glob("data/+moves/*"))
         return ", ".join(found)

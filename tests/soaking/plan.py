@@ -19,15 +19,17 @@ class Kind:
 
 
 KINDS: list[Kind] = []
+EXTRA_KINDS: list[Kind] = []
+"""Any addition to `KINDS` changes the rounds of all seeds. These steps have their own dice, and leave odd seeds alone."""
 ALWAYS = ("deploy", "rollback")
 BESIDE_UPGRADE = ("deploy", "secret", "label", "restart", "task", "backup", "kill", "cut", "reboot")
 
 
-def step(weight: float, *choices: str) -> Callable[[Action], Action]:
+def step(weight: float, *choices: str, is_extra: bool = False) -> Callable[[Action], Action]:
     """Adds a step with the name of the function. That gets the `Soak`, and one word of each choice, such as "a|b"."""
 
     def add(action: Action) -> Action:
-        KINDS.append(Kind(action, weight, choices))
+        (EXTRA_KINDS if is_extra else KINDS).append(Kind(action, weight, choices))
         return action
 
     return add
@@ -35,7 +37,7 @@ def step(weight: float, *choices: str) -> Callable[[Action], Action]:
 
 def action_of(text: str) -> tuple[Callable[..., object], list[str]]:
     name, *words = text.split(":")
-    for kind in KINDS:
+    for kind in KINDS + EXTRA_KINDS:
         if kind.action.__name__ == name and len(kind.choices) == len(words):
             return kind.action, words
     raise ValueError(f"there is no step {text}")
@@ -54,6 +56,15 @@ def draw_round(dice: random.Random) -> list[str]:
     kinds = [kind for kind in KINDS if dice.random() < 0.4 or kind.action.__name__ in ALWAYS]
     steps = draw_from(dice, kinds, dice.randint(8, 14))
     return ["strategy:canary", *steps] if dice.random() < 0.25 else steps
+
+
+def add_extras(dice: random.Random, steps: list[str]) -> list[str]:
+    """The weight of an extra step is its chance to be in a round."""
+    steps = list(steps)
+    for kind in EXTRA_KINDS:
+        if dice.random() < kind.weight:
+            steps.insert(dice.randint(1, len(steps)), kind.draw(dice))
+    return steps
 
 
 def draw_upgrade(dice: random.Random, machines: int) -> list[str]:

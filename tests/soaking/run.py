@@ -41,13 +41,17 @@ def last_release() -> Path | None:
 
 
 def draw_rounds(seed: int, steps: list[str]) -> Iterator[list[str]]:
-    dice = random.Random(seed)
+    dice, extra_dice = random.Random(seed), random.Random(f"extras {seed}")
     if steps:
         yield steps
     elif seed % 4 == 0:
         yield plan.draw_upgrade(dice, len(NODES) + sum(map(len, SITES.values())))
     while True:
-        yield [text for text in steps if text != "old"] or plan.draw_round(dice)
+        if given := [text for text in steps if text != "old"]:
+            yield given
+        else:
+            drawn = plan.draw_round(dice)
+            yield drawn if seed % 2 else plan.add_extras(extra_dice, drawn)
 
 
 def replay_line(seed: int, steps: list[str], soak: Soak) -> str:

@@ -1,9 +1,10 @@
 """The judge's rules accept what is allowed, and notice what is not."""
 
+import itertools
 import random
 import unittest
 
-from . import plan, rounds, rules
+from . import plan, rounds, rules, run
 from .intent import SITES, Fate, Intent
 from .rules import Page, Report, Sight
 from .stack import Stack
@@ -107,6 +108,14 @@ class Rules(unittest.TestCase):
         self.assertEqual(steps, plan.draw_round(random.Random(1)))
         for text in steps:
             plan.action_of(text)
+
+    def test_extra_steps_change_no_other_step_and_no_odd_seed(self) -> None:
+        for seed in 2, 35, 221:
+            dice = random.Random(seed)
+            plain = [plan.draw_round(dice) for _ in range(20)]
+            drawn = list(itertools.islice(run.draw_rounds(seed, []), 20))
+            self.assertEqual([[text for text in steps if not text.startswith("move:")] for steps in drawn], plain)
+            self.assertEqual(drawn == plain, seed != 2)
 
     def test_a_restart_must_reach_its_sites(self) -> None:
         self.intent.restarted_runs.add("run")

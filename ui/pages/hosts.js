@@ -3,13 +3,13 @@
 import { call } from "../api.js";
 import { app, asked, definePage, link, resource } from "../app.js";
 import { h } from "../dom.js";
-import { action, card, command, empty, facts, head, icon, labels, pill, tabs } from "../parts/basics.js";
+import { action, card, command, empty, facts, head, icon, labels, mark, meter, pill, tabs } from "../parts/basics.js";
 import { sections } from "../parts/events.js";
 import { field, tick } from "../parts/fields.js";
 import { listView, loadList, loadRow } from "../parts/list.js";
 import { offer, patch, perform, propose, step } from "../parts/plan.js";
 import { UsageHistory } from "../parts/usage/history.js";
-import { bytes, clock, count, labelsOf, list, muster, shell } from "../text.js";
+import { bytes, clock, count, labelsOf, list, muster, sentence, shell } from "../text.js";
 import { operate, removeKubernetes } from "./infrastructure.js";
 
 /** @import * as v1 from "../v1.js" */
@@ -131,8 +131,9 @@ export function label(kind, names) {
  * @param {string[]} names
  */
 function cordon(verb, names) {
+  const [values, terms] = [{ without_data: false }, { cordoned: verb !== "Uncordon", drain: verb === "Drain" }];
   const texts = {
-    Drain: "The jobs move to other hosts of their cluster.",
+    Drain: "The jobs move to other hosts of their cluster, and take their volumes along. They are down while the last changes are copied.",
     Cordon: "No new jobs are placed. Running ones stay.",
     Uncordon: "New jobs may be placed again.",
   };
@@ -142,9 +143,11 @@ function cordon(verb, names) {
     method: "Hosts/Cordon",
     name: names.length === 1 ? names[0] : app.tenant,
     text: texts[verb],
+    fields: () => verb === "Drain" && tick("Without data: the volumes stay behind", values, "without_data"),
     change: () => ({
-      calls: names.map((name) => step("Hosts/Cordon", { resource: resource(`hosts/${name}`), cordoned: verb !== "Uncordon", drain: verb === "Drain" })),
-      command: names.map((name) => muster(verb.toLowerCase(), name)).join("\n"),
+      // A control node of the release before does not know the field.
+      calls: names.map((name) => step("Hosts/Cordon", { resource: resource(`hosts/${name}`), ...terms, ...(values.without_data && values) })),
+      command: names.map((name) => muster(verb.toLowerCase(), name, values.without_data && "--without-data")).join("\n"),
     }),
   });
 }
@@ -228,6 +231,13 @@ function more({ meta: { name, resource: own }, cordoned, contact, declared_lost,
   ]);
 }
 
+/** @param {v1.HostMove} move */
+function moveView({ text, stuck, copied_bytes, total_bytes }) {
+  const progress = total_bytes > 0 &&
+    !stuck && [h("p.note", null, `${bytes(copied_bytes)} of ${bytes(total_bytes)}`), meter([["busy", copied_bytes]], total_bytes)];
+  return h("li", null, mark(stuck ? "warn" : "busy"), h("div", null, h("p", null, sentence(text.replaceAll("`", ""))), progress));
+}
+
 /** @param {string} name */
 export function host(name) {
   const parts = sections("host", name);
@@ -244,17 +254,19 @@ export function host(name) {
       return { found, row, tab, part };
     },
     view({ found, row, tab, part }) {
-      const { facts: known, used, capacity } = found;
+      const { facts: known, used, capacity, moves = [] } = found;
       const claims = partsOf(known, "volume-claim").map((claim) => claim.name);
       const actions = [
         APPROVAL in found.meta.annotations && action("Approve…", "Hosts/Apply", () => approve(name), { class: "primary" }),
         found.readmission && !found.readmission.approved_until && action("Approve…", "Hosts/Approve", () => readmit(name), { class: "primary" }),
         found.cordoned && action("Uncordon…", "Hosts/Cordon", () => cordon("Uncordon", [name])),
-        !found.draining && action("Drain…", "Hosts/Cordon", () => cordon("Drain", [name])),
+        // A second drain retries a move that has given up, or leaves the data behind.
+        (!found.draining || moves.some((move) => move.stuck)) && action("Drain…", "Hosts/Cordon", () => cordon("Drain", [name])),
         action(icon("more"), "Hosts/Apply", () => more(found), { class: "square", "aria-label": "Label, cordon or delete" }),
       ];
       return [
         head(name, { pills: row && pill(row.health, row.state), text: found.status.text, actions }),
+        moves.length > 0 && card("Moves", null, h("ul.pad.checks", null, moves.map(moveView))),
         card(
           "Facts",
           found.facts_stale && h("span.dim", null, "stale: the host is out of contact"),

@@ -80,7 +80,7 @@ export function pageOf(problem) {
   const [kind, name] = problem.id.split("/");
   if (kind === "control") return ["Nodes", link("control-plane")];
   if (kind === "gitsources") return ["Source", link(`gitsources/${name}`)];
-  if (kind === "data" || kind === "restore") return ["Volumes", link("volumes", { deployment: name })];
+  if (kind === "data" || kind === "restore" || kind === "copies") return ["Volumes", link("volumes", { deployment: name })];
   if (kind === "backuppolicies") return ["Backups", link("backups", { deployment: problem.deployment })];
   if (problem.deployment) return ["Rollout", link(`deployments/${problem.deployment}`)];
   if (problem.id === "approval/expired") return ["Hosts", link("hosts", { health: "lost,idle" })];

@@ -311,6 +311,8 @@ impl Engine {
                 busy: &agent.busy,
                 images: &edge.machine.images,
                 data: &edge.machine.data,
+                suspended: &BTreeMap::new(),
+                copy_rules: &BTreeMap::new(),
                 lease,
                 now_boot_ms,
                 tuning: &tuning,

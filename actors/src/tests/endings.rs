@@ -30,7 +30,15 @@ async fn start(fixture: &ActorFixture, statuses: ActorStatuses) -> ActorRef<Root
 async fn cordon(fixture: &ActorFixture, cordoned: bool) {
     for host in ["h1", "h2"].map(name) {
         let (tenant, drain) = (name("acme"), Default::default());
-        fixture.propose(Command::CordonHost { tenant, host, cordoned, drain }).await;
+        fixture
+            .propose(Command::CordonHost {
+                tenant,
+                host,
+                cordoned,
+                drain,
+                without_data: false.into(),
+            })
+            .await;
     }
 }
 

@@ -19,8 +19,8 @@ use super::journal::{BegunCapture, Entry, Key};
 use super::retention::Scope;
 use super::upload::Upload;
 use super::{
-    Attempt, BackupError, BackupRunner, CaptureMethod, CaptureRequest, Captured, Damage, Depth,
-    Finished, JobProgram, Kind, Task, Uploaded,
+    Attempt, BackupError, BackupRunner, CaptureMethod, CapturePass, CaptureRequest, Captured,
+    Damage, Depth, Finished, JobProgram, Kind, Task, Uploaded,
 };
 
 /// A failed capture may have paused jobs, so the attempts become rare.
@@ -177,7 +177,9 @@ impl<D: Disk> BackupRunner<D> {
         let required = order.volumes.iter().map(whole_name).collect();
         let (owner, is_requested) = (self.host.owner(&order), entry.is_requested());
         let has_folders = *order.format == BackupPolicy::FOLDERS;
-        let request = CaptureRequest { set, owner, method, required, is_requested, has_folders };
+        let pass = CapturePass::Whole;
+        let request =
+            CaptureRequest { set, owner, method, required, is_requested, has_folders, pass };
         let (host, host_key) = (self.host.name.clone(), self.host.parts.host_key.clone());
         let begun = Box::new(BegunCapture { order, number, time, next_time, host, host_key });
         let local = self.host.parts.local.clone();
@@ -187,6 +189,13 @@ impl<D: Disk> BackupRunner<D> {
     fn repository_work(&self, entry: &Entry, kind: Kind, local_set: String) -> Work {
         let (host, order) = (self.host.clone(), entry.order.clone());
         let newest = entry.report.newest.as_ref().map_or(&entry.restored_id, |own| &own.id).clone();
+        let copy = entry.update.find(&order.verify_id).filter(|_| kind == Kind::Verify);
+        if let Some(copy) = copy.cloned() {
+            return Box::pin(async move {
+                host.check_copy(&copy).await?;
+                Ok(Progress::Verified(copy.summary.id))
+            });
+        }
         match (kind, entry.waiting.first().cloned(), order.retention) {
             (Kind::Upload, Some(set), _) => {
                 let (mut health, all) = (entry.health.0.clone(), self.journal.entries.values());
@@ -236,6 +245,8 @@ impl<D: Disk> BackupRunner<D> {
         let Some(entry) = self.journal.entries.get_mut(&key) else { return };
         match progress {
             Progress::Captured(begun, captured) => {
+                let omission = captured.omission.as_ref();
+                self.lacks_room |= omission.is_some_and(|own| own.cause == BackupCause::NoSpace);
                 entry.add_set(*begun, set.unwrap_or_default(), captured);
                 self.attempts.remove(&(key, Kind::Upload));
             }
@@ -304,6 +315,7 @@ impl<D: Disk> BackupRunner<D> {
             _ => REPOSITORY_BACKOFF,
         };
         let failures = self.pause(key, *kind, backoff);
+        self.lacks_room |= *kind == Kind::Capture && error.cause == BackupCause::NoSpace;
         let Some(entry) = self.journal.entries.get_mut(key) else { return };
         let quiet = if *kind < Kind::Retention { QUIET_FAILURES } else { LOCKED_ATTEMPTS };
         if failures <= quiet && matches!(error.cause, Interrupted | NotRunning | Locked | Secret) {

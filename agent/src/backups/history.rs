@@ -46,6 +46,7 @@ impl HistoryReader {
             let backup = record.backup(id, &order.repository, 0);
             api::convert::backup::to_proto(&backup, record.host.as_str())
         });
-        Ok(v1::BackupHistory { backups: backups.collect(), cluster: order.cluster.to_string() })
+        let cluster = order.cluster.to_string();
+        Ok(v1::BackupHistory { backups: backups.collect(), cluster, warning: None })
     }
 }

@@ -11,6 +11,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 use storage::codec::Versioned;
 
+use super::before_update::SavedCopies;
 use super::health::RepositoryHealth;
 use super::restore::SavedRestore;
 use super::{BackupError, Captured, ClosingRecord, LocalArchive, Uploaded};
@@ -77,6 +78,8 @@ pub(super) struct Entry {
     pub(super) needs_prune: bool,
     pub(super) pruned_at: Option<Timestamp>,
     pub(super) health: Added<1744, RepositoryHealth>,
+    /// The copies from before updates.
+    pub(super) update: Added<1760, SavedCopies>,
 }
 
 /// A complete set on this machine.
@@ -113,7 +116,8 @@ impl BackupJournal {
     /// The names of the local sets that are still needed.
     pub(super) fn sets(&self) -> impl Iterator<Item = &String> {
         let waiting = self.entries.values().flat_map(|entry| &entry.waiting).map(|set| &set.name);
-        waiting.chain(self.restores.values().filter_map(SavedRestore::set))
+        let copies = self.entries.values().flat_map(|entry| entry.update.sets());
+        waiting.chain(copies).chain(self.restores.values().filter_map(SavedRestore::set))
     }
 
     /// Takes all orders of the host. Returns the deployments whose order has changed.
@@ -159,6 +163,7 @@ impl Entry {
             needs_prune: false,
             pruned_at: None,
             health: Added::default(),
+            update: Added::default(),
         }
     }
 

@@ -23,12 +23,13 @@ use futures::future::BoxFuture;
 use model::{BackupCause, Digest, VolumeKey};
 
 use crate::backups::{
-    BackupError, CaptureMethod, CaptureRequest, Captured, DataOwner, InPlace, JobProgram,
-    LocalArchive, LocalBackups, Outcome, PlaceRequest, PutBackRequest,
+    BackupError, CaptureMethod, CapturePass, CaptureRequest, Captured, DataOwner, InPlace,
+    JobProgram, LocalArchive, LocalBackups, Outcome, PlaceRequest, PutBackRequest,
 };
 use crate::drivers::guarded::{GuardedConfig, GuardedDriver};
 use crate::host_files::blocking;
-use crate::volumes::{Temporary, VolumeError, VolumeStore, copy::Stamps, inventory, layout};
+use crate::volumes::copy::{Stamps, TreeCopy, can_clone};
+use crate::volumes::{Temporary, VolumeError, VolumeStore, inventory, layout};
 
 /// Bytes in one read or write of an archive.
 const PART_BYTES: usize = 256 << 10;
@@ -46,6 +47,8 @@ pub struct DiskBackups {
     setbacks: Arc<Mutex<BTreeMap<(PathBuf, usize), pause::Setback>>>,
     /// By the folder of the copy.
     originals: Arc<Mutex<BTreeMap<PathBuf, Arc<Original>>>>,
+    /// The copies that a first pass has begun, by their folders.
+    drafts: Arc<Mutex<BTreeMap<PathBuf, TreeCopy>>>,
 }
 
 /// A volume as it was when it was copied.
@@ -124,7 +127,8 @@ impl DiskBackups {
 
     fn new(store: Arc<VolumeStore>, config: &GuardedConfig) -> Self {
         let (program, pause_ms_max) = (config.program.clone(), config.pause_ms_max);
-        Self { store, program, pause_ms_max, setbacks: Arc::default(), originals: Arc::default() }
+        let (setbacks, originals, drafts) = Default::default();
+        Self { store, program, pause_ms_max, setbacks, originals, drafts }
     }
 
     /// Runs blocking work on another thread.
@@ -175,7 +179,12 @@ impl DiskBackups {
 
     async fn make_set(&self, request: CaptureRequest) -> Result<Captured, BackupError> {
         let name = request.set.clone();
-        let set = self.run(move |own, _| own.new_set(&name)).await?;
+        let set = match request.pass {
+            CapturePass::Last => Temporary(self.folder_of_set(&name)?),
+            CapturePass::Whole | CapturePass::First => {
+                self.run(move |own, _| own.new_set(&name)).await?
+            }
+        };
         let dump = match &request.method {
             CaptureMethod::Dump(program, _)
                 if self.count_jobs(&request.owner, program).await? == 1 =>
@@ -205,6 +214,17 @@ impl LocalBackups for DiskBackups {
             own.check_space(bytes, 0).map(|()| set.keep())
         };
         self.run(stage).boxed()
+    }
+
+    fn duplicate<'a>(&'a self, local: &'a LocalArchive, to: &'a Path) -> Outcome<'a, ()> {
+        let (from, to) = (local.path.clone(), to.to_owned());
+        let copy = move |_: &Self, caller: &Caller| {
+            let clones = to.parent().is_some_and(can_clone);
+            let mut copy = TreeCopy::new(from, to.clone(), clones);
+            copy.update(&mut |_| caller.check().map_err(io::Error::other))?;
+            Ok(nix::unistd::syncfs(File::open(&to)?).map_err(io::Error::from)?)
+        };
+        self.run(copy).boxed()
     }
 
     fn is_intact<'a>(&'a self, local: &'a LocalArchive) -> BoxFuture<'a, bool> {
@@ -254,6 +274,7 @@ impl LocalBackups for DiskBackups {
             let remove = self.run(move |own, _| {
                 let folder = own.folder_of_set(&name)?;
                 storage::lock(&own.originals).retain(|copy, _| !copy.starts_with(&folder));
+                storage::lock(&own.drafts).retain(|copy, _| !copy.starts_with(&folder));
                 if !own.store.settle_all() {
                     return Err(BackupError::new(
                         BackupCause::Disk,

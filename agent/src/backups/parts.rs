@@ -79,6 +79,17 @@ pub enum CaptureMethod {
     Dump(JobProgram, DumpFiles),
 }
 
+/// The part of a capture that one request does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CapturePass {
+    /// All of it.
+    Whole,
+    /// It copies the volumes while their users run. The set stays incomplete, and has no archives yet.
+    First,
+    /// It adds the changes to the set of a first pass. No archive refers to a volume in use.
+    Last,
+}
+
 /// A request for local archives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CaptureRequest {
@@ -94,6 +105,8 @@ pub struct CaptureRequest {
     pub is_requested: bool,
     /// Whether volumes are saved as folders, and not as tar files.
     pub has_folders: bool,
+    /// The part to do. Two passes need folders, and make no dump.
+    pub pass: CapturePass,
 }
 
 /// The tar file or the folder of a volume, or a dump.
@@ -194,6 +207,9 @@ pub trait LocalBackups: Send + Sync + 'static {
 
     /// Creates an empty set for downloads and returns its folder, if the disk has room for these bytes.
     fn stage<'a>(&'a self, set: &'a str, bytes: u64) -> Outcome<'a, PathBuf>;
+
+    /// Durably copies the folder of a local archive to a path in a staged set.
+    fn duplicate<'a>(&'a self, local: &'a LocalArchive, to: &'a Path) -> Outcome<'a, ()>;
 
     /// Whether a local archive is as it was written.
     fn is_intact<'a>(&'a self, local: &'a LocalArchive) -> BoxFuture<'a, bool>;

@@ -2,6 +2,7 @@
 //!
 //! Each step may be repeated after a kill, except the load: the journal notes its beginning first.
 
+mod local_copy;
 mod steps;
 
 use std::path::PathBuf;
@@ -129,7 +130,9 @@ impl SavedRestore {
             return kept.map(KeptData::Earlier);
         }
         // If the order has ended once, which forgets its backup, jobs may have written to the present data.
-        let written = self.chosen.is_none().then_some(Revision(order.id + 1));
+        // It may also be all that is left of a copy from before an update.
+        let is_kept = self.chosen.as_ref().is_none_or(|chosen| chosen.record.is_local());
+        let written = is_kept.then_some(Revision(order.id + 1));
         Some(KeptData::Undo(kept.or(written)))
     }
 

@@ -23,7 +23,7 @@ const FIRST_BACKUP_AFTER: Duration = Duration::from_secs(15);
 
 /// A restore that control has ordered from this process.
 pub(super) struct OpenRestore {
-    order: v1::RestoreOrder,
+    pub(super) order: v1::RestoreOrder,
     pub(super) running: Option<Running>,
     /// Whether the job is ready for the dump, whose load begins once the disk has the journal.
     awaits_journal: bool,
@@ -74,7 +74,14 @@ impl<D: Disk> BackupRunner<D> {
                 continue;
             };
             let key = (deployment, cluster);
-            self.journal.restores.entry(key.clone()).or_default().follow(&order);
+            let saved = self.journal.restores.entry(key.clone()).or_default();
+            saved.follow(&order);
+            // Control gave this order without knowing that the copy is back. A second exchange would set good data aside.
+            let entry = self.journal.entries.get(&key);
+            let returned = entry.and_then(|entry| entry.update.returned_id.as_ref());
+            if saved.is_open() && returned == Some(&order.backup) {
+                saved.finish();
+            }
             let known = before.remove(&key).filter(|open| open.order.id == order.id);
             let open = match known {
                 Some(open) if open.order == order => open,
@@ -99,6 +106,9 @@ impl<D: Disk> BackupRunner<D> {
                 }
             };
             self.restores.insert(key, open);
+        }
+        for entry in self.journal.entries.values_mut() {
+            entry.update.returned_id = None;
         }
         for (key, saved) in &mut self.journal.restores {
             if saved.is_ordered && !self.restores.contains_key(key) {
@@ -146,6 +156,9 @@ impl<D: Disk> BackupRunner<D> {
             return;
         };
         let policy = self.journal.entries.get(key).filter(|entry| entry.is_ordered);
+        let is_plain = open.order.from.is_empty() && !open.order.dump;
+        let copy = policy.and_then(|entry| entry.update.find(&open.order.backup));
+        let copy = copy.filter(|_| is_plain && step == Step::Choose).cloned();
         let policy: Option<BackupOrder> = policy.map(|entry| entry.order.clone());
         let (host, order, name) = (self.host.clone(), open.order.clone(), set.clone());
         let SavedRestore { chosen, downloads, .. } = saved.clone();
@@ -159,7 +172,11 @@ impl<D: Disk> BackupRunner<D> {
                 BackupError::new(BackupCause::NoRepository, "no backup policy names the deployment")
             })?;
             let (Some(backup), Some(downloads)) = (&chosen, &downloads) else {
-                let both = host.prepare(&policy, &order, chosen, name.unwrap_or_default()).await?;
+                let set = name.unwrap_or_default();
+                let both = match &copy {
+                    Some(copy) => host.fetch_copy(copy, set).await?,
+                    None => host.prepare(&policy, &order, chosen, set).await?,
+                };
                 return Ok(Progress::Chosen(Box::new(both)));
             };
             let (record, archives) = (&backup.record, &downloads.archives);
@@ -225,19 +242,8 @@ impl<D: Disk> BackupRunner<D> {
                 (saved.stage, open.awaits_journal) = (Stage::Loading, true)
             }
             (_, Ok(Progress::Placed | Progress::Loaded)) => {
-                saved.finish();
-                let backup = saved.chosen.as_ref().map_or("", |chosen| &chosen.id);
-                tracing::info!(deployment = %key.0, backup, "restored a backup");
-                // Only a replaced machine has ended. The backups of any other host stay its own.
-                let replaced = saved.chosen.iter().filter(|_| !open.order.copy.is_empty());
-                let copies = replaced.flat_map(|Chosen { record, .. }| {
-                    [&record.copy].into_iter().chain(&record.earlier_copies).cloned()
-                });
-                if let Some(entry) = self.journal.entries.get_mut(&key) {
-                    entry.restored(backup, copies);
-                }
-                let first = Attempt { at: Instant::now() + FIRST_BACKUP_AFTER, failures: 0 };
-                self.attempts.insert((key.clone(), Kind::Capture), first);
+                let is_replacement = !open.order.copy.is_empty();
+                self.finish_restore(&key, is_replacement);
             }
         }
         // A download that keeps being rejected by the next step has to slow down too.
@@ -246,9 +252,34 @@ impl<D: Disk> BackupRunner<D> {
         }
     }
 
+    fn finish_restore(&mut self, key: &Key, is_replacement: bool) {
+        let Some(saved) = self.journal.restores.get_mut(key) else { return };
+        let set = saved.set().cloned();
+        saved.finish();
+        let backup = saved.chosen.as_ref().map_or("", |chosen| &chosen.id);
+        tracing::info!(deployment = %key.0, backup, "restored a backup");
+        // Only a replaced machine has ended. The backups of any other host stay its own.
+        let replaced = saved.chosen.iter().filter(|_| is_replacement);
+        if let Some(entry) = self.journal.entries.get_mut(key) {
+            let copies = replaced.flat_map(|Chosen { record, .. }| {
+                [&record.copy].into_iter().chain(&record.earlier_copies).cloned()
+            });
+            let is_local = saved.chosen.as_ref().is_some_and(|chosen| chosen.record.is_local());
+            entry.update.restored(backup, set.as_ref());
+            entry.restored(if is_local { "" } else { backup }, copies);
+        }
+        self.delay_first_backup(key);
+    }
+
+    pub(super) fn delay_first_backup(&mut self, key: &Key) {
+        let first = Attempt { at: Instant::now() + FIRST_BACKUP_AFTER, failures: 0 };
+        self.attempts.insert((key.clone(), Kind::Capture), first);
+    }
+
     fn take_restore_failure(&mut self, key: &Key, step: Step, error: &BackupError) {
         tracing::warn!(deployment = %key.0, ?step, error = %error.failure(), "a restore failed");
         let is_damaged = error.cause == BackupCause::Damaged;
+        self.lacks_room |= error.cause == BackupCause::NoSpace;
         self.pause(key, Kind::Restore, if is_damaged { DAMAGED_BACKOFF } else { BACKOFF });
         let Some(saved) = self.journal.restores.get_mut(key) else { return };
         match step {

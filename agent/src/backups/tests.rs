@@ -1,5 +1,6 @@
 //! Backups and restores through outages, kills and wrong clocks.
 
+mod before_update;
 mod site;
 
 use api::v1::{RestoreStep, restore_report::State};
@@ -38,6 +39,7 @@ fn hourly() -> BackupOrder {
         verify_id: String::new(),
         format: 0.into(),
         has_backups: false.into(),
+        update: None.into(),
     }
 }
 

@@ -10,7 +10,8 @@ use api::{AcceptConfig, BoxFuture, BoxStream, GrpcConfig, Tcp};
 use identity::ListedKeys;
 use model::{Digest, limits::PEERS_MAX};
 use tokio::sync::Semaphore;
-use tonic::{Request, Response, Status};
+use tokio_stream::{StreamExt, wrappers::ReceiverStream};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::{PeerKey, PeerNetwork, Peers};
 use crate::host_files::blocking;
@@ -97,6 +98,28 @@ impl site_server::Site for Service {
     ) -> Result<Response<site::Offer>, Status> {
         self.peers.admit(request.extensions().get().copied())?;
         Ok(Response::new(self.peers.own_offer(digest(&request.get_ref().digest)?)))
+    }
+
+    type FetchMoveStream = BoxStream<'static, Result<site::MovePart, Status>>;
+
+    async fn fetch_move(
+        &self,
+        request: Request<Streaming<site::MovePart>>,
+    ) -> Result<Response<Self::FetchMoveStream>, Status> {
+        let (peers, caller) = (self.peers.clone(), request.extensions().get().copied());
+        let (key, mut parts) = (peers.admit(caller)?, request.into_inner());
+        let mut next = parts.message().await?;
+        let server = storage::lock(&peers.0.moves).clone().zip(peers.listed(key));
+        let (server, peer) = server.ok_or_else(|| Status::not_found("it has no volumes"))?;
+        let (request, answer) = server(next.as_ref().map_or(0, |first| first.id), peer.name);
+        while let Some(part) = next {
+            let is_read = request.send(part.data).await.is_ok();
+            next = if is_read { parts.message().await? } else { None };
+        }
+        let answer = ReceiverStream::new(answer);
+        Ok(Response::new(Box::pin(
+            answer.map(move |data| peers.admit(caller).map(|_| site::MovePart { id: 0, data })),
+        )))
     }
 
     type DownloadStream = BoxStream<'static, Result<site::ContentChunk, Status>>;

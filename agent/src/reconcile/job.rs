@@ -231,6 +231,10 @@ impl<'a> JobReconciler<'a> {
             is_void.then(reboot)
         } else {
             self.note(StateRecord::Ended { key: key.clone() });
+            if self.input.suspended.contains_key(self.key) {
+                // An update may be ordered meanwhile, and this version has to run until that is downloaded.
+                self.note(earlier_failed(self.key, &self.job, true, self.input.now_boot_ms));
+            }
             // The final exit under an earlier assignment says nothing about the ordered one.
             failure_of_exit(found, policy)
                 .filter(|failure| !failure.permanent || self.runs(order, &order.scheduled.workload))

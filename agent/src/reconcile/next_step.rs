@@ -23,10 +23,13 @@ impl JobReconciler<'_> {
             return None;
         }
         let goal = part.goal.as_ref().filter(|goal| !self.has_arrived(order, goal));
+        let exit = self.found.and_then(|found| found.exit.as_ref());
+        let resumes =
+            part.may_resume && exit.is_some_and(|exit| exit.reason == ExitReason::Stopped);
         let start = goal.and_then(|goal| match part.role {
             // The jobs of a switch that is half done may exclude each other. A crash leads to the fallback.
             Role::Held if matches!(self.job.stage(), Some(Stage::Overtaken { .. })) => None,
-            Role::Held if !self.is_up() && !self.is_due_again(goal) => None,
+            Role::Held if !self.is_up() && !resumes && !self.is_due_again(goal) => None,
             Role::Ordered => self.start(order, goal).or_else(|| self.resume(order, goal)),
             _ => self.start(order, goal),
         });

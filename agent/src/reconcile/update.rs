@@ -4,6 +4,7 @@
 //! become the last good version. A failure is noted in the retry state of the job that caused it, so a new order for that
 //! job begins another attempt.
 
+mod copy;
 mod member;
 mod verdict;
 
@@ -12,6 +13,7 @@ use std::sync::Arc;
 
 use model::{Digest, GroupVersion, JobKey, LEVEL_V0_16, Revision, UpdateRules, Workload};
 
+pub use self::copy::{CopyRule, CopyRules, DataUsers, DueCopy, GoodVersions, Programs};
 use self::member::Member;
 pub(super) use self::member::differ;
 use self::verdict::Verdict;
@@ -47,6 +49,8 @@ pub(super) struct Part {
     pub(super) images: Vec<Digest>,
     /// Whether this plan changes the state of its update. Then the job waits for the next plan.
     pub(super) is_deferred: bool,
+    /// Whether a copy of its data may have stopped it, so that it starts again while its update waits.
+    pub(super) may_resume: bool,
 }
 
 /// The decisions about all jobs that may run.
@@ -74,6 +78,7 @@ pub(super) fn decide<'a>(input: &'a ReconcileInput<'a>, plan: &mut ReconcilePlan
         let Some(rules) = newest.map(|member| &member.job.update.rules) else { continue };
         Unit { input, rules, members }.decide(plan, &mut parts);
     }
+    copy::describe_users(input, &parts, plan);
     parts
 }
 
@@ -91,8 +96,8 @@ impl<'a> Unit<'a> {
             member.is_standby() || member.job.launch.is_some() && member.is_pending()
         };
         let is_updating = is_on_trial || self.members.iter().any(replaces);
-        let obstacle = is_updating.then(|| self.obstacle()).flatten();
-        let verdict = is_on_trial.then(|| self.judge(obstacle.is_none(), plan));
+        let (obstacle, due, is_prepared) = self.readiness(is_updating, plan);
+        let verdict = is_on_trial.then(|| self.judge(is_prepared, plan));
         let stage = match verdict {
             Some(Verdict::Open(stage)) => Some(stage),
             Some(Verdict::Proved) | None => None,
@@ -113,7 +118,68 @@ impl<'a> Unit<'a> {
             None => obstacle,
         };
         let only_removes = self.is_complete() && !self.current().any(Member::is_new);
-        let unconfirmed = match stage {
+        let unconfirmed = self.awaited_check(stage, only_removes, plan);
+        let may_be_stopped = is_held && self.copy_rule().is_some();
+        let mut images = self.version().filter(|_| is_held).map(|own| own.late_images.clone());
+        for member in &self.members {
+            let suspension = self.input.suspended.get(member.key).cloned();
+            let role = if suspension.is_some() {
+                Role::Leaving
+            } else {
+                self.role(member, stage, is_held)
+            };
+            let part = Part {
+                role,
+                goal: member.goal(role),
+                holdup: suspension.or_else(|| holdup.clone().filter(|_| role != Role::Ordered)),
+                images: images
+                    .take_if(|_| member.is_current() && member.is_pending())
+                    .unwrap_or_default(),
+                awaits_check: unconfirmed
+                    .filter(|own| member.is_new() || only_removes && own.key == member.key)
+                    .map(|own| own.key.application.clone()),
+                is_deferred: plan.records.len() > records,
+                may_resume: due.as_ref().is_some_and(|due| due.writers.contains(member.key))
+                    || may_be_stopped
+                        && stage.map_or(member.is_current(), |own| own == Stage::Preparing),
+            };
+            parts.insert(member.key, part);
+        }
+    }
+
+    /// The reason why the update waits, the copy that it needs, and whether its trial may go on.
+    fn readiness(
+        &self,
+        is_updating: bool,
+        plan: &mut ReconcilePlan,
+    ) -> (Option<String>, Option<DueCopy>, bool) {
+        let lack = is_updating.then(|| self.obstacle()).flatten();
+        let due = (lack.is_none() && self.can_start()).then(|| self.due_copy(plan)).flatten();
+        let mut suspensions =
+            self.members.iter().filter_map(|own| self.input.suspended.get(own.key));
+        let suspension = suspensions.next().filter(|_| is_updating).cloned();
+        let copy =
+            due.as_ref().map(|_| match self.copy_rule().and_then(|rule| rule.failure.as_ref()) {
+                Some(failure) => format!("waits for the required copy of its data, but {failure}"),
+                None => "waits for the copy of its data".to_owned(),
+            });
+        // The copy for a member whose order has come late belongs to the switch, and does not interrupt it.
+        let has_switched =
+            |own: &Member<'_>| matches!(own.job.stage(), Some(Stage::Switched { .. }));
+        let is_late = due.is_some() && self.members.iter().any(has_switched);
+        let obstacle = suspension.or(lack).or(copy);
+        let is_prepared = obstacle.is_none() || is_late;
+        (obstacle, due, is_prepared)
+    }
+
+    /// The member whose health check the new version waits for.
+    fn awaited_check(
+        &self,
+        stage: Option<Stage>,
+        only_removes: bool,
+        plan: &mut ReconcilePlan,
+    ) -> Option<&Member<'a>> {
+        match stage {
             // Control waits for a stable run before it trusts a report.
             Some(Stage::Switched { healthy_since: Some(at), is_whole: true, .. }) => {
                 self.unconfirmed(at, model::limits::ANTI_FLAP_MS / 2, plan)
@@ -122,23 +188,6 @@ impl<'a> Unit<'a> {
                 self.unconfirmed(self.input.now_boot_ms, 0, plan)
             }
             _ => None,
-        };
-        let mut images = self.version().filter(|_| is_held).map(|own| own.late_images.clone());
-        for member in &self.members {
-            let role = self.role(member, stage, is_held);
-            let part = Part {
-                role,
-                goal: member.goal(role),
-                holdup: holdup.clone().filter(|_| role != Role::Ordered),
-                images: images
-                    .take_if(|_| member.is_current() && member.is_pending())
-                    .unwrap_or_default(),
-                awaits_check: unconfirmed
-                    .filter(|own| member.is_new() || only_removes && own.key == member.key)
-                    .map(|own| own.key.application.clone()),
-                is_deferred: plan.records.len() > records,
-            };
-            parts.insert(member.key, part);
         }
     }
 

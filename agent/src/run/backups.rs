@@ -9,8 +9,10 @@ use tokio::time::Instant;
 
 use super::log_sinks::NEWEST;
 use super::{AgentLoop, RunError};
+use crate::agent_state::{RetryState, StateRecord};
 use crate::backups::{BackupHost, BackupRunner, BackupSecrets, BackupWorkResult, HistoryReader};
 use crate::executor::Executor;
+use crate::reconcile::{DueCopy, ReconcilePlan};
 
 impl<D: Disk> BackupSecrets for Executor<D> {
     fn value<'a>(&'a self, name: &'a Name, key: &'a str) -> BoxFuture<'a, Option<Secret<Vec<u8>>>> {
@@ -50,10 +52,39 @@ impl<D: Disk> AgentLoop<D> {
         Box::pin(runner.advance()).await.map_or(wake_at, |at| at.min(wake_at))
     }
 
-    pub(super) fn take_backup_result(&mut self, finished: BackupWorkResult) {
-        if let Some(runner) = &mut self.backups {
-            runner.take(finished);
+    /// Tells the runner of the copies that the updates in a plan and the migrations wait for.
+    pub(super) fn request_copies(&mut self, plan: &mut ReconcilePlan) {
+        let Some(runner) = &mut self.backups else { return };
+        let mut users = std::mem::take(&mut plan.data_users);
+        for (place, revision) in self.tasks.held_migrations() {
+            let deadline_ms = model::limits::PROGRESS_DEADLINE_MS;
+            let due = DueCopy { revision, deadline_ms, ..DueCopy::default() };
+            users.entry(place).or_default().due.get_or_insert(due);
         }
+        runner.observe(users);
+        if self.log.state().is_on_reserve() {
+            runner.want_room();
+        }
+    }
+
+    pub(super) async fn take_backup_result(
+        &mut self,
+        finished: BackupWorkResult,
+    ) -> Result<(), RunError> {
+        let Some(runner) = &mut self.backups else { return Ok(()) };
+        runner.take(finished);
+        // The good version has failed on other data, so it need not wait. The failures of the update stay.
+        for key in runner.returned_jobs() {
+            self.volumes.job_stopped();
+            let retry = self.log.state().job(&key).and_then(|job| {
+                let (order, good) = (job.running_order()?, job.last_good.as_ref()?);
+                job.retry_of(order).filter(|_| order.asks_for(good)).cloned()
+            });
+            let Some(retry) = retry else { continue };
+            let retry = RetryState { next_at_boot_ms: 0, permanent: false, ..retry };
+            self.log.remember(&[StateRecord::AttemptFailed { key, retry }]).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn accept_backups(

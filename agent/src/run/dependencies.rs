@@ -68,6 +68,8 @@ pub struct AgentDependencies<D: Disk> {
     pub volumes: Option<Arc<dyn crate::volumes::VolumeInventory>>,
     /// The means for backups; `None` if this host makes none.
     pub backups: Option<crate::backups::BackupParts>,
+    /// The means to move volumes; `None` if this host cannot.
+    pub mover: Option<Arc<dyn crate::moves::VolumeMover>>,
     /// The other hosts of its cluster; `None` if this host cannot talk to any.
     pub peers: Option<crate::peers::Peers>,
 }
@@ -80,4 +82,5 @@ pub(crate) struct HostParts {
     pub(crate) link: Option<crate::machine::OperationHandle>,
     pub(crate) usage: Option<crate::usage::UsageHandle>,
     pub(crate) volumes: Option<Arc<crate::volumes::VolumeStore>>,
+    pub(crate) moves: Option<crate::moves::DiskMoves>,
 }

@@ -30,7 +30,9 @@ pub(super) struct MachineWork {
     /// The report that the present session has.
     pub(super) told: Option<v1::HostRunReport>,
     upcoming: BTreeSet<Digest>,
-    download: JoinSet<Option<Digest>>,
+    download: JoinSet<Result<Digest, String>>,
+    /// The error of the last download, unless a later one has succeeded.
+    pub(super) download_failure: Option<String>,
     /// The image of `download`.
     fetched: Option<Digest>,
     /// The images that the host had when it last described itself.
@@ -47,6 +49,7 @@ impl MachineWork {
         if self.fetched.take_if(|image| !self.upcoming.contains(image)).is_some() {
             self.download.abort_all();
         }
+        self.download_failure.take_if(|_| self.upcoming.is_empty());
         self.has_had_orders = true;
         self.kubernetes.clone_from(&orders.kubernetes);
         self.order = orders.run.as_ref().and_then(|run| {
@@ -225,7 +228,10 @@ impl<D: Disk> AgentLoop<D> {
 
     fn prefetch(&mut self) {
         let work = &mut self.machine;
-        self.images.extend(work.download.try_join_next().and_then(Result::ok).flatten());
+        if let Some(Ok(result)) = work.download.try_join_next() {
+            self.images.extend(&result);
+            work.download_failure = result.err();
+        }
         // The images that jobs wait for get the link first.
         let is_free = work.download.is_empty() && self.downloads.running.is_empty();
         // After a failure the next one has its turn.
@@ -238,9 +244,9 @@ impl<D: Disk> AgentLoop<D> {
             if let Err(error) = images.fetch_ahead(&tenant, image).await {
                 tracing::warn!(%image, %error, "could not download an image before its update");
                 sleep(PREFETCH_PAUSE).await;
-                return None;
+                return Err(error.to_string());
             }
-            Some(image)
+            Ok(image)
         });
     }
 }

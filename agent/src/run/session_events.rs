@@ -12,6 +12,7 @@ use crate::agent_state::{OrderSet, StaleOrders, StateRecord};
 use crate::backups::BackupRunner;
 use crate::config::AgentConfig;
 use crate::host::naming::DataFolder;
+use crate::moves::MoveRunner;
 use crate::session::SessionEvent;
 
 impl<D: Disk> AgentLoop<D> {
@@ -95,6 +96,7 @@ impl<D: Disk> AgentLoop<D> {
         self.volumes.reset();
         self.tasks.reset();
         self.backups.iter_mut().for_each(BackupRunner::reset);
+        self.moves.iter_mut().for_each(MoveRunner::reset);
         self.reporter.reset();
     }
 
@@ -137,6 +139,7 @@ impl<D: Disk> AgentLoop<D> {
         let has_volumes = self.orders_received && self.control_level >= model::LEVEL_VOLUMES;
         let is_behind = has_volumes && !self.volumes.advance(self.log.state(), out);
         let scan_at = self.volumes.due().filter(|_| has_volumes).unwrap_or(far);
+        self.moves.iter_mut().filter(|_| !is_behind).for_each(|moves| moves.report(out));
         if is_behind || self.log.state().is_disk_full() {
             return scan_at;
         }
@@ -155,7 +158,8 @@ impl<D: Disk> AgentLoop<D> {
         let routing = orders.routing.take().or(orders.full.then(Default::default));
         let log_sinks = orders.log_sinks.take().or(orders.full.then(Default::default));
         let backups = orders.backups.take().or(orders.full.then(Default::default));
-        let restores = std::mem::take(&mut orders.restores);
+        let (restores, moves) =
+            (std::mem::take(&mut orders.restores), std::mem::take(&mut orders.moves));
         let kept_routes =
             [&mut orders.kept_deployments, &mut orders.unreported_hosts].map(std::mem::take);
         let orders = match order_set_of(orders) {
@@ -184,6 +188,7 @@ impl<D: Disk> AgentLoop<D> {
         if !set_refused {
             self.volumes.supersede(superseded);
             self.accept_backups(backups, restores);
+            self.accept_moves(moves);
         }
         if let Some(machine) = machine.filter(|_| !set_refused) {
             self.machine.accept(&machine);

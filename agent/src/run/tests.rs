@@ -55,6 +55,7 @@ impl Bench {
         let host = FakeHost::new();
         let clock: Arc<dyn Clock> = Arc::new(FixedClock);
         let deps = AgentDependencies {
+            mover: None,
             peers: None,
             backups: None,
             volumes: None,

@@ -21,6 +21,7 @@ use nix::sys::statfs::{self, statfs};
 use nix::time::{ClockId, clock_gettime};
 
 pub(crate) use self::contents::{can_clone, data_bytes};
+pub(super) use self::contents::{next_data, read};
 use super::properties::Properties;
 use super::walk::{Entry, open, walk_and_return};
 
@@ -38,18 +39,49 @@ pub(crate) struct TreeCopy {
     from: PathBuf,
     to: PathBuf,
     can_clone: bool,
-    /// The time and the device of the last flush; `None` while the times of files prove nothing.
-    flushed: Option<(i64, u64)>,
+    flushed: Flush,
     stamps: Stamps,
 }
 
-fn hash(value: impl Hash) -> u64 {
+/// The time and the device of a flush; `None` while the times of files prove nothing.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Flush(Option<(i64, u64)>);
+
+impl Flush {
+    /// Writes a volume's changed pages to the disk, so that each later write changes the times of its file, if the file
+    /// system promises that.
+    pub(crate) fn of(volume: &Path) -> io::Result<Self> {
+        let known = [
+            statfs::EXT4_SUPER_MAGIC,
+            statfs::FsType(0x5846_5342), // XFS
+            statfs::BTRFS_SUPER_MAGIC,
+            statfs::F2FS_SUPER_MAGIC,
+        ];
+        if !known.contains(&statfs(volume)?.filesystem_type()) {
+            return Ok(Self(None));
+        }
+        let (began_ms, folder) = (now_ms()?, File::open(volume)?);
+        nix::unistd::syncfs(&folder)?;
+        Ok(Self(Some((began_ms, folder.metadata()?.dev()))))
+    }
+
+    pub(crate) fn is_at_rest(self, found: &Metadata) -> bool {
+        let changed_ms = found.ctime().saturating_mul(1_000) + found.ctime_nsec() / 1_000_000;
+        self.0.is_some_and(|(flushed_ms, device)| {
+            // A machine without a battery may have booted into the past.
+            let is_ahead = || now_ms().is_ok_and(|now_ms| changed_ms > now_ms + REST_MS);
+            found.dev() == device && (changed_ms < flushed_ms - REST_MS || is_ahead())
+        })
+    }
+}
+
+pub(super) fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()
 }
 
-fn stamp(Entry { path, found, .. }: &Entry<'_>) -> u64 {
+pub(super) fn stamp(Entry { path, found, .. }: &Entry<'_>) -> u64 {
     let times = [found.ctime(), found.ctime_nsec(), found.mtime(), found.mtime_nsec()];
     hash((path, [found.dev(), found.ino(), found.len()], found.mode(), times))
 }
@@ -100,37 +132,17 @@ impl Stamps {
 impl TreeCopy {
     /// A copy that has no files yet. Nobody else may write below `to`.
     pub(crate) fn new(from: PathBuf, to: PathBuf, can_clone: bool) -> Self {
-        Self { from, to, can_clone, flushed: None, stamps: Stamps::default() }
+        Self { from, to, can_clone, flushed: Flush::default(), stamps: Stamps::default() }
     }
 
     pub(crate) fn into_stamps(self) -> Stamps {
         self.stamps
     }
 
-    /// Writes the volume's changed pages to the disk, so that each later write changes the times of its file. Returns
-    /// whether the file system promises that.
+    /// See [`Flush::of`]. Returns whether the times of files count.
     pub(crate) fn flush(&mut self) -> io::Result<bool> {
-        let known = [
-            statfs::EXT4_SUPER_MAGIC,
-            statfs::FsType(0x5846_5342), // XFS
-            statfs::BTRFS_SUPER_MAGIC,
-            statfs::F2FS_SUPER_MAGIC,
-        ];
-        if known.contains(&statfs(&self.from)?.filesystem_type()) {
-            let (began_ms, folder) = (now_ms()?, File::open(&self.from)?);
-            nix::unistd::syncfs(&folder)?;
-            self.flushed = Some((began_ms, folder.metadata()?.dev()));
-        }
-        Ok(self.flushed.is_some())
-    }
-
-    fn is_at_rest(&self, found: &Metadata) -> bool {
-        let changed_ms = found.ctime().saturating_mul(1_000) + found.ctime_nsec() / 1_000_000;
-        self.flushed.is_some_and(|(flushed_ms, device)| {
-            // A machine without a battery may have booted into the past.
-            let is_ahead = || now_ms().is_ok_and(|now_ms| changed_ms > now_ms + REST_MS);
-            found.dev() == device && (changed_ms < flushed_ms - REST_MS || is_ahead())
-        })
+        self.flushed = Flush::of(&self.from)?;
+        Ok(self.flushed.0.is_some())
     }
 
     /// Makes the copy equal to the volume, if that does not change meanwhile. Returns whether all was at rest.
@@ -140,7 +152,7 @@ impl TreeCopy {
             (OpenFolders::default(), BTreeMap::<_, PathBuf>::new(), true);
         walk_and_return(Path::new(""), &self.from, &mut |entry| {
             let (found, to) = (entry.found, self.to.join(entry.path));
-            let is_at_rest = self.is_at_rest(found);
+            let is_at_rest = self.flushed.is_at_rest(found);
             is_quiet &= is_at_rest;
             stamps.extend(open.add(entry, is_at_rest));
             check(0)?;
@@ -189,7 +201,7 @@ impl TreeCopy {
     }
 }
 
-fn remove(at: &Path) -> io::Result<()> {
+pub(super) fn remove(at: &Path) -> io::Result<()> {
     match fs::symlink_metadata(at) {
         Ok(found) if found.is_dir() => remove_tree(at),
         _ => removed(fs::remove_file(at)),

@@ -36,6 +36,8 @@ pub(crate) enum Purpose {
     Restore,
     /// The note of the restore is removed. Its files are deleted, or kept as if the restore of this revision had replaced them.
     Undo(Option<Revision>),
+    /// The earlier files are kept as by a restore. The new ones get the lowest mark, because control may yet abandon them.
+    Move,
 }
 
 /// The terms of an exchange.
@@ -141,7 +143,7 @@ impl VolumeStore {
         let mut moves: Vec<Move> = Vec::new();
         let kept_as = match terms.purpose {
             Purpose::Import => None,
-            Purpose::Restore => Some(terms.revision),
+            Purpose::Restore | Purpose::Move => Some(terms.revision),
             Purpose::Undo(revision) => revision,
         };
         let keys = Vec::from_iter(all.iter().map(|filling| &filling.key));
@@ -199,7 +201,9 @@ impl VolumeStore {
         if moved.is_ok() {
             for Move { key, new, .. } in moves {
                 self.remove_notes(key)?;
-                let mark = DataMark { revision: terms.revision, ..DataMark::default() };
+                let revision =
+                    if terms.purpose == Purpose::Move { Revision(0) } else { terms.revision };
+                let mark = DataMark { revision, ..DataMark::default() };
                 self.change_mark(key, |_| new.is_some().then_some(mark))?;
                 if new.is_none() {
                     self.unregister(key)?;

@@ -39,6 +39,11 @@ pub(super) fn temporaries(root: &Path) -> PathBuf {
     root.join("data").join("+tmp")
 }
 
+/// The copies that are on their way to this host.
+pub(crate) fn incoming(root: &Path) -> PathBuf {
+    root.join("data").join("+moves")
+}
+
 pub(crate) fn backup_sets(root: &Path) -> PathBuf {
     root.join("data").join("+backups")
 }
@@ -49,7 +54,7 @@ pub(crate) fn cluster(root: &Path, names: [&Name; 3]) -> PathBuf {
 }
 
 /// The [`cluster`] folder of a volume.
-pub(super) fn cluster_of(root: &Path, key: &VolumeKey) -> PathBuf {
+pub(crate) fn cluster_of(root: &Path, key: &VolumeKey) -> PathBuf {
     cluster(root, [&key.tenant, &key.deployment, &key.cluster])
 }
 

@@ -36,6 +36,11 @@ impl Properties {
         Ok(Self { user, group, mode, modified: (found.mtime(), found.mtime_nsec()), attributes })
     }
 
+    /// Whether they are those of a symbolic link.
+    pub(crate) fn is_of_link(&self) -> bool {
+        self.mode & S_IFMT == S_IFLNK
+    }
+
     /// Gives them to a file of the same type. The owner comes first, because a new one takes mode bits and capabilities away.
     #[expect(clippy::useless_conversion, reason = "32-bit systems have smaller times")]
     pub(crate) fn apply(&self, at: &Path) -> io::Result<()> {
@@ -54,7 +59,7 @@ impl Properties {
                 result => result?,
             }
         }
-        if self.mode & S_IFMT != S_IFLNK {
+        if !self.is_of_link() {
             fs::set_permissions(at, PermissionsExt::from_mode(self.mode & 0o7777))?;
         }
         let (seconds, nanos) = self.modified;

@@ -100,7 +100,11 @@ fn carry_out(
             task.action() == Action::Replace,
             archive,
         )?,
-        Action::Measure | Action::ImportDocker | Action::ListBackups | Action::Unspecified => {
+        Action::Measure
+        | Action::ImportDocker
+        | Action::ListBackups
+        | Action::SendMove
+        | Action::Unspecified => {
             for key in keys {
                 // One at a time, because control waits only briefly.
                 let volume_sizes =
@@ -118,7 +122,7 @@ fn send(output: &Output, message: v1::ExecOutput) -> io::Result<()> {
 }
 
 /// The bytes that the operator sends, with the rest of the last message.
-struct Received(mpsc::Receiver<Bytes>, Bytes);
+pub(crate) struct Received(pub(crate) mpsc::Receiver<Bytes>, pub(crate) Bytes);
 
 impl Read for Received {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {

@@ -168,6 +168,7 @@ fn request(method: CaptureMethod) -> CaptureRequest {
         required: Vec::new(),
         is_requested: false,
         has_folders: false,
+        pass: agent::backups::CapturePass::Whole,
     }
 }
 

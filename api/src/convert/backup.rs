@@ -1,5 +1,11 @@
 //! Converts backup policies, the orders of hosts, and their results.
 
+mod failure;
+mod update_copy;
+
+pub use failure::{failure_from_proto, failure_to_proto};
+pub use update_copy::copy_to_backup;
+
 use super::{
     field::{self, FieldContext, FieldResult},
     task::{schedule_from_proto, schedule_to_proto},
@@ -7,45 +13,17 @@ use super::{
 use crate::{
     reason::bad_field,
     schedule::{CronSchedule, line},
-    v1::{self, backup_failure::Cause},
+    v1,
 };
 use model::{
-    BackedUpVolume, Backup, BackupCause, BackupDump, BackupFailure, BackupMethod, BackupMode,
-    BackupOrder, BackupPolicy, BackupReport, BackupVerification, DataMark, DumpFiles, Name,
-    Rejection, Retention, Revision, Timestamp, VolumeId, VolumeKey,
+    BackedUpVolume, Backup, BackupDump, BackupMethod, BackupMode, BackupOrder, BackupPolicy,
+    BackupReport, BackupVerification, DataMark, DumpFiles, Name, Rejection, Retention, Revision,
+    Timestamp, VolumeId, VolumeKey,
 };
 use std::collections::BTreeMap;
 
 /// The schedule of a policy that names none.
 const NIGHTLY: &str = "0 3 * * *";
-
-const CAUSES: [(BackupCause, Cause); 25] = [
-    (BackupCause::Other, Cause::Other),
-    (BackupCause::NoRestic, Cause::NoRestic),
-    (BackupCause::Secret, Cause::Secret),
-    (BackupCause::NotAllowed, Cause::NotAllowed),
-    (BackupCause::Unreachable, Cause::Unreachable),
-    (BackupCause::Untrusted, Cause::Untrusted),
-    (BackupCause::Denied, Cause::Denied),
-    (BackupCause::WrongPassword, Cause::WrongPassword),
-    (BackupCause::NoRepository, Cause::NoRepository),
-    (BackupCause::RepositoryFull, Cause::RepositoryFull),
-    (BackupCause::Locked, Cause::Locked),
-    (BackupCause::Damaged, Cause::Damaged),
-    (BackupCause::NotFound, Cause::NotFound),
-    (BackupCause::NoSpace, Cause::NoSpace),
-    (BackupCause::PauseTooLong, Cause::PauseTooLong),
-    (BackupCause::CannotPause, Cause::CannotPause),
-    (BackupCause::Interrupted, Cause::Interrupted),
-    (BackupCause::NotRunning, Cause::NotRunning),
-    (BackupCause::Command, Cause::Command),
-    (BackupCause::InUse, Cause::InUse),
-    (BackupCause::NotEmpty, Cause::NotEmpty),
-    (BackupCause::NoVolumes, Cause::NoVolumes),
-    (BackupCause::VolumeMissing, Cause::VolumeMissing),
-    (BackupCause::Disk, Cause::Disk),
-    (BackupCause::Retention, Cause::Retention),
-];
 
 pub(super) fn policy_to_proto(policy: &BackupPolicy) -> v1::BackupPolicySpec {
     let BackupPolicy {
@@ -57,6 +35,7 @@ pub(super) fn policy_to_proto(policy: &BackupPolicy) -> v1::BackupPolicySpec {
         retention,
         rate,
         format,
+        before_update,
     } = policy.clone();
     let live = deployments.iter().filter(|(_, method)| is_live(method));
     let dump = |(name, method): (&Name, _)| Some((name.to_string(), dump_to_proto(method)?));
@@ -72,6 +51,7 @@ pub(super) fn policy_to_proto(policy: &BackupPolicy) -> v1::BackupPolicySpec {
         retention: retention_to_proto(retention),
         rate,
         format: Some(*format).filter(|format| *format > 0),
+        before_update: update_copy::choice_to_proto(*before_update),
     }
 }
 
@@ -123,6 +103,7 @@ pub(super) fn policy_from_proto(spec: v1::BackupPolicySpec) -> FieldResult<Backu
         retention: retention_from_proto(&spec.retention)?,
         rate: spec.rate,
         format: spec.format.unwrap_or(0).into(),
+        before_update: update_copy::choice_from_proto(spec.before_update)?.into(),
     })
 }
 
@@ -208,6 +189,7 @@ pub fn order_to_proto(order: &BackupOrder) -> v1::BackupOrder {
         format: *order.format,
         has_backups: *order.has_backups,
         live: is_live(&order.method),
+        update: order.update.0.map(update_copy::terms_to_proto),
     }
 }
 
@@ -249,6 +231,7 @@ pub fn order_from_proto(order: v1::BackupOrder) -> Result<BackupOrder, Rejection
         verify_id: order.verify_id,
         format: order.format.into(),
         has_backups: order.has_backups.into(),
+        update: order.update.map(update_copy::terms_from_proto).transpose()?.into(),
     })
 }
 
@@ -291,6 +274,7 @@ pub fn to_proto(backup: &Backup, host: &str) -> v1::VolumeBackup {
         host: host.to_owned(),
         format: if *has_folders { BackupPolicy::FOLDERS } else { BackupPolicy::TAR },
         omission: omission.as_ref().map(failure_to_proto),
+        before_update: None,
     }
 }
 
@@ -324,28 +308,6 @@ pub fn from_proto(backup: v1::VolumeBackup) -> Result<Backup, Rejection> {
     })
 }
 
-/// The message of a failure.
-pub fn failure_to_proto(failure: &BackupFailure) -> v1::BackupFailure {
-    let found = CAUSES.iter().find(|(own, _)| *own == failure.cause);
-    v1::BackupFailure {
-        cause: found.map_or(Cause::Other, |(_, cause)| *cause).into(),
-        detail: failure.detail.clone(),
-        text: failure.to_string(),
-        remedy: failure.cause.remedy().to_owned(),
-    }
-}
-
-/// Reads a failure. Its detail may quote a job or a server, so it is cut to one short line.
-pub fn failure_from_proto(failure: &v1::BackupFailure) -> BackupFailure {
-    let found = CAUSES.iter().find(|(_, own)| *own == failure.cause());
-    let plain = failure.detail.chars().map(|c| if c.is_control() { ' ' } else { c });
-    let detail: String = plain.take(model::limits::TEXT_MAX_BYTES / 4).collect();
-    BackupFailure {
-        cause: found.map_or(BackupCause::Other, |(cause, _)| *cause),
-        detail: detail.trim().to_owned(),
-    }
-}
-
 /// The message of a verification.
 pub fn verification_to_proto(
     own: &BackupVerification,
@@ -373,6 +335,8 @@ pub fn report_to_proto(
         ran: report.ran.0,
         damage: report.damage.as_ref().map(failure_to_proto),
         verification: report.verification.as_ref().map(|own| verification_to_proto(own, None)),
+        update_copies: report.update.copies.iter().map(update_copy::copy_to_proto).collect(),
+        copy_event: report.update.event.as_ref().map(update_copy::event_to_proto),
     }
 }
 
@@ -384,6 +348,7 @@ pub fn report_from_proto(
     report: v1::BackupReport,
 ) -> Result<(Name, Name, BackupReport), Rejection> {
     let read = BackupReport {
+        update: update_copy::copies_from_proto(&report)?.into(),
         newest: report.newest.map(from_proto).transpose().within("newest")?,
         failure: report.failure.as_ref().map(failure_from_proto),
         ran: Revision(report.ran),

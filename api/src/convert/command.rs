@@ -125,6 +125,7 @@ pub fn cordon(request: &v1::CordonHostRequest) -> FieldResult<Command> {
         host,
         cordoned: request.cordoned,
         drain: request.drain.into(),
+        without_data: (request.drain && request.without_data).into(),
     })
 }
 

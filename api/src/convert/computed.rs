@@ -68,6 +68,8 @@ pub fn add_to_host(state: &State, key: &Key, host: &mut v1::Host) {
     if let Key::Host(tenant, name) = key {
         host.used = Some(resources_to_proto(state.usage(tenant, name)));
         host.jobs = u32::try_from(state.jobs_on(tenant, name).count()).unwrap_or(u32::MAX);
+        let moves = state.move_statuses(tenant, name).into_iter();
+        host.moves = moves.map(super::moves::status_to_proto).collect();
     }
     add_deletion(state, key, host.meta.as_ref(), &mut host.status);
 }

@@ -43,6 +43,8 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         outages: _,
         replaced: _,
         succession: _,
+        sends_data: _,
+        moves: _,
         newer_jobs,
         readmission,
     } = host;
@@ -65,11 +67,10 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         used: None,
         jobs: 0,
         draining: **draining,
+        drains_with_data: host.drains_with_data(),
+        moves: Vec::new(),
         metered: **metered,
-        readmission: readmission.0.map(|own| v1::Readmission {
-            asked_at: super::time_to_proto(own.asked_at),
-            approved_until: own.approved_until.and_then(super::time_to_proto),
-        }),
+        readmission: readmission.0.map(readmission_to_proto),
         newer_jobs: newer_jobs.iter().map(super::volume::newer_job_to_proto).collect(),
         agent_feature_level: agent.feature_level,
         addresses: agent.addresses.clone(),
@@ -79,6 +80,13 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         inherited: super::infrastructure::labels_to_proto(inherited),
         runs: runs.iter().map(|run| super::operation::run_to_proto(&meta.name, run)).collect(),
         facts_stale: matches!(contact, Contact::Lost { .. }),
+    }
+}
+
+fn readmission_to_proto(own: model::Readmission) -> v1::Readmission {
+    v1::Readmission {
+        asked_at: super::time_to_proto(own.asked_at),
+        approved_until: own.approved_until.and_then(super::time_to_proto),
     }
 }
 

@@ -31,6 +31,7 @@ pub(crate) fn strategy_to_proto(strategy: &Strategy) -> v1::Strategy {
         respect_maintenance: *strategy.respect_maintenance,
         max_surge: *strategy.max_surge,
         progress_deadline_ms: *strategy.progress_deadline_ms,
+        restore_data: strategy.restore_data.then_some(true),
         on_failure: match *strategy.on_failure {
             OnFailure::Rollback => v1::OnFailure::Rollback,
             OnFailure::Pause => v1::OnFailure::Pause,
@@ -70,6 +71,7 @@ pub(crate) fn strategy_from_proto(strategy: Option<v1::Strategy>) -> FieldResult
         respect_maintenance: strategy.respect_maintenance.into(),
         max_surge: strategy.max_surge.into(),
         progress_deadline_ms: strategy.progress_deadline_ms.into(),
+        restore_data: strategy.restore_data.unwrap_or(false).into(),
     })
 }
 
@@ -95,6 +97,7 @@ pub fn progress_to_proto(
         downloads_total: count(progress.downloads.len()),
         in_steps: None,
         verdict: None,
+        data_warning: None,
         leaving: progress.leaving.first().map(|(cluster, host)| {
             format!("a job has yet to stop on host {host} of cluster {cluster}")
         }),

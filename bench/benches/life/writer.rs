@@ -37,7 +37,13 @@ impl<'a> Writer<'a> {
         self.cordoned = !self.cordoned;
         let (tenant, host, cordoned) = (must_name("load"), self.host.clone(), self.cordoned);
         let began = Instant::now();
-        let command = Command::CordonHost { tenant, host, cordoned, drain: Default::default() };
+        let command = Command::CordonHost {
+            tenant,
+            host,
+            cordoned,
+            drain: Default::default(),
+            without_data: false.into(),
+        };
         let outcome = self.node.propose(command).await.unwrap();
         let changed = matches!(outcome.result, Ok(Reply::Done { changed: true, .. }));
         assert!(changed, "{outcome:?}");

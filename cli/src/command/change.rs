@@ -135,6 +135,10 @@ impl Session {
         let has = |code: &str| tried.warnings().iter().any(|warning| warning.code == code);
         let of_warning = if has("DELETES_CLAIMS") || has("UNINSTALLS") {
             Some("this uninstalls Helm releases")
+        } else if has("DATA_REPLACED") {
+            Some("this sets aside the data that was written since the update")
+        } else if has("MOVES_DATA") {
+            Some("this stops each job while its last changes are copied")
         } else if has("UPDATE_CANCELLED") {
             Some("this cancels an update that waits")
         } else {
@@ -365,9 +369,6 @@ fn text(forecast: &v1::Forecast, revision: u64) -> String {
     if forecast.waves.len() > 1 {
         let sizes: Vec<_> = forecast.waves.iter().map(u64::to_string).collect();
         text.push_str(&format!("clusters in each wave: {}\n", sizes.join(", ")));
-    }
-    if forecast.moves > 0 {
-        text.push_str("a job that moves starts without the data on its old host\n");
     }
     text.push_str(&format!("the placement is a forecast, based on revision {revision}\n"));
     text

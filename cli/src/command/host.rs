@@ -181,6 +181,8 @@ pub(super) enum Cordon {
     Closed,
     /// Its jobs move to other hosts too.
     Drained,
+    /// They also leave their volumes behind.
+    DrainedWithoutData,
 }
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
@@ -229,7 +231,8 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 pub(super) async fn cordon(session: &Session, name: &str, cordon: Cordon) -> Result<(), Failure> {
     let tenant = session.client.tenant().await?;
     let resource = ResourceKind::Host.resource(&tenant, name)?;
-    let (cordoned, drain) = (cordon != Cordon::Open, cordon == Cordon::Drained);
+    let without_data = cordon == Cordon::DrainedWithoutData;
+    let (cordoned, drain) = (cordon != Cordon::Open, cordon == Cordon::Drained || without_data);
     let send = async |validate_only, at_revision| {
         let (resource, request_id) = (resource.clone(), request_id()?);
         let request = v1::CordonHostRequest {
@@ -237,6 +240,7 @@ pub(super) async fn cordon(session: &Session, name: &str, cordon: Cordon) -> Res
             resource,
             cordoned,
             drain,
+            without_data,
             validate_only,
             request_id,
         };
@@ -250,7 +254,7 @@ pub(super) async fn cordon(session: &Session, name: &str, cordon: Cordon) -> Res
     let done = match cordon {
         Cordon::Open => "uncordoned",
         Cordon::Closed => "cordoned",
-        Cordon::Drained => "draining",
+        Cordon::Drained | Cordon::DrainedWithoutData => "draining",
     };
     print_outcome(session, ResourceKind::Host, name, answer, done).await
 }

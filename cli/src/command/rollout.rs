@@ -1,5 +1,6 @@
 //! `muster rollout` and `muster rollback`: updates that go over the clusters of a deployment.
 
+mod data_plan;
 mod history;
 
 use crate::{
@@ -76,6 +77,7 @@ pub enum Verb {
 #[command(after_help = "Examples:\n  \
     muster rollback shop --wait\n  \
     muster rollback shop --to 3\n\
+    muster rollback shop --with-data\n\
     \n\
     A rollback restores the version and its settings. Targets, scaled replicas,\n\
     the strategy, stops and changed secrets stay as they are.")]
@@ -88,6 +90,9 @@ pub struct RollbackArguments {
     /// Also restore the targets of that generation
     #[arg(long)]
     with_targets: bool,
+    /// Also restore the data from before the update; later writes are kept in the volumes replaced-*
+    #[arg(long)]
+    with_data: bool,
     /// Reason, for `muster rollout history`
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
@@ -312,25 +317,33 @@ async fn accept_backup(session: &Session, name: &str) -> Result<(), Failure> {
 
 pub(super) async fn rollback(
     session: &Session,
-    RollbackArguments { name, to, with_targets, reason, wait }: RollbackArguments,
+    RollbackArguments { name, to, with_targets, with_data, reason, wait }: RollbackArguments,
 ) -> Result<(), Failure> {
     let tenant = session.client.tenant().await?;
     let resource = ResourceKind::Deployment.resource(&tenant, &name)?;
-    let call = session.change_naming_data(async |validate_only, at_revision| {
+    let send = async |validate_only: bool, at_revision: u64| -> Result<v1::Outcome, Failure> {
         let (resource, request_id) = (resource.clone(), request_id()?);
         let request = v1::RollbackDeploymentRequest {
             resource,
             generation: to,
             with_targets,
+            with_data,
             if_revision: None,
             at_revision,
             reason: reason.clone().unwrap_or_default(),
             validate_only,
             request_id,
         };
-        session.client.change(rpc::deployments::Rollback, request).await
-    });
-    let answer = call.await;
+        let outcome = session.client.change(rpc::deployments::Rollback, request).await?;
+        if with_data && validate_only {
+            data_plan::show(session, &outcome)?;
+        }
+        Ok(outcome)
+    };
+    if with_data && session.printer.is_structured() && !session.dry_run {
+        send(true, 0).await?;
+    }
+    let answer = session.change_naming_data(send).await;
     let revision = answer.as_ref().map_or(0, |outcome| outcome.revision);
     let is_done = answer.is_ok() && !session.dry_run && !session.printer.is_structured();
     let result = answer.as_ref().ok().and_then(|outcome| outcome.rollback.clone());

@@ -106,6 +106,8 @@ pub(super) fn show(session: &Session, deployment: &Value) -> Result<(), Failure>
     session.printer.one(ResourceKind::Deployment, deployment)?;
     absent(deployment).inspect(|text| session.printer.say(text));
     unfinished(deployment).inspect(|text| session.printer.say(text));
+    let warning = deployment["progress"]["data_warning"].as_str();
+    warning.inspect(|text| session.printer.say(&format!("warning: {}", render::visible(text))));
     Ok(())
 }
 

@@ -42,7 +42,7 @@ const WIDE: [Column; 5] = [
     column("REPOSITORY", |row| word(&row["newest"]["repository"])),
 ];
 
-const HISTORY: [Column; 7] = [
+const HISTORY: [Column; 8] = [
     column("BACKUP", |row| word(&row["id"])),
     column("TIME", |row| word(&row["time"]).chars().take(19).chain(['Z']).collect()),
     column("AGE", |row| age(&row["time"])),
@@ -50,6 +50,9 @@ const HISTORY: [Column; 7] = [
     column("SIZE", |row| size(&row["size_bytes"])),
     column("MODE", |row| word(&row["mode"])),
     column("VERSION", |row| word(&row["version"])),
+    column("PLACE", |row| {
+        if row["before_update"] == true { "host, before update" } else { "repository" }.to_owned()
+    }),
 ];
 
 /// Verbs of `muster backup`.
@@ -127,6 +130,9 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 }
                 history => history?,
             };
+            if let Some(reason) = &history.warning {
+                say(&format!("warning: this lists only the copies on hosts: {}", visible(reason)));
+            }
             let rows = history.backups.iter().map(|backup| session.client.json(backup));
             show(session, &HISTORY, &rows.collect::<Result<Vec<_>, _>>()?, |row| word(&row["id"]))
         }

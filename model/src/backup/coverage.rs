@@ -22,7 +22,7 @@ impl fmt::Display for Unprotected {
 }
 
 impl Unprotected {
-    fn host_paths<'a>(
+    pub(super) fn host_paths<'a>(
         deployment: &'a Name,
         application: &'a Name,
         workload: &'a Workload,

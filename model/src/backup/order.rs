@@ -1,6 +1,6 @@
 //! Finds the hosts that have data to back up, and builds their orders.
 
-use super::{BackupKey, BackupMethod, BackupPolicy, DumpFiles, Retention};
+use super::{BackupKey, BackupMethod, BackupPolicy, DumpFiles, Retention, UpdateTerms};
 use crate::{
     Added, BackupCause, Component, Facts, HostState, LEVEL_V0_17, Meta, Name, RepositoryAddress,
     Revision, Schedule, Slot, State, StoredVolume, Timestamp, Version, VolumeId, VolumeKey,
@@ -50,6 +50,8 @@ pub struct BackupOrder {
     pub format: Added<1721, u32>,
     /// Whether control knows a backup in the repository, so that it must not be created again.
     pub has_backups: Added<1722, bool>,
+    /// The terms for copies before updates; `None` without the deployment, and below feature level 17.
+    pub update: Added<1750, Option<UpdateTerms>>,
 }
 
 /// Data on a host that a policy names.
@@ -272,6 +274,7 @@ impl State {
             repository,
             format: if is_new { BackupPolicy::TAR.max(*policy.format) } else { 0 }.into(),
             has_backups: has_backups.into(),
+            update: self.update_terms(key, policy).into(),
             password: policy.password.clone(),
             credentials: policy.credentials.clone(),
             login_keys: self.backup_login_keys(&key.tenant, policy).unwrap_or_default(),

@@ -1,6 +1,6 @@
 //! The fields of a backup policy, and their rules.
 
-use super::BackupMode;
+use super::{BackupMode, BeforeUpdate};
 use crate::{
     Added, Meta, Name, ObjectKind, ObjectSpec, Rejection, RepositoryAddress, RepositoryKind,
     Schedule, State,
@@ -32,6 +32,8 @@ pub struct BackupPolicy {
     /// [`Self::TAR`] or [`Self::FOLDERS`]. A stored 0 means tar files. In a command, 0 keeps the stored value, and gives
     /// a new policy folders.
     pub format: Added<1715, u32>,
+    /// Whether hosts copy the data before an update.
+    pub before_update: Added<1753, BeforeUpdate>,
 }
 
 /// The way in which the data of a deployment is read. Variants are appended only.

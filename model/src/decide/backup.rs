@@ -3,7 +3,8 @@
 use super::{Decided, Decision, check, check::CheckResult, done};
 use crate::{
     Backup, BackupCause, BackupCommand, BackupFailure, BackupKey, BackupPolicy, BackupRecord,
-    BackupReport, Event, LEVEL_V0_17, Name, ObjectSpec, Rejection, Secret,
+    BackupReport, CopyEventKind, Event, LEVEL_V0_17, Name, ObjectSpec, Rejection, Secret,
+    UpdateCopies, VolumeId,
     limits::{BACKUP_POLICIES_MAX, HOST_VOLUMES_MAX, PATH_MAX_BYTES, TEXT_MAX_BYTES},
     rejection::Code,
 };
@@ -26,14 +27,28 @@ fn orphans(message: String, key: &BackupKey) -> Rejection {
 fn is_bounded(report: &BackupReport) -> bool {
     let is_short = |text: &String| text.len() <= TEXT_MAX_BYTES;
     let is_brief = |failure: &BackupFailure| is_short(&failure.detail);
+    let is_volume = |id: &VolumeId| id.to_string().len() <= 2 * PATH_MAX_BYTES;
     let is_valid = |backup: &Backup| {
         Backup::is_id(&backup.id)
             && [&backup.copy, &backup.version, &backup.repository].into_iter().all(is_short)
             && backup.omission.iter().all(is_brief)
             && backup.volumes.len() <= HOST_VOLUMES_MAX
-            && backup.volumes.iter().all(|own| own.id.to_string().len() <= 2 * PATH_MAX_BYTES)
+            && backup.volumes.iter().all(|own| is_volume(&own.id))
     };
+    let UpdateCopies { copies, event } = &*report.update;
     report.newest.iter().all(is_valid)
+        && copies.len() <= UpdateCopies::MAX
+        && copies.iter().all(|copy| {
+            Backup::is_id(&copy.id)
+                && copy.volumes.len() <= HOST_VOLUMES_MAX
+                && copy.volumes.iter().all(is_volume)
+        })
+        && event.iter().all(|event| match &event.kind {
+            CopyEventKind::Skipped(failure)
+            | CopyEventKind::Blocked(failure)
+            | CopyEventKind::NotReturned(failure) => is_brief(failure),
+            CopyEventKind::Returned(_) => true,
+        })
         && report.failure.iter().chain(&*report.damage).all(is_brief)
         && report
             .verification
@@ -209,6 +224,11 @@ impl Decision<'_> {
                 record = BackupRecord::default();
             }
         }
+        if record.update.returned() > before.update.returned() {
+            // The host has restored a copy by itself, so the migrations since then are undone.
+            let all = self.state.volumes_to_back_up(key).map(|(volume, _)| volume.clone());
+            Vec::from_iter(all).iter().for_each(|volume| self.data_replaced(volume));
+        }
         let changed = record != before;
         if changed {
             let record = (record != BackupRecord::default()).then(|| Box::new(record));
@@ -275,6 +295,7 @@ impl Decision<'_> {
             record.newest = Some(Backup { time: backup.time.min(now), ..backup.clone() });
             record.password = Some(target.policy.password.clone());
         }
+        record.update.0.clone_from(&report.update.0);
         record.ran = record.ran.max(report.ran.min(record.run));
         record.failure = match (record.failure.take(), &report.failure) {
             (_, None) => None,

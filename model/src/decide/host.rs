@@ -42,22 +42,6 @@ impl Decision<'_> {
         done(resource, true)
     }
 
-    pub(super) fn cordon_host(
-        &mut self,
-        tenant: &Name,
-        host: &Name,
-        cordoned: bool,
-        drain: bool,
-    ) -> Decided {
-        let row = self.need_host(tenant, host)?;
-        let changed = (row.cordoned, *row.draining) != (cordoned, drain);
-        if changed {
-            let (tenant, host, drain) = (tenant.clone(), host.clone(), drain.into());
-            self.emit(Event::HostCordoned { tenant, host, cordoned, drain });
-        }
-        done(resource(tenant, host), changed)
-    }
-
     pub(super) fn declare_host_lost(&mut self, tenant: &Name, host: &Name, lost: bool) -> Decided {
         let row = self.need_host(tenant, host)?;
         let changed = row.declared_lost != lost;

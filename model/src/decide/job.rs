@@ -138,6 +138,10 @@ impl Decision<'_> {
                 .reject(format!("host {} is not drained of job {key}", copy.host))
                 .at("assignment"));
         }
+        if crate::MovedGroup::of(&self.state, key, &copy.host).is_some() {
+            let message = format!("job {key} moves only together with its data");
+            return Err(Code::NotEvictable.reject(message).at("assignment"));
+        }
         let group = Group::of(&self.state, key, &job.workload);
         let runs = matches!(job_health(&self.state, &key.tenant, job), JobHealth::Running(_));
         let counted = match &group {

@@ -126,6 +126,10 @@ fn volume_owner(command: &VolumeCommand) -> (Owner<'_>, &'static str) {
         | VolumeCommand::ReportData(crate::DataReport { tenant, host, .. }) => {
             (Owner::Agent(tenant, host), "volumes")
         }
+        VolumeCommand::Move(crate::MoveCommand::Advance { .. }) => (Owner::Control, "host.moves"),
+        VolumeCommand::Move(crate::MoveCommand::Report { tenant, host, .. }) => {
+            (Owner::Agent(tenant, host), "host.moves")
+        }
         VolumeCommand::Restore(own) if matches!(**own, crate::RestoreCommand::Adopt { .. }) => {
             (Owner::Control, "host.agent_key")
         }

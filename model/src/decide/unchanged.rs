@@ -72,7 +72,8 @@ impl Decision<'_> {
             let members =
                 state.cluster(tenant, cluster).into_iter().flat_map(|row| &row.spec.members);
             let changed = members.filter_map(|name| state.host(tenant, name)).find(|row| {
-                row.meta.changed_by_user() > since || (row.cordoned && row.meta.revision > since)
+                row.meta.changed_by_user() > since
+                    || (row.cordoned && row.moves.is_empty() && row.meta.revision > since)
             });
             if let Some(row) = changed {
                 let meta = Meta { user_revision: row.meta.revision.into(), ..row.meta.clone() };

@@ -1,12 +1,14 @@
 //! Volumes: rows for the volumes that jobs get, reports of agents, imports and deletions.
 
 mod loss;
+pub(super) mod moves;
 mod replace;
 mod restore;
 mod restore_end;
 mod restore_source;
 mod restore_undo;
 mod restored;
+mod update_copy;
 
 use super::{Decided, Decision, done, package::in_use};
 use crate::{
@@ -32,6 +34,7 @@ impl Decision<'_> {
             VolumeCommand::ImportedArchive(key, digest) => self.volume_imported(key, Some(*digest)),
             VolumeCommand::Exported(key, digest) => self.volume_exported(key, *digest),
             VolumeCommand::Restore(command) => self.restore_command(command),
+            VolumeCommand::Move(command) => self.move_command(command),
             VolumeCommand::Choose(key) => self.choose_volume(key),
             VolumeCommand::Backup(key, command) => self.backup_command(key, command),
             VolumeCommand::AcceptLoss(key) => self.accept_loss(key),

@@ -94,7 +94,14 @@ impl State {
                 }
             }
         }
+        images.extend(self.moves_of(tenant, host).flat_map(|own| self.images_to_move(own, host)));
         images
+    }
+
+    /// The images that a host needs for the jobs of a move.
+    pub fn images_to_move(&self, own: &crate::DataMove, host: &Name) -> BTreeSet<Digest> {
+        let jobs = own.jobs.iter().filter(|_| own.to == *host).filter_map(|key| self.jobs.get(key));
+        jobs.flat_map(|job| images_of(&job.workload)).collect()
     }
 
     /// The host of a cluster that has no other, and so gets each application that an update adds.

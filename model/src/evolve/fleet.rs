@@ -315,6 +315,8 @@ fn new_host(meta: Meta) -> Host {
         succession: Default::default(),
         newer_jobs: Default::default(),
         waited_ms: Default::default(),
+        sends_data: Default::default(),
+        moves: Default::default(),
     }
 }
 

@@ -248,6 +248,26 @@ impl StateWriter<'_> {
         });
     }
 
+    pub(super) fn job_data_moved(&mut self, key: &JobKey, host: &Name) {
+        self.change_job(key, |job| job.data_on = Some(host.clone()));
+    }
+
+    pub(super) fn replace_move(
+        &mut self,
+        tenant: &Name,
+        hosts: [&Name; 2],
+        id: crate::Revision,
+        next: Option<&Arc<crate::DataMove>>,
+    ) {
+        for host in hosts {
+            self.change_host(tenant, host, |row| {
+                row.moves.0.retain(|own| own.id != id);
+                row.moves.0.extend(next.cloned());
+                row.moves.0.sort_by_key(|own| own.id);
+            });
+        }
+    }
+
     pub(super) fn job_assigned(&mut self, key: &JobKey, host: &Name) {
         let (revision, now) = (self.context.revision, self.context.time);
         let host = self.state.shared_host(&key.tenant, host);

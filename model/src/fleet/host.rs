@@ -266,6 +266,10 @@ pub struct Host {
     pub succession: Added<1685, Option<Box<crate::Succession>>>,
     /// Its jobs whose orders a restore of the control plane has lost, by key.
     pub newer_jobs: Added<1659, Vec<crate::NewerJob>>,
+    /// Whether its drain takes the volumes along.
+    pub sends_data: Added<1727, bool>,
+    /// The moves of volumes from and to it, oldest first.
+    pub moves: Added<1728, Vec<std::sync::Arc<crate::DataMove>>>,
 }
 
 impl Host {

@@ -76,6 +76,12 @@ impl<'a> Group<'a> {
         (!others.is_empty()).then_some(Self { state, key, workload, name, others })
     }
 
+    /// Like [`Self::of`], also for a job that is alone or only shares volumes.
+    pub(crate) fn around(state: &'a State, key: &'a JobKey, workload: &'a Workload) -> Self {
+        let (name, others) = (key.application.clone(), sharing_jobs(state, key, workload));
+        Self { state, key, workload, name, others }
+    }
+
     /// Its name.
     pub fn name(&self) -> &Name {
         &self.name

@@ -131,12 +131,18 @@ fn restore_of<'a>(
     }
 }
 
+/// The move that must not have a writer beside its jobs.
+fn move_of<'a>(state: &'a State, work: &'a TaskWork) -> Option<&'a crate::DataMove> {
+    state.moves_of_volumes(&work.job, &work.workload).find(|own| own.step >= crate::MoveStep::Clear)
+}
+
 /// Whether a host may keep a schedule. Being out of contact does not matter.
 pub(crate) fn may_keep(state: &State, key: &TaskKey, work: &TaskWork, host: &Name) -> bool {
     let is_drained = state.host(&key.tenant, host).is_some_and(|row| *row.draining);
     let doubt = data_doubt(state, &work.job, &work.workload);
     is_able(state, work, host).is_ok()
         && restore_of(state, key, work, Some(host)).is_none()
+        && move_of(state, work).is_none()
         && doubt.is_none_or(|doubt| work.schedule.is_some() && !doubt.is_certain())
         && pinned(state, key, work).is_ok_and(|pinned| pinned.is_none_or(|pinned| pinned == *host))
         && !(is_drained && choose(state, key, work).is_ok_and(|other| other != *host))
@@ -146,6 +152,9 @@ pub(crate) fn may_keep(state: &State, key: &TaskKey, work: &TaskWork, host: &Nam
 pub(crate) fn choose(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Name, WaitReason> {
     if let Some(set) = restore_of(state, key, work, None) {
         return Err(state.restore_text(&set).into());
+    }
+    if let Some(own) = move_of(state, work) {
+        return Err(format!("its volumes are moving to host {}", own.to).into());
     }
     if let Some(doubt) = data_doubt(state, &work.job, &work.workload) {
         return Err(doubt.to_string().into());

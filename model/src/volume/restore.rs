@@ -68,6 +68,8 @@ pub struct RestoreOptions {
     pub uses_dump: bool,
     /// In place of a backup, the data that the restore of this revision has set aside.
     pub kept: Option<Revision>,
+    /// Whether the source is a copy from before an update, which only its host has.
+    pub is_local: Added<1755, bool>,
 }
 
 /// The fields of a volume's row that a restore changes before it has succeeded.
@@ -184,6 +186,11 @@ pub enum RestoreCommand {
         /// When its certificate was issued.
         issued_at: Timestamp,
     },
+    /// Restore copies from before an update, on clusters that get the deployment's present spec at once.
+    ReturnCopies(
+        #[serde(serialize_with = "crate::common::added::added_value::<17, _, _>")]
+        crate::ReturnCopies,
+    ),
 }
 
 impl StoredVolume {

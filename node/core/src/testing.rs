@@ -112,7 +112,7 @@ impl TestContext {
     /// Registers a machine as the host that its certificate names.
     pub async fn join(&self, papers: &CertificateBundle) {
         let Principal::Agent { tenant, host } = papers.identity().principal.clone() else { return };
-        let (id, secret_hash) = (name(&format!("machine-of-{tenant}")), "0".repeat(64));
+        let (id, secret_hash) = (name(&format!("machine-of-{tenant}-{host}")), "0".repeat(64));
         let (kind, uses) = (TokenKind::Agent { rules: Default::default(), tenant }, 1);
         let expires_at = self.context.clock.now().plus_ms(60_000);
         let (token, hash) = (id.clone(), secret_hash.clone());

@@ -25,6 +25,7 @@ mod rows;
 mod summary;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod update_copies;
 mod usage;
 pub mod verdict;
 mod versions;

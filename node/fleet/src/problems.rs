@@ -9,12 +9,14 @@ mod labels;
 mod last_reports;
 mod log_sinks;
 mod losses;
+mod moves;
 mod newer;
 mod notifiers;
 mod restores;
 mod routes;
 pub(crate) mod scope;
 mod sources;
+mod update_copies;
 mod work;
 
 pub(crate) use causes::CaseNames;
@@ -130,6 +132,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_rollout(row));
             all.extend(self.of_migrations(row));
             all.extend(self.of_waiting_update(row));
+            all.extend(self.of_update_copies(row));
         }
         all.extend(self.of_losses(only));
         all.extend(self.of_backups(only));
@@ -139,6 +142,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_lost_clusters());
             all.extend(self.of_lost_leases());
             all.extend(self.of_hosts());
+            all.extend(self.of_moves());
             all.extend(self.of_flapping_hosts());
             all.extend(self.of_overcommitted_hosts());
             all.extend(self.of_unapproved_hosts());

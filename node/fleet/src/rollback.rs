@@ -1,5 +1,6 @@
 //! The return to an earlier spec of a deployment: its target, and its effect on the clusters.
 
+mod data;
 mod effect;
 mod target;
 
@@ -39,6 +40,8 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
                 .split_once('/')
                 .is_none_or(|(_, application)| application == "*" || has(application))
     });
+    let plan = asked.with_data.then(|| data::DataPlan::of(state, &tenant, found, target.spec));
+    let restore = plan.map(|plan| plan.command(&tenant, &name)).transpose()?;
     let has_guard = state.globals.feature_level >= model::LEVEL_V0_17;
     let draft = model::Draft {
         name,
@@ -52,7 +55,13 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
     if !continues {
         convert::command::add_now(&mut command, state);
     }
-    Ok(convert::command::at_revision(command, asked.at_revision))
+    Ok(match (restore, asked.at_revision) {
+        (None, since) => convert::command::at_revision(command, since),
+        (Some(restore), 0) => Command::Batch(vec![command, restore]),
+        (Some(restore), since) => {
+            Command::BatchSince { since: Revision(since), commands: vec![command, restore] }
+        }
+    })
 }
 
 /// Warns that a restore of volumes ends a fallback: it removes the jobs from their host, which then forgets their last

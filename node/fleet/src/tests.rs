@@ -227,6 +227,7 @@ fn a_drain_is_rejected_if_a_deployment_has_changed_since_its_plan() {
         host: name("h01"),
         cordoned: true,
         drain: true.into(),
+        without_data: false.into(),
     };
     let planned = api::convert::command::at_revision(drain.clone(), fleet.state.globals.revision.0);
     fleet.user(shop("two"));

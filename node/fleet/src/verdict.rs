@@ -13,8 +13,8 @@ use api::{
     wording::{for_people, shown_status},
 };
 use model::{
-    Deployment, DeploymentState, Name, RolloutPhase, RolloutProgress, RolloutStep, Timestamp,
-    rollout_step, without_retry_note,
+    Contact, Deployment, DeploymentState, Name, RolloutPhase, RolloutProgress, RolloutStep,
+    Timestamp, rollout_step, without_retry_note,
 };
 
 fn verdict(state: VerdictState, reason: Reason, text: String) -> Verdict {
@@ -44,10 +44,34 @@ impl FleetView<'_> {
             _ => replaced::verdict(self, row, change),
         };
         let is_update = matches!(change.goal(), WaitGoal::Unspecified | WaitGoal::Update);
-        let verdict = own.or_else(|| Some(self.of_newest_change(row, &progress, is_update)));
+        let of_data = self.of_returning_data(row).filter(|_| is_update && own.is_none());
+        progress.done &= of_data.is_none();
+        progress.data_warning = self.data_warning(row);
+        let verdict =
+            own.or(of_data).or_else(|| Some(self.of_newest_change(row, &progress, is_update)));
         // Clients of 0.16 know no verdict, and must not take the rollback for their update.
         let done = progress.done && !(is_update && row.undone_failure().is_some());
         v1::DeploymentProgress { verdict, done, ..progress }
+    }
+
+    /// The verdict while the data of a rollback is not back. The earlier version may well run on the other data.
+    fn of_returning_data(self, row: &Deployment) -> Option<Verdict> {
+        let mut all = self.state.restores_of(self.tenant, Some(&row.meta.name));
+        all.retain(|set| {
+            let host = self.state.host(self.tenant, &set.key.host);
+            let is_here =
+                host.is_some_and(|host| matches!(host.contact, Contact::Connected { .. }));
+            *set.restore.source.options.is_local
+                && set.restore.id >= *row.note.revision
+                && (is_here || set.restore.failure.is_some())
+        });
+        let failed = all.iter().find(|set| set.restore.failure.is_some());
+        let text = self.state.restore_text(failed.or(all.first())?);
+        let verdict = match failed {
+            Some(_) => verdict(Failed, Reason::JobFailed, text),
+            None => verdict(Working, Reason::Waiting, text),
+        };
+        row.meta.deletion.is_none().then_some(verdict)
     }
 
     /// `is_update` says whether the caller needs the version that was last asked for.

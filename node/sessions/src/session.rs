@@ -11,6 +11,7 @@ mod confirm;
 mod last_lines;
 mod lease;
 mod log_sinks;
+mod moves;
 mod orders;
 mod propose;
 mod restores;
@@ -100,9 +101,8 @@ pub(crate) struct Session {
     was_asked_for_data: bool,
     kept_sent: orders::Kept,
     volumes: volumes::ReportedVolumes,
-    /// The orders for restores last sent to the agent.
-    restores_sent: Vec<v1::RestoreOrder>,
-    restores: restores::ReportedRestores,
+    restores: restores::SessionRestores,
+    moves: moves::SessionMoves,
     backups: backups::SessionBackups,
     routing: routing::SentTable,
     /// The orders for tasks last sent to the agent.
@@ -167,8 +167,8 @@ impl Session {
             was_asked_for_data: false,
             kept_sent: Default::default(),
             volumes: volumes::ReportedVolumes::default(),
-            restores_sent: Vec::new(),
-            restores: restores::ReportedRestores::default(),
+            restores: restores::SessionRestores::default(),
+            moves: moves::SessionMoves::default(),
             backups: backups::SessionBackups::default(),
             routing: routing::SentTable::default(),
             tasks_sent: Vec::new(),
@@ -334,7 +334,11 @@ impl Session {
                 self.propose_next();
             }
             agent_message::Message::RestoreReport(report) => {
-                self.restores.add(report);
+                self.restores.reported.add(report);
+                self.propose_next();
+            }
+            agent_message::Message::MoveReport(report) => {
+                self.moves.add(report);
                 self.propose_next();
             }
             agent_message::Message::BackupReport(report) => {

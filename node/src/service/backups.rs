@@ -5,7 +5,7 @@ use super::{
     volumes::{Volumes, end_of_input},
 };
 use api::{
-    convert::rejection,
+    convert::{backup::copy_to_backup, rejection},
     reason::bad_field,
     v1::{self, backups_server::Backups as Service, volume_task::Action},
 };
@@ -23,6 +23,7 @@ use node_core::{
     rows::name_in,
 };
 use node_fleet::FleetView;
+use std::cmp::Reverse;
 use tonic::{Request, Response, Status};
 
 /// Requests that wait for the log at a time. It puts them into one entry.
@@ -84,7 +85,12 @@ impl Service for Backups {
         let call = self.0.0.context.granted_in_tenant(request).await?;
         let (id, mut keys) = (call.request.id.clone(), self.keys(&call, Scope::Targets).await?);
         if !id.is_empty() {
-            keys = vec![self.reader(keys)?];
+            // Only its own host has a copy from before an update.
+            let owner = self.0.0.context.ledger.read(|state| {
+                let has = |record: &model::BackupRecord| record.update.find(&id).is_some();
+                keys.iter().find(|key| state.backups.get(*key).is_some_and(has)).cloned()
+            });
+            keys = vec![owner.map_or_else(|| self.reader(keys), Ok)?];
         }
         self.request(&call, keys, BackupCommand::Verify { id }).await
     }
@@ -99,7 +105,47 @@ impl Service for Backups {
         request: Request<v1::BackupsRequest>,
     ) -> Result<Response<v1::BackupHistory>, Status> {
         let call = self.0.0.context.granted_in_tenant(request).await?;
-        let key = self.reader(self.keys(&call, Scope::Readers).await?)?;
+        let keys = self.keys(&call, Scope::Readers).await?;
+        let is_one_cluster = keys.windows(2).all(|pair| pair[0].cluster == pair[1].cluster);
+        let cluster = keys.first().map(|key| key.cluster.to_string()).unwrap_or_default();
+        let read = |state: &State| is_one_cluster.then(|| update_copies(state, &keys));
+        let mut backups = self.0.0.context.ledger.read(read).unwrap_or_default();
+        let listed = Box::pin(self.read_repository(keys));
+        if backups.is_empty() {
+            let backups = listed.await?;
+            return Ok(Response::new(v1::BackupHistory { backups, cluster, warning: None }));
+        }
+        // The copies are most needed at a site that is cut off from its repository.
+        let left = call.deadline.saturating_duration_since(tokio::time::Instant::now());
+        let warning = match tokio::time::timeout(left * 3 / 4, listed).await {
+            Ok(Ok(stored)) => {
+                backups.extend(stored);
+                None
+            }
+            Ok(Err(status)) => Some(status.message().to_owned()),
+            Err(_) => Some("the repository does not answer".to_owned()),
+        };
+        backups.sort_by_key(|own| Reverse(own.time.map(|time| (time.seconds, time.nanos))));
+        Ok(Response::new(v1::BackupHistory { backups, cluster, warning }))
+    }
+}
+
+/// The copies from before updates that these hosts have reported.
+fn update_copies(state: &State, keys: &[BackupKey]) -> Vec<v1::VolumeBackup> {
+    let mut all = Vec::new();
+    for (key, record) in keys.iter().filter_map(|key| Some((key, state.backups.get(key)?))) {
+        let row = state.deployment(&key.tenant, &key.deployment);
+        all.extend(record.update.copies.iter().map(|copy| {
+            let version = row.map_or("", |row| copy.spec(row).version.as_str());
+            copy_to_backup(copy, key.host.as_str(), version)
+        }));
+    }
+    all
+}
+
+impl Backups {
+    async fn read_repository(&self, keys: Vec<BackupKey>) -> Result<Vec<v1::VolumeBackup>, Status> {
+        let key = self.reader(keys)?;
         let task = v1::VolumeTask {
             action: Action::ListBackups.into(),
             volumes: vec![format!("{}/{}", key.deployment, key.cluster)],
@@ -109,17 +155,12 @@ impl Service for Backups {
         while let Some(message) = output.try_next().await? {
             if let Some(v1::BackupHistory { mut backups, .. }) = message.backup_history {
                 backups.truncate(HISTORY_MAX);
-                return Ok(Response::new(v1::BackupHistory {
-                    backups,
-                    cluster: key.cluster.to_string(),
-                }));
+                return Ok(backups);
             }
         }
         Err(api::status::host_not_connected())
     }
-}
 
-impl Backups {
     /// The keys that a request names.
     async fn keys(&self, call: &Call, scope: Scope) -> Result<Vec<BackupKey>, Status> {
         let (resources, asked) = (&self.0.0, &call.request);

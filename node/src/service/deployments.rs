@@ -180,6 +180,8 @@ impl Service for Deployments {
         let mut outcome = self.0.changed(&call, command, options).await?.into_inner();
         let Ok((tenant, name)) = named else { return Ok(Response::new(outcome)) };
         let revision = before.globals.revision.0;
+        // With data it is a batch, whose answer names no resource.
+        outcome.resource = format!("tenants/{tenant}/deployments/{name}");
         outcome.warnings = required::of_rollback(&before, &after, (&tenant, &name));
         outcome.warnings.extend(crate::changes::drift::warning(&before, &call.request.resource));
         // A repeated request gets its first answer, and the state has its effect already.

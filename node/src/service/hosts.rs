@@ -154,12 +154,27 @@ impl Service for Hosts {
         request: Request<v1::CordonHostRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        let command = convert::command::cordon(&call.request)
-            .map(|command| convert::command::at_revision(command, call.request.at_revision));
-        let v1::CordonHostRequest { validate_only, request_id, .. } = &call.request;
-        self.0
-            .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
-            .await
+        let mut asked = call.request.clone();
+        // An earlier level rejects the field, and leaves the data anyway.
+        let level = self.0.context.ledger.read(|state| state.globals.feature_level);
+        asked.without_data &= level >= model::LEVEL_V0_17;
+        let command = convert::command::cordon(&asked);
+        let guarded = command
+            .clone()
+            .map(|command| convert::command::at_revision(command, asked.at_revision));
+        let options =
+            WriteOptions { validate_only: asked.validate_only, request_id: &asked.request_id };
+        // Afterwards the first volumes may have moved already.
+        let warnings = match &command {
+            Ok(command) if !call.request.without_data => {
+                let volumes = super::volumes::Volumes(self.0.clone(), self.1.clone());
+                Box::pin(volumes.warnings_of_drain(command)).await
+            }
+            _ => Vec::new(),
+        };
+        let mut response = self.0.changed(&call, guarded, options).await?;
+        response.get_mut().warnings.extend(warnings);
+        Ok(response)
     }
 
     async fn declare_lost(

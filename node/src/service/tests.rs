@@ -276,6 +276,7 @@ async fn tenant_watch_shows_only_that_tenant() {
         host: name("h1"),
         cordoned: true,
         drain: Default::default(),
+        without_data: false.into(),
     })
     .await;
     let second = events.message().await.unwrap().unwrap();

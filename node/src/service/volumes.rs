@@ -1,6 +1,7 @@
 //! Lists and deletes volumes, and streams their files between operators and agents.
 
 mod docker;
+mod moves;
 mod restore;
 mod transfer;
 
@@ -42,6 +43,7 @@ pub(crate) struct Volumes(pub(crate) ResourceApi, pub(crate) Sessions);
 #[tonic::async_trait]
 impl Service for Volumes {
     type DownloadStream = BoxStream<'static, Result<v1::VolumeChunk, Status>>;
+    type FetchMoveStream = Self::DownloadStream;
     type ImportDockerStream = docker::Progress;
 
     async fn list(
@@ -149,6 +151,14 @@ impl Service for Volumes {
     ) -> Result<Response<v1::Outcome>, Status> {
         let (call, further) = self.0.context.granted_by_first(request).await?;
         self.import(call, further).await.map(Response::new)
+    }
+
+    async fn fetch_move(
+        &self,
+        request: Request<Streaming<v1::MoveRequest>>,
+    ) -> Result<Response<Self::FetchMoveStream>, Status> {
+        let (call, further) = self.0.context.granted_by_first(request).await?;
+        self.relay_move(call, further).await.map(Response::new)
     }
 
     async fn import_docker(

@@ -6,6 +6,8 @@
 #[macro_use]
 mod requests;
 
+mod moves;
+
 use crate::tests::node::TestNode;
 use api::{
     access::{AccessRule, CallerKind, RequiredScope, TABLE},
@@ -176,6 +178,7 @@ fn has_no_other_end(path: &str) -> bool {
         "Backups/Verify",
         "Volumes/AcceptLoss",
         "Volumes/D",
+        "Volumes/F",
         "Volumes/I",
         "Volumes/R",
         "Volumes/U",

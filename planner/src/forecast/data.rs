@@ -1,6 +1,6 @@
 //! The data that jobs lose sight of by a change.
 //!
-//! Data never follows a job. A job loses sight of it when the job leaves its host, no longer mounts a volume or is
+//! Data follows a job only in a drain. A job loses sight of it when the job leaves its host otherwise, no longer mounts a volume or is
 //! removed, and when the volume is deleted. A job that an operator stops keeps its data.
 
 use model::{
@@ -202,7 +202,7 @@ impl<'a> Losses<'a> {
                 state.cluster_of(tenant, host) != Some(cluster),
                 state.cluster(tenant, cluster).is_none_or(|row| row.meta.deletion.is_some()),
                 row.is_none_or(|row| row.meta.deletion.is_some()),
-                row.is_some_and(|row| *row.draining),
+                row.is_some_and(|row| *row.draining && !row.drains_with_data()),
                 row.is_some_and(|row| row.declared_lost),
             ]
         };

@@ -86,10 +86,14 @@ pub(super) fn text(
 
 /// The reason why the job's data cannot be used now.
 fn of_data(state: &State, key: &JobKey, job: &Job) -> Option<String> {
-    let Some(set) = state.restore_obstacle(key, &job.workload, None) else {
+    let of_move = || {
+        let own = state.moves_of_volumes(key, &job.workload).next()?;
+        Some(state.move_status(&key.tenant, own).text)
+    };
+    let restore = state.restore_obstacle(key, &job.workload, None);
+    let Some(mut text) = restore.map(|set| state.restore_text(&set)).or_else(of_move) else {
         return data_doubt(state, key, &job.workload).map(|doubt| doubt.to_string());
     };
-    let mut text = state.restore_text(&set);
     text.truncate(text.floor_char_boundary(model::limits::TEXT_MAX_BYTES));
     Some(text)
 }

@@ -298,6 +298,7 @@ impl TestState {
                     host,
                     cordoned,
                     drain: false.into(),
+                    without_data: false.into(),
                 });
             }
             TestEvent::DeclareLost { host, lost } => {

@@ -97,7 +97,13 @@ fn label(test: &mut TestState, number: u8, has_camera: bool) {
 
 fn drain(test: &mut TestState, number: u8) {
     let host = host(number);
-    test.must(Command::CordonHost { tenant: tenant(), host, cordoned: true, drain: true.into() });
+    test.must(Command::CordonHost {
+        tenant: tenant(),
+        host,
+        cordoned: true,
+        drain: true.into(),
+        without_data: false.into(),
+    });
 }
 
 fn with_groups() -> TestState {

@@ -124,7 +124,13 @@ fn drain_moves_one_pair_at_a_time() {
     let mut test = site(&[0, 2]);
     deploy(&mut test, 2);
     let host = name("edge-0");
-    test.must(Command::CordonHost { tenant: tenant(), host, cordoned: true, drain: true.into() });
+    test.must(Command::CordonHost {
+        tenant: tenant(),
+        host,
+        cordoned: true,
+        drain: true.into(),
+        without_data: false.into(),
+    });
     let plan = plan_cluster(&test.state, &tenant(), &name("north"));
     let [Command::MoveJobs { items }] = &plan.commands[..] else { panic!("{plan:?}") };
     assert_eq!(items.len(), 1);
@@ -205,7 +211,13 @@ fn drain_moves_one_pair_at_a_time_although_its_sidecars_fail() {
     let (items, first) = (Vec::from_iter(failed), test.state.next_report(&tenant(), &host));
     assert!(items.len() > 1);
     test.must(Command::ReportJobs { tenant: tenant(), host: host.clone(), first, items });
-    test.must(Command::CordonHost { tenant: tenant(), host, cordoned: true, drain: true.into() });
+    test.must(Command::CordonHost {
+        tenant: tenant(),
+        host,
+        cordoned: true,
+        drain: true.into(),
+        without_data: false.into(),
+    });
     let plan = plan_cluster(&test.state, &tenant(), &name("north"));
     let [Command::MoveJobs { items }] = &plan.commands[..] else { panic!("{plan:?}") };
     assert_eq!(items.len(), 1);

@@ -75,6 +75,12 @@ const BACKUPS: SearchLevel = SearchLevel::Full {
     seconds: 120,
     faults: FaultKinds { backups: true, ..FaultKinds::NONE },
 };
+/// Hosts with volumes are drained, and fail at the steps of the moves.
+const MOVES: SearchLevel = SearchLevel::Full {
+    hosts: 1,
+    seconds: 120,
+    faults: FaultKinds { moves: true, ..FaultKinds::NONE },
+};
 
 const fn row(bug: PlantedBug, level: SearchLevel, why: &'static str) -> BugEntry {
     BugEntry { bug, level, why }
@@ -123,6 +129,7 @@ pub const CATALOGUE: &[BugEntry] = {
             BACKUPS,
             "the job of a replaced machine starts on the empty new one",
         ),
+        row(HandOverUnplaced, MOVES, "the jobs start on the new host without their last writes"),
         row(NeverEvict, MODEL, "some hosts never come back: their jobs have to go on elsewhere"),
         row(SkipOrderFence, MODEL, "nodes lag, and messages overtake each other"),
         row(ForgetFence, MODEL, "memories are written anew, and agents start again"),
@@ -139,6 +146,7 @@ pub const CATALOGUE: &[BugEntry] = {
             "guards are killed, and their host goes on reporting that the jobs run",
         ),
         row(ReportUnfinishedBackup, BACKUPS, "the repository fails, and the state shows a backup"),
+        row(ForgetSeal, MOVES, "the old host restarts while its data is handed over"),
         row(AckBeforeSync, FULL, "answers about log entries are compared with the disk"),
         row(ForgetVote, FULL, "every vote of a node is compared with its disk"),
         row(TruncateTooLittle, FULL, "leaders change with entries that no majority has"),

@@ -2,20 +2,27 @@
 //!
 //! Their agents back up and restore with the product's code, on simulated `volumes` and a simulated `repository`. The
 //! `operator` replaces machines, restores and accepts losses. `oracle::data` judges the writes, and `drill` ends the run
-//! with the death and the replacement of every machine that has data.
+//! with the death and the replacement of every machine that has data. With `--faults moves`, `drains` and `mover` use the
+//! same hosts instead, and with `--faults updates`, `updates` and `update_copies` do.
 
 mod archives;
 mod control_plane;
+mod drains;
 mod drill;
 mod faults;
+mod mover;
 mod operator;
 mod repository;
 mod sites;
+mod update_copies;
+mod updates;
 mod volumes;
 
 pub(super) use volumes::VolumeDisk;
 
-use super::{control::ControlMachine, recorder::Recorder, simulation::FullSimulation};
+use super::{
+    control::ControlMachine, recorder::Recorder, settings::FullSettings, simulation::FullSimulation,
+};
 use crate::{oracle::BackupOracle, rng::Rng};
 use consensus::Ledger as _;
 use model::{Digest, State};
@@ -44,6 +51,7 @@ pub(super) enum Standing {
 #[derive(Clone)]
 pub(super) struct BackupWorld {
     recorder: Recorder,
+    has_updates: bool,
     inner: Arc<Mutex<Shared>>,
 }
 
@@ -54,14 +62,19 @@ struct Shared {
     control: control_plane::ControlBackup,
     /// The number of the last copy that was created.
     origins: u64,
+    movers: mover::Movers,
+    updater: updates::Updater,
+    /// A fault that waits for this step of a move, with its choices.
+    waiting_fault: Option<(model::MoveStep, Rng)>,
 }
 
 impl BackupWorld {
-    pub(super) fn new(seed: u64, recorder: Recorder) -> Self {
-        let (oracle, repository, control) = Default::default();
-        let rng = Rng::new(seed ^ 0x6261_636b);
-        let shared = Shared { rng, oracle, repository, control, origins: 0 };
-        Self { recorder, inner: Arc::new(Mutex::new(shared)) }
+    pub(super) fn new(settings: &FullSettings, recorder: Recorder) -> Self {
+        let (oracle, repository, control, movers, updater, waiting_fault) = Default::default();
+        let rng = Rng::new(settings.seed ^ 0x6261_636b);
+        let shared =
+            Shared { rng, oracle, repository, control, origins: 0, movers, updater, waiting_fault };
+        Self { recorder, has_updates: settings.faults.updates, inner: Arc::new(Mutex::new(shared)) }
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
@@ -91,6 +104,7 @@ impl FullSimulation {
             }
         }
         let state = world.state();
+        self.disturb_move(&world, &state);
         for number in 0..self.edges.len() {
             let Some(volumes) = self.edges[number].volumes.clone() else { continue };
             if volumes.has_lost_power() {
@@ -99,6 +113,7 @@ impl FullSimulation {
                 self.decide_later(away, super::faults::ScheduledAction::AgentBack(number));
             }
             volumes.let_jobs_write();
+            volumes.judge_copies(&state);
             self.follow_key(number, &state).await;
         }
     }

@@ -20,6 +20,7 @@ use agent::{
     drivers::fake::{FakeHost, JobScript},
     host::naming::{is_task, job_id},
     images::FakeImages,
+    moves::VolumeMover,
 };
 use identity::{Peer, Principal, SealingKeys};
 use model::{Clock, Component, DriverKind, HostProfile, Name, Resources, State};
@@ -60,8 +61,10 @@ pub(super) struct EdgeMachine {
     pub(super) at: (Name, Name),
     pub(super) host: FakeHost,
     pub(super) disk: SimulatedDisk,
-    /// Only the hosts of a run with backups have volumes.
+    /// Only the hosts of a run with backups, moves or updates have volumes.
     pub(super) volumes: Option<VolumeDisk>,
+    /// Whether the run has moves.
+    has_moves: bool,
     pub(super) standing: Standing,
     images: FakeImages,
     pub(super) clock: Arc<WallClock>,
@@ -82,7 +85,7 @@ pub(super) fn usual_script() -> JobScript {
     JobScript { stop_ms: 200, start_ms: 50, ..JobScript::default() }
 }
 
-fn profile(has_volumes: bool) -> HostProfile {
+fn profile(has_volumes: bool, has_moves: bool) -> HostProfile {
     let mut profile = HostProfile {
         capacity: Resources { cpu_millis: 1_600, memory_bytes: 4 << 30 },
         drivers: BTreeSet::from([DriverKind::Exec, DriverKind::Wasm]),
@@ -94,6 +97,10 @@ fn profile(has_volumes: bool) -> HostProfile {
         let (kind, name) = (Component::BACKUP.to_owned(), Component::RESTIC.to_owned());
         profile.facts.components.push(Component { kind, name, detail: "0.18.0".to_owned() });
         profile.drivers.insert(DriverKind::Container);
+    }
+    if has_volumes && has_moves {
+        let (kind, name) = (Component::MOVER.to_owned(), "1".to_owned());
+        profile.facts.components.push(Component { kind, name, detail: String::new() });
     }
     profile
 }
@@ -122,6 +129,7 @@ impl EdgeMachine {
             disk_config,
             paused: watch::Sender::new(false),
             volumes: None,
+            has_moves: settings.faults.moves,
             standing: Standing::InService,
             images: FakeImages::default(),
             clock: WallClock::new(common.recorder.began, 0),
@@ -175,8 +183,9 @@ impl EdgeMachine {
         }
         let clock: Arc<dyn Clock> = self.clock.clone();
         let secrets_key = SealingKeys::of(&key_of(self.number)).key(&[]);
-        let has_volumes = self.volumes.is_some();
+        let (has_volumes, has_moves) = (self.volumes.is_some(), self.has_moves);
         let parts = AgentDependencies {
+            mover: self.mover(common, life),
             peers: None,
             backups: self.volumes.as_ref().map(VolumeDisk::backup_parts),
             volumes: self.volumes.clone().map(|volumes| Arc::new(volumes) as _),
@@ -184,7 +193,7 @@ impl EdgeMachine {
             driver: Arc::new(CheckedDriver::new(self, common)),
             images: Arc::new(self.images.clone()),
             control_nodes: servers,
-            profile: Arc::new(move || profile(has_volumes)),
+            profile: Arc::new(move || profile(has_volumes, has_moves)),
             clock,
             tenant: self.at.0.clone(),
             host: self.at.1.clone(),
@@ -216,6 +225,11 @@ impl EdgeMachine {
     /// The addresses of control nodes that the agent knows.
     pub(super) fn known_nodes(&self) -> Vec<String> {
         self.servers.as_ref().map(|servers| servers.known()).unwrap_or_default()
+    }
+
+    fn mover(&self, common: &SimContext, life: u64) -> Option<Arc<dyn VolumeMover>> {
+        let volumes = self.volumes.as_ref().filter(|_| self.has_moves)?;
+        Some(volumes.mover(&self.at.1, &common.net, life))
     }
 
     /// The disk with its fault points.

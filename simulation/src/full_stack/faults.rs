@@ -83,6 +83,8 @@ enum FaultKind {
     SlowSite,
     Outage,
     Data,
+    Drain,
+    Update,
 }
 
 /// Whether a kind is switched on.
@@ -121,6 +123,8 @@ const KINDS: &[(FaultKind, u64, IsOn)] = &[
     (FaultKind::SlowSite, 30, |on| on.slow),
     (FaultKind::Outage, 50, |on| on.alerts),
     (FaultKind::Data, 100, |on| on.backups),
+    (FaultKind::Drain, 100, |on| on.moves),
+    (FaultKind::Update, 100, |on| on.updates),
 ];
 
 impl FaultKind {
@@ -173,8 +177,8 @@ impl FullSimulation {
             // The time limits of alerts run only between faults. The next one meets an alert at any of its stages.
             next += Duration::from_millis(rng.below(90_000));
         }
-        if kind == Some(FaultKind::Data) {
-            // Backups and restores need some time between faults to end.
+        if matches!(kind, Some(FaultKind::Data | FaultKind::Drain | FaultKind::Update)) {
+            // Backups, restores, moves and updates need some time between faults to end.
             next += Duration::from_millis(rng.below(15_000));
         }
         if next < self.faults_until {
@@ -222,6 +226,8 @@ impl FullSimulation {
             }
             FaultKind::Outage => self.begin_outage(rng),
             FaultKind::Data => self.strike_data(rng),
+            FaultKind::Drain => self.strike_moves(rng),
+            FaultKind::Update => self.strike_updates(rng),
             FaultKind::EndAgent => self.end_agent(rng),
             FaultKind::KillGuard => self.kill_some_guard(rng),
             FaultKind::Programs => self.spoil_programs(rng),

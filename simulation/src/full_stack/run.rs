@@ -118,15 +118,24 @@ async fn run_phases(settings: &FullSettings, recorder: &Recorder) -> PointCounts
     if settings.faults.alerts {
         Box::pin(simulation.apply_notifier()).await;
     }
-    if settings.faults.backups {
+    if settings.faults.has_volumes() {
         Box::pin(simulation.found_backups()).await;
+    }
+    if settings.faults.moves {
+        Box::pin(simulation.found_moves()).await;
     }
     match &settings.scenario {
         Some(scenario) => Box::pin(simulation.run_scenario(scenario)).await,
         None => simulation.suffer().await,
     }
-    if !recorder.is_broken() {
+    if !recorder.is_broken() && settings.faults.backups {
         Box::pin(simulation.drill()).await;
+    }
+    if !recorder.is_broken() && settings.faults.moves {
+        Box::pin(simulation.finish_moves()).await;
+    }
+    if !recorder.is_broken() && settings.faults.updates {
+        Box::pin(simulation.finish_updates()).await;
     }
     if !recorder.is_broken() {
         simulation.heal().await;

@@ -70,7 +70,7 @@ impl FullSettings {
     /// upgrade node by node.
     pub(super) fn knows_at_first(&self) -> u32 {
         let older = self.faults.members
-            && !self.faults.backups
+            && !self.faults.has_volumes()
             && Rng::of(self.seed, u64::MAX).permille(300);
         if older {
             model::FEATURE_LEVEL_MAX - 1 - u32::from(self.seed.is_multiple_of(2))

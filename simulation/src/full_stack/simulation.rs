@@ -85,7 +85,7 @@ impl FullSimulation {
         let receiver =
             settings.faults.alerts.then(|| Receiver::new(settings.seed, recorder.clone()));
         let backups =
-            settings.faults.backups.then(|| BackupWorld::new(settings.seed, recorder.clone()));
+            settings.faults.has_volumes().then(|| BackupWorld::new(settings, recorder.clone()));
         let common = SimContext {
             net,
             recorder,

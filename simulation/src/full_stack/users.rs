@@ -313,6 +313,7 @@ impl Users {
                     host,
                     cordoned: rng.permille(300),
                     drain: Default::default(),
+                    without_data: false.into(),
                 }
             }
             13 => {

@@ -255,6 +255,8 @@ impl ModelSimulation {
                 busy: &agent.busy,
                 images: &agent.images,
                 data: &agent.data,
+                suspended: &BTreeMap::new(),
+                copy_rules: &BTreeMap::new(),
                 lease,
                 now_boot_ms,
                 tuning: &tuning,

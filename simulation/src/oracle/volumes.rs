@@ -39,6 +39,7 @@ pub(super) fn kept(
                 | VolumeCommand::Choose(_)
                 | VolumeCommand::AcceptLoss(_)
                 | VolumeCommand::Restore(_)
+                | VolumeCommand::Move(_)
         )
     {
         // The oracle `data` compares their results with the disks.
@@ -202,7 +203,7 @@ pub(super) fn is_given_up(state: &State, job: &JobKey, host: &Name, policy: OnDi
         .is_some_and(|cluster| cluster.spec.members.contains(host));
     let is_lost = !matches!(row.contact, Contact::Connected { .. });
     !is_member
-        || *row.draining
+        || *row.draining && !*row.sends_data
         || row.declared_lost
         || row.meta.deletion.is_some()
         || row.state == HostState::Untrusted

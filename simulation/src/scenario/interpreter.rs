@@ -264,9 +264,13 @@ impl<S: Simulation> Interpreter<'_, S> {
                 self.baseline.faulted.insert(Target::Host(host.clone()));
                 Command::DeleteHost { tenant, host, force }
             }
-            UserCommand::Cordon(host, cordoned) => {
-                Command::CordonHost { tenant, host, cordoned, drain: Default::default() }
-            }
+            UserCommand::Cordon(host, cordoned) => Command::CordonHost {
+                tenant,
+                host,
+                cordoned,
+                drain: Default::default(),
+                without_data: false.into(),
+            },
             UserCommand::Distrust(host) => {
                 Command::DistrustHost { tenant, host, reason: "a scenario".to_owned() }
             }

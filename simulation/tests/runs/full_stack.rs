@@ -132,3 +132,25 @@ fn machines_are_replaced_with_their_data() {
     let figures = report.figures;
     assert!(figures.backups > 8 && figures.restores >= 4, "{figures}");
 }
+
+#[test]
+fn failed_updates_are_undone_with_their_data() {
+    let faults = FaultKinds { updates: true, ..FaultKinds::NONE };
+    let settings = FullSettings { seconds: 240, hosts: 1, faults, ..small() };
+    let mut restores = 0;
+    for ran in run(&settings, SeedBatch { seeds: 3, ..FEW }) {
+        let report = ran.report.unwrap();
+        assert_eq!(report.broken, None, "seed {}", report.seed);
+        restores += report.figures.restores;
+    }
+    assert!(restores > 0, "no copy was restored");
+}
+
+#[test]
+fn drained_hosts_hand_their_data_over() {
+    let faults = FaultKinds { moves: true, ..FaultKinds::NONE };
+    let settings = FullSettings { seconds: 120, hosts: 1, faults, ..small() };
+    let report = run(&settings, SeedBatch { seeds: 1, ..FEW }).pop().unwrap().report.unwrap();
+    // The run ends with a drain of each host, which has to finish.
+    assert_eq!(report.broken, None);
+}

@@ -191,7 +191,7 @@ impl Story {
     }
 
     fn drain(&mut self) {
-        self.run(&["drain", "h1", "--wait=5m"]);
+        self.run(&["drain", "h1", "--without-data", "--wait=5m"]);
         until("the job says where its data is", 60, || {
             self.run(&["get", "jobs"]).contains("its data is on h1")
         });
@@ -210,7 +210,7 @@ impl Story {
         self.run(&import);
         self.run(&["start", "shop", "--wait=5m"]);
         assert_eq!((self.host().as_str(), &self.job()["volumes_left_on"]), ("h2", &json!([])));
-        self.has_rows("a drain, with export and import");
+        self.has_rows("a drain without data, then export and import");
     }
 
     fn delete_volumes(&mut self) {

@@ -106,10 +106,10 @@ fn lost_data_is_a_problem_until_it_is_accepted() {
 
     add_host(&mut cluster, "h2");
     muster(&cluster, "cluster add-host north h2");
-    muster(&cluster, "drain h1 --yes");
+    muster(&cluster, "drain h1 --without-data --yes");
     until("the job starts on the other host", 60, || data_folder(&cluster, 1).is_some());
     assert!(has_problem(&cluster) && has_volume(&cluster, "without its data from h1"));
     muster(&cluster, "volume accept-loss shop --yes");
     assert!(!has_problem(&cluster) && has_volume(&cluster, "left behind"));
-    steps.done("after a drain the job runs, and its loss is a problem");
+    steps.done("after a drain without data the job runs, and its loss is a problem");
 }

@@ -20,7 +20,7 @@ use std::{
 use tests::{Cluster, ClusterSettings, Process, free_addr, job_port_flags, until, until_some};
 
 const GUIDE: &str = include_str!("../../../docs/backups.md");
-const PASSWORD: &str = "correct-horse";
+pub(super) const PASSWORD: &str = "correct-horse";
 const LOGIN: [(&str, &str); 2] =
     [("AWS_ACCESS_KEY_ID", "access"), ("AWS_SECRET_ACCESS_KEY", "secretsecret")];
 
@@ -73,7 +73,7 @@ fn query(address: &str, sql: &str) -> Option<String> {
 }
 
 /// The answer of a database at an address.
-fn query_in(address: &str, database: &str, sql: &str) -> Option<String> {
+pub(super) fn query_in(address: &str, database: &str, sql: &str) -> Option<String> {
     let (host, port) = address.split_once(':')?;
     let mut psql = Command::new(image::programs()?.join("psql"));
     psql.args([
@@ -94,7 +94,7 @@ fn query_in(address: &str, database: &str, sql: &str) -> Option<String> {
 }
 
 /// Sets its flag when it is dropped, also by a failed assertion.
-struct SetOnDrop<'a>(&'a AtomicBool);
+pub(super) struct SetOnDrop<'a>(pub(super) &'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {

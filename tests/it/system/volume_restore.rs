@@ -25,7 +25,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// An image with one job, which keeps running without contact.
-fn till(folder: &Path, script: &str) -> PathBuf {
+pub(super) fn till(folder: &Path, script: &str) -> PathBuf {
     let image = images::image(folder, "till", "1.0.0", script);
     let application = json!({ "schema_version": 1, "name": "till", "version": "1.0.0", "driver": "exec", "num_partitions": 1, "on_disconnect": "keep_running" });
     fs::write(image.join("application.json"), application.to_string()).unwrap();
@@ -66,7 +66,7 @@ fn folder_of(cluster: &Cluster, agent: usize, deployment: &str) -> Option<PathBu
 }
 
 /// The data folder of the job on a host.
-fn data_folder(cluster: &Cluster, agent: usize) -> Option<PathBuf> {
+pub(super) fn data_folder(cluster: &Cluster, agent: usize) -> Option<PathBuf> {
     folder_of(cluster, agent, "shop")
 }
 

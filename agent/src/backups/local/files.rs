@@ -13,7 +13,9 @@ use super::capture::{Source, interrupted};
 use super::pause::Check;
 use super::survey::{Notes, Survey};
 use super::{Caller, DiskBackups, Original, PART_BYTES, measure, of_volume};
-use crate::backups::{Archive, BackupError, CaptureMethod, CaptureRequest, LocalArchive};
+use crate::backups::{
+    Archive, BackupError, CaptureMethod, CapturePass, CaptureRequest, LocalArchive,
+};
 use crate::volumes::archive::{self, Files};
 use crate::volumes::copy::{self, REST_MS, TreeCopy};
 use crate::volumes::inventory;
@@ -62,6 +64,9 @@ impl Saving<'_> {
         &self,
         sources: &[&Source],
     ) -> Result<(Vec<LocalArchive>, u64), BackupError> {
+        if self.request.pass != CapturePass::Whole {
+            return self.save_pass(sources);
+        }
         let (mut archives, mut copied, mut bytes) = (Vec::new(), Vec::new(), 0_u64);
         let can_clone = copy::can_clone(self.set);
         for source in sources.iter().copied() {
@@ -95,6 +100,42 @@ impl Saving<'_> {
         }
         self.check_sources()?;
         Ok((archives, paused_ms))
+    }
+
+    /// Like [`Self::save`], in two passes. Jobs are down during the last one, so it only takes the changes.
+    fn save_pass(&self, sources: &[&Source]) -> Result<(Vec<LocalArchive>, u64), BackupError> {
+        let (can_clone, drafts) = (copy::can_clone(self.set), &self.backups.drafts);
+        let (mut copies, mut bytes) = (Vec::new(), 0_u64);
+        for source in sources {
+            let draft = storage::lock(drafts).remove(&self.copy_of(source));
+            if draft.is_none() && !can_clone {
+                let survey = self.on(source, &mut |_| Ok(()), |_| Survey::of(&source.folder))?;
+                bytes = bytes.saturating_add(survey.bytes);
+            }
+            let new = || TreeCopy::new(source.folder.clone(), self.copy_of(source), can_clone);
+            copies.push(draft.unwrap_or_else(new));
+        }
+        self.backups.check_space(bytes, 0)?;
+        if self.request.pass == CapturePass::First {
+            if self.is_live() || self.request.is_requested {
+                // The writers that rule out a pause may be those that stop before the last pass.
+                self.catch_up(sources, &mut copies)?;
+            } else {
+                self.prepare_pause(sources, &mut copies)?;
+            }
+            let paths = sources.iter().map(|source| self.copy_of(source));
+            storage::lock(drafts).extend(paths.zip(copies));
+            return Ok((Vec::new(), 0));
+        }
+        let paused_ms = if self.is_live() {
+            self.update(sources, &mut copies, &mut |_| Ok(())).map(|_| 0)?
+        } else {
+            let bytes = self.backups.check_may_pause(self.request, sources)?;
+            self.update_paused((sources, bytes), &mut copies)?
+        };
+        let kept = sources.iter().zip(copies).map(|(source, copy)| self.keep(source, copy));
+        let archives = kept.collect::<Result<Vec<_>, _>>()?;
+        self.check_sources().map(|()| (archives, paused_ms))
     }
 
     fn copy_of(&self, source: &Source) -> PathBuf {
@@ -144,8 +185,26 @@ impl Saving<'_> {
         sources: &[&Source],
         copies: &mut [TreeCopy],
     ) -> Result<u64, BackupError> {
+        let bytes = self.prepare_pause(sources, copies)?;
+        self.update_paused((sources, bytes), copies)
+    }
+
+    /// Updates the copies, and fails if a pause would be in vain. Returns the size of the sources.
+    fn prepare_pause(
+        &self,
+        sources: &[&Source],
+        copies: &mut [TreeCopy],
+    ) -> Result<u64, BackupError> {
+        let bytes = self.backups.check_may_pause(self.request, sources)?;
+        if !self.catch_up(sources, copies)? {
+            return Err(self.backups.too_large(bytes));
+        }
+        Ok(bytes)
+    }
+
+    /// Updates the copies while the jobs run. Returns whether the last changes may fit into a pause.
+    fn catch_up(&self, sources: &[&Source], copies: &mut [TreeCopy]) -> Result<bool, BackupError> {
         let backups = self.backups;
-        let bytes = backups.check_may_pause(self.request, sources)?;
         for number in 1..=UPDATES_MAX {
             let (flushed_ms, mut has_times) = (boottime_ms(), true);
             for copy in copies.iter_mut() {
@@ -156,14 +215,22 @@ impl Saving<'_> {
             let took_ms = boottime_ms() - began_ms;
             // The first update writes everything, so only a later one foretells the pause.
             if number == UPDATES_MAX && took_ms > 2 * backups.pause_ms_max {
-                return Err(backups.too_large(bytes));
+                return Ok(false);
             } else if (is_quiet || number > 1) && took_ms < backups.pause_ms_max.min(1_000) {
                 break;
             } else if number == 1 && has_times && !is_quiet {
                 wait_for_rest(flushed_ms);
             }
         }
-        backups.while_paused(self.request, (sources, bytes), &mut |check| {
+        Ok(true)
+    }
+
+    fn update_paused(
+        &self,
+        (sources, bytes): (&[&Source], u64),
+        copies: &mut [TreeCopy],
+    ) -> Result<u64, BackupError> {
+        self.backups.while_paused(self.request, (sources, bytes), &mut |check| {
             self.update(sources, copies, check).and_then(|_| self.check_sources())
         })
     }
@@ -205,7 +272,8 @@ impl Saving<'_> {
         let (path, volume) = (self.copy_of(source), source.folder.clone());
         let survey = Survey::of(&path)?;
         self.write_notes(source, &survey)?;
-        if survey.bytes / survey.entries.max(1) <= SMALL_FILE_BYTES
+        if self.request.pass == CapturePass::Whole
+            && survey.bytes / survey.entries.max(1) <= SMALL_FILE_BYTES
             && restic::can_read_in_place(&volume)
         {
             let original = Arc::new(Original { volume, stamps: copy.into_stamps() });

@@ -31,6 +31,7 @@ fn request(set: &str) -> CaptureRequest {
         required: Vec::new(),
         is_requested: false,
         has_folders: true,
+        pass: CapturePass::Whole,
     }
 }
 
@@ -179,4 +180,25 @@ async fn backup_that_would_miss_data_or_fill_the_disk_leaves_nothing() {
     assert_eq!(local.stage("1", too_much).await.unwrap_err().cause, BackupCause::NoSpace);
     assert!(local.sets().await.is_empty() && local.stage("../+tmp", 0).await.is_err());
     assert!(local.capture(&request("1")).await.unwrap().archives[0].archive.bytes < 1 << 20);
+}
+
+#[tokio::test]
+async fn last_pass_takes_the_changes_and_a_restore_leaves_the_copy_intact() {
+    let host = Host::with(&[]);
+    let (local, folder) = (backups(&host), host.folder(NAMES[0]));
+    fs::create_dir_all(&folder).unwrap();
+    ["rows", "gone"].iter().for_each(|name| fs::write(folder.join(name), "first").unwrap());
+    let pass = |pass| CaptureRequest { pass, ..request("1") };
+    assert!(local.capture(&pass(CapturePass::First)).await.unwrap().archives.is_empty());
+    fs::write(folder.join("rows"), "later").unwrap();
+    fs::remove_file(folder.join("gone")).unwrap();
+    let mut captured = local.capture(&pass(CapturePass::Last)).await.unwrap();
+
+    fs::write(folder.join("rows"), "ruined").unwrap();
+    let (copy, path) = (captured.archives[0].clone(), local.stage("2", 0).await.unwrap().join("0"));
+    local.duplicate(&copy, &path).await.unwrap();
+    captured.archives[0].path = path;
+    local.place(&restore(&captured, 9)).await.unwrap();
+    assert_eq!(fs::read_to_string(folder.join("rows")).unwrap(), "later");
+    assert!(!folder.join("gone").exists() && local.is_intact(&copy).await);
 }

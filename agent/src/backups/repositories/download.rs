@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read, Write};
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ use crate::backups::local::survey::{Notes, Survey};
 use crate::backups::{Archive, BackupError};
 use crate::host_files::blocking;
 use crate::images::layer::sparse;
-use crate::volumes::{archive, properties::Properties, walk::walk};
+use crate::volumes::{archive, properties::Properties, spare_bytes_at, walk::walk};
 
 const PART_BYTES: usize = 256 << 10;
 const NOTES_BYTES_MAX: u64 = 256 << 20;
@@ -59,6 +59,22 @@ fn add_file(top: &Path, path: &str, make: impl FnOnce(&Path) -> io::Result<()>) 
     let at = folder.join(path.file_name().ok_or(ErrorKind::InvalidData)?);
     guard::files::removed(fs::remove_file(&at)).and_then(|()| make(&at))?;
     before.apply(&folder)
+}
+
+/// restic fills the holes of a file that an earlier attempt has begun. Those that would take much of the disk begin anew.
+fn remove_large_holes(top: &Path, notes: &Notes) -> io::Result<()> {
+    if !top.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+        return Ok(());
+    }
+    let mut room = spare_bytes_at(top)? / 4;
+    for path in notes.sparse.keys() {
+        let Ok(found) = top.join(path).symlink_metadata() else { continue };
+        match room.checked_sub(found.len().saturating_sub(found.blocks() * 512)) {
+            Some(left) => room = left,
+            None => add_file(top, path, |_| Ok(()))?,
+        }
+    }
+    Ok(())
 }
 
 /// Gives a symbolic link its target back, if restic has replaced bytes of that.
@@ -157,18 +173,21 @@ impl Download<'_> {
         {
             return Err(damaged("it cannot be the name of a folder"));
         }
+        let notes = self.notes().await?;
+        let targets = notes.targets.clone();
         let restored = if to.exists() {
             Restored::Wholly
         } else if repository.is_modern().await? {
-            self.remove_sparse_files(target.join(name)).await?;
+            let top = target.join(name);
+            blocking(move || remove_large_holes(&top, &notes)).await?;
             repository.restore_folder(id, name, &target).await?
         } else {
-            self.in_batches(&target).await?
+            self.in_batches(&target, notes).await?
         };
         if restored == Restored::Partly {
             return Ok(None);
         }
-        let (new, Notes { targets, .. }) = (target.join(name), self.notes().await?);
+        let new = target.join(name);
         Ok(Some(
             blocking(move || {
                 targets.iter().try_for_each(|(path, target)| mend_link(&new, path, target))?;
@@ -183,22 +202,10 @@ impl Download<'_> {
         self.read(&Notes::file_name(self.name), NOTES_BYTES_MAX, parse).await
     }
 
-    /// restic fills the holes of a file that an earlier attempt has begun.
-    async fn remove_sparse_files(&self, top: PathBuf) -> Result<(), BackupError> {
-        if top.symlink_metadata().is_ok_and(|found| found.is_dir()) {
-            for path in self.notes().await?.sparse.keys() {
-                // It fails if that attempt has not come so far.
-                drop(add_file(&top, path, |_| Ok(())));
-            }
-        }
-        Ok(())
-    }
-
     /// Such a restic fills the holes of files, and gives each batch its own copy of a file with several names.
-    async fn in_batches(&self, target: &Path) -> Result<Restored, BackupError> {
+    async fn in_batches(&self, target: &Path, mut notes: Notes) -> Result<Restored, BackupError> {
         let Self { repository, id, name, .. } = *self;
         let mut leaves = repository.leaves(id, name, target).await?;
-        let mut notes = self.notes().await?;
         let sizes = skip_noted(name, &mut notes, &mut leaves);
         if repository.restore_in_batches((id, name), &leaves, target).await? == Restored::Partly {
             return Ok(Restored::Partly);

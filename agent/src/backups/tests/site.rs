@@ -106,6 +106,13 @@ impl LocalBackups for Fake {
         self.call("stage", move |_| set.into())
     }
 
+    fn duplicate<'a>(&'a self, local: &'a LocalArchive, to: &'a Path) -> Outcome<'a, ()> {
+        self.call("duplicate", move |world| {
+            let data = world.files[&local.path].clone();
+            world.files.insert(to.to_owned(), data);
+        })
+    }
+
     fn is_intact<'a>(&'a self, local: &'a LocalArchive) -> BoxFuture<'a, bool> {
         Box::pin(ready(digest(&storage::lock(&self.0).files[&local.path]) == local.archive.digest))
     }
@@ -241,6 +248,8 @@ pub(super) struct Site {
     pub(super) runner: BackupRunner<SimulatedDisk>,
     pub(super) order: BackupOrder,
     pub(super) restore: Option<v1::RestoreOrder>,
+    /// The jobs, which follow the runner at once.
+    pub(super) users: crate::reconcile::DataUsers,
     /// The last reports that control got.
     pub(super) report: BackupReport,
     pub(super) restore_report: v1::RestoreReport,
@@ -273,8 +282,9 @@ impl Site {
         let world = World { data: "rows 1".to_owned(), ..World::default() };
         let (fake, disk) = (Arc::new(Fake(Mutex::new(world), Instant::now())), new_disk().await);
         let runner = open(&fake, &disk).await;
-        let (report, restore_report) = Default::default();
-        let mut site = Self { fake, disk, runner, order, restore: None, report, restore_report };
+        let (users, report, restore_report) = Default::default();
+        let mut site =
+            Self { fake, disk, runner, order, restore: None, users, report, restore_report };
         site.send_orders();
         site
     }
@@ -312,12 +322,26 @@ impl Site {
         self.restart().await;
     }
 
+    fn plan(&mut self) {
+        let suspended = self.runner.suspended();
+        let all = self.runner.copy_rules().into_iter().map(|(place, rule)| {
+            let mut users = self.users.clone();
+            users.due.take_if(|due| due.revision == rule.cleared);
+            users.up =
+                users.jobs.iter().filter(|job| !suspended.contains_key(*job)).cloned().collect();
+            (place, users)
+        });
+        let all = all.collect();
+        self.runner.observe(all);
+    }
+
     /// Does the work of the agent's loop.
     pub(super) async fn pass_minutes(&mut self, minutes: u64) {
         let end = Instant::now() + Duration::from_secs(minutes * 60);
         let (urgent, mut sent) = mpsc::channel(8);
         let out = OutboundQueues { bulk: urgent.clone(), urgent };
         while Instant::now() < end {
+            self.plan();
             let wake_at = self.runner.advance().await.map_or(end, |at| at.min(end));
             self.runner.report(&out);
             while let Ok(said) = sent.try_recv() {

@@ -22,7 +22,7 @@ pub(crate) fn can_clone(folder: &Path) -> bool {
 }
 
 /// The first byte from an offset on that is not in a hole.
-fn next_data(file: &File, offset: u64) -> u64 {
+pub(crate) fn next_data(file: &File, offset: u64) -> u64 {
     match seek(file, SeekFrom::Data(offset)) {
         Err(Errno::NXIO) => u64::MAX,
         found => found.unwrap_or(offset),
@@ -40,7 +40,7 @@ pub(crate) fn data_bytes(file: &File, length: u64) -> u64 {
 }
 
 /// A file that has shrunk meanwhile reads as zeros.
-fn read(file: &File, mut part: &mut [u8], mut offset: u64) -> io::Result<()> {
+pub(crate) fn read(file: &File, mut part: &mut [u8], mut offset: u64) -> io::Result<()> {
     while !part.is_empty() {
         match file.read_at(part, offset)? {
             0 => break,

@@ -27,7 +27,7 @@ impl Pair {
     /// Updates the copy as if all files were at rest, and returns the bytes that it has read.
     fn update(&mut self) -> u64 {
         let (device, mut bytes) = (self.at("").metadata().unwrap().dev(), 0);
-        self.copy.flushed = Some((now_ms().unwrap() + 2 * REST_MS, device));
+        self.copy.flushed = Flush(Some((now_ms().unwrap() + 2 * REST_MS, device)));
         let mut count = |more| {
             bytes += more;
             Ok(())

@@ -139,7 +139,7 @@ async fn look_up(
     let listed = session.client.call_as(CallKind::Read, rpc::backups::History, asked).await;
     let Ok(history) = listed else { return Ok(None) };
     // A longer list is cut.
-    let is_whole = history.backups.len() < 1_000;
+    let is_whole = history.backups.len() < 1_000 && history.warning.is_none();
     let found = history.backups.into_iter().find(|backup| backup.id == plan.backup);
     if found.is_none() && is_whole {
         let message = format!(

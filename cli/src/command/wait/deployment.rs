@@ -99,6 +99,9 @@ impl Awaited {
             session.printer.say(&format!("not waiting: {}", verdict.text));
         }
         status::absent(&found).inspect(|text| session.printer.say(text));
+        if let Some(text) = found["progress"]["data_warning"].as_str() {
+            session.printer.say(&format!("warning: {}", render::visible(text)));
+        }
         Ok(is_done.then_some(found))
     }
 

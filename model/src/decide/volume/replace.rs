@@ -312,7 +312,7 @@ impl Decision<'_> {
         volumes: &[VolumeKey],
     ) {
         let RestoreSource { id, time, version, host, options, .. } = &restore.source;
-        if options.from.is_some() || options.kept.is_some() {
+        if options.from.is_some() || options.kept.is_some() || *options.is_local {
             // No backup of this name has that data, and the last one has the data that was replaced.
             if let Some(before) = self.state.backups.get(key).filter(|own| own.newest.is_some()) {
                 let record = Some(Box::new(BackupRecord { newest: None, ..before.clone() }));

@@ -39,6 +39,7 @@ impl Decision<'_> {
                 self.adopt_machine((tenant, host), *agent_key, *issued_at)
             }
             RestoreCommand::Report { key, id, progress } => self.report_restore(key, *id, progress),
+            RestoreCommand::ReturnCopies(request) => self.return_copies(request),
         }
     }
 

@@ -77,7 +77,12 @@ impl Decision<'_> {
         if id.is_none() {
             self.state.check_repository(key, &source)?;
         }
-        let source = RestoreSource { options: options.clone().into(), ..source };
+        let mut source = RestoreSource { options: options.clone().into(), ..source };
+        let record = self.state.backups.get(key).filter(|_| options.from.is_none());
+        if let Some(copy) = record.and_then(|record| record.update.find(&source.id)) {
+            source.time = Some(copy.time);
+            source.options.is_local.0 = true;
+        }
         self.check_agent_restores(key, &source)?;
         Ok(source)
     }

@@ -32,6 +32,7 @@ impl State {
             "waits for a backup policy that names the deployment"
         } else {
             match set.restore.step {
+                RestoreStep::Fetch if *set.restore.source.options.is_local => "prepares the copy",
                 RestoreStep::Fetch => "downloads the backup",
                 RestoreStep::Exchange => "stops the jobs and exchanges the volumes",
                 RestoreStep::Load => "starts the server and loads the dump",

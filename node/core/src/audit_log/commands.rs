@@ -20,7 +20,7 @@ pub(crate) fn describe(command: &Command) -> Option<Entry> {
         Command::DeleteTenant { tenant } => Entry::new("tenant.delete", format!("tenants/{tenant}")),
         Command::ApplyHost { tenant, draft, site, .. } => applied("host", (tenant, "hosts"), draft).with_all("site", site),
         Command::CordonHost { tenant, host, cordoned: false, .. } => of("host.uncordon", (tenant, "hosts"), host),
-        Command::CordonHost { tenant, host, drain, .. } => of(if **drain { "host.drain" } else { "host.cordon" }, (tenant, "hosts"), host),
+        Command::CordonHost { tenant, host, drain, without_data, .. } => of(if **drain { "host.drain" } else { "host.cordon" }, (tenant, "hosts"), host).with_flag("without_data", **without_data),
         Command::DeclareHostLost { tenant, host, lost } => of("host.declare-lost", (tenant, "hosts"), host).with("lost", lost),
         Command::DeleteHost { tenant, host, force } => of("host.delete", (tenant, "hosts"), host).with_flag("force", *force),
         Command::DistrustHost { tenant, host, reason } => of("host.distrust", (tenant, "hosts"), host).with("reason", reason),
@@ -212,6 +212,7 @@ fn volume(command: &VolumeCommand) -> Option<Entry> {
         VolumeCommand::Report { .. }
         | VolumeCommand::ReportData(_)
         | VolumeCommand::ReportMissing { .. }
+        | VolumeCommand::Move(_)
         | VolumeCommand::Recheck { .. } => return None,
     })
 }
@@ -240,6 +241,12 @@ fn restore(command: &model::RestoreCommand) -> Option<Entry> {
                 .with_flag("allow_newer", *allow_newer)
         }
         RestoreCommand::Adopt { tenant, host, .. } => of("host.adopt", (tenant, "hosts"), host),
+        RestoreCommand::ReturnCopies(request) => {
+            let named = request.copies.iter();
+            let copies = named.map(|(cluster, host, id)| format!("{cluster}/{host}/{id}"));
+            of("volume.restore", (&request.tenant, "deployments"), &request.deployment)
+                .with_all("copies", copies)
+        }
         RestoreCommand::Cancel(key) => of_set("volume.restore.cancel", key),
         RestoreCommand::Report { key, progress, .. } => match progress {
             RestoreProgress::Fetched { backup, .. } => {

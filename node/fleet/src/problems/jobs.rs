@@ -148,6 +148,9 @@ impl<'a> FleetView<'a> {
             }
             None => cause.text.to_owned(),
         };
+        if let Some(advice) = self.data_advice(key, job) {
+            found.text = format!("{}; {advice}", cut(&found.text, MESSAGE_MAX));
+        }
     }
 
     /// Names the finished update after which jobs began to fail repeatedly, and the way back.

@@ -1,5 +1,6 @@
 //! Tells the caller of a rollback which version the clusters will run.
 
+use super::data::DataPlan;
 use super::target::{
     RollbackTarget, before_update, choose, failure_of, further_back, restores_targets,
 };
@@ -40,7 +41,9 @@ pub fn effect(
     } else if kept == 0 {
         format!("the clusters will run {version}")
     } else if kept == total {
-        let hint = way_back(row, target).filter(|_| !only_cancels).map(|hint| format!("; {hint}"));
+        let hint = way_back(row, target)
+            .filter(|_| !only_cancels && !asked.with_data)
+            .map(|hint| format!("; {hint}"));
         format!("the clusters stay on {version}{}", hint.unwrap_or_default())
     } else {
         format!("the clusters will run {version}, which is already on {kept} of {total}")
@@ -57,7 +60,10 @@ pub fn effect(
             message: message?,
         })
     });
-    Some((v1::RollbackResult { generation, package, only_cancels, text }, warnings.collect()))
+    let plan = asked.with_data.then(|| DataPlan::of(state, tenant, row, target.spec));
+    let of_data = plan.iter().flat_map(|plan| plan.warnings(state, tenant, row));
+    let warnings = warnings.chain(of_data).collect();
+    Some((v1::RollbackResult { generation, package, only_cancels, text }, warnings))
 }
 
 fn package_of(spec: &DeploymentSpec) -> String {

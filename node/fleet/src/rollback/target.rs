@@ -34,6 +34,11 @@ pub(super) fn choose<'a>(
 ) -> Result<RollbackTarget<'a>, Rejection> {
     let generation = asked.generation;
     let found = match generation {
+        0 if asked.with_data
+            && let Some(present) = super::data::unfinished_rollback(state, tenant, row) =>
+        {
+            Some(present)
+        }
         0 => by_default(state, tenant, row)?,
         _ if generation == row.meta.generation => None,
         _ => row

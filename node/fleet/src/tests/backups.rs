@@ -46,6 +46,7 @@ fn fleet(third: Option<&str>) -> Fleet {
         retention: None,
         rate: String::new(),
         format: 0.into(),
+        before_update: Default::default(),
     };
     let secret =
         Secret { values: [("password".to_owned(), Default::default())].into(), memory_only: false };

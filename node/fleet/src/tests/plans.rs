@@ -122,6 +122,7 @@ fn drain(host: &str) -> Command {
         host: name(host),
         cordoned: true,
         drain: true.into(),
+        without_data: false.into(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Sends orders to the agent.
 
-use super::{AgentGone, Session, log_sinks, restores, secrets, volumes};
+use super::{AgentGone, Session, log_sinks, moves, restores, secrets, volumes};
 use api::v1::{self, control_message};
 use consensus::Ledger;
 use model::{
@@ -99,6 +99,7 @@ impl Session {
             delete_volumes: volumes::deletions(state, &self.host),
             superseded_volumes: volumes::superseded(state, &self.host),
             restores: restores::orders(state, &self.host),
+            moves: moves::orders(state, &self.host),
             log_sinks,
             kept_jobs: (kept.jobs.iter().filter(|_| full))
                 .map(|(key, _)| api::convert::job::key_to_proto(key))
@@ -150,13 +151,14 @@ impl Session {
             && backups.is_none()
             && changed.is_empty()
             && removed.is_empty()
-            && whole.restores == self.restores_sent
+            && (&whole.restores, &whole.moves) == (&self.restores.sent, &self.moves.sent)
             && (&whole.delete_volumes, &whole.superseded_volumes)
                 == (&self.deletions_sent, &self.superseded_sent)
         {
             return Ok(());
         }
-        self.restores_sent.clone_from(&whole.restores);
+        self.restores.sent.clone_from(&whole.restores);
+        self.moves.sent.clone_from(&whole.moves);
         self.deletions_sent.clone_from(&whole.delete_volumes);
         self.superseded_sent.clone_from(&whole.superseded_volumes);
         let failpoints = self.sessions.context().ledger.failpoints();

@@ -52,8 +52,8 @@ impl Session {
                 let taken = volumes.propose(&sessions, &host).await;
                 taken.map(control_message::Message::MissingTaken)
             });
-        } else if !self.restores.is_empty() {
-            let restores = std::mem::take(&mut self.restores);
+        } else if !self.restores.reported.is_empty() {
+            let restores = std::mem::take(&mut self.restores.reported);
             self.proposing.spawn(async move {
                 restores.propose(&sessions, &host).await;
                 None
@@ -84,7 +84,7 @@ impl Session {
                 drop(persist(&sessions, caller, command).await);
                 Some(control_message::Message::TaskReportTaken(v1::TaskReportTaken {}))
             });
-        } else if let Some(command) = self.backups.take(&host) {
+        } else if let Some(command) = self.moves.take(&host).or_else(|| self.backups.take(&host)) {
             self.proposing.spawn(async move {
                 Box::pin(super::backups::propose(&sessions, host, command)).await;
                 None

@@ -7,6 +7,13 @@ use consensus::Ledger;
 use model::{Caller, Command, Reply, State, VolumeCommand, limits::HOST_VOLUMES_MAX};
 use node_core::rows::HostKey;
 
+/// The restores of a session.
+#[derive(Default)]
+pub(super) struct SessionRestores {
+    pub(super) sent: Vec<v1::RestoreOrder>,
+    pub(super) reported: ReportedRestores,
+}
+
 /// The reports that are not proposed yet. Each is a state, so it replaces an earlier one on the same restore.
 #[derive(Default)]
 pub(super) struct ReportedRestores(Vec<v1::RestoreReport>);

@@ -261,6 +261,7 @@ async fn with_previous_value() {
             host,
             cordoned,
             drain: Default::default(),
+            without_data: false.into(),
         })
         .await;
     }
@@ -288,6 +289,7 @@ async fn creation_flag() {
         host: name("h1"),
         cordoned: true,
         drain: Default::default(),
+        without_data: false.into(),
     };
     for command in [host("acme", "h1"), cordon(), delete(), host("acme", "h1")] {
         node.decide(command).await;

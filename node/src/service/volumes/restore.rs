@@ -90,7 +90,8 @@ impl ResourceApi {
             let from =
                 (!asked.from.is_empty()).then(|| name_in("from", &asked.from)).transpose()?;
             let from = from.filter(|name| *name != key.deployment);
-            let options = RestoreOptions { from, uses_dump: asked.dump, kept: None }.into();
+            let options =
+                RestoreOptions { from, uses_dump: asked.dump, ..Default::default() }.into();
             let allow_newer = asked.allow_newer;
             RestoreCommand::Begin { key: key.clone(), backup, allow_newer, options }
         });

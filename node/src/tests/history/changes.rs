@@ -12,7 +12,13 @@ fn object(own: &str, label: &str, spec: ObjectSpec) -> Command {
 
 fn cordon(host: &str) -> Command {
     let (tenant, host) = (name("acme"), name(host));
-    Command::CordonHost { tenant, host, cordoned: true, drain: Default::default() }
+    Command::CordonHost {
+        tenant,
+        host,
+        cordoned: true,
+        drain: Default::default(),
+        without_data: false.into(),
+    }
 }
 
 fn since(revision: Revision) -> v1::ListChangesRequest {

@@ -29,7 +29,14 @@ impl World {
             8 => self.user(Command::DeleteHost { tenant, host, force }).await,
             9 => {
                 let drain = Default::default();
-                self.user(Command::CordonHost { tenant, host, cordoned: force, drain }).await;
+                self.user(Command::CordonHost {
+                    tenant,
+                    host,
+                    cordoned: force,
+                    drain,
+                    without_data: false.into(),
+                })
+                .await;
             }
             10 => {
                 let session =

@@ -48,6 +48,7 @@ fn policy() -> ObjectSpec {
         retention: None,
         rate: String::new(),
         format: 0.into(),
+        before_update: Default::default(),
     })
 }
 

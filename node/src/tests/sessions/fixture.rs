@@ -368,6 +368,7 @@ impl SessionFixture {
         let data = PathBuf::from("/agent");
         machine.disk.create_dir(&data).await.unwrap();
         let parts = AgentDependencies {
+            mover: None,
             peers: None,
             backups: None,
             volumes: None,

@@ -7,8 +7,9 @@ use super::{
 };
 use crate::oracle::{DataSet, Write};
 use agent::backups::{
-    Archive, BackupError, BackupParts, CaptureMethod, CaptureRequest, Captured, DataOwner, InPlace,
-    JobProgram, KeptData, LocalArchive, LocalBackups, Outcome, PlaceRequest, PutBackRequest,
+    Archive, BackupError, BackupParts, CaptureMethod, CapturePass, CaptureRequest, Captured,
+    DataOwner, InPlace, JobProgram, KeptData, LocalArchive, LocalBackups, Outcome, PlaceRequest,
+    PutBackRequest,
 };
 use futures::future::{BoxFuture, ready};
 use model::{BackupCause, DataMark, Digest, Revision};
@@ -42,14 +43,14 @@ fn set_of(owner: &DataOwner) -> DataSet {
     (owner.deployment.clone(), owner.cluster.clone())
 }
 
-fn kept_name(name: &str, revision: Revision) -> String {
+pub(super) fn kept_name(name: &str, revision: Revision) -> String {
     let (above, volume) = name.rsplit_once('/').unwrap_or_default();
     format!("{above}/replaced-{revision}-{volume}")
 }
 
 impl Contents {
     /// Removes a volume, and keeps its data for the restore of a revision if that is given.
-    fn set_aside(&mut self, name: &String, revision: Option<Revision>) {
+    pub(super) fn set_aside(&mut self, name: &String, revision: Option<Revision>) {
         if let Some((old, revision)) = self.remove(name).filter(|old| old.write > 0).zip(revision) {
             let kept = DiskVolume { mark: DataMark::default(), ..old };
             self.volumes.insert(kept_name(name, revision), kept);
@@ -134,6 +135,9 @@ impl VolumeDisk {
             request.set,
             self.read(&captured.archives[0].path)
         ));
+        if request.pass == CapturePass::Last {
+            self.note_copy(&set, &request.set, self.read(&captured.archives[0].path)?.write);
+        }
         Ok(captured)
     }
 
@@ -204,6 +208,9 @@ impl VolumeDisk {
             contents.volumes.insert(name.clone(), volume);
             contents.register.insert(name.clone());
         }
+        if let Some(history) = contents.updates.get_mut(&set) {
+            history.kept.remove(&kept);
+        }
         if is_placed {
             contents.placed.remove(&set);
         } else {
@@ -217,8 +224,13 @@ impl VolumeDisk {
         let contents = self.contents();
         let writes = names(set).map(|name| contents.volumes.get(&name).map_or(0, |own| own.write));
         let (order, replaced) = contents.placed.get(set).copied().unwrap_or_default();
-        let found = self.world.lock().oracle.restore((set, order), &writes, replaced);
-        self.world.recorder.judge("data", found);
+        drop(contents);
+        if self.world.has_updates {
+            self.judge_return(set, writes);
+        } else {
+            let found = self.world.lock().oracle.restore((set, order), &writes, replaced);
+            self.world.recorder.judge("data", found);
+        }
         self.world.recorder.count(|figures| figures.restores += 1);
     }
 
@@ -261,6 +273,13 @@ impl LocalBackups for VolumeDisk {
         })
     }
 
+    fn duplicate<'a>(&'a self, local: &'a LocalArchive, to: &'a Path) -> Outcome<'a, ()> {
+        Box::pin(async move {
+            self.step().await;
+            self.store(to, self.read(&local.path)?)
+        })
+    }
+
     fn is_intact<'a>(&'a self, local: &'a LocalArchive) -> BoxFuture<'a, bool> {
         Box::pin(ready(
             self.read(&local.path).is_ok_and(|file| file.digest() == local.archive.digest),
@@ -282,12 +301,18 @@ impl LocalBackups for VolumeDisk {
 
     fn place<'a>(&'a self, request: &'a PlaceRequest) -> Outcome<'a, ()> {
         Box::pin(async move {
+            let set = set_of(&request.owner);
+            let starts = || self.contents().updates.get(&set).map_or(0, |own| own.now.starts);
+            let starts_before = starts();
             self.step().await;
-            let placed = self.contents().placed.get(&set_of(&request.owner)).map(|(own, _)| *own);
+            let placed = self.contents().placed.get(&set).map(|(own, _)| *own);
             if placed != Some(request.revision) {
                 self.exchange(request)?;
             }
             self.step().await;
+            if starts() != starts_before {
+                self.fail_data(&set, "a job has started while its volumes were exchanged");
+            }
             Ok(())
         })
     }

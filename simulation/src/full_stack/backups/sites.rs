@@ -19,7 +19,7 @@ pub(super) const HOSTS: [&str; 4] = ["till-0", "till-1", "till-2", "till-3"];
 /// Jobs can move in only one of them.
 const CLUSTERS: [(&str, &[&str]); 2] = [("kiosk", &["till-0"]), ("depot", &["till-1", "till-2"])];
 /// The deployment whose volumes are copied during a pause.
-const PAUSED: &str = "ledger";
+pub(super) const PAUSED: &str = "ledger";
 /// The deployment that is backed up as a dump.
 pub(super) const DUMPED: &str = "orders";
 /// The application that makes and loads the dump.
@@ -117,6 +117,7 @@ fn policy() -> Command {
         retention: Some(Retention { last: 2, ..Retention::default() }),
         rate: String::new(),
         format: 0.into(),
+        before_update: Default::default(),
     });
     Command::ApplyObject { tenant: tenant(), draft: draft(POLICY), spec: Box::new(spec) }
 }
@@ -165,12 +166,16 @@ impl FullSimulation {
             let spec = Box::new(DeploymentSpec::new(name("till"), "1.0.0".to_owned(), targets));
             Command::ApplyDeployment { tenant: tenant(), draft: draft(own), spec }
         });
-        for command in clusters.into_iter().chain(deployments).chain([policy()]) {
+        let has_backups = self.settings.faults.backups;
+        let policy = (has_backups || self.settings.faults.updates).then(policy);
+        for command in clusters.into_iter().chain(deployments).chain(policy) {
             let (what, found) = (format!("{command:?}"), self.ask(command).await);
             if found.as_ref().is_none_or(|outcome| outcome.result.is_err()) {
                 return self.recorder().fail("founding", format!("{what} is answered {found:?}"));
             }
         }
-        self.tend_later();
+        if has_backups {
+            self.tend_later();
+        }
     }
 }

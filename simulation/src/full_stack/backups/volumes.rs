@@ -1,6 +1,6 @@
 //! The volumes of a simulated machine, as its jobs, its driver and its agent's inventory use them.
 
-use super::{BackupWorld, archives::ArchiveFile, sites};
+use super::{BackupWorld, archives::ArchiveFile, sites, update_copies::UpdateHistory};
 use crate::oracle::{DataSet, JobStart, Write};
 use agent::{
     driver::{Cause, DriverError, JobSpec},
@@ -40,6 +40,8 @@ pub(super) struct Contents {
     pub(super) archives: BTreeMap<PathBuf, BTreeMap<PathBuf, ArchiveFile>>,
     /// The last restore of each data set, and the content that it has replaced.
     pub(super) placed: BTreeMap<DataSet, (Revision, Write)>,
+    /// Only the oracle reads it.
+    pub(super) updates: BTreeMap<DataSet, UpdateHistory>,
     pub(super) full_until: Option<Instant>,
     /// The number of steps before a power cut.
     steps_left: Option<u64>,
@@ -51,8 +53,8 @@ pub(super) struct Contents {
 pub(in crate::full_stack) struct VolumeDisk {
     pub(super) world: BackupWorld,
     pub(super) machine: usize,
-    host: Name,
-    jobs: FakeHost,
+    pub(super) host: Name,
+    pub(super) jobs: FakeHost,
     contents: Arc<Mutex<Contents>>,
 }
 
@@ -117,7 +119,8 @@ impl VolumeDisk {
         let volumes = names(&set).map(|name| self.contents().volumes.get(&name).copied());
         let (app, assignment) = (&spec.app, Revision(spec.assignment));
         self.note(format_args!("starts {app} of {set:?} under {assignment}, on {volumes:?}"));
-        if set.0.as_str() == sites::DUMPED && app == sites::SERVER {
+        self.judge_writers(&set, assignment);
+        if set.0.as_str() == sites::DUMPED && app == sites::SERVER && !self.world.has_updates {
             return;
         }
         let volumes = volumes.map(Option::unwrap_or_default);
@@ -130,21 +133,27 @@ impl VolumeDisk {
         };
         let found = self.world.lock().oracle.start(&set, &start);
         self.world.recorder.judge("data", found);
+        if self.world.has_updates {
+            self.start_release(&set, spec);
+        }
     }
 
     /// Lets each deployment whose applications all run write to its volumes.
     pub(super) fn let_jobs_write(&self) {
         let clients = self.jobs.running().into_iter().filter(|(_, spec)| spec.app == sites::CLIENT);
         for set in clients.filter_map(|(_, spec)| set_of(&spec)) {
-            if !self.running(&set).iter().any(|app| app == sites::SERVER) {
-                continue;
+            if self.running(&set).iter().any(|app| app == sites::SERVER) {
+                self.write_to(&set);
             }
-            let (names, mut contents) = (names(&set), self.contents());
-            let before = contents.volumes.get(&names[0]).map_or(0, |volume| volume.write);
-            let write = self.world.lock().oracle.write(&set, self.machine, before);
-            for (_, volume) in contents.volumes.iter_mut().filter(|(own, _)| names.contains(own)) {
-                (volume.write, volume.is_restored) = (write, false);
-            }
+        }
+    }
+
+    pub(super) fn write_to(&self, set: &DataSet) {
+        let (names, mut contents) = (names(set), self.contents());
+        let before = contents.volumes.get(&names[0]).map_or(0, |volume| volume.write);
+        let write = self.world.lock().oracle.write(set, self.machine, before);
+        for (_, volume) in contents.volumes.iter_mut().filter(|(own, _)| names.contains(own)) {
+            (volume.write, volume.is_restored) = (write, false);
         }
     }
 

@@ -120,7 +120,7 @@ impl FullSimulation {
     }
 
     /// Cuts all links of a machine, in one or both directions.
-    pub(super) fn isolate(&mut self, place: Endpoint, ms_max: u64, rng: &mut Rng) {
+    pub(in crate::full_stack) fn isolate(&mut self, place: Endpoint, ms_max: u64, rng: &mut Rng) {
         let how = rng.below(4);
         self.common.recorder.line(format_args!("{place} is cut off, {how}"));
         let until = self.mend_later(ms_max, rng);

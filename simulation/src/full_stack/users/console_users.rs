@@ -31,8 +31,8 @@ pub(super) const OPERATOR: &str = "bob";
 pub(super) enum ConsoleRequest {
     /// Applies documents.
     Documents(Vec<v1::Document>),
-    /// Returns a deployment to its previous spec.
-    Rollback(String),
+    /// Returns a deployment to its previous spec, with its data or without.
+    Rollback(String, bool),
     /// Retries the failed jobs of a deployment.
     Retry(String),
     /// Deletes a deployment, a host, a cluster or a tenant, with force or without.
@@ -76,9 +76,13 @@ impl ConsoleRequest {
                 let answer = ApplyClient::new(calls).apply(within(limit, asked)).await?;
                 Ok(answer.into_inner().revision)
             }
-            Self::Rollback(resource) => {
-                let asked =
-                    v1::RollbackDeploymentRequest { resource, request_id, ..Default::default() };
+            Self::Rollback(resource, with_data) => {
+                let asked = v1::RollbackDeploymentRequest {
+                    resource,
+                    request_id,
+                    with_data,
+                    ..Default::default()
+                };
                 let answer = DeploymentsClient::new(calls).rollback(within(limit, asked)).await?;
                 Ok(answer.into_inner().revision)
             }
@@ -155,7 +159,7 @@ impl Users {
     fn something(&self, rng: &mut Rng) -> ConsoleRequest {
         let shop = format!("tenants/acme/deployments/shop-{}", rng.below(super::DEPLOYMENTS));
         match rng.below(12) {
-            0..=2 => ConsoleRequest::Rollback(shop),
+            0..=2 => ConsoleRequest::Rollback(shop, false),
             3 => ConsoleRequest::Retry(shop),
             4 => ConsoleRequest::Delete(shop, false),
             5 => {
@@ -209,6 +213,12 @@ impl Users {
                 return;
             }
         }
+    }
+
+    /// Runs `muster rollback --with-data`.
+    pub(in crate::full_stack) async fn rolls_back_with_data(self, seed: u64, resource: String) {
+        let Some(peer) = operator() else { return };
+        self.calls_for(&mut Rng::new(seed), &peer, ConsoleRequest::Rollback(resource, true)).await;
     }
 
     /// Sets a secret through any node.

@@ -257,6 +257,7 @@ impl ModelSimulation {
             host,
             cordoned: self.rng.permille(350),
             drain: Default::default(),
+            without_data: false.into(),
         }
     }
 

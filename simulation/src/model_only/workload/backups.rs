@@ -47,6 +47,7 @@ fn found() -> Vec<Command> {
         retention: None,
         rate: String::new(),
         format: 0.into(),
+        before_update: Default::default(),
     };
     let policy = apply_object("nightly", ObjectSpec::BackupPolicy(policy));
     vec![secret(PASSWORD, BackupPolicy::PASSWORD_KEY, 0), policy]

@@ -22,5 +22,11 @@ fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
     let named: Vec<&VolumeKey> = all.filter(|key| matches!(key.id, VolumeId::Named(_))).collect();
     let key = rng.pick(&named)?;
     let (tenant, host, drain) = (key.tenant.clone(), key.host.clone(), rng.permille(400));
-    Some(Command::CordonHost { tenant, host, cordoned: drain, drain: drain.into() })
+    Some(Command::CordonHost {
+        tenant,
+        host,
+        cordoned: drain,
+        drain: drain.into(),
+        without_data: false.into(),
+    })
 }

@@ -26,7 +26,13 @@ impl ModelSimulation {
             0 | 1 => volume(VolumeCommand::Delete(key)),
             2 => volume(VolumeCommand::DeleteWithDeployment { tenant, deployment, force: false }),
             3 => volume(VolumeCommand::Imported(key)),
-            4 => Command::CordonHost { tenant, host, cordoned: true, drain: true.into() },
+            4 => Command::CordonHost {
+                tenant,
+                host,
+                cordoned: true,
+                drain: true.into(),
+                without_data: false.into(),
+            },
             _ => return,
         };
         self.trace.line(self.now, || format!("act {number}: {command:?}"));

@@ -3,6 +3,7 @@
 //! - A restore places the volumes of one instant: those of the backup that was asked for, or of the newest one of that copy.
 //! - No job starts on a partial set, or before its restore has ended.
 //! - A job starts on empty or older data only while the state shows that loss, or after the operator has accepted it.
+//! - A move of volumes is no excuse for that. A drain without data is.
 //! - Every backup that the state shows is complete, and can be restored.
 //! - Retention keeps the newest backup of each copy.
 //!
@@ -257,7 +258,7 @@ impl BackupOracle {
             {
                 continue;
             }
-            if std::mem::take(&mut history.is_accepted) {
+            if std::mem::take(&mut history.is_accepted) || leaves_data_behind(state, &set.1) {
                 history.is_released |= history.unexplained.take().is_none();
             }
             let revision = state.globals.revision;
@@ -282,6 +283,14 @@ impl BackupOracle {
 
 fn tenant() -> Name {
     crate::names::name("acme")
+}
+
+/// Whether a host of a cluster is drained without its data, as happens if it loses contact just before the request.
+fn leaves_data_behind(state: &State, cluster: &Name) -> bool {
+    let tenant = tenant();
+    let Some(row) = state.cluster(&tenant, cluster) else { return false };
+    let mut hosts = row.spec.members.iter().filter_map(|host| state.host(&tenant, host));
+    hosts.any(|host| *host.draining && !*host.sends_data)
 }
 
 /// The content of volumes that fit together.

@@ -45,21 +45,7 @@ pub(super) fn deployment_spec(deployment: &Value) -> Vec<Fact> {
             format!("{}: {}", targets_text(&change["targets"]), parts.join("; ")),
         ));
     }
-    if let Some(ms) = spec["strategy"]["progress_deadline_ms"].as_u64() {
-        facts.push(("Progress deadline", format!("{} s", ms / 1_000)));
-    }
-    let waves = spec["strategy"]["waves"].as_array().into_iter().flatten();
-    for wave in waves {
-        let clusters = match (&wave["count"], &wave["percent"]) {
-            (Value::Null, Value::Null) => targets_text(wave),
-            (Value::Null, percent) => format!("{} %", word(percent)),
-            (count, _) => format!("{} more", word(count)),
-        };
-        facts.push((
-            "Wave",
-            format!("{clusters}, watched for {} s", number(&wave["soak_ms"]) / 1_000),
-        ));
-    }
+    facts.extend(strategy(&spec["strategy"]));
     for (application, change) in spec["overrides"].as_object().into_iter().flatten() {
         let partitions =
             change["num_partitions"].as_u64().map(|count| crate::render::count(count, "replica"));
@@ -86,6 +72,29 @@ pub(super) fn deployment_spec(deployment: &Value) -> Vec<Fact> {
             .chain(others)
             .collect();
         facts.push(("Override", format!("{application}: {}", parts.join(", "))));
+    }
+    facts
+}
+
+fn strategy(strategy: &Value) -> Vec<Fact> {
+    let mut facts = Vec::new();
+    if let Some(ms) = strategy["progress_deadline_ms"].as_u64() {
+        facts.push(("Progress deadline", format!("{} s", ms / 1_000)));
+    }
+    if strategy["restore_data"] == true {
+        facts.push(("Restore data", "if the earlier version fails after a fallback".to_owned()));
+    }
+    let waves = strategy["waves"].as_array().into_iter().flatten();
+    for wave in waves {
+        let clusters = match (&wave["count"], &wave["percent"]) {
+            (Value::Null, Value::Null) => targets_text(wave),
+            (Value::Null, percent) => format!("{} %", word(percent)),
+            (count, _) => format!("{} more", word(count)),
+        };
+        facts.push((
+            "Wave",
+            format!("{clusters}, watched for {} s", number(&wave["soak_ms"]) / 1_000),
+        ));
     }
     facts
 }

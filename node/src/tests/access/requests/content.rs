@@ -235,6 +235,10 @@ pub(super) async fn volumes(path: &str, channel: Channel) -> Result<(), Status> 
             let asked = v1::ImportDockerRequest { resource, ..Default::default() };
             ask!(channel, volumes_client::VolumesClient.import_docker(tokio_stream::once(asked)))
         }
+        "/muster.v1.Volumes/FetchMove" => {
+            let asked = v1::MoveRequest { tenant: "acme".to_owned(), id: 1, ..Default::default() };
+            ask!(channel, volumes_client::VolumesClient.fetch_move(tokio_stream::once(asked)))
+        }
         "/muster.v1.Volumes/Download" => {
             let asked = v1::DownloadVolumeRequest { resource, ..Default::default() };
             ask!(channel, volumes_client::VolumesClient.download(asked))

@@ -1,0 +1,214 @@
+//! Copies before updates through retries, full disks and kills.
+
+use model::{BeforeUpdate, CopyEventKind, CopyState, JobKey, Slot, UpdateTerms};
+
+use super::*;
+use crate::reconcile::{DueCopy, Programs};
+
+const DAY: u64 = 24 * 60;
+
+fn programs(revision: u64) -> Programs {
+    [(Name::new("db").unwrap(), revision)].into()
+}
+
+/// A site on which revision 10 runs, and that makes no scheduled backup.
+async fn shop(mode: BeforeUpdate, restores_data: bool) -> Site {
+    let terms = UpdateTerms { mode, restores_data, ..UpdateTerms::default() };
+    let mut site =
+        Site::new(BackupOrder { hold: true, update: Some(terms).into(), ..hourly() }).await;
+    let [tenant, deployment, cluster, application] =
+        ["acme", "shop", "north", "db"].map(|name| Name::new(name).unwrap());
+    site.users.jobs =
+        vec![JobKey { tenant, deployment, cluster, application, slot: Slot::Partition(0) }];
+    site.succeed(10).await;
+    site
+}
+
+impl Site {
+    fn set_terms(&mut self, change: impl FnOnce(&mut UpdateTerms)) {
+        change(self.order.update.0.as_mut().unwrap());
+        self.send_orders();
+    }
+
+    async fn succeed(&mut self, number: u64) {
+        let revision = Revision(number);
+        self.set_terms(|terms| {
+            (terms.revision, terms.stable, terms.is_settled) = (revision, revision, true)
+        });
+        self.users.good = [(Name::new("db").unwrap(), (number, revision))].into();
+        (self.users.due, self.users.programs) = (None, programs(number));
+        (self.users.settled_at, self.users.is_shaky) = (Some(revision), false);
+        self.pass_minutes(1).await;
+    }
+
+    /// Orders the program of an earlier or the same revision. Returns whether the update may go on.
+    async fn update(&mut self, number: u64, program: u64) -> bool {
+        let (revision, writers) = (Revision(number), self.users.jobs.clone());
+        self.set_terms(|terms| (terms.revision, terms.is_settled) = (revision, false));
+        let programs = programs(program);
+        self.users.due = Some(DueCopy { revision, writers, programs, deadline_ms: 600_000 });
+        self.pass_minutes(1).await;
+        self.is_cleared(number)
+    }
+
+    fn is_cleared(&self, number: u64) -> bool {
+        self.runner.copy_rules().values().all(|rule| rule.cleared == Revision(number))
+    }
+
+    /// The update ruins the data, and the earlier version fails on it.
+    async fn fail(&mut self) {
+        self.world().data = "ruined".to_owned();
+        let users = &mut self.users;
+        (users.due, users.settled_at, users.orders_revision) = (None, None, Revision(21));
+        (users.has_fallen_back, users.is_failing, users.is_shaky) = (true, true, true);
+        self.pass_minutes(1).await;
+    }
+
+    /// The contents of the local sets, the oldest first.
+    fn copies(&self) -> Vec<String> {
+        self.world().files.values().cloned().collect()
+    }
+
+    fn event(&self) -> Option<CopyEventKind> {
+        self.report.update.event.clone().map(|event| event.kind)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_of_a_failed_update_outlasts_corrections_and_expires_only_after_a_success() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    assert!(site.update(20, 20).await);
+    site.fail().await;
+    assert_eq!(site.world().data, "ruined", "nobody has asked for the data");
+    for correction in [30, 40] {
+        assert!(site.update(correction, correction).await);
+        site.fail().await;
+    }
+    site.pass_minutes(30 * DAY).await;
+    assert!(site.copies()[0] == "rows 1" && site.copies().len() == 2, "{:?}", site.copies());
+    site.succeed(40).await;
+    assert!(site.copies().is_empty() && site.report.update.copies.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_from_before_a_failed_migration_is_needed_at_first_and_outlasts_retries() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    site.users.well_ms = Some(3_600_000);
+    assert!(site.update(20, 20).await);
+    site.users.due = None;
+    site.world().data = "ruined".to_owned();
+    site.set_terms(|terms| terms.revision = Revision(10));
+    for state in [CopyState::Needed, CopyState::Needed, CopyState::Outlived] {
+        site.pass_minutes(6).await;
+        assert_eq!(site.report.update.copies[0].state, state);
+    }
+    assert!(site.update(30, 20).await && site.update(40, 20).await);
+    assert_eq!(site.copies()[0], "rows 1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn update_that_has_settled_on_this_host_does_not_displace_the_copy_of_a_failed_one() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    assert!(site.update(20, 20).await);
+    site.users.good = [(Name::new("db").unwrap(), (20, Revision(20)))].into();
+    (site.users.programs, site.users.settled_at) = (programs(20), Some(Revision(20)));
+    site.world().data = "before 30".to_owned();
+    site.pass_minutes(1).await;
+    assert!(site.update(30, 30).await);
+    site.fail().await;
+    assert!(site.update(40, 40).await);
+    assert_eq!(site.copies()[1..], ["before 30", "ruined"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn next_update_replaces_a_copy_but_a_rollback_does_not() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    for revision in [20, 30] {
+        site.world().data = format!("before {revision}");
+        assert!(site.update(revision, revision).await);
+        site.succeed(revision).await;
+    }
+    assert_eq!(site.copies(), ["before 30"]);
+    site.world().data = "converted".to_owned();
+    assert!(site.update(40, 20).await);
+    assert_eq!(site.copies(), ["before 30", "converted"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn update_without_room_proceeds_with_a_warning_unless_the_copy_is_required() {
+    let mut site = shop(BeforeUpdate::Required, false).await;
+    site.world().failures.insert("capture", BackupCause::NoSpace);
+    assert!(!site.update(20, 20).await && site.runner.suspended().is_empty());
+    assert!(matches!(site.event(), Some(CopyEventKind::Blocked(_))));
+    site.set_terms(|terms| terms.mode = BeforeUpdate::Optional);
+    site.pass_minutes(1).await;
+    assert!(site.is_cleared(20) && matches!(site.event(), Some(CopyEventKind::Skipped(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn kill_leaves_no_half_copy_and_no_job_down_and_a_slow_copy_is_given_up() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    site.world().minutes.insert("capture", 2);
+    assert!(!site.update(20, 20).await && site.runner.suspended().is_empty());
+    site.pass_minutes(2).await;
+    assert_eq!((site.runner.suspended().len(), site.copies().len()), (1, 1));
+    site.restart().await;
+    site.world().minutes.insert("capture", 60);
+    assert!(site.runner.suspended().is_empty() && !site.is_cleared(20));
+    site.pass_minutes(6).await;
+    assert!(site.is_cleared(20) && site.copies().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn host_restores_its_copy_once_also_without_room_and_without_control() {
+    for has_room in [true, false] {
+        let mut site = shop(BeforeUpdate::Optional, true).await;
+        assert!(site.update(20, 20).await);
+        site.restart().await;
+        site.world().failures.extend((!has_room).then_some(("stage", BackupCause::NoSpace)));
+        site.fail().await;
+        assert_eq!(site.world().data, "rows 1");
+        site.fail().await;
+        assert!(site.count("place") == 1 && site.runner.suspended().is_empty());
+        site.send_orders();
+        site.pass_minutes(1).await;
+        assert_eq!(site.event(), Some(CopyEventKind::Returned(Revision(21))));
+        assert_eq!(site.report.update.copies.len(), usize::from(has_room));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_failure_of_the_earlier_version_sets_no_data_aside() {
+    let mut site = shop(BeforeUpdate::Optional, true).await;
+    assert!(site.update(20, 20).await);
+    (site.users.due, site.users.has_fallen_back) = (None, true);
+    site.users.well_ms = Some(3_600_000);
+    site.pass_minutes(10).await;
+    site.pass_minutes(1).await;
+    site.users.well_ms = None;
+    site.fail().await;
+    assert_eq!((site.count("place"), site.report.update.copies[0].state), (0, CopyState::Outlived));
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_is_verified_and_restored_without_the_repository() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    assert!(site.update(20, 20).await);
+    site.fail().await;
+    let backup = site.report.update.copies[0].id.clone();
+    (site.order.verify, site.order.verify_id) = (Revision(30), backup.clone());
+    let order = v1::RestoreOrder {
+        id: 50,
+        deployment: "shop".to_owned(),
+        cluster: "north".to_owned(),
+        backup,
+        volumes: vec!["data".to_owned()],
+        overwrite: true,
+        ..Default::default()
+    };
+    assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Done);
+    assert!(site.report.verification.as_ref().is_some_and(|own| own.failure.is_none()));
+    assert_eq!(site.count("list"), 0);
+    assert_eq!(site.world().data, "rows 1");
+    assert_eq!(site.report.update.copies[0].state, CopyState::Restored);
+}

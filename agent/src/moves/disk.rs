@@ -1,0 +1,159 @@
+//! The moves of the volumes in an agent's folder. The new host asks (`receive`), and the old one answers (`send`), in the
+//! frames of `wire`. Peers and control nodes pass on only bytes.
+
+mod receive;
+mod send;
+mod wire;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use api::v1;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use guard::files::remove_tree;
+use model::{Name, VolumeKey};
+use storage::lock;
+
+use super::{CopiedBytes, MoveError, MoveWork, VolumeMover};
+use crate::control::nodes::ControlNodePool;
+use crate::host_files::blocking;
+use crate::peers::Peers;
+use crate::volumes::{VolumeStore, layout};
+
+/// Clones share their state.
+#[derive(Clone)]
+pub(crate) struct DiskMoves {
+    store: Arc<VolumeStore>,
+    tenant: Name,
+    host: Name,
+    nodes: Arc<ControlNodePool>,
+    peers: Peers,
+    open: Arc<Mutex<BTreeMap<u64, OpenCopy>>>,
+}
+
+/// The knowledge about an ordered move that saves work.
+#[derive(Clone)]
+struct OpenCopy {
+    order: v1::MoveOrder,
+    sent: Option<Arc<send::Sent>>,
+    /// Locked during all work on the copy, which can outlast its caller.
+    staged: Arc<Mutex<receive::Staged>>,
+}
+
+/// A volume of a move.
+struct Part {
+    key: VolumeKey,
+    driver: v1::DriverKind,
+    /// Its name in an index, and below the folder of the copy.
+    top: PathBuf,
+}
+
+impl Part {
+    /// The name for the record of its shipped files, without which the next start would overwrite the job's changes.
+    fn notes(&self) -> PathBuf {
+        guard::layout::notes_beside(&self.top)
+    }
+}
+
+impl From<io::Error> for MoveError {
+    fn from(error: io::Error) -> Self {
+        Self { message: error.to_string(), is_of_link: error.kind() == io::ErrorKind::NotConnected }
+    }
+}
+
+fn not_connected(message: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::NotConnected, message.into())
+}
+
+impl DiskMoves {
+    /// The moves of a host, which from now on answers its peers too.
+    pub(crate) fn serve(
+        store: Arc<VolumeStore>,
+        (tenant, host): (Name, Name),
+        nodes: Arc<ControlNodePool>,
+        peers: Peers,
+    ) -> Self {
+        let moves = Self { store, tenant, host, nodes, peers, open: Arc::default() };
+        let own = moves.clone();
+        moves.peers.serve_moves(Arc::new(move |id, caller| own.send(id, Some(caller))));
+        moves
+    }
+
+    fn parts(&self, order: &v1::MoveOrder) -> io::Result<Vec<Part>> {
+        let part = |volume: &v1::MovedVolume| {
+            let key = VolumeKey::parse(&self.tenant, &volume.name, &self.host);
+            let key =
+                key.ok_or_else(|| io::Error::other(format!("{} is no volume", volume.name)))?;
+            let top = artifact::Digest::of(volume.name.as_bytes()).to_hex()[..16].into();
+            Ok(Part { key, driver: volume.driver(), top })
+        };
+        order.volumes.iter().map(part).collect()
+    }
+
+    fn open(&self, id: u64) -> io::Result<OpenCopy> {
+        let open = lock(&self.open).get(&id).cloned();
+        open.ok_or_else(|| not_connected(format!("{} has no order for this move yet", self.host)))
+    }
+
+    fn folder_of_copy(&self, id: u64) -> PathBuf {
+        layout::incoming(self.store.root()).join(id.to_string())
+    }
+
+    /// Runs work on another thread.
+    async fn run<T: Send + 'static>(
+        &self,
+        order: &v1::MoveOrder,
+        work: impl FnOnce(&Self, &v1::MoveOrder) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (own, order) = (self.clone(), order.clone());
+        blocking(move || work(&own, &order)).await
+    }
+
+    fn remove_other_copies(&self, ended: &BTreeMap<u64, OpenCopy>) -> io::Result<()> {
+        let _idle = Vec::from_iter(ended.values().map(|own| lock(&own.staged)));
+        let Ok(all) = fs::read_dir(layout::incoming(self.store.root())) else { return Ok(()) };
+        for entry in all {
+            let entry = entry?;
+            let id = entry.file_name().to_str().and_then(|name| name.parse().ok());
+            // An interrupted exchange may still need it.
+            if id.is_none_or(|id| self.open(id).is_err()) && self.store.settle_all() {
+                remove_tree(&entry.path())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl VolumeMover for DiskMoves {
+    fn follow(&self, orders: &[v1::MoveOrder]) -> BoxFuture<'static, ()> {
+        let mut open = lock(&self.open);
+        let mut ended = std::mem::take(&mut *open);
+        for order in orders.iter().cloned() {
+            let (sent, staged) =
+                ended.remove(&order.id).map(|own| (own.sent, own.staged)).unwrap_or_default();
+            open.insert(order.id, OpenCopy { order, sent, staged });
+        }
+        let own = self.clone();
+        Box::pin(async move {
+            if let Err(error) = blocking(move || own.remove_other_copies(&ended)).await {
+                tracing::warn!(%error, "could not remove the copy of a move");
+            }
+        })
+    }
+
+    fn copy<'a>(&'a self, order: &'a v1::MoveOrder, progress: CopiedBytes) -> MoveWork<'a> {
+        Box::pin(async move { Ok(self.receive(order, progress).await?) })
+    }
+
+    fn check_unchanged<'a>(&'a self, order: &'a v1::MoveOrder) -> MoveWork<'a> {
+        self.run(order, Self::compare_with_sent).map(|result| Ok(result?)).boxed()
+    }
+
+    fn place<'a>(&'a self, order: &'a v1::MoveOrder) -> MoveWork<'a> {
+        self.run(order, Self::put_in_place).map(|result| Ok(result?)).boxed()
+    }
+}

@@ -1,0 +1,38 @@
+//! Gathers the input of a plan.
+
+use storage::Disk;
+
+use super::AgentLoop;
+use crate::backups::BackupRunner;
+use crate::moves::MoveRunner;
+use crate::reconcile::{ReconcileInput, ReconcilePlan, reconcile};
+
+impl<D: Disk> AgentLoop<D> {
+    pub(super) fn plan(&mut self) -> ReconcilePlan {
+        self.log.follow_reserve();
+        self.follow_downloads();
+        let now_boot_ms = self.deps.driver.boottime_ms();
+        let runner = self.backups.as_ref();
+        self.tasks.copy_rules = runner.map(BackupRunner::copy_rules).unwrap_or_default();
+        let mut suspended = runner.map(BackupRunner::suspended).unwrap_or_default();
+        suspended.extend(self.moves.iter().flat_map(MoveRunner::suspended));
+        let mut plan = reconcile(&ReconcileInput {
+            control_level: self.control_level,
+            agent_state: self.log.state(),
+            orders_received: self.orders_received,
+            found: &self.found,
+            busy: &self.busy,
+            downloads: &self.downloads.states(),
+            images: &self.images,
+            unusable_secrets: &self.unusable_secrets,
+            data: &self.data,
+            suspended: &suspended,
+            copy_rules: &self.tasks.copy_rules,
+            lease: self.lease.at(now_boot_ms),
+            now_boot_ms,
+            tuning: &self.config.tuning,
+        });
+        self.request_copies(&mut plan);
+        plan
+    }
+}

@@ -1,0 +1,231 @@
+//! The copies that a host makes of a deployment's data before an update, so that the update can be undone with its data.
+//!
+//! The host decides when to make and remove them. Control gives it the [`UpdateTerms`], and stores its list.
+
+use super::{BackupFailure, BackupKey, BackupMode, BackupPolicy, Unprotected};
+use crate::{
+    DatabaseServer, Deployment, DeploymentSpec, Name, Revision, State, Timestamp, Value, VolumeId,
+    Workload, state::hash::portable_hash, task::database::named_databases,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A policy's choice about copies before updates. Variants are appended only.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum BeforeUpdate {
+    /// The update also proceeds if the copy fails.
+    #[default]
+    Optional,
+    /// The update waits for the copy.
+    Required,
+    /// Hosts make none.
+    Never,
+}
+
+/// The facts by which a host makes, keeps and restores its copies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdateTerms {
+    /// The policy's choice.
+    pub mode: BeforeUpdate,
+    /// See [`Strategy::restore_data`](crate::Strategy::restore_data).
+    pub restores_data: bool,
+    /// The spec revision that the cluster should run.
+    pub revision: Revision,
+    /// The last spec revision that has succeeded on all clusters.
+    pub stable: Revision,
+    /// Whether no update is under way, and no failed one is open.
+    pub is_settled: bool,
+}
+
+/// The fate of the update before which a copy was made. Variants are appended only.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum CopyState {
+    /// The update is under way, or has failed.
+    #[default]
+    Needed,
+    /// It was taken back, and the earlier version has run well on the present data since.
+    Outlived,
+    /// The copy was restored.
+    Restored,
+    /// That update or a later one has succeeded.
+    Proved,
+}
+
+/// A copy on a host's disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct UpdateCopy {
+    /// Its id, which has the form of a backup's.
+    pub id: String,
+    /// The instant of its data.
+    pub time: Timestamp,
+    /// The way in which it has treated the jobs that the update leaves running.
+    pub mode: BackupMode,
+    /// Its size.
+    pub size_bytes: u64,
+    /// Its volumes.
+    pub volumes: Vec<VolumeId>,
+    /// The newest spec revision that had started a job on the data.
+    pub written_by: Revision,
+    /// The spec revision of the update.
+    pub before: Revision,
+    /// Its state.
+    pub state: CopyState,
+}
+
+/// The kind of a [`CopyEvent`]. Variants are appended only.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum CopyEventKind {
+    /// The copy has failed, and the update has proceeded.
+    Skipped(BackupFailure),
+    /// The copy has failed, and the update waits for it.
+    Blocked(BackupFailure),
+    /// The host has tried in vain to restore the copy.
+    NotReturned(BackupFailure),
+    /// The host has restored the copy. The data that it has replaced is named after this revision.
+    Returned(Revision),
+}
+
+/// Something that an operator has to know about a copy.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CopyEvent {
+    /// Its kind.
+    pub kind: CopyEventKind,
+    /// The spec revision of the update.
+    pub before: Revision,
+    /// The time of the copy, or of the first attempt to make it.
+    pub time: Timestamp,
+}
+
+/// The copies of one deployment on one host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct UpdateCopies {
+    /// The copies, the oldest first.
+    pub copies: Vec<UpdateCopy>,
+    /// The last event.
+    pub event: Option<CopyEvent>,
+}
+
+/// A request to restore copies of one deployment, which follows its rollback in one batch.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ReturnCopies {
+    /// Tenant.
+    pub tenant: Name,
+    /// Deployment.
+    pub deployment: Name,
+    /// The cluster, the host and the id of each copy.
+    pub copies: Vec<(Name, Name, String)>,
+}
+
+impl UpdateCopies {
+    /// The most copies in a report.
+    pub const MAX: usize = 5;
+
+    /// The copy with this id.
+    pub fn find(&self, id: &str) -> Option<&UpdateCopy> {
+        self.copies.iter().find(|copy| copy.id == id)
+    }
+
+    /// The revision of [`CopyEventKind::Returned`].
+    pub fn returned(&self) -> Option<Revision> {
+        let CopyEventKind::Returned(revision) = self.event.as_ref()?.kind else { return None };
+        Some(revision)
+    }
+
+    /// The copy to restore in a rollback to `target`. A later attempt may have copied data that the first one had
+    /// ruined, so the oldest one comes first, unless that version has run well since.
+    pub fn for_rollback(&self, row: &Deployment, target: &DeploymentSpec) -> Option<&UpdateCopy> {
+        if self.copies.is_empty() {
+            return None;
+        }
+        let specs = spec_history(row);
+        let is_target = |(_, spec): &(Revision, &DeploymentSpec)| spec.runs_like(target);
+        // A site that the last update has not reached may have the copy of an earlier one.
+        let last_other = specs.iter().rposition(|own| !is_target(own)).unwrap_or(0);
+        let left_at = specs[..last_other].iter().rposition(is_target).map_or(0, |at| at + 1);
+        let fitting = self.copies.iter().filter(|copy| {
+            let (from, until) = (position(&specs, copy.written_by), position(&specs, copy.before));
+            let is_recent = match copy.state {
+                CopyState::Needed => true,
+                CopyState::Outlived | CopyState::Proved => until >= left_at,
+                CopyState::Restored => false,
+            };
+            is_recent && specs[from..until.max(from + 1)].iter().any(is_target)
+        });
+        let fitting: Vec<&UpdateCopy> = fitting.collect();
+        fitting.iter().find(|copy| copy.state != CopyState::Outlived).or(fitting.last()).copied()
+    }
+}
+
+impl UpdateCopy {
+    /// The spec that ran when it was made.
+    pub fn spec<'a>(&self, row: &'a Deployment) -> &'a DeploymentSpec {
+        let specs = spec_history(row);
+        specs[position(&specs, self.written_by)].1
+    }
+}
+
+/// The specs of a deployment with the revisions that stored them, the oldest first. There is at least one.
+fn spec_history(row: &Deployment) -> Vec<(Revision, &DeploymentSpec)> {
+    let earlier = row.revisions.iter().map(|own| (*own.note.revision, &own.spec));
+    earlier.chain([(*row.note.revision, &row.spec)]).collect()
+}
+
+fn position(specs: &[(Revision, &DeploymentSpec)], revision: Revision) -> usize {
+    specs.iter().rposition(|(since, _)| *since <= revision).unwrap_or(0)
+}
+
+impl Workload {
+    /// Differs if the image, the command or the environment does. Restarts and new passwords do not count.
+    pub fn program_mark(&self) -> u64 {
+        let env = self.env.iter().filter(|(name, _)| !name.starts_with("MUSTER_RESTARTS"));
+        let env = env.map(|(name, value)| {
+            let login = value.database_login().map(|login| Value::Literal(login.to_owned()));
+            (name, login.unwrap_or_else(|| value.clone()))
+        });
+        portable_hash(&(self.image, &self.process.command, &self.process.args, Vec::from_iter(env)))
+    }
+}
+
+impl State {
+    /// The places outside its volumes in which a deployment may keep data, in words.
+    pub fn data_outside(&self, tenant: &Name, row: &Deployment) -> BTreeSet<String> {
+        let name = &row.meta.name;
+        let required = row.links.providers.values().map(|other| format!("the deployment {other}"));
+        let mut all: BTreeSet<String> = required.collect();
+        let workloads = row.specs().flat_map(|(at, ..)| self.workloads_of(tenant, name, at));
+        for ((.., application), workload) in workloads {
+            let migrations = workload.process.migrations.iter().flat_map(|own| own.env.values());
+            for database in named_databases(workload.env.values().chain(migrations)) {
+                all.extend(match self.database(tenant, database).map(|own| &own.server) {
+                    Some(DatabaseServer::Application { deployment, .. }) => (deployment != name)
+                        .then(|| format!("the database {database} of the deployment {deployment}")),
+                    _ => Some(format!("the database {database}")),
+                });
+            }
+            let paths = Unprotected::host_paths(name, application, workload);
+            all.extend(paths.map(|path| path.to_string()));
+        }
+        all
+    }
+
+    /// The terms for a target; `None` below feature level 17.
+    pub(super) fn update_terms(
+        &self,
+        key: &BackupKey,
+        policy: &BackupPolicy,
+    ) -> Option<UpdateTerms> {
+        let is_known = self.globals.feature_level >= crate::LEVEL_V0_17;
+        let row = self.deployment(&key.tenant, &key.deployment).filter(|_| is_known)?;
+        let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
+        let part = self.deployment_clusters.get(&at);
+        let stable = row.rollout.as_ref().map_or(row.workload_revision, |rollout| rollout.stable);
+        let is_undone = row.undone_failure().is_some();
+        Some(UpdateTerms {
+            mode: *policy.before_update,
+            restores_data: *row.spec.strategy.restore_data,
+            revision: part.map_or(row.workload_revision, |part| row.revision_on(part)),
+            stable: if is_undone { Revision(0) } else { stable },
+            is_settled: row.rollout.is_none() && !is_undone,
+        })
+    }
+}

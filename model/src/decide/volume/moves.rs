@@ -1,0 +1,219 @@
+//! Drains hosts, and carries out the changes of moves. `volume::moves` has the rules.
+
+use crate::{
+    CopyProgress, DataMove, Event, JobKey, LEVEL_V0_17, MoveCommand, MoveProgress, MoveStep,
+    MovedGroup, Name, PlantedBug, RemovalReason, Revision, VolumeKey,
+    decide::{Decided, Decision, check, done},
+    limits::TEXT_MAX_BYTES,
+    state::index::in_contact,
+    volume::moves::{INTERRUPTIONS_MAX, MoveChange},
+};
+use std::sync::Arc;
+
+/// The ways to take a host out of service.
+#[derive(Clone, Copy)]
+pub(in crate::decide) struct Cordon {
+    pub(in crate::decide) cordoned: bool,
+    pub(in crate::decide) drain: bool,
+    pub(in crate::decide) without_data: bool,
+}
+
+impl crate::State {
+    /// Whether a drain of this host would take its data along. One that does so already outlasts a break of the link.
+    pub fn can_drain_with_data(&self, tenant: &Name, host: &Name) -> bool {
+        let cluster = self.cluster_of(tenant, host).and_then(|name| self.cluster(tenant, name));
+        let members = cluster.into_iter().flat_map(|row| &row.spec.members);
+        let mut others = members.filter(|name| *name != host).peekable();
+        let can_receive =
+            |name: &Name| self.host(tenant, name).is_some_and(crate::Host::can_move_data);
+        // The next host may be added after the drain.
+        let has_receiver = others.peek().is_none() || others.any(can_receive);
+        self.globals.feature_level >= LEVEL_V0_17
+            && self.host(tenant, host).is_some_and(|row| {
+                row.drains_with_data() || in_contact(row) && row.can_move_data() && has_receiver
+            })
+    }
+}
+
+impl Decision<'_> {
+    pub(in crate::decide) fn cordon_host(
+        &mut self,
+        tenant: &Name,
+        host: &Name,
+        terms: Cordon,
+    ) -> Decided {
+        let (Cordon { cordoned, drain, without_data }, row) =
+            (terms, self.need_host(tenant, host)?);
+        let with_data = drain && !without_data && self.state.can_drain_with_data(tenant, host);
+        let is_halted = |own: &&Arc<DataMove>| with_data && own.interruptions >= INTERRUPTIONS_MAX;
+        let halted: Vec<_> = row.moves.iter().filter(is_halted).cloned().collect();
+        let changed =
+            (row.cordoned, *row.draining, *row.sends_data) != (cordoned, drain, with_data);
+        if changed {
+            let (tenant, host) = (tenant.clone(), host.clone());
+            let (drain, with_data) = (drain.into(), with_data.into());
+            self.emit(Event::HostCordoned { tenant, host, cordoned, drain, with_data });
+        }
+        for own in &halted {
+            // Two moves must not begin a step at one revision.
+            self.end_move(tenant, own);
+        }
+        done(format!("tenants/{tenant}/hosts/{host}"), changed || !halted.is_empty())
+    }
+
+    pub(super) fn move_command(&mut self, command: &MoveCommand) -> Decided {
+        let events = self.events.len();
+        let resource = match command {
+            MoveCommand::Advance { tenant, cluster } => {
+                let state = crate::State::clone(&self.state);
+                if let Some(change) = state.next_move_change(tenant, cluster) {
+                    self.change_move(tenant, change);
+                }
+                format!("tenants/{tenant}/clusters/{cluster}")
+            }
+            MoveCommand::Report { tenant, host, stepped, progress } => {
+                let mut all = self.need_trusted_host(tenant, host)?.moves.iter();
+                if let Some(own) = all.find(|own| own.stepped == *stepped).cloned() {
+                    match self.state.review_move(tenant, &own) {
+                        Some(change) => self.change_move(tenant, change),
+                        None => self.report_move((tenant, host), &own, progress),
+                    }
+                }
+                format!("tenants/{tenant}/hosts/{host}")
+            }
+        };
+        done(resource, self.events.len() > events)
+    }
+
+    fn change_move(&mut self, tenant: &Name, change: MoveChange<'_>) {
+        let keys = |group: &MovedGroup| group.keys().cloned().collect::<Vec<JobKey>>();
+        match change {
+            MoveChange::Begin { group, from, to } => {
+                let JobKey { deployment, cluster, .. } = group.jobs[0].0.clone();
+                let own = DataMove {
+                    id: self.context.revision,
+                    deployment,
+                    cluster,
+                    from: from.clone(),
+                    to: to.clone(),
+                    jobs: keys(&group),
+                    volumes: group.volumes,
+                    step: MoveStep::Copy,
+                    stepped: Revision(0),
+                    since: self.context.time,
+                    stop: 0,
+                    progress: CopyProgress::default(),
+                    interruptions: 0,
+                    failure: None,
+                };
+                self.step_move(tenant, own, MoveStep::Copy);
+            }
+            MoveChange::Revise(own, group) => {
+                let own = DataMove { jobs: keys(&group), volumes: group.volumes, ..own.clone() };
+                self.step_move(tenant, own, MoveStep::Copy);
+            }
+            MoveChange::Step(own, step) => self.step_move(tenant, own.clone(), step),
+            MoveChange::GiveBack(own) => {
+                self.interrupt_move(tenant, own, format!("{} has lost contact", own.to));
+            }
+            MoveChange::End(own) => self.end_move(tenant, own),
+        }
+    }
+
+    fn report_move(
+        &mut self,
+        (tenant, host): (&Name, &Name),
+        own: &DataMove,
+        progress: &MoveProgress,
+    ) {
+        let (is_actor, mut next) = (own.actor() == Some(host), own.clone());
+        // A move that has given up goes on naming the reason.
+        next.failure.take_if(|_| own.interruptions < INTERRUPTIONS_MAX);
+        let cut = |text: &str| check::cut(text, TEXT_MAX_BYTES / 2).to_owned();
+        match (progress, own.step) {
+            (MoveProgress::Failed(text), step) if step >= MoveStep::Stop => {
+                self.interrupt_move(tenant, own, cut(text));
+            }
+            _ if !is_actor => {}
+            (MoveProgress::Failed(text), _) => {
+                self.store_move(tenant, own, DataMove { failure: Some(cut(text)), ..next });
+            }
+            (MoveProgress::Copying(progress), _) => {
+                self.store_move(tenant, own, DataMove { progress: *progress, ..next });
+            }
+            (MoveProgress::Done(_), MoveStep::Copy) => {
+                self.step_move(tenant, next, MoveStep::Ready)
+            }
+            (MoveProgress::Done(stop), MoveStep::Stop) => {
+                self.step_move(tenant, DataMove { stop: *stop, ..next }, MoveStep::Finish);
+            }
+            (MoveProgress::Done(_), MoveStep::Finish) => {
+                self.step_move(tenant, next, MoveStep::Seal)
+            }
+            (MoveProgress::Done(_), MoveStep::Seal)
+                if PlantedBug::HandOverUnplaced.is_planted() =>
+            {
+                self.hand_over(tenant, own);
+            }
+            (MoveProgress::Done(_), MoveStep::Seal) => {
+                self.step_move(tenant, next, MoveStep::Place)
+            }
+            (MoveProgress::Done(_), MoveStep::Place) => self.hand_over(tenant, own),
+            (MoveProgress::Done(_), MoveStep::Ready | MoveStep::Clear) => {}
+        }
+    }
+
+    fn store_move(&mut self, tenant: &Name, before: &DataMove, next: DataMove) {
+        if next != *before {
+            self.emit(Event::MoveStored { tenant: tenant.clone(), stored: Arc::new(next) });
+        }
+    }
+
+    fn step_move(&mut self, tenant: &Name, own: DataMove, step: MoveStep) {
+        let (stepped, since) = (self.context.revision, self.context.time);
+        let stored = DataMove { step, stepped, since, progress: CopyProgress::default(), ..own };
+        self.emit(Event::MoveStored { tenant: tenant.clone(), stored: Arc::new(stored) });
+    }
+
+    /// Lets the old host start the jobs again.
+    fn interrupt_move(&mut self, tenant: &Name, own: &DataMove, why: String) {
+        let (interruptions, failure) = (own.interruptions + 1, Some(why));
+        self.step_move(tenant, DataMove { interruptions, failure, ..own.clone() }, MoveStep::Copy);
+    }
+
+    fn end_move(&mut self, tenant: &Name, own: &DataMove) {
+        let (tenant, hosts) = (tenant.clone(), [own.from.clone(), own.to.clone()]);
+        self.emit(Event::MoveEnded { tenant, hosts, id: own.id });
+    }
+
+    /// Gives the data to the new host. The old one has sealed its jobs, so it need not confirm their end.
+    fn hand_over(&mut self, tenant: &Name, own: &DataMove) {
+        for from in own.sources(tenant) {
+            let is_current = self.state.is_current_copy(&from);
+            let Some(old) = self.state.volumes.get(&from).filter(|_| is_current).cloned() else {
+                continue;
+            };
+            let (to, used) = (VolumeKey { host: own.to.clone(), ..from }, self.context.revision);
+            self.store_volume(to.clone(), |copy| {
+                copy.left_on = old.left_on.filter(|_| old.loss.is_some());
+                (copy.used, copy.loss) = (used, old.loss);
+                (copy.doubt.0, copy.exported.0, copy.owner) = (None, None, old.owner);
+                copy.awaits_first_use = old.awaits_first_use;
+            });
+            self.end_other_losses(&to);
+        }
+        for key in &own.jobs {
+            let copies = self.state.jobs.get(key).into_iter().flat_map(|job| &job.placements);
+            let sealed = copies.filter(|copy| copy.host == own.from).map(|copy| copy.assignment);
+            for assignment in sealed.collect::<Vec<_>>() {
+                let (key, why) = (key.clone(), RemovalReason::Stopped);
+                self.emit(Event::PlacementRemoved { key, assignment, why });
+            }
+            if self.state.jobs.contains(key) {
+                self.emit(Event::JobDataMoved { key: key.clone(), host: own.to.clone() });
+                self.remove_if_empty(key);
+            }
+        }
+        self.end_move(tenant, own);
+    }
+}

@@ -1,0 +1,187 @@
+//! Moves of volumes, which take the jobs of a drained host to another one with their data.
+//!
+//! Both hosts have the same [`DataMove`] in their rows, and each [`MoveStep`] waits for one of them or for control. The
+//! jobs keep their orders until the end, so the old host can start them again alone. It gives that right up in
+//! [`MoveStep::Seal`], and only then may the new host put the data in place. One entry then makes its copies the current ones.
+
+mod group;
+mod review;
+mod text;
+
+pub use self::group::MovedGroup;
+pub(crate) use self::review::MoveChange;
+pub use self::text::MoveStatus;
+use crate::{
+    Component, Host, JobKey, Name, Revision, State, Timestamp, VolumeId, VolumeKey, Workload,
+};
+use serde::{Deserialize, Serialize};
+
+/// After this many stops in vain, a move waits for another `muster drain`.
+pub(crate) const INTERRUPTIONS_MAX: u32 = 5;
+
+/// The steps of a move, in their order. A failure returns to the first. Variants are appended only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum MoveStep {
+    /// The new host gets the images and a copy, while the jobs run.
+    Copy,
+    /// Control waits until the jobs may stop.
+    Ready,
+    /// Control takes the tasks off the volumes.
+    Clear,
+    /// The old host stops the jobs.
+    Stop,
+    /// The new host copies and checks the last changes.
+    Finish,
+    /// The old host confirms that nothing has changed, and that it will not start the jobs again.
+    Seal,
+    /// The new host puts the copy in place.
+    Place,
+}
+
+/// The progress of the first copy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CopyProgress {
+    /// The bytes that the new host has.
+    pub copied_bytes: u64,
+    /// The size of the volumes.
+    pub total_bytes: u64,
+    /// Whether only images are missing.
+    pub lacks_images: bool,
+}
+
+/// The move of some jobs that share a host, with their volumes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct DataMove {
+    /// The revision at which it began.
+    pub id: Revision,
+    /// The deployment.
+    pub deployment: Name,
+    /// The cluster.
+    pub cluster: Name,
+    /// The old host.
+    pub from: Name,
+    /// The new host.
+    pub to: Name,
+    /// The jobs, in key order.
+    pub jobs: Vec<JobKey>,
+    /// Their volumes, with the data folders that may have files.
+    pub volumes: Vec<VolumeId>,
+    /// Its step.
+    pub step: MoveStep,
+    /// The revision at which that step began. Reports name it.
+    pub stepped: Revision,
+    /// The time at which that step began.
+    pub since: Timestamp,
+    /// The old host's name for its stop of the jobs. It has another one after they have run again.
+    pub stop: u64,
+    /// The progress of the first copy.
+    pub progress: CopyProgress,
+    /// The stops in vain.
+    pub interruptions: u32,
+    /// Why the last attempt has failed.
+    pub failure: Option<String>,
+}
+
+/// A host's news about a step. Variants are appended only.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum MoveProgress {
+    /// The first copy goes on.
+    Copying(CopyProgress),
+    /// The step is done. After [`MoveStep::Stop`] it has the value for [`DataMove::stop`].
+    Done(u64),
+    /// The step has failed for this reason.
+    Failed(String),
+}
+
+/// A command about moves. Variants are appended only.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum MoveCommand {
+    /// Begin, advance or end one move of a cluster, if that is due.
+    Advance {
+        /// Tenant.
+        tenant: Name,
+        /// Cluster.
+        cluster: Name,
+    },
+    /// An agent's report.
+    Report {
+        /// Tenant.
+        tenant: Name,
+        /// The reporting host.
+        host: Name,
+        /// [`DataMove::stepped`], which also tells the move.
+        stepped: Revision,
+        /// The news.
+        progress: MoveProgress,
+    },
+}
+
+impl Component {
+    /// The kind of the component by which an agent says that it can move volumes.
+    pub const MOVER: &str = "volume-mover";
+}
+
+impl Host {
+    /// Whether its agent can send and receive volumes.
+    pub fn can_move_data(&self) -> bool {
+        self.facts.components.iter().any(|component| component.kind == Component::MOVER)
+    }
+
+    /// Whether it is drained, and its jobs leave only together with their data.
+    pub fn drains_with_data(&self) -> bool {
+        *self.draining && *self.sends_data && self.can_move_data()
+    }
+}
+
+impl DataMove {
+    /// The host that carries out its step; `None` if that is control.
+    pub fn actor(&self) -> Option<&Name> {
+        match self.step {
+            MoveStep::Copy | MoveStep::Finish | MoveStep::Place => Some(&self.to),
+            MoveStep::Stop | MoveStep::Seal => Some(&self.from),
+            MoveStep::Ready | MoveStep::Clear => None,
+        }
+    }
+
+    /// The copies of its volumes on the old host.
+    pub fn sources<'a>(&'a self, tenant: &'a Name) -> impl Iterator<Item = VolumeKey> + 'a {
+        self.volumes.iter().map(move |id| VolumeKey {
+            tenant: tenant.clone(),
+            deployment: self.deployment.clone(),
+            cluster: self.cluster.clone(),
+            id: id.clone(),
+            host: self.from.clone(),
+        })
+    }
+}
+
+impl State {
+    /// The moves from and to a host. Those whose hosts have left their cluster are over.
+    pub fn moves_of<'a>(
+        &'a self,
+        tenant: &'a Name,
+        host: &Name,
+    ) -> impl Iterator<Item = &'a DataMove> + use<'a> {
+        let all = self.host(tenant, host).into_iter().flat_map(|row| row.moves.iter());
+        all.map(|own| &**own).filter(move |own| {
+            [&own.from, &own.to]
+                .iter()
+                .all(|host| self.cluster_of(tenant, host) == Some(&own.cluster))
+        })
+    }
+
+    /// The moves of the volumes that a job or task mounts.
+    pub fn moves_of_volumes<'a>(
+        &'a self,
+        job: &'a JobKey,
+        workload: &Workload,
+    ) -> impl Iterator<Item = &'a DataMove> + use<'a> {
+        let copies = super::binding::current_copies(self, job, workload).into_iter();
+        copies.flat_map(move |(key, _)| {
+            self.moves_of(&job.tenant, &key.host).filter(move |own| {
+                (&own.from, &own.deployment) == (&key.host, &key.deployment)
+                    && own.volumes.contains(&key.id)
+            })
+        })
+    }
+}

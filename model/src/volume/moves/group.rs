@@ -1,0 +1,122 @@
+//! Finds the jobs and volumes that move together, and a host for them.
+
+use crate::{
+    DriverKind, Group, Host, JobKey, Misfit, Name, Obstacle, ReplicaMode, Resources, Revision,
+    Slot, State, VolumeId, VolumeKey, Workload, expected_workload, is_placeable,
+    job::feasible::is_open, sharing_jobs, volume::binding::current_copies,
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// Jobs that have to share a host, with their data on a drained one.
+#[derive(Clone, Debug)]
+pub struct MovedGroup {
+    /// At least one, in key order.
+    pub jobs: Vec<(JobKey, Arc<Workload>)>,
+    /// At least one.
+    pub volumes: Vec<VolumeId>,
+}
+
+impl MovedGroup {
+    /// The group of a job; `None` unless it has to take data along from the host `from`.
+    pub fn of(state: &State, key: &JobKey, from: &Name) -> Option<Self> {
+        if !state.host(&key.tenant, from).is_some_and(Host::drains_with_data)
+            || matches!(key.slot, Slot::Host(_))
+        {
+            return None;
+        }
+        let workload = expected_workload(state, key)?;
+        let (mut jobs, mut volumes) = (sharing_jobs(state, key, &workload), BTreeSet::new());
+        jobs.push((key.clone(), workload));
+        jobs.sort_by(|one, other| one.0.cmp(&other.0));
+        for (key, workload) in &jobs {
+            let copies = state.jobs.get(key).map_or(&[][..], |job| &job.placements[..]);
+            let is_here = copies.iter().any(|copy| copy.host == *from);
+            if !is_here && !copies.is_empty() && !is_placeable(state, key) {
+                return None;
+            }
+            let current = current_copies(state, key, workload).into_iter();
+            volumes.extend(current.filter(|(at, _)| at.host == *from).map(|(at, _)| at.id.clone()));
+            // An agent reports a data folder only some time after its first file.
+            let may_have_files = is_here
+                && workload.serving.copies != ReplicaMode::Stateless
+                && workload.driver != DriverKind::Helm;
+            volumes.extend(may_have_files.then(|| VolumeId::of_job(key, "")));
+        }
+        (!volumes.is_empty()).then(|| Self { jobs, volumes: Vec::from_iter(volumes) })
+    }
+
+    /// The groups that have to leave a host, with those that wait for a start.
+    pub fn all_on(state: &State, tenant: &Name, from: &Name) -> Vec<Self> {
+        let mut all = Vec::<Self>::new();
+        let is_sending = state.host(tenant, from).is_some_and(Host::drains_with_data);
+        let Some(cluster) = state.cluster_of(tenant, from).filter(|_| is_sending) else {
+            return all;
+        };
+        let owners: BTreeSet<&Name> =
+            state.volumes_on(tenant, from).map(|(key, _)| &key.deployment).collect();
+        let waiting = owners
+            .into_iter()
+            .flat_map(|name| state.jobs_of_deployment_cluster(tenant, name, cluster))
+            .filter(|(key, _)| is_placeable(state, key));
+        let mut keys: BTreeSet<&JobKey> =
+            state.jobs_on(tenant, from).chain(waiting).map(|(key, _)| key).collect();
+        while let Some(key) = keys.pop_first() {
+            let Some(group) = Self::of(state, key, from) else { continue };
+            for member in group.keys() {
+                keys.remove(member);
+            }
+            all.push(group);
+        }
+        all
+    }
+
+    /// The keys of its jobs.
+    pub fn keys(&self) -> impl Iterator<Item = &JobKey> {
+        self.jobs.iter().map(|(key, _)| key)
+    }
+
+    /// Whether one of its jobs mounts this volume.
+    pub fn has(&self, volume: &VolumeKey) -> bool {
+        self.jobs[0].0.deployment == volume.deployment && self.volumes.contains(&volume.id)
+    }
+
+    /// Why a host cannot take it. The moves to that host that began `before` have their resources already.
+    pub(super) fn misfit(&self, state: &State, to: &Name, before: Revision) -> Option<Misfit> {
+        let (key, workload) = &self.jobs[0];
+        let earlier =
+            state.moves_of(&key.tenant, to).filter(|own| own.to == *to && own.id < before);
+        let jobs = earlier.flat_map(|own| &own.jobs).filter_map(|key| state.jobs.get(key));
+        let add = |sum: Resources, job: &crate::Job| sum.plus(job.workload.reserved());
+        let usage = jobs.fold(state.usage(&key.tenant, to), add);
+        let is_old = state.host(&key.tenant, to).is_some_and(|row| !row.can_move_data());
+        let whole = Group::around(state, key, workload).fits_whole(to, usage).err();
+        whole
+            .or_else(|| is_open(state, key, to, false).err().map(Misfit::from))
+            .or_else(|| is_old.then(|| Obstacle::AgentTooOld.into()))
+    }
+
+    /// The host that it would move to now.
+    ///
+    /// # Errors
+    /// Another member of the cluster with its obstacle, if there is one.
+    pub fn target<'a>(
+        &self,
+        state: &'a State,
+        from: &Name,
+    ) -> Result<&'a Name, Option<(&'a Name, Misfit)>> {
+        let JobKey { tenant, cluster, .. } = &self.jobs[0].0;
+        let members = state.cluster(tenant, cluster).into_iter().flat_map(|row| &row.spec.members);
+        let mut hosts: Vec<&Name> = members.filter(|host| *host != from).collect();
+        hosts.sort_by_cached_key(|host| {
+            state.number_of_jobs_on(tenant, host) + state.moves_of(tenant, host).count() as u64
+        });
+        let mut first = None;
+        for host in hosts {
+            match self.misfit(state, host, Revision(u64::MAX)) {
+                None => return Ok(host),
+                Some(misfit) => first = first.or(Some((host, misfit))),
+            }
+        }
+        Err(first)
+    }
+}

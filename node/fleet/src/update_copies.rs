@@ -1,0 +1,146 @@
+//! Says what an operator has to know about the copies from before updates.
+
+use crate::FleetView;
+use api::{schedule::local_text, v1::Health};
+use model::{
+    BackupKey, BeforeUpdate, Contact, CopyEvent, CopyEventKind, CopyState, Deployment, Job, JobKey,
+    Phase, Timestamp,
+};
+
+/// An event on one host.
+pub(crate) struct CopyNote<'a> {
+    pub(crate) key: &'a BackupKey,
+    /// The last part of a problem's id.
+    pub(crate) kind: &'static str,
+    pub(crate) health: Health,
+    pub(crate) since: Timestamp,
+    /// The beginning of a problem's title.
+    pub(crate) title: String,
+    pub(crate) text: String,
+}
+
+fn note<'a>(key: &'a BackupKey, event: &CopyEvent) -> CopyNote<'a> {
+    let (name, time) = (&key.deployment, local_text(event.time, "UTC"));
+    let (kind, health, title, text) = match &event.kind {
+        CopyEventKind::Skipped(failure) => (
+            "no-copy",
+            Health::Idle,
+            format!("{name} was updated without a copy of its data"),
+            format!("{key} was updated without a copy of its data, because {failure}"),
+        ),
+        CopyEventKind::Blocked(failure) => (
+            "awaits-copy",
+            Health::Degraded,
+            format!("The update of {name} lacks the required copy of its data"),
+            format!("{key} keeps its version, because the policy requires a copy, and {failure}"),
+        ),
+        CopyEventKind::NotReturned(failure) => (
+            "not-returned",
+            Health::Failing,
+            format!("The data of {name} from before its update could not be restored"),
+            format!("{key} could not restore its copy from {time}, because {failure}"),
+        ),
+        CopyEventKind::Returned(revision) => (
+            "returned",
+            Health::Idle,
+            format!("The data of {name} was restored to the time before its update"),
+            format!(
+                "{key} has restored its data from {time}, and later writes are in the volumes replaced-{revision}-*"
+            ),
+        ),
+    };
+    CopyNote { key, kind, health, since: event.time, title, text }
+}
+
+impl<'a> FleetView<'a> {
+    /// The events about the present update of a deployment. Its acceptance or correction ends them.
+    pub(crate) fn copy_notes(self, row: &'a Deployment) -> impl Iterator<Item = CopyNote<'a>> {
+        let records = self.state.backups_of(self.tenant, Some(&row.meta.name), None);
+        records.filter_map(move |(key, record)| {
+            let event = record.update.0.event.as_ref()?;
+            let is_present =
+                event.before == row.workload_revision || row.undone_failure().is_some();
+            (is_present && self.state.backup_target(self.tenant, key.clone()).is_some())
+                .then(|| note(key, event))
+        })
+    }
+
+    /// The way out for a job whose version fails although it has run before the update, which has a copy.
+    pub(crate) fn data_advice(self, key: &JobKey, job: &Job) -> Option<String> {
+        let placement = job.placements.last()?;
+        let current = placement.current.as_ref().filter(|own| own.phase != Phase::Running)?;
+        current.error.as_ref().filter(|error| error.attempt > 0)?;
+        let JobKey { tenant, deployment, cluster, .. } = key.clone();
+        let at = BackupKey { tenant, deployment, cluster, host: placement.host.clone() };
+        let mut copies = self.state.backups.get(&at)?.update.copies.iter();
+        let has_copy = copies
+            .any(|copy| copy.state == CopyState::Needed && current.spec_revision < copy.before);
+        (has_copy && !self.state.is_covered_by_earlier_version(key, job)).then(|| {
+            format!(
+                "if the update has changed the data, `muster rollback {} --with-data` restores the copy from before it",
+                key.deployment
+            )
+        })
+    }
+
+    /// See `DeploymentProgress.data_warning`.
+    pub(crate) fn data_warning(self, row: &Deployment) -> Option<String> {
+        let all = [self.absent_returns(row), self.event_warning(row), self.unmet_terms(row)];
+        let all: Vec<String> = all.into_iter().flatten().collect();
+        (!all.is_empty()).then(|| all.join("; "))
+    }
+
+    /// Waits do not include hosts that are out of contact, so their pending restores are named.
+    fn absent_returns(self, row: &Deployment) -> Option<String> {
+        let all = self.state.restores_of(self.tenant, Some(&row.meta.name));
+        let mut pending = all.iter().filter(|set| {
+            let host = self.state.host(self.tenant, &set.key.host);
+            *set.restore.source.options.is_local
+                && !host.is_some_and(|host| matches!(host.contact, Contact::Connected { .. }))
+        });
+        let first = &pending.next()?.key;
+        let more = match pending.count() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        Some(format!(
+            "the data of {first}{more} is not back yet, because the host is out of contact"
+        ))
+    }
+
+    /// A setting that has no effect.
+    fn unmet_terms(self, row: &Deployment) -> Option<String> {
+        let name = &row.meta.name;
+        let Some((_, policy)) = self.state.backup_policy_of(self.tenant, name) else {
+            return row.spec.strategy.restore_data.0.then(|| {
+                format!("restoreData has no effect, because no backup policy names {name}")
+            });
+        };
+        if *policy.before_update != BeforeUpdate::Required {
+            return None;
+        }
+        let mut records = self.state.backups_of(self.tenant, Some(name), None);
+        records.find_map(|(key, _)| {
+            let host = self.state.host(self.tenant, &key.host)?;
+            (host.agent.feature_level < model::LEVEL_V0_17).then(|| {
+                format!("{key} is updated without the required copy until its agent is upgraded")
+            })
+        })
+    }
+
+    fn event_warning(self, row: &Deployment) -> Option<String> {
+        let view = FleetView::new(self.state, self.tenant, self.now);
+        let mut notes = view.copy_notes(row);
+        let Some(first) = notes.next() else {
+            self.state.backup_policy_of(self.tenant, &row.meta.name)?;
+            let mut jobs = self.state.jobs_with_errors(self.tenant, &row.meta.name, None);
+            return jobs.find_map(|(key, job)| {
+                Some(format!("on {}, {}", key.cluster, self.data_advice(key, job)?))
+            });
+        };
+        Some(match notes.count() {
+            0 => first.text,
+            more => format!("{}; `muster status` shows {more} more", first.text),
+        })
+    }
+}

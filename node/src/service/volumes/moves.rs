@@ -1,0 +1,115 @@
+//! Tells what a drain does with the data, and connects the hosts of a move. Control nodes store nothing of it.
+
+use super::{Volumes, transfer::until_done};
+use api::{
+    BoxStream,
+    v1::{self, volume_task::Action},
+};
+use consensus::Ledger;
+use futures::{StreamExt, TryStreamExt, future, stream};
+use model::{Caller, Command, Event, MovedGroup, Name, State, VolumeKey};
+use node_core::access::{AuthorizedCall, Further};
+use tokio::time::Instant;
+use tonic::Status;
+
+/// Volumes that a warning names.
+const NAMED_MAX: usize = 5;
+
+/// The volumes of a drained host that move now, and those that no running job has.
+fn volumes_to_drain(state: &State, (tenant, host): (&Name, &Name)) -> [Vec<String>; 2] {
+    let groups = MovedGroup::all_on(state, tenant, host);
+    let is_current = |key: &&VolumeKey| {
+        !key.id.is_replaced()
+            && state.current_copy((*key).clone()).is_some_and(|(at, _)| at == *key)
+    };
+    let all = state.volumes_on(tenant, host).map(|(key, _)| key).filter(is_current);
+    let (moved, mut others): (Vec<_>, Vec<_>) =
+        all.partition(|key| groups.iter().any(|group| group.has(key)));
+    others.retain(|key| state.users_of_volume(key).next().is_none());
+    [moved, others].map(|keys| keys.iter().map(ToString::to_string).collect())
+}
+
+fn names(all: &[String]) -> String {
+    let more = if all.len() > NAMED_MAX { ", ..." } else { "" };
+    all[..all.len().min(NAMED_MAX)].join(", ") + more
+}
+
+impl Volumes {
+    /// The warnings about the data of a drain that is about to begin.
+    pub(crate) async fn warnings_of_drain(&self, command: &Command) -> Vec<v1::Warning> {
+        let Command::CordonHost { tenant, host, drain, .. } = command else {
+            return Vec::new();
+        };
+        let mut state = self.0.context.ledger.read(State::clone);
+        if !**drain || state.volumes_on(tenant, host).next().is_none() {
+            return Vec::new();
+        }
+        let warning = |code: &str, message| v1::Warning {
+            resource: format!("tenants/{tenant}/hosts/{host}"),
+            code: code.to_owned(),
+            message,
+        };
+        if !state.can_drain_with_data(tenant, host) {
+            let message = format!(
+                "the volumes of {host} do not move: that needs the host in contact, and release 0.17 on it, on another host and on the control nodes"
+            );
+            return vec![warning("DATA_STAYS", message)];
+        }
+        let (drain, with_data) = (true.into(), true.into());
+        let drained = Event::HostCordoned {
+            tenant: tenant.clone(),
+            host: host.clone(),
+            cordoned: true,
+            drain,
+            with_data,
+        };
+        let assumed = planner::context_of(&state);
+        model::evolve(&mut state, &assumed, &drained);
+        let ([moved, others], mut all) = (volumes_to_drain(&state, (tenant, host)), Vec::new());
+        if !moved.is_empty() {
+            let deadline = Instant::now() + super::SIZES_WAIT;
+            let (_, sizes) = self.sizes((tenant, host.clone()), moved.clone(), deadline).await;
+            let size = sizes.values().fold(0_u64, |sum, bytes| sum.saturating_add(*bytes));
+            let (least, size) =
+                (if sizes.len() < moved.len() { "at least " } else { "" }, size.div_ceil(1 << 20));
+            let has_peers = state.peers_of(tenant, host).is_some();
+            let way =
+                if has_peers { "directly between the hosts" } else { "through a control node" };
+            let message = format!("this copies {least}{size} MiB {way}: {}", names(&moved));
+            all.push(warning("MOVES_DATA", message));
+        }
+        if !others.is_empty() {
+            let message = format!(
+                "volumes without a running job stay on {host}: {}; a stopped deployment takes its own along when it starts",
+                names(&others)
+            );
+            all.push(warning("DATA_STAYS", message));
+        }
+        all
+    }
+
+    pub(super) async fn relay_move(
+        &self,
+        call: AuthorizedCall<v1::MoveRequest>,
+        further: Further<v1::MoveRequest>,
+    ) -> Result<BoxStream<'static, Result<v1::VolumeChunk, Status>>, Status> {
+        let (context, id) = (&self.0.context, call.request.id);
+        let Caller::Agent { tenant, host } = &call.caller else {
+            return Err(Status::internal("the caller is not an agent"));
+        };
+        context.linearize(call.deadline).await?;
+        let from = context.ledger.read(|state| {
+            let own = state.moves_of(tenant, host).find(|own| own.id.0 == id && own.to == *host);
+            own.map(|own| own.from.clone())
+        });
+        let from = from.ok_or_else(|| Status::not_found("no such move leads to this host"))?;
+        let task =
+            v1::VolumeTask { action: Action::SendMove.into(), revision: id, ..Default::default() };
+        let parts = stream::once(future::ready(Ok(call.request.clone()))).chain(further);
+        let parts = parts.map_ok(|part| v1::ExecInput { data: part.data, ..Default::default() });
+        let output =
+            self.task((tenant, &from), task, Box::pin(parts.chain(super::end_of_input()))).await?;
+        let chunks = until_done(output).map_ok(|part| v1::VolumeChunk { data: part.data });
+        Ok(context.while_granted(&call, Box::pin(chunks)))
+    }
+}
