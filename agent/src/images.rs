@@ -4,7 +4,8 @@
 //! A download resumes where the last one stopped, from any node (`downloads`). An unpacked image has passed
 //! validation and has the ordered digest. The description of its modules lies beside it, so
 //! starting a job does not read the image. A container image consists of several parts, whose unpacked
-//! layers are shared (`container`, `layer`) and arrive as `deltas` if they can. Content from an
+//! layers are shared (`container`, `layer`) and arrive as `deltas` against the previous image of their job (`uses`).
+//! Content from an
 //! `import` or for peers is in `downloads::local`. [`FakeImages`] is for simulation.
 
 mod checksum;
@@ -13,20 +14,22 @@ mod deltas;
 pub(crate) mod distribution;
 pub mod import;
 pub(crate) mod layer;
+mod layer_sources;
 mod modules;
 mod prune;
 pub mod stored;
 #[cfg(test)]
 pub(crate) mod testing;
+mod uses;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use guard::spec::ModuleSpec;
-use model::{Digest, ImageTransfer, Name};
+use model::{Digest, ImageTransfer, Name, WholeLayer};
 
 use crate::{download_watch::DownloadProgress, downloads::ImageError};
 pub use stored::StoredImages;
@@ -53,6 +56,19 @@ pub trait HostImages: Send + Sync + 'static {
         image: Digest,
     ) -> BoxFuture<'a, Result<(), ImageError>> {
         self.fetch(tenant, image)
+    }
+
+    /// Takes the images of all jobs by their use, and those for which there is no order yet.
+    fn follow_uses(
+        &self,
+        _current: &mut dyn Iterator<Item = (String, Digest)>,
+        _upcoming: &BTreeMap<String, Digest>,
+    ) {
+    }
+
+    /// The images of which a whole layer has been downloading for a while.
+    fn whole_layers(&self) -> BTreeMap<Digest, WholeLayer> {
+        BTreeMap::new()
     }
 
     /// The cost of a present image on the link, if these images count it.
@@ -95,7 +111,7 @@ pub trait HostImages: Send + Sync + 'static {
         .boxed()
     }
 
-    /// Removes unused images, except the newest of each application, and unfinished downloads of
+    /// Removes unused images, except the previous ones of each job, and unfinished downloads of
     /// unused images. Returns the remaining images. It keeps those that are being fetched, and removes
     /// nothing while one is being unpacked.
     fn retain(

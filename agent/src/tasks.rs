@@ -173,8 +173,13 @@ impl<D: Disk> TaskRunner<D> {
 
     /// The workloads whose images and secrets have to stay.
     pub(crate) fn workloads(&self) -> impl Iterator<Item = &Arc<Workload>> {
+        self.orders().map(|order| &order.workload)
+    }
+
+    /// The orders of its schedules and open runs.
+    pub(crate) fn orders(&self) -> impl Iterator<Item = &model::TaskOrder> {
         let schedules = self.journal.schedules.iter().map(|schedule| &schedule.order);
-        schedules.chain(self.journal.runs.iter().map(|run| &run.order)).map(|order| &order.workload)
+        schedules.chain(self.journal.runs.iter().map(|run| &run.order))
     }
 
     /// Whether no run is open, and the disk has the journal.

@@ -35,6 +35,7 @@ mod port_forward;
 mod product;
 mod programs;
 mod provider;
+mod prune;
 mod registry;
 mod release;
 mod retry;
@@ -184,6 +185,8 @@ pub enum Verb {
     Uncordon(host::CordonArguments),
     /// Move the jobs of a host to other hosts
     Drain(drain::Arguments),
+    /// Delete old package versions, tags and images that nothing needs
+    Prune(prune::Arguments),
     /// Show, pause and resume updates
     #[command(subcommand)]
     Rollout(rollout::Verb),
@@ -363,6 +366,7 @@ async fn carry_out(session: &Session, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Cordon(host) => host::cordon(session, &host.name, host::Cordon::Closed).await?,
         Verb::Uncordon(host) => host::cordon(session, &host.name, host::Cordon::Open).await?,
         Verb::Drain(arguments) => drain::run(session, &arguments).await?,
+        Verb::Prune(arguments) => prune::run(session, &arguments).await?,
         Verb::Rollout(verb) => return rollout::run(session, verb).await,
         Verb::Rollback(arguments) => rollout::rollback(session, arguments).await?,
         Verb::Restart(arguments) => return run_state::restart(session, &arguments).await,

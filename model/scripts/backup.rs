@@ -118,6 +118,7 @@ fn report(
     Ok(BackupReport {
         newest,
         damage: None.into(),
+        versions: words.take("versions").map(|all| all.split(',').map(Into::into).collect()).into(),
         update: copies(&world.state, key, words)?.into(),
         failure: cause.map(|cause| BackupFailure { cause, detail }),
         ran: order.as_ref().filter(|_| words.flag("ran")).map_or(Revision(0), |own| own.run),

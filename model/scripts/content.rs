@@ -3,13 +3,33 @@
 //! `push acme/web layer config manifest:image:layer,config tag:1.0:image` pushes two blobs, a manifest and a tag;
 //! `unpush acme/web layer tag:1.0 unused=5000` removes what was pushed before 5,000 ms and what nothing uses.
 
-use crate::parse::{self, ParseResult, ScriptWords};
+use crate::{
+    ScriptRunner, control,
+    parse::{self, ParseResult, ScriptWords},
+    verbs::operator,
+};
 use model::{
-    Blob, Command, ContentDigest, ContentManifest, ContentName, ContentValue, Repository, Timestamp,
+    Blob, Caller, CatalogCommand, Command, ContentDigest, ContentManifest, ContentName,
+    ContentValue, Prune, PruneLimits, Repository, Timestamp,
 };
 
 pub(crate) fn command(words: &mut ScriptWords) -> ParseResult<Command> {
     if words.verb() == "push" { push(words) } else { unpush(words) }
+}
+
+/// `expire acme 1h` and `prune acme 1h keep=2`, each with an age.
+pub(crate) fn removal(
+    world: &ScriptRunner,
+    words: &mut ScriptWords,
+) -> ParseResult<(Caller, Command)> {
+    let tenant = words.name()?;
+    let before = Timestamp(world.time.0 - parse::duration_ms(words.next()?)?);
+    if words.verb() == "expire" {
+        return Ok((control(), Command::Catalog(CatalogCommand::Expire(tenant, before))));
+    }
+    let limits = PruneLimits { before, keep: words.number("keep")?.unwrap_or(0) as usize };
+    let items = world.state.prunable(&tenant, limits).into_iter().map(|(_, item)| item).collect();
+    Ok((operator(), Command::Catalog(CatalogCommand::Prune(Box::new(Prune { tenant, items })))))
 }
 
 fn push(words: &mut ScriptWords) -> ParseResult<Command> {

@@ -51,7 +51,7 @@ kinds! {
     ReleaseCommand: Submit Retire Certify Revoke Retry IssueToken Begin Append Report;
     VolumeCommand: Delete DeleteWithDeployment Imported ImportedArchive Exported Choose Backup Report
         ReportData Restore Move ReportMissing Recheck AcceptLoss;
-    CatalogCommand: SetSource Sync ReplaceContent;
+    CatalogCommand: SetSource Sync ReplaceContent Expire Prune;
     TaskCommand: Cancel Retry DropDatabase Report Repeat;
     InfrastructureCommand: SetCalendar UpdateNow AdvanceOperation RetryOperation Report Restart
         ConfirmRoutes SetPrograms RestartJob RequestReadmission ApproveReadmission AcceptBackup

@@ -142,7 +142,9 @@ pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> ParseR
             format!("{:?}\n", state.obstacle_in_cluster(&tenant, operation, host, now))
         }
         "download-rate" => format!("{name}: {:?}\n", state.download_rate_of(&tenant, &name)),
-        "prefetch" => format!("{name}: {} images\n", state.upcoming_images(&tenant, &name).len()),
+        "prefetch" => {
+            format!("{name}: {} images\n", state.upcoming_images(&tenant, &name).due.len())
+        }
         "peers" => format!("{name}: {:?}\n", peers_of(state, &tenant, &name)),
         "hosts-of" => hosts_of(state, &tenant, &name),
         "loss" => {

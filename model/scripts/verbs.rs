@@ -50,6 +50,7 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         "moving" => crate::moves::command(world, words)?,
         "moves" => return crate::moves::show(world, words),
         "restores" => return crate::restores::show(world, words),
+        "expire" | "prune" => content::removal(world, words)?,
         "backup" => crate::backup::command(world, words)?,
         "volume" => crate::volume::command(words)?,
         "report" => loops::report(world, words)?,
@@ -84,6 +85,8 @@ pub(crate) fn draft(name: Name, words: &mut ScriptWords) -> ParseResult<Draft> {
     let now = words.flag("now").then(|| (model::NOW_ANNOTATION.to_owned(), String::new()));
     let is_compose = words.flag("compose") || words.take("compose").is_some();
     let compose = is_compose.then(|| (model::COMPOSE_ANNOTATION.into(), String::new()));
+    let expires =
+        words.take("generated").map(|_| (model::EXPIRES_ANNOTATION.into(), String::new()));
     let kept = ["by", "id"];
     let labels: BTreeMap<String, String> = words
         .pairs
@@ -95,7 +98,7 @@ pub(crate) fn draft(name: Name, words: &mut ScriptWords) -> ParseResult<Draft> {
     Ok(Draft {
         name,
         labels,
-        annotations: annotations.into_iter().chain(now).chain(compose).collect(),
+        annotations: annotations.into_iter().chain(now).chain(compose).chain(expires).collect(),
         if_revision,
     })
 }

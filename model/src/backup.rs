@@ -115,6 +115,9 @@ pub struct BackupReport {
     pub damage: Added<1719, Option<BackupFailure>>,
     /// Its copies from before updates.
     pub update: Added<1751, UpdateCopies>,
+    /// The package versions that have written the backups in its repository, the oldest first. `None` until a
+    /// retention has listed them.
+    pub versions: Added<1732, Option<Vec<Version>>>,
 }
 
 /// The backups of one deployment on one host, as far as control knows them.
@@ -143,6 +146,8 @@ pub struct BackupRecord {
     pub repository_damage: Added<1720, Option<(BackupFailure, Timestamp)>>,
     /// See [`BackupReport::update`].
     pub update: Added<1752, UpdateCopies>,
+    /// The package versions that kept backups may need, the oldest first.
+    pub versions: Added<1733, Vec<Version>>,
 }
 
 /// A command about the record of a [`BackupKey`]. Variants are appended only.
@@ -182,6 +187,17 @@ impl fmt::Display for BackupKey {
 }
 
 impl Backup {
+    /// Most package versions that are remembered for the backups of one order.
+    pub const VERSIONS_MAX: usize = 400;
+
+    /// Adds a version to those that have written backups.
+    pub fn add_version(versions: &mut Vec<Version>, version: &str) {
+        if !version.is_empty() && !versions.iter().any(|own| own == version) {
+            versions.push(version.to_owned());
+            versions.drain(..versions.len().saturating_sub(Self::VERSIONS_MAX));
+        }
+    }
+
     /// Whether a text can be the id of a backup, which hosts use in tags and names of files.
     pub fn is_id(text: &str) -> bool {
         text.len() <= 128

@@ -34,6 +34,7 @@ mod package;
 mod partitions;
 mod people;
 mod product;
+mod prune;
 mod reason;
 mod release;
 mod report;
@@ -340,6 +341,9 @@ impl Command {
             | Self::RevokePerson { .. } => crate::LEVEL_SIGN_ON,
             Self::Release(_) => LEVEL_RELEASES,
             Self::Volume(command) => command.level(),
+            Self::Catalog(crate::CatalogCommand::Expire(..) | crate::CatalogCommand::Prune(_)) => {
+                crate::LEVEL_V0_17
+            }
             Self::Catalog(_) => crate::LEVEL_CATALOG,
             Self::Task(command) => command.level(),
             Self::Infrastructure(command) => command.level(),

@@ -355,4 +355,6 @@ pub enum Event {
     MoveEnded { tenant: Name, hosts: [Name; 2], id: crate::Revision },
     /// The data of a job was handed over to this host.
     JobDataMoved { key: JobKey, host: Name },
+    /// A generated package version is needed, or no longer.
+    PackageExpirySet { tenant: Name, package: Name, version: Version, expiry: crate::Expiry },
 }

@@ -108,12 +108,14 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
             let new = || Meta::new(application.name.clone(), *uid, write.context);
             let is_rescanned =
                 known.is_some_and(|known| known.parts.placeholders != parts.placeholders);
+            let is_current = write.context.feature_level >= crate::LEVEL_V0_17;
             let row = Image {
                 meta: known.map_or_else(new, |known| known.meta.clone()),
                 digest: *digest,
                 size_bytes: *size_bytes,
                 application: application.as_ref().clone(),
                 parts: parts.clone(),
+                may_expire: known.map_or(is_current.into(), |known| known.may_expire),
             };
             write.state.put_image((tenant.clone(), *digest), Some(Arc::new(row)));
             if is_rescanned {
@@ -130,7 +132,11 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
             let at = (tenant.clone(), package.clone(), version.clone());
             write.state.packages.remove(&at);
         }
+        Event::PackageExpirySet { tenant, package, version, expiry } => {
+            write.set_expiry((tenant.clone(), package.clone(), version.clone()), *expiry);
+        }
         Event::DeploymentApplied { tenant, written, spec } => {
+            write.set_expiry_of_deployed(tenant, spec);
             write.deployment_applied(tenant, written, spec);
         }
         Event::DeploymentLinked { tenant, deployment, links } => {

@@ -113,6 +113,24 @@ pub struct Workload {
 }
 
 impl Workload {
+    /// Its images, each with its role: empty for its own, the path of a volume, or `#` and the name of a migration.
+    pub fn images(&self) -> impl Iterator<Item = (String, Digest)> {
+        let Process { volumes, migrations, .. } = &*self.process;
+        let contents = volumes.iter().filter_map(|own| Some((own.path.clone(), (*own.content)?)));
+        let migrations =
+            migrations.iter().filter_map(|own| Some((format!("#{}", own.name), own.image?)));
+        std::iter::once((String::new(), self.image)).chain(contents).chain(migrations)
+    }
+
+    /// Its images by their use, which stays the same from one version of an application to the next.
+    pub fn image_uses(
+        &self,
+        deployment: &Name,
+        application: &Name,
+    ) -> impl Iterator<Item = (String, Digest)> {
+        self.images().map(move |(role, own)| (format!("{deployment}/{application}{role}"), own))
+    }
+
     /// Whether the fields that no deployment can override are equal.
     pub(crate) fn is_version_of(&self, other: &Self) -> bool {
         (self.image, &self.version, &self.serving, &self.process)

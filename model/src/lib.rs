@@ -58,6 +58,7 @@ pub use catalog::extension::{CatalogCommand, EXTENSION_LABEL};
 pub use catalog::grant::{CDI_ALL, Grant, cdi_name};
 pub use catalog::group::{RestartPolicy, StartCondition};
 pub use catalog::image_containers::ImageContainers;
+pub use catalog::needed::{EXPIRES_ANNOTATION, Expiry};
 pub use catalog::network::{Network, Protocol, PublishedPort, parse_subnet};
 pub use catalog::npm::{ContentReplacement, NPM_METADATA, npm_tag, npm_unpublished_tag};
 pub use catalog::package::{
@@ -66,6 +67,7 @@ pub use catalog::package::{
 pub use catalog::parameter::{Parameter, ParameterType, ParameterValues, parse_boolean};
 pub use catalog::process::{FileOptions, Process};
 pub use catalog::profile::{CatalogEntry, Profile, Requirement};
+pub use catalog::prune::{Prunable, Prune, PruneLimits};
 pub use catalog::reservations::Reservations;
 pub use catalog::serving::{
     PortNumbers, Probe, ProbeCheck, ProbePort, Probes, ReplicaMode, ServiceSpec,
@@ -106,7 +108,7 @@ pub use deployment::generation::{
     FailedChange, GenerationEvidence, GenerationNote, NOW_ANNOTATION, REASON_ANNOTATION,
 };
 pub use deployment::labels::PinnedEntries;
-pub use deployment::prefetch::ImageTransfer;
+pub use deployment::prefetch::{ImageTransfer, UpcomingImages, WholeLayer};
 pub use deployment::progress::RolloutProgress;
 pub use deployment::remaining::RemainingJobs;
 pub use deployment::requirements::Dependencies;

@@ -29,6 +29,7 @@
 //! | `volumes` | no volume is emptied or left behind without a command that says so | each entry |
 //! | `data` | no job starts on empty or older data without a command or failover that says so, nor without a loss that is shown or accepted; `data/backups` has the rules for backups | each start |
 //! | `downgrade` | after a restore no job returns to the backup's spec, unless a person has gone back to it | each set of orders |
+//! | `pruning` | the widest prune keeps the versions and images of all deployments and their histories | the end |
 //! | `convergence` | without faults every job runs as ordered, or has a reason | the end |
 //! | `invariants` | `model::invariants` | every 24 entries, the end |
 
@@ -53,6 +54,7 @@ mod memory;
 mod orphans;
 mod pace;
 mod placement;
+mod pruning;
 mod quiescence;
 mod replicas;
 mod rollout;
@@ -325,9 +327,11 @@ impl ModelSimulation {
 
     /// Runs the checks that are possible only after convergence.
     pub(crate) fn check_end(&mut self) {
+        let first = self.nodes.first();
         let found = [
             ("acknowledged", acknowledged::all_kept(&self.oracles, &self.users, &self.nodes)),
             ("deletion", self.nodes.first().map_or(Ok(()), |node| deletion::ended(&node.state))),
+            ("pruning", first.map_or(Ok(()), |node| pruning::keeps_what_is_needed(&node.state))),
             ("replicas", replicas::replayed(&self.oracles, &self.log, self.settings.seed)),
         ];
         for (oracle, found) in found {

@@ -8,6 +8,7 @@ mod charts;
 mod compose;
 mod console;
 mod containers;
+mod daily_updates;
 mod database;
 mod developer;
 mod docker;

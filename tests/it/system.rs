@@ -22,6 +22,7 @@ mod outages;
 mod overload;
 mod planted_bugs;
 mod power_cut;
+mod prune;
 mod pulls;
 mod recovery;
 mod rejections;

@@ -225,6 +225,12 @@ def commit(soak: Soak, edits: str, flaw: str, wait: str) -> None:
     soak.confirm(soak.change(f"source status stores --commit {commit_id}", wait, note), wait)
 
 
+@step(0.3, is_extra=True)
+def prune(soak: Soak) -> None:
+    """Later rollbacks, fallbacks and restores show whether it has taken too much. Both pushed tags are among the newest two."""
+    soak.ann.run("prune --older-than 0s --keep 2 --yes")
+
+
 @step(2, "a|c|all", "wait|go")
 def task(soak: Soak, where: str, wait: str) -> None:
     """Each run adds a line to a file outside the fleet."""

@@ -54,6 +54,7 @@ pub(super) enum Progress {
     Verified(String),
     Retained {
         has_removed: bool,
+        versions: Vec<String>,
     },
     Pruned,
 }
@@ -217,8 +218,9 @@ impl<D: Disk> BackupRunner<D> {
                 let (deployment, copies) = (order.deployment.clone(), entry.copies.clone());
                 let scope = Scope { deployment, host: host.name.clone(), copies, reported: newest };
                 Box::pin(async move {
-                    let has_removed = host.apply_retention(&order, &scope, retention).await?;
-                    Ok(Progress::Retained { has_removed })
+                    let (has_removed, versions) =
+                        host.apply_retention(&order, &scope, retention).await?;
+                    Ok(Progress::Retained { has_removed, versions })
                 })
             }
             (Kind::Prune, ..) => Box::pin(async move {
@@ -256,7 +258,8 @@ impl<D: Disk> BackupRunner<D> {
                 let request = order.verify;
                 entry.report.verification = Some(BackupVerification { request, id, failure: None });
             }
-            Progress::Retained { has_removed } => {
+            Progress::Retained { has_removed, versions } => {
+                entry.report.versions.0 = Some(versions);
                 entry.needs_retention = false;
                 entry.needs_prune |= has_removed;
                 if !entry.is_prune_due(self.host.clock.now()) {

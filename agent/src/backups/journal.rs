@@ -306,6 +306,9 @@ impl Entry {
     pub(super) fn uploaded(&mut self, uploaded: &Uploaded) {
         let WaitingSet { record, run, is_superseded, .. } = self.waiting.remove(0);
         let backup = record.backup(&uploaded.id, &self.order.repository, uploaded.added_bytes);
+        if let Some(versions) = &mut self.report.versions.0 {
+            model::Backup::add_version(versions, &backup.version);
+        }
         if !is_superseded {
             self.report.newest = Some(backup);
         }

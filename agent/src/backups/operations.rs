@@ -80,19 +80,26 @@ impl BackupHost {
         })
     }
 
-    /// Removes the sets that have expired. Returns whether there were any.
+    /// Removes the sets that have expired. Returns whether there were any, and the versions that have written the rest.
     pub(super) async fn apply_retention(
         &self,
         order: &BackupOrder,
         scope: &Scope,
         retention: Retention,
-    ) -> Result<bool, BackupError> {
+    ) -> Result<(bool, Vec<String>), BackupError> {
         let (access, repositories) = (self.access(order).await?, &self.parts.repositories);
-        let ids = expired(&repositories.list(&access).await?, scope, retention);
+        let sets = repositories.list(&access).await?;
+        let ids = expired(&sets, scope, retention);
         if !ids.is_empty() {
             repositories.forget(&access, &ids).await?;
         }
-        Ok(!ids.is_empty())
+        let kept = sets.iter().filter(|set| !ids.contains(&set.id));
+        let kept = kept.filter_map(|set| ClosingRecord::of(set, &order.deployment));
+        let mut kept = Vec::from_iter(kept.filter(|own| own.cluster == order.cluster));
+        kept.sort_by_key(|record| record.number);
+        let mut versions = Vec::new();
+        kept.iter().for_each(|own| model::Backup::add_version(&mut versions, &own.version));
+        Ok((!ids.is_empty(), versions))
     }
 
     /// The complete backups of an order's deployment with their ids, the newest first.

@@ -1,9 +1,11 @@
 //! Packed content beside the blob store: downloads that are kept for peers, and the layers of imports.
 //!
-//! Files are named by their digests. An imported layer has a second name, after its digest before compression, because
-//! an archive may compress it differently than the registry. Nothing here is trusted, and all may be deleted.
+//! Files are named by their digests. A layer that is compressed unlike the one in the registry, because it has come
+//! from an archive or as a delta, is named by its digest before compression. Nothing here is trusted, and all may be deleted.
 
-use std::fs;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -15,8 +17,10 @@ use super::room::Room;
 
 /// The folder with the caches of application images.
 pub(crate) const FILES: &str = "files";
-/// Ends the second name of an imported layer.
+/// Ends the name of a layer that follows from its digest before compression.
 const LAYER: &str = "layer";
+/// Ends the name of a file that is being written.
+const PART: &str = "part";
 /// A younger download stays for the peers that have waited for it, whatever its size.
 const FRESH: Duration = Duration::from_secs(600);
 
@@ -75,6 +79,18 @@ impl LocalContent {
         self.imported.join(diff_id.to_hex()).with_extension(LAYER)
     }
 
+    /// The place of a layer that is kept for peers.
+    pub(crate) fn shared_layer(&self, diff_id: &artifact::Digest) -> PathBuf {
+        self.shared.join(diff_id.to_hex()).with_extension(LAYER)
+    }
+
+    /// The path and the size of a layer, by its digest before compression.
+    pub(crate) fn find_layer(&self, diff_id: Digest) -> Option<(PathBuf, u64)> {
+        let diff_id = digest_in_store(diff_id);
+        let paths = [self.shared_layer(&diff_id), self.layer(&diff_id)];
+        paths.into_iter().find_map(|path| Some((path.clone(), path.metadata().ok()?.len())))
+    }
+
     /// The file that each import replaces when it has ended.
     pub(crate) fn import_mark(&self) -> PathBuf {
         self.imported.join("last")
@@ -88,17 +104,17 @@ impl LocalContent {
     /// Ends the imports of the layers that are `done`. Their content becomes a shared download.
     pub(crate) fn end_imports(&self, is_done: impl Fn(&artifact::Digest) -> bool) {
         let digest = |path: &Path| digest_of(path.file_stem()?.to_str()?);
-        for (path, _) in files_in(&self.imported) {
-            if path.extension().is_some()
-                && digest(&path).is_some_and(|own| is_done(&digest_in_store(own)))
-            {
-                drop(fs::remove_file(path));
-            }
-        }
-        for (path, file) in files_in(&self.imported) {
-            let is_unnamed = file.nlink() == 1 && path.extension().is_none();
-            if let Some(own) = digest(&path).filter(|_| is_unnamed) {
-                self.share_blob(own, &path);
+        let (mut all, mut open) = (files_in(&self.imported), BTreeSet::new());
+        // The two names of a layer end together, so those before compression come first.
+        all.sort_by_key(|(path, _)| path.extension().is_none());
+        for (path, file) in all {
+            let Some((own, name)) = digest(&path).zip(path.file_name()) else { continue };
+            let is_named = path.extension().is_some();
+            if is_named && !is_done(&digest_in_store(own)) {
+                open.insert(file.ino());
+            } else if is_named || !open.contains(&file.ino()) {
+                let shared = self.shared.join(name);
+                drop(fs::create_dir_all(&self.shared).and_then(|()| fs::hard_link(&path, shared)));
                 drop(fs::remove_file(path));
             }
         }
@@ -109,21 +125,34 @@ impl LocalContent {
         drop(fs::remove_dir_all(&self.shared));
     }
 
-    /// Removes the oldest of those, until they take at most a tenth of the disk and leave another one free.
-    pub(crate) fn trim(&self, room: Room) {
+    /// Removes those that are not `offered`, and then the oldest, until they take at most a tenth of the disk and leave
+    /// another one free.
+    pub(crate) fn trim(&self, room: Room, offered: &BTreeSet<Digest>) {
+        let is_offered = |path: &Path| {
+            let digest = path.file_stem().and_then(|stem| digest_of(stem.to_str()?));
+            digest.is_some_and(|own| offered.contains(&own))
+                && path.extension() != Some(PART.as_ref())
+        };
         let mut all = files_in(&self.shared);
-        all.sort_by_key(|(_, file)| file.modified().ok());
+        all.sort_by_key(|(path, file)| (is_offered(path), file.modified().ok()));
         let (mut bytes, tenth) =
             (all.iter().map(|(_, file)| file.len()).sum::<u64>(), room.size_bytes / 10);
         let bytes_max = tenth.min(room.free_bytes.saturating_add(bytes).saturating_sub(tenth));
         for (path, file) in all {
             let age = file.modified().ok().and_then(|at| at.elapsed().ok());
-            if bytes > bytes_max && age.is_none_or(|age| age > FRESH) {
+            if (bytes > bytes_max || !is_offered(&path)) && age.is_none_or(|age| age > FRESH) {
                 drop(fs::remove_file(path));
                 bytes -= file.len();
             }
         }
     }
+}
+
+/// Creates the temporary file for a shared one.
+pub(crate) fn create_part(path: &Path) -> io::Result<(PathBuf, File)> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    let part = path.with_extension(PART);
+    File::create(&part).map(|file| (part, file))
 }
 
 pub(crate) fn digest_of(name: &str) -> Option<Digest> {

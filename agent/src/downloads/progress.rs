@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, Weak, atomic::AtomicBool};
 use std::time::Duration;
 
-use model::{Digest, Name};
+use model::{Digest, Name, WholeLayer};
 use storage::lock;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, RwLockWriteGuard};
 use tokio::time::Instant;
@@ -21,6 +21,8 @@ const SECOND: Duration = Duration::from_secs(1);
 /// A memory card checks and unpacks a layer at this rate. Smaller layers fit into any deadline.
 const UNPACKED_BYTES_PER_SECOND: u64 = 5_000_000;
 const LARGE_BYTES: u64 = 256 << 20;
+/// Each report costs an entry in the log, so a shorter download of a whole layer is reported only after its end.
+const WHOLE_REPORTED_AFTER: Duration = Duration::from_secs(10);
 
 /// The progress of one blob, or of the missing files of an image.
 #[derive(Debug, Default)]
@@ -130,6 +132,8 @@ pub(crate) struct Fetch {
     pub(crate) image: Digest,
     /// Whether no job needs the image yet.
     pub(crate) is_ahead: AtomicBool,
+    /// Why it downloads a whole layer, and since when.
+    pub(crate) whole: Mutex<Option<(WholeLayer, Instant)>>,
     began: Instant,
     parts: Mutex<BTreeMap<Digest, Arc<PartProgress>>>,
     disk: Arc<RwLock<()>>,
@@ -191,9 +195,18 @@ impl Fetches {
         let (tenant, began, parts) = (tenant.clone(), Instant::now(), Mutex::default());
         let disk = self.disk.clone();
         let working = Mutex::new(Some(Arc::new(disk.clone().read_owned().await)));
-        let is_ahead = AtomicBool::new(false);
-        let fetch =
-            Arc::new(Fetch { tenant, without_link, image, is_ahead, began, parts, disk, working });
+        let (is_ahead, whole) = Default::default();
+        let fetch = Arc::new(Fetch {
+            tenant,
+            without_link,
+            image,
+            is_ahead,
+            whole,
+            began,
+            parts,
+            disk,
+            working,
+        });
         let mut running = lock(&self.running);
         running.retain(|other| other.strong_count() > 0);
         running.push(Arc::downgrade(&fetch));
@@ -223,6 +236,15 @@ impl Fetches {
             parts.extend(lock(&fetch.parts).keys());
         }
         (images, parts)
+    }
+
+    /// The images of which a whole layer has been downloading for a while.
+    pub(crate) fn whole_layers(&self) -> BTreeMap<Digest, WholeLayer> {
+        let of = |fetch: Arc<Fetch>| {
+            let (why, since) = (*lock(&fetch.whole))?;
+            (since.elapsed() >= WHOLE_REPORTED_AFTER).then_some((fetch.image, why))
+        };
+        self.running().into_iter().filter_map(of).collect()
     }
 
     /// The progress of the oldest fetch that waits for this image. Later ones wait for that one.

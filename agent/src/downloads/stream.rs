@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::limits::CHUNK_BYTES_MAX;
 use api::v1;
 use artifact::app_image::files::selection::inflate;
-use model::Digest;
+use model::{Digest, WholeLayer};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -56,9 +56,15 @@ impl DownloadStream {
     }
 
     /// The digest and the size of the requested delta, if the first chunk names one.
-    pub(crate) fn delta(&self) -> Option<(Digest, u64)> {
-        let first = self.first.as_ref()?;
-        Some((first.delta_digest.parse().ok()?, first.size_bytes))
+    pub(crate) fn delta(&self) -> Result<(Digest, u64), WholeLayer> {
+        let first = self.first.as_ref().ok_or(WholeLayer::NotMade)?;
+        let digest = first.delta_digest.parse().map_err(|_| match first.no_delta() {
+            v1::NoDelta::Unspecified | v1::NoDelta::Different => WholeLayer::Different,
+            v1::NoDelta::NoBase => WholeLayer::BaseDeleted,
+            v1::NoDelta::Failed => WholeLayer::NotMade,
+            v1::NoDelta::TimedOut => WholeLayer::Late,
+        })?;
+        Ok((digest, first.size_bytes))
     }
 
     /// The bytes of all chunks so far, as they travelled.

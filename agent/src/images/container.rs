@@ -8,7 +8,6 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, atomic::AtomicBool};
-use std::time::Duration;
 
 use artifact::container::{
     ContainerError, DOCUMENT_BYTES_MAX, ImageConfig, ImageProcess, OciDocument, OciManifest,
@@ -19,13 +18,13 @@ use guard::layout::{ContainerImage, DESCRIPTION, LAYERS};
 use model::Digest;
 use nix::unistd::syncfs;
 use storage::Disk;
-use tokio::sync::OwnedMutexGuard;
 
 use super::layer::unpack;
+use super::layer_sources::Copying;
 use super::modules::UnpackedImage;
 use super::stored::{StoredImages, disk_error, store_error};
 use super::{checksum, deltas};
-use crate::downloads::{Fetch, ImageError, local::digest_in_store};
+use crate::downloads::{Fetch, ImageError, local::digest_in_store, room::Room};
 use crate::host_files::blocking;
 
 /// The file with the archive of a chart.
@@ -34,8 +33,6 @@ pub(super) const CHART: &str = "chart.tgz";
 const PARTIAL: &str = ".partial";
 /// Digits of a digest in the name of a layer's folder. Options of a mount name all layers and are short.
 const LAYER_NAME_CHARS: usize = 24;
-/// A repair holds up other repairs, so it leaves the rest of a longer download to its next attempt.
-const REPAIR_DOWNLOAD_MAX: Duration = Duration::from_secs(1_800);
 
 /// The layers and the program of an image, as its documents describe them.
 pub(super) struct DescribedImage {
@@ -141,66 +138,11 @@ impl<D: Disk> StoredImages<D> {
             let room_bytes = later.fold(0_u64, |sum, layer| sum.saturating_add(layer.size_bytes));
             let is_patient = damaged.is_empty().then_some(&is_patient);
             let fetched = self.fetch_layer(fetch, (&described, at), (room_bytes, is_patient), turn);
-            let sent_bytes = Box::pin(fetched).await?;
-            self.note_transfer(fetch, sent_bytes, layer.size_bytes).await;
+            let (sent_bytes, whole) = Box::pin(fetched).await?;
+            self.note_transfer(fetch, sent_bytes, layer.size_bytes, whole).await;
         }
         let layers = described.layers.into_iter().map(|layer| layer.name).collect();
         Ok(ContainerImage { layers, process: described.process })
-    }
-
-    /// Unpacks layer `at` from an import, a delta or a download, and returns the bytes that control has sent.
-    /// `room_bytes` is the least that the rest of the image takes. A repair has no `is_patient`, because it cannot rely on the old files.
-    async fn fetch_layer(
-        &self,
-        fetch: &Fetch,
-        (image, at): (&DescribedImage, usize),
-        (room_bytes, is_patient): (u64, Option<&AtomicBool>),
-        turn: Arc<OwnedMutexGuard<()>>,
-    ) -> Result<u64, ImageError> {
-        let DescribedLayer { packed, size_bytes, diff_id, .. } = image.layers[at];
-        let (layers, progress) = (&image.layers[..=at], self.fetches.part(fetch, packed));
-        let imported = self.local.layer(&diff_id);
-        if imported.exists() && self.check_room(fetch, room_bytes).is_err() {
-            self.discard_downloads(packed).await;
-        }
-        self.check_room(fetch, room_bytes)?;
-        if imported.exists() {
-            progress.set(size_bytes, size_bytes);
-            let locks = (turn.clone(), fetch.working());
-            match self.unpack_layer((imported.clone(), None), layers, locks).await {
-                Err(error) if error.is_disk_full => return Err(error),
-                Err(error) => {
-                    tracing::warn!(%error, "could not unpack an imported layer");
-                    drop(error.permanent.then(|| fs::remove_file(imported)));
-                }
-                Ok(()) => {
-                    let sent_bytes = self.stored_bytes(packed);
-                    self.discard_downloads(packed).await;
-                    return Ok(sent_bytes);
-                }
-            }
-            progress.restart(size_bytes);
-        }
-        if let Some(is_patient) = is_patient
-            && Box::pin(self.try_delta(fetch, (image, at), is_patient, turn.clone())).await?
-        {
-            return Ok(progress.sent_bytes());
-        }
-        let left_bytes = size_bytes.saturating_sub(self.stored_bytes(packed));
-        self.check_room(fetch, size_bytes.saturating_add(left_bytes))?;
-        let download = Box::pin(self.ensure_blob(fetch, packed));
-        if is_patient.is_some() {
-            download.await?;
-        } else {
-            let ended = tokio::time::timeout(REPAIR_DOWNLOAD_MAX, download).await;
-            ended.map_err(|_| {
-                ImageError::transient(format!("layer {packed} has not arrived yet"))
-            })??;
-        }
-        self.unpack_layer((self.blob_path(packed), None), layers, (turn.clone(), fetch.working()))
-            .await?;
-        self.store.delete(&digest_in_store(packed)).await.map_err(|error| store_error(&error))?;
-        Ok(progress.sent_bytes())
     }
 
     /// The manifest for this host's architecture.
@@ -249,19 +191,29 @@ impl<D: Disk> StoredImages<D> {
         layers: &[DescribedLayer],
         locks: impl Send + 'static,
     ) -> Result<(), ImageError> {
-        let [lower @ .., DescribedLayer { packed, diff_id, name, .. }] = layers else {
+        let [lower @ .., DescribedLayer { packed, diff_id, name, size_bytes }] = layers else {
             return Ok(());
         };
         let (layers, to, diff_id) = (self.layers.clone(), self.layers.join(name), *diff_id);
         let lower: Vec<PathBuf> = lower.iter().map(|own| layers.join(&own.name)).collect();
+        // The files of a layer do not give its archive back, so peers need a copy of what a delta yields.
+        let room = Room::of(&self.images);
+        let has_room = room.free_bytes >= room.ample_for(size_bytes.saturating_mul(4));
+        let is_shared = bases.is_some() && self.peers.is_enabled() && has_room;
+        let shared = is_shared.then(|| self.local.shared_layer(&diff_id));
         let unpack_here = move || {
             let part = to.with_extension(&PARTIAL[1..]);
             remove_folder(&part)?;
-            let archive: Box<dyn io::Read> = match bases {
-                Some(bases) => Box::new(deltas::applied(File::open(blob)?, &bases)?),
-                None => Box::new(File::open(blob)?),
-            };
-            unpack(archive, &diff_id, &part, &lower).inspect_err(|_| drop(remove_folder(&part)))?;
+            let mut archive = Copying::new(
+                match bases {
+                    Some(bases) => Box::new(deltas::applied(File::open(blob)?, &bases)?),
+                    None => Box::new(File::open(blob)?) as Box<dyn io::Read>,
+                },
+                shared,
+            );
+            let unpacked = unpack(&mut archive, &diff_id, &part, &lower);
+            archive.end(unpacked.is_ok());
+            unpacked.inspect_err(|_| drop(remove_folder(&part)))?;
             if to.exists() {
                 syncfs(File::open(&part)?)?;
                 return checksum::mend(&to, &part);

@@ -1,9 +1,10 @@
 //! Fetches a layer, or files of an application image, as a delta against what this host has. Whatever goes wrong, they
-//! come as a whole instead.
+//! come as a whole instead, and the reason is reported.
 
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -12,9 +13,9 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use api::v1;
-use artifact::delta::{BASES_MAX, DeltaReader, time_limit};
+use artifact::delta::{BASES_MAX, DeltaReader, Format, time_limit};
 use guard::files::ImageRoot;
-use model::Digest;
+use model::{Digest, WholeLayer};
 use storage::{Disk, lock};
 use tokio::time::Instant;
 
@@ -39,34 +40,36 @@ pub(super) struct PendingDelta {
     pub(super) bases: Vec<String>,
 }
 
-/// The layers that most likely have the files of layer `at`, the likeliest first. `old` has the newest image last.
+/// The result of asking for a delta.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DeltaOutcome {
+    Applied,
+    /// The host has no use for one: the content is small, or it is at the site.
+    Needless,
+    Whole(WholeLayer),
+}
+
+pub(super) fn request_for(bases: Vec<String>) -> v1::DeltaRequest {
+    let formats = Format::ALL.map(Format::number).to_vec();
+    v1::DeltaRequest { bases, formats, ..Default::default() }
+}
+
+/// The layers that have the files of layer `at`: an equal one of any `old` image, or else those that the job's `previous`
+/// image has and the new one lacks, the nearest first.
 fn bases_of<'a>(
     new: &DescribedImage,
     at: usize,
-    old: &'a [DescribedImage],
+    previous: Option<&'a DescribedImage>,
+    old: impl Iterator<Item = &'a DescribedImage>,
 ) -> Vec<&'a DescribedLayer> {
     let layer = &new.layers[at];
-    let mut all = old.iter().flat_map(|image| &image.layers);
+    let mut all = old.flat_map(|image| &image.layers);
     if let Some(same) = all.find(|own| own.diff_id == layer.diff_id) {
         return vec![same];
     }
     let is_kept =
         |own: &&DescribedLayer| new.layers.iter().any(|layer| layer.diff_id == own.diff_id);
-    let size = |image: &DescribedImage| {
-        image.layers.iter().fold(0_u64, |sum, layer| sum.saturating_add(layer.size_bytes))
-    };
-    // Images have no names here, so the previous version is the one that is most alike.
-    let likeness = |image: &DescribedImage| {
-        let (one, other) = (&image.process, &new.process);
-        let runs_alike = (&one.entrypoint, &one.cmd) == (&other.entrypoint, &other.cmd);
-        let kept = image.layers.iter().filter(is_kept).count();
-        let is_related = (runs_alike || kept > 0) && kept < image.layers.len();
-        is_related.then(|| (runs_alike, kept, size(image).abs_diff(size(new)) <= size(new) / 4))
-    };
-    let related = old.iter().filter_map(|image| Some((likeness(image)?, image)));
-    let Some((_, previous)) = related.max_by_key(|(likeness, _)| *likeness) else {
-        return Vec::new();
-    };
+    let Some(previous) = previous else { return Vec::new() };
     let mut replaced: Vec<_> = previous.layers.iter().enumerate().collect();
     replaced.retain(|(_, own)| !is_kept(own));
     replaced.sort_by_key(|(position, _)| position.abs_diff(at));
@@ -100,37 +103,44 @@ pub(super) fn applied(delta: File, bases: &[PathBuf]) -> io::Result<impl Read + 
 }
 
 impl<D: Disk> StoredImages<D> {
-    /// Returns whether layer `at` has come as a delta. It fails only if the whole layer would fail too. `is_patient` ends
-    /// when a node has kept the host waiting in vain.
+    /// Fetches layer `at` as a delta, if that is smaller than the rest of its download. It fails only if the whole layer
+    /// would fail too. `is_patient` ends when a node has kept the host waiting in vain.
     pub(super) async fn try_delta(
         &self,
         fetch: &Fetch,
         (image, at): (&DescribedImage, usize),
         is_patient: &AtomicBool,
         turn: impl Send + 'static,
-    ) -> Result<bool, ImageError> {
-        let DescribedLayer { packed: layer, size_bytes: layer_bytes, .. } = image.layers[at];
+    ) -> Result<DeltaOutcome, ImageError> {
+        let DescribedLayer { packed: layer, size_bytes, .. } = image.layers[at];
+        let left_bytes = size_bytes.saturating_sub(self.stored_bytes(layer));
+        if left_bytes < DELTA_BYTES_MIN || self.peers.is_at_site(layer).await {
+            self.discard_delta(layer).await;
+            return Ok(DeltaOutcome::Needless);
+        }
         let Some((asked, bases)) = self.delta_request(fetch, image, at).await? else {
             self.discard_delta(layer).await;
-            return Ok(false);
+            return Ok(DeltaOutcome::Whole(WholeLayer::NoBase));
         };
+        // A download that has begun does not wait for a node.
+        is_patient.fetch_and(left_bytes == size_bytes, Ordering::Relaxed);
         let folders = bases.iter().map(|name| self.layers.join(name)).collect();
         lock(&self.deltas).entry(layer).or_default().bases = bases;
         let apply = |delta| async move {
             let (source, locks) = ((delta, Some(folders)), (turn, fetch.working()));
             self.unpack_layer(source, &image.layers[..=at], locks).await
         };
-        self.with_delta(fetch, (layer, layer_bytes), (&asked, is_patient), apply).await
+        self.with_delta(fetch, (layer, left_bytes), (&asked, is_patient), apply).await
     }
 
-    /// Downloads the delta for a layer or an image, and has the path of its file applied. Returns whether both succeeded.
+    /// Downloads the delta for a layer or an image, and has the path of its file applied.
     pub(super) async fn with_delta<F: Future<Output = Result<(), ImageError>>>(
         &self,
         fetch: &Fetch,
         (part, whole_bytes): (Digest, u64),
         (asked, is_patient): (&v1::DownloadRequest, &AtomicBool),
         apply: impl FnOnce(PathBuf) -> F,
-    ) -> Result<bool, ImageError> {
+    ) -> Result<DeltaOutcome, ImageError> {
         let mut attempts = 1;
         let fetched = loop {
             match Box::pin(self.fetch_delta(fetch, (part, whole_bytes), asked, is_patient)).await {
@@ -143,28 +153,29 @@ impl<D: Disk> StoredImages<D> {
                 fetched => break fetched,
             }
         };
-        let applied = match fetched {
-            Ok(Some((delta, bytes))) => {
-                Box::pin(apply(self.blob_path(delta))).await.map(|()| Some(bytes))
+        let failed = |error: ImageError, why| {
+            if error.is_disk_full {
+                return Err(error);
             }
-            other => other.map(|_| None),
+            tracing::warn!(digest = %part, %error, "a delta has failed, so the whole content is fetched");
+            Ok(DeltaOutcome::Whole(why))
         };
-        match &applied {
-            Ok(Some(bytes)) => {
-                tracing::info!(digest = %part, bytes, whole_bytes, "applied a delta")
-            }
-            Ok(None) => {}
-            Err(error) if error.is_disk_full => return Err(error.clone()),
-            Err(error) => {
-                tracing::warn!(digest = %part, %error, "a delta has failed, so the whole content is fetched")
-            }
-        }
+        let outcome = match fetched {
+            Ok(Ok((delta, bytes))) => match Box::pin(apply(self.blob_path(delta))).await {
+                Ok(()) => {
+                    tracing::info!(digest = %part, bytes, whole_bytes, "applied a delta");
+                    DeltaOutcome::Applied
+                }
+                Err(error) => failed(error, WholeLayer::Unusable)?,
+            },
+            Ok(Err(why)) => DeltaOutcome::Whole(why),
+            Err(error) => failed(error, WholeLayer::NotMade)?,
+        };
         self.discard_delta(part).await;
-        let has_come = matches!(applied, Ok(Some(_)));
-        if !has_come {
+        if outcome != DeltaOutcome::Applied {
             self.fetches.part(fetch, part).restart(whole_bytes);
         }
-        Ok(has_come)
+        Ok(outcome)
     }
 
     /// Frees the room of a layer's delta, which the whole layer may need.
@@ -190,7 +201,7 @@ impl<D: Disk> StoredImages<D> {
         drop(self.store.delete(&blob).await);
     }
 
-    /// The request for the delta of layer `at`, and the names of its bases; `None` if the host has no use for one.
+    /// The request for the delta of layer `at`, and the names of its bases; `None` if the host has no base.
     async fn delta_request(
         &self,
         fetch: &Fetch,
@@ -198,20 +209,12 @@ impl<D: Disk> StoredImages<D> {
         at: usize,
     ) -> Result<Option<(v1::DownloadRequest, Vec<String>)>, ImageError> {
         let layer = &new.layers[at];
-        let packed = digest_in_store(layer.packed);
-        let has_begun = self.store.uploads().iter().any(|upload| upload.digest == packed)
-            || !matches!(self.store.blob(&packed).await, Ok(None));
-        if layer.size_bytes < DELTA_BYTES_MIN
-            || has_begun
-            || self.peers.is_at_site(layer.packed).await
-        {
-            return Ok(None);
+        let mut old = BTreeMap::new();
+        for image in self.present().await? {
+            old.extend(self.documents(image).await.1.map(|described| (image, described)));
         }
-        let mut old = Vec::new();
-        for image in self.present_by_age().await? {
-            old.extend(self.documents(image).await.1);
-        }
-        let bases = bases_of(new, at, &old);
+        let previous = lock(&self.uses).before(fetch.image).iter().find_map(|own| old.get(own));
+        let bases = bases_of(new, at, previous, old.values());
         // The node may have deleted the image that had the same layer.
         let known =
             bases.iter().map(|base| if base.diff_id == layer.diff_id { layer } else { *base });
@@ -221,7 +224,7 @@ impl<D: Disk> StoredImages<D> {
             digest: layer.packed.to_string(),
             // A node without a delta sends one byte.
             offset: layer.size_bytes - 1,
-            delta: Some(v1::DeltaRequest { bases: digests, ..Default::default() }),
+            delta: Some(request_for(digests)),
             ..Default::default()
         };
         Ok((!bases.is_empty())
@@ -244,7 +247,7 @@ impl<D: Disk> StoredImages<D> {
         (part, whole_bytes): (Digest, u64),
         asked: &v1::DownloadRequest,
         is_patient: &AtomicBool,
-    ) -> Result<Option<(Digest, u64)>, ImageError> {
+    ) -> Result<Result<(Digest, u64), WholeLayer>, ImageError> {
         let (found, busy_since) = (&OnceLock::new(), &Mutex::new(None));
         let attempt = |source: DownloadSource| async move {
             let opened = Box::pin(source.open(part, asked.clone())).await;
@@ -264,13 +267,17 @@ impl<D: Disk> StoredImages<D> {
         };
         let progress = self.fetches.part(fetch, part);
         fetch.wait_for(self.downloader.download(&progress, fetch.without_link, attempt)).await?;
-        let Some((delta, bytes)) = found.get().copied().flatten() else { return Ok(None) };
+        let (delta, bytes) = match found.get().copied().unwrap_or(Err(WholeLayer::Late)) {
+            Ok((_, bytes)) if bytes >= whole_bytes => return Ok(Err(WholeLayer::Late)),
+            Ok(found) => found,
+            Err(why) => return Ok(Err(why)),
+        };
         lock(&self.deltas).entry(part).or_default().digest = Some(delta);
         progress.restart(bytes);
         if !self.blob_path(delta).exists() {
             Box::pin(self.download(fetch, delta, Ask::Delta(part, asked))).await?;
         }
         progress.set(bytes, bytes);
-        Ok(Some((delta, bytes)))
+        Ok(Ok((delta, bytes)))
     }
 }

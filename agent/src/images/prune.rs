@@ -16,17 +16,15 @@ use crate::host_files::load;
 /// Suffix of a folder into which an image is being unpacked.
 const PARTIAL: &str = ".partial";
 
-/// Removes folders of unused images, except the newest `kept` of each application, and compiled
-/// code that no remaining image needs. `layers` are those of images that are being fetched. Returns the remaining images. Do not unpack images
-/// meanwhile.
+/// Removes the folders of all images but the `kept` ones, and compiled code that no remaining image needs. `layers` are
+/// those of images that are being fetched. Returns the remaining images. Do not unpack images meanwhile.
 pub(super) fn prune(
     unpacked: &Path,
     compiled: &Path,
-    (in_use, mut layers): (&BTreeSet<Digest>, BTreeSet<String>),
-    kept: usize,
+    kept: &BTreeSet<Digest>,
+    mut layers: BTreeSet<String>,
 ) -> io::Result<BTreeSet<Digest>> {
     let mut left = BTreeMap::new();
-    let mut unused = BTreeMap::<String, Vec<_>>::new();
     for entry in fs::read_dir(unpacked)? {
         let entry = entry?;
         let name = entry.file_name().into_string().unwrap_or_default();
@@ -34,25 +32,11 @@ pub(super) fn prune(
             fs::remove_dir_all(entry.path())?;
         }
         let Some(image) = digest_of(&name) else { continue };
-        let manifest: Option<UnpackedImage> = load(&entry.path().with_extension("json")).ok();
-        match manifest {
-            manifest if in_use.contains(&image) => {
-                left.insert(image, manifest);
-            }
-            Some(manifest) => {
-                let (name, modified) = (name_of(&manifest), entry.metadata()?.modified()?);
-                unused.entry(name).or_default().push((modified, image, manifest));
-            }
-            // Left by an interrupted removal.
-            None => remove(unpacked, image)?,
-        }
-    }
-    for (_, mut images) in unused {
-        images.sort_unstable_by_key(|(modified, image, _)| (*modified, *image));
-        for (_, image, _) in images.drain(..images.len().saturating_sub(kept)) {
+        if kept.contains(&image) {
+            left.insert(image, load::<UnpackedImage>(&entry.path().with_extension("json")).ok());
+        } else {
             remove(unpacked, image)?;
         }
-        left.extend(images.into_iter().map(|(_, image, manifest)| (image, Some(manifest))));
     }
     let mut modules = Vec::new();
     for description in left.values().flatten() {
@@ -71,18 +55,6 @@ pub(super) fn prune(
     });
     prune_code(compiled, &wasm.collect())?;
     Ok(left.into_keys().collect())
-}
-
-/// The application of an image. Container images have no names here, so they count as one application, and
-/// the contents of volumes as another.
-fn name_of(description: &UnpackedImage) -> String {
-    match description {
-        UnpackedImage::Application(manifest) => manifest.name.clone(),
-        UnpackedImage::Container { container } if container.process == Default::default() => {
-            artifact::content::REPOSITORY.to_owned()
-        }
-        UnpackedImage::Container { .. } | UnpackedImage::Chart { .. } => String::new(),
-    }
 }
 
 fn remove(unpacked: &Path, image: Digest) -> io::Result<()> {

@@ -12,13 +12,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use guard::layout::{LAYERS, UNPACKED};
 use guard::spec::ModuleSpec;
-use model::{Digest, ImageTransfer, Name};
+use model::{Digest, ImageTransfer, Name, WholeLayer};
 use storage::{Disk, with_causes};
 use tokio::sync::OwnedMutexGuard;
 
 use super::HostImages;
 use super::deltas::PendingDelta;
 use super::modules::UnpackedImage;
+use super::uses::Uses;
 use crate::config::AgentConfig;
 use crate::control::nodes::ControlNodePool;
 use crate::download_watch::DownloadProgress;
@@ -75,6 +76,9 @@ pub struct StoredImages<D: Disk> {
     /// The hosts with which this one shares its downloads.
     pub(crate) peers: Peers,
     transfers: Mutex<BTreeMap<Digest, ImageTransfer>>,
+    pub(super) uses: Mutex<Uses>,
+    /// Those uses as the disk has them.
+    saved_uses: tokio::sync::Mutex<Uses>,
     /// The ordered images that have not fitted since the last cleanup. The next one makes all the room that it can.
     too_large: Mutex<BTreeSet<Digest>>,
     /// Held during a repair.
@@ -99,7 +103,10 @@ impl<D: Disk> StoredImages<D> {
         disk.create_dir(&layers).await?;
         let idle = Duration::from_millis(config.work.download_idle_ms);
         let artifact::StoreConfig { chunk_bytes_min, chunk_bytes_max, .. } = config.store;
+        let uses = accounts::read_uses(&disk, &root).await;
         Ok(Self {
+            saved_uses: uses.clone().into(),
+            uses: Mutex::new(uses),
             transfers: Mutex::new(accounts::read(&disk, &root).await),
             too_large: Mutex::default(),
             local: LocalContent::new(&root),
@@ -202,6 +209,7 @@ impl<D: Disk> StoredImages<D> {
             }
         };
         self.complete_folder(image).await?;
+        self.save_uses().await;
         let text = serde_json::to_vec(&description)
             .map_err(|error| ImageError::permanent(format!("image {image}: {error}")))?;
         let written = self.disk.replace_file(&self.manifest_path(image), text.into()).await;
@@ -286,6 +294,18 @@ impl<D: Disk> HostImages for StoredImages<D> {
         image: Digest,
     ) -> BoxFuture<'a, Result<(), ImageError>> {
         self.ensure_present(tenant, image, true).boxed()
+    }
+
+    fn follow_uses(
+        &self,
+        current: &mut dyn Iterator<Item = (String, Digest)>,
+        upcoming: &BTreeMap<String, Digest>,
+    ) {
+        storage::lock(&self.uses).follow(current, upcoming);
+    }
+
+    fn whole_layers(&self) -> BTreeMap<Digest, WholeLayer> {
+        self.fetches.whole_layers()
     }
 
     fn transfer(&self, image: Digest) -> Option<ImageTransfer> {

@@ -97,7 +97,8 @@ impl site_server::Site for Service {
         request: Request<site::FindRequest>,
     ) -> Result<Response<site::Offer>, Status> {
         self.peers.admit(request.extensions().get().copied())?;
-        Ok(Response::new(self.peers.own_offer(digest(&request.get_ref().digest)?)))
+        let asked = request.get_ref();
+        Ok(Response::new(self.peers.own_offer(digest(&asked.digest)?, asked.is_layer)))
     }
 
     type FetchMoveStream = BoxStream<'static, Result<site::MovePart, Status>>;
@@ -134,7 +135,12 @@ impl site_server::Site for Service {
         let turn = turn.map_err(|_| Status::resource_exhausted("it has too many downloads"))?;
         let asked = request.into_inner();
         let image = (!asked.image.is_empty()).then(|| digest(&asked.image)).transpose()?;
-        let found = peers.0.content.find(digest(&asked.digest)?, image);
+        let (content, digest) = (&peers.0.content, digest(&asked.digest)?);
+        let found = if asked.is_layer {
+            content.find_layer(digest).map(|(path, _)| (path, false))
+        } else {
+            content.find(digest, image)
+        };
         let (path, is_deflated) = found.ok_or_else(|| Status::not_found("it lacks the content"))?;
         let file = Arc::new((File::open(path)?, turn));
         let next = move |offset: u64| {

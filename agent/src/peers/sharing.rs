@@ -75,7 +75,7 @@ impl Patience {
 /// A peer that answers.
 pub(crate) struct PeerSource {
     pub(crate) name: Name,
-    key: PeerKey,
+    pub(crate) key: PeerKey,
     link: Link,
     /// The bytes that it has sent of [`COPIED_BYTES_MIN`], and the time that is left for the rest.
     pace: Mutex<(usize, Duration)>,
@@ -93,7 +93,22 @@ impl PeerSource {
         offset: u64,
     ) -> Result<PeerChunks<'_>, ImageError> {
         let image = image.map(|image| image.to_string()).unwrap_or_default();
-        let asked = site::ContentRequest { digest: digest.to_string(), image, offset };
+        self.download(site::ContentRequest {
+            digest: digest.to_string(),
+            image,
+            offset,
+            is_layer: false,
+        })
+        .await
+    }
+
+    /// Asks for a layer by its digest before compression.
+    pub(crate) async fn open_layer(&self, diff_id: Digest) -> Result<PeerChunks<'_>, ImageError> {
+        let digest = diff_id.to_string();
+        self.download(site::ContentRequest { digest, is_layer: true, ..Default::default() }).await
+    }
+
+    async fn download(&self, asked: site::ContentRequest) -> Result<PeerChunks<'_>, ImageError> {
         let mut client = self.link.downloads.clone();
         let answer = self.wait_for(Box::pin(client.download(asked))).await?;
         Ok(PeerChunks(self, answer.into_inner()))
@@ -147,11 +162,53 @@ impl Peers {
 
     /// Whether a peer has this content, or is fetching it.
     pub(crate) async fn is_at_site(&self, digest: Digest) -> bool {
-        let offers = self.offers(digest).await;
+        let offers = self.offers(digest, false).await;
         offers.iter().any(|(_, offer)| matches!(offer.role(), Role::Holder | Role::Fetcher))
     }
 
-    pub(super) fn own_offer(&self, digest: Digest) -> Offer {
+    /// A peer that has a layer in any compression and has not been `tried`, with the size of its copy.
+    pub(crate) async fn layer_holder(
+        &self,
+        diff_id: Digest,
+        size_bytes: u64,
+        tried: &BTreeSet<PeerKey>,
+    ) -> Option<(PeerSource, u64)> {
+        if !self.is_enabled() || size_bytes < SHARED_BYTES_MIN {
+            return None;
+        }
+        self.settle().await;
+        // An agent of 0.16 answers about a blob, and names no size for one that it has.
+        let holds = |(peer, offer): &(PeerSource, Offer)| {
+            offer.role() == Role::Holder && offer.total_bytes > 0 && !tried.contains(&peer.key)
+        };
+        let found = Box::pin(self.offers(diff_id, true)).await.into_iter().find(holds);
+        found.map(|(peer, offer)| (peer, offer.total_bytes))
+    }
+
+    /// Returns when [`Peers::layer_holder`] finds one.
+    pub(crate) async fn until_layer_holder(
+        &self,
+        diff_id: Digest,
+        size_bytes: u64,
+        tried: &BTreeSet<PeerKey>,
+    ) {
+        loop {
+            sleep(FETCHING_PAUSE).await;
+            if self.layer_holder(diff_id, size_bytes, tried).await.is_some() {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn own_offer(&self, digest: Digest, is_layer: bool) -> Offer {
+        if is_layer {
+            let holder = |(_, total_bytes)| Offer {
+                role: Role::Holder.into(),
+                total_bytes,
+                ..Offer::default()
+            };
+            return self.0.content.find_layer(digest).map(holder).unwrap_or_default();
+        }
         if self.0.content.has(digest) {
             return Offer { role: Role::Holder.into(), ..Offer::default() };
         }
@@ -168,7 +225,7 @@ impl Peers {
     }
 
     /// The answers of the peers that are in reach, in the order of their ranks.
-    async fn offers(&self, digest: Digest) -> Vec<(PeerSource, Offer)> {
+    async fn offers(&self, digest: Digest, is_layer: bool) -> Vec<(PeerSource, Offer)> {
         let source = |peer: super::ListedPeer| {
             let link = lock(&self.0.known).get(&peer.key)?.link.clone()?;
             Some(PeerSource { name: peer.name, key: peer.key, link, pace: Mutex::new((0, STALL)) })
@@ -177,7 +234,8 @@ impl Peers {
         sources.sort_by_cached_key(|source| rank(digest, &source.name));
         let ask = |source: PeerSource| async move {
             let (mut calls, digest) = (source.link.calls.clone(), digest.to_string());
-            let offer = timeout(ANSWER, Box::pin(calls.find(site::FindRequest { digest }))).await;
+            let offer =
+                timeout(ANSWER, Box::pin(calls.find(site::FindRequest { digest, is_layer }))).await;
             Some((source, offer.ok()?.ok()?.into_inner()))
         };
         join_all(sources.into_iter().map(ask)).await.into_iter().flatten().collect()
@@ -211,7 +269,7 @@ impl Wish {
         let (mut role, (received_bytes, total_bytes)) = (Role::Candidate, own.progress.bytes());
         let source = loop {
             *lock(&own.role) = role;
-            let mut offers = self.peers.offers(digest).await;
+            let mut offers = self.peers.offers(digest, false).await;
             if let Some(at) = offers.iter().position(|offer| self.is_new_holder(offer)) {
                 break Some(offers.swap_remove(at).0);
             }
@@ -246,7 +304,7 @@ impl Wish {
     pub(crate) async fn until_holder(&self) {
         loop {
             sleep(FETCHING_PAUSE).await;
-            let offers = self.peers.offers(self.own.digest).await;
+            let offers = self.peers.offers(self.own.digest, false).await;
             if offers.iter().any(|offer| self.is_new_holder(offer)) {
                 return;
             }

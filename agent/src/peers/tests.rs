@@ -10,6 +10,7 @@ use model::Digest;
 use storage::disk::real::RealDisk;
 
 use super::*;
+use crate::downloads::local::create_part;
 use crate::images::testing::{TestImage, open};
 use crate::images::{HostImages, StoredImages};
 
@@ -134,6 +135,28 @@ async fn wrong_bytes_of_a_peer_are_never_used() {
 }
 
 #[tokio::test]
+async fn layer_that_is_compressed_differently_is_checked_and_passed_on() {
+    let ([host, one, other], image, tenant) = (site().await, TestImage::new(1), name("acme"));
+    let (diff_id, content) = (artifact::Digest::of(&image.layer), &one.images.peers.0.content);
+    let digest = image.describe(host.data.path(), image.layer.len() as u64);
+    let hold = |layer: &[u8]| {
+        let (part, file) = create_part(&content.shared_layer(&diff_id)).unwrap();
+        zstd::stream::copy_encode(layer, file, 1).unwrap();
+        std::fs::rename(part, content.shared_layer(&diff_id)).unwrap();
+    };
+    hold(&TestImage::new(2).layer);
+    host.images.fetch(&tenant, digest).await.unwrap_err();
+    hold(&image.layer);
+    host.images.fetch(&tenant, digest).await.unwrap();
+    host.images.retain([digest].into()).await.unwrap();
+
+    content.unshare();
+    image.describe(other.data.path(), image.layer.len() as u64);
+    other.images.fetch(&tenant, digest).await.unwrap();
+    assert_eq!(other.images.transfer(digest).unwrap().sent_bytes, 0);
+}
+
+#[tokio::test]
 async fn only_a_listed_key_gets_an_answer_also_on_an_open_connection() {
     let [host, peer, _] = site().await;
     let link = |caller: &TestHost, expected: PeerKey| {
@@ -142,7 +165,9 @@ async fn only_a_listed_key_gets_an_answer_also_on_an_open_connection() {
     };
     let asks = async |link: &watch::Link| {
         let digest = Digest([1; 32]).to_string();
-        Box::pin(link.calls.clone().find(site::FindRequest { digest })).await.is_ok()
+        Box::pin(link.calls.clone().find(site::FindRequest { digest, is_layer: false }))
+            .await
+            .is_ok()
     };
     let (open, stranger) =
         (link(&peer, host.listed.key), TestHost::start("h2", "127.0.0.1:0").await);

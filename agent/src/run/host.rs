@@ -284,6 +284,7 @@ impl<D: Disk> AgentLoop<D> {
         let mut images = in_use(self.log.state());
         images.extend(upcoming);
         images.extend(self.tasks.workloads().flat_map(|workload| needed_by(workload)));
+        self.follow_uses();
         match self.deps.images.retain(images).await {
             Ok(left) => self.images = left,
             Err(error) => tracing::warn!(%error, "could not remove unused images"),

@@ -9,7 +9,10 @@ use crate::machine::{OperationHandle, OperationInput, OperationOrder, OperationO
 use crate::reconcile::LeaseState;
 use api::v1::{self, agent_message::Message};
 use model::{Component, Digest, Facts, HostAction, InstalledKubernetes, OnDisconnect};
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use storage::Disk;
 use tokio::{
     task::JoinSet,
@@ -30,6 +33,10 @@ pub(super) struct MachineWork {
     /// The report that the present session has.
     pub(super) told: Option<v1::HostRunReport>,
     upcoming: BTreeSet<Digest>,
+    /// The images for which there is no order yet, by their use.
+    upcoming_uses: BTreeMap<String, Digest>,
+    /// The downloads of whole layers that the host has reported.
+    whole: BTreeMap<Digest, model::WholeLayer>,
     download: JoinSet<Result<Digest, String>>,
     /// The error of the last download, unless a later one has succeeded.
     pub(super) download_failure: Option<String>,
@@ -46,6 +53,9 @@ pub(super) struct MachineWork {
 impl MachineWork {
     pub(super) fn accept(&mut self, orders: &v1::MachineOrders) {
         self.upcoming = orders.prefetch.iter().filter_map(|text| text.parse().ok()).collect();
+        let uses = orders.image_uses.iter();
+        self.upcoming_uses =
+            uses.filter_map(|(name, text)| Some((name.clone(), text.parse().ok()?))).collect();
         if self.fetched.take_if(|image| !self.upcoming.contains(image)).is_some() {
             self.download.abort_all();
         }
@@ -126,11 +136,15 @@ impl MachineWork {
 impl<D: Disk> AgentLoop<D> {
     /// Runs after each event.
     pub(super) fn follow_machine(&mut self) {
+        self.follow_uses();
         self.prefetch();
         // Each profile costs an entry in the log, so one names all images of an update.
         let is_done = self.downloads.running.is_empty() && self.machine.download.is_empty();
         let named = self.named_images();
-        if is_done && !named.is_subset(&self.machine.described) {
+        let whole = self.deps.images.whole_layers();
+        let has_news = whole.iter().any(|(image, why)| self.machine.whole.get(image) != Some(why));
+        self.machine.whole = whole;
+        if has_news || is_done && !named.is_subset(&self.machine.described) {
             self.refresh_profile();
         }
         self.machine.described.retain(|image| named.contains(image));
@@ -223,7 +237,24 @@ impl<D: Disk> AgentLoop<D> {
     pub(super) fn add_images(&self, facts: &mut Facts) {
         let room = model::limits::COMPONENTS_MAX.saturating_sub(facts.components.len());
         let described = |image| Some(self.deps.images.transfer(image)?.component(image));
-        facts.components.extend(self.named_images().into_iter().filter_map(described).take(room));
+        let whole = self.machine.whole.iter().filter(|(image, _)| {
+            self.control_level >= model::LEVEL_V0_17 && !self.images.contains(image)
+        });
+        let whole = whole.map(|(image, why)| why.component(*image));
+        let all = self.named_images().into_iter().filter_map(described).chain(whole);
+        facts.components.extend(all.take(room));
+    }
+
+    pub(super) fn follow_uses(&self) {
+        let of_jobs = self.log.state().jobs().flat_map(|(key, job)| {
+            job.workloads().flat_map(|own| own.image_uses(&key.deployment, &key.application))
+        });
+        // A task may have the key of the job whose volumes it mounts.
+        let of_tasks = self.tasks.orders().flat_map(|order| {
+            let uses = order.workload.image_uses(&order.job.deployment, &order.job.application);
+            uses.map(|(name, image)| (format!("~task/{name}"), image))
+        });
+        self.deps.images.follow_uses(&mut of_jobs.chain(of_tasks), &self.machine.upcoming_uses);
     }
 
     fn prefetch(&mut self) {

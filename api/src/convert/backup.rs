@@ -336,6 +336,7 @@ pub fn report_to_proto(
         damage: report.damage.as_ref().map(failure_to_proto),
         verification: report.verification.as_ref().map(|own| verification_to_proto(own, None)),
         update_copies: report.update.copies.iter().map(update_copy::copy_to_proto).collect(),
+        versions: report.versions.0.clone().map(|versions| v1::BackupVersions { versions }),
         copy_event: report.update.event.as_ref().map(update_copy::event_to_proto),
     }
 }
@@ -352,6 +353,7 @@ pub fn report_from_proto(
         newest: report.newest.map(from_proto).transpose().within("newest")?,
         failure: report.failure.as_ref().map(failure_from_proto),
         ran: Revision(report.ran),
+        versions: report.versions.map(|own| own.versions).into(),
         damage: report.damage.as_ref().map(failure_from_proto).into(),
         verification: report.verification.map(|own| BackupVerification {
             request: Revision(own.request),

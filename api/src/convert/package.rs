@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 /// The message of a tenant's package version.
 pub fn to_proto(tenant: &Name, package: &Package) -> v1::Package {
-    let Package { meta, version, applications, catalog } = package;
+    let Package { meta, version, applications, catalog, expiry: _ } = package;
     let key = Key::Package(tenant.clone(), meta.name.clone(), version.clone());
     v1::Package {
         meta: Some(meta::to_proto(&key, meta)),
@@ -26,7 +26,7 @@ pub fn to_proto(tenant: &Name, package: &Package) -> v1::Package {
 /// The message of a tenant's image.
 pub fn image_to_proto(tenant: &Name, image: &Image) -> v1::Image {
     // `blobs` covers `size_bytes`.
-    let Image { meta, digest, application, size_bytes: _, parts } = image;
+    let Image { meta, digest, application, size_bytes: _, parts, may_expire: _ } = image;
     v1::Image {
         meta: Some(meta::to_proto(&Key::Image(tenant.clone(), *digest), meta)),
         digest: digest.to_string(),

@@ -1,10 +1,11 @@
 //! Writes a delta.
 
 use super::{
-    MAGIC, NEW_BYTES_MAX, PLAN_BYTES_MAX, Plan, Range, SOURCE_BYTES_MAX, Source,
+    Format, PLAN_BYTES_MAX, Plan, Range, Source,
     matches::{Match, Matches, OldFile, Plain},
     of_zstd,
 };
+use qbsdiff::{Bsdiff, ParallelScheme};
 use std::{
     fs::File,
     io::{self, Read, Write},
@@ -15,8 +16,10 @@ use zstd::zstd_safe::{CCtx, CParameter, compress_bound};
 const LEVEL: i32 = 7;
 /// The window covers the prefix and the new bytes.
 const WINDOW_LOG: u32 = 26;
-/// The part of an old file that is searched before and after the place of a piece of the new one.
-const MARGIN_BYTES: u64 = (SOURCE_BYTES_MAX - NEW_BYTES_MAX) as u64 / 2;
+/// The beginnings of compiled programs: ELF and WebAssembly.
+const PROGRAM_MARKS: [&[u8; 4]; 2] = [b"\x7fELF", b"\0asm"];
+/// A smaller frame is not worth the seconds that bsdiff takes.
+const PATCHED_BYTES_MIN: usize = 64 << 10;
 
 /// Bytes of a delta from which its final size is estimated.
 const SAMPLE_BYTES: u64 = 64 << 20;
@@ -30,6 +33,7 @@ const SAMPLE_BYTES: u64 = 64 << 20;
 /// If a layer is no tar archive, or a file cannot be read or written.
 pub fn make(
     (layer, bases): (&Source, &[Option<Source>]),
+    format: Format,
     spool: &File,
     mut out: impl Write,
     check: &dyn Fn() -> io::Result<()>,
@@ -39,7 +43,7 @@ pub fn make(
     if matched().map(|(file, _)| file.size).sum::<u64>() < all.plain_bytes / 10 {
         return Ok(false);
     }
-    out.write_all(MAGIC)?;
+    out.write_all(format.mark())?;
     out.write_all(&all.plain_bytes.to_be_bytes())?;
     let (plain, bytes_max) = (Plain::open(layer, check)?, layer.packed_bytes()? / 5 * 4);
     let equal = matched().filter(|(_, old)| matches!(old, Match::Equal(_)));
@@ -47,7 +51,8 @@ pub fn make(
     let is_uniform = equal.map(|(file, _)| file.size).sum::<u64>() < all.plain_bytes / 5;
     let ratio_max = is_uniform.then(|| bytes_max as f64 / all.plain_bytes as f64);
     let (written_bytes, segment) = Default::default();
-    let mut writer = Writer { plain, spool, out, written_bytes, bytes_max, ratio_max, segment };
+    let mut writer =
+        Writer { format, plain, spool, out, written_bytes, bytes_max, ratio_max, segment };
     match writer.add_all(&all) {
         Err(error) if error.get_ref().is_some_and(|cause| cause.is::<TooLarge>()) => Ok(false),
         written => written.map(|()| true),
@@ -67,9 +72,12 @@ struct Segment {
     new: Vec<u8>,
     /// The new bytes before the last copy.
     taken_bytes: usize,
+    /// The new bytes that belong to changed programs.
+    program_bytes: usize,
 }
 
 struct Writer<'a, W> {
+    format: Format,
     plain: Plain<'a>,
     spool: &'a File,
     out: W,
@@ -96,12 +104,13 @@ impl<W: Write> Writer<'_, W> {
 
     /// Adds the stream up to a position as new bytes.
     fn add_new(&mut self, end: u64) -> io::Result<()> {
+        let bytes_max = self.format.new_bytes_max();
         while self.plain.position < end {
-            if self.segment.new.len() == NEW_BYTES_MAX {
+            if self.segment.new.len() == bytes_max {
                 self.end_segment()?;
             }
             let new = &mut self.segment.new;
-            let bytes = (end - self.plain.position).min((NEW_BYTES_MAX - new.len()) as u64);
+            let bytes = (end - self.plain.position).min((bytes_max - new.len()) as u64);
             if (&mut self.plain).take(bytes).read_to_end(new)? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
@@ -113,8 +122,8 @@ impl<W: Write> Writer<'_, W> {
     fn make_room(&mut self, range: &Range, (source, new): (u64, u64)) -> io::Result<()> {
         let (text_bytes, own) = (serde_json::to_vec(range)?.len() + 16, &self.segment);
         if own.plan_bytes + text_bytes > PLAN_BYTES_MAX / 2
-            || own.prefix.len() as u64 + source > SOURCE_BYTES_MAX as u64
-            || own.new.len() as u64 + new > NEW_BYTES_MAX as u64
+            || own.prefix.len() as u64 + source > self.format.source_bytes_max() as u64
+            || own.new.len() as u64 + new > self.format.new_bytes_max() as u64
         {
             self.end_segment()?;
         }
@@ -133,9 +142,13 @@ impl<W: Write> Writer<'_, W> {
 
     /// Adds a file piece by piece, each with the part of the old file in which its content is most likely.
     fn add_patched(&mut self, size: u64, old: &OldFile) -> io::Result<()> {
-        let margin = size.saturating_mul(2).min(MARGIN_BYTES);
-        for offset in (0..size).step_by(NEW_BYTES_MAX) {
-            let bytes = (size - offset).min(NEW_BYTES_MAX as u64);
+        let (bytes_max, mut mark) = (self.format.new_bytes_max(), [0; 4]);
+        self.spool.read_exact_at(&mut mark, old.spooled_at)?;
+        // This much of the old file is searched before and after the place of a piece.
+        let margin_max = (self.format.source_bytes_max() - bytes_max) as u64 / 2;
+        let margin = size.saturating_mul(2).min(margin_max);
+        for offset in (0..size).step_by(bytes_max) {
+            let bytes = (size - offset).min(bytes_max as u64);
             let place = u128::from(offset) * u128::from(old.size) / u128::from(size);
             let length = old.size.min(bytes + 2 * margin);
             let start = (place as u64).saturating_sub(margin).min(old.size - length);
@@ -145,13 +158,17 @@ impl<W: Write> Writer<'_, W> {
             self.segment.prefix.resize(prefix + length as usize, 0);
             self.spool.read_exact_at(&mut self.segment.prefix[prefix..], old.spooled_at + start)?;
             self.segment.plan.sources.push(range);
+            if PROGRAM_MARKS.contains(&&mark) {
+                self.segment.program_bytes += bytes as usize;
+            }
             self.add_new(before + bytes)?;
         }
         Ok(())
     }
 
     fn end_segment(&mut self) -> io::Result<()> {
-        let Segment { plan, mut prefix, new, .. } = std::mem::take(&mut self.segment);
+        let Segment { plan, mut prefix, new, program_bytes, .. } =
+            std::mem::take(&mut self.segment);
         let text = serde_json::to_vec(&plan)?;
         let packed_plan = zstd::bulk::compress(&text, 12)?;
         prefix.reserve_exact(text.len());
@@ -167,6 +184,19 @@ impl<W: Write> Writer<'_, W> {
         }
         context.ref_prefix(&prefix).map_err(of_zstd)?;
         context.compress2(&mut frame, &new).map_err(of_zstd)?;
+        drop(context);
+        if self.format == Format::Second
+            // Compressed content, such as debug information, takes bsdiff long and gains nothing.
+            && (PATCHED_BYTES_MIN..new.len() / 4 * 3).contains(&frame.len())
+            && program_bytes >= new.len() / 3
+        {
+            let mut patch = Vec::new();
+            let search = Bsdiff::new(&prefix, &new).parallel_scheme(ParallelScheme::Never);
+            search.compression_level(9).compare(&mut patch)?;
+            if patch.len() < frame.len() {
+                frame = patch;
+            }
+        }
         let sizes = [packed_plan.len(), frame.len()].map(|size| (size as u32).to_be_bytes());
         for part in [sizes.as_flattened(), &packed_plan, &frame] {
             self.out.write_all(part)?;

@@ -1,6 +1,6 @@
 //! Reads a delta as the tar stream that it stands for.
 
-use super::{MAGIC, NEW_BYTES_MAX, PLAN_BYTES_MAX, Plan, Range, SOURCE_BYTES_MAX, of_zstd};
+use super::{Format, PATCH_MARK, PLAN_BYTES_MAX, Plan, Range, of_zstd};
 use std::{
     collections::VecDeque,
     io::{self, Read, Seek, SeekFrom, Take},
@@ -10,6 +10,7 @@ use zstd::zstd_safe::{DCtx, compress_bound};
 
 /// The plain stream of a layer. It ends at the size that its delta names.
 pub struct DeltaReader<R, Open, Old> {
+    format: Format,
     delta: R,
     open: Open,
     left_bytes: u64,
@@ -33,6 +34,20 @@ fn array<const BYTES: usize>(from: &mut impl Read) -> io::Result<[u8; BYTES]> {
     from.read_exact(&mut bytes).map(|()| bytes)
 }
 
+/// Applies a patch of bsdiff.
+fn patch(old: &[u8], patch: &[u8], new: &mut Vec<u8>, bytes_max: usize) -> io::Result<()> {
+    // The library adds up the sizes in the header without checking them.
+    let mut header = &patch[PATCH_MARK.len()..];
+    let mut size = || array(&mut header).map(u64::from_le_bytes);
+    let sizes = [size()?, size()?, size()?];
+    if sizes.iter().any(|size| *size > bytes_max as u64) {
+        return Err(invalid("has a patch beyond its limit"));
+    }
+    new.resize(sizes[2] as usize, 0);
+    let written = qbsdiff::Bspatch::new(patch)?.apply(old, &mut new[..])?;
+    if written == sizes[2] { Ok(()) } else { Err(invalid("lacks new bytes")) }
+}
+
 impl<R, Open, Old> DeltaReader<R, Open, Old>
 where
     R: Read,
@@ -44,12 +59,12 @@ where
     /// # Errors
     /// If this is no delta of a known format.
     pub fn new(mut delta: R, open: Open) -> io::Result<Self> {
-        if array(&mut delta)? != *MAGIC {
-            return Err(invalid("has an unknown format"));
-        }
+        let mark = array(&mut delta)?;
+        let format = Format::ALL.into_iter().find(|format| *format.mark() == mark);
+        let format = format.ok_or_else(|| invalid("has an unknown format"))?;
         let left_bytes = u64::from_be_bytes(array(&mut delta)?);
         let (new, copies) = Default::default();
-        Ok(Self { delta, open, left_bytes, new, copies, copying: None })
+        Ok(Self { format, delta, open, left_bytes, new, copies, copying: None })
     }
 
     fn range(&mut self, Range(layer, path, offset, bytes): &Range) -> io::Result<Take<Old>> {
@@ -75,10 +90,11 @@ where
             zstd::bulk::decompress(&self.frame(plan_bytes, PLAN_BYTES_MAX)?, PLAN_BYTES_MAX)?;
         let Plan { sources, copies } = serde_json::from_slice(&text)?;
         let source_bytes = sources.iter().fold(0_u64, |sum, range| sum.saturating_add(range.3));
-        if source_bytes > SOURCE_BYTES_MAX as u64 {
+        if source_bytes > self.format.source_bytes_max() as u64 {
             return Err(invalid("has sources beyond their limit"));
         }
-        let frame = self.frame(new_bytes, NEW_BYTES_MAX)?;
+        let bytes_max = self.format.new_bytes_max();
+        let frame = self.frame(new_bytes, bytes_max)?;
         let mut prefix = Vec::with_capacity(source_bytes as usize + text.len());
         for range in &sources {
             if self.range(range)?.read_to_end(&mut prefix)? as u64 != range.3 {
@@ -86,11 +102,16 @@ where
             }
         }
         prefix.extend(text);
-        let (mut context, (new, position)) = (DCtx::create(), &mut self.new);
+        let (new, position) = &mut self.new;
         new.clear();
-        new.reserve_exact(NEW_BYTES_MAX);
-        context.ref_prefix(&prefix).map_err(of_zstd)?;
-        context.decompress(new, &frame).map_err(of_zstd)?;
+        new.reserve_exact(bytes_max);
+        if self.format == Format::Second && frame.starts_with(PATCH_MARK) {
+            patch(&prefix, &frame, new, bytes_max)?;
+        } else {
+            let mut context = DCtx::create();
+            context.ref_prefix(&prefix).map_err(of_zstd)?;
+            context.decompress(new, &frame).map_err(of_zstd)?;
+        }
         let mut end = 0_usize;
         *position = 0;
         for (taken_bytes, range) in copies {

@@ -27,12 +27,17 @@ fn layer(files: &Files) -> Vec<u8> {
 
 /// The delta from the second of two base layers.
 fn delta(old: &Files, new: &Files) -> Option<Vec<u8>> {
+    delta_in(Format::First, old, new)
+}
+
+fn delta_in(format: Format, old: &Files, new: &Files) -> Option<Vec<u8>> {
     let folder = tempfile::tempdir().unwrap();
     let [old_path, new_path] = ["old", "new"].map(|name| folder.path().join(name));
     fs::write(&old_path, layer(old)).and_then(|()| fs::write(&new_path, layer(new))).unwrap();
     let (spool, mut delta) = (tempfile::tempfile().unwrap(), Vec::new());
     let [new_layer, old_layer] = [new_path, old_path].map(Source::Layer);
-    let is_worth = make((&new_layer, &[None, Some(old_layer)]), &spool, &mut delta, &|| Ok(()));
+    let is_worth =
+        make((&new_layer, &[None, Some(old_layer)]), format, &spool, &mut delta, &|| Ok(()));
     is_worth.unwrap().then_some(delta)
 }
 
@@ -78,7 +83,7 @@ fn moved_changed_and_renamed_files_cost_little() {
 
 #[test]
 fn file_beyond_a_segment_is_patched_in_windows() {
-    let large = noise(1, SOURCE_BYTES_MAX + NEW_BYTES_MAX / 2);
+    let large = noise(1, Format::First.source_bytes_max() + Format::First.new_bytes_max() / 2);
     let shifted = edited([&noise(2, 100_000), &large[..]].concat());
     let (old, new) = (files([("model", large)]), files([("model", shifted)]));
     let made = delta(&old, &new).unwrap();
@@ -125,4 +130,24 @@ fn versions_and_hashes_do_not_count_in_a_name() {
         assert_eq!(without_versions(one), without_versions(other));
     }
     assert_ne!(without_versions("bin/add"), without_versions("bin/dd"));
+}
+
+#[test]
+fn program_whose_addresses_have_shifted_is_patched_in_the_second_format() {
+    let program = [&b"\x7fELF"[..], &noise(1, 400_000)].concat();
+    let mut shifted = edited(program.clone());
+    shifted.iter_mut().skip(4).step_by(24).for_each(|byte| *byte = byte.wrapping_add(16));
+    // An exact match now and then is what bsdiff extends.
+    for at in (0..150_000).step_by(4_000) {
+        shifted[at..at + 100].copy_from_slice(&program[at..at + 100]);
+    }
+    let (old, new) = (files([("app", program)]), files([("app", shifted)]));
+    let [first, mut second] = Format::ALL.map(|format| delta_in(format, &old, &new).unwrap());
+    assert!(second.len() < first.len() / 3, "{} and {}", first.len(), second.len());
+    assert!(first.starts_with(b"muster delta 1"), "agents of 0.16 read it");
+    assert!(applied(&old, &second).unwrap() == layer(&new));
+
+    let header = second.windows(8).position(|bytes| bytes == PATCH_MARK).unwrap() + 8;
+    second[header..header + 8].fill(0xff);
+    assert!(applied(&old, &second).unwrap_err().to_string().contains("beyond its limit"));
 }

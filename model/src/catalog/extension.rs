@@ -17,6 +17,14 @@ pub enum CatalogCommand {
     /// Remove content of a repository and name other content, unless a tag has changed.
     #[serde(serialize_with = "crate::common::added::added_value::<12, _, _>")]
     ReplaceContent(Box<crate::ContentReplacement>),
+    /// Note which generated versions of a tenant are unused, and remove those that have been so since this time.
+    Expire(
+        #[serde(serialize_with = "crate::common::added::added_value::<17, _, _>")] Name,
+        crate::Timestamp,
+    ),
+    /// Remove package versions, tags and images.
+    #[serde(serialize_with = "crate::common::added::added_value::<17, _, _>")]
+    Prune(Box<crate::Prune>),
 }
 
 impl Package {

@@ -170,6 +170,8 @@ pub struct Package {
     pub applications: Vec<Application>,
     /// Its profiles and its description.
     pub catalog: Added<1101, Box<CatalogEntry>>,
+    /// Whether it goes by itself.
+    pub expiry: Added<1730, crate::Expiry>,
 }
 
 impl Package {
@@ -196,6 +198,8 @@ pub struct Image {
     pub application: Application,
     /// The parts of a container image.
     pub parts: Added<701, ImageParts>,
+    /// Whether it goes with the last generated version that has it. Those of earlier releases do not.
+    pub may_expire: Added<1731, bool>,
 }
 
 /// The parts of a container image beside its manifest or index.

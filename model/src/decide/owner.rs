@@ -58,6 +58,7 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
         Command::Alert(_) => (Owner::Control, "alerts"),
         Command::Source(own) if own.step.guard().is_some() => (Owner::Control, "source.commits"),
         Command::RegisterImage { .. } => (Owner::Control, "image"),
+        Command::Catalog(crate::CatalogCommand::Expire(..)) => (Owner::Control, "package.expiry"),
         Command::UseToken { .. } => (Owner::Control, "token.uses_left"),
         Command::ApplyNode { .. } | Command::MarkNode { .. } => (Owner::Control, "node"),
         Command::ReportJobs { tenant, host, .. } => {

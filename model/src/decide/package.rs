@@ -119,6 +119,10 @@ impl Decision<'_> {
     ) -> Decided {
         self.need_live_tenant(tenant)?;
         check::version(version, "version")?;
+        let mut draft = draft.clone();
+        let is_generated = self.context.feature_level >= crate::LEVEL_V0_17
+            && draft.annotations.remove(crate::EXPIRES_ANNOTATION).is_some();
+        let draft = &draft;
         let at = (tenant.clone(), draft.name.clone(), version.clone());
         let before = self.state.packages.get(&at).cloned();
         let meta = before.as_ref().map(|row| &row.meta);
@@ -149,6 +153,11 @@ impl Decision<'_> {
             applications: applications.to_vec(),
             catalog: Added(Box::new(catalog.clone())),
         });
+        if is_generated && before.is_none() {
+            let (tenant, package, version) = at;
+            let expiry = crate::Expiry::Needed;
+            self.emit(Event::PackageExpirySet { tenant, package, version, expiry });
+        }
         done(resource, true)
     }
 

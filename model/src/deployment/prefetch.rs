@@ -17,27 +17,98 @@ pub struct ImageTransfer {
     pub sent_bytes: u64,
     /// The bytes that deltas, peers and imports have saved.
     pub saved_bytes: u64,
+    /// The weightiest reason why a layer has come as a whole, or is coming so.
+    #[serde(default)]
+    pub whole: Option<WholeLayer>,
+}
+
+/// The reason why a layer does not travel as a delta. The later ones deserve more attention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum WholeLayer {
+    /// The host has no earlier layer of the job.
+    NoBase,
+    /// A delta would save too little.
+    Different,
+    /// The control plane lacks the host's earlier image.
+    BaseDeleted,
+    /// The delta could not be applied.
+    Unusable,
+    /// The control node could not make the delta.
+    NotMade,
+    /// The delta was not ready in time.
+    Late,
+}
+
+impl WholeLayer {
+    const WORDS: [(Self, &str); 6] = [
+        (Self::NoBase, "no-base"),
+        (Self::Different, "different"),
+        (Self::BaseDeleted, "base-deleted"),
+        (Self::Unusable, "unusable"),
+        (Self::NotMade, "not-made"),
+        (Self::Late, "late"),
+    ];
+
+    /// The reason for people.
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::NoBase => "the host has no previous version of it",
+            Self::Different => "it differs too much from its previous version",
+            Self::BaseDeleted => "the host's previous image was deleted from the control plane",
+            Self::Unusable => "the host could not apply its delta; see the agent's log",
+            Self::NotMade => "the control node could not make its delta; see the node's log",
+            Self::Late => "its delta was not ready in time",
+        }
+    }
+
+    /// Whether it is worth asking for the delta again.
+    pub fn may_pass(self) -> bool {
+        matches!(self, Self::NotMade | Self::Late)
+    }
+
+    /// The component by which a host says that it is downloading a whole layer of an image.
+    pub fn component(self, image: Digest) -> Component {
+        let word = Self::WORDS.iter().find(|(own, _)| *own == self).map_or("", |(_, word)| word);
+        let detail = format!("whole layer: {word}");
+        Component { kind: Component::IMAGE.to_owned(), name: image.to_string(), detail }
+    }
+}
+
+/// The images that a host's jobs will get and have no order for yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UpcomingImages {
+    /// Those that it is to download now.
+    pub due: BTreeSet<Digest>,
+    /// Those and the ones that its updates are about to need, by [`Workload::image_uses`].
+    pub uses: BTreeMap<String, Digest>,
 }
 
 impl AddAssign for ImageTransfer {
     fn add_assign(&mut self, other: Self) {
         self.sent_bytes = self.sent_bytes.saturating_add(other.sent_bytes);
         self.saved_bytes = self.saved_bytes.saturating_add(other.saved_bytes);
+        self.whole = self.whole.max(other.whole);
     }
 }
 
 impl ImageTransfer {
     /// The component by which a host says that it has an image.
     pub fn component(self, image: Digest) -> Component {
-        let detail = format!("{} bytes sent, {} saved", self.sent_bytes, self.saved_bytes);
+        let mut detail = format!("{} bytes sent, {} saved", self.sent_bytes, self.saved_bytes);
+        detail.extend(self.whole.map(|whole| format!(", {}", whole.component(image).detail)));
         Component { kind: Component::IMAGE.to_owned(), name: image.to_string(), detail }
     }
 
-    fn on(host: &Host, image: Digest) -> Option<Self> {
+    /// Whether the host has the image, and its cost.
+    fn on(host: &Host, image: Digest) -> Option<(bool, Self)> {
         let (name, mut all) = (image.to_string(), host.facts.components.iter());
         let own = all.find(|own| own.kind == Component::IMAGE && own.name == name)?;
+        let last = own.detail.rsplit(' ').next();
+        let whole = WholeLayer::WORDS.iter().find(|own| Some(own.1) == last).map(|own| own.0);
         let mut numbers = own.detail.split(' ').filter_map(|word| word.parse().ok());
-        Some(Self { sent_bytes: numbers.next()?, saved_bytes: numbers.next()? })
+        let bytes = numbers.next().zip(numbers.next());
+        let (sent_bytes, saved_bytes) = bytes.unwrap_or_default();
+        Some((bytes.is_some(), Self { sent_bytes, saved_bytes, whole }))
     }
 }
 
@@ -60,8 +131,8 @@ fn images_of(workload: &Workload) -> impl Iterator<Item = Digest> + '_ {
 
 impl State {
     /// The images that a host's jobs will get and have no order for yet, so that it can download them before.
-    pub fn upcoming_images(&self, tenant: &Name, host: &Name) -> BTreeSet<Digest> {
-        let mut images = BTreeSet::new();
+    pub fn upcoming_images(&self, tenant: &Name, host: &Name) -> UpcomingImages {
+        let mut images = UpcomingImages::default();
         let Some(cluster) = self.cluster_of(tenant, host) else { return images };
         // An earlier agent does not look at its disk first.
         let checks_room =
@@ -72,10 +143,11 @@ impl State {
             let Some(part) = self.target(tenant, row, cluster) else { continue };
             let at = (tenant.clone(), deployment.clone(), cluster.clone());
             let is_queued = part.queued.is_some() && rollout.phase != RolloutPhase::Held;
-            if !(is_queued || checks_room && row.fetches_ahead())
-                || self.updates_production(row, (&at, part))
-                    && self.is_barred(tenant, Some(row), &row.spec)
-            {
+            let is_due = (is_queued || checks_room && row.fetches_ahead())
+                && !(self.updates_production(row, (&at, part))
+                    && self.is_barred(tenant, Some(row), &row.spec));
+            // A job with a migration gets its order only after its image has come.
+            if !is_due && row.revision_on(part) != row.workload_revision {
                 continue;
             }
             let own = self.jobs_on(tenant, host).filter(|(key, _)| key.deployment == *deployment);
@@ -90,11 +162,17 @@ impl State {
                 let known = ordered.get(&application);
                 if is_alone || known.is_some() {
                     let is_new = |image: &Digest| known.is_none_or(|own| !own.contains(image));
-                    images.extend(images_of(&workload).filter(is_new));
+                    images.due.extend(images_of(&workload).filter(|own| is_due && is_new(own)));
+                    if is_new(&workload.image)
+                        || workload.process.contents().any(|own| is_new(&own))
+                    {
+                        images.uses.extend(workload.image_uses(deployment, &application));
+                    }
                 }
             }
         }
-        images.extend(self.moves_of(tenant, host).flat_map(|own| self.images_to_move(own, host)));
+        let moved = self.moves_of(tenant, host).flat_map(|own| self.images_to_move(own, host));
+        images.due.extend(moved);
         images
     }
 
@@ -133,7 +211,10 @@ impl State {
         let mut sum: Option<ImageTransfer> = None;
         for (host, image) in wanted {
             match self.host(tenant, host).and_then(|row| ImageTransfer::on(row, image)) {
-                Some(own) => *sum.get_or_insert_default() += own,
+                Some((is_there, own)) => {
+                    *sum.get_or_insert_default() += own;
+                    is_ready &= is_there;
+                }
                 None => is_ready = false,
             }
         }

@@ -155,6 +155,8 @@ impl fmt::Display for Event {
             Self::ImageRemoved { tenant, digest } => write!(f, "image {tenant}/{} removed", &digest.to_string()[..15]),
             Self::PackageStored { tenant, written, version, .. } => write!(f, "package {tenant}/{written}, version {version}"),
             Self::PackageRemoved { tenant, package, version } => write!(f, "package {tenant}/{package} {version} removed"),
+            Self::PackageExpirySet { tenant, package, version, expiry: crate::Expiry::UnusedSince(_) } => write!(f, "package {tenant}/{package} {version} is unused"),
+            Self::PackageExpirySet { tenant, package, version, .. } => write!(f, "package {tenant}/{package} {version} expires when it is unused"),
             Self::DeploymentApplied { tenant, written, .. } => write!(f, "deployment {tenant}/{written}"),
             Self::DeploymentGraceEnded { tenant, deployment } => write!(f, "deployment {tenant}/{deployment} had no target for the grace"),
             Self::DeploymentSummarised { tenant, deployment, summary } => write!(f, "deployment {tenant}/{deployment} is {summary}"),

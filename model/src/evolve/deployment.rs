@@ -58,8 +58,26 @@ impl StateWriter<'_> {
             version: version.clone(),
             applications: applications.to_vec(),
             catalog: Added(Box::new(catalog.clone())),
+            expiry: before.map(|row| row.expiry).unwrap_or_default(),
         };
         self.state.packages.put(at, row);
+    }
+
+    /// The revision of the version stays, because its content does.
+    pub(super) fn set_expiry(&mut self, at: (Name, Name, Version), expiry: crate::Expiry) {
+        if let Some(row) = self.state.packages.get(&at) {
+            let row = Package { expiry: expiry.into(), ..row.clone() };
+            self.state.packages.put(at, row);
+        }
+    }
+
+    /// A deployment may come and go between two searches for unused versions.
+    pub(super) fn set_expiry_of_deployed(&mut self, tenant: &Name, spec: &crate::DeploymentSpec) {
+        let at = spec.release(tenant).package();
+        let expiry = self.state.packages.get(&at).map(|row| *row.expiry);
+        if let Some(crate::Expiry::UnusedSince(_)) = expiry {
+            self.set_expiry(at, crate::Expiry::Needed);
+        }
     }
 
     /// The caller, unless it belongs to another tenant: its certification or verdict updates deployments that follow a product.

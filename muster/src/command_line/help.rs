@@ -45,6 +45,7 @@ Secure:
   audit                                Show who did what, and when
 Publish:
   image, registry, catalog             Build, push and share applications
+  prune                                Delete old versions and images
   product, release, validator          Certify versions for production
 This program:
   help, version, completion            Print help, the version or completions

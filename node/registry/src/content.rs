@@ -8,6 +8,7 @@ use artifact::{Digest, StagedBlob, UploadId, container::DOCUMENT_BYTES_MAX};
 use bytes::Bytes;
 use consensus::Ledger;
 use model::{Blob, Command, Name, NodeId, Timestamp};
+use node_core::blocking::aside;
 use std::{collections::BTreeMap, time::Duration};
 use storage::{disk::real::RealDisk, lock};
 use tokio::time::Instant;
@@ -132,7 +133,8 @@ impl Artifacts {
         self.read_whole(tenant, blob).await.map(Bytes::from)
     }
 
-    /// Removes content of repositories that nothing has used for `content_unused_ms`, on the leader.
+    /// Removes the generated package versions and the content of repositories that nothing has used for
+    /// `content_unused_ms`, on the leader.
     pub(crate) async fn collect_unused_content(&self) {
         let context = &self.inner.context;
         let unused = Duration::from_millis(self.inner.config.content_unused_ms);
@@ -149,14 +151,26 @@ impl Artifacts {
         if !is_due {
             return;
         }
-        let (repositories, limit) = context.ledger.read(|state| {
-            let now = state.time_at(context.clock.now()).0;
-            let limit = Timestamp(now.saturating_sub(self.inner.config.content_unused_ms));
-            (state.unused_content(limit), limit)
-        });
+        let state = context.ledger.read(model::State::clone);
+        let now = state.time_at(context.clock.now());
+        let limit = Timestamp(now.0.saturating_sub(self.inner.config.content_unused_ms));
+        let search = move || {
+            let tenants = state.tenants.iter().map(|(name, _)| name.clone());
+            let expiring = tenants.filter(|own| !state.expiry_changes(own, now, limit).is_empty());
+            (Vec::from_iter(expiring), state.unused_content(limit))
+        };
+        let Ok((expiring, repositories)) = aside(search).await else { return };
+        let timeout = Duration::from_millis(context.config.server.call_timeout_ms);
+        for tenant in expiring {
+            let command = Command::Catalog(model::CatalogCommand::Expire(tenant.clone(), limit));
+            let (caller, deadline) =
+                (model::Caller::Node(context.node_id), Instant::now() + timeout);
+            if let Err(error) = context.decided(caller, None, command, deadline).await {
+                tracing::warn!(%tenant, %error, "could not let unused package versions expire");
+            }
+        }
         for ((tenant, repository), names) in repositories {
-            let deadline =
-                Instant::now() + Duration::from_millis(context.config.server.call_timeout_ms);
+            let deadline = Instant::now() + timeout;
             let number = names.len();
             let command = Command::RemoveContent {
                 tenant: tenant.clone(),

@@ -1,17 +1,21 @@
 //! Deltas for the layers of container images and the files of application images.
 //!
-//! A node makes each when the first host asks, one at a time. They are files without a name, so they are in no backup and end with the process. Every node makes the same bytes.
+//! A node makes each when the first host asks, one at a time. They are files without a name, so they are in no backup and end with the process.
+//! Every node makes the same bytes in one format. A host that finds another delta than it has begun with asks anew.
 
 use super::{
     Artifacts, Item,
     derived::{Derived, Weighed},
     field,
 };
-use api::{status::overloaded, v1};
+use api::{
+    status::overloaded,
+    v1::{self, NoDelta},
+};
 use artifact::{
     Digest, Hasher,
     app_image::files::{FileList, ListedFile, Place, selection},
-    delta::{self, Source},
+    delta::{self, Format, Source},
 };
 use bytes::Bytes;
 use consensus::Ledger;
@@ -37,6 +41,10 @@ const SEARCHED_MAX: usize = 8;
 
 /// The time until a delta is tried again, as after a full disk.
 const FAILURE_STAYS: Duration = Duration::from_secs(60);
+/// Format 2 is made only while the machine has this much memory available.
+const FREE_MEMORY_BYTES_MIN: u64 = 1 << 30;
+/// A delta that has timed out gets up to this many times its usual time.
+const TIME_FACTOR_MAX: u32 = 4;
 
 /// A finished delta.
 pub(crate) struct Delta {
@@ -49,8 +57,39 @@ pub(crate) struct Delta {
 #[derive(Clone)]
 enum Made {
     Delta(Arc<Delta>),
-    Whole,
+    Whole(NoDelta),
     Failed(Instant),
+    /// The end of the last attempt, and the number of attempts.
+    TimedOut(Instant, u32),
+}
+
+/// The delta that a host gets, with the offset at which to begin.
+pub(crate) type Found = Result<(Arc<Delta>, u64), NoDelta>;
+
+/// The format and the time limit of an attempt. After a timeout it takes the quicker format, and more time.
+fn attempt(reads_second: bool, layer_bytes: u64, timeouts: u32) -> (Format, Duration) {
+    let is_second = reads_second && timeouts == 0;
+    let format = if is_second { Format::Second } else { Format::First };
+    (format, delta::time_limit(layer_bytes) * timeouts.saturating_add(1).min(TIME_FACTOR_MAX))
+}
+
+/// The memory that the machine and the control group of this process leave.
+fn free_memory_bytes() -> u64 {
+    let read = |path: String| std::fs::read_to_string(path).unwrap_or_default();
+    let field = |text: &str, name: &str| -> Option<u64> {
+        text.lines()
+            .find_map(|line| line.strip_prefix(name))?
+            .split_whitespace()
+            .next()?
+            .parse()
+            .ok()
+    };
+    let machine = field(&read("/proc/meminfo".to_owned()), "MemAvailable:").unwrap_or(0) << 10;
+    let groups = read("/proc/self/cgroup".to_owned());
+    let own = groups.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or_default();
+    let of_group = |file, name| field(&read(format!("/sys/fs/cgroup{own}/memory.{file}")), name);
+    let (limit, used) = (of_group("max", ""), of_group("stat", "anon ").unwrap_or(0));
+    machine.min(limit.unwrap_or(u64::MAX).saturating_sub(used))
 }
 
 impl Weighed for Made {
@@ -62,7 +101,14 @@ impl Weighed for Made {
     }
 
     fn is_stale(&self) -> bool {
-        matches!(self, Self::Failed(at) if at.elapsed() > FAILURE_STAYS)
+        match self {
+            Self::Delta(_) | Self::Whole(_) => false,
+            Self::Failed(at) => at.elapsed() > FAILURE_STAYS,
+            // A hopeless one must leave the other deltas their turn.
+            Self::TimedOut(at, attempts) => {
+                at.elapsed() > FAILURE_STAYS * (1 << attempts.saturating_sub(1).min(8))
+            }
+        }
     }
 }
 
@@ -83,7 +129,7 @@ impl Default for Deltas {
 impl Delta {
     fn make(
         (layer, bases): (&Source, &[Option<Source>]),
-        folder: &Path,
+        (folder, format): (&Path, Format),
         (stop, deadline): (&CancellationToken, Instant),
     ) -> io::Result<Option<Self>> {
         let (spool, mut file) = (tempfile::tempfile_in(folder)?, tempfile::tempfile_in(folder)?);
@@ -97,7 +143,7 @@ impl Delta {
             }
             Ok(())
         };
-        if !delta::make((layer, bases), &spool, &file, &check)? {
+        if !delta::make((layer, bases), format, &spool, &file, &check)? {
             return Ok(None);
         }
         let (mut hasher, mut part) = (Hasher::new(), vec![0; 128 << 10]);
@@ -126,13 +172,12 @@ impl Delta {
 }
 
 impl Artifacts {
-    /// The delta that a host asks for, and the offset at which to begin. `None` if there is none, or another one.
-    /// `files` has a bit for each file of an application image.
+    /// The delta that a host asks for. `files` has a bit for each file of an application image.
     pub(crate) async fn delta(
         &self,
         (layer, files): (&Item, Option<&Bytes>),
         asked: &v1::DeltaRequest,
-    ) -> Result<Option<(Arc<Delta>, u64)>, Status> {
+    ) -> Result<Found, Status> {
         let invalid = || {
             let message = format!(
                 "a delta has up to {} bases, each a digest, and one with a selection",
@@ -154,12 +199,24 @@ impl Artifacts {
             key.update(base.as_bytes());
             key.update(&[u8::from(self.owned(&layer.tenant, base).is_some())]);
         }
-        let make = Box::pin(self.clone().make_delta((layer.clone(), files.cloned()), bases));
-        let made = self.derived((|inner| &inner.deltas.made, key.finish()), make).await?;
-        let Made::Delta(delta) = made else { return Ok(None) };
-        let (is_asked, end) = (asked.digest == delta.digest.to_string(), delta.size_bytes);
-        let offset = if is_asked { asked.offset.min(end) } else { end };
-        Ok((is_asked || asked.digest.is_empty()).then_some((delta, offset)))
+        let reads_second = asked.formats.contains(&Format::Second.number());
+        key.update(&[u8::from(reads_second)]);
+        let key = key.finish();
+        let timeouts = match self.inner.deltas.made.last(&key) {
+            Some(Made::TimedOut(_, attempts)) => attempts,
+            _ => 0,
+        };
+        let (all, wanted) = (self.clone(), (layer.clone(), files.cloned()));
+        let make = Box::pin(all.make_delta(wanted, bases, reads_second, timeouts));
+        Ok(match self.derived((|inner| &inner.deltas.made, key), make).await? {
+            Made::Delta(delta) if asked.digest == delta.digest.to_string() => {
+                Ok((delta.clone(), asked.offset.min(delta.size_bytes)))
+            }
+            Made::Delta(delta) if asked.digest.is_empty() => Ok((delta.clone(), delta.size_bytes)),
+            Made::Whole(why) => Err(why),
+            Made::Delta(_) | Made::Failed(_) => Err(NoDelta::Failed),
+            Made::TimedOut(..) => Err(NoDelta::TimedOut),
+        })
     }
 
     fn path_of(&self, item: &Item) -> PathBuf {
@@ -228,6 +285,8 @@ impl Artifacts {
         self,
         (layer, files): (Item, Option<Bytes>),
         bases: Vec<Digest>,
+        reads_second: bool,
+        timeouts: u32,
     ) -> Result<Made, Status> {
         let (deltas, folder) = (&self.inner.deltas, self.context().folders.blobs());
         let _place = deltas.waiting.try_acquire().map_err(|_| overloaded())?;
@@ -246,16 +305,18 @@ impl Artifacts {
             None => Some(Source::Layer(self.path_of(&layer))),
         };
         let Some(new) = new.filter(|_| paths.iter().any(Option::is_some)) else {
-            return Ok(Made::Whole);
+            return Ok(Made::Whole(NoDelta::NoBase));
         };
         let turn = deltas.making.clone().acquire_owned().await;
         let (stop, began) = (self.context().stop.clone(), Instant::now());
         let Item { digest, size_bytes, .. } = layer;
-        let deadline = began + delta::time_limit(size_bytes);
-        let make = move || (Delta::make((&new, &paths), &folder, (&stop, deadline)), turn);
+        let reads_second = reads_second && free_memory_bytes() >= FREE_MEMORY_BYTES_MIN;
+        let (format, limit) = attempt(reads_second, size_bytes, timeouts);
+        let make =
+            move || (Delta::make((&new, &paths), (&folder, format), (&stop, began + limit)), turn);
         let (made, _turn) = aside(make).await?;
         Ok(match made {
-            Ok(None) => Made::Whole,
+            Ok(None) => Made::Whole(NoDelta::Different),
             Ok(Some(delta)) => {
                 let (bytes, ms) = (delta.size_bytes, began.elapsed().as_millis());
                 tracing::info!(layer = %digest, bytes, layer_bytes = size_bytes, ms, "made a delta");
@@ -263,10 +324,29 @@ impl Artifacts {
             }
             Err(error) => {
                 tracing::warn!(layer = %digest, %error, "could not make a delta");
-                let would_recur =
-                    matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::InvalidData);
-                if would_recur { Made::Whole } else { Made::Failed(Instant::now()) }
+                match error.kind() {
+                    ErrorKind::TimedOut => Made::TimedOut(Instant::now(), timeouts + 1),
+                    ErrorKind::InvalidData => Made::Whole(NoDelta::Different),
+                    _ => Made::Failed(Instant::now()),
+                }
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn delta_that_has_timed_out_is_tried_again_with_more_time() {
+        let [first, third] = [1, 3].map(|attempts| Made::TimedOut(Instant::now(), attempts));
+        assert!(!first.is_stale());
+        tokio::time::advance(FAILURE_STAYS * 2).await;
+        assert_eq!([first.is_stale(), third.is_stale()], [true, false]);
+        let usual = delta::time_limit(1 << 30);
+        assert_eq!(attempt(true, 1 << 30, 0), (Format::Second, usual));
+        assert_eq!(attempt(true, 1 << 30, 1), (Format::First, usual * 2));
+        assert_eq!(attempt(false, 1 << 30, 0), (Format::First, usual));
     }
 }

@@ -43,6 +43,11 @@ impl<T: Weighed> Derived<T> {
         Some(result.clone())
     }
 
+    /// The last result, also if it is stale.
+    pub(crate) fn last(&self, key: &Digest) -> Option<T> {
+        lock(&self.known).get(key).map(|(result, _)| result.clone())
+    }
+
     /// Adds a result, and returns the least recently used ones that it leaves no room for.
     pub(crate) fn insert(&self, key: Digest, result: T) -> Vec<T> {
         let (mut known, mut removed) = (lock(&self.known), Vec::new());

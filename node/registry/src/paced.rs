@@ -36,7 +36,7 @@ type Answer = Result<v1::DownloadChunk, Status>;
 
 /// The bytes that an agent has asked for.
 pub(crate) enum Wanted {
-    Whole { item: Item, offset: u64 },
+    Whole { item: Item, offset: u64, no_delta: v1::NoDelta },
     Selection(Box<Selection>),
     Delta { delta: Arc<Delta>, offset: u64 },
 }
@@ -44,7 +44,7 @@ pub(crate) enum Wanted {
 impl Wanted {
     pub(crate) fn left_bytes(&self) -> u64 {
         match self {
-            Self::Whole { item, offset } => item.size_bytes - offset,
+            Self::Whole { item, offset, .. } => item.size_bytes - offset,
             Self::Selection(chosen) => chosen.left_bytes(),
             Self::Delta { delta, offset } => delta.size_bytes - offset,
         }
@@ -139,8 +139,9 @@ impl Artifacts {
             let bytes = soon.min(COMPRESSIBLE_BYTES).max(message_bytes).min(DOWNLOAD_BYTES);
             let bytes = bytes.min(u64::from(self.inner.config.chunk_bytes()));
             let chunk = match &mut wanted {
-                Wanted::Whole { item, offset } => {
-                    self.next_of_whole(item, (offset, &mut ahead), bytes).await?
+                Wanted::Whole { item, offset, no_delta } => {
+                    let chunk = self.next_of_whole(item, (offset, &mut ahead), bytes).await?;
+                    v1::DownloadChunk { no_delta: (*no_delta).into(), ..chunk }
                 }
                 Wanted::Selection(chosen) => self.next_chunk(chosen, bytes).await?,
                 Wanted::Delta { delta, offset } => delta.clone().chunk(offset, bytes).await?,

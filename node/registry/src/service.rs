@@ -217,14 +217,14 @@ impl Service for Artifacts {
         let files = asked.selection.as_ref().map(|chosen| &chosen.files);
         let delta = match &asked.delta {
             Some(delta) => Box::pin(self.0.delta((&item, files), delta)).await?,
-            None => None,
+            None => Err(v1::NoDelta::Unspecified),
         };
         let wanted = match (delta, selection) {
-            (Some((delta, offset)), _) => Wanted::Delta { delta, offset },
-            (None, Some(selection)) if asked.delta.is_none() => {
+            (Ok((delta, offset)), _) => Wanted::Delta { delta, offset },
+            (Err(_), Some(selection)) if asked.delta.is_none() => {
                 Wanted::Selection(Box::new(selection))
             }
-            (None, _) => Wanted::Whole { item, offset: asked.offset },
+            (Err(no_delta), _) => Wanted::Whole { item, offset: asked.offset, no_delta },
         };
         let turn = self.0.agent_downloads().paced(wanted.left_bytes()).await?;
         let chunks = self.0.send_paced(wanted, (call.request.clone(), credits), turn);

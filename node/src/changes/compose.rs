@@ -92,7 +92,7 @@ impl Stack {
             (draft, &self.after, &self.tags.images[..]),
         )
         .map_err(error)?;
-        change.into_iter().try_for_each(|change| trial.add(change)).map_err(error)?;
+        change.into_iter().try_for_each(|change| trial.add_generated(change)).map_err(error)?;
         trial.warnings.extend(warnings);
         self.secret.add_to(trial, &version)?;
         Ok(version)

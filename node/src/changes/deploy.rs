@@ -25,7 +25,7 @@ impl Plan for Deploy {
             deploy::deploy(schema, trial.state(), &self.request, source).map_err(rejected)?;
         changes
             .into_iter()
-            .try_for_each(|change| trial.add(change))
+            .try_for_each(|change| trial.add_generated(change))
             .map_err(|rejection| self.error(0, rejection))?;
         trial.reports.extend(trial.report(None));
         Ok(())

@@ -128,6 +128,16 @@ impl DryRun {
         self.add_change(change, !self.is_of_source())
     }
 
+    /// Adds a resource that muster has generated. A new package version expires once nothing needs it.
+    pub(super) fn add_generated(&mut self, mut change: Change) -> Result<(), Rejection> {
+        if let Some(v1::document::Draft::Package(draft)) = &mut change.document.draft
+            && self.after.globals.feature_level >= model::LEVEL_V0_17
+        {
+            draft.annotations.insert(model::EXPIRES_ANNOTATION.to_owned(), String::new());
+        }
+        self.add(change)
+    }
+
     /// Adds a change of single fields, which chooses no version for jobs that are newer than a restored backup.
     pub(super) fn add_fields(&mut self, change: Change) -> Result<(), Rejection> {
         self.add_change(change, false)

@@ -222,7 +222,9 @@ impl Manifests {
         entry: &ManifestEntry,
     ) -> Result<(), Failure> {
         let change = self.change(schema, trial, entry)?;
+        let is_generated = trial.is_of_source() && entry.document.content_version().is_some();
         let add = match self.mode {
+            _ if is_generated => DryRun::add_generated,
             ApplyMode::Patch => DryRun::add_patch,
             ApplyMode::PatchOrCreate => DryRun::add_fields,
             ApplyMode::Unspecified | ApplyMode::Merge => DryRun::add,

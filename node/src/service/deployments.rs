@@ -266,6 +266,7 @@ fn parts<'a>(
             ready,
             sent_bytes: cost.sent_bytes,
             saved_bytes: cost.saved_bytes,
+            whole_layer_reason: cost.whole.map_or("", model::WholeLayer::text).to_owned(),
         });
         if let Some(status) = &mut message.status {
             status.text = state.with_download(&at, row, std::mem::take(&mut status.text));

@@ -1,5 +1,7 @@
 //! Registered images. `Artifacts` transfers their bytes.
 
+mod prune;
+
 use crate::service::{ResourceApi, page_request, tenant_of};
 use api::{
     convert,
@@ -56,6 +58,14 @@ impl Service for Images {
         );
         let Page { rows: images, next: next_page_token, revision } = page.await?;
         Ok(Response::new(v1::ListImagesResponse { images, next_page_token, revision }))
+    }
+
+    async fn prune(
+        &self,
+        request: Request<v1::PruneRequest>,
+    ) -> Result<Response<v1::PruneResponse>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        prune::run(&self.0.context, &call).await.map(Response::new)
     }
 
     async fn list_pushed(

@@ -62,16 +62,17 @@ fn disk(kind: &str, space: Space) -> Option<Finding> {
     let exceeds = |most: u64, room: u64| {
         (percent >= most && available_bytes < room) || inodes_percent >= most
     };
-    let (name, harm) = if kind == DISK {
-        ("data", "The node stops when it cannot write its log.")
+    let (name, harm, cure) = if kind == DISK {
+        let cure = "Delete old images with `muster prune` in each tenant";
+        ("data", "The node stops when it cannot write its log.", cure)
     } else {
-        ("backup", "Backups are skipped when space is short.")
+        ("backup", "Backups are skipped when space is short.", "Free some space")
     };
     let is_full = exceeds(98, GIB);
     let health = if is_full && kind == DISK { Health::Failing } else { Health::Degraded };
     let text = format!(
         "{percent} % of its space and {inodes_percent} % of its inodes are in use, and {} MiB are left. {harm} \
-         Free some space, or enlarge the disk.",
+         {cure}, or enlarge the disk.",
         available_bytes >> 20
     );
     let title = format!("has a {}full {name} disk", if is_full { "" } else { "nearly " });

@@ -10,33 +10,31 @@ use tar::{EntryType, Header};
 use super::*;
 use crate::images::layer::{ATTRIBUTE, unpack};
 
-/// An image with a command, whose layers each have a number and a size in MB.
-fn image(command: &str, layers: &[(u8, u64)]) -> DescribedImage {
+/// An image whose layers each have a number and a size in MB.
+fn image(layers: &[(u8, u64)]) -> DescribedImage {
     let layers = layers.iter().map(|&(number, size)| DescribedLayer {
         packed: Digest([number; 32]),
         size_bytes: size << 20,
         diff_id: artifact::Digest::from_bytes([number; 32]),
         name: number.to_string(),
     });
-    let process = ImageProcess { cmd: Some(vec![command.to_owned()]), ..Default::default() };
-    DescribedImage { layers: layers.collect(), process }
+    DescribedImage { layers: layers.collect(), process: ImageProcess::default() }
 }
 
 #[test]
 fn bases_are_the_same_layer_or_the_replaced_ones_of_the_previous_version() {
-    let old = [
-        image("db", &[(1, 30), (2, 90)]),
-        image("web", &[(1, 30), (3, 900), (4, 5), (5, 1)]),
-        image("cache", &[(6, 5)]),
-    ];
-    let names = |new: DescribedImage, at| {
-        Vec::from_iter(bases_of(&new, at, &old).iter().map(|base| base.name.clone()))
+    let old =
+        [image(&[(1, 30), (2, 90)]), image(&[(1, 30), (3, 900), (4, 5), (5, 1)]), image(&[(6, 5)])];
+    let names = |new: DescribedImage, at, previous: usize| {
+        let bases = bases_of(&new, at, old.get(previous), old.iter());
+        Vec::from_iter(bases.iter().map(|base| base.name.clone()))
     };
-    assert_eq!(names(image("web", &[(1, 30), (13, 900), (14, 5), (15, 1)]), 2), ["4", "5"]);
-    assert_eq!(names(image("web", &[(1, 30), (13, 900), (14, 5), (15, 1)]), 1), ["3", "4", "5"]);
-    assert_eq!(names(image("other", &[(11, 30), (3, 900)]), 1), ["3"]);
-    assert!(names(image("other", &[(11, 30)]), 0).is_empty());
-    assert!(names(image("cache", &[(6, 5), (7, 5)]), 1).is_empty());
+    let web = || image(&[(1, 30), (13, 900), (14, 5), (15, 1)]);
+    assert_eq!(names(web(), 2, 1), ["4", "5"]);
+    assert_eq!(names(web(), 1, 1), ["3", "4", "5"]);
+    assert_eq!(names(image(&[(11, 30), (3, 900)]), 1, 9), ["3"]);
+    assert!(names(web(), 1, 9).is_empty(), "another job's image is no base");
+    assert!(names(image(&[(6, 5), (7, 5)]), 1, 2).is_empty());
 }
 
 /// An entry: its kind, the seed of its content, an edit of that, and its owner.
@@ -113,7 +111,7 @@ proptest! {
         let (spool, delta) = (tempfile::tempfile().unwrap(), File::create(at("delta")).unwrap());
         let source = |name| artifact::delta::Source::Layer(at(name));
         let layers = (&source("new.tar"), &[Some(source("old.tar"))][..]);
-        prop_assert!(artifact::delta::make(layers, &spool, delta, &|| Ok(())).unwrap());
+        prop_assert!(artifact::delta::make(layers, Format::Second, &spool, delta, &|| Ok(())).unwrap());
         let plain = applied(File::open(at("delta")).unwrap(), &[at("old")]).unwrap();
         unpack(plain, &artifact::Digest::of(&new), &at("patched"), &[]).unwrap();
         prop_assert_eq!(tree(&at("patched")), tree(&at("new")));

@@ -1,17 +1,24 @@
-//! Counts what images take: room on the disk before a download, and bytes on the link after it.
+//! Counts what images take: room on the disk before a download, and bytes on the link after it. Stores their uses.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use model::{Digest, ImageTransfer};
+use model::{Digest, ImageTransfer, WholeLayer};
 use storage::{Disk, lock};
 
 use super::StoredImages;
 use crate::downloads::{Fetch, ImageError, WithoutLink, local::digest_in_store, room::Room};
 use crate::host_files::load_or_default;
+use crate::images::uses::Uses;
 
 const TRANSFERS: &str = "transfers.json";
+const USES: &str = "uses.json";
+
+/// Without the file, the jobs have no earlier images.
+pub(super) async fn read_uses<D: Disk>(disk: &D, images: &Path) -> Uses {
+    load_or_default(disk, &images.join(USES), 16 << 20).await
+}
 
 /// The counts that an earlier run has saved.
 pub(super) async fn read<D: Disk>(disk: &D, images: &Path) -> BTreeMap<Digest, ImageTransfer> {
@@ -19,6 +26,18 @@ pub(super) async fn read<D: Disk>(disk: &D, images: &Path) -> BTreeMap<Digest, I
 }
 
 impl<D: Disk> StoredImages<D> {
+    /// After a failure the next call tries again.
+    pub(super) async fn save_uses(&self) {
+        let mut saved = self.saved_uses.lock().await;
+        let uses = lock(&self.uses).clone();
+        if uses != *saved {
+            let text = serde_json::to_vec(&uses).unwrap_or_default();
+            if self.disk.replace_file(&self.images.join(USES), text.into()).await.is_ok() {
+                *saved = uses;
+            }
+        }
+    }
+
     /// Fails unless the disk has this many bytes free.
     pub(in crate::images) fn check_room(
         &self,
@@ -51,6 +70,7 @@ impl<D: Disk> StoredImages<D> {
         fetch: &Fetch,
         sent_bytes: u64,
         whole_bytes: u64,
+        whole: Option<WholeLayer>,
     ) {
         // A repair belongs to no update.
         if fetch.without_link == WithoutLink::Fail {
@@ -59,7 +79,8 @@ impl<D: Disk> StoredImages<D> {
         let text = {
             let (mut all, saved_bytes) =
                 (lock(&self.transfers), whole_bytes.saturating_sub(sent_bytes));
-            *all.entry(fetch.image).or_default() += ImageTransfer { sent_bytes, saved_bytes };
+            *all.entry(fetch.image).or_default() +=
+                ImageTransfer { sent_bytes, saved_bytes, whole };
             serde_json::to_vec(&Vec::from_iter(all.iter())).unwrap_or_default()
         };
         // The counts are not worth a failed update.

@@ -13,6 +13,20 @@ use crate::images::prune::prune;
 use crate::images::{HostImages, container::transient, import};
 
 impl<D: Disk> StoredImages<D> {
+    /// Keeps the previous images of jobs too, unless the disk `is_short` of space. Returns the remaining images.
+    async fn remove_folders(
+        &self,
+        mut kept: BTreeSet<Digest>,
+        layers: BTreeSet<String>,
+        is_short: bool,
+    ) -> Result<BTreeSet<Digest>, ImageError> {
+        let present = self.present().await?;
+        kept.extend(storage::lock(&self.uses).trim(&present, if is_short { 0 } else { self.kept }));
+        self.save_uses().await;
+        let (unpacked, compiled) = (self.unpacked.clone(), self.compiled.clone());
+        blocking(move || prune(&unpacked, &compiled, &kept, layers)).await.map_err(transient)
+    }
+
     /// See [`HostImages::retain`].
     pub(super) async fn remove_unused(
         &self,
@@ -55,11 +69,9 @@ impl<D: Disk> StoredImages<D> {
                 self.store.abort(&upload.id).await.map_err(|error| store_error(&error))?;
             }
         }
-        let (unpacked, compiled) = (self.unpacked.clone(), self.compiled.clone());
-        let kept = if is_short { 0 } else { self.kept };
-        let left = blocking(move || prune(&unpacked, &compiled, (&in_use, layers), kept)).await;
+        let left = self.remove_folders(in_use, layers, is_short).await?;
         let mut unpacked = BTreeSet::new();
-        for image in left.map_err(transient)? {
+        for image in left {
             // The documents of an unused image name the bases of deltas.
             let (parts, described) = self.documents(image).await;
             needed.extend(parts.into_iter().chain([image]));
@@ -68,13 +80,15 @@ impl<D: Disk> StoredImages<D> {
         }
         storage::lock(&self.transfers).retain(|image, _| needed.contains(image));
         let (local, shares) = (self.local.clone(), self.peers.is_enabled() && !is_short);
+        let mut offered = needed.clone();
+        offered.extend(unpacked.iter().chain(&awaited).map(|layer| Digest(*layer.as_bytes())));
         let tidied = blocking(move || {
             import::remove_remains(&local);
             local.end_imports(|layer| {
                 !awaited.contains(layer) && (blocks_order || unpacked.contains(layer))
             });
             if shares {
-                local.trim(room)
+                local.trim(room, &offered)
             } else {
                 local.unshare()
             }

@@ -127,7 +127,7 @@ impl<D: Disk> StoredImages<D> {
         };
         self.local.share_files(image);
         drop(wish);
-        self.note_transfer(fetch, sent_bytes, whole_bytes).await;
+        self.note_transfer(fetch, sent_bytes, whole_bytes, None).await;
         let folder = self.free_folder(image).await?;
         // After a failure the next attempt finds the damaged files, and downloads only those again.
         let unpacked = self.inspector.unpack_files(cache, (list.clone(), needed), folder).await;

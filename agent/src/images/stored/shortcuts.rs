@@ -5,7 +5,6 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::{Arc, atomic::AtomicBool};
 
-use api::v1;
 use model::Digest;
 use storage::Disk;
 
@@ -13,7 +12,7 @@ use super::StoredImages;
 use super::files::{Missing, on_disk, stored_bytes};
 use crate::downloads::{Fetch, ImageError};
 use crate::host_files::blocking;
-use crate::images::deltas::{DELTA_BYTES_MIN, applied};
+use crate::images::deltas::{DELTA_BYTES_MIN, DeltaOutcome, applied, request_for};
 use crate::images::modules::{UnpackedImage, digest_of_file};
 use crate::peers::{PeerSource, Wish};
 
@@ -120,13 +119,13 @@ impl<D: Disk> StoredImages<D> {
         if bytes < DELTA_BYTES_MIN || !fits || self.folder(missing.image).exists() {
             return Ok(false);
         }
-        let Some((base, place)) = self.base_for(&missing.list.manifest.name).await? else {
+        let Some((base, place)) = self.base_for(missing.image, &missing.list.manifest.name).await?
+        else {
             return Ok(false);
         };
         // A node of an earlier release sends the last byte.
         let mut asked = missing.request(&fetch.tenant, &missing.numbers, bytes - 1);
-        asked.delta =
-            Some(v1::DeltaRequest { bases: vec![base.to_string()], ..Default::default() });
+        asked.delta = Some(request_for(vec![base.to_string()]));
         let (cache, list, numbers) =
             (missing.cache.clone(), missing.list.clone(), missing.numbers.clone());
         let apply = |delta: PathBuf| async move {
@@ -134,13 +133,20 @@ impl<D: Disk> StoredImages<D> {
                 move || cache.add_archive(&list, &numbers, applied(File::open(delta)?, &[place])?);
             blocking(add).await.map_err(write_error)
         };
-        self.with_delta(fetch, (missing.image, bytes), (&asked, &AtomicBool::new(true)), apply)
-            .await
+        let is_patient = AtomicBool::new(true);
+        let outcome = self.with_delta(fetch, (missing.image, bytes), (&asked, &is_patient), apply);
+        Ok(outcome.await? == DeltaOutcome::Applied)
     }
 
-    /// The newest image of an application with its folder. Before its first upgrade, an agent has only its program.
-    async fn base_for(&self, application: &str) -> Result<Option<(Digest, PathBuf)>, ImageError> {
-        for image in self.present_by_age().await?.into_iter().rev() {
+    /// The job's previous image of an application with its folder, or else another one of that application. An agent
+    /// has only its program.
+    async fn base_for(
+        &self,
+        new: Digest,
+        application: &str,
+    ) -> Result<Option<(Digest, PathBuf)>, ImageError> {
+        let previous = storage::lock(&self.uses).before(new);
+        for image in previous.into_iter().chain(self.present_by_age().await?.into_iter().rev()) {
             if matches!(self.manifest(image).await?, Some(UnpackedImage::Application(own)) if own.name == application)
             {
                 return Ok(Some((image, self.folder(image))));

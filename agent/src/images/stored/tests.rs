@@ -178,7 +178,7 @@ async fn import_outlasts_cleanups_and_replaces_the_download() {
     images.retain([digest].into()).await.unwrap();
     assert_eq!(imported_files(data.path()), 1, "only the mark is left");
     drop(images);
-    let expected = ImageTransfer { sent_bytes: 0, saved_bytes: 5_000 };
+    let expected = ImageTransfer { sent_bytes: 0, saved_bytes: 5_000, whole: None };
     assert_eq!(open(data.path()).await.transfer(digest), Some(expected));
 }
 
@@ -209,6 +209,13 @@ async fn image_that_does_not_fit_is_not_downloaded_and_unused_ones_make_room() {
     let unused = small.describe(data.path(), 5_000);
     images.fetch(&tenant(), unused).await.unwrap();
     let large = TestImage::new(2).describe(data.path(), 1 << 60);
+    for image in [unused, large] {
+        images.follow_uses(&mut [("shop/web".to_owned(), image)].into_iter(), &BTreeMap::new());
+    }
+    images.retain([large].into()).await.unwrap();
+    // The previous image is still known after a restart.
+    drop(images);
+    let images = open(data.path()).await;
     assert!(images.fetch_ahead(&tenant(), large).await.unwrap_err().is_disk_full);
     assert_eq!(images.retain([large].into()).await.unwrap(), [unused].into());
     let error = images.fetch(&tenant(), large).await.unwrap_err();

@@ -25,6 +25,8 @@ impl Decision<'_> {
                 )
             }
             CatalogCommand::ReplaceContent(change) => self.replace_content(change),
+            CatalogCommand::Expire(tenant, limit) => self.expire_versions(tenant, *limit),
+            CatalogCommand::Prune(prune) => self.prune(prune),
             CatalogCommand::Sync(tenant) => {
                 self.need_live_tenant(tenant)?;
                 if self.state.globals.extension_source.is_none() {

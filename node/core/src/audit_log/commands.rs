@@ -268,6 +268,16 @@ fn catalog(command: &CatalogCommand) -> Option<Entry> {
             Some(Entry::new("catalog.sync", format!("tenants/{tenant}")))
         }
         CatalogCommand::ReplaceContent(replacement) => npm(replacement),
+        CatalogCommand::Expire(..) => None,
+        CatalogCommand::Prune(prune) => {
+            let names = prune.items.iter().map(|item| match item {
+                model::Prunable::Version(package, version) => format!("{package}@{version}"),
+                model::Prunable::Tag(repository, tag, _) => format!("{repository}:{tag}"),
+                model::Prunable::Image(digest) => digest.to_string(),
+            });
+            let entry = Entry::new("image.prune", format!("tenants/{}", prune.tenant));
+            Some(entry.with_all("names", names))
+        }
     }
 }
 

@@ -96,6 +96,7 @@ async fn delta_continues_after_breaks_and_a_cleanup() {
     let added = noise(2, FILE_BYTES);
     let second = store(&site, "acme", &[&layer(&[("app", &program), ("added", &added)])]).await;
     let (tenant, link) = (name("acme"), &site.link);
+    site.order(second);
     link.resets_after.store(FILE_BYTES / 4, Relaxed);
     // The limit keeps the messages so small that some arrive before each reset.
     site.images.limit_rate(Some(200_000));
@@ -116,6 +117,33 @@ async fn delta_continues_after_breaks_and_a_cleanup() {
 }
 
 #[tokio::test]
+async fn whole_layer_has_its_reason_and_its_download_gives_way_to_a_delta() {
+    let (site, first, program) = running().await;
+    let whole = |image| site.images.transfer(image).unwrap().whole;
+    assert_eq!(whole(first), Some(model::WholeLayer::NoBase));
+    let second = store(&site, "acme", &[&layer(&[("app", &program)])]).await;
+    // Without an order the host knows no base, so it begins with the whole layer.
+    site.images.limit_rate(Some(30_000));
+    let blobs = || fs::read_dir(site.data.path().join("images/uploads")).unwrap().flatten();
+    let begun = until("a part of the layer is on the disk", || async {
+        blobs().find(|file| file.metadata().is_ok_and(|own| own.len() > 60_000))
+    });
+    let tenant = name("acme");
+    tokio::select! {
+        fetched = site.images.fetch(&tenant, second) => panic!("it ended too early: {fetched:?}"),
+        _ = begun => {}
+    }
+    site.images.limit_rate(None);
+    site.link.bytes.store(0, Relaxed);
+    assert!(site.fetch(second).await.1 < OVERHEAD_BYTES);
+    assert!(has(&site, "app", &program) && whole(second).is_none());
+
+    let other = store(&site, "acme", &[&layer(&[("app", &noise(7, FILE_BYTES))])]).await;
+    site.fetch(other).await;
+    assert_eq!(whole(other), Some(model::WholeLayer::Different));
+}
+
+#[tokio::test]
 async fn layer_of_another_tenant_is_no_base() {
     let site = Site::start().await;
     let [theirs, own] = ["a", "b"].map(|path| layer(&[(path, &noise(1, FILE_BYTES))]));
@@ -125,9 +153,9 @@ async fn layer_of_another_tenant_is_no_base() {
         v1::DeltaRequest { bases: vec![Digest::of(&theirs).to_string()], ..Default::default() };
     let item = Item::copy(&name("acme"), Digest::of(&own), own.len() as u64).unwrap();
     let images = &site.three.nodes[0].images;
-    assert!(images.delta((&item, None), &asked).await.unwrap().is_none());
+    assert!(images.delta((&item, None), &asked).await.unwrap().is_err());
     store(&site, "acme", &[&theirs]).await;
-    assert!(images.delta((&item, None), &asked).await.unwrap().is_some());
+    assert!(images.delta((&item, None), &asked).await.unwrap().is_ok());
 }
 
 #[tokio::test]
@@ -176,6 +204,6 @@ async fn installed_program_is_a_base_if_the_tenant_has_an_image_with_it() {
     push(&mut site.three.client(1, operator("root")), "other", &shop(&[("web/film", &theirs)]))
         .await;
     site.push(&shop(&[("web/film", &old)])).await;
-    assert!(size(&old).await.is_some_and(|bytes| bytes < OVERHEAD_BYTES));
-    assert_eq!(size(&theirs).await, None);
+    assert!(size(&old).await.is_ok_and(|bytes| bytes < OVERHEAD_BYTES));
+    assert_eq!(size(&theirs).await, Err(v1::NoDelta::NoBase));
 }

@@ -101,6 +101,8 @@ pub(super) struct Site {
     pub(super) images: StoredImages<RealDisk>,
     pub(super) link: Arc<Link>,
     pub(super) data: tempfile::TempDir,
+    /// The images of the host's only job, the newest first.
+    ordered: std::sync::Mutex<Vec<model::Digest>>,
 }
 
 impl Site {
@@ -118,7 +120,7 @@ impl Site {
         let mut config = AgentConfig::new(data.path().to_owned());
         config.work.images_kept = 0;
         let images = StoredImages::open(disk, &config, nodes).await.unwrap();
-        Self { three, images, link, data }
+        Self { three, images, link, data, ordered: Default::default() }
     }
 
     pub(super) async fn push(&self, zip: &[u8]) -> model::Digest {
@@ -133,12 +135,21 @@ impl Site {
         }
     }
 
+    /// Updates the job to this image.
+    pub(super) fn order(&self, image: model::Digest) {
+        let mut ordered = storage::lock(&self.ordered);
+        ordered.insert(0, image);
+        let mut uses = ordered.iter().map(|image| ("shop/web".to_owned(), *image));
+        self.images.follow_uses(&mut uses, &Default::default());
+    }
+
     /// Fetches an image from nodes that fail after `limit` bytes, or never. Returns the calls and the bytes.
     async fn try_fetch(
         &self,
         image: model::Digest,
         limit: usize,
     ) -> (Result<(), ImageError>, usize, usize) {
+        self.order(image);
         self.link.breaks_at.store(limit, Relaxed);
         let fetched = self.images.fetch(&name("acme"), image).await;
         (fetched, self.link.calls.swap(0, Relaxed), self.link.bytes.swap(0, Relaxed))

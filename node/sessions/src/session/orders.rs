@@ -239,6 +239,7 @@ fn machine_orders(
             && run.since.plus_ms(PROMPT_MS) < now
             && Maintenance::new(state, tenant, now).of_host(host, false).is_some()
     };
+    let model::UpcomingImages { due, uses } = state.upcoming_images(tenant, host);
     v1::MachineOrders {
         is_late: row.present_run().is_some_and(is_late),
         download_bytes_per_second: state.download_rate_of(tenant, host).unwrap_or(0),
@@ -247,7 +248,8 @@ fn machine_orders(
         peers: state
             .peers_of(tenant, host)
             .map(|all| v1::HostPeers { hosts: all.filter_map(peer).collect() }),
-        prefetch: state.upcoming_images(tenant, host).iter().map(ToString::to_string).collect(),
+        prefetch: due.iter().map(ToString::to_string).collect(),
+        image_uses: uses.into_iter().map(|(own, image)| (own, image.to_string())).collect(),
         run: row.present_run().map(|run| v1::HostRun {
             text: String::new(),
             ..api::convert::operation::run_to_proto(host, run)

@@ -20,6 +20,10 @@ pub(super) async fn content(
             let asked = v1::ListPushedRequest { tenant: "acme".to_owned() };
             ask!(channel, images_client::ImagesClient.list_pushed(asked))
         }
+        "/muster.v1.Images/Prune" => {
+            let asked = v1::PruneRequest { tenant: "acme".to_owned(), ..Default::default() };
+            ask!(channel, images_client::ImagesClient.prune(asked))
+        }
         "/muster.v1.Images/Delete" => {
             node.decide(image("acme", digest(2))).await;
             let asked = delete(format!("tenants/acme/images/{}", digest(2)));
