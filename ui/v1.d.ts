@@ -93,6 +93,7 @@ export type Methods = {
   "Images/Get": { request: GetRequest; response: Image };
   "Images/List": { request: ListRequest; response: ListImagesResponse };
   "Images/ListPushed": { request: ListPushedRequest; response: PushedImages };
+  "Images/Prune": { request: PruneRequest; response: PruneResponse };
   "Infrastructure/GetTree": { request: PlaceTreeRequest; response: PlaceTree };
   "Infrastructure/ListDistributions": { request: ListDistributionsRequest; response: Distributions };
   "Infrastructure/RetryOperation": { request: RetryOperationRequest; response: Outcome };
@@ -832,6 +833,7 @@ export type DeltaRequest = {
   bases: string[];
   digest: string;
   offset: number;
+  formats: number[];
 };
 
 export type DeployLoss = {
@@ -1073,6 +1075,7 @@ export type DownloadChunk = {
   is_deflated: boolean;
   is_continued: boolean;
   delta_digest: string;
+  no_delta?: NoDelta;
 };
 
 export type DownloadRequest = {
@@ -1542,6 +1545,7 @@ export type ImageTransfer = {
   ready: boolean;
   sent_bytes: number;
   saved_bytes: number;
+  whole_layer_reason: string;
 };
 
 export type ImageWarning = {
@@ -2212,6 +2216,8 @@ export type NextValidationRequest = {
   request_id: string;
 };
 
+export type NoDelta = "DIFFERENT" | "NO_BASE" | "FAILED" | "TIMED_OUT";
+
 export type NodeStatus = {
   node_id: number;
   role: string;
@@ -2653,6 +2659,27 @@ export type PromoteNodeRequest = {
 };
 
 export type Protocol = "tcp" | "udp";
+
+export type PruneRequest = {
+  tenant: string;
+  older_than_ms?: number;
+  keep?: number;
+  validate_only: boolean;
+  only: string[];
+};
+
+export type PruneResponse = {
+  items: PrunedItem[];
+  freed_bytes: number;
+  more: boolean;
+};
+
+export type PrunedItem = {
+  id: string;
+  kind: string;
+  name: string;
+  stored_at?: string;
+};
 
 export type PublishedPort = {
   target: number;

@@ -29,7 +29,10 @@ pub(crate) fn removal(
     }
     let limits = PruneLimits { before, keep: words.number("keep")?.unwrap_or(0) as usize };
     let items = world.state.prunable(&tenant, limits).into_iter().map(|(_, item)| item).collect();
-    Ok((operator(), Command::Catalog(CatalogCommand::Prune(Box::new(Prune { tenant, items })))))
+    Ok((
+        operator(),
+        Command::Catalog(CatalogCommand::Prune(Box::new(Prune { tenant, before, items }))),
+    ))
 }
 
 fn push(words: &mut ScriptWords) -> ParseResult<Command> {

@@ -115,8 +115,8 @@ pub struct BackupReport {
     pub damage: Added<1719, Option<BackupFailure>>,
     /// Its copies from before updates.
     pub update: Added<1751, UpdateCopies>,
-    /// The package versions that have written the backups in its repository, the oldest first. `None` until a
-    /// retention has listed them.
+    /// The package versions that have written the backups in its repository, the oldest first. `None` until the
+    /// host has listed them.
     pub versions: Added<1732, Option<Vec<Version>>>,
 }
 
@@ -146,8 +146,8 @@ pub struct BackupRecord {
     pub repository_damage: Added<1720, Option<(BackupFailure, Timestamp)>>,
     /// See [`BackupReport::update`].
     pub update: Added<1752, UpdateCopies>,
-    /// The package versions that kept backups may need, the oldest first.
-    pub versions: Added<1733, Vec<Version>>,
+    /// See [`BackupReport::versions`].
+    pub versions: Added<1733, Option<Vec<Version>>>,
 }
 
 /// A command about the record of a [`BackupKey`]. Variants are appended only.

@@ -114,7 +114,8 @@ class Rules(unittest.TestCase):
             dice = random.Random(seed)
             plain = [plan.draw_round(dice) for _ in range(20)]
             drawn = list(itertools.islice(run.draw_rounds(seed, []), 20))
-            self.assertEqual([[text for text in steps if not text.startswith("move:")] for steps in drawn], plain)
+            extras = ("move:", "prune")
+            self.assertEqual([[text for text in steps if not text.startswith(extras)] for steps in drawn], plain)
             self.assertEqual(drawn == plain, seed != 2)
 
     def test_a_restart_must_reach_its_sites(self) -> None:

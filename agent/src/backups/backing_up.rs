@@ -66,7 +66,8 @@ fn needs(entry: &Entry, is_restoring: bool, now: Timestamp) -> impl Iterator<Ite
     let is_free = !entry.order.hold && !is_restoring;
     let may_remove = is_free && entry.order.retention.is_some();
     let all = [
-        (Kind::Retention, may_remove && entry.needs_retention),
+        // Without a retention it only lists the backups.
+        (Kind::Retention, is_free && entry.needs_retention),
         (Kind::Capture, is_free && (entry.is_due || entry.is_requested())),
         (Kind::Upload, !entry.waiting.is_empty()),
         (Kind::Verify, entry.needs_verification()),
@@ -214,7 +215,7 @@ impl<D: Disk> BackupRunner<D> {
                 let access = host.access(&order).await?;
                 host.parts.repositories.check(&access, Depth::Sample).await.map(Progress::Sampled)
             }),
-            (Kind::Retention, _, Some(retention)) => {
+            (Kind::Retention, _, retention) => {
                 let (deployment, copies) = (order.deployment.clone(), entry.copies.clone());
                 let scope = Scope { deployment, host: host.name.clone(), copies, reported: newest };
                 Box::pin(async move {
@@ -348,6 +349,7 @@ impl<D: Disk> BackupRunner<D> {
                 });
             }
             // The next backup brings the next attempt.
+            Kind::Retention if order.retention.is_none() => entry.needs_retention = false,
             Kind::Retention | Kind::Prune | Kind::Restore => {
                 (entry.needs_retention, entry.needs_prune) = (false, false);
                 let error = BackupError::new(BackupCause::Retention, error.failure().to_string());

@@ -85,11 +85,11 @@ impl BackupHost {
         &self,
         order: &BackupOrder,
         scope: &Scope,
-        retention: Retention,
+        retention: Option<Retention>,
     ) -> Result<(bool, Vec<String>), BackupError> {
         let (access, repositories) = (self.access(order).await?, &self.parts.repositories);
         let sets = repositories.list(&access).await?;
-        let ids = expired(&sets, scope, retention);
+        let ids = retention.map(|own| expired(&sets, scope, own)).unwrap_or_default();
         if !ids.is_empty() {
             repositories.forget(&access, &ids).await?;
         }

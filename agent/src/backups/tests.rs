@@ -123,7 +123,11 @@ async fn offline_the_newest_set_waits_and_good_data_is_not_replaced_by_empty_dat
     site.send_orders();
     site.pass_minutes(1).await;
     assert_eq!(site.stored(), ["rows 1", "rows 3", ""]);
-    assert_eq!((site.cause(), site.count("list")), (None, 0));
+    assert_eq!((site.cause(), site.count("forget")), (None, 0));
+    assert!(
+        site.report.versions.is_some(),
+        "the versions of kept backups are listed without a retention too"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,20 +9,22 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use api::v1;
 use artifact::delta::{BASES_MAX, DeltaReader, Format, time_limit};
 use guard::files::ImageRoot;
-use model::{Digest, WholeLayer};
+use model::{Digest, WholeLayer, retry::Backoff};
 use storage::{Disk, lock};
 use tokio::time::Instant;
 
 use super::HostImages;
 use super::container::{DescribedImage, DescribedLayer};
 use super::stored::{Ask, StoredImages};
-use crate::downloads::{DownloadSource, Fetch, ImageError, NodeError, local::digest_in_store};
+use crate::downloads::{
+    DownloadSource, Fetch, ImageError, NodeError, PartProgress, local::digest_in_store,
+};
 
 /// Smaller content costs less than the further call.
 pub(super) const DELTA_BYTES_MIN: u64 = 64 << 10;
@@ -31,6 +33,8 @@ const BASES_FACTOR: u64 = 8;
 /// Attempts while the nodes answer with errors, and the pause between them. The whole layer costs far more.
 const ATTEMPTS_MAX: u32 = 5;
 const FAILED_PAUSE: Duration = Duration::from_secs(10);
+/// The pauses after which a host asks for a missing delta again.
+const ASK_AGAIN: Backoff = Backoff::from_millis(30_000, 300_000);
 
 /// A delta that has not been applied yet. The cleanup spares it and its bases while any image is incomplete.
 #[derive(Default)]
@@ -240,10 +244,28 @@ impl<D: Disk> StoredImages<D> {
         Ok(present)
     }
 
-    /// Waits until a node has made the delta, and downloads it. Returns its digest and its size.
-    async fn fetch_delta(
+    /// Asks now and then, and returns when a node has a delta for layer `at` that is smaller than the rest of its download.
+    pub(super) async fn until_delta(&self, fetch: &Fetch, image: &DescribedImage, at: usize) {
+        let DescribedLayer { packed, size_bytes, .. } = image.layers[at];
+        for round in 0.. {
+            tokio::time::sleep(Duration::from_millis(ASK_AGAIN.pause_ms(round))).await;
+            let Ok(Some((asked, _))) = self.delta_request(fetch, image, at).await else { continue };
+            let (progress, is_patient) = (Arc::default(), AtomicBool::new(false));
+            let found =
+                self.ask((fetch, &progress), (packed, size_bytes), &asked, &is_patient).await;
+            let left_bytes = size_bytes.saturating_sub(self.stored_bytes(packed));
+            if matches!(found, Ok(Ok((_, bytes))) if bytes.max(DELTA_BYTES_MIN) < left_bytes)
+                && !self.peers.is_at_site(packed).await
+            {
+                return;
+            }
+        }
+    }
+
+    /// Waits until a node has made the delta. Returns its digest and its size.
+    async fn ask(
         &self,
-        fetch: &Fetch,
+        (fetch, progress): (&Fetch, &Arc<PartProgress>),
         (part, whole_bytes): (Digest, u64),
         asked: &v1::DownloadRequest,
         is_patient: &AtomicBool,
@@ -265,9 +287,21 @@ impl<D: Disk> StoredImages<D> {
             }
             Ok(())
         };
+        self.downloader.download(progress, fetch.without_link, attempt).await?;
+        Ok(found.get().copied().unwrap_or(Err(WholeLayer::Late)))
+    }
+
+    /// Downloads the delta. Returns its digest and its size.
+    async fn fetch_delta(
+        &self,
+        fetch: &Fetch,
+        (part, whole_bytes): (Digest, u64),
+        asked: &v1::DownloadRequest,
+        is_patient: &AtomicBool,
+    ) -> Result<Result<(Digest, u64), WholeLayer>, ImageError> {
         let progress = self.fetches.part(fetch, part);
-        fetch.wait_for(self.downloader.download(&progress, fetch.without_link, attempt)).await?;
-        let (delta, bytes) = match found.get().copied().unwrap_or(Err(WholeLayer::Late)) {
+        let found = Box::pin(self.ask((fetch, &progress), (part, whole_bytes), asked, is_patient));
+        let (delta, bytes) = match fetch.wait_for(found).await? {
             Ok((_, bytes)) if bytes >= whole_bytes => return Ok(Err(WholeLayer::Late)),
             Ok(found) => found,
             Err(why) => return Ok(Err(why)),

@@ -45,7 +45,7 @@ fn invalid(message: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
-fn digest_of(content: impl Read) -> io::Result<Digest> {
+pub(super) fn digest_of(content: impl Read) -> io::Result<Digest> {
     let mut hashed = HashingReader::new(content);
     io::copy(&mut io::BufReader::with_capacity(1 << 18, &mut hashed), &mut io::sink())?;
     Ok(hashed.finish())

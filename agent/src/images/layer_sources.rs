@@ -9,23 +9,23 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, atomic::AtomicBool};
 use std::time::Duration;
 
+use artifact::compression::decompressed;
 use model::{Digest, WholeLayer};
 use storage::{Disk, lock};
 use tokio::sync::OwnedMutexGuard;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::container::{DescribedImage, DescribedLayer, transient};
 use super::deltas::DeltaOutcome;
+use super::import::digest_of;
 use super::stored::{StoredImages, store_error};
 use crate::downloads::local::{create_part, digest_in_store};
-use crate::downloads::{Fetch, ImageError};
+use crate::downloads::{Fetch, ImageError, room::Room};
 use crate::host_files::blocking;
 use crate::peers::PeerSource;
 
 /// A repair holds up other repairs, so it leaves the rest of a longer download to its next attempt.
 const REPAIR_DOWNLOAD_MAX: Duration = Duration::from_secs(1_800);
-/// The pauses after which a host asks for a missing delta again.
-const ASK_AGAIN: model::retry::Backoff = model::retry::Backoff::from_millis(30_000, 600_000);
 
 type Turn = Arc<OwnedMutexGuard<()>>;
 
@@ -83,16 +83,14 @@ impl<D: Disk> StoredImages<D> {
         self.check_room(fetch, room_bytes)?;
         let mut is_unpacked =
             imported.exists() && self.unpack_local(fetch, &imported, layers, &turn).await?;
-        let (mut tried, mut whole, mut asked, mut delta_bytes) = (BTreeSet::new(), None, 0, 0);
+        let (mut tried, mut whole, mut may_ask, mut delta_bytes) = (BTreeSet::new(), None, true, 0);
         while !is_unpacked {
             if let Some((peer, bytes)) = self.peers.layer_holder(plain, size_bytes, &tried).await {
                 tried.insert(peer.key);
                 is_unpacked = self.layer_from_peer(fetch, (&peer, bytes), layers, &turn).await?;
                 continue;
             }
-            let may_ask = asked == 0 || whole.is_some_and(WholeLayer::may_pass);
             if let Some(is_patient) = is_patient.filter(|_| may_ask) {
-                asked += 1;
                 let outcome =
                     Box::pin(self.try_delta(fetch, (image, at), is_patient, turn.clone()));
                 match outcome.await? {
@@ -107,7 +105,7 @@ impl<D: Disk> StoredImages<D> {
             note_whole(fetch, whole);
             let left_bytes = size_bytes.saturating_sub(self.stored_bytes(packed));
             self.check_room(fetch, size_bytes.saturating_add(left_bytes))?;
-            let pause = Duration::from_millis(ASK_AGAIN.pause_ms(asked.max(1) - 1));
+            may_ask = whole.is_some_and(WholeLayer::may_pass);
             tokio::select! {
                 biased;
                 downloaded = Box::pin(self.download_layer(fetch, packed, is_patient.is_none())) => {
@@ -120,7 +118,7 @@ impl<D: Disk> StoredImages<D> {
                     return Ok((sent_bytes, whole.filter(|_| sent_bytes > 0)));
                 }
                 () = Box::pin(self.peers.until_layer_holder(plain, size_bytes, &tried)) => {}
-                () = sleep(pause), if whole.is_some_and(WholeLayer::may_pass) => {}
+                () = Box::pin(self.until_delta(fetch, image, at)), if may_ask => {}
             }
             // The download that was dropped has allowed cleanups.
             fetch.wait_for(async {}).await;
@@ -194,7 +192,13 @@ impl<D: Disk> StoredImages<D> {
                 progress.note_local(count, left_bytes, bytes);
                 blocking(move || (&*file).write_all(&chunk.data)).await.map_err(transient)?;
             }
-            Ok::<_, ImageError>(())
+            // Nothing of a peer is unpacked before it has been checked.
+            let (part, bytes_max) = (part.clone(), Room::of(&self.images).free_bytes);
+            let plain = move || digest_of(decompressed(File::open(part)?)?.take(bytes_max));
+            if blocking(plain).await.map_err(transient)? != layer.diff_id {
+                return Err(ImageError::transient("its copy is damaged"));
+            }
+            Ok(())
         };
         let unpacked = match fetch.wait_for(Box::pin(copy)).await {
             Ok(()) => self.unpack_local(fetch, &part, layers, turn).await,

@@ -13,7 +13,7 @@ const ENDED_MAX: usize = 16;
 struct History {
     /// Those of its order, its last launch and its last good workload, in that order.
     current: Vec<Digest>,
-    /// Those that it has had before, the newest last.
+    /// Those that it has had, with the one that was good most recently last.
     earlier: Vec<Digest>,
     /// The number of its last change among all changes.
     changed: u64,
@@ -49,8 +49,12 @@ impl Uses {
         for (name, history) in &mut self.all {
             let current = now.remove(name).unwrap_or_default();
             if history.current != current {
-                history.earlier.append(&mut history.current);
-                history.earlier.retain(|image| !current.contains(image));
+                // Only the last one has proved good. The others must not displace the image before it.
+                let History { earlier, current: before, .. } = history;
+                before.retain(|image| !current.contains(image) && !earlier.contains(image));
+                earlier.splice(..0, before.drain(..));
+                earlier.retain(|image| Some(image) != current.last());
+                earlier.extend(current.last());
                 self.changes += 1;
                 (history.current, history.changed) = (current, self.changes);
             }
@@ -66,14 +70,17 @@ impl Uses {
             history.current.contains(&image) || self.upcoming.get(*name) == Some(&image)
         });
         let all = own.flat_map(|(_, own)| own.current.iter().chain(own.earlier.iter().rev()));
-        all.copied().filter(|other| *other != image).collect()
+        let mut seen = BTreeSet::from([image]);
+        all.copied().filter(|other| seen.insert(*other)).collect()
     }
 
     /// Forgets all but the newest `kept` earlier images of each use among the `present` ones. Returns those to keep.
     pub(super) fn trim(&mut self, present: &BTreeSet<Digest>, kept: usize) -> BTreeSet<Digest> {
-        for History { earlier, .. } in self.all.values_mut() {
-            earlier.retain(|image| present.contains(image));
-            earlier.drain(..earlier.len().saturating_sub(kept));
+        for History { earlier, current, .. } in self.all.values_mut() {
+            earlier.retain(|image| present.contains(image) || current.contains(image));
+            let unused = earlier.iter().rev().filter(|image| !current.contains(image));
+            let dropped = Vec::from_iter(unused.skip(kept).copied());
+            earlier.retain(|image| !dropped.contains(image));
         }
         self.all.retain(|_, own| !own.current.is_empty() || !own.earlier.is_empty());
         let ended = self.all.values().filter(|own| own.current.is_empty());
@@ -115,7 +122,20 @@ mod tests {
         follow(&mut uses, &[("cart", 13), ("stock", 24)]);
         let present = digests([11, 12, 13, 21, 22, 24]);
         assert_eq!(uses.trim(&present, 1), digests([11, 13, 22, 24]));
+        follow(&mut uses, &[("cart", 14), ("cart", 13), ("stock", 24)]);
+        follow(&mut uses, &[("cart", 13), ("stock", 24)]);
+        let present = digests([11, 13, 14, 22, 24]);
+        assert_eq!(uses.trim(&present, 1), digests([11, 13, 22, 24]), "14 was rolled back");
         assert_eq!(uses.trim(&present, 0), BTreeSet::new(), "the disk is short of space");
+    }
+
+    #[test]
+    fn replicas_may_prove_an_update_in_any_order() {
+        let mut uses = Uses::default();
+        for now in [&[10][..], &[11, 10], &[11], &[12, 11], &[11, 12], &[12]] {
+            follow(&mut uses, &Vec::from_iter(now.iter().map(|number| ("web", *number))));
+        }
+        assert_eq!(uses.trim(&digests([10, 11, 12]), 1), digests([11, 12]));
     }
 
     #[test]

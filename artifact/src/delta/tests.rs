@@ -134,13 +134,9 @@ fn versions_and_hashes_do_not_count_in_a_name() {
 
 #[test]
 fn program_whose_addresses_have_shifted_is_patched_in_the_second_format() {
-    let program = [&b"\x7fELF"[..], &noise(1, 400_000)].concat();
+    let program = [&b"\x7fELF"[..], &noise(1, 2_000_000)].concat();
     let mut shifted = edited(program.clone());
     shifted.iter_mut().skip(4).step_by(24).for_each(|byte| *byte = byte.wrapping_add(16));
-    // An exact match now and then is what bsdiff extends.
-    for at in (0..150_000).step_by(4_000) {
-        shifted[at..at + 100].copy_from_slice(&program[at..at + 100]);
-    }
     let (old, new) = (files([("app", program)]), files([("app", shifted)]));
     let [first, mut second] = Format::ALL.map(|format| delta_in(format, &old, &new).unwrap());
     assert!(second.len() < first.len() / 3, "{} and {}", first.len(), second.len());

@@ -2,6 +2,7 @@
 
 mod data_plan;
 mod history;
+mod images;
 
 use crate::{
     client::request_id,
@@ -147,45 +148,11 @@ async fn show(session: &Session, name: &str) -> Result<(), Failure> {
     if session.printer.is_structured() {
         return session.printer.document(&json!({ "deployment": found, "clusters": clusters }));
     }
-    let images = transfers(&clusters).into_iter().chain(whole_layers(&clusters));
+    let images = images::transfers(&clusters).into_iter().chain(images::whole_layers(&clusters));
     for line in [summary(&found)].into_iter().chain(details(&found)).chain(images) {
         session.printer.text(&format!("{line}\n"))?;
     }
     if clusters.is_empty() { Ok(()) } else { session.printer.table(CLUSTERS, &clusters) }
-}
-
-/// Says how many clusters have the newest images, and what those have cost.
-fn transfers(clusters: &[Value]) -> Option<String> {
-    let targeted = || clusters.iter().filter(|cluster| cluster["targeted"] == true);
-    let all = || targeted().map(|cluster| &cluster["images"]).filter(|own| own.is_object());
-    all().next()?;
-    let [sent, saved] = ["sent_bytes", "saved_bytes"].map(|field| {
-        render::bytes(all().map(|own| number(&own[field])).fold(0, u64::saturating_add))
-    });
-    let (ready, total) = (all().filter(|own| own["ready"] == true).count(), targeted().count());
-    let cost = if sent == "0B" && saved == "0B" {
-        String::new()
-    } else {
-        format!(": {sent} sent, {saved} saved")
-    };
-    Some(format!("its images are on {ready} of {total} clusters{cost}"))
-}
-
-/// A line for each reason why clusters get a whole layer and no delta.
-fn whole_layers(clusters: &[Value]) -> Vec<String> {
-    let mut reasons = std::collections::BTreeMap::<_, Vec<_>>::new();
-    for cluster in clusters.iter().filter(|cluster| cluster["targeted"] == true) {
-        let reason = cluster["images"]["whole_layer_reason"].as_str().unwrap_or_default();
-        let name = cluster["resource"].as_str().and_then(|own| own.rsplit('/').next());
-        reasons.entry(reason).or_default().extend(name);
-    }
-    reasons.remove("");
-    let line = |(reason, names): (&str, Vec<&str>)| {
-        let more = names.len().saturating_sub(3);
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        format!("a whole layer goes to {}{more}: {reason}", names[..names.len().min(3)].join(", "))
-    };
-    reasons.into_iter().map(line).collect()
 }
 
 /// A deployment on each of its clusters.

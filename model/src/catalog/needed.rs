@@ -5,7 +5,7 @@ use crate::{
     Package, Repository, State, Timestamp, Version, Workload,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// On the draft of a new package version: muster has generated it, so it may expire. It is not stored.
 pub const EXPIRES_ANNOTATION: &str = "muster/expires";
@@ -185,10 +185,30 @@ impl State {
     }
 
     fn add_needs_of_data(&self, tenant: &Name, needed: &mut Needed) {
-        for (_, record) in self.backups_of(tenant, None, None) {
+        let mut unlisted = BTreeMap::new();
+        for (key, record) in self.backups_of(tenant, None, None) {
             let newest = record.newest.iter().map(|own| &own.version);
-            needed.of_backups.extend(record.versions.iter().chain(newest).cloned());
+            needed.of_backups.extend(record.versions.iter().flatten().chain(newest).cloned());
+            if let (None, Some(newest)) = (&*record.versions, &record.newest) {
+                let row = self.deployment(tenant, &key.deployment);
+                let package = row.map_or(&key.deployment, |row| &row.spec.package);
+                let time = unlisted.entry((package, &newest.version)).or_insert(newest.time);
+                *time = newest.time.max(*time);
+            }
         }
+        // The deployment may be gone or have another package by now, so the backup's version names the package too.
+        let mut until = BTreeMap::new();
+        for ((package, version), time) in unlisted {
+            let writers = self.packages_of(tenant).filter(|row| row.version == *version);
+            for name in writers.map(|row| &row.meta.name).chain([package]) {
+                until.entry(name).and_modify(|own| *own = time.max(*own)).or_insert(time);
+            }
+        }
+        // Until a host has listed its backups, which an agent of 0.16 never does, any earlier version may have written one.
+        let earlier = self.packages_of(tenant).filter(|row| {
+            until.get(&row.meta.name).is_some_and(|time| row.meta.created_at <= *time)
+        });
+        needed.versions.extend(earlier.map(Package::id));
         let mut deleted = BTreeSet::new();
         for (key, volume) in self.volumes_of(tenant, None) {
             let owner = volume.owner.iter();

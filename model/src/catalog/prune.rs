@@ -27,6 +27,8 @@ pub enum Prunable {
 pub struct Prune {
     /// Tenant.
     pub tenant: Name,
+    /// Content that was pushed later stays, because a manifest may be about to name it.
+    pub before: Timestamp,
     /// At most 4,096.
     pub items: Vec<Prunable>,
 }

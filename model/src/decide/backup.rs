@@ -261,22 +261,6 @@ impl Decision<'_> {
         Err(Rejection { remedy: remedy.to_owned(), ..Code::BackupFailed.reject(message) })
     }
 
-    /// Without a retention all backups stay, so the version of the `replaced` newest one does too.
-    fn add_backup_versions(
-        &self,
-        report: &BackupReport,
-        replaced: Option<String>,
-        record: &mut BackupRecord,
-    ) {
-        match (&*report.versions, replaced) {
-            (Some(versions), _) => record.versions.0.clone_from(versions),
-            (None, Some(version)) if self.context.feature_level >= LEVEL_V0_17 => {
-                Backup::add_version(&mut record.versions.0, &version);
-            }
-            (None, _) => {}
-        }
-    }
-
     fn add_backup_report(
         &self,
         key: &BackupKey,
@@ -302,8 +286,6 @@ impl Decision<'_> {
                     |own| own.number < backup.number,
                 )
         });
-        let replaced = known.zip(new).filter(|(earlier, new)| earlier.version != new.version);
-        let replaced = replaced.map(|(earlier, _)| earlier.version.clone());
         let is_news = new.is_some() || report.ran.min(record.run) > record.ran;
         if let Some(backup) = new {
             let has_moved = known.is_some_and(|own| own.repository != address);
@@ -316,7 +298,8 @@ impl Decision<'_> {
             record.password = Some(target.policy.password.clone());
         }
         record.update.0.clone_from(&report.update.0);
-        self.add_backup_versions(report, replaced, record);
+        record.versions.0 =
+            report.versions.0.clone().or(record.versions.0.take().filter(|_| !is_news));
         record.ran = record.ran.max(report.ran.min(record.run));
         record.failure = match (record.failure.take(), &report.failure) {
             (_, None) => None,

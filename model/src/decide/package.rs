@@ -143,6 +143,11 @@ impl Decision<'_> {
         self.check_applications(tenant, applications)?;
         self.check_catalog(tenant, &draft.name, version, applications, catalog)?;
         let resource = resource(tenant, &draft.name, version);
+        // A person who applies a generated version publishes it.
+        if !is_generated && before.as_ref().is_some_and(|row| *row.expiry != crate::Expiry::Never) {
+            let ((tenant, package, version), expiry) = (at.clone(), crate::Expiry::Never);
+            self.emit(Event::PackageExpirySet { tenant, package, version, expiry });
+        }
         let Some(written) = self.written(meta, draft, false) else {
             return done(resource, false);
         };

@@ -33,7 +33,7 @@ impl Decision<'_> {
         done(format!("tenants/{tenant}"), changed)
     }
 
-    pub(super) fn prune(&mut self, Prune { tenant, items }: &Prune) -> Decided {
+    pub(super) fn prune(&mut self, Prune { tenant, before, items }: &Prune) -> Decided {
         self.need_tenant(tenant)?;
         if items.len() > BATCH_MAX {
             return Err(check::too_many("items", items.len(), BATCH_MAX));
@@ -68,7 +68,7 @@ impl Decision<'_> {
         {
             let mut manifests = untagged.remove(repository).unwrap_or_default();
             manifests.extend(images.iter().map(|image| ContentName::Manifest((*image).into())));
-            self.remove_unreachable((tenant, repository), manifests);
+            self.remove_unreachable((tenant, repository), manifests, *before);
         }
         done(format!("tenants/{tenant}"), changed)
     }
@@ -115,6 +115,7 @@ impl Decision<'_> {
         &mut self,
         at @ (tenant, repository): (&Name, &Repository),
         manifests: Vec<ContentName>,
+        before: Timestamp,
     ) {
         let names = |roots| {
             BTreeSet::from_iter(self.state.reachable(at, roots).into_iter().map(|(name, _)| name))
@@ -123,9 +124,10 @@ impl Decision<'_> {
         if doomed.is_empty() {
             return;
         }
-        let all = self.state.contents_of(tenant, repository).map(|(name, _)| name);
-        let roots = all.filter(|own| !matches!(own, ContentName::Blob(_)) && !doomed.contains(own));
-        for name in &doomed - &names(roots.cloned().collect()) {
+        let roots = self.state.contents_of(tenant, repository).filter(|(name, row)| {
+            row.since > before || !matches!(name, ContentName::Blob(_)) && !doomed.contains(name)
+        });
+        for name in &doomed - &names(roots.map(|(name, _)| name.clone()).collect()) {
             let (tenant, repository) = (tenant.clone(), repository.clone());
             self.emit(Event::ContentRemoved { tenant, repository, name });
         }

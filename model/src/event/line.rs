@@ -156,6 +156,7 @@ impl fmt::Display for Event {
             Self::PackageStored { tenant, written, version, .. } => write!(f, "package {tenant}/{written}, version {version}"),
             Self::PackageRemoved { tenant, package, version } => write!(f, "package {tenant}/{package} {version} removed"),
             Self::PackageExpirySet { tenant, package, version, expiry: crate::Expiry::UnusedSince(_) } => write!(f, "package {tenant}/{package} {version} is unused"),
+            Self::PackageExpirySet { tenant, package, version, expiry: crate::Expiry::Never } => write!(f, "package {tenant}/{package} {version} no longer expires"),
             Self::PackageExpirySet { tenant, package, version, .. } => write!(f, "package {tenant}/{package} {version} expires when it is unused"),
             Self::DeploymentApplied { tenant, written, .. } => write!(f, "deployment {tenant}/{written}"),
             Self::DeploymentGraceEnded { tenant, deployment } => write!(f, "deployment {tenant}/{deployment} had no target for the grace"),

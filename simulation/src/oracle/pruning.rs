@@ -14,7 +14,8 @@ pub(crate) fn keeps_what_is_needed(state: &State) -> OracleResult {
     for (tenant, _) in state.tenants.iter() {
         let found = after.prunable(tenant, PruneLimits { before: time, keep: 0 });
         let items = found.into_iter().map(|(_, item)| item).collect();
-        let prune = CatalogCommand::Prune(Box::new(Prune { tenant: tenant.clone(), items }));
+        let prune =
+            CatalogCommand::Prune(Box::new(Prune { tenant: tenant.clone(), before: time, items }));
         if let Err(rejection) = after.apply(&stamp, &Command::Catalog(prune)).outcome.result {
             return Err(format!("the prune of {tenant} is rejected: {}", rejection.message));
         }

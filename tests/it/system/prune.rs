@@ -26,8 +26,7 @@ fn generated_versions_expire_and_published_ones_wait_for_a_prune() {
     }
     for version in ["1", "2"] {
         let image = folder(&cluster, "tools", &format!("{version}.0.0"));
-        let spec =
-            json!({ "version": version, "applications": [{ "name": "tools", "image": image }] });
+        let spec = json!({ "version": version, "applications": [{ "name": "tools", "version": version, "driver": "exec", "numPartitions": 1, "image": image }] });
         let package = json!({ "apiVersion": "muster/v1", "kind": "Package", "metadata": { "name": "tools" }, "spec": spec });
         let file = cluster.root().join("package.yaml");
         fs::write(&file, package.to_string()).unwrap();

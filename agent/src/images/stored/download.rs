@@ -141,7 +141,7 @@ impl<D: Disk> Download<'_, D> {
                 return files::receive_list(cache.clone(), &mut chunks).await;
             }
             (Ask::Delta(..), false) => {
-                return Err(ImageError::permanent("the control node has another delta").into());
+                return Err(ImageError::transient("the control node has another delta").into());
             }
             _ => {}
         }

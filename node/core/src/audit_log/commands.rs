@@ -3,12 +3,15 @@
 //! Commands hold secrets, their hashes and the values of variables. So each detail is named here, and the matches have no
 //! wildcard: a new command does not compile until it has an arm.
 
+mod catalog;
+
 use super::entry::{Entry, Verdict};
+use catalog::catalog;
 use model::{
-    CatalogCommand, Command, CommitInfo, ContentName, ContentReplacement, ContentValue,
-    DeploymentSpec, Draft, ForwardTarget, InfrastructureCommand, JobKey, Name, ObjectKind,
-    ObjectSpec, PeopleBinding, PortForward, REASON_ANNOTATION, ReleaseCommand, Repository, Role,
-    Scope, SourceCommand, SourceStep, TaskCommand, TaskOwner, VolumeCommand, VolumeKey,
+    Command, CommitInfo, DeploymentSpec, Draft, ForwardTarget, InfrastructureCommand, JobKey, Name,
+    ObjectKind, ObjectSpec, PeopleBinding, PortForward, REASON_ANNOTATION, ReleaseCommand,
+    Repository, Role, Scope, SourceCommand, SourceStep, TaskCommand, TaskOwner, VolumeCommand,
+    VolumeKey,
 };
 use std::{fmt::Display, iter::once};
 
@@ -257,52 +260,6 @@ fn restore(command: &model::RestoreCommand) -> Option<Entry> {
             _ => return None,
         },
     })
-}
-
-fn catalog(command: &CatalogCommand) -> Option<Entry> {
-    match command {
-        CatalogCommand::SetSource(source) => {
-            Some(Entry::new("catalog.set-source", "").with_all("source", source))
-        }
-        CatalogCommand::Sync(tenant) => {
-            Some(Entry::new("catalog.sync", format!("tenants/{tenant}")))
-        }
-        CatalogCommand::ReplaceContent(replacement) => npm(replacement),
-        CatalogCommand::Expire(..) => None,
-        CatalogCommand::Prune(prune) => {
-            let names = prune.items.iter().map(|item| match item {
-                model::Prunable::Version(package, version) => format!("{package}@{version}"),
-                model::Prunable::Tag(repository, tag, _) => format!("{repository}:{tag}"),
-                model::Prunable::Image(digest) => digest.to_string(),
-            });
-            let entry = Entry::new("image.prune", format!("tenants/{}", prune.tenant));
-            Some(entry.with_all("names", names))
-        }
-    }
-}
-
-fn npm(replacement: &ContentReplacement) -> Option<Entry> {
-    fn version(name: &ContentName) -> Option<String> {
-        let ContentName::Tag(tag) = name else { return None };
-        tag.strip_prefix('v').map(|version| version.replace('_', "+"))
-    }
-    let ContentReplacement { tenant, repository, remove, items, .. } = replacement;
-    let removed: Vec<_> = remove.iter().filter_map(version).collect();
-    let added: Vec<_> = items.iter().filter_map(|(name, _)| version(name)).collect();
-    let is_copy = items.iter().any(|(_, value)| {
-        matches!(value, ContentValue::Manifest(manifest) if manifest.media_type == COPIED)
-    });
-    let (action, versions) = if !removed.is_empty() {
-        ("npm.unpublish", removed)
-    } else if is_copy {
-        // An install fills the copy in its caller's name.
-        return None;
-    } else if added.is_empty() {
-        ("npm.change", added)
-    } else {
-        ("npm.publish", added)
-    };
-    Some(content(action, tenant, repository).with_all("versions", versions))
 }
 
 fn task(command: &TaskCommand) -> Option<Entry> {

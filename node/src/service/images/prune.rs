@@ -60,11 +60,11 @@ pub(super) async fn run(
     let (state, own) = (before.clone(), tenant.clone());
     let mut items = aside(move || state.prunable(&own, limits)).await?;
     let only = BTreeSet::from_iter(&asked.only);
-    let more = items.len() > BATCH_MAX;
+    let more = items.len() >= BATCH_MAX;
     items.retain(|item| only.is_empty() || only.contains(&describe(&before, &tenant, item).id));
     items.truncate(BATCH_MAX);
     let listed = items.iter().map(|(_, item)| item.clone()).collect();
-    let prune = Box::new(Prune { tenant: tenant.clone(), items: listed });
+    let prune = Box::new(Prune { tenant: tenant.clone(), before: limits.before, items: listed });
     let (caller, command) = (call.caller.clone(), Command::Catalog(CatalogCommand::Prune(prune)));
     let after = if asked.validate_only {
         let (context, mut fork) = (context.clone(), before.clone());
