@@ -575,6 +575,7 @@ export type Chart = {
   namespace_annotations: { [key: string]: string };
   timeout_ms: number;
   ignored_resources: IgnoredResource[];
+  skip_crds: boolean;
 };
 
 export type ChartEnding = {

@@ -13,7 +13,7 @@ use crate::fake::key;
 use crate::{HostScript, describe_report, describe_step};
 
 /// The further arguments of `order`: `[standby=true] [volume=NAME] [path=HOST_PATH] [password=MARK] [interval=SECONDS]
-/// [server=ADDRESS [database=NAME]]`.
+/// [server=ADDRESS [database=NAME]] [chart=true [takes-back=SPEC]]`.
 pub fn add_settings(
     order: &mut Order,
     args: &mut ArgumentConsumer<'_>,
@@ -43,6 +43,12 @@ pub fn add_settings(
     }
     if let Some(address) = args.take_key("server") {
         workload.env.insert("SERVER".to_owned(), Value::Literal(address.to_owned()));
+    }
+    if args.take_key("chart").is_some() {
+        workload.driver = model::DriverKind::Helm;
+    }
+    if let Some(first) = args.take_key("takes-back") {
+        order.rules.rolls_back.0 = Some(Revision(first.parse()?)..workload.spec_revision);
     }
     if let Some(name) = args.take_key("database") {
         order.rules.database_variables.insert("SERVER".to_owned(), format!("{name}/0"));
@@ -90,9 +96,11 @@ impl HostScript {
                     (Some("answered 500".to_owned()), Checks::Unhealthy);
             }
             // failing PARTITION: its last check has failed, and it has retries left.
-            "failing" => {
+            // unanswered PARTITION: its Kubernetes cluster does not answer in time.
+            word @ ("failing" | "unanswered") => {
+                let checks = if word == "failing" { Checks::Failing } else { Checks::Unanswered };
                 let found = keys.next().and_then(|key| self.host.found.get_mut(&key));
-                found.ok_or("no such job")?.checks = Checks::Failing;
+                found.ok_or("no such job")?.checks = checks;
             }
             // lose-image PARTITION: the image of its last launch is damaged.
             "lose-image" => {
@@ -171,8 +179,11 @@ impl HostScript {
             if plan.is_empty() {
                 return Ok(if out.is_empty() { "no steps\n".to_owned() } else { out });
             }
-            let steps: Vec<_> =
-                plan.steps.iter().map(|step| describe_step(step) + &connection(step)).collect();
+            let steps: Vec<_> = plan
+                .steps
+                .iter()
+                .map(|step| describe_step(step) + &connection(step) + way(step))
+                .collect();
             if !steps.is_empty() {
                 writeln!(out, "{}", steps.join("; "))?;
             }
@@ -191,4 +202,18 @@ fn connection(step: &Step) -> String {
     };
     let secrets = model::named_secrets(workload.env.values());
     secrets.map(|(_, key)| format!(" with {key}")).chain(server).collect()
+}
+
+/// How a chart gets to its version.
+fn way(step: &Step) -> &'static str {
+    match step {
+        Step::Start { chart: Some(chart), .. } | Step::Replace { chart: Some(chart), .. } => {
+            match (chart.is_return, chart.is_on_trial) {
+                (true, _) => " as a return",
+                (false, true) => " on trial",
+                (false, false) => "",
+            }
+        }
+        _ => "",
+    }
 }

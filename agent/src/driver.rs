@@ -24,7 +24,7 @@ pub(crate) mod watch;
 
 pub use self::watch::{GuardWatch, GuardWatcher};
 pub use guard::logs::{LogChunk, LogPosition, LogStream, LogTime};
-pub use guard::spec::{CommandSpec, DriverKind, JobId, JobSpec, SecretVariable};
+pub use guard::spec::{ChartStep, CommandSpec, DriverKind, JobId, JobSpec, SecretVariable};
 pub use guard::state::{
     Containment, ExitReason, GuardPhase, Isolation, JobExit, JobState, ReleaseState,
 };
@@ -89,6 +89,8 @@ pub enum Cause {
     Device,
     /// The job names a secret that is not there.
     Secret,
+    /// A Kubernetes cluster does not answer in time.
+    NoAnswer,
 }
 
 impl Cause {
@@ -109,6 +111,7 @@ impl Cause {
             Self::Mount => "NOT_MOUNTED",
             Self::Device => "NO_DEVICE",
             Self::Secret => "NO_SECRET",
+            Self::NoAnswer => model::NO_ANSWER,
         }
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use crate::config::WorkConfig;
 use crate::credentials::host_secrets::HostSecrets;
 use crate::downloads::ImageError;
-use crate::driver::{Cause, Driver, DriverError, JobId, JobState};
+use crate::driver::{Cause, ChartStep, Driver, DriverError, JobId, JobState};
 use crate::executor::start_validity::{StaleStart, StartValidity};
 use crate::host::naming::{self, DataFolder};
 use crate::images::HostImages;
@@ -171,11 +171,11 @@ impl<D: Disk> Executor<D> {
         let mut placed = None;
         let result = match &step {
             Step::FetchImage { image, .. } => self.fetch(*image).await,
-            Step::Start { assignment, workload, deployment, times, .. } => {
+            Step::Start { assignment, workload, deployment, times, chart, .. } => {
                 let folder = DataFolder { key: key.clone(), deployment: *deployment };
-                self.start(&folder, (*assignment, workload), *times, &mut placed).await
+                self.start(&folder, (*assignment, workload), (*times, *chart), &mut placed).await
             }
-            Step::Replace { grace_ms, assignment, workload, deployment, times, .. } => {
+            Step::Replace { grace_ms, assignment, workload, deployment, times, chart, .. } => {
                 let folder = DataFolder { key: key.clone(), deployment: *deployment };
                 let stopped = match (self.check_start(&key, workload), self.secrets(workload).await)
                 {
@@ -188,7 +188,8 @@ impl<D: Disk> Executor<D> {
                 };
                 match stopped {
                     Ok(()) => {
-                        self.start(&folder, (*assignment, workload), *times, &mut placed).await
+                        self.start(&folder, (*assignment, workload), (*times, *chart), &mut placed)
+                            .await
                     }
                     Err(failure) => Err(failure),
                 }
@@ -241,7 +242,7 @@ impl<D: Disk> Executor<D> {
         &self,
         folder: &DataFolder,
         (assignment, workload): (Assignment, &Workload),
-        times: GuardTimes,
+        (times, chart): (GuardTimes, Option<ChartStep>),
         placed: &mut Option<(Assignment, Revision)>,
     ) -> Result<(), Failure> {
         let (key, id) = (&folder.key, id_of(&folder.key)?);
@@ -251,7 +252,7 @@ impl<D: Disk> Executor<D> {
             let fits = self.start_validity.fits(workload, self.config.kill_margin_ms);
             fits.map_err(|why| DriverError::transient(Cause::Lease, format!("{key} {why}")))?;
             let mut spec = self.spec(folder, assignment, workload).await?;
-            spec.times = times;
+            (spec.times, spec.chart_step) = (times, chart);
             let secrets = self.secrets(workload).await?;
             self.point(Failpoint::DriverBeforePrepare).await?;
             self.driver.prepare(&id, spec).await?;

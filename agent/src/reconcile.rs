@@ -33,6 +33,7 @@ mod update;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use guard::spec::ChartStep;
 use guard::state::{Checks, GuardPhase, JobExit, ReleaseState};
 use model::{
     Assignment, ChartCleanup, Digest, GuardTimes, JobKey, OnDisconnect, Revision, Uid, Workload,
@@ -204,6 +205,8 @@ pub enum Step {
         deployment: Option<Uid>,
         /// The times that its guard keeps.
         times: GuardTimes,
+        /// How it gets to this version, if it is a chart.
+        chart: Option<ChartStep>,
     },
     /// Stop the running copy, then prepare and start a new one. The image is already here.
     Replace {
@@ -219,6 +222,8 @@ pub enum Step {
         deployment: Option<Uid>,
         /// The times that its guard keeps.
         times: GuardTimes,
+        /// How it gets to this version, if it is a chart.
+        chart: Option<ChartStep>,
     },
     /// Stop a job.
     Stop {

@@ -12,6 +12,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("EXITED_UNREADY", "the program exited with code 0 before its health check had ever passed"),
     ("WAITING", "it starts after another application of its group"),
     ("DRIFT", "it is running, but its Kubernetes objects were modified externally"),
+    ("NO_ANSWER", "the Kubernetes cluster of a chart does not answer in time"),
     ("CHART_NOT_ENDED", "its Helm release could not be uninstalled or scaled to zero"),
     ("LEASE_EXPIRED", "the host's lease ended, so a `stop` job was terminated"),
     ("LOOPBACK", "it runs, but listens only on loopback at a port that a route names"),

@@ -57,7 +57,9 @@ impl PackagedChart {
     pub fn into_parts(self) -> (Reference, ImagePart, ImagePart) {
         let text = |field: &str| self.metadata[field].as_str().unwrap_or_default().to_owned();
         // A tag has no plus sign. Helm writes it this way too.
-        let (name, version) = (text("name"), text("version").replace('+', "_"));
+        let version = text("version").replace('+', "_");
+        // A repository has no capitals.
+        let name = text("name").to_lowercase();
         // The plain version may be the tag of a published chart.
         let tag = format!("{version}-{}", &Digest::of(&self.archive).to_hex()[..8]);
         let config =

@@ -224,7 +224,7 @@ fn readiness(process: &ImageProcess) -> Option<Probe> {
 /// If the name of the chart or of the repository is not valid.
 pub fn of_chart(name: &str, reference: &Reference, digest: Digest) -> Result<Application, BadName> {
     Ok(Application {
-        name: Name::new(name)?,
+        name: Name::new(&name.to_lowercase().replace(['.', '_'], "-"))?,
         driver: DriverKind::Helm,
         serving: Default::default(),
         ..of_container(reference, digest, &ImageProcess::default())?

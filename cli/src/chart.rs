@@ -56,6 +56,18 @@ fn of_archive(path: &Path, archive: Vec<u8>) -> Result<PackagedChart, Failure> {
     })
 }
 
+/// The warnings about the `fleet.yaml` files of a chart or of resources.
+pub(crate) fn warnings(path: &Path) -> Vec<String> {
+    let own = ["fleet.yaml", "fleet.yml"].map(|name| path.join(name)).into_iter();
+    let own =
+        own.filter_map(|file| Some((file.display().to_string(), fs::read_to_string(file).ok()?)));
+    let is_plain =
+        !["Chart.yaml", "kustomization.yaml"].iter().any(|name| path.join(name).exists());
+    let files =
+        if is_plain && path.is_dir() { texts(path).unwrap_or_default() } else { own.collect() };
+    files.iter().filter_map(|(file, text)| manifest::chart::fleet_warning(file, text)).collect()
+}
+
 /// Pushes a chart, and returns its name in the registry.
 pub(crate) async fn push(
     chart: PackagedChart,

@@ -195,6 +195,9 @@ pub struct JobSpec {
     /// The start period of its readiness probe, and its turn at the end of a lease.
     #[serde(default)]
     pub times: model::GuardTimes,
+    /// How a chart gets to this version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chart_step: Option<ChartStep>,
     /// Limits of its log files.
     #[serde(default)]
     pub logs: LogLimits,
@@ -234,6 +237,17 @@ pub struct JobSpec {
     /// Parent of its control group below each controller's root, set by `prepare`.
     #[serde(default)]
     pub cgroup: String,
+}
+
+/// The circumstances of a start, for the driver of charts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChartStep {
+    /// Whether it returns to an earlier version, and so runs no upgrade hooks.
+    pub is_return: bool,
+    /// Whether the host returns to the version before if this one fails.
+    pub is_on_trial: bool,
+    /// The progress deadline.
+    pub deadline_ms: u64,
 }
 
 fn kill_margin_ms() -> u64 {

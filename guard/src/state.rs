@@ -212,6 +212,8 @@ pub enum Checks {
     Failing,
     /// The job is unhealthy by Docker's rule.
     Unhealthy,
+    /// The Kubernetes cluster of a chart does not answer in time.
+    Unanswered,
 }
 
 /// The Helm release of a job. It may exist while the job does not run.

@@ -1,10 +1,12 @@
 //! The formats of Helm: values files, `--set`, version constraints, and the index of a repository.
 
+mod fleet;
 mod index;
 mod resources;
 mod set;
 mod versions;
 
+pub use fleet::fleet_warning;
 pub use index::{About, Listed, about, listed};
 pub use resources::resources;
 pub use set::{Assignment, SetFlag, assignments, scalar};

@@ -105,6 +105,9 @@ pub(crate) fn update_rules(state: &State, words: &mut ScriptWords) -> ParseResul
         for (variable, field) in &rules.database_variables {
             write!(out, ", {variable} from {field}")?;
         }
+        if let Some(revisions) = &*rules.rolls_back {
+            write!(out, ", takes back specs from {} until {}", revisions.start, revisions.end)?;
+        }
         if rules.times.stop_lead_ms > 0 {
             write!(out, ", stops {} ms before its lease", rules.times.stop_lead_ms)?;
         }

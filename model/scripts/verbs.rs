@@ -87,6 +87,7 @@ pub(crate) fn draft(name: Name, words: &mut ScriptWords) -> ParseResult<Draft> {
     let compose = is_compose.then(|| (model::COMPOSE_ANNOTATION.into(), String::new()));
     let expires =
         words.take("generated").map(|_| (model::EXPIRES_ANNOTATION.into(), String::new()));
+    let rollback = words.take("rollback").map(|to| (model::ROLLBACK_ANNOTATION.into(), to));
     let kept = ["by", "id"];
     let labels: BTreeMap<String, String> = words
         .pairs
@@ -98,7 +99,13 @@ pub(crate) fn draft(name: Name, words: &mut ScriptWords) -> ParseResult<Draft> {
     Ok(Draft {
         name,
         labels,
-        annotations: annotations.into_iter().chain(now).chain(compose).chain(expires).collect(),
+        annotations: annotations
+            .into_iter()
+            .chain(now)
+            .chain(compose)
+            .chain(expires)
+            .chain(rollback)
+            .collect(),
         if_revision,
     })
 }

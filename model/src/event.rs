@@ -357,4 +357,6 @@ pub enum Event {
     JobDataMoved { key: JobKey, host: Name },
     /// A generated package version is needed, or no longer.
     PackageExpirySet { tenant: Name, package: Name, version: Version, expiry: crate::Expiry },
+    /// The new generation of a deployment is a rollback, which takes back those from this revision on.
+    RollbackNoted { tenant: Name, deployment: Name, since: crate::Revision },
 }

@@ -143,12 +143,13 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
             write.change_deployment(tenant, deployment, |row| row.links.0.clone_from(links));
         }
         Event::DeploymentExplained { tenant, deployment, reason } => {
-            write.change_deployment(tenant, deployment, |row| row.note.0.reason.clone_from(reason));
+            write.annotate(tenant, deployment, |note| note.reason.clone_from(reason));
         }
         Event::DeploymentRolledBack { tenant, deployment, is_accepted } => {
-            write.change_deployment(tenant, deployment, |row| {
-                row.note.0.is_automatic_rollback.0 = !is_accepted;
-            });
+            write.annotate(tenant, deployment, |note| note.is_automatic_rollback.0 = !is_accepted);
+        }
+        Event::RollbackNoted { tenant, deployment, since } => {
+            write.annotate(tenant, deployment, |note| note.takes_back.0 = Some(*since));
         }
         Event::LeaseSet { lease } => write.state.globals.lease.0 = *lease,
         Event::HostProgramsSet { programs } => {

@@ -106,6 +106,7 @@ pub use decide::{
 };
 pub use deployment::generation::{
     FailedChange, GenerationEvidence, GenerationNote, NOW_ANNOTATION, REASON_ANNOTATION,
+    ROLLBACK_ANNOTATION,
 };
 pub use deployment::labels::PinnedEntries;
 pub use deployment::prefetch::{ImageTransfer, UpcomingImages, WholeLayer};
@@ -146,7 +147,7 @@ pub use fleet::readmission::Readmission;
 pub use fleet::stop_after::StopWait;
 pub use fleet::tenant::Tenant;
 pub use infrastructure::*;
-pub use job::counts::LOOPBACK;
+pub use job::counts::{LOOPBACK, NO_ANSWER};
 pub use job::download::Download;
 pub use job::failures::{JobFailures, without_retry_note};
 pub use job::feasible::{Obstacle, feasible};

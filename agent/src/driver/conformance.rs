@@ -88,6 +88,7 @@ pub fn spec(app: &str, assignment: u64) -> JobSpec {
         stop_grace_ms: 1_000,
         kill_margin_ms: 500,
         times: Default::default(),
+        chart_step: None,
         logs: LogLimits::default(),
         lease: Default::default(),
         cgroup: String::new(),

@@ -4,19 +4,19 @@
 //! of its releases are, and keeps a job's specification, state and log in the same files as a guard. A job is running
 //! while its release is installed; an update upgrades the release in place.
 //!
-//! Reading order: `install`, `end`, `look`. `claims` keeps data, and `hidden` keeps secrets out of messages.
+//! Reading order: `install`, `returns`, `end`, `release_status`. `claims` keeps data, and `redactor` keeps secrets out of
+//! messages.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use guard::files::{self, removed};
-use guard::logs::{self, RotatedLog};
+use guard::logs;
 use model::ChartCleanup;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
@@ -26,18 +26,25 @@ use crate::driver::{
     JobState, LogChunk, LogPosition, LogStream, RecoveredJob, ReleaseState, SecretVariable,
 };
 use crate::host_files::load;
-use programs::{finish, spawn};
 use release::{HelmRelease, OWN};
 use release_status::{ClusterCache, DriftCheck};
 
+mod additions;
+mod adoption;
 mod changes;
 mod claims;
+mod conditions;
+mod crashes;
+mod crds;
 mod drift;
 mod end;
 mod expected;
+mod hooks;
 mod install;
+mod listings;
 mod manifest;
 mod open;
+mod operation;
 mod pods;
 mod prerequisites;
 mod programs;
@@ -45,6 +52,7 @@ mod pull_secrets;
 mod redactor;
 mod release;
 mod release_status;
+mod returns;
 #[cfg(test)]
 mod tests;
 mod typed_secret;
@@ -57,19 +65,15 @@ pub(crate) use typed_secret::with_type;
 
 /// The folder in a job's folder with the files of its values.
 const VALUES: &str = "values";
-/// The file in a job's folder with the process id of Helm, while it works for the job.
-const AT_WORK: &str = "helm.pid";
 /// The file in a job's folder with the revision of the release that this driver installed.
 pub(crate) const REVISION: &str = "revision";
 /// The file in a job's folder with its [`Notes`].
 pub(crate) const NOTES: &str = "notes.json";
 /// The variable of a specification that changes with each restart.
 pub(crate) const RESTART: &str = "MUSTER_RESTART";
-/// Helm's own limit for each hook.
-const HOOK_MAX: Duration = Duration::from_secs(300);
 
 /// Facts about the last installation.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Notes {
     /// Its value of [`RESTART`].
@@ -79,6 +83,11 @@ struct Notes {
     /// Whether it gave the namespace labels or annotations.
     has_namespace_fields: bool,
     expected: Vec<expected::ExpectedWorkload>,
+    custom_resources: Vec<conditions::CustomResource>,
+    /// `None` if an earlier release has installed it.
+    crashes: Option<crashes::Crashes>,
+    /// The way back, until the first version over an adopted release has proved healthy.
+    adopted: Option<adoption::Adopted>,
 }
 
 /// Installs charts on one cluster.
@@ -134,63 +143,6 @@ impl HelmDriver {
         written.map_err(disk("write the job's state"))
     }
 
-    /// Runs Helm for a job, appends its output to the job's log, and returns it.
-    async fn helm(
-        &self,
-        (job, spec): (&JobId, &JobSpec),
-        arguments: &[&str],
-        input: &str,
-    ) -> Result<String, DriverError> {
-        let at_work = self.dir(job).join(AT_WORK);
-        let hook_max = Some(spec.process.chart.timeout_ms)
-            .filter(|ms| *ms > 0)
-            .map_or(HOOK_MAX, Duration::from_millis);
-        let timeout = format!("--timeout={}ms", hook_max.as_millis());
-        let process =
-            spawn("helm", self.kubernetes.command("helm", &[arguments, &[&timeout]].concat()))?;
-        let pid = process.id().unwrap_or_default().to_string();
-        fs::write(&at_work, pid).map_err(disk("write Helm's process id"))?;
-        // A chart may have several hooks.
-        let output = finish("helm", process, (input, HOOK_MAX + hook_max * 3)).await;
-        removed(fs::remove_file(&at_work)).map_err(disk("remove Helm's process id"))?;
-        self.forget_answers(job).await;
-        let output = output?;
-        let [out, err] = [&output.stdout, &output.stderr]
-            .map(|text| self.kubernetes.hidden.remove(&String::from_utf8_lossy(text)));
-        for (stream, text) in [(LogStream::Stdout, &out), (LogStream::Stderr, &err)] {
-            if let Ok(mut log) = RotatedLog::open(&self.dir(job), stream, &spec.logs) {
-                log.append(text.as_bytes(), files::wall_ms());
-            }
-        }
-        if output.status.success() {
-            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-        }
-        // Warnings come before the error, and its details in the lines after it.
-        let reason = err.split_once("Error:").map_or(&*err, |(_, reason)| reason);
-        let pod = self.hook_trouble(&HelmRelease::of(spec).namespace, reason).await;
-        let pod =
-            pod.map(|pod| format!("; {}", self.kubernetes.hidden.remove(&pod))).unwrap_or_default();
-        Err(DriverError::transient(
-            Cause::Program,
-            one_line(&format!("helm: {}{pod}", reason.trim())),
-        ))
-    }
-
-    /// Helm goes on when its agent is killed.
-    fn check_idle(&self, job: &JobId) -> Result<(), DriverError> {
-        let Ok(pid) = fs::read_to_string(self.dir(job).join(AT_WORK)) else { return Ok(()) };
-        // A process that has ended has no command line.
-        let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        if line.split('\0').next().is_some_and(|program| program.ends_with("helm")) {
-            Err(DriverError::transient(
-                Cause::Program,
-                format!("helm is still running for {job}, as process {pid}"),
-            ))
-        } else {
-            Ok(())
-        }
-    }
-
     /// The deployment of another job that has this release.
     fn other_owner(
         &self,
@@ -237,6 +189,15 @@ impl HelmDriver {
             }
         }
         self.pauses.lock().await.remove(job);
+        let is_same = |last: JobSpec| {
+            (&last.modules, &last.workload_id) == (&spec.modules, &spec.workload_id)
+        };
+        let mut notes = self.notes(job);
+        if let Some(crashes) = notes.crashes.as_mut().filter(|_| !self.spec(job).is_ok_and(is_same))
+        {
+            crashes.awaits_start = false;
+            self.keep_notes(job, &notes)?;
+        }
         let dir = self.dir(job);
         // The state of an earlier specification says nothing about this one.
         values::write_values(&dir.join(VALUES), &mut spec)
@@ -368,6 +329,7 @@ impl Driver for HelmDriver {
                 Err(error) if error.cause() != Cause::Unknown => return Err(error),
                 Ok(_) | Err(_) => {}
             }
+            self.forget_answers(job).await;
             self.compared.lock().await.remove(job);
             self.pauses.lock().await.remove(job);
             removed(fs::remove_dir_all(self.dir(job))).map_err(disk("remove the job's files"))

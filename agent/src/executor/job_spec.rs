@@ -73,6 +73,7 @@ impl<D: Disk> Executor<D> {
             stop_grace_ms: workload.stop_grace_ms,
             kill_margin_ms: self.config.kill_margin_ms,
             times: Default::default(),
+            chart_step: None,
             logs: LogLimits {
                 file_bytes_max: self.config.log_file_bytes_max,
                 files_max: self.config.log_files_max,

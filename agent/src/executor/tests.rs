@@ -66,7 +66,14 @@ impl Bench {
     fn start(&self, order: &Order) -> JoinHandle<FinishedStep> {
         let (key, workload) = (order.key.clone(), order.scheduled.workload.clone());
         let (assignment, deployment) = (order.assignment, order.deployment);
-        self.begin(Step::Start { key, assignment, workload, deployment, times: Default::default() })
+        self.begin(Step::Start {
+            key,
+            assignment,
+            workload,
+            deployment,
+            times: Default::default(),
+            chart: None,
+        })
     }
 
     fn runs(&self, order: &Order) -> bool {
@@ -196,6 +203,7 @@ async fn stale_replacement_does_not_stop_the_running_copy() {
         workload,
         deployment,
         times: Default::default(),
+        chart: None,
     };
     let replacing = bench.begin(step);
     bench.hear(&[StateRecord::Dropped { key: job.key.clone() }]);

@@ -179,7 +179,9 @@ pub(super) fn count(
     (now_boot_ms, tuning): (u64, &Tuning),
 ) -> RetryState {
     let before = job.retry.as_ref().filter(|retry| retry.order == order.revision);
-    let tried = u32::from(!matches!(failure.stage, FailureStage::Lease | FailureStage::Withdrawn));
+    let is_slow = failure.reason == Cause::NoAnswer.code();
+    let is_untried = matches!(failure.stage, FailureStage::Lease | FailureStage::Withdrawn);
+    let tried = u32::from(!is_untried && !is_slow);
     let is_added = job.last_good.is_none() && job.update.trial.is_some_and(|own| !own.was_unwell);
     // A restart that fails has to halt its waves. A new password of a database leaves nothing to return to.
     let can_return = is_added
@@ -195,7 +197,8 @@ pub(super) fn count(
     let ran = matches!(failure.stage, FailureStage::Start | FailureStage::Run)
         && (!is_reboot || can_return && attempt > REBOOTS_EXCUSED)
         && !job.last_good.as_ref().is_some_and(|good| hits_both(failure, good, &order.workload))
-        && failure.reason != Cause::Secret.code();
+        && failure.reason != Cause::Secret.code()
+        && !is_slow;
     let failed_runs = before.map_or(0, |retry| retry.failed_runs).saturating_add(ran.into());
     let fell_back = before.is_some_and(|retry| retry.fell_back)
         || (failure.permanent || failed_runs >= tuning.fallback_after) && can_return;

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use guard::spec::ChartStep;
 use guard::state::ExitReason;
-use model::{RestartPolicy, Workload};
+use model::{DriverKind, RestartPolicy, Workload};
 
 use super::failure::count;
 use super::job::JobReconciler;
@@ -62,16 +63,39 @@ impl JobReconciler<'_> {
             self.plan.probe_soon |= wait.is_short;
             return None;
         }
+        let chart = self.chart_step(order, workload);
         let (key, workload, times) =
             (self.key.clone(), workload.clone(), self.job.update.rules.times);
         let (assignment, deployment, grace_ms) =
             (order.assignment, order.deployment, self.grace_ms());
         self.input.may_start(&workload).then(|| {
             if self.is_up() {
-                Step::Replace { key, grace_ms, assignment, workload, deployment, times }
+                Step::Replace { key, grace_ms, assignment, workload, deployment, times, chart }
             } else {
-                Step::Start { key, assignment, workload, deployment, times }
+                Step::Start { key, assignment, workload, deployment, times, chart }
             }
+        })
+    }
+
+    /// A chart returns if its last good version, or a rollback of a version that this host has had, is to run. A site that
+    /// has missed the version to which the fleet returns still needs that version's migrations.
+    fn chart_step(&self, order: &AcceptedOrder, workload: &Workload) -> Option<ChartStep> {
+        let (rules, good) = (&self.job.update.rules, self.job.last_good.as_ref());
+        // A version that has not proved healthy may have failed before its migrations.
+        let tried = self.found.filter(|_| good.is_none_or(|good| good.image == workload.image));
+        let mut had = (good.map(|good| good.spec_revision).into_iter())
+            .chain(tried.map(|found| found.spec_revision));
+        let is_taken_back = |revision| {
+            revision > workload.spec_revision
+                || rules.rolls_back.as_ref().is_some_and(|revisions| revisions.contains(&revision))
+        };
+        let is_return = !order.asks_for(workload)
+            || good.is_some_and(|good| good.runs_like(workload))
+            || had.any(is_taken_back);
+        (workload.driver == DriverKind::Helm).then_some(ChartStep {
+            is_return,
+            is_on_trial: self.job.update.trial.is_some() && !is_return,
+            deadline_ms: rules.deadline(),
         })
     }
 

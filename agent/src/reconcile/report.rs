@@ -1,6 +1,6 @@
 //! Builds a job's report to control. A report is recorded only if it differs from the last one.
 
-use guard::state::{ExitReason, GuardPhase, ReleaseState};
+use guard::state::{Checks, ExitReason, GuardPhase, ReleaseState};
 use model::{Digest, JobError, OnDisconnect, Phase, Report, Revision};
 
 use super::failure::reason;
@@ -195,7 +195,8 @@ fn unready(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobE
         Some(format!("application {name} has yet to pass its health check beside this version"))
     })?;
     let asked = reconciler.runs(order, &order.scheduled.workload);
-    let error = JobError { reason: "UNREADY".to_owned(), text, retryable: true, attempt: 0 };
+    let reason = if found.checks == Checks::Unanswered { model::NO_ANSWER } else { "UNREADY" };
+    let error = JobError { reason: reason.to_owned(), text, retryable: true, attempt: 0 };
     asked.then_some(error)
 }
 

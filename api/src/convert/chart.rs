@@ -22,6 +22,7 @@ pub(super) fn to_proto(chart: &ChartSpec) -> Option<v1::Chart> {
         namespace_annotations: chart.namespace_annotations,
         timeout_ms: chart.timeout_ms,
         ignored_resources: chart.ignored_resources.into_iter().map(ignored).collect(),
+        skip_crds: *chart.skip_crds,
     })
 }
 
@@ -62,6 +63,7 @@ pub(super) fn from_proto(chart: Option<v1::Chart>) -> FieldResult<ChartSpec> {
         namespace_annotations: chart.namespace_annotations,
         timeout_ms: chart.timeout_ms,
         ignored_resources: chart.ignored_resources.into_iter().map(ignored).collect(),
+        skip_crds: chart.skip_crds.into(),
     })
 }
 

@@ -38,6 +38,8 @@ fn rules_to_proto(rules: &UpdateRules) -> v1::UpdateRules {
         stop_lead_ms: rules.times.stop_lead_ms,
         database_variables: rules.database_variables.clone(),
         secrets_mark: rules.secrets_mark,
+        rolls_back_from: rules.rolls_back.as_ref().map_or(0, |revisions| revisions.start.0),
+        rolled_back_at: rules.rolls_back.as_ref().map_or(0, |revisions| revisions.end.0),
         group: rules.group.as_ref().map(|group| v1::GroupVersion {
             spec_revision: group.spec_revision.0,
             members: group.members.iter().map(ToString::to_string).collect(),
@@ -57,6 +59,9 @@ fn rules_from_proto(rules: v1::UpdateRules) -> FieldResult<UpdateRules> {
         times: GuardTimes { start_period_ms, stop_lead_ms },
         database_variables: rules.database_variables,
         secrets_mark: rules.secrets_mark,
+        rolls_back: (rules.rolled_back_at > 0)
+            .then_some(Revision(rules.rolls_back_from)..Revision(rules.rolled_back_at))
+            .into(),
         group: rules.group.map(group_from_proto).transpose().within("group")?.map(Into::into),
     })
 }

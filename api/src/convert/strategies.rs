@@ -167,6 +167,7 @@ fn process() -> BoxedStrategy<Process> {
                 release: working_dir.clone(),
                 namespace_labels: files.clone(),
                 timeout_ms: command.len() as u64,
+                skip_crds: correct_drift.into(),
                 ..Default::default()
             };
             let migration = |name| migration(name, &command);
@@ -352,6 +353,7 @@ pub(super) fn order() -> impl Strategy<Value = Order> {
             rules: model::UpdateRules {
                 deadline_ms: assignment / 2,
                 secrets_mark: assignment / 5,
+                rolls_back: data_elsewhere.then_some(model::Revision(0)..model::Revision(9)).into(),
                 pauses: data_elsewhere,
                 standby: !scheduled.active,
                 times: model::GuardTimes { start_period_ms: assignment / 3, stop_lead_ms: 7 },

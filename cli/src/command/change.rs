@@ -177,7 +177,7 @@ impl Session {
     }
 
     /// Prints the warnings that were not printed before.
-    pub(super) fn warn(&self, warnings: &[v1::Warning]) {
+    pub(crate) fn warn(&self, warnings: &[v1::Warning]) {
         static SAID: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
         for warning in warnings {
             if SAID.lock().is_ok_and(|mut said| said.insert(warning.message.clone())) {

@@ -1,5 +1,6 @@
 //! Finds the Kubernetes resources in files, of which a chart is then made.
 
+use super::fleet;
 use crate::{text, yaml};
 
 /// Most bytes of all resources, as in an unpacked chart. Aliases can make the items of a list larger than their files.
@@ -12,7 +13,15 @@ const BYTES_MAX: usize = 100 << 20;
 pub fn resources(files: &[(String, String)]) -> Result<Vec<(String, String)>, (String, String)> {
     let mut resources: Vec<(String, String)> = Vec::new();
     let (mut other, mut bytes) = (None, 0);
+    let mut bundles = Vec::new();
     for (file, text) in files {
+        if let Some(settings) = fleet::settings(file, text) {
+            fleet::check(file, &settings)?;
+            bundles.push(file);
+        }
+    }
+    let is_left_out = |file: &str| bundles.iter().any(|bundle| fleet::belongs_to(bundle, file));
+    for (file, text) in files.iter().filter(|(file, _)| !is_left_out(file)) {
         for document in text::split(text) {
             let head = yaml::to_json(&document)
                 .map_err(|error| (format!("{file}: {error}"), error.remedy))?;

@@ -10,13 +10,14 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
 /// Their names for `unset`, beside `values` and `set`.
-pub(super) const SETTINGS: [&str; 6] = [
+pub(super) const SETTINGS: [&str; 7] = [
     "set-secret",
     "release",
     "namespace-label",
     "namespace-annotation",
     "hook-timeout",
     "ignore-resource",
+    "skip-crds",
 ];
 
 /// The typed values that earlier requests gave.
@@ -158,6 +159,7 @@ pub(super) fn unset(process: &mut v1::Process, name: &str) {
         "namespace-annotation" => chart.namespace_annotations.clear(),
         "hook-timeout" => chart.timeout_ms = 0,
         "ignore-resource" => chart.ignored_resources.clear(),
+        "skip-crds" => chart.skip_crds = false,
         _ => {}
     }
 }
@@ -174,6 +176,7 @@ pub(super) fn set(process: &mut v1::Process, wanted: &v1::Chart) {
     if wanted.timeout_ms > 0 {
         chart.timeout_ms = wanted.timeout_ms;
     }
+    chart.skip_crds |= wanted.skip_crds;
     if !wanted.ignored_resources.is_empty() {
         chart.ignored_resources.clone_from(&wanted.ignored_resources);
     }

@@ -47,6 +47,8 @@ pub struct ChartSpec {
     pub timeout_ms: u64,
     /// Objects that others may change or delete.
     pub ignored_resources: Vec<IgnoredResource>,
+    /// Whether its `crds` folders are left out.
+    pub skip_crds: crate::Added<1734, bool>,
 }
 
 /// A key of a secret.

@@ -69,8 +69,15 @@ impl Decision<'_> {
         }
     }
 
-    /// Renews the passed deadline of a job if a download explains it. Returns whether it does.
+    /// Renews the passed deadline of a job if a download or a slow Kubernetes cluster explains it. Returns whether it does.
     pub(super) fn excuse_job(&mut self, key: &JobKey) -> bool {
+        let error = self.state.jobs.get(key).and_then(worst_error);
+        if self.context.feature_level >= crate::LEVEL_V0_17
+            && error.is_some_and(|error| error.reason == crate::NO_ANSWER)
+        {
+            self.emit(Event::JobDeadlineRenewed { key: key.clone() });
+            return true;
+        }
         let waits = |job: &Job| self.state.waits_for_download(key, job, self.context.time);
         let is_excused = self.state.jobs.get(key).is_some_and(waits);
         if is_excused {

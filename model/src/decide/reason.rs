@@ -197,7 +197,12 @@ impl Decision<'_> {
         let mut draft = draft.clone();
         let is_whole = self.context.feature_level >= crate::LEVEL_LOSSES
             && draft.annotations.remove(crate::REDEPLOY_ANNOTATION).is_some();
+        let target = (self.context.feature_level >= crate::LEVEL_V0_17)
+            .then(|| draft.annotations.remove(crate::ROLLBACK_ANNOTATION)?.parse().ok());
         let mut reply = self.apply_with_reason(tenant, &draft, spec)?;
+        if let Some(generation) = target.flatten() {
+            self.note_rollback(tenant, &draft.name, generation);
+        }
         let accepts =
             before.as_ref().is_some_and(|row| row.undone_failure().is_some() && row.spec == *spec);
         if accepts {
@@ -211,6 +216,18 @@ impl Decision<'_> {
             *changed = true;
         }
         Ok(reply)
+    }
+
+    /// Notes that the generation which this command has made returns to the `target` one.
+    fn note_rollback(&mut self, tenant: &Name, deployment: &Name, target: u64) {
+        let row = self.state.deployment(tenant, deployment);
+        let row = row.filter(|row| *row.note.revision == self.context.revision);
+        let mut earlier = row.into_iter().flat_map(|row| &row.revisions);
+        if let Some(first) = earlier.find(|earlier| earlier.generation > target) {
+            let (tenant, deployment, since) =
+                (tenant.clone(), deployment.clone(), *first.note.revision);
+            self.emit(Event::RollbackNoted { tenant, deployment, since });
+        }
     }
 
     /// Applies a deployment, and moves the reason from its annotations to the note of a new generation.

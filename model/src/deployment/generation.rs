@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 
 /// The annotation of a draft that holds the reason for a change. It is not stored, so that it cannot explain a later one.
 pub const REASON_ANNOTATION: &str = "muster/reason";
+/// The annotation of a rollback's draft, with the generation that it returns to. It is not stored.
+pub const ROLLBACK_ANNOTATION: &str = "muster/rollback-to";
 
 /// The note of one generation. It is empty below feature level 11.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -35,6 +37,8 @@ pub struct GenerationNote {
     /// Whether the control plane applied it, to take back a failed update but not the change that this had overtaken.
     /// It is cleared when a person or a Git source applies the deployment again.
     pub is_automatic_rollback: Added<1702, bool>,
+    /// For a rollback that somebody has asked for: the revision of the first generation that it takes back.
+    pub takes_back: Added<1735, Option<Revision>>,
 }
 
 /// A generation that only brought labels, a secret or a restart, and failed.
@@ -63,6 +67,18 @@ impl FailedChange {
 }
 
 impl Deployment {
+    /// The workload revisions that its present version and settings take back, if a rollback has brought them.
+    pub(crate) fn rolled_back_revisions(&self) -> Option<std::ops::Range<Revision>> {
+        let earlier = self.revisions.iter().rev();
+        let alike = earlier.take_while(|generation| generation.spec.runs_like(&self.spec));
+        let mut notes = std::iter::once(&**self.note).chain(alike.map(|earlier| &**earlier.note));
+        notes.find_map(|note| {
+            let failed = self.revisions.last().filter(|_| *note.is_automatic_rollback);
+            let first = note.takes_back.or(failed.map(|failed| *failed.note.revision))?;
+            Some(first..*note.revision)
+        })
+    }
+
     /// The record of its rollout's failure, unless the spec may be the cause.
     pub(crate) fn failed_change(&self, failure: &str, at: Timestamp) -> Option<FailedChange> {
         let (before, stable) = self.spec_at(self.rollout.as_ref()?.stable);

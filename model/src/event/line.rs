@@ -221,6 +221,7 @@ impl fmt::Display for Event {
             Self::ExtensionSourceSet { tenant: Some(tenant) } => write!(f, "new tenants get the extensions of {tenant}"),
             Self::DeploymentRolledBack { tenant, deployment, is_accepted: false } => write!(f, "deployment {tenant}/{deployment} is rolled back"),
             Self::DeploymentRolledBack { tenant, deployment, .. } => write!(f, "the rollback of deployment {tenant}/{deployment} is accepted"),
+            Self::RollbackNoted { tenant, deployment, .. } => write!(f, "the new generation of deployment {tenant}/{deployment} is a rollback"),
             Self::DeploymentExplained { tenant, deployment, reason } => write!(f, "deployment {tenant}/{deployment} has the reason {reason:?}"),
             Self::ExtensionSourceSet { tenant: None } => f.write_str("new tenants get no extensions"),
             Self::TaskStored { key, target } if target.reason.is_empty() => write!(f, "{key} is {}", target.state.as_str()),

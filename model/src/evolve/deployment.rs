@@ -113,6 +113,16 @@ impl StateWriter<'_> {
         note
     }
 
+    /// Changes the note of a deployment's present generation.
+    pub(super) fn annotate(
+        &mut self,
+        tenant: &Name,
+        deployment: &Name,
+        change: impl FnOnce(&mut GenerationNote),
+    ) {
+        self.change_deployment(tenant, deployment, |row| change(&mut row.note.0));
+    }
+
     pub(super) fn deployment_applied(
         &mut self,
         tenant: &Name,

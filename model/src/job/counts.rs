@@ -7,6 +7,8 @@ use crate::{
 
 /// The reason of a running copy that listens only on loopback at a port that a route names.
 pub const LOOPBACK: &str = "LOOPBACK";
+/// The reason of a chart whose Kubernetes cluster does not answer in time.
+pub const NO_ANSWER: &str = "NO_ANSWER";
 
 /// The health of one job: a function of its row and of whether its hosts are in contact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -237,6 +237,7 @@ pub(crate) fn able(
         (workload.process.cdi_devices().next().is_some(), LEVEL_CDI),
         (*workload.process.stop_after_ms > 0, crate::LEVEL_STOP_AFTER),
         (workload.process.needs_level_of_groups(), crate::LEVEL_GROUPS),
+        (*workload.process.chart.skip_crds, crate::LEVEL_V0_17),
         (workload.process.container.has_tty(), crate::LEVEL_V0_16),
         (workload.process.container.has_open_stdin(), crate::LEVEL_V0_16),
         (known < crate::LEVEL_VALUES && has_typed_secret(workload), crate::LEVEL_VALUES),

@@ -27,6 +27,8 @@ pub struct UpdateRules {
     pub group: Option<Arc<GroupVersion>>,
     /// Differs if its secrets have other values; 0: it has none. The host returns it after a restore.
     pub secrets_mark: u64,
+    /// For a chart: the spec revisions from which the way to its order is a rollback.
+    pub rolls_back: crate::Added<1736, Option<std::ops::Range<Revision>>>,
 }
 
 /// Times that a guard gets beside the workload.
@@ -111,6 +113,11 @@ impl RulesReader {
             database_variables: database_variables(state, key, workload),
             group: group.map(|group| group.version.clone()),
             secrets_mark: secrets_mark(state, &key.tenant, workload),
+            rolls_back: (workload.driver == crate::DriverKind::Helm)
+                .then(|| row.rolled_back_revisions())
+                .flatten()
+                .filter(|revisions| revisions.end <= workload.spec_revision)
+                .into(),
         }
     }
 }

@@ -98,6 +98,7 @@ pub(crate) enum Attachment {
         application: u32,
         migration: String,
         chart: PackagedChart,
+        warnings: Vec<String>,
     },
     Content {
         application: u32,

@@ -27,25 +27,12 @@ pub(super) async fn difference(
     let kubernetes = kubernetes.within(namespace).await?;
     let place = ["-f", "-", "-o", "json"];
     let present = [&["get", "--ignore-not-found", "--show-managed-fields"], &place[..]].concat();
-    let present = kubernetes.read("kubectl", &present, &manifest).await?;
+    let present = kubernetes.items(&present, &manifest).await?;
     let install = ["apply", "--server-side", "--force-conflicts", "--field-manager=helm"];
     let install = [&install[..], &["--dry-run=server"], &place[..]].concat();
-    let installed = kubernetes.read("kubectl", &install, &manifest).await?;
-    let mut installed = objects(&installed);
+    let mut installed = kubernetes.items(&install, &manifest).await?;
     installed.retain(|object| !is_ignored(chart, identity(object)));
-    Ok(first(&installed, &objects(&present)))
-}
-
-/// The objects that `kubectl` prints: a list, or a single one.
-fn objects(json: &[u8]) -> Vec<Value> {
-    match serde_json::from_slice::<Value>(json) {
-        Ok(mut list) if list["kind"] == "List" => match list["items"].take() {
-            Value::Array(items) => items,
-            _ => Vec::new(),
-        },
-        Ok(single) => vec![single],
-        Err(_) => Vec::new(),
-    }
+    Ok(first(&installed, &present))
 }
 
 fn first(installed: &[Value], present: &[Value]) -> Option<String> {
@@ -61,7 +48,8 @@ fn first(installed: &[Value], present: &[Value]) -> Option<String> {
             None if kind == "job" => None,
             None => Some(format!("{kind} {name} is missing")),
             Some(found) => {
-                let difference = changed(wanted, found, "", &of_controllers(found))?;
+                let difference = changed(wanted, found, "", &of_controllers(found))
+                    .or_else(|| super::additions::first(found))?;
                 Some(format!("{kind} {name}: {difference}"))
             }
         }
@@ -81,20 +69,21 @@ const OWN_FIELDS: [&str; 6] = [
 /// The names with which the tools of people begin.
 const TOOLS: [&str; 7] = ["kubectl", "helm", "muster", "k9s", "dashboard", "Mozilla", "curl"];
 
+pub(super) fn is_tool(manager: &str) -> bool {
+    TOOLS.iter().any(|tool| manager.starts_with(tool))
+}
+
 /// The fields of an object that controllers own, in the format of `managedFields`.
 fn of_controllers(object: &Value) -> Vec<&Value> {
     let all = object["metadata"]["managedFields"].as_array().into_iter().flatten();
-    let is_tool = |entry: &Value| {
-        TOOLS.iter().any(|tool| entry["manager"].as_str().unwrap_or_default().starts_with(tool))
-    };
-    all.filter(|entry| !is_tool(entry))
+    all.filter(|entry| !is_tool(entry["manager"].as_str().unwrap_or_default()))
         .map(|entry| &entry["fieldsV1"])
         .filter(|fields| fields.as_object().is_some_and(|map| !map.is_empty()))
         .collect()
 }
 
 /// The owned fields of an item in a list.
-fn of_item<'a>(owned: &[&'a Value], item: &Value) -> Vec<&'a Value> {
+pub(super) fn of_item<'a>(owned: &[&'a Value], item: &Value) -> Vec<&'a Value> {
     let is_its = |name: &str| {
         let key = name.strip_prefix("k:").and_then(|key| key.parse::<Value>().ok());
         key.as_ref()
@@ -182,10 +171,5 @@ mod tests {
         assert_eq!(look(&[other]).unwrap(), "deployment web: spec.containers.0.image was changed");
         assert_eq!(look(&[]).unwrap(), "deployment web is missing");
         assert_eq!(first(&[json!({"kind": "Job", "metadata": {"name": "once"}})], &[]), None);
-        assert_eq!(objects(wanted[0].to_string().as_bytes()).len(), 1);
-        assert_eq!(
-            objects(json!({"kind": "List", "items": wanted}).to_string().as_bytes()).len(),
-            1
-        );
     }
 }

@@ -70,6 +70,7 @@ impl HelmDriver {
         let exit = Some(JobExit::because(ExitReason::Stopped, "the release was ended"));
         let mut state = JobState { phase: GuardPhase::Exited, exit, ..before };
         self.keep(job, &state)?;
+        self.keep_notes(job, &super::Notes { crashes: None, ..self.notes(job) })?;
         let ended = self.carry_out((job, &spec), ending).await;
         state.release = Some(match &ended {
             Ok(()) => ReleaseState::Ended(ending),
@@ -85,17 +86,22 @@ impl HelmDriver {
         ending: ChartCleanup,
     ) -> Result<(), DriverError> {
         let (cluster, release) = (&self.kubernetes, HelmRelease::of(spec));
-        self.check_idle(job)?;
+        self.await_earlier_helm(job, &release, super::hooks::timeout_of(spec)).await;
         if self.other_owner(job, &release)?.is_some() {
             return Ok(());
         }
         let history = release.history(cluster).await?;
-        if history.last().is_some_and(|last| last.managed_by == GIVEN_BACK) {
+        if history.last().is_some_and(|last| last.managed_by == GIVEN_BACK)
+            || !self.foreign_revisions(job, &history).is_empty()
+        {
             return Ok(());
         }
         // After its end another program may have installed a release of this name.
         match (ending, history.last().filter(|_| has_release(&self.state(job)))) {
-            (ChartCleanup::Keep, Some(_)) => release.give_back(cluster).await?,
+            (ChartCleanup::Keep, Some(_)) => {
+                release.give_back(cluster).await?;
+                self.forget_revision(job)?;
+            }
             (ChartCleanup::Suspend, Some(_)) => {
                 claims::protect(cluster, &release).await?;
                 pods::suspend(cluster, &release).await?;

@@ -16,7 +16,7 @@ pub(super) const WORKLOAD_KINDS: [&str; 6] =
 pub(super) struct ExpectedWorkload {
     kind: String,
     name: String,
-    namespace: String,
+    pub(super) namespace: String,
     /// The end of a Job or a Pod: success, or the reason of its failure.
     outcome: Option<Result<(), String>>,
 }

@@ -1,98 +1,274 @@
 //! Installs a release, or upgrades it.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use guard::files;
-use serde_json::json;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 
+use super::crashes::Crashes;
 use super::expected::{ExpectedWorkload, WORKLOAD_KINDS};
-use super::release::{HelmRelease, HelmRevision, OWN_LABEL};
+use super::release::{self, HelmRelease, HelmRevision};
 use super::typed_secret::check_printed;
 use super::values::{read_values, values_of};
+use super::workloads::{identity, text};
 use super::{
-    HelmDriver, Notes, RESTART, REVISION, VALUES, claims, disk, manifest, pods, prerequisites,
+    HelmDriver, Notes, RESTART, REVISION, VALUES, additions, claims, conditions, crds, disk, hooks,
+    manifest, pods, prerequisites,
 };
 use crate::driver::{
-    Cause, DriverError, GuardPhase, JobId, JobSpec, JobState, ReleaseState, SecretVariable,
+    Cause, ChartStep, DriverError, GuardPhase, JobId, JobSpec, JobState, ReleaseState,
+    SecretVariable,
 };
 
 /// The value of [`RESTART`] before the first restart.
 const NEVER: &str = "0.0";
+/// The flags of each operation that changes a release. An update ends changes by others.
+pub(super) const APPLY: [&str; 2] = ["--server-side=true", "--force-conflicts"];
+/// Helm keeps this many revisions.
+pub(super) const HISTORY: &str = "--history-max=10";
+
+/// One start of a job.
+pub(super) struct Installation<'a> {
+    pub(super) job: &'a JobId,
+    pub(super) spec: &'a JobSpec,
+    pub(super) step: ChartStep,
+    pub(super) release: HelmRelease,
+    /// The chart's archive.
+    pub(super) chart: &'a Path,
+    /// The paths of its values files.
+    pub(super) files: Vec<String>,
+    /// Its other values, with the secrets. Helm reads them from its input.
+    pub(super) values: Value,
+    integers: Vec<String>,
+    restart: &'a str,
+    /// Differs if the chart, a setting or a secret does.
+    pub(super) fingerprint: String,
+}
+
+impl Installation<'_> {
+    /// The arguments of Helm for a chart with these values.
+    pub(super) fn source<'a>(&'a self, chart: &'a str) -> Vec<&'a str> {
+        let files = self.files.iter().map(String::as_str).chain(["-"]);
+        let mut source = vec![chart];
+        source.extend(files.flat_map(|file| ["--values", file]));
+        source.extend(self.integers.iter().flat_map(|one| ["--set", one]));
+        source
+    }
+
+    pub(super) fn is_in(&self, revision: &HelmRevision) -> bool {
+        revision.was_deployed() && revision.fingerprint.as_ref() == Some(&self.fingerprint)
+    }
+}
 
 impl HelmDriver {
+    fn installation<'a>(
+        &self,
+        (job, spec): (&'a JobId, &'a JobSpec),
+        secrets: &[SecretVariable],
+    ) -> Result<Installation<'a>, DriverError> {
+        let module = spec
+            .modules
+            .first()
+            .ok_or_else(|| DriverError::permanent(Cause::Spec, format!("{job} has no chart")))?;
+        secrets.iter().for_each(|secret| self.kubernetes.hidden.add(&secret.value));
+        let unreadable = || disk("read the chart's values");
+        let (files, typed) = read_values(&self.dir(job).join(VALUES)).map_err(unreadable())?;
+        let (values, integers) = values_of(&typed, &module.env, secrets)?;
+        let texts: Result<Vec<_>, _> = files.iter().map(fs::read_to_string).collect();
+        // It is stored beside the values themselves, so it tells nobody more about a secret.
+        let all = json!([
+            module.path,
+            texts.map_err(unreadable())?,
+            values,
+            integers,
+            spec.process.chart
+        ]);
+        let fingerprint = hex::encode(&Sha256::digest(all.to_string())[..16]);
+        let restart =
+            module.env.iter().find(|(name, _)| name == RESTART).map_or(NEVER, |(_, text)| text);
+        let (step, release) = (spec.chart_step.unwrap_or_default(), HelmRelease::of(spec));
+        let chart = &module.path;
+        Ok(Installation {
+            job,
+            spec,
+            step,
+            release,
+            chart,
+            files,
+            values,
+            integers,
+            restart,
+            fingerprint,
+        })
+    }
+
     pub(super) async fn install(
         &self,
         job: &JobId,
         secrets: &[SecretVariable],
     ) -> Result<JobState, DriverError> {
         let (spec, cluster) = (self.spec(job)?, &self.kubernetes);
-        let module = spec
-            .modules
-            .first()
-            .ok_or_else(|| DriverError::permanent(Cause::Spec, format!("{job} has no chart")))?;
-        secrets.iter().for_each(|secret| cluster.hidden.add(&secret.value));
-        let (release, notes) = (HelmRelease::of(&spec), self.notes(job));
-        let (written, typed) =
-            read_values(&self.dir(job).join(VALUES)).map_err(disk("read the chart's values"))?;
-        let (values, integers) = values_of(&typed, &module.env, secrets)?;
-        self.check_idle(job)?;
-        let (is_first, has_failed) = self.close_open(&release).await?;
-        let failed = if has_failed { self.manifest(&release).await? } else { String::new() };
-        let chart =
-            prerequisites::apply(cluster, &release.name, &module.path, &self.dir(job)).await?;
-        let chart = chart.display().to_string();
-        let files = written.iter().map(String::as_str).chain(["-"]);
-        let mut source = vec![chart.as_str()];
-        source.extend(files.flat_map(|file| ["--values", file]));
-        source.extend(integers.iter().flat_map(|one| ["--set", one]));
-        check_printed(cluster, &release, (&source, &values), secrets).await?;
-        self.prepare_namespace(job, &spec, &release).await?;
-        let restart =
-            module.env.iter().find(|(name, _)| name == RESTART).map_or(NEVER, |(_, text)| text);
-        let restarts = !is_first && notes.restart.as_deref().unwrap_or(NEVER) != restart;
-        let mut before = pods::workloads(cluster, &release).await?;
+        let wanted = self.installation((job, &spec), secrets)?;
+        let (release, mut notes) = (&wanted.release, self.notes(job));
+        let patience =
+            if wanted.step.is_return { Default::default() } else { hooks::patience_of(&spec) };
+        self.await_earlier_helm(job, release, patience).await;
+        let history = release.history(cluster).await?;
+        if history.last().is_some_and(|last| wanted.is_in(last)) {
+            self.give_up_adoption(&wanted, &notes, &history).await?;
+        }
+        // Kubernetes restarts a crashed container itself.
+        if notes.crashes.as_mut().is_some_and(|crashes| std::mem::take(&mut crashes.awaits_start)) {
+            return self.mark_running(job, &notes).await;
+        }
+        self.begin_adoption(&wanted, &mut notes, &history).await?;
+        let rest = prerequisites::without(wanted.chart, &self.dir(job))?.display().to_string();
+        crds::apply(cluster, &wanted, &self.dir(job)).await?;
+        check_printed(cluster, release, (&wanted.source(&rest), &wanted.values), secrets).await?;
+        self.prepare_namespace(job, &spec, release).await?;
+        let all = cluster.list(pods::KINDS).await?;
+        let installed = self.replace(&wanted, &rest, (&notes, &history), &all).await?;
+        let workloads = manifest::of_kinds(&installed, &WORKLOAD_KINDS);
+        let expected = |workload| ExpectedWorkload::of(workload, release, &spec.process.chart);
+        let mut notes = Notes {
+            restart: Some(wanted.restart.to_owned()),
+            chart: Some(PathBuf::from(wanted.chart)),
+            has_namespace_fields: has_namespace_fields(&spec),
+            expected: workloads.iter().filter_map(expected).collect(),
+            custom_resources: conditions::custom_resources(
+                &installed,
+                release,
+                &spec.process.chart,
+            ),
+            crashes: None,
+            adopted: notes.adopted,
+        };
+        // A hook may have made the pods of the version before crash. Without an answer, the first look begins the count.
+        let earlier = BTreeSet::from_iter(all.iter().map(|object| text(object, "/metadata/uid")));
+        let is_earlier = |pod: &&Value| earlier.contains(text(pod, "/metadata/uid"));
+        let namespaces = notes.namespaces(release);
+        let is_near = |pod: &&Value| namespaces.contains(identity(pod).1);
+        let pods = cluster.list("pods").await.ok();
+        notes.crashes =
+            pods.map(|pods| Crashes::after(pods.iter().filter(is_earlier).filter(is_near)));
+        self.mark_running(job, &notes).await
+    }
+
+    /// Runs Helm, with all that stops, restarts and claims need around it. Returns the new manifest.
+    async fn replace(
+        &self,
+        wanted: &Installation<'_>,
+        chart: &str,
+        (notes, history): (&Notes, &[HelmRevision]),
+        all: &[Value],
+    ) -> Result<String, DriverError> {
+        let (cluster, release) = (&self.kubernetes, &wanted.release);
+        let is_first = is_first(history);
+        release.close(cluster, history).await?;
+        let has_failed =
+            history.last().is_some_and(|last| last.is_open() || last.status == "failed");
+        let failed = if has_failed { self.manifest(release).await? } else { String::new() };
+        let restarts = !is_first && notes.restart.as_deref().unwrap_or(NEVER) != wanted.restart;
+        let mut before = Vec::from_iter(all.iter().filter(|object| release.has(object)).cloned());
         // Hooks may need the database. But another version may have been stopped so that it never runs again.
         if before.iter().any(pods::is_stopped)
-            && notes.chart.as_ref().is_none_or(|last| *last == module.path)
+            && notes.chart.as_ref().is_none_or(|last| last == wanted.chart)
         {
             pods::resume(cluster, &before, "").await?;
-            before = pods::workloads(cluster, &release).await?;
+            before = pods::workloads(cluster, release).await?;
         }
-        claims::protect(cluster, &release).await?;
+        claims::protect(cluster, release).await?;
         if restarts {
             pods::delete_single(cluster, &before).await?;
         }
-        let arguments = [arguments(&release, is_first), source].concat();
-        let said = self.helm((job, &spec), &arguments, &values.to_string()).await;
+        let done = self.operate(wanted, chart, history).await;
         // After a failed upgrade the objects of the version before have to stay.
-        let tidied = self.tidy(&release, if said.is_ok() || is_first { &failed } else { "" }).await;
-        let (said, installed) = (said?, tidied?);
-        let revision = said
-            .lines()
-            .find_map(|line| line.strip_prefix("REVISION: "))
-            .unwrap_or_default()
-            .trim();
-        fs::write(self.dir(job).join(REVISION), revision)
+        let tidied = self.tidy(release, if done.is_ok() || is_first { &failed } else { "" }).await;
+        let revision = match done {
+            Ok(revision) => revision,
+            Err(error) => return Err(self.after_failure(wanted, notes, history, error).await),
+        };
+        let installed = tidied?;
+        fs::write(self.dir(wanted.job).join(REVISION), revision.to_string())
             .map_err(disk("write the release's revision"))?;
         if before.iter().any(pods::is_stopped) {
-            pods::resume(cluster, &pods::workloads(cluster, &release).await?, &installed).await?;
+            pods::resume(cluster, &pods::workloads(cluster, release).await?, &installed).await?;
+        }
+        if !is_first
+            && notes.adopted.is_none()
+            && let Err(error) = additions::remove(cluster, wanted).await
+        {
+            tracing::warn!(release = release.name, %error, "could not remove what others have added");
         }
         if restarts {
-            pods::restart(cluster, &release, &before, &format!("revision-{revision}")).await?;
+            pods::restart(cluster, release, &before, &format!("revision-{revision}")).await?;
         }
-        let workloads = manifest::of_kinds(&installed, &WORKLOAD_KINDS);
-        let notes = Notes {
-            restart: Some(restart.to_owned()),
-            chart: Some(module.path.clone()),
-            has_namespace_fields: has_namespace_fields(&spec),
-            expected: workloads
-                .iter()
-                .filter_map(|workload| {
-                    ExpectedWorkload::of(workload, &release, &spec.process.chart)
-                })
-                .collect(),
+        Ok(installed)
+    }
+
+    /// Installs, upgrades or rolls back. Returns the number of the new revision.
+    async fn operate(
+        &self,
+        wanted: &Installation<'_>,
+        chart: &str,
+        history: &[HelmRevision],
+    ) -> Result<u64, DriverError> {
+        let recorded = self.recorded_revision(wanted.job);
+        if let Some(last) =
+            history.last().filter(|last| wanted.is_in(last) && Some(last.number) != recorded)
+        {
+            // Helm has done it for an agent that did not see the end.
+            return Ok(last.number);
+        }
+        if wanted.step.is_return && !is_first(history) {
+            return self.go_back(wanted, chart, history).await;
+        }
+        self.make_way_for_hooks(wanted.spec, history).await?;
+        if let Some((_, earlier)) = history.split_last().filter(|_| is_first(history)) {
+            // `helm install` has no limit for the history.
+            wanted.release.forget(&self.kubernetes, earlier).await?;
+        }
+        self.upgrade(wanted, chart, history, &[]).await
+    }
+
+    /// Installs or upgrades the release. Returns the number of the new revision.
+    pub(super) async fn upgrade(
+        &self,
+        wanted: &Installation<'_>,
+        chart: &str,
+        history: &[HelmRevision],
+        flags: &[&str],
+    ) -> Result<u64, DriverError> {
+        let HelmRelease { name, namespace } = &wanted.release;
+        let number = history.last().map_or(1, |last| last.number + 1);
+        let labels = release::labels(&wanted.fingerprint, number);
+        let mut all = if is_first(history) {
+            // An upgrade would leave out the hooks of an installation that has failed.
+            vec!["install", "--replace", name, "--create-namespace", "--skip-crds"]
+        } else {
+            // Without values Helm would take those of the release.
+            vec!["upgrade", name, HISTORY, "--reset-values"]
         };
-        self.mark_running(job, &notes).await
+        // Notes may tell passwords.
+        all.extend(["--namespace", namespace, "--labels", &labels, "--hide-notes"]);
+        let all = [&all[..], &APPLY, flags, &wanted.source(chart)].concat();
+        let said = self.helm((wanted.job, wanted.spec), &all, &wanted.values.to_string()).await?;
+        let told =
+            said.lines().find_map(|line| line.strip_prefix("REVISION: ")?.trim().parse().ok());
+        Ok(told.unwrap_or(number))
+    }
+
+    /// The last revision that this job has installed.
+    pub(super) fn recorded_revision(&self, job: &JobId) -> Option<u64> {
+        Some(fs::read_to_string(self.dir(job).join(REVISION)).ok()?.parse().unwrap_or(0))
+    }
+
+    pub(super) fn forget_revision(&self, job: &JobId) -> Result<(), DriverError> {
+        let removed = files::removed(fs::remove_file(self.dir(job).join(REVISION)));
+        removed.map_err(disk("remove the release's revision"))
     }
 
     async fn mark_running(&self, job: &JobId, notes: &Notes) -> Result<JobState, DriverError> {
@@ -118,7 +294,11 @@ impl HelmDriver {
 
     /// Protects the claims that Helm has just written, and deletes the objects that only a `failed` revision had: Helm
     /// forgets those. Returns the present manifest.
-    async fn tidy(&self, release: &HelmRelease, failed: &str) -> Result<String, DriverError> {
+    pub(super) async fn tidy(
+        &self,
+        release: &HelmRelease,
+        failed: &str,
+    ) -> Result<String, DriverError> {
         claims::protect(&self.kubernetes, release).await?;
         let installed = self.manifest(release).await?;
         let orphans = manifest::only_in(failed, &installed, &claims::KEPT_KINDS);
@@ -133,23 +313,6 @@ impl HelmDriver {
             }
         }
         Ok(installed)
-    }
-
-    /// Closes an operation that Helm has left open. Returns whether the release has never been installed completely, and
-    /// whether its last revision has failed.
-    async fn close_open(&self, release: &HelmRelease) -> Result<(bool, bool), DriverError> {
-        let history = release.history(&self.kubernetes).await?;
-        let Some((last, earlier)) = history.split_last() else { return Ok((true, false)) };
-        if last.is_open() {
-            release.amend(&self.kubernetes, last, |_| None).await?;
-        }
-        let is_first =
-            last.status == "uninstalled" || !history.iter().any(HelmRevision::was_deployed);
-        if is_first {
-            // `helm install` has no limit for the history.
-            release.forget(&self.kubernetes, earlier).await?;
-        }
-        Ok((is_first, last.is_open() || last.status == "failed"))
     }
 
     async fn prepare_namespace(
@@ -173,19 +336,10 @@ impl HelmDriver {
     }
 }
 
-/// The arguments of Helm, without the chart and its values.
-fn arguments(release: &HelmRelease, is_first: bool) -> Vec<&str> {
-    let mut all = if is_first {
-        // An upgrade would leave out the hooks of an installation that has failed.
-        vec!["install", "--replace", &release.name, "--create-namespace"]
-    } else {
-        // Without values Helm would take those of the release.
-        vec!["upgrade", &release.name, "--history-max", "10", "--reset-values"]
-    };
-    all.extend(["--namespace", &release.namespace, "--labels", OWN_LABEL]);
-    // Notes may tell passwords. An update ends changes by others.
-    all.extend(["--hide-notes", "--server-side=true", "--force-conflicts"]);
-    all
+/// Whether the release has never been installed completely.
+fn is_first(history: &[HelmRevision]) -> bool {
+    history.last().is_some_and(|last| last.status == "uninstalled")
+        || !history.iter().any(HelmRevision::was_deployed)
 }
 
 fn has_namespace_fields(spec: &JobSpec) -> bool {

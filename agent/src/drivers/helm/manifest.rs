@@ -21,11 +21,7 @@ fn objects(document: &str, kinds: &[&str]) -> Vec<Value> {
     if !kinds.iter().any(|kind| document.contains(kind)) {
         return Vec::new();
     }
-    let options = serde_saphyr::options! {
-        duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
-        budget: serde_saphyr::budget! { max_depth: DEPTH_MAX },
-    };
-    let Ok(mut object) = serde_saphyr::from_str_with_options::<Value>(document, options) else {
+    let Some(mut object) = parsed(document) else {
         // Helm's parser accepts a little more.
         let kind = document.lines().find_map(|line| line.strip_prefix("kind:"));
         return kind
@@ -59,12 +55,59 @@ pub(super) fn of_kinds(manifest: &str, kinds: &[&str]) -> Vec<Value> {
         .collect()
 }
 
+/// All objects. Of a CRD only the kind is read.
+pub(super) fn all(manifest: &str) -> impl Iterator<Item = Value> {
+    documents(manifest).flat_map(|text| objects(text, &["kind"]))
+}
+
+/// A manifest of the CRDs alone.
+pub(super) fn definitions(manifest: &str) -> String {
+    let is_one = |text: &&str| matches!(&objects(text, &[DEFINITION])[..], [object] if is_among(object, &[DEFINITION]));
+    documents(manifest)
+        .filter(is_one)
+        .fold(String::new(), |all, text| format!("{all}---\n{text}\n"))
+}
+
+/// Reads YAML that Helm would accept, and that is not very deep.
+pub(super) fn parsed(text: &str) -> Option<Value> {
+    let options = serde_saphyr::options! {
+        duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
+        budget: serde_saphyr::budget! { max_depth: DEPTH_MAX },
+    };
+    serde_saphyr::from_str_with_options(text, options).ok()
+}
+
+/// The manifest without those of its claims and CRDs that `later` has changed; `None` if there are none. A claim cannot
+/// shrink, and an earlier CRD may lack the version in which the cluster has stored resources.
+pub(super) fn without_outdated(manifest: &str, later: &str) -> Option<String> {
+    let is_lasting = |text: &&str| {
+        let kinds = ["PersistentVolumeClaim", DEFINITION];
+        matches!(&objects(text, &kinds)[..], [object] if is_among(object, &kinds))
+    };
+    // A CRD is too deep for the parser.
+    let name_of = |text: &str| {
+        let metadata = text.lines().skip_while(|line| !line.starts_with("metadata:")).skip(1);
+        let block = metadata.take_while(|line| line.is_empty() || line.starts_with([' ', '#']));
+        let block = parsed(&Vec::from_iter(block).join("\n")).filter(Value::is_object);
+        block
+            .or_else(|| Some(parsed(text)?["metadata"].take()))
+            .map(|metadata| metadata["name"].clone())
+    };
+    let changed =
+        documents(later).filter(is_lasting).filter(|text| !manifest.contains(text.trim()));
+    let changed = Vec::from_iter(changed.filter_map(name_of));
+    let (outdated, kept): (Vec<_>, Vec<_>) = documents(manifest).partition(|text| {
+        is_lasting(text) && name_of(text).is_some_and(|name| changed.contains(&name))
+    });
+    (!outdated.is_empty())
+        .then(|| kept.iter().fold(String::new(), |all, text| format!("{all}---\n{text}\n")))
+}
+
 /// A manifest of the objects that only the `earlier` one has, except those to keep.
 pub(super) fn only_in(earlier: &str, later: &str, kept_kinds: &[&str]) -> String {
     if earlier.is_empty() || earlier == later {
         return String::new();
     }
-    let all = |manifest| documents(manifest).flat_map(|text| objects(text, &["kind"]));
     let later: Vec<_> = all(later).collect();
     // One of them may leave the namespace out, and an object that could not be read has no name.
     let may_be = |old: &Value, new: &Value| {
@@ -99,6 +142,28 @@ pub(super) fn without(manifest: &str, kinds: &[&str]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn changed_claims_and_crds_are_left_out_of_a_rollback() {
+        let of = |kind: &str, name: &str, size: u32| {
+            format!(
+                "---\napiVersion: v1\nkind: {kind}\nmetadata:\n  name: {name}\nspec: {{size: {size}}}\n"
+            )
+        };
+        let claim = "PersistentVolumeClaim";
+        let all = |size| {
+            [
+                of(claim, "a", size),
+                of(claim, "b", 1),
+                of(DEFINITION, "c", size),
+                of("Service", "d", size),
+            ]
+            .concat()
+        };
+        let rest = without_outdated(&all(1), &all(2)).unwrap();
+        assert_eq!(rest.trim(), [of(claim, "b", 1), of("Service", "d", 1)].concat().trim());
+        assert_eq!(without_outdated(&all(1), &all(1)), None);
+    }
 
     #[test]
     fn kinds_are_found_in_each_notation() {

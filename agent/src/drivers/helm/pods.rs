@@ -14,13 +14,15 @@ pub(super) const RESTARTED: &str = "muster/restarted";
 /// A label that no node has.
 const NO_NODE: &str = "muster/stopped";
 
+/// The kinds of all workloads.
+pub(super) const KINDS: &str = "deployments,statefulsets,daemonsets,replicasets,cronjobs,jobs,pods";
+
 /// The workloads of a release.
 pub(super) async fn workloads(
     cluster: &Kubernetes,
     release: &HelmRelease,
 ) -> Result<Vec<Value>, DriverError> {
-    let mut all =
-        cluster.list("deployments,statefulsets,daemonsets,replicasets,cronjobs,jobs,pods").await?;
+    let mut all = cluster.list(KINDS).await?;
     all.retain(|object| release.has(object));
     Ok(all)
 }

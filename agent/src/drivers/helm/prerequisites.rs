@@ -8,22 +8,15 @@ use std::path::{Path, PathBuf};
 use artifact::{chart::UNPACKED_MAX, container::CHART_PREREQUISITES, tar_file};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 
-use super::{Kubernetes, disk};
+use super::disk;
 use crate::driver::DriverError;
 
-/// Applies those of a chart's archive; ordinary charts have none. Returns the archive for Helm, which is one without them in
-/// `folder`: Helm stores all files of a chart in a Secret of 1 MiB.
-pub(super) async fn apply(
-    kubernetes: &Kubernetes,
-    release: &str,
-    chart: &Path,
-    folder: &Path,
-) -> Result<PathBuf, DriverError> {
-    let documents = documents(chart).map_err(disk("read the chart"))?;
-    if documents.is_empty() {
+/// The archive for Helm, which is one without them in `folder`: Helm stores all files of a chart in a Secret of 1 MiB.
+/// Ordinary charts have none.
+pub(super) fn without(chart: &Path, folder: &Path) -> Result<PathBuf, DriverError> {
+    if documents(chart).map_err(disk("read the chart"))?.is_empty() {
         return Ok(chart.to_owned());
     }
-    kubernetes.patient().apply(&documents, &format!("muster-{release}"), true).await?;
     let path = folder.join("chart.tgz");
     write_rest(chart, &path).map_err(disk("write the chart"))?;
     Ok(path)
@@ -33,7 +26,7 @@ fn is_prerequisite(entry: &tar_file::TarEntry<'_, '_>) -> io::Result<bool> {
     Ok(entry.path()?.iter().nth(1).is_some_and(|folder| folder == CHART_PREREQUISITES))
 }
 
-fn documents(chart: &Path) -> io::Result<String> {
+pub(super) fn documents(chart: &Path) -> io::Result<String> {
     let mut documents = String::new();
     tar_file::each(GzDecoder::new(File::open(chart)?), UNPACKED_MAX, |entry| {
         if is_prerequisite(entry)? {

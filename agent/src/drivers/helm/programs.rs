@@ -119,15 +119,39 @@ impl Kubernetes {
     /// The JSON that `kubectl` prints.
     pub(crate) async fn json(&self, arguments: &[&str]) -> Result<Value, DriverError> {
         serde_json::from_slice(&self.read("kubectl", arguments, "").await?)
-            .map_err(|_| DriverError::transient(Cause::Guard, "kubectl did not print valid JSON"))
+            .map_err(|_| invalid_json())
     }
 
     /// The objects of some kinds in all namespaces.
     pub(crate) async fn list(&self, kinds: &str) -> Result<Vec<Value>, DriverError> {
-        match self.json(&["get", kinds, "-A", "-o", "json"]).await?["items"].take() {
-            Value::Array(items) => Ok(items),
-            _ => Ok(Vec::new()),
+        self.items(&["get", kinds, "-A", "-o", "json"], "").await
+    }
+
+    /// The objects of some kinds in one namespace.
+    pub(super) async fn list_in(
+        &self,
+        kinds: &str,
+        namespace: &str,
+    ) -> Result<Vec<Value>, DriverError> {
+        self.items(&["get", kinds, "-n", namespace, "-o", "json"], "").await
+    }
+
+    /// The objects that `kubectl` prints: none, one, several or a list.
+    pub(super) async fn items(
+        &self,
+        arguments: &[&str],
+        input: &str,
+    ) -> Result<Vec<Value>, DriverError> {
+        let printed = self.read("kubectl", arguments, input).await?;
+        let mut all = Vec::new();
+        for object in serde_json::Deserializer::from_slice(&printed).into_iter::<Value>() {
+            let mut object = object.map_err(|_| invalid_json())?;
+            match object.get_mut("items").map(Value::take) {
+                Some(Value::Array(items)) => all.extend(items),
+                _ => all.extend(object["kind"].is_string().then_some(object)),
+            }
         }
+        Ok(all)
     }
 
     /// Runs a verb of `kubectl` on an object.
@@ -206,7 +230,8 @@ impl Kubernetes {
             return Ok(output.stdout);
         }
         let text = self.hidden.remove(String::from_utf8_lossy(&output.stderr).trim());
-        Err(DriverError::transient(Cause::Guard, format!("{program}: {}", distinct(&text))))
+        let cause = cause_of(&text, Cause::Guard);
+        Err(DriverError::transient(cause, format!("{program}: {}", distinct(&text))))
     }
 
     /// Creates or changes objects. Fields that the same manager set earlier, and does not name now, are removed.
@@ -223,6 +248,23 @@ impl Kubernetes {
         let arguments = ["apply", "--server-side", &force, "--field-manager", manager, "-f", "-"];
         self.read("kubectl", &arguments, &objects.to_string()).await.map(drop)
     }
+}
+
+fn invalid_json() -> DriverError {
+    DriverError::transient(Cause::Guard, "kubectl did not print valid JSON")
+}
+
+/// The cause of a program's error. A webhook that does not answer may belong to the chart.
+pub(super) fn cause_of(error: &str, otherwise: Cause) -> Cause {
+    const TIMEOUTS: [&str; 5] = [
+        "i/o timeout",
+        "TLS handshake timeout",
+        "Client.Timeout",
+        "etcdserver: request timed out",
+        "unable to return a response in the time allotted",
+    ];
+    let is_slow = TIMEOUTS.iter().any(|text| error.contains(text)) && !error.contains("webhook");
+    if is_slow { Cause::NoAnswer } else { otherwise }
 }
 
 /// The text without repeated lines. `kubectl` prints the same error for each kind of object that it was asked for.
@@ -263,7 +305,7 @@ pub(super) async fn finish(
         Ok(output) => output.map_err(|error| failed(program, error)),
         Err(_) => {
             let message = format!("{program} did not finish within {} s", limit.as_secs());
-            Err(DriverError::transient(Cause::Program, message))
+            Err(DriverError::transient(Cause::NoAnswer, message))
         }
     }
 }

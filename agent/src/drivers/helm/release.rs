@@ -16,7 +16,21 @@ use crate::driver::{Cause, DriverError, JobSpec};
 /// The value of the label `managed-by` of revisions that muster installed, and of those that it has given back.
 pub(super) const OWN: &str = "muster";
 pub(super) const GIVEN_BACK: &str = "user";
-pub(super) const OWN_LABEL: &str = "managed-by=muster";
+/// The label of a revision with the fingerprint of its chart and values, and its own number. Helm copies labels to later
+/// revisions, also to those that a person makes.
+const INPUT: &str = "muster-input";
+
+/// The labels of a revision that muster installs.
+pub(super) fn labels(fingerprint: &str, number: u64) -> String {
+    format!("managed-by={OWN},{INPUT}={fingerprint}.{number}")
+}
+
+/// The revisions whose objects may be on the cluster: the deployed one and all later ones, or else the last one.
+pub(super) fn live(history: &[HelmRevision]) -> &[HelmRevision] {
+    let deployed = history.iter().rposition(HelmRevision::was_deployed);
+    let is_gone = history.last().is_some_and(|last| last.status == "uninstalled");
+    &history[deployed.filter(|_| !is_gone).unwrap_or(history.len().saturating_sub(1))..]
+}
 
 /// The identity of a release.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +45,8 @@ pub(super) struct HelmRevision {
     secret: String,
     pub(super) status: String,
     pub(super) managed_by: String,
+    /// The fingerprint of its chart and values, if muster has installed it.
+    pub(super) fingerprint: Option<String>,
 }
 
 impl HelmRevision {
@@ -72,20 +88,18 @@ impl HelmRelease {
         cluster: &Kubernetes,
     ) -> Result<Vec<HelmRevision>, DriverError> {
         let fields = "jsonpath={range .items[*]}{.metadata.labels.version} {.metadata.name} {.metadata.labels.status} \
-                      {.metadata.labels.managed-by};{end}";
+                      {.metadata.labels.managed-by} {.metadata.labels.muster-input};{end}";
         let arguments =
             ["get", "secrets", "-n", &self.namespace, "-l", &self.selector(), "-o", fields];
         let found = cluster.read("kubectl", &arguments, "").await?;
         let revision = |text: &str| {
             let mut words = text.trim_start().split(' ').map(str::to_owned);
-            let (number, secret, status) =
+            let (number, secret, status): (u64, _, _) =
                 (words.next()?.parse().ok()?, words.next()?, words.next()?);
-            Some(HelmRevision {
-                number,
-                secret,
-                status,
-                managed_by: words.next().unwrap_or_default(),
-            })
+            let managed_by = words.next().unwrap_or_default();
+            let input = words.next().unwrap_or_default();
+            let fingerprint = input.strip_suffix(&format!(".{number}")).map(str::to_owned);
+            Some(HelmRevision { number, secret, status, managed_by, fingerprint })
         };
         let mut all: Vec<_> =
             String::from_utf8_lossy(&found).split(';').filter_map(revision).collect();
@@ -105,8 +119,47 @@ impl HelmRelease {
             &self.selector(),
             "--overwrite",
             &label,
+            &format!("{INPUT}-"),
         ];
         cluster.read("kubectl", &arguments, "").await.map(drop)
+    }
+
+    /// Gives labels to the revision that a rollback has made.
+    pub(super) async fn label(
+        &self,
+        cluster: &Kubernetes,
+        revision: &HelmRevision,
+        labels: &str,
+    ) -> Result<(), DriverError> {
+        let mut arguments =
+            vec!["label", "secret", &revision.secret, "-n", &self.namespace, "--overwrite"];
+        arguments.extend(labels.split(','));
+        cluster.read("kubectl", &arguments, "").await.map(drop)
+    }
+
+    /// Helm's record of a revision; null if that cannot be read.
+    pub(super) async fn record(
+        &self,
+        cluster: &Kubernetes,
+        revision: &HelmRevision,
+    ) -> Result<Value, DriverError> {
+        let place = ["-n", &self.namespace, "--ignore-not-found", "-o", "json"];
+        let found =
+            cluster.items(&[&["get", "secret", &revision.secret], &place[..]].concat(), "").await?;
+        let text = found.first().and_then(|secret| secret["data"]["release"].as_str());
+        Ok(text.and_then(decoded).unwrap_or_default())
+    }
+
+    /// Marks the last revision as failed if Helm has left it open.
+    pub(super) async fn close(
+        &self,
+        cluster: &Kubernetes,
+        history: &[HelmRevision],
+    ) -> Result<(), DriverError> {
+        match history.last().filter(|last| last.is_open()) {
+            Some(last) => self.amend(cluster, last, |_| None).await,
+            None => Ok(()),
+        }
     }
 
     /// Deletes the records of revisions.

@@ -1,25 +1,31 @@
 //! Looks how the releases of jobs are on the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::Duration;
 
-use model::ChartSpec;
+use guard::files;
+use guard::state::Checks;
+use model::{ChartSpec, RestartPolicy};
+use serde_json::Value;
 use tokio::time::Instant;
 
-use super::changes::PodWatch;
-use super::drift;
+use super::crashes::Crashes;
+use super::listings::Listings;
 use super::release::HelmRelease;
-use super::workloads::{Workloads, identity};
-use super::{HelmDriver, REVISION};
-use crate::driver::{DriverError, ExitReason, GuardPhase, JobExit, JobId, JobState};
+use super::workloads::{Workloads, condition, identity, text};
+use super::{HelmDriver, Notes, REVISION, conditions, drift, one_line};
+use crate::driver::{
+    Cause, DriverError, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState, LogStream,
+};
 
-/// How long an answer of the cluster about its workloads counts.
-const FRESH: Duration = Duration::from_millis(1_000);
-/// The same while no pod changes.
-const QUIET: Duration = Duration::from_secs(30);
-/// Workloads follow a change of their pods within this time.
-const SETTLED: Duration = Duration::from_secs(5);
+/// How long the last answer stands while the cluster gives no new one in time.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Custom resources are read this often while they are not ready, and for [`YOUNG_MS`] after a start.
+const CONDITIONS: Duration = Duration::from_secs(3);
+const YOUNG_MS: u64 = 120_000;
+/// The lines of a pod that is not ready go into the job's log this long after a start.
+const UNREADY_MS: u64 = 15_000;
 /// Objects without pods, such as a ConfigMap, are compared with the chart this often.
 const COMPARE: Duration = Duration::from_secs(300);
 /// The same while they differ, or after a comparison has failed.
@@ -28,12 +34,24 @@ const COMPARE_AGAIN: Duration = Duration::from_secs(30);
 /// Answers of the cluster.
 #[derive(Default)]
 pub(super) struct ClusterCache {
-    /// Its last answer, and when it was asked.
-    workloads: Option<(Instant, Workloads)>,
-    /// Changes of its pods.
-    changes: Option<PodWatch>,
-    /// The problem of each job, with the time of the answer that it comes from.
-    problems: BTreeMap<JobId, (Instant, Option<String>)>,
+    listings: Listings,
+    findings: BTreeMap<JobId, Finding>,
+}
+
+/// The state of a release, by the last answers.
+#[derive(Clone)]
+struct Finding {
+    /// The time of the newest listing that it comes from.
+    listed_at: Option<Instant>,
+    at: Instant,
+    /// `None` if the release is gone.
+    revision: Option<u64>,
+    generations: i64,
+    problem: Option<String>,
+    ready_since: Option<Instant>,
+    /// Whether conditions of custom resources may change soon.
+    is_restless: bool,
+    has_logged: bool,
 }
 
 /// The last comparison of a release with its chart.
@@ -46,37 +64,41 @@ pub(super) struct DriftCheck {
 }
 
 impl HelmDriver {
-    /// The job's state, with the first workload that is not ready, and with changes by others.
+    /// The job's state, with the first object that is not ready, and with changes by others.
     pub(super) async fn look(&self, job: &JobId) -> Result<JobState, DriverError> {
-        let (spec, mut state) = (self.spec(job)?, self.state(job));
-        if state.phase != GuardPhase::Running {
-            return Ok(state);
+        let mut known = self.known.lock().await;
+        let (spec, before) = (self.spec(job)?, self.state(job));
+        if before.phase != GuardPhase::Running {
+            return Ok(before);
         }
-        let release = HelmRelease::of(&spec);
+        let (release, mut state) = (HelmRelease::of(&spec), before.clone());
+        let finding = match self.find((job, &spec), &before, &mut known).await {
+            Ok(finding) => finding,
+            Err(error) => {
+                // The chart itself may run well.
+                let is_slow = error.cause() == Cause::NoAnswer;
+                let last =
+                    known.findings.get(job).filter(|last| is_slow && last.at.elapsed() < PATIENCE);
+                state.unready = last.map_or(Some(error.to_string()), |last| last.problem.clone());
+                state.checks = if is_slow { Checks::Unanswered } else { Checks::Passing };
+                return Ok(state);
+            }
+        };
+        drop(known);
         let ended = |state: JobState, why: String| JobState {
             phase: GuardPhase::Exited,
             exit: Some(JobExit::because(ExitReason::GuardLost, why)),
             ..state
         };
-        let mut known = self.known.lock().await;
-        if let Err(error) = self.renew_workloads(&mut known).await {
-            // The chart itself may run well.
-            known.workloads = None;
-            state.unready = Some(error.to_string());
-        }
-        let ClusterCache { workloads: Some((asked_at, all)), problems, .. } = &mut *known else {
-            return Ok(state);
-        };
-        let Some(revision) = all.revision(&release) else {
+        let Some(revision) = finding.revision else {
             let why = format!("release {} is gone: another program removed it", release.name);
             return Ok(ended(state, why));
         };
-        if problems.get(job).is_none_or(|(at, _)| at != asked_at) {
-            problems.insert(job.clone(), (*asked_at, self.problem(job, &release, all).await?));
+        self.judge_adoption(job, &before, finding.problem.as_deref(), finding.ready_since)?;
+        if self.state(job) != before {
+            return Ok(self.state(job));
         }
-        state.unready = problems.get(job).and_then(|(_, problem)| problem.clone());
-        let generations = all.generations(&release);
-        drop(known);
+        state.unready = finding.problem;
         self.pull_secrets.renew(&release.namespace).await?;
         let own = fs::read_to_string(self.dir(job).join(REVISION)).ok();
         if let Some(own) = own.and_then(|own| own.parse::<u64>().ok()).filter(|own| revision > *own)
@@ -85,7 +107,8 @@ impl HelmDriver {
                 format!("modified externally with helm: revision {revision}, not {own}");
             state.drift = Some(difference);
         } else {
-            state.drift = self.difference(job, (&release, &spec.process.chart), generations).await;
+            state.drift =
+                self.difference(job, (&release, &spec.process.chart), finding.generations).await;
             if let Some(difference) = state.drift.clone().filter(|_| *spec.process.correct_drift) {
                 return Ok(ended(state, format!("modified externally: {difference}")));
             }
@@ -96,13 +119,94 @@ impl HelmDriver {
         Ok(state)
     }
 
-    /// Why a release does not run. Replaces a pod that holds up an update.
+    /// Judges a release anew if the cluster has new answers. A crash ends the job's attempt.
+    async fn find(
+        &self,
+        (job, spec): (&JobId, &JobSpec),
+        state: &JobState,
+        known: &mut ClusterCache,
+    ) -> Result<Finding, DriverError> {
+        let (release, before) = (HelmRelease::of(spec), self.notes(job));
+        let namespaces = before.namespaces(&release);
+        let listed_at = known.listings.renew(&self.kubernetes, &namespaces).await?;
+        let last = known.findings.get(job);
+        let is_fresh = |last: &&Finding| {
+            last.listed_at == listed_at && !(last.is_restless && last.at.elapsed() > CONDITIONS)
+        };
+        if let Some(last) = last.filter(is_fresh) {
+            return Ok(last.clone());
+        }
+        let (all, mut notes) = (known.listings.workloads(&namespaces), before.clone());
+        let revision = known.listings.revision(&release);
+        let custom = if revision.is_some() { &notes.custom_resources[..] } else { &[] };
+        // The cluster has answered the listing, so an error may be that of the chart's own conversion webhook.
+        let read = conditions::read(&self.kubernetes, custom).await;
+        let error =
+            read.as_ref().err().map(|error| format!("cannot read its custom resources: {error}"));
+        let custom = read.unwrap_or_default();
+        let unready = error.or_else(|| custom.iter().find_map(conditions::unready));
+        let age_ms = files::boottime_ms().saturating_sub(state.started_at_boot_ms);
+        let is_restless = unready.is_some() || !custom.is_empty() && age_ms < YOUNG_MS;
+        let problem = self.problem(job, &release, &all, &mut notes).await.or(unready);
+        let problem = problem.map(|text| one_line(&self.kubernetes.hidden.remove(&text)));
+        let pods = all.pods_below(all.of(&release).chain(&custom));
+        let crashes = notes.crashes.get_or_insert_with(|| Crashes::after(pods.iter().copied()));
+        let crash = (*spec.process.restart != RestartPolicy::Never)
+            .then(|| crashes.count(&pods, all.boots(), problem.is_none(), files::wall_ms()))
+            .flatten();
+        let mut has_logged = last.is_some_and(|last| last.has_logged);
+        if let Some(crash) = &crash {
+            let previous =
+                format!("--previous={}", crash.container["state"]["running"].is_object());
+            self.log_pod(
+                (job, spec),
+                crash.pod,
+                &["-c", text(crash.container, "/name"), &previous],
+            )
+            .await;
+        } else if let Some(pod) = pods.iter().find(|pod| is_unready(pod))
+            && age_ms > UNREADY_MS
+            && !std::mem::replace(&mut has_logged, true)
+        {
+            self.log_pod((job, spec), pod, &["--all-containers"]).await;
+        }
+        // An installation may have begun meanwhile.
+        if notes != before && self.notes(job) == before && self.state(job) == *state {
+            self.keep_notes(job, &notes)?;
+            if let Some(mut exit) = crash.map(|crash| crash.exit()) {
+                exit.message = one_line(&self.kubernetes.hidden.remove(&exit.message));
+                self.keep(
+                    job,
+                    &JobState { phase: GuardPhase::Exited, exit: Some(exit), ..state.clone() },
+                )?;
+            }
+        }
+        let at = Instant::now();
+        let ready_since =
+            problem.is_none().then(|| last.and_then(|last| last.ready_since).unwrap_or(at));
+        let generations = all.generations(&release);
+        let finding = Finding {
+            listed_at,
+            at,
+            revision,
+            generations,
+            problem,
+            ready_since,
+            is_restless,
+            has_logged,
+        };
+        known.findings.insert(job.clone(), finding.clone());
+        Ok(finding)
+    }
+
+    /// Why the workloads of a release do not run. Replaces a pod that holds up an update.
     async fn problem(
         &self,
         job: &JobId,
         release: &HelmRelease,
         all: &Workloads,
-    ) -> Result<Option<String>, DriverError> {
+        notes: &mut Notes,
+    ) -> Option<String> {
         let restarted = all.pod_to_restart(release);
         if let Some(pod) =
             all.stuck_pod(release).or(restarted.filter(|(_, is_calm)| *is_calm).map(|(pod, _)| pod))
@@ -111,59 +215,32 @@ impl HelmDriver {
         {
             tracing::warn!(%job, %error, "could not replace a pod of an earlier version");
         }
-        let (mut notes, mut problem) = (self.notes(job), all.unready(release));
-        problem = problem
+        let mut problem = (all.unready(release))
             .or(restarted.map(|(pod, _)| format!("pod {} is being restarted", identity(pod).2)));
-        let before = notes.expected.clone();
         for expected in &mut notes.expected {
             problem = problem.or(expected.check(&self.kubernetes, all).await);
         }
-        // An installation may have ended meanwhile.
-        if notes.expected != before
-            && self.notes(job).expected == before
-            && self.state(job).phase == GuardPhase::Running
+        problem
+    }
+
+    /// Appends the last lines of a pod to a job's log, where the lines of a failed attempt are taken from.
+    pub(super) async fn log_pod(&self, job: (&JobId, &JobSpec), pod: &Value, flags: &[&str]) {
+        let (_, namespace, name) = identity(pod);
+        let arguments = ["logs", name, "-n", namespace, "--tail=50", "--limit-bytes=65536"];
+        if let Ok(mut lines) =
+            self.kubernetes.read("kubectl", &[&arguments, flags].concat(), "").await
         {
-            self.keep_notes(job, &notes)?;
+            lines.extend(lines.last().is_some_and(|last| *last != b'\n').then_some(b'\n'));
+            self.log(job, LogStream::Stderr, &lines);
         }
-        Ok(problem.map(|text| super::one_line(&self.kubernetes.hidden.remove(&text))))
     }
 
     /// Forgets the answers from before a change of a job's release.
     pub(super) async fn forget_answers(&self, job: &JobId) {
-        *self.known.lock().await = ClusterCache::default();
-        self.compared.lock().await.insert(job.clone(), None);
-    }
-
-    /// The reason of the pod of a hook that an error of Helm names.
-    pub(super) async fn hook_trouble(&self, namespace: &str, error: &str) -> Option<String> {
         let mut known = self.known.lock().await;
-        self.renew_workloads(&mut known).await.ok()?;
-        let (_, all) = known.workloads.as_ref()?;
-        let words = error.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
-        words.filter(|word| !word.is_empty()).find_map(|word| all.trouble(namespace, word))
-    }
-
-    /// Asks the cluster for its workloads if the last answer is too old.
-    async fn renew_workloads(&self, known: &mut ClusterCache) -> Result<(), DriverError> {
-        if let Some((at, _)) = &known.workloads {
-            let change = known.changes.as_mut().and_then(PodWatch::last);
-            let is_quiet = change.is_some_and(|change| change + SETTLED < *at);
-            if at.elapsed() < if is_quiet { QUIET } else { FRESH } {
-                return Ok(());
-            }
-        }
-        let asked_at = Instant::now();
-        let cluster = &self.kubernetes;
-        if known.changes.as_mut().and_then(PodWatch::last).is_none() {
-            let watch = ["get", "pods", "-A", "--watch-only", "-o", "name"];
-            known.changes = PodWatch::follow(cluster.command("kubectl", &watch)).ok();
-        }
-        let objects =
-            cluster.list("deployments,statefulsets,daemonsets,replicasets,jobs,pods").await?;
-        let list = ["list", "-A", "--max", "10000", "-o", "json"];
-        let releases = cluster.read("helm", &list, "").await?;
-        known.workloads = Some((asked_at, Workloads::new(objects, &releases)));
-        Ok(())
+        known.listings.forget();
+        known.findings.remove(job);
+        self.compared.lock().await.insert(job.clone(), None);
     }
 
     /// The first difference between a release's objects and its chart. A failed comparison finds none.
@@ -201,5 +278,19 @@ impl HelmDriver {
         let looked_at = DriftCheck { at, generations, difference: difference.clone(), has_failed };
         self.compared.lock().await.insert(job.clone(), Some(looked_at));
         difference
+    }
+}
+
+fn is_unready(pod: &Value) -> bool {
+    pod["status"]["phase"] != "Succeeded"
+        && pod["metadata"]["deletionTimestamp"].is_null()
+        && condition(pod, "Ready").is_none()
+}
+
+impl Notes {
+    /// The namespaces in which a release has workloads.
+    pub(super) fn namespaces<'a>(&'a self, release: &'a HelmRelease) -> BTreeSet<&'a str> {
+        let others = self.expected.iter().map(|workload| workload.namespace.as_str());
+        others.chain([release.namespace.as_str()]).collect()
     }
 }

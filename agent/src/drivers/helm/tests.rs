@@ -5,34 +5,38 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
+mod updates;
+
 use super::*;
-use crate::driver::conformance;
+use crate::driver::{ChartStep, conformance};
 use crate::drivers::fake::FakeHost;
 use crate::drivers::with_charts::WithCharts;
 
 /// Notes each call, and answers from files.
 const SCRIPT: &str = r#"#!/bin/sh
-cd "${0%/*}"; echo "${0##*/} $*" >>calls
+cd "${0%/*}"; printf '%s\n' "${0##*/} $*" >>calls
 case "${0##*/} $*" in
 "helm version"*) cat version ;;
 "helm get"*) cat manifest ;;
 "helm template"*) cat rendered ;;
 "helm list"*) echo '[{"name": "shop", "namespace": "default", "status": "deployed", "revision": "2"}]' ;;
 *--no-hooks*) ;;
-helm*) cat >input; [ -f error ] && { cat error >&2; exit 1; }; [ -f next ] && mv next manifest; echo "REVISION: 2" ;;
+helm*) [ -f hangs ] && exec sleep 60; cat >input; [ -f error ] && { cat error >&2; exit 1; }; [ -f next ] && mv next manifest; echo "REVISION: 2" ;;
 "kubectl get secrets"*) cat history ;;
 "kubectl get secret "*) cat secret ;;
 "kubectl get events"*) cat events ;;
 "kubectl get statefulsets"*) cat claims ;;
 "kubectl get customresourcedefinitions"*) echo {} ;;
-"kubectl get deployments"*) cat workloads ;;
+"kubectl get deployments"* | "kubectl get jobs"*) [ -f slow ] && { cat slow >&2; exit 1; }; cat workloads ;;
+"kubectl get --ignore-not-found -f"*) cat resources ;;
+"kubectl logs"*) echo "no database" ;;
 "kubectl replace"*) cat >secret ;;
 "kubectl config"*) echo {} ;;
 "kubectl delete"*"-f -") cat >input ;;
 esac
 "#;
 
-const DEPLOYED: &str = "1 v1 deployed muster;";
+const DEPLOYED: &str = "1 v1 deployed muster other.1;";
 const CLAIM: &str = "---\napiVersion: v1\nkind: PersistentVolumeClaim\n---\nkind: Service\n";
 const UNINSTALL: ChartCleanup = ChartCleanup::Uninstall { skip_hooks: false, delete_claims: false };
 
@@ -40,6 +44,7 @@ struct Cluster {
     folder: tempfile::TempDir,
     driver: HelmDriver,
     job: JobId,
+    step: Option<ChartStep>,
 }
 
 fn object(kind: &str, name: &str, rest: Value) -> Value {
@@ -93,7 +98,7 @@ impl Cluster {
         let kubernetes = Kubernetes::scripted(folder.path());
         let pull_secrets = Arc::new(PullSecrets::none(kubernetes.clone()));
         let driver = HelmDriver::open(folder.path(), kubernetes, pull_secrets).await.unwrap();
-        Self { folder, driver, job: JobId::new("shop").unwrap() }
+        Self { folder, driver, job: JobId::new("shop").unwrap(), step: None }
     }
 
     fn set(&self, name: &str, text: &str) {
@@ -109,7 +114,7 @@ impl Cluster {
         let calls = fs::read_to_string(self.folder.path().join("calls")).unwrap();
         self.set("calls", "");
         let changes = calls.lines().filter(|call| {
-            !["get", "version", "list", "config", "template"]
+            !["get", "version", "list", "config", "template", "logs"]
                 .contains(&call.split(' ').nth(1).unwrap())
         });
         changes.map(str::to_owned).collect()
@@ -129,7 +134,7 @@ impl Cluster {
         let module = json!({ "name": "main", "path": self.folder.path().join("chart.tgz"), "args": [], "env": [[RESTART, restart]] });
         let spec = json!({
             "tenant": "acme", "deployment": "shop", "app": "shop", "slot": "0", "assignment": 1, "driver": DriverKind::Helm,
-            "modules": [module], "data_dir": "", "stop_grace_ms": 0,
+            "modules": [module], "data_dir": "", "stop_grace_ms": 0, "chart_step": self.step,
         });
         self.driver.prepare(&self.job, serde_json::from_value(spec).unwrap()).await?;
         self.driver.start(&self.job, secrets).await
@@ -158,7 +163,7 @@ fn assert_calls(calls: &[String], beginnings: &[&str]) {
 
 #[tokio::test]
 async fn job_that_becomes_a_chart_or_a_program_ends_in_the_other_driver() {
-    let Cluster { folder, driver: charts, job } = Cluster::running().await;
+    let Cluster { folder, driver: charts, job, .. } = Cluster::running().await;
     let (chart, program) = (charts.spec(&job).unwrap(), conformance::spec("shop", 1));
     let host = FakeHost::new();
     let guards = Arc::new(host.driver());

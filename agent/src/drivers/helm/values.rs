@@ -103,7 +103,7 @@ fn steps(path: &str) -> Vec<PathStep> {
 }
 
 /// Merges as Helm does with values files. A null stays, because it removes a default of the chart.
-fn merge(all: &mut Value, later: Value) {
+pub(super) fn merge(all: &mut Value, later: Value) {
     match (all, later) {
         (Value::Object(all), Value::Object(later)) => {
             later

@@ -1,43 +1,63 @@
 //! The workloads of a cluster, as `kubectl get` lists them, and whether those of a release are ready.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::Value;
 
 use super::pods::RESTARTED;
 use super::release::HelmRelease;
 
 pub(super) struct Workloads {
-    /// Deployments, stateful sets, daemon sets, replica sets, jobs and pods.
+    /// Deployments, stateful sets, daemon sets, replica sets, jobs, pods and nodes.
     objects: Vec<Value>,
-    releases: Vec<Value>,
 }
 
 /// Numbers of an object, 0 if they are missing.
-fn number(object: &Value, path: &str) -> i64 {
+pub(super) fn number(object: &Value, path: &str) -> i64 {
     object.pointer(path).and_then(Value::as_i64).unwrap_or(0)
 }
 
-fn text<'a>(object: &'a Value, path: &str) -> &'a str {
+pub(super) fn text<'a>(object: &'a Value, path: &str) -> &'a str {
     object.pointer(path).and_then(Value::as_str).unwrap_or_default()
 }
 
 impl Workloads {
-    /// The objects, and what `helm list` prints as JSON.
-    pub(super) fn new(objects: Vec<Value>, releases: &[u8]) -> Self {
-        Self { objects, releases: serde_json::from_slice(releases).unwrap_or_default() }
+    pub(super) fn new(objects: Vec<Value>) -> Self {
+        Self { objects }
     }
 
-    /// The revision of a release; `None` if there is none.
-    pub(super) fn revision(&self, HelmRelease { name, namespace }: &HelmRelease) -> Option<u64> {
-        let found = self.releases.iter().find(|release| {
-            release["name"] == *name
-                && release["namespace"] == *namespace
-                && release["status"] != "uninstalled"
-        })?;
-        Some(text(found, "/revision").parse().unwrap_or(0))
+    /// The pods among these objects, and those that they own directly or through others.
+    pub(super) fn pods_below<'a>(&self, roots: impl IntoIterator<Item = &'a Value>) -> Vec<&Value> {
+        let uid = |object| text(object, "/metadata/uid");
+        let mut family = BTreeSet::from_iter(
+            roots.into_iter().map(|root| text(root, "/metadata/uid").to_owned()),
+        );
+        // A custom resource owns a Deployment, that a ReplicaSet, and that the pod.
+        for _ in 0..3 {
+            for object in &self.objects {
+                let mut owners =
+                    object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
+                if owners.any(|owner| family.contains(text(owner, "/uid"))) {
+                    family.insert(uid(object).to_owned());
+                }
+            }
+        }
+        family.remove("");
+        self.objects
+            .iter()
+            .filter(|pod| pod["kind"] == "Pod" && family.contains(uid(pod)))
+            .collect()
+    }
+
+    /// The boot id of each node.
+    pub(super) fn boots(&self) -> BTreeMap<String, String> {
+        let nodes = self.objects.iter().filter(|object| object["kind"] == "Node");
+        let boot = |node| text(node, "/status/nodeInfo/bootID").to_owned();
+        nodes.map(|node| (identity(node).2.to_owned(), boot(node))).collect()
     }
 
     /// The workloads of a release.
-    fn of<'a>(&'a self, release: &'a HelmRelease) -> impl Iterator<Item = &'a Value> {
+    pub(super) fn of<'a>(&'a self, release: &'a HelmRelease) -> impl Iterator<Item = &'a Value> {
         self.objects.iter().filter(|object| release.has(object))
     }
 
@@ -127,7 +147,7 @@ pub(super) fn identity(object: &Value) -> (&str, &str, &str) {
 }
 
 /// A condition that is true.
-fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
+pub(super) fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
     object["status"]["conditions"]
         .as_array()?
         .iter()
@@ -145,11 +165,16 @@ pub(super) fn failure_of(object: &Value) -> Option<String> {
     })
 }
 
+/// The statuses of all containers of a pod.
+pub(super) fn containers_of(pod: &Value) -> impl Iterator<Item = &Value> {
+    let lists = ["initContainerStatuses", "containerStatuses"].into_iter();
+    lists.flat_map(|list| pod["status"][list].as_array().into_iter().flatten())
+}
+
 /// Why a pod does not run: it has no node, or a container waits or has failed.
-fn reason_of(pod: &Value) -> Option<String> {
+pub(super) fn reason_of(pod: &Value) -> Option<String> {
     let list = |path| pod.pointer(path).and_then(Value::as_array).into_iter().flatten();
-    let containers = list("/status/initContainerStatuses").chain(list("/status/containerStatuses"));
-    let states = containers
+    let states = containers_of(pod)
         .flat_map(|container| [&container["state"]["waiting"], &container["state"]["terminated"]]);
     let unplaced =
         list("/status/conditions").filter(|condition| condition["reason"] == "Unschedulable");
@@ -251,14 +276,7 @@ mod tests {
             name: name.to_owned(),
             namespace: namespace.to_owned(),
         };
-        let all = Workloads::new(
-            list["items"].as_array().unwrap().clone(),
-            br#"[{"name": "web", "namespace": "shop", "status": "deployed", "revision": "3"}]"#,
-        );
-        assert_eq!(
-            (all.revision(&of("shop", "web")), all.revision(&of("shop", "db"))),
-            (Some(3), None)
-        );
+        let all = Workloads::new(list["items"].as_array().unwrap().clone());
         assert_eq!(all.generations(&of("shop", "web")), 2);
         let why = "deployment web: 1 of 2 ready; ImagePullBackOff: no such image";
         assert_eq!(all.unready(&of("shop", "web")).as_deref(), Some(why));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use guard::state::ExitReason;
+use guard::state::{Checks, ExitReason};
 use model::{JobKey, PlantedBug, RESTARTS_HERE, Value, Workload};
 
 use super::Role;
@@ -143,6 +143,14 @@ impl<'a> Member<'a> {
     /// Whether it is ready or has completed, in whichever version.
     pub(super) fn is_well(&self) -> bool {
         self.found().is_some_and(|found| found.is_ready(None) || has_completed(self.job, found))
+    }
+
+    /// Whether it is a chart whose cluster did not answer the last look or start in time.
+    pub(super) fn is_unanswered(&self) -> bool {
+        match self.found().filter(|found| found.is_up()) {
+            Some(found) => found.checks == Checks::Unanswered,
+            None => self.retry().is_some_and(|retry| retry.error.reason == model::NO_ANSWER),
+        }
     }
 
     /// The driver's view of it, if that is about its order.

@@ -198,7 +198,9 @@ impl<'a> Unit<'a> {
         let seconds = self.rules.deadline() / 1_000;
         let unwell = changed.iter().chain(unchanged).filter(|member| !member.is_healthy());
         let (member, text) = match unwell.min_by_key(|member| member.is_pending()) {
-            _ if !self.can_start() => return None,
+            _ if !self.can_start() || self.members.iter().any(Member::is_unanswered) => {
+                return None;
+            }
             Some(member) => {
                 let unready = member.found_as_ordered().and_then(|found| found.unready.as_ref());
                 let why = unready.map(|text| format!(": {text}")).unwrap_or_default();

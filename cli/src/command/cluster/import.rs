@@ -19,6 +19,7 @@ use crate::{
 use api::v1;
 use serde_json::{Value, json};
 use std::{
+    env,
     io::Write,
     path::PathBuf,
     process::{Command, Stdio},
@@ -56,6 +57,9 @@ pub struct ImportFlags {
     /// Use the network of the Kubernetes node, if its pods cannot reach the control nodes
     #[arg(long)]
     host_network: bool,
+    /// HTTP proxy through which the agent reaches the control nodes; '' for none
+    #[arg(long, value_name = "URL", env = "HTTPS_PROXY", hide_env_values = true)]
+    proxy: Option<String>,
     /// Wait at most this long for the agent
     #[arg(long, value_name = "DURATION", value_parser = parse::span, default_value = "3m", num_args = 0..=1,
         default_missing_value = "3m", require_equals = true)]
@@ -143,7 +147,14 @@ pub(super) async fn install(session: &Session, import: &ImportFlags) -> Result<(
         ..Default::default()
     });
     let join = token::created(&session.client, kind, (None, 1)).await?.token;
-    import.apply(&account(&registry, &join, &api))?;
+    let proxy = import.proxy.clone().or_else(|| env::var("https_proxy").ok()).unwrap_or_default();
+    if !proxy.is_empty() {
+        say(&format!(
+            "the agent uses the proxy {}",
+            proxy.rsplit(['@']).next().unwrap_or_default()
+        ));
+    }
+    import.apply(&account(&registry, (&join, &proxy), &api))?;
     import.apply(&deployment(import, &image, (&session.client.addresses(), registry.address())))?;
     say(&format!("installed {image} in namespace {NAMESPACE}; waiting for the agent"));
     let mut poll = Poll::new(session, import.wait);
@@ -208,7 +219,7 @@ fn silent(import: &ImportFlags) -> Failure {
     let logs = ["logs", "-n", NAMESPACE, "deployment/muster-agent", "--tail=1"];
     let said = if waits.is_empty() { import.ask(&logs).unwrap_or_default() } else { waits };
     let message = format!("the agent has not joined: {said}");
-    let remedy = "pods have to reach the control nodes, or give --host-network; Kubernetes nodes have to trust the \
+    let remedy = "pods have to reach the control nodes, or give --proxy or --host-network; Kubernetes nodes have to trust the \
                   registry: docs/charts.md";
     Failure::of(exit::NOT_REACHED, "AGENT_SILENT", message, remedy)
 }
@@ -225,7 +236,11 @@ fn object(api: &str, kind: &str, name: &str, rest: Value) -> Value {
 }
 
 /// The agent's rights, and its way to both sides. It installs any chart, so it may do all.
-fn account(registry: &RegistryClient, join: &str, api: &str) -> Value {
+fn account(registry: &RegistryClient, (join, proxy): (&str, &str), api: &str) -> Value {
+    // kubectl and Helm read the same variables. The address of a proxy may have a password.
+    let direct = env::var("NO_PROXY").or_else(|_| env::var("no_proxy")).unwrap_or_default();
+    let direct = format!("{},{direct}", api.rsplit_once(':').map_or(api, |(host, _)| host));
+    let variables = json!({ "token": join, "proxy": proxy, "no-proxy": direct });
     let kubeconfig = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "here",
         "clusters": [{ "name": "here", "cluster": {
@@ -248,7 +263,7 @@ fn account(registry: &RegistryClient, join: &str, api: &str) -> Value {
         namespace,
         object("v1", "ServiceAccount", AGENT, json!({})),
         binding,
-        object("v1", "Secret", "muster-join", json!({ "stringData": { "token": join } })),
+        object("v1", "Secret", "muster-join", json!({ "stringData": variables })),
         object("v1", "Secret", PULL_SECRET, json!({
             "type": "kubernetes.io/dockerconfigjson",
             "stringData": { ".dockerconfigjson": logins.to_string() },
@@ -265,10 +280,13 @@ fn deployment(import: &ImportFlags, image: &str, (servers, registry): (&[&str], 
     for server in servers {
         arguments.extend(["--server", server]);
     }
-    let token = json!({ "secretKeyRef": { "name": "muster-join", "key": "token" } });
+    let variables = [("MUSTER_TOKEN", "token"), ("HTTPS_PROXY", "proxy"), ("NO_PROXY", "no-proxy")];
+    let variables = variables.map(|(name, key)| {
+        json!({ "name": name, "valueFrom": { "secretKeyRef": { "name": "muster-join", "key": key } } })
+    });
     let container = json!({
         "name": "agent", "image": image, "args": arguments,
-        "env": [{ "name": "MUSTER_TOKEN", "valueFrom": token }],
+        "env": variables,
         "volumeMounts": [
             { "name": "data", "mountPath": "/data" },
             { "name": "settings", "mountPath": "/etc/muster" },

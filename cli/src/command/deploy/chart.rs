@@ -60,6 +60,9 @@ pub(super) struct ChartFlags {
     /// Object that others may change or delete; repeat for more
     #[arg(long, value_name = "KIND/[NAMESPACE/]NAME", value_parser = ignored)]
     ignore_resource: Vec<v1::IgnoredResource>,
+    /// Neither install nor update the CRDs in the chart's crds folders
+    #[arg(long)]
+    skip_crds: bool,
     // Both are always done.
     #[arg(long, hide = true)]
     create_namespace: bool,
@@ -82,6 +85,7 @@ impl ChartFlags {
             namespace_annotations: self.namespace_annotation.iter().cloned().collect(),
             timeout_ms: self.hook_timeout.map_or(0, parse::ms),
             ignored_resources: self.ignore_resource.clone(),
+            skip_crds: self.skip_crds,
             ..Default::default()
         };
         for (path, (value, is_typed)) in self.single_values()? {

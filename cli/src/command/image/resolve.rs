@@ -73,7 +73,12 @@ pub(crate) async fn local(
             "name an application image, a Helm chart or Kubernetes resources on this machine";
         return Err(Failure::usage(format!("{} does not exist", path.display()), remedy).at("path"));
     }
-    match chart::read(path, name)? {
+    let packaged = chart::read(path, name)?;
+    let warnings = packaged.iter().flat_map(|_| chart::warnings(path));
+    session.warn(&Vec::from_iter(
+        warnings.map(|message| v1::Warning { message, ..Default::default() }),
+    ));
+    match packaged {
         Some(packaged) if preview => chart::describe(packaged),
         Some(packaged) => {
             let reference =

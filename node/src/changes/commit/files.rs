@@ -42,6 +42,7 @@ pub(super) struct Files {
     /// The packed bytes.
     pub(super) size: usize,
     stores: bool,
+    pub(super) warnings: Vec<v1::Warning>,
 }
 
 /// The rejection of a commit with more than [`PACKED_BYTES_MAX`].
@@ -142,7 +143,14 @@ impl Files {
             Attachment::Image { application, migration, zip } => {
                 (application, migration, PackedImage::of_zip(&work.tenant, zip))
             }
-            Attachment::Chart { application, migration, chart } => {
+            Attachment::Chart { application, migration, chart, warnings } => {
+                let (resource, code) = (format!("tenants/{}", work.tenant), "IGNORED".to_owned());
+                let warning = |message| v1::Warning {
+                    resource: resource.clone(),
+                    code: code.clone(),
+                    message,
+                };
+                self.warnings.extend(warnings.into_iter().map(warning));
                 let (reference, config, layer) = chart.into_parts();
                 (
                     application,

@@ -133,6 +133,7 @@ impl ChangeApplier {
                 }
             }
         }
+        options.warnings.extend(files.warnings.iter().cloned());
         // A commit keeps only its first warnings, and those about ignored files matter least.
         options
             .warnings

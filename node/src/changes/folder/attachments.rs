@@ -85,7 +85,12 @@ fn pack_one(files: &NamedFiles, role: PathRole) -> Result<Attachment, Problem> {
             return Ok(Attachment::Image { application, migration, zip: only() });
         }
     };
-    Ok(Attachment::Chart { application, migration, chart })
+    let folder = files.sources().first().map_or("", String::as_str);
+    let warning = |(path, bytes): (&str, &Bytes)| {
+        manifest::chart::fleet_warning(&join(folder, path), str::from_utf8(bytes).ok()?)
+    };
+    let warnings = files.files().filter_map(warning).collect();
+    Ok(Attachment::Chart { application, migration, chart, warnings })
 }
 
 fn zip(files: &NamedFiles) -> Result<Bytes, Problem> {

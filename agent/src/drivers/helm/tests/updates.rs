@@ -1,0 +1,179 @@
+//! Updates that fail: hooks, crashes, returns and adopted releases.
+
+use guard::state::Checks;
+
+use super::*;
+use crate::driver::ExitReason;
+
+const TRIAL: ChartStep = ChartStep { is_return: false, is_on_trial: true, deadline_ms: 1 };
+const RETURN: ChartStep = ChartStep { is_return: true, is_on_trial: false, deadline_ms: 60_000 };
+
+impl Cluster {
+    /// A cluster on which the job has installed revision 2, with the history up to it.
+    async fn installed(history: &str) -> (Self, String) {
+        let mut cluster = Self::new(history).await;
+        cluster.step = Some(ChartStep { deadline_ms: 60_000, ..ChartStep::default() });
+        cluster.start("0.0", &[]).await.unwrap();
+        let call = cluster.changes().remove(0);
+        let label = call.split_once("muster-input=").unwrap().1.split(' ').next().unwrap();
+        let history = format!("{history}2 v2 deployed muster {label};");
+        cluster.set("history", &history);
+        (cluster, history)
+    }
+
+    fn set_record(&self, mut record: Value) {
+        record["info"] = json!({});
+        let data = json!({ "release": release::encoded(&record).unwrap() });
+        self.set("secret", &json!({ "kind": "Secret", "metadata": {}, "data": data }).to_string());
+    }
+
+    /// Lets all revisions have the hook `migrate`, whose Job has this condition.
+    fn set_hook(&self, condition: &str) {
+        let last_run = json!({ "phase": "Running", "started_at": "2026-01-01T00:00:00Z" });
+        let hook = json!({ "name": "migrate", "manifest": "kind: Job\nmetadata: {name: migrate}", "last_run": last_run });
+        self.set_record(json!({ "hooks": [hook] }));
+        let status = json!({ "conditions": [{ "type": condition, "status": "True" }] });
+        let mut job = object("Job", "migrate", json!({ "status": status }));
+        job["metadata"]["annotations"] = json!({ "helm.sh/hook": "pre-upgrade" });
+        self.set_objects("workloads", &[job]);
+    }
+
+    /// The state after a look at a pod with this many restarts.
+    async fn with_restarts(&self, restarts: u32) -> JobState {
+        let end = json!({ "terminated": { "exitCode": 3 } });
+        let main = json!({ "name": "main", "restartCount": restarts, "state": { "running": {} }, "lastState": end });
+        let pod = json!({ "spec": { "restartPolicy": "Always" }, "status": { "containerStatuses": [main] } });
+        self.set_objects("workloads", &[object("Pod", "web", pod)]);
+        self.driver.forget_answers(&self.job).await;
+        self.driver.probe(&self.job).await.unwrap()
+    }
+}
+
+fn password(value: &str) -> [SecretVariable; 1] {
+    [SecretVariable {
+        name: "password".into(),
+        value: value.into(),
+        file: false,
+        path: String::new(),
+    }]
+}
+
+#[tokio::test]
+async fn return_runs_no_upgrade_hooks() {
+    let (mut cluster, history) = Cluster::installed(DEPLOYED).await;
+    cluster.set("history", &format!("{history}3 v3 failed muster other.3;"));
+    cluster.step = Some(RETURN);
+    cluster.start("0.0", &[]).await.unwrap();
+    let calls = cluster.changes();
+    assert_calls(&calls, &["helm rollback shop 2", "kubectl label secret v3"]);
+    assert!(!calls[0].contains("--no-hooks"), "rollback hooks run: {calls:?}");
+
+    // The revision has the earlier password.
+    cluster.start("0.0", &password("new")).await.unwrap();
+    let calls = cluster.changes();
+    assert_calls(&calls, &["helm upgrade", "kubectl label"]);
+    assert!(calls[0].contains("--no-hooks"), "{calls:?}");
+
+    cluster.set("error", "Error: pre-rollback hooks failed");
+    cluster.start("0.0", &[]).await.unwrap();
+    assert_calls(&cluster.changes(), &["helm rollback", "helm rollback", "kubectl label"]);
+}
+
+#[tokio::test]
+async fn running_hook_is_never_cut_off() {
+    let (mut cluster, history) = Cluster::installed(DEPLOYED).await;
+    cluster.set("history", &format!("{history}3 v3 failed muster other.3;"));
+    cluster.set_hook("Suspended");
+    cluster.step = Some(TRIAL);
+    let error = cluster.start("0.0", &password("new")).await.unwrap_err();
+    assert!(error.to_string().contains("hook migrate of an earlier attempt still runs"), "{error}");
+    assert_calls(&cluster.changes(), &[]);
+
+    cluster.step = Some(RETURN);
+    cluster.start("0.0", &[]).await.unwrap();
+    assert!(cluster.changes()[0].contains("--no-hooks"));
+
+    cluster.set_hook("Failed");
+    cluster.step = Some(ChartStep::default());
+    cluster.start("0.0", &password("new")).await.unwrap();
+    assert_calls(&cluster.changes(), &["kubectl delete Job migrate", "helm upgrade"]);
+}
+
+#[tokio::test]
+async fn hook_that_outlasts_the_deadline_fails_the_update() {
+    let (mut cluster, _) = Cluster::installed(DEPLOYED).await;
+    cluster.set_hook("Suspended");
+    cluster.set_objects("workloads", &[]);
+    cluster.set("hangs", "");
+    cluster.step = Some(TRIAL);
+    let error = cluster.start("0.0", &password("new")).await.unwrap_err();
+    assert!(!error.is_transient() && error.to_string().ends_with("keeps running"), "{error}");
+    assert!(cluster.changes().iter().all(|call| call.starts_with("helm upgrade")));
+}
+
+#[tokio::test]
+async fn crash_ends_an_attempt_and_the_next_runs_no_helm() {
+    let (cluster, _) = Cluster::installed(DEPLOYED).await;
+    assert_eq!(cluster.with_restarts(0).await.phase, GuardPhase::Running);
+    let exit = cluster.with_restarts(1).await.exit.unwrap();
+    assert_eq!(exit.reason, ExitReason::Crashed);
+    assert_eq!(exit.message, "container main of pod web exited with code 3");
+    let log = cluster.driver.logs(&cluster.job, LogStream::Stderr, LogPosition::default(), 1_000);
+    assert_eq!(log.await.unwrap().bytes, b"no database\n");
+    cluster.start("0.0", &[]).await.unwrap();
+    assert_calls(&cluster.changes(), &[]);
+    assert_eq!(cluster.with_restarts(1).await.phase, GuardPhase::Running);
+}
+
+#[tokio::test]
+async fn custom_resource_has_to_be_ready() {
+    let cluster = Cluster::new(DEPLOYED).await;
+    cluster.set("manifest", "apiVersion: example.com/v1\nkind: Database\nmetadata: {name: main}\n");
+    cluster.start("0.0", &[]).await.unwrap();
+    let status = json!({ "status": { "conditions": [{ "type": "Ready", "status": "False" }] } });
+    cluster.set_objects("resources", &[object("Database", "main", status)]);
+    assert_eq!(cluster.unready(&[]).await.unwrap(), "database main: Ready=False");
+}
+
+#[tokio::test]
+async fn slow_cluster_is_told_from_a_failed_release() {
+    let cluster = Cluster::running().await;
+    cluster.set("slow", "Unable to connect to the server: net/http: TLS handshake timeout");
+    assert_eq!(cluster.driver.probe(&cluster.job).await.unwrap().checks, Checks::Unanswered);
+    assert_eq!(cluster.start("1.0", &[]).await.unwrap_err().cause(), Cause::NoAnswer);
+}
+
+#[tokio::test]
+async fn quiet_release_is_not_listed_with_each_look() {
+    let cluster = Cluster::running().await;
+    for _ in 0..5 {
+        cluster.driver.probe(&cluster.job).await.unwrap();
+    }
+    let calls = fs::read_to_string(cluster.folder.path().join("calls")).unwrap();
+    let lists = Vec::from_iter(calls.lines().filter(|call| call.contains("get deployments")));
+    assert!(lists.len() < 5 && lists.iter().all(|call| call.contains("-n default")), "{calls}");
+}
+
+#[tokio::test]
+async fn release_with_further_values_is_left_alone() {
+    for status in ["deployed", "failed"] {
+        let cluster = Cluster::new(&format!("1 v1 {status} muster;")).await;
+        cluster.set_record(json!({ "config": { "password": "old", "db": { "enabled": true } } }));
+        let error = cluster.start("0.0", &password("new")).await.unwrap_err().to_string();
+        assert!(error.contains("the deployment lacks: db.enabled;"), "{error}");
+        cluster.driver.end_release(&cluster.job, UNINSTALL).await.unwrap();
+        cluster.driver.remove(&cluster.job).await.unwrap();
+        assert_calls(&cluster.changes(), &[]);
+    }
+}
+
+#[tokio::test]
+async fn crashing_first_version_returns_to_the_adopted_revision() {
+    let (cluster, _) = Cluster::installed("1 v1 deployed muster;").await;
+    for restarts in 1..=3 {
+        assert_eq!(cluster.with_restarts(restarts).await.phase, GuardPhase::Exited);
+        let error = cluster.start("0.0", &[]).await.err();
+        assert_eq!(error.is_some_and(|error| !error.is_transient()), restarts == 3);
+    }
+    assert_calls(&cluster.changes(), &["helm rollback shop 1", "kubectl label"]);
+}
