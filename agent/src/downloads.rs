@@ -174,7 +174,7 @@ impl Downloader {
                 Err(NodeError::Busy | NodeError::TooLarge) => {
                     if asks_all {
                         tracing::info!(
-                            "download delayed: the control nodes have reached artifacts.downloads_max"
+                            "download delayed: the control nodes are making a delta, or have reached artifacts.downloads_max"
                         );
                     }
                     progress.note_life();

@@ -330,6 +330,7 @@ impl Driver for HelmDriver {
                 Ok(_) | Err(_) => {}
             }
             self.forget_answers(job).await;
+            self.known.lock().await.followed.remove(job);
             self.compared.lock().await.remove(job);
             self.pauses.lock().await.remove(job);
             removed(fs::remove_dir_all(self.dir(job))).map_err(disk("remove the job's files"))

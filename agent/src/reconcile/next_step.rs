@@ -91,7 +91,11 @@ impl JobReconciler<'_> {
         };
         let is_return = !order.asks_for(workload)
             || good.is_some_and(|good| good.runs_like(workload))
-            || had.any(is_taken_back);
+            || had.any(is_taken_back)
+            // The rollback brings a changed secret to a site that has fallen back by itself.
+            || good.zip(rules.rolls_back.as_ref()).is_some_and(|(good, revisions)| {
+                good.image == workload.image && good.spec_revision < revisions.end
+            });
         (workload.driver == DriverKind::Helm).then_some(ChartStep {
             is_return,
             is_on_trial: self.job.update.trial.is_some() && !is_return,

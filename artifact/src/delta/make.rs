@@ -25,15 +25,16 @@ const PATCHED_BYTES_MIN: usize = 64 << 10;
 const SAMPLE_BYTES: u64 = 64 << 20;
 
 /// Writes the delta for a layer or for files. `bases` are those that the host has, as far as they are here, and
-/// `spool` is an empty file for temporary data. `check` is called often, and its error ends the work.
+/// `spool` is an empty file for temporary data. `check` is called often, and its error ends the work. Format 2 makes
+/// its slow patches only while `has_time`.
 ///
-/// Returns `false` if the delta would save less than a fifth. The same layers always give the same bytes.
+/// Returns `false` if the delta would save less than a fifth. With enough time, the same layers give the same bytes.
 ///
 /// # Errors
 /// If a layer is no tar archive, or a file cannot be read or written.
 pub fn make(
     (layer, bases): (&Source, &[Option<Source>]),
-    format: Format,
+    (format, has_time): (Format, &dyn Fn() -> bool),
     spool: &File,
     mut out: impl Write,
     check: &dyn Fn() -> io::Result<()>,
@@ -51,8 +52,17 @@ pub fn make(
     let is_uniform = equal.map(|(file, _)| file.size).sum::<u64>() < all.plain_bytes / 5;
     let ratio_max = is_uniform.then(|| bytes_max as f64 / all.plain_bytes as f64);
     let (written_bytes, segment) = Default::default();
-    let mut writer =
-        Writer { format, plain, spool, out, written_bytes, bytes_max, ratio_max, segment };
+    let mut writer = Writer {
+        format,
+        has_time,
+        plain,
+        spool,
+        out,
+        written_bytes,
+        bytes_max,
+        ratio_max,
+        segment,
+    };
     match writer.add_all(&all) {
         Err(error) if error.get_ref().is_some_and(|cause| cause.is::<TooLarge>()) => Ok(false),
         written => written.map(|()| true),
@@ -78,6 +88,7 @@ struct Segment {
 
 struct Writer<'a, W> {
     format: Format,
+    has_time: &'a dyn Fn() -> bool,
     plain: Plain<'a>,
     spool: &'a File,
     out: W,
@@ -189,6 +200,7 @@ impl<W: Write> Writer<'_, W> {
             // Compressed content, such as debug information, takes bsdiff long and gains nothing.
             && (PATCHED_BYTES_MIN..new.len() / 4 * 3).contains(&frame.len())
             && program_bytes >= new.len() / 3
+            && (self.has_time)()
         {
             let mut patch = Vec::new();
             let search = Bsdiff::new(&prefix, &new).parallel_scheme(ParallelScheme::Never);

@@ -27,17 +27,22 @@ fn layer(files: &Files) -> Vec<u8> {
 
 /// The delta from the second of two base layers.
 fn delta(old: &Files, new: &Files) -> Option<Vec<u8>> {
-    delta_in(Format::First, old, new)
+    delta_in((Format::First, true), old, new)
 }
 
-fn delta_in(format: Format, old: &Files, new: &Files) -> Option<Vec<u8>> {
+fn delta_in((format, has_time): (Format, bool), old: &Files, new: &Files) -> Option<Vec<u8>> {
     let folder = tempfile::tempdir().unwrap();
     let [old_path, new_path] = ["old", "new"].map(|name| folder.path().join(name));
     fs::write(&old_path, layer(old)).and_then(|()| fs::write(&new_path, layer(new))).unwrap();
     let (spool, mut delta) = (tempfile::tempfile().unwrap(), Vec::new());
     let [new_layer, old_layer] = [new_path, old_path].map(Source::Layer);
-    let is_worth =
-        make((&new_layer, &[None, Some(old_layer)]), format, &spool, &mut delta, &|| Ok(()));
+    let is_worth = make(
+        (&new_layer, &[None, Some(old_layer)]),
+        (format, &|| has_time),
+        &spool,
+        &mut delta,
+        &|| Ok(()),
+    );
     is_worth.unwrap().then_some(delta)
 }
 
@@ -138,10 +143,13 @@ fn program_whose_addresses_have_shifted_is_patched_in_the_second_format() {
     let mut shifted = edited(program.clone());
     shifted.iter_mut().skip(4).step_by(24).for_each(|byte| *byte = byte.wrapping_add(16));
     let (old, new) = (files([("app", program)]), files([("app", shifted)]));
-    let [first, mut second] = Format::ALL.map(|format| delta_in(format, &old, &new).unwrap());
+    let [first, mut second] =
+        Format::ALL.map(|format| delta_in((format, true), &old, &new).unwrap());
     assert!(second.len() < first.len() / 3, "{} and {}", first.len(), second.len());
     assert!(first.starts_with(b"muster delta 1"), "agents of 0.16 read it");
     assert!(applied(&old, &second).unwrap() == layer(&new));
+    let hurried = delta_in((Format::Second, false), &old, &new).unwrap();
+    assert!(hurried.len() > second.len() && applied(&old, &hurried).unwrap() == layer(&new));
 
     let header = second.windows(8).position(|bytes| bytes == PATCH_MARK).unwrap() + 8;
     second[header..header + 8].fill(0xff);

@@ -1,7 +1,8 @@
 //! Deltas for the layers of container images and the files of application images.
 //!
-//! A node makes each when the first host asks, one at a time. They are files without a name, so they are in no backup and end with the process.
-//! Every node makes the same bytes in one format. A host that finds another delta than it has begun with asks anew.
+//! A node makes each when the first host asks, one small and one large at a time. They are files without a name, so they
+//! are in no backup and end with the process.
+//! Nodes make the same bytes in one format, unless they run short of time. A host that finds another delta than it has begun with asks anew.
 
 use super::{
     Artifacts, Item,
@@ -36,6 +37,8 @@ use tonic::Status;
 const FREE_BYTES_MIN: u64 = 512 << 20;
 /// Deltas that may wait for their turn.
 const WAITING_MAX: usize = 64;
+/// The delta of a packed layer up to this size takes seconds, so it does not wait for a larger one.
+const SMALL_BYTES_MAX: u64 = 8 << 20;
 /// The newest images of an application among which a program is looked for.
 const SEARCHED_MAX: usize = 8;
 
@@ -116,13 +119,14 @@ impl Weighed for Made {
 pub(crate) struct Deltas {
     made: Derived<Made>,
     waiting: Semaphore,
-    making: Arc<Semaphore>,
+    /// The turns of small and of large layers.
+    making: [Arc<Semaphore>; 2],
 }
 
 impl Default for Deltas {
     fn default() -> Self {
-        let (waiting, making) = (Semaphore::new(WAITING_MAX), Arc::new(Semaphore::new(1)));
-        Self { made: Derived::default(), waiting, making }
+        let making = std::array::from_fn(|_| Arc::new(Semaphore::new(1)));
+        Self { made: Derived::default(), waiting: Semaphore::new(WAITING_MAX), making }
     }
 }
 
@@ -143,7 +147,10 @@ impl Delta {
             }
             Ok(())
         };
-        if !delta::make((layer, bases), format, &spool, &file, &check)? {
+        // A larger delta is better than none, so a slow node does the rest in the quick way.
+        let hurry_at = deadline - deadline.saturating_duration_since(Instant::now()) / 3;
+        let has_time = || Instant::now() < hurry_at;
+        if !delta::make((layer, bases), (format, &has_time), &spool, &file, &check)? {
             return Ok(None);
         }
         let (mut hasher, mut part) = (Hasher::new(), vec![0; 128 << 10]);
@@ -307,7 +314,10 @@ impl Artifacts {
         let Some(new) = new.filter(|_| paths.iter().any(Option::is_some)) else {
             return Ok(Made::Whole(NoDelta::NoBase));
         };
-        let turn = deltas.making.clone().acquire_owned().await;
+        let turn = deltas.making[usize::from(layer.size_bytes > SMALL_BYTES_MAX)]
+            .clone()
+            .acquire_owned()
+            .await;
         let (stop, began) = (self.context().stop.clone(), Instant::now());
         let Item { digest, size_bytes, .. } = layer;
         let reads_second = reads_second && free_memory_bytes() >= FREE_MEMORY_BYTES_MIN;

@@ -39,8 +39,22 @@ pub(super) fn custom_resources(
     manifest::all(installed).filter_map(resource).collect()
 }
 
-/// Reads those that exist. A missing one is drift.
-pub(super) async fn read(
+/// Those that exist, and the reason of the first that is not ready. A missing one is drift. An error may be that of the
+/// chart's own conversion webhook.
+pub(super) async fn look(
+    cluster: &Kubernetes,
+    resources: &[CustomResource],
+) -> (Vec<Value>, Option<String>) {
+    match read(cluster, resources).await {
+        Ok(objects) => {
+            let problem = objects.iter().find_map(unready);
+            (objects, problem)
+        }
+        Err(error) => (Vec::new(), Some(format!("cannot read its custom resources: {error}"))),
+    }
+}
+
+async fn read(
     cluster: &Kubernetes,
     resources: &[CustomResource],
 ) -> Result<Vec<Value>, DriverError> {
@@ -55,7 +69,7 @@ pub(super) async fn read(
 }
 
 /// Why a custom resource is not ready. One without conditions is.
-pub(super) fn unready(object: &Value) -> Option<String> {
+fn unready(object: &Value) -> Option<String> {
     let (kind, _, name) = identity(object);
     let subject = format!("{} {name}", kind.to_lowercase());
     let conditions = object["status"]["conditions"].as_array().map_or(&[][..], Vec::as_slice);

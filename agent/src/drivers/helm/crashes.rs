@@ -13,6 +13,8 @@ use crate::driver::{ExitReason, JobExit};
 
 /// A series ends after this time without a crash. Kubernetes forgives a container then, too.
 const SERIES_END_MS: u64 = 600_000;
+/// The pods of a node tell of its restart within this time.
+const RESTART_MS: u64 = 120_000;
 /// Most crashes of a container that count between two looks.
 const CATCH_UP_MAX: u32 = 3;
 
@@ -33,6 +35,8 @@ pub(super) struct Crashes {
     unwell_before: BTreeSet<String>,
     /// The boot id of each node.
     boots: BTreeMap<String, String>,
+    /// The containers whose next end may be that by a restart of their node, each with the time until which it may.
+    spared: BTreeMap<String, u64>,
     /// The crashes of the series that have ended an attempt.
     pub(super) reported: u32,
     last_at_ms: u64,
@@ -86,6 +90,14 @@ impl Crashes {
         crashes
     }
 
+    /// Lets the next end of each container pass, because the cluster or the agent has been away.
+    pub(super) fn spare<'a>(&mut self, pods: impl IntoIterator<Item = &'a Value>, now_ms: u64) {
+        let keys = pods
+            .into_iter()
+            .flat_map(|pod| containers_of(pod).map(move |container| key_of(pod, container)));
+        self.spared.extend(keys.map(|key| (key, now_ms + RESTART_MS)));
+    }
+
     /// Counts the new ends of a release's containers. Returns the next crash to report.
     pub(super) fn count<'a>(
         &mut self,
@@ -99,6 +111,12 @@ impl Crashes {
             known.values_mut().for_each(|count| count.series = 0);
             self.reported = 0;
         }
+        let has_rebooted = |pod: &&Value| {
+            let node = text(pod, "/spec/nodeName");
+            self.boots.get(node).zip(boots.get(node)).is_some_and(|(old, new)| old != new)
+        };
+        self.spare(Vec::from_iter(pods.iter().copied().filter(has_rebooted)), now_ms);
+        self.spared.retain(|_, until_ms| now_ms < *until_ms);
         let mut worst = None;
         // A Job retries by its own rules, and a pod that is being deleted is killed.
         let lasts = |pod: &&&Value| {
@@ -106,17 +124,14 @@ impl Crashes {
                 && pod["metadata"]["deletionTimestamp"].is_null()
         };
         for &pod in pods.iter().filter(lasts) {
-            let node = text(pod, "/spec/nodeName");
-            let has_rebooted =
-                self.boots.get(node).zip(boots.get(node)).is_some_and(|(old, new)| old != new);
             let is_earlier = self.unwell_before.contains(text(pod, "/metadata/uid"));
             for container in containers_of(pod) {
                 let key = key_of(pod, container);
                 let mut count = known.remove(&key).unwrap_or_default();
                 let new = total_of(container).saturating_sub(count.total);
-                // The node may tell of its reboot before the pod does.
-                count.total += new.max(has_rebooted.into());
-                if new > 0 && !has_rebooted && !is_earlier && !is_excused(container) {
+                count.total += new;
+                let new = new - u32::from(new > 0 && self.spared.remove(&key).is_some());
+                if new > 0 && !is_earlier && !is_excused(container) {
                     count.series += new.min(CATCH_UP_MAX);
                     self.last_at_ms = now_ms;
                 }
@@ -210,6 +225,9 @@ mod tests {
         assert_eq!(reported(crashes, &[pod("db", 8, "Unknown", true)], "1", 0), 0);
         assert_eq!(reported(crashes, &[pod("db", 8, "Unknown", true)], "2", 0), 0);
         assert_eq!(reported(crashes, &[pod("db", 9, "Error", true)], "2", 0), 0);
-        assert_eq!(reported(crashes, &[pod("db", 10, "Error", true)], "2", 0), 1);
+        crashes.spare([&pod("db", 9, "Error", true)], 0);
+        assert_eq!(reported(crashes, &[pod("db", 10, "Error", true)], "2", 0), 0);
+        crashes.spare([&pod("db", 10, "Error", true)], 0);
+        assert_eq!(reported(crashes, &[pod("db", 11, "Error", true)], "2", RESTART_MS), 1);
     }
 }

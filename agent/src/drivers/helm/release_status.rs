@@ -36,6 +36,8 @@ const COMPARE_AGAIN: Duration = Duration::from_secs(30);
 pub(super) struct ClusterCache {
     listings: Listings,
     findings: BTreeMap<JobId, Finding>,
+    /// The jobs that this agent has followed without a gap, in which their nodes might have restarted.
+    pub(super) followed: BTreeSet<JobId>,
 }
 
 /// The state of a release, by the last answers.
@@ -77,6 +79,9 @@ impl HelmDriver {
             Err(error) => {
                 // The chart itself may run well.
                 let is_slow = error.cause() == Cause::NoAnswer;
+                if !is_slow {
+                    known.followed.clear();
+                }
                 let last =
                     known.findings.get(job).filter(|last| is_slow && last.at.elapsed() < PATIENCE);
                 state.unready = last.map_or(Some(error.to_string()), |last| last.problem.clone());
@@ -139,18 +144,16 @@ impl HelmDriver {
         let (all, mut notes) = (known.listings.workloads(&namespaces), before.clone());
         let revision = known.listings.revision(&release);
         let custom = if revision.is_some() { &notes.custom_resources[..] } else { &[] };
-        // The cluster has answered the listing, so an error may be that of the chart's own conversion webhook.
-        let read = conditions::read(&self.kubernetes, custom).await;
-        let error =
-            read.as_ref().err().map(|error| format!("cannot read its custom resources: {error}"));
-        let custom = read.unwrap_or_default();
-        let unready = error.or_else(|| custom.iter().find_map(conditions::unready));
+        let (custom, unready) = conditions::look(&self.kubernetes, custom).await;
         let age_ms = files::boottime_ms().saturating_sub(state.started_at_boot_ms);
         let is_restless = unready.is_some() || !custom.is_empty() && age_ms < YOUNG_MS;
         let problem = self.problem(job, &release, &all, &mut notes).await.or(unready);
         let problem = problem.map(|text| one_line(&self.kubernetes.hidden.remove(&text)));
         let pods = all.pods_below(all.of(&release).chain(&custom));
         let crashes = notes.crashes.get_or_insert_with(|| Crashes::after(pods.iter().copied()));
+        if known.followed.insert(job.clone()) {
+            crashes.spare(pods.iter().copied(), files::wall_ms());
+        }
         let crash = (*spec.process.restart != RestartPolicy::Never)
             .then(|| crashes.count(&pods, all.boots(), problem.is_none(), files::wall_ms()))
             .flatten();
@@ -240,6 +243,7 @@ impl HelmDriver {
         let mut known = self.known.lock().await;
         known.listings.forget();
         known.findings.remove(job);
+        known.followed.insert(job.clone());
         self.compared.lock().await.insert(job.clone(), None);
     }
 

@@ -111,7 +111,7 @@ proptest! {
         let (spool, delta) = (tempfile::tempfile().unwrap(), File::create(at("delta")).unwrap());
         let source = |name| artifact::delta::Source::Layer(at(name));
         let layers = (&source("new.tar"), &[Some(source("old.tar"))][..]);
-        prop_assert!(artifact::delta::make(layers, Format::Second, &spool, delta, &|| Ok(())).unwrap());
+        prop_assert!(artifact::delta::make(layers, (Format::Second, &|| true), &spool, delta, &|| Ok(())).unwrap());
         let plain = applied(File::open(at("delta")).unwrap(), &[at("old")]).unwrap();
         unpack(plain, &artifact::Digest::of(&new), &at("patched"), &[]).unwrap();
         prop_assert_eq!(tree(&at("patched")), tree(&at("new")));
