@@ -195,7 +195,10 @@ fn unready(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobE
         Some(format!("application {name} has yet to pass its health check beside this version"))
     })?;
     let asked = reconciler.runs(order, &order.scheduled.workload);
-    let reason = if found.checks == Checks::Unanswered { model::NO_ANSWER } else { "UNREADY" };
+    let reason = match found.checks {
+        Checks::Unanswered => model::NO_ANSWER,
+        _ => "UNREADY",
+    };
     let error = JobError { reason: reason.to_owned(), text, retryable: true, attempt: 0 };
     asked.then_some(error)
 }

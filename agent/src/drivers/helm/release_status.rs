@@ -10,7 +10,7 @@ use model::{ChartSpec, RestartPolicy};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::crashes::Crashes;
+use super::crashes::{Crash, Crashes};
 use super::listings::Listings;
 use super::release::HelmRelease;
 use super::workloads::{Workloads, condition, identity, text};
@@ -159,14 +159,7 @@ impl HelmDriver {
             .flatten();
         let mut has_logged = last.is_some_and(|last| last.has_logged);
         if let Some(crash) = &crash {
-            let previous =
-                format!("--previous={}", crash.container["state"]["running"].is_object());
-            self.log_pod(
-                (job, spec),
-                crash.pod,
-                &["-c", text(crash.container, "/name"), &previous],
-            )
-            .await;
+            self.log_crash((job, spec), crash).await;
         } else if let Some(pod) = pods.iter().find(|pod| is_unready(pod))
             && age_ms > UNREADY_MS
             && !std::mem::replace(&mut has_logged, true)
@@ -224,6 +217,11 @@ impl HelmDriver {
             problem = problem.or(expected.check(&self.kubernetes, all).await);
         }
         problem
+    }
+
+    async fn log_crash(&self, job: (&JobId, &JobSpec), Crash { pod, container }: &Crash<'_>) {
+        let previous = format!("--previous={}", container["state"]["running"].is_object());
+        self.log_pod(job, pod, &["-c", text(container, "/name"), &previous]).await;
     }
 
     /// Appends the last lines of a pod to a job's log, where the lines of a failed attempt are taken from.
