@@ -13,9 +13,9 @@ fn folder(cluster: &Cluster, name: &str, version: &str) -> PathBuf {
 #[test]
 fn generated_versions_expire_and_published_ones_wait_for_a_prune() {
     let mut settings = ClusterSettings::new(1);
-    for name in ["CONTENT_UNUSED_MS", "UNUSED_GRACE_MS", "SWEEP_MS"] {
-        let ms = if name == "UNUSED_GRACE_MS" { "5000" } else { "1000" };
-        settings.env.insert(format!("MUSTER_ARTIFACTS__{name}"), ms.to_owned());
+    let times = [("CONTENT_UNUSED", 1), ("SWEEP", 1), ("UNUSED_GRACE", 5), ("UPLOAD_IDLE", 10)];
+    for (name, seconds) in times {
+        settings.env.insert(format!("MUSTER_ARTIFACTS__{name}_MS"), format!("{seconds}000"));
     }
     let cluster = Cluster::start(BINARY, settings);
     cluster.cli(&["tenant", "create", "acme"]).ok();
