@@ -103,11 +103,11 @@ fn start() -> Cluster {
         ("ARTIFACTS__CONTENT_UNUSED_MS", "15000"),
         ("ARTIFACTS__UNUSED_GRACE_MS", "10000"),
         ("ARTIFACTS__SWEEP_MS", "1000"),
-        ("WORK__DISCOVER_EVERY_MS", "5000"),
     ] {
         settings.env.insert(format!("MUSTER_{name}"), value.to_owned());
     }
     let mut cluster = Cluster::start(BINARY, settings);
+    cluster.set_env([("MUSTER_WORK__DISCOVER_EVERY_MS".to_owned(), "5000".to_owned())].into());
     cluster.cli(&["tenant", "create", "acme"]).ok();
     for site in ["near", "remote"] {
         add_host(&mut cluster, site);
