@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use guard::spec::ChartStep;
 use guard::state::ExitReason;
-use model::{DriverKind, RestartPolicy, Workload};
+use model::{DriverKind, RestartPolicy, Value, Workload};
 
 use super::failure::count;
 use super::job::JobReconciler;
@@ -82,7 +82,7 @@ impl JobReconciler<'_> {
     fn chart_step(&self, order: &AcceptedOrder, workload: &Workload) -> Option<ChartStep> {
         let (rules, good) = (&self.job.update.rules, self.job.last_good.as_ref());
         // A version that has not proved healthy may have failed before its migrations.
-        let tried = self.found.filter(|_| good.is_none_or(|good| good.image == workload.image));
+        let tried = self.found.filter(|_| good.is_none_or(|good| is_same_version(good, workload)));
         let mut had = (good.map(|good| good.spec_revision).into_iter())
             .chain(tried.map(|found| found.spec_revision));
         let is_taken_back = |revision| {
@@ -94,7 +94,7 @@ impl JobReconciler<'_> {
             || had.any(is_taken_back)
             // The rollback brings a changed secret to a site that has fallen back by itself.
             || good.zip(rules.rolls_back.as_ref()).is_some_and(|(good, revisions)| {
-                good.image == workload.image && good.spec_revision < revisions.end
+                is_same_version(good, workload) && good.spec_revision < revisions.end
             });
         (workload.driver == DriverKind::Helm).then_some(ChartStep {
             is_return,
@@ -171,4 +171,16 @@ impl JobReconciler<'_> {
         self.note(StateRecord::AttemptFailed { key, retry });
         None
     }
+}
+
+/// Whether two workloads differ at most in secrets and restarts. Values alone may bring a chart's next version.
+fn is_same_version(one: &Workload, other: &Workload) -> bool {
+    let plain = |workload: &Workload| {
+        let mut plain = workload.clone();
+        plain.env.retain(|name, value| {
+            matches!(value, Value::Literal(_)) && !name.starts_with("MUSTER_RESTART")
+        });
+        plain
+    };
+    plain(one).runs_like(&plain(other))
 }

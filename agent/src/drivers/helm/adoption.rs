@@ -15,7 +15,9 @@ use super::install::Installation;
 use super::release::{self, HelmRevision, OWN};
 use super::values::merge;
 use super::{HelmDriver, Notes, disk, manifest, one_line};
-use crate::driver::{Cause, DriverError, ExitReason, GuardPhase, JobExit, JobId, JobState};
+use crate::driver::{
+    Cause, DriverError, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState,
+};
 
 /// The first version fails with this many crashes.
 const CRASHES_MAX: u32 = 3;
@@ -27,7 +29,7 @@ const NAMED_MAX: usize = 12;
 /// An adopted revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Adopted {
-    revision: u64,
+    pub(super) revision: u64,
     /// The progress deadline of the version that replaces it, in ms since 1970.
     until_ms: u64,
     /// Why that version has missed the deadline.
@@ -140,20 +142,27 @@ impl HelmDriver {
         target: &HelmRevision,
         why: &str,
     ) -> DriverError {
-        let (cluster, release) = (&self.kubernetes, &wanted.release);
-        let done = async {
-            self.roll_back(wanted, target, false).await?;
-            if let Some(last) = release.history(cluster).await?.last() {
-                release.label(cluster, last, &format!("managed-by={OWN}")).await?;
-            }
-            self.replace_stuck_pods(release).await?;
-            self.forget_revision(wanted.job)?;
-            self.keep_notes(wanted.job, &Notes::default())
-        };
+        let done = self.restore_adopted((wanted.job, wanted.spec), target);
         done.await.err().unwrap_or_else(|| {
             let message = format!("{why}; the release is back at its revision {}", target.number);
             DriverError::permanent(Cause::Program, one_line(&message))
         })
+    }
+
+    /// Rolls back to the adopted revision, after which the release counts as somebody else's again.
+    pub(super) async fn restore_adopted(
+        &self,
+        (job, spec): (&JobId, &JobSpec),
+        target: &HelmRevision,
+    ) -> Result<(), DriverError> {
+        let (cluster, release) = (&self.kubernetes, super::HelmRelease::of(spec));
+        self.roll_back((job, spec), target, false).await?;
+        if let Some(last) = release.history(cluster).await?.last() {
+            release.label(cluster, last, &format!("managed-by={OWN}")).await?;
+        }
+        self.replace_stuck_pods(&release).await?;
+        self.forget_revision(job)?;
+        self.keep_notes(job, &Notes::default())
     }
 
     /// Deletes the pods that keep a stateful set from returning, because no job looks after this release now.

@@ -34,6 +34,15 @@ pub(super) async fn protect(
     Ok(())
 }
 
+/// The CRDs that `protect` has marked.
+pub(super) async fn definitions(
+    cluster: &Kubernetes,
+    HelmRelease { name, namespace }: &HelmRelease,
+) -> Result<Vec<Value>, DriverError> {
+    let selector = format!("{RELEASE}={name},{NAMESPACE}={namespace}");
+    cluster.items(&["get", DEFINITIONS, "-l", &selector, "-o", "json"], "").await
+}
+
 /// Deletes the claims and CRDs that `protect` has marked.
 pub(super) async fn delete(
     cluster: &Kubernetes,

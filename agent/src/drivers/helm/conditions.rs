@@ -39,18 +39,18 @@ pub(super) fn custom_resources(
     manifest::all(installed).filter_map(resource).collect()
 }
 
-/// Those that exist, and the reason of the first that is not ready. A missing one is drift. An error may be that of the
-/// chart's own conversion webhook.
+/// Those that exist, unless they cannot be read, and the reason of the first that is not ready. A missing one is drift.
+/// An error may be that of the chart's own conversion webhook.
 pub(super) async fn look(
     cluster: &Kubernetes,
     resources: &[CustomResource],
-) -> (Vec<Value>, Option<String>) {
+) -> (Option<Vec<Value>>, Option<String>) {
     match read(cluster, resources).await {
         Ok(objects) => {
             let problem = objects.iter().find_map(unready);
-            (objects, problem)
+            (Some(objects), problem)
         }
-        Err(error) => (Vec::new(), Some(format!("cannot read its custom resources: {error}"))),
+        Err(error) => (None, Some(format!("cannot read its custom resources: {error}"))),
     }
 }
 

@@ -13,8 +13,9 @@ use serde_json::{Value, json};
 
 use super::install::Installation;
 use super::manifest::{self, DEFINITION};
+use super::release::HelmRelease;
 use super::workloads::{identity, text};
-use super::{Kubernetes, disk, prerequisites};
+use super::{Kubernetes, claims, disk, prerequisites};
 use crate::driver::DriverError;
 
 /// The annotation of a CRD with the name and version of the chart that has written it.
@@ -28,6 +29,7 @@ const SETTINGS: [&str; 3] = ["Chart.yaml", "values.yaml", "requirements.yaml"];
 pub(super) async fn apply(
     cluster: &Kubernetes,
     wanted: &Installation<'_>,
+    installed_chart: Option<&Path>,
     folder: &Path,
 ) -> Result<(), DriverError> {
     let (cluster, unreadable) = (cluster.patient(), || disk("read the chart"));
@@ -56,7 +58,33 @@ pub(super) async fn apply(
     if !others.is_empty() {
         cluster.apply(&list(&others), &format!("muster-{}", wanted.release.name), true).await?;
     }
-    write(&cluster, definitions, &origin, wanted.step.is_return).await
+    // A restart after a return must not count as a newer version of resource files.
+    let is_same = version.is_empty() && installed_chart == Some(wanted.chart);
+    write(&cluster, definitions, &origin, wanted.step.is_return || is_same).await
+}
+
+/// Writes those CRDs of a release's templates back that Helm has replaced by a copy with fewer fields or versions.
+pub(super) async fn restore(
+    cluster: &Kubernetes,
+    release: &HelmRelease,
+    before: &[Value],
+) -> Result<(), DriverError> {
+    if before.is_empty() {
+        return Ok(());
+    }
+    let now = claims::definitions(cluster, release).await?;
+    let has_shrunk = |old: &&Value| {
+        let new = now.iter().find(|new| identity(new) == identity(old));
+        new.is_some_and(|new| !features(old).is_subset(&features(new)))
+    };
+    let due = Vec::from_iter(before.iter().filter(has_shrunk).map(|old| {
+        let metadata = json!({ "name": identity(old).2 });
+        json!({ "apiVersion": old["apiVersion"], "kind": DEFINITION, "metadata": metadata, "spec": old["spec"] })
+    }));
+    if due.is_empty() {
+        return Ok(());
+    }
+    cluster.patient().apply(&list(&due), "muster-crds", true).await
 }
 
 fn list(items: &[Value]) -> Value {

@@ -96,6 +96,13 @@ impl HelmDriver {
         {
             return Ok(());
         }
+        // The update that has adopted the release may be the one that is taken back.
+        let adopted = self.notes(job).adopted.map(|adopted| adopted.revision);
+        if matches!(ending, ChartCleanup::Uninstall { delete_claims: false, .. })
+            && let Some(target) = history.iter().find(|revision| Some(revision.number) == adopted)
+        {
+            return self.restore_adopted((job, spec), target).await;
+        }
         // After its end another program may have installed a release of this name.
         match (ending, history.last().filter(|_| has_release(&self.state(job)))) {
             (ChartCleanup::Keep, Some(_)) => {

@@ -126,7 +126,7 @@ impl HelmDriver {
         }
         self.begin_adoption(&wanted, &mut notes, &history).await?;
         let rest = prerequisites::without(wanted.chart, &self.dir(job))?.display().to_string();
-        crds::apply(cluster, &wanted, &self.dir(job)).await?;
+        crds::apply(cluster, &wanted, notes.chart.as_deref(), &self.dir(job)).await?;
         check_printed(cluster, release, (&wanted.source(&rest), &wanted.values), secrets).await?;
         self.prepare_namespace(job, &spec, release).await?;
         let all = cluster.list(pods::KINDS).await?;
@@ -184,7 +184,13 @@ impl HelmDriver {
         if restarts {
             pods::delete_single(cluster, &before).await?;
         }
+        let is_known = wanted.step.is_return || notes.chart.as_deref() == Some(wanted.chart);
+        let definitions =
+            if is_known { claims::definitions(cluster, release).await? } else { Vec::new() };
         let done = self.operate(wanted, chart, history).await;
+        if let Err(error) = crds::restore(cluster, release, &definitions).await {
+            tracing::warn!(release = release.name, %error, "could not restore the newer CRDs");
+        }
         // After a failed upgrade the objects of the version before have to stay.
         let tidied = self.tidy(release, if done.is_ok() || is_first { &failed } else { "" }).await;
         let revision = match done {

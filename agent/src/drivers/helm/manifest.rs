@@ -60,14 +60,6 @@ pub(super) fn all(manifest: &str) -> impl Iterator<Item = Value> {
     documents(manifest).flat_map(|text| objects(text, &["kind"]))
 }
 
-/// A manifest of the CRDs alone.
-pub(super) fn definitions(manifest: &str) -> String {
-    let is_one = |text: &&str| matches!(&objects(text, &[DEFINITION])[..], [object] if is_among(object, &[DEFINITION]));
-    documents(manifest)
-        .filter(is_one)
-        .fold(String::new(), |all, text| format!("{all}---\n{text}\n"))
-}
-
 /// Reads YAML that Helm would accept, and that is not very deep.
 pub(super) fn parsed(text: &str) -> Option<Value> {
     let options = serde_saphyr::options! {

@@ -145,18 +145,23 @@ impl HelmDriver {
         let revision = known.listings.revision(&release);
         let custom = if revision.is_some() { &notes.custom_resources[..] } else { &[] };
         let (custom, unready) = conditions::look(&self.kubernetes, custom).await;
+        // Without the pods of custom resources, their earlier restarts would count anew.
+        let (is_whole, custom) = (custom.is_some(), custom.unwrap_or_default());
         let age_ms = files::boottime_ms().saturating_sub(state.started_at_boot_ms);
         let is_restless = unready.is_some() || !custom.is_empty() && age_ms < YOUNG_MS;
         let problem = self.problem(job, &release, &all, &mut notes).await.or(unready);
         let problem = problem.map(|text| one_line(&self.kubernetes.hidden.remove(&text)));
         let pods = all.pods_below(all.of(&release).chain(&custom));
-        let crashes = notes.crashes.get_or_insert_with(|| Crashes::after(pods.iter().copied()));
-        if known.followed.insert(job.clone()) {
-            crashes.spare(pods.iter().copied(), files::wall_ms());
+        let mut crash = None;
+        if is_whole {
+            let crashes = notes.crashes.get_or_insert_with(|| Crashes::after(pods.iter().copied()));
+            if known.followed.insert(job.clone()) {
+                crashes.spare(pods.iter().copied(), files::wall_ms());
+            }
+            if *spec.process.restart != RestartPolicy::Never {
+                crash = crashes.count(&pods, all.boots(), problem.is_none(), files::wall_ms());
+            }
         }
-        let crash = (*spec.process.restart != RestartPolicy::Never)
-            .then(|| crashes.count(&pods, all.boots(), problem.is_none(), files::wall_ms()))
-            .flatten();
         let mut has_logged = last.is_some_and(|last| last.has_logged);
         if let Some(crash) = &crash {
             self.log_crash((job, spec), crash).await;

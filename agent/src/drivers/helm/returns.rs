@@ -3,8 +3,8 @@
 use super::HelmDriver;
 use super::install::{APPLY, HISTORY, Installation};
 use super::manifest;
-use super::release::{self, HelmRevision};
-use crate::driver::{Cause, DriverError};
+use super::release::{self, HelmRelease, HelmRevision};
+use crate::driver::{Cause, DriverError, JobId, JobSpec};
 
 impl HelmDriver {
     /// Rolls back to the revision with the same chart and values. If a secret has changed, the revision is gone or the
@@ -16,21 +16,21 @@ impl HelmDriver {
         history: &[HelmRevision],
     ) -> Result<u64, DriverError> {
         let (cluster, release) = (&self.kubernetes, &wanted.release);
-        let before = self.manifests(wanted, release::live(history)).await?;
+        let before = self.manifests(release, release::live(history)).await?;
         let mut done = Err(None);
         if let Some(target) = history.iter().rfind(|revision| wanted.is_in(revision)) {
             // A rollback hook may have the name of a Job that still runs.
             let has_hooks = history.last().is_some_and(|last| last.number > target.number)
                 && self.leftovers(release, history).await?.running.is_empty();
-            done = self.roll_back(wanted, target, has_hooks).await.map_err(Some);
+            done = self.roll_back((wanted.job, wanted.spec), target, has_hooks).await.map_err(Some);
             if has_hooks && done.as_ref().is_err_and(|error| !error.iter().any(is_slow)) {
-                done = self.roll_back(wanted, target, false).await.map_err(Some);
+                done = self.roll_back((wanted.job, wanted.spec), target, false).await.map_err(Some);
             }
         }
         match done {
             Ok(()) => {}
             Err(Some(error)) if is_slow(&error) => return Err(error),
-            Err(_) => self.downgrade(wanted, chart, &before).await?,
+            Err(_) => self.downgrade(wanted, chart).await?,
         }
         let history = release.history(cluster).await?;
         let Some(last) = history.last() else { return Ok(0) };
@@ -40,13 +40,8 @@ impl HelmDriver {
         Ok(last.number)
     }
 
-    /// Upgrades to the earlier version. `before` has the manifests that it replaces.
-    async fn downgrade(
-        &self,
-        wanted: &Installation<'_>,
-        chart: &str,
-        before: &str,
-    ) -> Result<(), DriverError> {
+    /// Upgrades to the earlier version.
+    async fn downgrade(&self, wanted: &Installation<'_>, chart: &str) -> Result<(), DriverError> {
         let (cluster, release) = (&self.kubernetes, &wanted.release);
         let history = release.history(cluster).await?;
         release.close(cluster, &history).await?;
@@ -58,14 +53,7 @@ impl HelmDriver {
             let Some(failed) = after.last().filter(is_own).filter(|_| !is_slow(&error)) else {
                 return Err(error);
             };
-            self.roll_back(wanted, failed, false).await.map_err(|_| error)?;
-        }
-        // Helm has applied the earlier CRDs among the chart's templates.
-        let definitions = manifest::definitions(before);
-        if !definitions.is_empty()
-            && let Err(error) = cluster.patient().apply(&definitions, "muster-crds", true).await
-        {
-            tracing::warn!(release = release.name, %error, "could not restore the newer CRDs");
+            self.roll_back((wanted.job, wanted.spec), failed, false).await.map_err(|_| error)?;
         }
         Ok(())
     }
@@ -73,12 +61,12 @@ impl HelmDriver {
     /// The manifests of revisions, as one.
     async fn manifests(
         &self,
-        wanted: &Installation<'_>,
+        release: &HelmRelease,
         revisions: &[HelmRevision],
     ) -> Result<String, DriverError> {
         let mut all = Vec::new();
         for revision in revisions {
-            let record = wanted.release.record(&self.kubernetes, revision).await?;
+            let record = release.record(&self.kubernetes, revision).await?;
             all.extend(record["manifest"].as_str().map(str::to_owned));
         }
         Ok(all.join("\n"))
@@ -87,22 +75,22 @@ impl HelmDriver {
     /// Runs `helm rollback`. Claims and CRDs stay as the later revisions have made them.
     pub(super) async fn roll_back(
         &self,
-        wanted: &Installation<'_>,
+        (job, spec): (&JobId, &JobSpec),
         target: &HelmRevision,
         has_hooks: bool,
     ) -> Result<(), DriverError> {
-        let (cluster, release) = (&self.kubernetes, &wanted.release);
+        let (cluster, release) = (&self.kubernetes, &HelmRelease::of(spec));
         let history = release.history(cluster).await?;
         release.close(cluster, &history).await?;
         let after = history.partition_point(|revision| revision.number <= target.number);
         let later = &history[after.min(history.len() - release::live(&history).len())..];
-        let later = self.manifests(wanted, later).await?;
+        let later = self.manifests(release, later).await?;
         release.amend(cluster, target, |text| manifest::without_outdated(text, &later)).await?;
         let number = target.number.to_string();
         let mut arguments =
             vec!["rollback", &release.name, &number, "--namespace", &release.namespace, HISTORY];
         arguments.extend(APPLY.into_iter().chain((!has_hooks).then_some("--no-hooks")));
-        self.helm((wanted.job, wanted.spec), &arguments, "").await.map(drop)
+        self.helm((job, spec), &arguments, "").await.map(drop)
     }
 }
 

@@ -21,13 +21,14 @@ case "${0##*/} $*" in
 "helm template"*) cat rendered ;;
 "helm list"*) echo '[{"name": "shop", "namespace": "default", "status": "deployed", "revision": "2"}]' ;;
 *--no-hooks*) ;;
-helm*) [ -f hangs ] && exec sleep 60; cat >input; [ -f error ] && { cat error >&2; exit 1; }; [ -f next ] && mv next manifest; echo "REVISION: 2" ;;
+helm*) [ -f hangs ] && exec sleep 60; cat >input; [ -f error ] && { cat error >&2; exit 1; }; [ -f next ] && mv next manifest; [ -f next-definitions ] && mv next-definitions definitions; echo "REVISION: 2" ;;
 "kubectl get secrets"*) cat history ;;
 "kubectl get secret "*) cat secret ;;
 "kubectl get events"*) cat events ;;
 "kubectl get statefulsets"*) cat claims ;;
+"kubectl get customresourcedefinitions -l muster"*) [ ! -f definitions ] || cat definitions ;;
 "kubectl get customresourcedefinitions"*) echo {} ;;
-"kubectl get deployments"* | "kubectl get jobs"*) [ -f slow ] && { cat slow >&2; exit 1; }; cat workloads ;;
+"kubectl get deployments"* | "kubectl get jobs"* | "kubectl get pods -A"*) [ -f slow ] && { cat slow >&2; exit 1; }; cat workloads ;;
 "kubectl get --ignore-not-found -f"*) cat resources ;;
 "kubectl logs"*) echo "no database" ;;
 "kubectl replace"*) cat >secret ;;

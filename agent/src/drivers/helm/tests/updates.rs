@@ -177,3 +177,49 @@ async fn crashing_first_version_returns_to_the_adopted_revision() {
     }
     assert_calls(&cluster.changes(), &["helm rollback shop 1", "kubectl label"]);
 }
+
+#[tokio::test]
+async fn adoption_that_is_taken_back_leaves_the_release() {
+    let (cluster, _) = Cluster::installed("1 v1 deployed muster;").await;
+    cluster.driver.end_release(&cluster.job, UNINSTALL).await.unwrap();
+    cluster.driver.remove(&cluster.job).await.unwrap();
+    assert_calls(&cluster.changes(), &["helm rollback shop 1", "kubectl label"]);
+}
+
+#[tokio::test]
+async fn unread_custom_resource_turns_no_restart_into_a_crash() {
+    let cluster = Cluster::new(DEPLOYED).await;
+    cluster.set("manifest", "apiVersion: example.com/v1\nkind: Database\nmetadata: {name: main}\n");
+    let end = json!({ "terminated": { "exitCode": 3 } });
+    let main =
+        json!({ "name": "main", "restartCount": 3, "state": { "running": {} }, "lastState": end });
+    let pod = json!({
+        "kind": "Pod", "metadata": { "name": "main-0", "namespace": "default", "uid": "a", "ownerReferences": [{ "uid": "main" }] },
+        "spec": { "restartPolicy": "Always" }, "status": { "containerStatuses": [main] },
+    });
+    cluster.set_objects("workloads", std::slice::from_ref(&pod));
+    cluster.start("0.0", &[]).await.unwrap();
+    let resource = object("Database", "main", json!({})).to_string();
+    for answer in [&resource, "no JSON", &resource] {
+        cluster.set("resources", answer);
+        cluster.unready(std::slice::from_ref(&pod)).await;
+        assert_eq!(cluster.driver.state(&cluster.job).phase, GuardPhase::Running, "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn restart_after_a_return_keeps_the_newer_crd() {
+    let cluster = Cluster::running().await;
+    let with = |fields: Value| {
+        let versions =
+            json!([{ "name": "v1", "schema": { "openAPIV3Schema": { "properties": fields } } }]);
+        object("CustomResourceDefinition", "shops", json!({ "spec": { "versions": versions } }))
+            .to_string()
+    };
+    cluster.set("definitions", &with(json!({ "name": {}, "size": {} })));
+    cluster.set("next-definitions", &with(json!({ "name": {} })));
+    cluster.start("1.0", &[]).await.unwrap();
+    let calls = cluster.changes();
+    assert_calls(&calls, &["helm upgrade", "kubectl apply"]);
+    assert!(calls[1].contains("muster-crds"), "{calls:?}");
+}
