@@ -50,6 +50,8 @@ fn main() -> Result<(), Failure> {
     config.enable_type_names();
     // Each session has a queue of messages that are as large as their largest kind.
     config.boxed(".muster.v1.LogRequest.search");
+    config.boxed(".muster.v1.LogRequest.pod");
+    config.boxed(".muster.v1.ApplyResponse.chart");
     config.boxed(".muster.v1.Orders.routing_changes");
     config.boxed(".muster.v1.AgentMessage.message.backup_report");
     let builder = || {

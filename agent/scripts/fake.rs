@@ -35,6 +35,7 @@ pub struct ScriptedHost {
     pub begun: Vec<Step>,
     pub downloads: BTreeMap<JobKey, agent::download_watch::DownloadState>,
     pub images: BTreeSet<Digest>,
+    pub pulled: Option<BTreeMap<JobKey, std::sync::Arc<model::Workload>>>,
     pub unusable_secrets: BTreeMap<JobKey, Failure>,
     pub data: BTreeSet<JobKey>,
     pub suspended: BTreeMap<JobKey, String>,
@@ -58,6 +59,7 @@ impl ScriptedHost {
             begun: Vec::new(),
             downloads: BTreeMap::new(),
             images: BTreeSet::new(),
+            pulled: None,
             unusable_secrets: BTreeMap::new(),
             data: BTreeSet::new(),
             suspended: BTreeMap::new(),
@@ -93,6 +95,7 @@ impl ScriptedHost {
     pub fn plan(&self) -> ReconcilePlan {
         reconcile(&ReconcileInput {
             control_level: self.control_level,
+            pulled: self.pulled.as_ref(),
             unusable_secrets: &self.unusable_secrets,
             agent_state: &self.agent_state,
             orders_received: self.orders_received,
@@ -139,6 +142,10 @@ impl ScriptedHost {
                 None => {
                     self.images.insert(image);
                 }
+            },
+            Step::PullImages { workload, .. } => match failure_at(failure, FailureStage::Fetch) {
+                Some(failure) => self.fail(&key, ActiveStep::Fetching(workload.image), failure),
+                None => _ = self.pulled.get_or_insert_default().insert(key, workload),
             },
             Step::Start { assignment, workload, .. } => {
                 self.start(&key, assignment, &workload, failure);
@@ -203,6 +210,7 @@ impl ScriptedHost {
                 unready: None,
                 checks: Default::default(),
                 drift: None,
+                image_flaw: None,
                 loopback: None,
                 release: None,
                 rebooted_at_boot_ms: None,

@@ -102,6 +102,8 @@ impl HostScript {
                 let found = keys.next().and_then(|key| self.host.found.get_mut(&key));
                 found.ok_or("no such job")?.checks = checks;
             }
+            // kubernetes: the cluster of charts pulls images.
+            "kubernetes" => self.host.pulled = Some(Default::default()),
             // lose-image PARTITION: the image of its last launch is damaged.
             "lose-image" => {
                 let job = keys.next().and_then(|key| self.host.agent_state.job(&key));

@@ -278,6 +278,9 @@ fn describe_step(step: &Step) -> String {
         Step::FetchImage { key, image: digest } => {
             format!("fetch {} for {}", image(digest), slot(key))
         }
+        Step::PullImages { key, workload, .. } => {
+            format!("pull for {} spec={}", slot(key), workload.spec_revision)
+        }
         Step::Start { key, assignment, workload, deployment, .. } => format!(
             "start {} assignment={assignment} spec={}{}",
             slot(key),

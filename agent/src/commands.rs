@@ -12,6 +12,7 @@ use api::network::RpcChannel;
 use api::v1::{self, agents_client::AgentsClient, volume_task::Action};
 use futures::{Stream, StreamExt as _};
 use model::{Rejection, rejection::Code};
+use rustix::process::{Pid, Signal, kill_process};
 use rustix::termios::{Winsize, tcsetwinsize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -22,10 +23,10 @@ use tonic::{Status, Streaming};
 
 use crate::backups::HistoryReader;
 use crate::config::ForwardConfig;
-use crate::driver::{CommandSpec, Driver, DriverError, JobCommand, LogStream};
+use crate::driver::{CommandSpec, Driver, DriverError, JobCommand, JobId, LogStream};
 use crate::drivers::guarded::command::start_command;
 use crate::host::naming;
-use crate::logs::{rejection_of, unknown_job};
+use crate::logs::{rejection_of, rejection_of_pod, unknown_job};
 use crate::moves::DiskMoves;
 use crate::port_forward::PortForwarder;
 use crate::volumes::VolumeStore;
@@ -190,6 +191,13 @@ async fn run(
             let target = asked.forward.clone().unwrap_or_default();
             forwarder.run(driver, target, &mut input, &output).await.map(|()| 0)
         }
+        _ if asked.lists_pods => match list_pods(driver, &asked).await {
+            Ok(pods) => {
+                let answer = v1::ExecOutput { pods: Some(pods), ..Default::default() };
+                output.send(answer).await.map(|()| Ok(0)).map_err(|_| gone())?
+            }
+            Err(rejection) => Err(rejection),
+        },
         (Some(task), _) if task.action() == Action::ListBackups => {
             let name = task.volumes.first().map_or("", String::as_str);
             list_backups(backups, name, &mut input, &output).await.ok_or_else(gone)?.map(|()| 0)
@@ -249,12 +257,30 @@ pub async fn run_command(
 }
 
 async fn begin(driver: &dyn Driver, asked: &v1::ExecInput) -> Result<JobCommand, Rejection> {
-    let key = api::convert::job::key_from_proto("job", asked.job.clone())?;
-    let job = naming::job_id(&key).ok_or_else(unknown_job)?;
-    let terminal = asked.terminal.as_ref().map(size_of);
+    let (job, terminal) = (job_of(asked)?, asked.terminal.as_ref().map(size_of));
+    if let Some(place) = &asked.pod {
+        if !asked.user.is_empty() {
+            let rule = "Kubernetes runs a command only as the user of its container";
+            return Err(api::reason::bad_field("user", rule, "leave out the user"));
+        }
+        let run =
+            async { driver.pods_or_error()?.run(&job, place, &asked.command, terminal).await };
+        return run.await.map_err(|error| rejection_of_pod(&error));
+    }
     let command = CommandSpec { command: asked.command.clone(), user: asked.user.clone() };
     let begun = driver.exec(&job, &command, terminal).await;
     begun.map_err(|error: DriverError| rejection_of(&error))
+}
+
+async fn list_pods(driver: &dyn Driver, asked: &v1::ExecInput) -> Result<v1::PodList, Rejection> {
+    let job = job_of(asked)?;
+    let list = async { driver.pods_or_error()?.list(&job).await };
+    list.await.map_err(|error| rejection_of_pod(&error))
+}
+
+fn job_of(asked: &v1::ExecInput) -> Result<JobId, Rejection> {
+    let key = api::convert::job::key_from_proto("job", asked.job.clone())?;
+    naming::job_id(&key).ok_or_else(unknown_job)
 }
 
 fn size_of(terminal: &v1::TerminalSize) -> Winsize {
@@ -271,6 +297,7 @@ async fn serve(
     output: &Output,
 ) -> Option<i32> {
     let JobCommand { mut process, input: stdin, outputs, terminal } = command;
+    let pid = process.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
     let pumps = outputs.into_iter().map(|(stream, from)| pump(from, stream, output));
     let all_read = futures::future::join_all(pumps);
     let ended = async {
@@ -295,6 +322,8 @@ async fn serve(
             if let (Some(size), Some(terminal)) = (&message.terminal, &terminal) {
                 // Fails if the command has just ended.
                 let _ = tcsetwinsize(terminal, size_of(size));
+                // `kubectl` has no controlling terminal, which would tell it.
+                let _ = pid.map(|pid| kill_process(pid, Signal::WINCH));
             }
             if let Some(to) = &mut stdin
                 && to.write_all(&message.data).await.is_err()

@@ -81,6 +81,8 @@ pub struct KubernetesConfig {
     pub registries: Vec<String>,
     /// Namespace and name of a Secret that keeps the small files of the agent's folder, for an agent in a pod.
     pub keep_in: Option<(String, String)>,
+    /// Whether the agent runs on the cluster's only node, and serves it the images of packages.
+    pub has_mirror: bool,
 }
 
 /// Resources that control may use on this host.

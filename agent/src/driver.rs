@@ -20,11 +20,14 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 pub mod conformance;
+pub mod pods;
 pub(crate) mod watch;
 
 pub use self::watch::{GuardWatch, GuardWatcher};
 pub use guard::logs::{LogChunk, LogPosition, LogStream, LogTime};
-pub use guard::spec::{ChartStep, CommandSpec, DriverKind, JobId, JobSpec, SecretVariable};
+pub use guard::spec::{
+    ChartStep, CommandSpec, DriverKind, JobId, JobSpec, PodImage, SecretVariable,
+};
 pub use guard::state::{
     Containment, ExitReason, GuardPhase, Isolation, JobExit, JobState, ReleaseState,
 };
@@ -91,6 +94,8 @@ pub enum Cause {
     Secret,
     /// A Kubernetes cluster does not answer in time.
     NoAnswer,
+    /// A Kubernetes cluster cannot pull an image.
+    Image,
 }
 
 impl Cause {
@@ -112,6 +117,7 @@ impl Cause {
             Self::Device => "NO_DEVICE",
             Self::Secret => "NO_SECRET",
             Self::NoAnswer => model::NO_ANSWER,
+            Self::Image => "IMAGE",
         }
     }
 }
@@ -255,6 +261,11 @@ pub trait Driver: Send + Sync + 'static {
         _ending: model::ChartCleanup,
     ) -> BoxFuture<'a, Result<(), DriverError>> {
         Box::pin(async move { self.stop(job, 0).await.map(drop) })
+    }
+
+    /// The way to the pods of charts; `None` on a host without Kubernetes.
+    fn pods(&self) -> Option<&dyn pods::Pods> {
+        None
     }
 
     /// Learns values of secrets that must not appear in its messages and logs.

@@ -13,24 +13,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{Assignment, ChartCleanup, DriverKind, GuardTimes, JobKey, Name, Revision, Workload};
-use storage::{Disk, Failpoint, with_causes};
+use storage::{Disk, Failpoint};
 use tokio::sync::Semaphore;
 
 use crate::config::WorkConfig;
 use crate::credentials::host_secrets::HostSecrets;
-use crate::downloads::ImageError;
 use crate::driver::{Cause, ChartStep, Driver, DriverError, JobId, JobState};
 use crate::executor::start_validity::{StaleStart, StartValidity};
 use crate::host::naming::{self, DataFolder};
 use crate::images::HostImages;
 use crate::logs::last_lines::attempt::JobLog;
-use crate::reconcile::{ActiveStep, Failure, FailureStage, IMAGE, ObservedJob, Step};
+use crate::reconcile::{ActiveStep, Failure, FailureStage, ObservedJob, Step};
 
+mod failures;
 mod fetch;
 mod job_spec;
 mod log_label;
 #[cfg(test)]
 pub(crate) mod tests;
+
+pub(crate) use failures::failure_of_driver;
+use failures::{StartError, failure_of_image, failure_of_stale_start};
 
 /// The driver's answer about a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +57,8 @@ pub(crate) struct FinishedStep {
     pub(crate) placed: Option<(Assignment, Revision)>,
     /// The driver's state after the step; `Unclear` for a download.
     pub(crate) probe: ProbeResult,
+    /// The workload whose images the step was to pull.
+    pub(crate) pulled: Option<Arc<Workload>>,
 }
 
 /// Carries out steps, within the limits of `WorkConfig`.
@@ -75,44 +80,6 @@ pub(crate) struct Executor<D: Disk> {
     fetches: Semaphore,
     probes: Semaphore,
     chart_probes: Semaphore,
-}
-
-/// Reasons for a failed start.
-enum StartError {
-    Image(ImageError),
-    Driver(DriverError),
-    Stale(StaleStart),
-}
-
-impl StartError {
-    fn failure(self, key: &JobKey) -> Failure {
-        match self {
-            Self::Stale(stale) => failure_of_stale_start(key, stale),
-            Self::Image(error) => failure_of_image(FailureStage::Start, error),
-            Self::Driver(error) if error.cause() == Cause::Lease => {
-                failure_of_driver(FailureStage::Lease, &error)
-            }
-            Self::Driver(error) => failure_of_driver(FailureStage::Start, &error),
-        }
-    }
-}
-
-impl From<StaleStart> for StartError {
-    fn from(stale: StaleStart) -> Self {
-        Self::Stale(stale)
-    }
-}
-
-impl From<ImageError> for StartError {
-    fn from(error: ImageError) -> Self {
-        Self::Image(error)
-    }
-}
-
-impl From<DriverError> for StartError {
-    fn from(error: DriverError) -> Self {
-        Self::Driver(error)
-    }
 }
 
 impl<D: Disk> Executor<D> {
@@ -158,7 +125,14 @@ impl<D: Disk> Executor<D> {
                 let failure = failure_of_driver(FailureStage::Fetch, &error);
                 let probe = self.probe(step.key()).await;
                 let (key, busy) = (step.key().clone(), step.busy());
-                return FinishedStep { key, busy, result: Err(failure), placed: None, probe };
+                return FinishedStep {
+                    key,
+                    busy,
+                    result: Err(failure),
+                    placed: None,
+                    probe,
+                    pulled: None,
+                };
             }
             tokio::time::sleep(drain).await;
         }
@@ -168,9 +142,12 @@ impl<D: Disk> Executor<D> {
     /// Carries out one step to its end or failure.
     pub(crate) async fn carry_out(self: Arc<Self>, step: Step) -> FinishedStep {
         let (key, busy) = (step.key().clone(), step.busy());
-        let mut placed = None;
+        let (mut placed, mut pulled) = (None, None);
         let result = match &step {
             Step::FetchImage { image, .. } => self.fetch(*image).await,
+            Step::PullImages { assignment, workload, .. } => {
+                Box::pin(self.pull(&key, *assignment, pulled.insert(workload.clone()))).await
+            }
             Step::Start { assignment, workload, deployment, times, chart, .. } => {
                 let folder = DataFolder { key: key.clone(), deployment: *deployment };
                 self.start(&folder, (*assignment, workload), (*times, *chart), &mut placed).await
@@ -210,7 +187,7 @@ impl<D: Disk> Executor<D> {
             ActiveStep::Fetching(_) => ProbeResult::Unclear,
             ActiveStep::Starting | ActiveStep::Stopping => self.probe(&key).await,
         };
-        FinishedStep { key, busy, result, placed, probe }
+        FinishedStep { key, busy, result, placed, probe, pulled }
     }
 
     /// Asks the driver for a job's state.
@@ -323,6 +300,7 @@ impl<D: Disk> Executor<D> {
             result: Ok(()),
             placed: None,
             probe: ProbeResult::Gone,
+            pulled: None,
         }
     }
 
@@ -348,31 +326,6 @@ pub(crate) fn id_of(key: &JobKey) -> Result<JobId, Failure> {
     })
 }
 
-fn failure_of_stale_start(key: &JobKey, stale: StaleStart) -> Failure {
-    let (stage, text) = match stale {
-        StaleStart::Order => (FailureStage::Withdrawn, "the order changed before it was executed"),
-        StaleStart::Lease => {
-            (FailureStage::Lease, "the lease expired before the order was executed")
-        }
-    };
-    let (reason, text) = (Cause::Lease.code().to_owned(), format!("{key} was not started: {text}"));
-    Failure { stage, reason, text, permanent: false }
-}
-
-fn failure_of_image(stage: FailureStage, error: ImageError) -> Failure {
-    let ImageError { permanent, message, .. } = error;
-    Failure { stage, reason: IMAGE.to_owned(), text: message, permanent }
-}
-
-pub(crate) fn failure_of_driver(stage: FailureStage, error: &DriverError) -> Failure {
-    Failure {
-        stage,
-        reason: error.cause().code().to_owned(),
-        text: with_causes(error),
-        permanent: !error.is_transient(),
-    }
-}
-
 /// Combines a driver's state with its assignment and spec, for `reconcile`.
 pub(crate) fn observed_job(placed: (Assignment, Revision), state: &JobState) -> ObservedJob {
     ObservedJob {
@@ -384,6 +337,7 @@ pub(crate) fn observed_job(placed: (Assignment, Revision), state: &JobState) -> 
         unready: state.unready.clone(),
         checks: state.checks,
         drift: state.drift.clone(),
+        image_flaw: state.image_flaw.clone(),
         loopback: None,
         release: state.release.clone(),
         rebooted_at_boot_ms: None,

@@ -152,7 +152,8 @@ async fn run(
     let wire = (enrol::time_of(&clock), config.wire);
     let known = (addresses, config.session.servers_max);
     let control_nodes = Arc::new(ControlNodePool::new(tcp.clone(), &certificate, wire, known)?);
-    let images = StoredImages::open(disk.clone(), &config, control_nodes.clone()).await?;
+    let images = Arc::new(StoredImages::open(disk.clone(), &config, control_nodes.clone()).await?);
+    drop(config.mirror().map(|address| keeping.spawn(images.clone().run_mirror(address))));
     let renewal = CertificateRenewal {
         network: tcp,
         disk,
@@ -163,7 +164,7 @@ async fn run(
         clock,
         entropy,
     };
-    let parts = (driver, Arc::new(images), local);
+    let parts = (driver, images, local);
     Box::pin(run_identities((renewal, last_peer), parts, backups, until)).await
 }
 

@@ -5,7 +5,7 @@
 //! validation and has the ordered digest. The description of its modules lies beside it, so
 //! starting a job does not read the image. A container image consists of several parts, whose unpacked
 //! layers are shared (`container`, `layer`) and arrive as `deltas` against the previous image of their job (`uses`).
-//! Content from an
+//! Kubernetes gets the images for its pods from the `mirror`. Content from an
 //! `import` or for peers is in `downloads::local`. [`FakeImages`] is for simulation.
 
 mod checksum;
@@ -15,6 +15,7 @@ pub(crate) mod distribution;
 pub mod import;
 pub(crate) mod layer;
 mod layer_sources;
+pub(crate) mod mirror;
 mod modules;
 mod prune;
 pub mod stored;
@@ -28,7 +29,7 @@ use std::sync::{Arc, Mutex};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use guard::spec::ModuleSpec;
+use guard::spec::{ModuleSpec, PodImage};
 use model::{Digest, ImageTransfer, Name, WholeLayer};
 
 use crate::{download_watch::DownloadProgress, downloads::ImageError};
@@ -64,6 +65,14 @@ pub trait HostImages: Send + Sync + 'static {
         _current: &mut dyn Iterator<Item = (String, Digest)>,
         _upcoming: &BTreeMap<String, Digest>,
     ) {
+    }
+
+    /// Lets the mirror serve these images for pods, and no others. Of two with the same tag the first has it.
+    fn serve(&self, _names: Vec<String>) {}
+
+    /// The digests of an image for pods, whose name ends with the digest in its package.
+    fn pod_image<'a>(&'a self, name: &'a str) -> BoxFuture<'a, PodImage> {
+        futures::future::ready(PodImage { name: name.to_owned(), ..PodImage::default() }).boxed()
     }
 
     /// The images of which a whole layer has been downloading for a while.

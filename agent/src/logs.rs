@@ -20,11 +20,11 @@ use tokio::time::sleep;
 
 use crate::config::LogSendConfig;
 use crate::control::message;
-use crate::driver::{Cause, Driver, DriverError, JobId, LogStream};
+use crate::driver::{Cause, Driver, JobId, LogStream};
 use crate::host::naming;
 use crate::logs::delivery::{LogDelivery, LogItem, LogRoute};
 use crate::logs::lines::search::{Search, Sieve};
-use crate::logs::lines::{DriverLog, LinePart, LineReader, LogSelection};
+use crate::logs::lines::{DriverLog, LinePart, LineReader, LogFiles, LogSelection};
 use crate::logs::masked::StreamMasks;
 use crate::logs::pacer::LogPacer;
 use crate::logs::part::Part;
@@ -36,9 +36,12 @@ pub(crate) mod local;
 mod masked;
 mod pacer;
 mod part;
+mod rejections;
 pub(crate) mod sinks;
 mod tail;
 
+use rejections::rejection;
+pub(crate) use rejections::{rejection_of, rejection_of_pod, unknown_job};
 pub(crate) use tail::last_output;
 
 type AgentMessages = mpsc::Sender<v1::AgentMessage>;
@@ -204,21 +207,6 @@ fn end(out: &AgentMessages, id: u64, rejection: Option<&Rejection>) {
     drop(out.try_send(message(over)));
 }
 
-fn rejection(class: Class, code: &str, text: &str) -> Rejection {
-    Rejection {
-        class,
-        code: code.to_owned(),
-        message: text.to_owned(),
-        field: String::new(),
-        remedy: "try again later".to_owned(),
-        details: BTreeMap::new(),
-    }
-}
-
-pub(crate) fn unknown_job() -> Rejection {
-    rejection(Class::NotFound, "UNKNOWN_JOB", "the job has not been started on this host")
-}
-
 /// Reads and sends one log.
 struct LogSender {
     config: LogSendConfig,
@@ -237,10 +225,24 @@ pub(crate) fn stream_of(stream: LogStream) -> v1::LogStream {
 }
 
 impl LogSender {
-    async fn send(&self, mut masked: StreamMasks) -> Result<(), Rejection> {
+    async fn send(&self, masked: StreamMasks) -> Result<(), Rejection> {
+        if let Some(place) = &self.asked.pod {
+            let copy = async {
+                self.driver.pods_or_error()?.log(&self.job, place, self.asked.follow).await
+            };
+            let copy = copy.await.map_err(|error| rejection_of_pod(&error))?;
+            return Box::pin(self.send_from(copy, masked)).await;
+        }
         let part_bytes = self.config.part_bytes.max(1);
         let (driver, job) = (self.driver.clone(), self.job.clone());
-        let log = DriverLog { driver, job, part_bytes };
+        self.send_from(DriverLog { driver, job, part_bytes }, masked).await
+    }
+
+    async fn send_from(
+        &self,
+        log: impl LogFiles,
+        mut masked: StreamMasks,
+    ) -> Result<(), Rejection> {
         let search = self.search()?;
         let mut sieve = Sieve::new(&search.filter);
         let lines = Box::pin(LineReader::search(&log, &self.selection(), &search)).await;
@@ -370,13 +372,6 @@ impl LogSender {
         };
         let sent = self.out.send(LogItem::Part(part)).await;
         sent.map_err(|_| rejection(Class::Aborted, "STOPPED", "the session has ended"))
-    }
-}
-
-pub(crate) fn rejection_of(error: &DriverError) -> Rejection {
-    match error.cause() {
-        Cause::Unknown => unknown_job(),
-        _ => rejection(Class::Aborted, "FAULT", &storage::with_causes(error)),
     }
 }
 

@@ -13,12 +13,13 @@ use model::{Class, Rejection};
 use storage::with_causes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
+use tokio::process::Child;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tonic::Streaming;
 
 use crate::config::ForwardConfig;
-use crate::driver::Driver;
+use crate::driver::{Driver, DriverError};
 use crate::host::naming;
 use crate::logs::unknown_job;
 
@@ -50,7 +51,7 @@ impl PortForwarder {
         let opened = v1::ExecOutput { opened: true, ..v1::ExecOutput::default() };
         // If the operator has gone, the exchange notices it.
         drop(output.send(opened).await);
-        let Some(mut socket) = socket else { return Ok(()) };
+        let Some((mut socket, _carrier)) = socket else { return Ok(()) };
         let exchanged = tokio::select! {
             biased;
             exchanged = exchange(&mut socket, input, output) => exchanged,
@@ -64,12 +65,12 @@ impl PortForwarder {
         })
     }
 
-    /// `None` after a mere check.
+    /// The connection, with the process that carries it to a pod; `None` after a mere check.
     async fn open(
         &self,
         driver: &dyn Driver,
         target: &v1::PortForwardTarget,
-    ) -> Result<Option<TcpStream>, Rejection> {
+    ) -> Result<Option<(TcpStream, Option<Child>)>, Rejection> {
         let port = u16::try_from(target.port).map_err(|_| not_reached(target, "no such port"))?;
         if target.job.is_some() {
             let key = api::convert::job::key_from_proto("job", target.job.clone())?;
@@ -77,7 +78,15 @@ impl PortForwarder {
             if target.check_only {
                 return Ok(None);
             }
-            let connected = driver.connect(&job, port).await;
+            let connected = async {
+                if target.pod.is_empty() {
+                    return Ok((driver.connect(&job, port).await?, None));
+                }
+                let (socket, carrier) =
+                    driver.pods_or_error()?.forward(&job, &target.pod, port).await?;
+                Ok::<_, DriverError>((socket, Some(carrier)))
+            };
+            let connected = connected.await;
             return connected.map(Some).map_err(|error| not_reached(target, &with_causes(&error)));
         }
         let addresses = self.allowed_addresses(target, port).await?;
@@ -89,7 +98,7 @@ impl PortForwarder {
         let mut why = "it did not answer in time".to_owned();
         for address in addresses {
             match timeout(limit, TcpStream::connect(address)).await {
-                Ok(Ok(socket)) => return Ok(Some(socket)),
+                Ok(Ok(socket)) => return Ok(Some((socket, None))),
                 Ok(Err(error)) => why = error.to_string(),
                 Err(_) => {}
             }
@@ -135,6 +144,7 @@ impl PortForwarder {
 fn name_of(target: &v1::PortForwardTarget) -> String {
     let v1::PortForwardTarget { job, device, port, .. } = target;
     match job {
+        Some(_) if !target.pod.is_empty() => format!("port {port} of pod {}", target.pod),
         Some(job) => format!("port {port} of {}", job.application),
         None => model::socket_address(device, port),
     }

@@ -25,6 +25,7 @@
 mod failure;
 mod job;
 mod next_step;
+mod pull;
 mod report;
 mod start_order;
 mod stop_order;
@@ -62,6 +63,8 @@ pub struct ReconcileInput<'a> {
     pub downloads: &'a BTreeMap<JobKey, DownloadState>,
     /// Complete images on this host.
     pub images: &'a BTreeSet<Digest>,
+    /// The workload of each chart whose images its cluster has pulled; `None` on a host without Kubernetes.
+    pub pulled: Option<&'a BTreeMap<JobKey, Arc<Workload>>>,
     /// Jobs whose ordered workload cannot start with the secrets on this host.
     pub unusable_secrets: &'a BTreeMap<JobKey, Failure>,
     /// Jobs whose data directory is not empty.
@@ -128,6 +131,8 @@ pub struct ObservedJob {
     pub checks: Checks,
     /// How its objects on a Kubernetes cluster differ from its chart.
     pub drift: Option<String>,
+    /// The reason and the text of a flaw in the images of its pods.
+    pub image_flaw: Option<(String, String)>,
     /// Why proxies cannot reach a port of it that a route names.
     pub loopback: Option<String>,
     /// Its Helm release; `None` if it is no chart.
@@ -193,6 +198,15 @@ pub enum Step {
         /// The image.
         image: Digest,
     },
+    /// Download the images that a chart's package carries, and let its cluster pull all new ones.
+    PullImages {
+        /// The job.
+        key: JobKey,
+        /// The assignment of the version that needs them.
+        assignment: Assignment,
+        /// That version.
+        workload: Arc<Workload>,
+    },
     /// Prepare and start a job that is not running.
     Start {
         /// The job.
@@ -256,6 +270,7 @@ impl Step {
     pub fn key(&self) -> &JobKey {
         match self {
             Self::FetchImage { key, .. }
+            | Self::PullImages { key, .. }
             | Self::Start { key, .. }
             | Self::Replace { key, .. }
             | Self::Stop { key, .. }
@@ -269,6 +284,7 @@ impl Step {
     pub fn busy(&self) -> ActiveStep {
         match self {
             Self::FetchImage { image, .. } => ActiveStep::Fetching(*image),
+            Self::PullImages { workload, .. } => ActiveStep::Fetching(workload.image),
             Self::Start { .. } | Self::Replace { .. } => ActiveStep::Starting,
             Self::Stop { .. }
             | Self::EndRelease { .. }

@@ -12,6 +12,8 @@ pub const ALL: &[(&str, &str)] = &[
     ("EXITED_UNREADY", "the program exited with code 0 before its health check had ever passed"),
     ("WAITING", "it starts after another application of its group"),
     ("DRIFT", "it is running, but its Kubernetes objects were modified externally"),
+    ("OTHER_IMAGE", "it is running, but a pod has another image than its package carries"),
+    ("NO_MIRROR", "it is running, but its pods do not get their images from the agent"),
     ("NO_ANSWER", "the Kubernetes cluster of a chart does not answer in time"),
     ("CHART_NOT_ENDED", "its Helm release could not be uninstalled or scaled to zero"),
     ("LEASE_EXPIRED", "the host's lease ended, so a `stop` job was terminated"),

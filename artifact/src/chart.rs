@@ -4,6 +4,7 @@
 
 mod folder;
 mod ignore;
+pub mod pods;
 mod resources;
 
 pub use folder::ReadYaml;

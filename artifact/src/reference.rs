@@ -4,6 +4,8 @@ use std::fmt;
 
 /// The tag that a name without one means.
 const TAG_DEFAULT: &str = "latest";
+/// The registry that a name without one means to a container runtime.
+const REGISTRY_DEFAULT: &str = "docker.io";
 
 /// A registry's image.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +69,17 @@ impl Reference {
         }
         let (repository, tag) = (repository.to_owned(), tag.to_owned());
         Ok(Self { registry, repository, tag, digest })
+    }
+
+    /// Its registry and repository as containerd names them.
+    pub fn place(&self) -> (&str, String) {
+        let is_default =
+            |host: &&str| host.strip_prefix("index.").unwrap_or(host) == REGISTRY_DEFAULT;
+        match self.registry.as_deref().filter(|host| !is_default(host)) {
+            Some(registry) => (registry, self.repository.clone()),
+            None if self.repository.contains('/') => (REGISTRY_DEFAULT, self.repository.clone()),
+            None => (REGISTRY_DEFAULT, format!("library/{}", self.repository)),
+        }
     }
 
     /// The last part of the repository: the usual name of the application.

@@ -31,6 +31,7 @@ mod logs;
 mod members;
 mod patch;
 mod place;
+mod pods;
 mod port_forward;
 mod product;
 mod programs;

@@ -23,11 +23,11 @@ put() {
     mv -f "$3.new" "$3"
 }
 
-# Lets containerd trust muster's registry. A file that exists is the operator's.
+# Lets containerd trust muster's registry. A file with more than the agent's mirror is the operator's.
 trust_registries() {
     if [ -z "$MUSTER_REGISTRIES" ]; then return; fi
     put 644 "$MUSTER_REGISTRY_CA" "$settings/muster-ca.pem"
-    if [ -e "$settings/registries.yaml" ]; then return; fi
+    if grep -qsv -e '^$' -e '^mirrors:$' -e "\"http://${MUSTER_MIRROR:-none}\"" "$settings/registries.yaml"; then return; fi
     {
         echo 'configs:'
         for registry in $MUSTER_REGISTRIES; do
@@ -35,6 +35,40 @@ trust_registries() {
         done
     } >"$MUSTER_KUBERNETES_FILES/registries.new"
     put 644 "$MUSTER_KUBERNETES_FILES/registries.new" "$settings/registries.yaml"
+}
+
+# The registries under `configs` in a file.
+configured() {
+    [ ! -e "$1" ] || tr -d "\"'\r" <"$1" | awk '
+        /^[^ #]/ { is_inside = $1 == "configs:"; next }
+        is_inside && $1 ~ /^[^#].*:$/ {
+            match($0, /^ */)
+            if (!depth) depth = RLENGTH
+            if (RLENGTH == depth) print substr($1, 1, length($1) - 1)
+        }'
+}
+
+# Lets containerd ask the agent for each image first. Mirrors that the operator has set stay as they are.
+use_mirror() {
+    file=$settings/registries.yaml
+    if [ -z "$1" ] || grep -qsF "http://$1" "$file"; then return; fi
+    if grep -Eqs '^["'\'']?mirrors|^ *[{]' "$file"; then
+        echo "add the endpoint http://$1 to the mirrors in $file" >&2
+        return
+    fi
+    mkdir -p "$settings"
+    (
+        # The file may have passwords.
+        umask 077
+        {
+            [ ! -e "$file" ] || cat "$file"
+            printf '\nmirrors:\n'
+            # "*" does not cover the registries that have settings of their own.
+            { echo '*' && configured "$file"; } | sort -u | sed "s|.*|  \"&\": {endpoint: [\"http://$1\"]}|"
+        } >"$file.new"
+    )
+    sync "$file.new"
+    mv -f "$file.new" "$file"
 }
 
 # Traefik would get all requests to the host's ports 80 and 443, also those for a job that listens there.
@@ -65,6 +99,7 @@ start() {
     put 644 "$1" "$data/agent/images/$(basename "$1")"
     put 755 "$files/k3s" "$program"
     trust_registries
+    use_mirror "${MUSTER_MIRROR-}"
     if [ "$action" = install ]; then skip_traefik; fi
     # The script restarts k3s only if it has changed a file itself, and the program is in place already.
     INSTALL_K3S_SKIP_DOWNLOAD=true INSTALL_K3S_FORCE_RESTART=true sh "$files/install.sh"
@@ -95,5 +130,7 @@ case $action in
     install | upgrade) start ;;
     remove) remove ;;
     version) version ;;
-    *) fail 'usage: muster-k3s install|upgrade|remove|version' ;;
+    # For a site that was installed without the mirror. Its pods keep running.
+    mirror) use_mirror "${2:-127.0.0.1:740}" && systemctl restart k3s ;;
+    *) fail 'usage: muster-k3s install|upgrade|remove|version|mirror' ;;
 esac

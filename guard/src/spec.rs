@@ -198,6 +198,9 @@ pub struct JobSpec {
     /// How a chart gets to this version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chart_step: Option<ChartStep>,
+    /// The images that the package of a chart carries.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pod_images: Vec<PodImage>,
     /// Limits of its log files.
     #[serde(default)]
     pub logs: LogLimits,
@@ -237,6 +240,17 @@ pub struct JobSpec {
     /// Parent of its control group below each controller's root, set by `prepare`.
     #[serde(default)]
     pub cgroup: String,
+}
+
+/// An image that a package carries for the pods of its chart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodImage {
+    /// Its name, with its tag and its digest.
+    pub name: String,
+    /// All digests by which a container runtime may know it; empty if this host lacks its documents.
+    pub digests: Vec<String>,
+    /// The digest that only the agent's mirror has, if that serves the image.
+    pub mirrored: Option<String>,
 }
 
 /// The circumstances of a start, for the driver of charts.

@@ -194,6 +194,9 @@ pub struct JobState {
     /// How its objects on a Kubernetes cluster differ from its chart.
     #[serde(default)]
     pub drift: Option<String>,
+    /// The reason and the text of a flaw in the images of its pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_flaw: Option<(String, String)>,
     /// Its Helm release; `None` if it is no chart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<ReleaseState>,
@@ -242,6 +245,7 @@ impl JobState {
             unready: None,
             checks: Default::default(),
             drift: None,
+            image_flaw: None,
             release: None,
             can_pause: false,
         }

@@ -12,7 +12,7 @@ mod profile;
 mod report;
 mod stopped;
 
-pub use chart::make_typed;
+pub use chart::{make_typed, planned_chart};
 pub(crate) use containers::completed;
 pub(crate) use package::GENERATED;
 pub use profile::check_not_a_package;

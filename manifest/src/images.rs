@@ -59,6 +59,29 @@ fn of_application(
     })
 }
 
+/// The fields of a draft that name images for the pods of charts. They keep their names, and get their digests
+/// appended. Their `migration` is a key such as `images[0]`, which no migration has as its name.
+pub fn pod_image_fields(document: &mut v1::Document) -> Vec<ImageField<'_>> {
+    let Some(Draft::Package(package)) = &mut document.draft else { return Vec::new() };
+    let mut fields = Vec::new();
+    for (own, application) in package.applications.iter_mut().zip(0..) {
+        let chart = own.process.as_mut().and_then(|process| process.chart.as_mut());
+        for (at, text) in chart.into_iter().flat_map(|chart| &mut chart.images).enumerate() {
+            let migration = format!("images[{at}]");
+            let path = format!("spec.applications[{application}].{migration}");
+            fields.push(ImageField { application, migration, path, text });
+        }
+    }
+    fields
+}
+
+/// Gives the name of an image for pods its digest. A name without a tag or a digest means `latest`.
+pub fn pin_image(text: &mut String, digest: &str) {
+    let name = text.split_once('@').map_or(text.as_str(), |(name, _)| name);
+    let tag = if text.as_str() == model::without_tag(text) { ":latest" } else { "" };
+    *text = format!("{name}{tag}@{digest}");
+}
+
 /// A volume that has a `content`.
 pub struct ContentField<'a> {
     /// Position of its application; 0 in a task.

@@ -48,7 +48,9 @@ pub use document::{
     ComposeField, Document, Errors, NamedPath, PathRole, documents, fill_content_versions,
 };
 pub use export::{export, export_as_written};
-pub use images::{ContentField, ImageField, content_fields, image_fields};
+pub use images::{
+    ContentField, ImageField, content_fields, image_fields, pin_image, pod_image_fields,
+};
 pub use kind::{Kind, Target};
 pub use parameters::parameters;
 pub use path::field_path;

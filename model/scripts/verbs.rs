@@ -243,7 +243,8 @@ fn forward(words: &mut ScriptWords) -> ParseResult<Command> {
         let host = words.take("host").map(|text| parse::name(&text)).transpose()?;
         model::ForwardTarget::Job { jobs: words.next()?, host, port: words.next()? }
     };
-    Ok(Command::ForwardPort(Box::new(model::PortForward { tenant, target, continues })))
+    let pod = Default::default();
+    Ok(Command::ForwardPort(Box::new(model::PortForward { tenant, target, continues, pod })))
 }
 
 /// A resource of a simple kind: `registry acme/main {"address":"registry.example.com"}`.

@@ -113,13 +113,15 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Its images, each with its role: empty for its own, the path of a volume, or `#` and the name of a migration.
+    /// Its images, each with its role: empty for its own, the path of a volume, `#` and the name of a migration, or `@`
+    /// and a repository for the pods of a chart.
     pub fn images(&self) -> impl Iterator<Item = (String, Digest)> {
-        let Process { volumes, migrations, .. } = &*self.process;
+        let Process { volumes, migrations, chart, .. } = &*self.process;
         let contents = volumes.iter().filter_map(|own| Some((own.path.clone(), (*own.content)?)));
         let migrations =
             migrations.iter().filter_map(|own| Some((format!("#{}", own.name), own.image?)));
-        std::iter::once((String::new(), self.image)).chain(contents).chain(migrations)
+        let own = std::iter::once((String::new(), self.image));
+        own.chain(contents).chain(migrations).chain(chart.image_roles())
     }
 
     /// Its images by their use, which stays the same from one version of an application to the next.

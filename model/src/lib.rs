@@ -47,8 +47,9 @@ pub use alert::*;
 pub use apply::{ApplyResult, Stamp};
 pub use backup::*;
 pub use catalog::chart::{
-    CHART_PLACEHOLDER, CHART_SECRET, CHART_SECRET_TYPE, ChartCleanup, ChartSpec, IgnoredResource,
-    PathStep, SecretKey, value_path,
+    CHART_FLAWS, CHART_PLACEHOLDER, CHART_SECRET, CHART_SECRET_TYPE, ChartCleanup, ChartSpec,
+    IgnoredResource, NO_MIRROR, OTHER_IMAGE, PathStep, SecretKey, is_pod_name, is_use_by_pods,
+    pinned_image, value_path, without_tag,
 };
 pub use catalog::container::{
     ContainerOptions, DEFAULT_CAPABILITIES, Dns, FURTHER_CAPABILITIES, Privileges, capability_name,

@@ -174,6 +174,9 @@ struct RunArguments {
     /// Keep the identity of this agent, and the state of its charts, in a Secret of the Kubernetes cluster
     #[arg(long, value_name = "NAMESPACE/SECRET", requires = "kubeconfig", value_parser = secret)]
     keep_in: Option<(String, String)>,
+    /// Serve the images of packages to containerd; the agent has to run on the cluster's only node
+    #[arg(long, requires = "kubeconfig")]
+    mirror: bool,
     /// Settings file in TOML
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -241,9 +244,13 @@ fn run_agent(run: RunArguments, global: &cli::GlobalFlags) -> Result<()> {
     }
     let data = config.data.clone();
     agent::machine::switch_program(&data, &config.machine.boot_id_file);
-    let (registries, keep_in) = (run.registries, run.keep_in);
-    config.kubernetes =
-        run.kubeconfig.map(|kubeconfig| KubernetesConfig { kubeconfig, registries, keep_in });
+    let (registries, keep_in, has_mirror) = (run.registries, run.keep_in, run.mirror);
+    config.kubernetes = run.kubeconfig.map(|kubeconfig| KubernetesConfig {
+        kubeconfig,
+        registries,
+        keep_in,
+        has_mirror,
+    });
     let clock = Arc::new(SystemClock);
     let entropy = Arc::new(identity::SystemEntropy::new());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

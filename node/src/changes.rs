@@ -8,6 +8,7 @@
 //! that it names, and `warnings` and `required` look at the result. `commit` uses all of them for Git sources.
 
 pub(crate) mod backups;
+mod charts;
 mod commit;
 mod compose;
 mod contents;

@@ -26,6 +26,7 @@ mod machine;
 mod migrations;
 mod npm;
 mod observe;
+mod pod_images;
 mod readers;
 mod release;
 mod remote;

@@ -10,6 +10,7 @@ import { LastLines } from "../parts/last-lines.js";
 import { failureText, listView, loadList, otherVersions } from "../parts/list.js";
 import { Log } from "../parts/log.js";
 import { propose, step } from "../parts/plan.js";
+import { askedPod, isChart, Pods } from "../parts/pods.js";
 import { UsageHistory } from "../parts/usage/history.js";
 import { bytes, clock, count, muster, pairs } from "../text.js";
 import { terminalButton } from "./terminal.js";
@@ -35,7 +36,7 @@ export function job(name) {
   const [deployment, cluster] = name.split("/");
   const lastLines = new LastLines();
   const usage = new UsageHistory(own, "limit");
-  log.show({ job: name });
+  const pods = new Pods();
   const retry = () =>
     propose({
       title: `Retry ${name}`,
@@ -71,6 +72,8 @@ export function job(name) {
       /** @type {(own: typeof limits) => string} */
       const amounts = (own) =>
         [own.cpu_millis && `${own.cpu_millis / 1_000} CPUs`, own.memory_bytes && bytes(own.memory_bytes)].filter(Boolean).join(", ") || "none";
+      const pod = askedPod();
+      log.show({ job: name, pod });
       lastLines.isSettled = row?.health === "healthy";
       lastLines.show({ jobs: name, limit: 1 });
       /** @type {(kind: string, own?: string) => import("../dom.js").Child} */
@@ -79,7 +82,11 @@ export function job(name) {
         head(name, {
           pills: row && pill(row.health, row.state),
           text: row?.detail,
-          actions: [terminalButton(found), found.active && copy && action("Restart…", "Jobs/Restart", restart), action("Retry…", "Jobs/Retry", retry)],
+          actions: [
+            !isChart(found) && terminalButton(found),
+            found.active && copy && action("Restart…", "Jobs/Restart", restart),
+            action("Retry…", "Jobs/Retry", retry),
+          ],
         }),
         card(
           "Facts",
@@ -99,7 +106,11 @@ export function job(name) {
           ]),
         ),
         lastLines.failures().length > 0 && card("Last failure", null, lastLines.view()),
-        card("Log", null, log.view()),
+        isChart(found) && card("Pods", null, pods.view(found, name)),
+        card(pod ? `Log of ${[pod.pod, pod.container, pod.previous && "previous run"].filter(Boolean).join(", ")}` : "Log", null, [
+          pod && pods.choices(),
+          log.view(),
+        ]),
         usage.view(),
         eventsView(events),
       ];

@@ -5,6 +5,7 @@ import { app, definePage, link, obstacle, resource, toast } from "../app.js";
 import { h } from "../dom.js";
 import { action, command, empty, head, pill, problem } from "../parts/basics.js";
 import { field } from "../parts/fields.js";
+import { askedPod } from "../parts/pods.js";
 import { Connection } from "../parts/terminal/connection.js";
 import { loadLibrary, Screen } from "../parts/terminal/screen.js";
 
@@ -74,7 +75,8 @@ function status() {
 
 /** @param {string} name */
 export function terminal(name) {
-  const values = { host: "", command: "", user: "" };
+  const values = { host: "", command: "", user: "", container: "" };
+  const pod = askedPod()?.pod;
   const left = app.leaving.signal;
   /** @type {v1.Job | null} */
   let job = null;
@@ -103,7 +105,11 @@ export function terminal(name) {
     });
     [screen, isShell, address] = [own, words.length === 0, location.hash];
     const run = { job: job.key, host: values.host || undefined, command: isShell ? SHELL : words, user: values.user.trim(), terminal: own.size };
-    connection = new Connection(run, (text, shown) => own.show(text, shown), app.draw);
+    connection = new Connection(
+      { ...run, pod: pod ? { pod, container: values.container.trim() } : undefined },
+      (text, shown) => own.show(text, shown),
+      app.draw,
+    );
     own.focus();
     app.draw();
   }
@@ -123,7 +129,7 @@ export function terminal(name) {
       return { Library: await loadLibrary(), copies: job?.placements ?? [] };
     },
     view({ Library, copies }) {
-      const title = head(`Terminal in ${name}`, {
+      const title = head(`Terminal in ${pod ?? name}`, {
         pills: h("span", { role: "status" }, status()),
         text: "The command is recorded with your name. Keys and output are not.",
       });
@@ -159,7 +165,9 @@ export function terminal(name) {
               maxlength: 4_000,
               error: wordsOf(values.command) ? "" : "A quote is not closed.",
             }),
-            field("User", values, "user", { placeholder: "that of the job", disabled, maxlength: 200 }),
+            pod
+              ? field("Container", values, "container", { placeholder: "the first one", disabled, maxlength: 200 })
+              : field("User", values, "user", { placeholder: "that of the job", disabled, maxlength: 200 }),
             h("button.button", { type: "submit", class: !disabled && "primary", disabled: Boolean(reason), title: reason || undefined }, label),
           ),
           outcome(isShell),

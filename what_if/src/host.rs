@@ -296,14 +296,14 @@ impl Engine {
             let (lease, now_boot_ms) = (edge.lease(now, lease_ms), edge.machine.boot_ms(now));
             let incarnation = edge.incarnation;
             let Some(agent) = &mut edge.agent else { return };
-            let woken = agent.wake_at.is_some_and(|at| at <= now);
-            if edge.full > 0 || !(agent.needs_reconcile || woken) {
+            if edge.full > 0 || !agent.needs_reconcile && agent.wake_at.is_none_or(|at| at > now) {
                 break;
             }
             agent.needs_reconcile = false;
             let round = reconcile(&ReconcileInput {
                 downloads: &Default::default(),
                 control_level: model::LEVEL_V0_16,
+                pulled: None,
                 unusable_secrets: &Default::default(),
                 agent_state: &edge.memory,
                 orders_received: agent.heard,

@@ -69,6 +69,7 @@ impl SimulatedGuard {
             unready: self.is_never_ready.then(|| "it does not answer".to_owned()),
             checks: Default::default(),
             drift: None,
+            image_flaw: None,
             loopback: None,
             release: None,
             rebooted_at_boot_ms: None,

@@ -1,6 +1,7 @@
 //! The operations that the operator of this machine allows.
 
 use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 /// The machine itself. Commands are run by `sh -c`; an empty one forbids its operation.
@@ -49,6 +50,9 @@ pub struct HostKubernetesConfig {
     /// The namespaces of charts get a pull secret for these registries of the control nodes, each written as
     /// `host:port`. See docs/charts.md#pull-images-from-musters-registry.
     pub registries: Vec<String>,
+    /// The agent serves the images that packages carry at this loopback address, which containerd needs as its
+    /// mirror. Only root can take a port below 1024 while the agent is down. If it is empty, there is no mirror.
+    pub mirror: String,
     /// The API server and the node have this long to be ready after a command.
     pub ready_ms: u64,
     /// The agent checks the version, the node and the volume claims at this interval.
@@ -64,9 +68,20 @@ impl Default for HostKubernetesConfig {
             version_command: String::new(),
             kubeconfig: PathBuf::new(),
             registries: Vec::new(),
+            mirror: artifact::chart::pods::MIRROR.to_owned(),
             ready_ms: 600_000,
             check_every_ms: 60_000,
         }
+    }
+}
+
+impl super::AgentConfig {
+    /// The address of the image mirror, if this agent runs on a Kubernetes node.
+    pub(crate) fn mirror(&self) -> Option<SocketAddr> {
+        let own = &self.machine.kubernetes;
+        let is_node = !own.kubeconfig.as_os_str().is_empty();
+        let has_mirror = self.kubernetes.as_ref().map_or(is_node, |cluster| cluster.has_mirror);
+        own.mirror.parse().ok().filter(|_| has_mirror)
     }
 }
 
@@ -80,6 +95,10 @@ impl HostKubernetesConfig {
         }
         if (is_used || !self.kubeconfig.as_os_str().is_empty()) && !self.kubeconfig.is_absolute() {
             return Err(("host.kubernetes.kubeconfig", "it must be an absolute path"));
+        }
+        let address = self.mirror.parse::<SocketAddr>();
+        if !self.mirror.is_empty() && !address.is_ok_and(|address| address.ip().is_loopback()) {
+            return Err(("host.kubernetes.mirror", "it must be a loopback address with a port"));
         }
         if self.check_every_ms == 0 {
             return Err(("host.kubernetes.check_every_ms", "it must be above 0"));

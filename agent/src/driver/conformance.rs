@@ -89,6 +89,7 @@ pub fn spec(app: &str, assignment: u64) -> JobSpec {
         kill_margin_ms: 500,
         times: Default::default(),
         chart_step: None,
+        pod_images: Vec::new(),
         logs: LogLimits::default(),
         lease: Default::default(),
         cgroup: String::new(),

@@ -5,7 +5,7 @@
 //! while its release is installed; an update upgrades the release in place.
 //!
 //! Reading order: `install`, `returns`, `end`, `release_status`. `claims` keeps data, and `redactor` keeps secrets out of
-//! messages.
+//! messages. `images` come before an update, and `access` lets operators reach the pods.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -29,6 +29,7 @@ use crate::host_files::load;
 use release::{HelmRelease, OWN};
 use release_status::{ClusterCache, DriftCheck};
 
+mod access;
 mod additions;
 mod adoption;
 mod changes;
@@ -40,6 +41,7 @@ mod drift;
 mod end;
 mod expected;
 mod hooks;
+mod images;
 mod install;
 mod listings;
 mod manifest;
@@ -59,6 +61,7 @@ mod typed_secret;
 mod values;
 mod workloads;
 
+pub use open::mirror_bypasses;
 pub(crate) use programs::Kubernetes;
 pub(crate) use pull_secrets::PullSecrets;
 pub(crate) use typed_secret::with_type;
@@ -88,6 +91,7 @@ struct Notes {
     crashes: Option<crashes::Crashes>,
     /// The way back, until the first version over an adopted release has proved healthy.
     adopted: Option<adoption::Adopted>,
+    images: images::ImageNotes,
 }
 
 /// Installs charts on one cluster.
@@ -100,6 +104,10 @@ pub struct HelmDriver {
     /// When the objects of each release were last compared with its chart; `None` right after its installation.
     compared: Mutex<BTreeMap<JobId, Option<DriftCheck>>>,
     pauses: Mutex<BTreeMap<JobId, end::UninstallBackoff>>,
+    /// The results of pulls whose versions have not been installed yet.
+    pulls: Mutex<BTreeMap<JobId, images::PullResult>>,
+    /// The folder for files that one request needs.
+    scratch: PathBuf,
 }
 
 fn disk(attempt: &str) -> impl FnOnce(io::Error) -> DriverError + use<'_> {
@@ -298,6 +306,10 @@ impl Driver for HelmDriver {
         self.end_when_due(job, ending).boxed()
     }
 
+    fn pods(&self) -> Option<&dyn crate::driver::pods::Pods> {
+        Some(self)
+    }
+
     fn hide(&self, values: &mut dyn Iterator<Item = &[u8]>) {
         values.for_each(|value| self.kubernetes.hidden.add(value));
     }
@@ -332,6 +344,7 @@ impl Driver for HelmDriver {
             self.forget_answers(job).await;
             self.known.lock().await.followed.remove(job);
             self.compared.lock().await.remove(job);
+            self.pulls.lock().await.remove(job);
             self.pauses.lock().await.remove(job);
             removed(fs::remove_dir_all(self.dir(job))).map_err(disk("remove the job's files"))
         }

@@ -114,6 +114,10 @@ impl Driver for WithCharts {
         self.of(job).end_release(job, ending)
     }
 
+    fn pods(&self) -> Option<&dyn crate::driver::pods::Pods> {
+        self.charts.pods()
+    }
+
     fn hide(&self, values: &mut dyn Iterator<Item = &[u8]>) {
         let values: Vec<&[u8]> = values.collect();
         self.guards.hide(&mut values.iter().copied());

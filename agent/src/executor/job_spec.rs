@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use storage::Disk;
 
 use super::{Executor, StartError, id_of};
-use crate::driver::{Cause, DriverError, DriverKind, JobSpec, SecretVariable};
+use crate::driver::{Cause, DriverError, DriverKind, JobSpec, PodImage, SecretVariable};
 use crate::drivers::helm::{RESTART, with_type};
 use crate::host::naming::{self, DataFolder};
 use crate::reconcile::Failure;
@@ -74,6 +74,7 @@ impl<D: Disk> Executor<D> {
             kill_margin_ms: self.config.kill_margin_ms,
             times: Default::default(),
             chart_step: None,
+            pod_images: self.pod_images(workload).await,
             logs: LogLimits {
                 file_bytes_max: self.config.log_file_bytes_max,
                 files_max: self.config.log_files_max,
@@ -110,6 +111,14 @@ impl<D: Disk> Executor<D> {
             Ok::<_, StartError>(self.driver.prepare(&id, spec).await?)
         };
         prepared.await.map_err(|error| error.failure(&own.key))
+    }
+
+    async fn pod_images(&self, workload: &Workload) -> Vec<PodImage> {
+        let mut all = Vec::new();
+        for name in workload.process.chart.images.iter() {
+            all.push(self.images.pod_image(name).await);
+        }
+        all
     }
 
     /// The settings of a workload, with the stored values of its chart.

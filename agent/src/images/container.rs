@@ -21,6 +21,7 @@ use storage::Disk;
 
 use super::layer::unpack;
 use super::layer_sources::Copying;
+use super::mirror::Form;
 use super::modules::UnpackedImage;
 use super::stored::{StoredImages, disk_error, store_error};
 use super::{checksum, deltas};
@@ -46,6 +47,8 @@ pub(super) struct DescribedLayer {
     pub(super) diff_id: artifact::Digest,
     /// The name of its folder.
     pub(super) name: String,
+    /// Whether the mirror gets its archive when it is unpacked.
+    pub(super) keeps_archive: bool,
 }
 
 impl DescribedImage {
@@ -58,6 +61,7 @@ impl DescribedImage {
             size_bytes: layer.size_bytes,
             diff_id: *diff_id,
             name,
+            keeps_archive: false,
         });
         let described = Self { layers: layers.collect(), process: config.config };
         (ids.len() == manifest.layers.len()).then_some(described)
@@ -80,6 +84,11 @@ impl<D: Disk> StoredImages<D> {
     ) -> Result<UnpackedImage, ImageError> {
         let manifest = self.manifest_of(fetch, image).await?;
         let Some(chart) = manifest.chart() else {
+            if self.form_of(image) == Form::Documents {
+                self.ensure_blob(fetch, digest_of_model(&manifest.config.digest)).await?;
+                blocking(move || describe(&folder, DESCRIPTION, b"{}")).await.map_err(transient)?;
+                return Ok(UnpackedImage::Documents { documents: true });
+            }
             let container = self.unpack_container(fetch, image, manifest, &[]).await?;
             let text = serde_json::to_vec(&container).unwrap_or_default();
             blocking(move || describe(&folder, DESCRIPTION, &text)).await.map_err(transient)?;
@@ -111,14 +120,15 @@ impl<D: Disk> StoredImages<D> {
             let message = format!("image {image} is built for {built}, this host is {here}");
             return Err(ImageError::permanent(message));
         }
-        let described = DescribedImage::of(&manifest, config).ok_or_else(|| {
+        let mut described = DescribedImage::of(&manifest, config).ok_or_else(|| {
             let message =
                 format!("image {image}: its manifest and configuration list different layers");
             ImageError::permanent(message)
         })?;
-        let is_needed = |layer: &DescribedLayer| {
-            damaged.contains(&layer.name) || !self.layers.join(&layer.name).exists()
-        };
+        let form = self.form_of(image);
+        described.layers.iter_mut().for_each(|layer| layer.keeps_archive = form == Form::Archives);
+        let is_needed =
+            |layer: &DescribedLayer| damaged.contains(&layer.name) || self.lacks_layer(layer, form);
         for layer in described.layers.iter().filter(|layer| is_needed(layer)) {
             self.fetches.part(fetch, layer.packed).announce(layer.size_bytes);
         }
@@ -178,7 +188,7 @@ impl<D: Disk> StoredImages<D> {
         self.document(digest).await
     }
 
-    async fn document(&self, digest: Digest) -> Result<Vec<u8>, ImageError> {
+    pub(super) async fn document(&self, digest: Digest) -> Result<Vec<u8>, ImageError> {
         let read = self.disk.read_file(&self.blob_path(digest), DOCUMENT_BYTES_MAX).await;
         Ok(read.map_err(|fault| disk_error(&fault))?.to_vec())
     }
@@ -191,7 +201,9 @@ impl<D: Disk> StoredImages<D> {
         layers: &[DescribedLayer],
         locks: impl Send + 'static,
     ) -> Result<(), ImageError> {
-        let [lower @ .., DescribedLayer { packed, diff_id, name, size_bytes }] = layers else {
+        let [lower @ .., DescribedLayer { packed, diff_id, name, size_bytes, keeps_archive }] =
+            layers
+        else {
             return Ok(());
         };
         let (layers, to, diff_id) = (self.layers.clone(), self.layers.join(name), *diff_id);
@@ -201,6 +213,7 @@ impl<D: Disk> StoredImages<D> {
         let has_room = room.free_bytes >= room.ample_for(size_bytes.saturating_mul(4));
         let is_shared = bases.is_some() && self.peers.is_enabled() && has_room;
         let shared = is_shared.then(|| self.local.shared_layer(&diff_id));
+        let archives = keeps_archive.then(|| self.mirror.archives.clone());
         let unpack_here = move || {
             let part = to.with_extension(&PARTIAL[1..]);
             remove_folder(&part)?;
@@ -211,7 +224,11 @@ impl<D: Disk> StoredImages<D> {
                 },
                 shared,
             );
-            let unpacked = unpack(&mut archive, &diff_id, &part, &lower);
+            let fill = |stream: &mut dyn io::Read| unpack(stream, &diff_id, &part, &lower);
+            let unpacked = match archives {
+                Some(archives) => archives.keep(&mut archive, &diff_id, fill),
+                None => fill(&mut archive),
+            };
             archive.end(unpacked.is_ok());
             unpacked.inspect_err(|_| drop(remove_folder(&part)))?;
             if to.exists() {
@@ -282,7 +299,7 @@ fn layer_names(diff_ids: &[artifact::Digest]) -> Vec<String> {
 }
 
 /// The processor, such as `armv7l`.
-fn machine() -> String {
+pub(super) fn machine() -> String {
     let system = nix::sys::utsname::uname();
     system.map(|system| system.machine().to_string_lossy().into_owned()).unwrap_or_default()
 }
@@ -291,7 +308,7 @@ fn unusable(image: Digest) -> impl FnOnce(ContainerError) -> ImageError {
     move |error| ImageError::permanent(format!("image {image}: {error}"))
 }
 
-fn digest_of_model(digest: &artifact::Digest) -> Digest {
+pub(super) fn digest_of_model(digest: &artifact::Digest) -> Digest {
     Digest(*digest.as_bytes())
 }
 

@@ -13,8 +13,16 @@ use crate::downloads::ImageError;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(super) enum UnpackedImage {
-    Container { container: Box<ContainerImage> },
-    Chart { chart: String },
+    Container {
+        container: Box<ContainerImage>,
+    },
+    Chart {
+        chart: String,
+    },
+    /// An image for pods on a host without a mirror. Only its documents are here.
+    Documents {
+        documents: bool,
+    },
     Application(Box<Manifest>),
 }
 

@@ -43,7 +43,7 @@ pub(super) fn prune(
         match description {
             UnpackedImage::Application(manifest) => modules.extend(&manifest.modules),
             UnpackedImage::Container { container } => layers.extend(container.layers.clone()),
-            UnpackedImage::Chart { .. } => {}
+            UnpackedImage::Chart { .. } | UnpackedImage::Documents { .. } => {}
         }
     }
     if let Some(data) = unpacked.parent() {

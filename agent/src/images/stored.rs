@@ -11,13 +11,14 @@ use artifact::{BlobCheck, ImageLimits, InspectError, Inspector, Store, StoreErro
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use guard::layout::{LAYERS, UNPACKED};
-use guard::spec::ModuleSpec;
+use guard::spec::{ModuleSpec, PodImage};
 use model::{Digest, ImageTransfer, Name, WholeLayer};
 use storage::{Disk, with_causes};
 use tokio::sync::OwnedMutexGuard;
 
 use super::HostImages;
 use super::deltas::PendingDelta;
+use super::mirror::{Form, Mirror};
 use super::modules::UnpackedImage;
 use super::uses::Uses;
 use crate::config::AgentConfig;
@@ -73,6 +74,7 @@ pub struct StoredImages<D: Disk> {
     /// By the digest of their packed layer.
     pub(super) deltas: Mutex<BTreeMap<Digest, PendingDelta>>,
     pub(super) local: LocalContent,
+    pub(super) mirror: Mirror,
     /// The hosts with which this one shares its downloads.
     pub(crate) peers: Peers,
     transfers: Mutex<BTreeMap<Digest, ImageTransfer>>,
@@ -110,6 +112,7 @@ impl<D: Disk> StoredImages<D> {
             transfers: Mutex::new(accounts::read(&disk, &root).await),
             too_large: Mutex::default(),
             local: LocalContent::new(&root),
+            mirror: Mirror::new(&root, config.mirror().is_some()),
             peers: Peers::new(&root),
             disk,
             store,
@@ -146,7 +149,17 @@ impl<D: Disk> StoredImages<D> {
     /// Whether the image is unpacked and its description readable. A damaged one is unpacked again.
     async fn is_present(&self, image: Digest) -> Result<bool, ImageError> {
         let folder = self.disk.exists(&self.folder(image)).await;
-        Ok(folder.map_err(|fault| disk_error(&fault))? && self.manifest(image).await?.is_some())
+        if !folder.map_err(|fault| disk_error(&fault))? {
+            return Ok(false);
+        }
+        Ok(match (self.manifest(image).await?, self.form_of(image)) {
+            (None, _) => false,
+            (Some(UnpackedImage::Documents { .. }), form) => form == Form::Documents,
+            (Some(_), Form::Archives) => {
+                self.mirrored(image).await.is_some_and(|image| image.is_whole)
+            }
+            (Some(_), _) => true,
+        })
     }
 
     /// The description of an unpacked image; `None` if it is missing or damaged.
@@ -302,6 +315,14 @@ impl<D: Disk> HostImages for StoredImages<D> {
         upcoming: &BTreeMap<String, Digest>,
     ) {
         storage::lock(&self.uses).follow(current, upcoming);
+    }
+
+    fn serve(&self, names: Vec<String>) {
+        *storage::lock(&self.mirror.served) = names;
+    }
+
+    fn pod_image<'a>(&'a self, name: &'a str) -> BoxFuture<'a, PodImage> {
+        self.describe_for_pods(name).boxed()
     }
 
     fn whole_layers(&self) -> BTreeMap<Digest, WholeLayer> {

@@ -74,6 +74,20 @@ impl Uses {
         all.copied().filter(|other| seen.insert(*other)).collect()
     }
 
+    /// Whether pods use an image, and whether anything else does.
+    pub(super) fn users_of(&self, image: Digest) -> (bool, bool) {
+        let has = |history: &History| {
+            history.current.contains(&image) || history.earlier.contains(&image)
+        };
+        let known = self.all.iter().filter(|(_, history)| has(history)).map(|(name, _)| name);
+        let upcoming =
+            self.upcoming.iter().filter(|(_, digest)| **digest == image).map(|(name, _)| name);
+        known.chain(upcoming).fold((false, false), |(pods, others), name| {
+            let is_of_pods = model::is_use_by_pods(name);
+            (pods || is_of_pods, others || !is_of_pods)
+        })
+    }
+
     /// Forgets all but the newest `kept` earlier images of each use among the `present` ones. Returns those to keep.
     pub(super) fn trim(&mut self, present: &BTreeSet<Digest>, kept: usize) -> BTreeSet<Digest> {
         for History { earlier, current, .. } in self.all.values_mut() {

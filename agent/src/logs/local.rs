@@ -1,4 +1,4 @@
-//! Reads a job's log from its folder, without an agent.
+//! Reads a log from its folder: that of a job without an agent, or the copy of a pod's.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use futures::future::{BoxFuture, ready};
 use super::Part;
 use super::lines::search::Search;
 use super::lines::{LineReader, LogFiles, LogSelection};
-use crate::driver::{DriverError, LogChunk, LogPosition, LogStream};
+use crate::driver::{DriverError, LogChunk, LogPosition, LogStream, pods::PodLog};
 
 const PART_BYTES: usize = 64 << 10;
 const TAIL_BYTES_MAX: u64 = 1 << 30;
@@ -82,4 +82,20 @@ impl LogFiles for LocalLog {
 
 fn unreadable(error: io::Error) -> DriverError {
     DriverError::disk(String::from("cannot read the log"), error)
+}
+
+impl LogFiles for PodLog {
+    fn ends(&self, stream: LogStream) -> BoxFuture<'_, Result<Vec<LogPosition>, DriverError>> {
+        Box::pin(ready(guard::logs::ends(self.folder(), stream).map_err(unreadable)))
+    }
+
+    fn read(
+        &self,
+        stream: LogStream,
+        from: LogPosition,
+    ) -> BoxFuture<'_, Result<LogChunk, DriverError>> {
+        Box::pin(ready(
+            guard::logs::read(self.folder(), stream, from, PART_BYTES).map_err(unreadable),
+        ))
+    }
 }

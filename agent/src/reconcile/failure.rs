@@ -84,7 +84,8 @@ pub fn failed(
         let is_earlier = matches!(step, ActiveStep::Fetching(image) if !job.is_ordered(image));
         let failure = &Failure { permanent: failure.permanent && !is_earlier, ..failure.clone() };
         if let Some(order) = job.running_order().filter(|_| tried) {
-            let is_download = failure.stage == FailureStage::Fetch && failure.reason == IMAGE;
+            let is_download = matches!(step, ActiveStep::Fetching(_))
+                || failure.stage == FailureStage::Fetch && failure.reason == IMAGE;
             let launched = job.launch.as_ref().filter(|_| !is_download).map(|last| &last.workload);
             records.push(if order.asks_for(launched.unwrap_or(&order.scheduled.workload)) {
                 let retry = count(key, job, &order.scheduled, failure, (now_boot_ms, tuning));

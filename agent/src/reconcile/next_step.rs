@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use guard::spec::ChartStep;
 use guard::state::ExitReason;
-use model::{DriverKind, RestartPolicy, Value, Workload};
+use model::{DriverKind, RestartPolicy, Workload};
 
 use super::failure::count;
 use super::job::JobReconciler;
+use super::pull::{awaits_pull, is_return};
 use super::start_order::has_completed;
 use super::stop_order::hands_over;
 use super::update::{Part, Role};
@@ -53,6 +54,7 @@ impl JobReconciler<'_> {
         if !self.has_backed_off(order, is_ordered)
             || !self.input.has_images(workload)
             || is_ordered && self.input.unusable_secrets.contains_key(self.key)
+            || is_ordered && self.awaits_pull(order)
         {
             return None;
         }
@@ -77,30 +79,16 @@ impl JobReconciler<'_> {
         })
     }
 
-    /// A chart returns if its last good version, or a rollback of a version that this host has had, is to run. A site that
-    /// has missed the version to which the fleet returns still needs that version's migrations.
     fn chart_step(&self, order: &AcceptedOrder, workload: &Workload) -> Option<ChartStep> {
-        let (rules, good) = (&self.job.update.rules, self.job.last_good.as_ref());
-        // A version that has not proved healthy may have failed before its migrations.
-        let tried = self.found.filter(|_| good.is_none_or(|good| is_same_version(good, workload)));
-        let mut had = (good.map(|good| good.spec_revision).into_iter())
-            .chain(tried.map(|found| found.spec_revision));
-        let is_taken_back = |revision| {
-            revision > workload.spec_revision
-                || rules.rolls_back.as_ref().is_some_and(|revisions| revisions.contains(&revision))
-        };
-        let is_return = !order.asks_for(workload)
-            || good.is_some_and(|good| good.runs_like(workload))
-            || had.any(is_taken_back)
-            // The rollback brings a changed secret to a site that has fallen back by itself.
-            || good.zip(rules.rolls_back.as_ref()).is_some_and(|(good, revisions)| {
-                is_same_version(good, workload) && good.spec_revision < revisions.end
-            });
-        (workload.driver == DriverKind::Helm).then_some(ChartStep {
-            is_return,
-            is_on_trial: self.job.update.trial.is_some() && !is_return,
-            deadline_ms: rules.deadline(),
+        (workload.driver == DriverKind::Helm).then(|| {
+            let is_return = is_return((&self.job, self.found), order, workload);
+            let is_on_trial = self.job.update.trial.is_some() && !is_return;
+            ChartStep { is_return, is_on_trial, deadline_ms: self.job.update.rules.deadline() }
         })
+    }
+
+    pub(super) fn awaits_pull(&self, order: &AcceptedOrder) -> bool {
+        awaits_pull(self.input, (self.key, &self.job), order)
     }
 
     /// Restarts the version before while `goal` cannot start.
@@ -158,7 +146,11 @@ impl JobReconciler<'_> {
         let image = (due.flat_map(|workload| needed_by(workload)).chain(late))
             .find(|image| !input.images.contains(image));
         let secret = ordered.and(input.unusable_secrets.get(&key));
-        if image.is_none() && secret.is_none() || !self.has_backed_off(order, active) {
+        let pull = ordered
+            .filter(|workload| !self.has_arrived(order, workload) && self.awaits_pull(order));
+        if image.is_none() && secret.is_none() && pull.is_none()
+            || !self.has_backed_off(order, active)
+        {
             return None;
         }
         if let Some(image) = image {
@@ -166,21 +158,20 @@ impl JobReconciler<'_> {
                 self.busy == Some(ActiveStep::Fetching(image)) || input.agent_state.is_on_reserve();
             return (!waits).then_some(Step::FetchImage { key, image });
         }
+        if let Some(workload) = pull.filter(|_| secret.is_none()).cloned() {
+            let lacks = |(_, image)| !input.images.contains(&image);
+            let waits = self.busy == Some(ActiveStep::Fetching(workload.image))
+                || input.agent_state.is_on_reserve()
+                    && workload.process.chart.pod_images().any(lacks);
+            return (!waits).then_some(Step::PullImages {
+                key,
+                assignment: order.assignment,
+                workload,
+            });
+        }
         let at = (input.now_boot_ms, input.tuning);
         let retry = count(&key, &self.job, &order.scheduled, secret?, at);
         self.note(StateRecord::AttemptFailed { key, retry });
         None
     }
-}
-
-/// Whether two workloads differ at most in secrets and restarts. Values alone may bring a chart's next version.
-fn is_same_version(one: &Workload, other: &Workload) -> bool {
-    let plain = |workload: &Workload| {
-        let mut plain = workload.clone();
-        plain.env.retain(|name, value| {
-            matches!(value, Value::Literal(_)) && !name.starts_with("MUSTER_RESTART")
-        });
-        plain
-    };
-    plain(one).runs_like(&plain(other))
 }

@@ -31,7 +31,8 @@ pub(super) fn report(
         image,
         restarts: launch.map_or(0, |last| last.starts.saturating_sub(1)),
         data_left_behind: launch.is_some_and(|last| last.data_left_behind),
-        error: download.and_then(stall).or_else(|| error(reconciler, order)),
+        error: (download.and_then(stall).or_else(|| error(reconciler, order)))
+            .or_else(|| pull(reconciler, order, download?)),
         download: download.and_then(|own| own.figures(reconciler.input.control_level)).into(),
         completed: (phase == Phase::Running
             && reconciler.has_completed(order, &order.scheduled.workload))
@@ -183,6 +184,18 @@ fn stall(download: DownloadState) -> Option<JobError> {
     })
 }
 
+/// Explains a download without figures: Kubernetes tells none.
+fn pull(
+    reconciler: &JobReconciler<'_>,
+    order: &AcceptedOrder,
+    download: DownloadState,
+) -> Option<JobError> {
+    let is_pull = matches!(download, DownloadState::Advancing(own) if own.total_bytes == 0)
+        && reconciler.input.has_images(&order.scheduled.workload)
+        && reconciler.awaits_pull(order);
+    is_pull.then(|| wait("Kubernetes is pulling the images of the new version".to_owned()))
+}
+
 fn wait(text: String) -> JobError {
     JobError { reason: "WAITING".to_owned(), text, retryable: true, attempt: 0 }
 }
@@ -203,10 +216,12 @@ fn unready(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobE
     asked.then_some(error)
 }
 
-/// Says how a copy that runs as ordered was changed by others, or why proxies cannot reach it.
+/// Says how a copy that runs as ordered was changed by others, which image is wrong, or why proxies cannot reach it.
 fn flaw(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobError> {
     let found = reconciler.found.filter(|found| found.phase == GuardPhase::Running)?;
-    let flaws = [("DRIFT", &found.drift), (model::LOOPBACK, &found.loopback)];
+    let (of_images, text) = found.image_flaw.clone().unzip();
+    let of_images = (of_images.as_deref().unwrap_or_default(), &text);
+    let flaws = [("DRIFT", &found.drift), of_images, (model::LOOPBACK, &found.loopback)];
     let (reason, text) =
         flaws.into_iter().find_map(|(reason, text)| Some((reason, text.clone()?)))?;
     let asked = reconciler.runs(order, &order.scheduled.workload);

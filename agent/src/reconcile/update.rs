@@ -17,6 +17,7 @@ pub use self::copy::{CopyRule, CopyRules, DataUsers, DueCopy, GoodVersions, Prog
 use self::member::Member;
 pub(super) use self::member::differ;
 use self::verdict::Verdict;
+use super::pull::awaits_pull;
 use super::stop_order::conflict;
 use super::{ReconcileInput, ReconcilePlan};
 use crate::agent_state::{JobUpdate, Stage, StateRecord, Trial};
@@ -346,7 +347,8 @@ impl<'a> Unit<'a> {
             let lacks_image = !self.input.has_images(member.ordered());
             if self.awaits_room(lacks_image) {
                 Some("waits for free space on the disk".to_owned())
-            } else if lacks_image {
+            } else if lacks_image || awaits_pull(self.input, (member.key, member.job), member.order)
+            {
                 Some(format!("waits for the download of application {name}"))
             } else if let Some(failure) = self.input.unusable_secrets.get(member.key) {
                 let is_device = failure.reason == crate::driver::Cause::Device.code();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::{Digest, JobKey, OnDisconnect, Workload};
@@ -21,6 +22,10 @@ const OUTLASTS_BACKLOG_MS: u64 = 120_000;
 pub(super) struct Downloads {
     /// Those in progress. A restart of the earlier version takes their place in `busy`.
     pub(super) running: BTreeMap<(JobKey, Digest), (AbortHandle, DownloadWatch)>,
+    /// The version of each chart whose images are being pulled. The pull counts as a download of the chart.
+    pub(super) pulling: BTreeMap<JobKey, Arc<Workload>>,
+    /// The version of each chart whose images have been pulled, while it is ordered.
+    pub(super) pulled: BTreeMap<JobKey, Arc<Workload>>,
     /// The rate limit that the disk has, in bytes per second; 0: none.
     saved_rate: u64,
 }
@@ -36,8 +41,18 @@ impl<D: Disk> AgentLoop<D> {
     /// Runs before each plan.
     pub(super) fn follow_downloads(&mut self) {
         let state = self.log.state();
-        let is_unwanted = |(key, image): &(JobKey, Digest), _: &mut _| {
-            !state.job(key).is_some_and(|job| job.needs(*image))
+        let is_ordered = |key: &JobKey, workload: &mut Arc<Workload>| {
+            let order = state.job(key).and_then(|job| job.running_order());
+            order.is_some_and(|order| {
+                order.scheduled.active && order.scheduled.workload.runs_like(workload)
+            })
+        };
+        self.downloads.pulled.retain(is_ordered);
+        let outdated =
+            self.downloads.pulling.extract_if(.., |key, workload| !is_ordered(key, workload));
+        let outdated = Vec::from_iter(outdated.map(|(key, workload)| (key, workload.image)));
+        let is_unwanted = |download @ (key, image): &(JobKey, Digest), _: &mut _| {
+            outdated.contains(download) || !state.job(key).is_some_and(|job| job.needs(*image))
         };
         for ((key, image), (step, _)) in self.downloads.running.extract_if(.., is_unwanted) {
             tracing::info!(job = %key, %image, "ending a download that is no longer needed");
@@ -58,8 +73,15 @@ impl<D: Disk> AgentLoop<D> {
             (true, true) => Contact::AmongMany,
         };
         let awaits_turn = DownloadProgress { idle: Duration::MAX, ..Default::default() };
-        for ((_, image), (_, watch)) in &mut self.downloads.running {
-            let progress = self.deps.images.progress(*image).unwrap_or(awaits_turn);
+        for ((key, image), (_, watch)) in &mut self.downloads.running {
+            let progress =
+                match self.downloads.pulling.get(key).filter(|pulled| pulled.image == *image) {
+                    // Kubernetes tells no progress, and the driver ends a pull that cannot go on.
+                    Some(pulled) => (pulled.process.chart.pod_images())
+                        .find_map(|(_, image)| self.deps.images.progress(image))
+                        .unwrap_or_default(),
+                    None => self.deps.images.progress(*image).unwrap_or(awaits_turn),
+                };
             watch.update(Some(progress), contact, Instant::now());
         }
         self.tasks.follow_downloads(contact);

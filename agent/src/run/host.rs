@@ -128,6 +128,7 @@ impl<D: Disk> AgentLoop<D> {
                     unready: None,
                     checks: Default::default(),
                     drift: None,
+                    image_flaw: None,
                     loopback: None,
                     release: None,
                     rebooted_at_boot_ms: None,
@@ -331,7 +332,9 @@ fn in_use(agent_state: &AgentState) -> BTreeSet<Digest> {
     for (_, job) in agent_state.jobs() {
         images.extend(job.update.rules.group.iter().flat_map(|group| &group.late_images));
         for workload in job.workloads() {
-            images.extend(needed_by(workload).chain(workload.process.chart.stored()));
+            let process = &workload.process;
+            images.extend(needed_by(workload).chain(process.further_images()));
+            images.extend(process.chart.stored());
         }
     }
     images

@@ -226,7 +226,9 @@ impl<D: Disk> AgentLoop<D> {
     /// The ordered and the upcoming images that are here.
     fn named_images(&self) -> BTreeSet<Digest> {
         let ordered = self.log.state().jobs().filter_map(|(_, job)| job.order.as_ref());
-        let all = ordered.flat_map(|order| needed_by(&order.scheduled.workload));
+        let all = ordered.map(|order| &order.scheduled.workload);
+        let all =
+            all.flat_map(|workload| needed_by(workload).chain(workload.process.further_images()));
         let all = all.chain(self.machine.upcoming.iter().copied());
         let is_counted = |image: &Digest| self.deps.images.transfer(*image).is_some();
         let is_known = self.control_level >= model::LEVEL_V0_16;
@@ -255,6 +257,19 @@ impl<D: Disk> AgentLoop<D> {
             uses.map(|(name, image)| (format!("~task/{name}"), image))
         });
         self.deps.images.follow_uses(&mut of_jobs.chain(of_tasks), &self.machine.upcoming_uses);
+        // A tag means the image of the chart that is starting, and otherwise that of the newest started version.
+        let jobs = || self.log.state().jobs();
+        let launched = jobs().filter_map(|(key, job)| Some((key, &job.launch.as_ref()?.workload)));
+        let mut launched = Vec::from_iter(
+            launched.filter(|(_, workload)| !workload.process.chart.images.is_empty()),
+        );
+        let is_starting = |key| self.busy.get(key) == Some(&crate::reconcile::ActiveStep::Starting);
+        launched.sort_by_key(|(key, workload)| (is_starting(*key), workload.spec_revision));
+        let launched = launched.into_iter().rev().map(|(_, workload)| workload);
+        let all = launched.chain(jobs().flat_map(|(_, job)| job.workloads()));
+        self.deps.images.serve(
+            all.flat_map(|workload| workload.process.chart.images.iter()).cloned().collect(),
+        );
     }
 
     fn prefetch(&mut self) {

@@ -24,6 +24,7 @@ impl<D: Disk> AgentLoop<D> {
             busy: &self.busy,
             downloads: &self.downloads.states(),
             images: &self.images,
+            pulled: self.deps.driver.pods().map(|_| &self.downloads.pulled),
             unusable_secrets: &self.unusable_secrets,
             data: &self.data,
             suspended: &suspended,

@@ -1,5 +1,7 @@
 //! Begins the steps of a plan, and takes their results.
 
+use std::sync::Arc;
+
 use model::JobKey;
 use storage::Disk;
 use tokio::time::Instant;
@@ -16,10 +18,23 @@ impl<D: Disk> AgentLoop<D> {
         self.busy.insert(step.key().clone(), step.busy());
         let download = match &step {
             Step::FetchImage { key, image } => Some((key.clone(), *image)),
+            Step::PullImages { key, workload, .. } => Some((key.clone(), workload.image)),
             _ => None,
         };
         if download.as_ref().is_some_and(|own| self.downloads.running.contains_key(own)) {
             return;
+        }
+        if let Step::PullImages { key, workload, .. } = &step {
+            self.downloads.pulling.insert(key.clone(), workload.clone());
+        }
+        if matches!(
+            step,
+            Step::PullImages { .. }
+                | Step::Start { chart: Some(_), .. }
+                | Step::Replace { chart: Some(_), .. }
+        ) {
+            // The mirror has to know the version before Kubernetes asks.
+            self.follow_uses();
         }
         if step.busy() == ActiveStep::Starting {
             let order = self.log.state().job(step.key()).and_then(|job| job.order.as_ref());
@@ -42,7 +57,21 @@ impl<D: Disk> AgentLoop<D> {
 
     /// Records the result of a finished step.
     pub(super) async fn on_step_finished(&mut self, done: FinishedStep) -> Result<(), RunError> {
-        let FinishedStep { key, busy, result, placed, probe } = done;
+        let FinishedStep { key, busy, result, placed, probe, pulled } = done;
+        if let Some(workload) = pulled {
+            // The pull for another order may have taken its place.
+            if !self
+                .downloads
+                .pulling
+                .get(&key)
+                .is_some_and(|pulling| Arc::ptr_eq(pulling, &workload))
+            {
+                return Ok(());
+            }
+            self.downloads.pulling.remove(&key);
+            self.images = self.deps.images.present().await?;
+            self.downloads.pulled.extend(result.is_ok().then(|| (key.clone(), workload)));
+        }
         if self.busy.get(&key) == Some(&busy) {
             self.busy.remove(&key);
         }

@@ -23,6 +23,7 @@ pub(super) fn to_proto(chart: &ChartSpec) -> Option<v1::Chart> {
         timeout_ms: chart.timeout_ms,
         ignored_resources: chart.ignored_resources.into_iter().map(ignored).collect(),
         skip_crds: *chart.skip_crds,
+        images: chart.images.0,
     })
 }
 
@@ -64,17 +65,24 @@ pub(super) fn from_proto(chart: Option<v1::Chart>) -> FieldResult<ChartSpec> {
         timeout_ms: chart.timeout_ms,
         ignored_resources: chart.ignored_resources.into_iter().map(ignored).collect(),
         skip_crds: chart.skip_crds.into(),
+        images: chart.images.into(),
     })
 }
 
-/// Makes the stored values of a chart artifacts of its application, so that they are kept, certified and copied to
-/// subscribers like its image.
-pub(super) fn with_stored_values(mut application: model::Application) -> model::Application {
+/// Makes the stored values and the images of a chart artifacts of its application, so that they are kept, certified and
+/// copied to subscribers like the chart itself.
+pub(super) fn with_artifacts(mut application: model::Application) -> model::Application {
     if application.driver == model::DriverKind::Helm {
-        application.artifacts.retain(|role, _| !role.as_str().starts_with("stored-values-"));
-        for (number, digest) in application.process.chart.stored().enumerate() {
-            let role = model::Name::new(&format!("stored-values-{number}"));
-            application.artifacts.extend(role.ok().map(|role| (role, digest)));
+        let chart = &application.process.chart;
+        let images = Vec::from_iter(chart.pod_images().map(|(_, digest)| digest));
+        for (prefix, digests) in
+            [("stored-values-", chart.stored().collect()), ("pod-image-", images)]
+        {
+            application.artifacts.retain(|role, _| !role.as_str().starts_with(prefix));
+            for (number, digest) in digests.into_iter().enumerate() {
+                let role = model::Name::new(&format!("{prefix}{number}"));
+                application.artifacts.extend(role.ok().map(|role| (role, digest)));
+            }
         }
     }
     application

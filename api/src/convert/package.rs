@@ -98,7 +98,7 @@ pub fn application_from_proto(application: v1::Application) -> FieldResult<Appli
         stated => policy_from_proto("on_disconnect", stated)?,
     };
     let with_stored =
-        |application| super::process::with_contents(super::chart::with_stored_values(application));
+        |application| super::process::with_contents(super::chart::with_artifacts(application));
     Ok(with_stored(Application {
         name: field::name("name", &application.name)?,
         version: field::version("version", application.version)?,

@@ -14,6 +14,7 @@ use proptest::{
     prelude::*,
     sample::select,
 };
+use std::iter::repeat;
 use std::{collections::BTreeMap, sync::Arc};
 
 fn name() -> impl Strategy<Value = Name> + Clone {
@@ -168,17 +169,16 @@ fn process() -> BoxedStrategy<Process> {
                 namespace_labels: files.clone(),
                 timeout_ms: command.len() as u64,
                 skip_crds: correct_drift.into(),
+                images: Vec::from_iter(correct_drift.then(|| "web:1".to_owned())).into(),
                 ..Default::default()
             };
-            let migration = |name| migration(name, &command);
             Process {
                 after_tasks: after.iter().skip(1).cloned().collect::<Vec<_>>().into(),
-                migrations: after.iter().map(migration).collect::<Vec<_>>().into(),
+                migrations: Vec::from_iter(after.iter().map(|name| migration(name, &command)))
+                    .into(),
                 chart: chart.into(),
                 container: container.into(),
-                file_options: model::Added(
-                    files.keys().map(|path| (path.clone(), options)).collect(),
-                ),
+                file_options: model::Added(files.keys().cloned().zip(repeat(options)).collect()),
                 command,
                 args,
                 user,

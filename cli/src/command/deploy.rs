@@ -4,6 +4,7 @@ mod chart;
 mod container;
 mod errors;
 mod given;
+mod images;
 mod parameters;
 mod project;
 mod settings;
@@ -270,6 +271,7 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
     }
     let sent = async {
         parameters::ask_for_missing(session, &mut request).await?;
+        Box::pin(images::add(session, &mut request, &arguments)).await?;
         if request.stopped {
             compose::check_knows(&send(session, &request, true).await?, "stopped")?;
         }

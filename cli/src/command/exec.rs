@@ -1,7 +1,11 @@
 //! `muster exec`: runs a command in a job and connects it with this terminal.
 
 use crate::{
-    command::{Session, logs::JobSelection},
+    command::{
+        Session,
+        logs::JobSelection,
+        pods::{PodFlags, is_chart},
+    },
     failure::{Failure, exit},
     global::GlobalFlags,
     render::Printer,
@@ -36,6 +40,7 @@ const PARTS_AHEAD: usize = 4;
     muster exec shop -- sh                                a shell in the first running job of a deployment\n  \
     muster exec shop/north/db/0 --user postgres -- psql\n  \
     muster exec shop/north/db/0 --host edge-3 -- cat /etc/hostname\n  \
+    muster exec store/north --pod db-0 -- sh              a pod of a chart\n  \
     muster exec shop/north/db/0 -- pg_dump shop > shop.sql\n\
     \n\
     Exits with the code of the command. Standard input goes to the command: add < /dev/null in a loop that reads it.")]
@@ -49,6 +54,8 @@ pub struct Arguments {
     /// User in a container, as USER or USER:GROUP [default: the user of the job's program]
     #[arg(short, long)]
     user: Option<String>,
+    #[command(flatten)]
+    pod: PodFlags,
     /// Command with its arguments, after --
     #[arg(last = true, required = true)]
     command: Vec<String>,
@@ -59,8 +66,13 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<ExitC
     let selection = JobSelection::parse(tenant, &arguments.name, arguments.host)?;
     let jobs = selection.jobs(session).await?;
     let copy = selection.running_copy(&jobs).or_else(|| selection.missing_copy(&jobs));
-    let copy = copy.ok_or_else(|| selection.no_jobs())?;
+    let (mut copy, mut pod) = (copy.ok_or_else(|| selection.no_jobs())?, None);
+    if arguments.pod.pod.is_some() || jobs.iter().all(is_chart) {
+        let (chart, place) = arguments.pod.find(session, (&selection, &jobs), true).await?;
+        (copy, pod) = (chart, Some(place));
+    }
     let first = v1::ExecInput {
+        pod,
         job: Some(selection.key(&copy)),
         host: copy.host.clone(),
         command: arguments.command,

@@ -12,14 +12,14 @@ mod selection;
 mod source;
 
 use crate::{
-    command::{Session, task},
+    command::{Session, pods::PodFlags, task},
     failure::Failure,
     moment::Past,
     resource_kind::ResourceKind,
 };
 use merge::LogMerger;
 use search::Search;
-pub(super) use selection::JobSelection;
+pub(super) use selection::{JobCopy, JobSelection};
 
 /// Flags of `muster logs`.
 #[derive(Debug, clap::Args)]
@@ -31,6 +31,7 @@ pub(super) use selection::JobSelection;
     muster logs shop --since 2h --until 1h   a time range\n  \
     muster logs shop/north/web/3 --stderr    one job\n  \
     muster logs shop --previous              why its jobs failed, also after a rollback\n  \
+    muster logs store/north --pod db-0       a pod of a chart; -p for its run before a crash\n  \
     muster logs task/nightly-dump            the last result of each target\n  \
     muster logs shop --migrations")]
 pub struct Arguments {
@@ -40,7 +41,8 @@ pub struct Arguments {
     /// Keep printing new lines, including those of jobs that start later
     #[arg(short, long)]
     follow: bool,
-    /// Show the last lines of each replica's last failure, also after a rollback or while its host is away
+    /// Show the last lines of each replica's last failure, also after a rollback or while its host is away;
+    /// with --pod, the container's output before its last restart
     #[arg(short, long, conflicts_with_all = ["follow", "migrations"])]
     previous: bool,
     /// Show only this many of the newest lines
@@ -56,10 +58,10 @@ pub struct Arguments {
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     grep: Option<String>,
     /// Show only standard error
-    #[arg(long, conflicts_with = "stdout")]
+    #[arg(long, conflicts_with_all = ["stdout", "pod"])]
     stderr: bool,
     /// Show only standard output
-    #[arg(long)]
+    #[arg(long, conflicts_with = "pod")]
     stdout: bool,
     /// Start each line with the time it was written, or - if unknown
     #[arg(long)]
@@ -70,8 +72,10 @@ pub struct Arguments {
     /// Show only replicas on this host
     #[arg(long)]
     host: Option<String>,
+    #[command(flatten)]
+    pod: PodFlags,
     /// Show the output of the deployment's migrations
-    #[arg(long)]
+    #[arg(long, conflicts_with = "pod")]
     migrations: bool,
     /// Target of a task or migration, as `muster describe` and `muster get migrations` show it
     #[arg(long)]
@@ -131,6 +135,14 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     }
     let selection = JobSelection::parse(tenant, &name, arguments.host.clone())?;
     let search = Search::of(arguments, crate::client::now_ms())?;
+    if arguments.pod.pod.is_some() {
+        let jobs = selection.jobs(session).await?;
+        let (copy, pod) = arguments.pod.find(session, (&selection, &jobs), false).await?;
+        let selection = JobSelection::parse(selection.key(&copy).tenant, &copy.job, None)?;
+        let mut merger = LogMerger::new(session, arguments, selection, search);
+        merger.pod = Some(api::v1::PodContainer { previous: arguments.previous, ..pod });
+        return Box::pin(merger.run()).await;
+    }
     if arguments.previous {
         return Box::pin(previous::run(session, arguments, &selection)).await;
     }
@@ -144,6 +156,7 @@ async fn task_owner(
     tenant: &str,
 ) -> Result<Option<String>, Failure> {
     let (first, kind) = match arguments.name.split_once('/') {
+        _ if arguments.pod.pod.is_some() => return Ok(None),
         _ if arguments.migrations => {
             return ResourceKind::Deployment.resource(tenant, &arguments.name).map(Some);
         }

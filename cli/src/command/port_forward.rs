@@ -7,7 +7,7 @@ mod mapping;
 mod stdio;
 
 use crate::{
-    command::{Session, logs::JobSelection},
+    command::{Session, logs::JobSelection, pods::PodFlags},
     failure::{Failure, exit},
 };
 use api::v1;
@@ -42,6 +42,7 @@ const CERTIFICATE_CHECK: Duration = Duration::from_secs(1);
 #[command(after_help = "Examples:\n  \
     muster port-forward shop/north/web/0 8080:http          a port of a job, by its name\n  \
     muster port-forward shop/north 5432 :http               the same number here; any free one\n  \
+    muster port-forward store/north --pod db-0 5432         a port of a chart's pod\n  \
     muster port-forward --host till-17 8443:10.0.4.20:443   a device that the host allows\n  \
     ssh -o ProxyCommand='muster port-forward --host %h --stdio 127.0.0.1:22' till-17\n\
     \n\
@@ -53,6 +54,9 @@ pub struct Arguments {
     /// Host that connects to a device, or the host of a job's replica
     #[arg(long)]
     host: Option<String>,
+    /// Pod of a chart, or the beginning of its name, such as that of its workload
+    #[arg(long, conflicts_with = "host")]
+    pod: Option<String>,
     /// Addresses of this machine to listen on, as IP addresses or localhost, separated by commas
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',', default_value = "localhost")]
     address: Vec<String>,
@@ -78,11 +82,20 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
     }
     let tenant = session.client.tenant().await?;
     let jobs = job.map(|job| JobSelection::parse(tenant.clone(), job, None)).transpose()?;
-    let (jobs, host) = (jobs.map(|jobs| jobs.name()), arguments.host.clone().unwrap_or_default());
+    let (jobs, pod) = match jobs {
+        Some(selection) if arguments.pod.is_some() => {
+            let flags = PodFlags { pod: arguments.pod.clone(), container: None };
+            let jobs = selection.jobs(session).await?;
+            let (copy, place) = flags.find(session, (&selection, &jobs), true).await?;
+            (Some(copy.job), place.pod)
+        }
+        jobs => (jobs.map(|jobs| jobs.name()), String::new()),
+    };
+    let host = arguments.host.clone().unwrap_or_default();
     let mut forwards = Vec::new();
     for Mapping { local, remote } in mappings {
         let (tenant, host) = (tenant.clone(), host.clone());
-        let base = v1::PortForwardInput { tenant, host, ..Default::default() };
+        let base = v1::PortForwardInput { tenant, host, pod: pod.clone(), ..Default::default() };
         let request = match &jobs {
             Some(jobs) => v1::PortForwardInput { jobs: jobs.clone(), port: remote, ..base },
             None => v1::PortForwardInput { address: remote, ..base },
@@ -142,7 +155,8 @@ fn announce(session: &Session, forward: &Forward) -> Result<(), Failure> {
             "host": host, "job": job, "address": request.address, "port": port,
         }));
     }
-    let remote = if job.is_empty() { request.address.clone() } else { format!("{job}:{port}") };
+    let own = if request.pod.is_empty() { job } else { &request.pod };
+    let remote = if job.is_empty() { request.address.clone() } else { format!("{own}:{port}") };
     let line = |local: &SocketAddr| format!("Forwarding from {local} -> {remote} on {host}\n");
     session.printer.text(&local.iter().map(line).collect::<String>())
 }

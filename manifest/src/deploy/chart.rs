@@ -1,16 +1,16 @@
 //! The settings of a request for a Helm chart.
 
-use super::invalid;
+use super::{deployment_draft, invalid, name_in, package, stored};
 use crate::chart;
 use api::v1;
-use model::{DriverKind, LEVEL_CHARTS, Name, PathStep, Rejection, State, value_path};
+use model::{DriverKind, LEVEL_CHARTS, Name, PathStep, Rejection, State, value_path, without_tag};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
 /// Their names for `unset`, beside `values` and `set`.
-pub(super) const SETTINGS: [&str; 7] = [
+pub(super) const SETTINGS: [&str; 8] = [
     "set-secret",
     "release",
     "namespace-label",
@@ -18,6 +18,7 @@ pub(super) const SETTINGS: [&str; 7] = [
     "hook-timeout",
     "ignore-resource",
     "skip-crds",
+    "images",
 ];
 
 /// The typed values that earlier requests gave.
@@ -150,6 +151,31 @@ pub fn make_typed(
     Ok(())
 }
 
+/// The application of a chart as a request would make it, with the overrides of its deployment as its own values.
+///
+/// # Errors
+/// As for [`super::deploy`].
+pub fn planned_chart(
+    state: &State,
+    request: &v1::DeployRequest,
+    image: &v1::Application,
+) -> Result<v1::Application, Rejection> {
+    let tenant = name_in("tenant", &request.tenant)?;
+    let name = name_in("name", if request.name.is_empty() { &image.name } else { &request.name })?;
+    let spec = deployment_draft(state, &tenant, &name).spec.unwrap_or_default();
+    let current = stored(state, &tenant, &spec.package, &spec.version);
+    let mut built =
+        package::with_image(state, &tenant, current.as_ref(), image, &spec.overrides, request)?;
+    let mut application = built.package.applications.swap_remove(built.position);
+    let mut own = spec.overrides.get(&application.name).cloned().unwrap_or_default();
+    own.env.retain(|name, _| !request.unset.contains(&format!("env.{name}")));
+    application.env.extend(own.env.into_iter().chain(request.env.clone()));
+    let chart = application.process.get_or_insert_default().chart.get_or_insert_default();
+    chart.values.extend(own.values);
+    chart.set.extend(own.set);
+    Ok(application)
+}
+
 pub(super) fn unset(process: &mut v1::Process, name: &str) {
     let chart = process.chart.get_or_insert_default();
     match name {
@@ -160,6 +186,7 @@ pub(super) fn unset(process: &mut v1::Process, name: &str) {
         "hook-timeout" => chart.timeout_ms = 0,
         "ignore-resource" => chart.ignored_resources.clear(),
         "skip-crds" => chart.skip_crds = false,
+        "images" => chart.images.clear(),
         _ => {}
     }
 }
@@ -177,6 +204,15 @@ pub(super) fn set(process: &mut v1::Process, wanted: &v1::Chart) {
         chart.timeout_ms = wanted.timeout_ms;
     }
     chart.skip_crds |= wanted.skip_crds;
+    if !wanted.images.is_empty() {
+        // An earlier image of another repository may be one that rendering does not find.
+        let is_replaced =
+            |old: &str| wanted.images.iter().any(|new| without_tag(new) == without_tag(old));
+        chart.images.retain(|old| !is_replaced(old));
+        chart.images.extend_from_slice(&wanted.images);
+        chart.images.sort();
+        chart.images.dedup();
+    }
     if !wanted.ignored_resources.is_empty() {
         chart.ignored_resources.clone_from(&wanted.ignored_resources);
     }

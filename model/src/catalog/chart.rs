@@ -20,6 +20,15 @@ pub const CHART_SECRET_TYPE: &str = "MUSTER_TYPE ";
 /// Begins the name of an order's variable with the text for `${NAME}` in stored values. That name follows.
 pub const CHART_PLACEHOLDER: &str = "MUSTER_FILL ";
 
+/// The reason of a chart with a pod that runs another image than its package carries.
+pub const OTHER_IMAGE: &str = "OTHER_IMAGE";
+/// The reason of a chart whose pods do not get the images of their package from the agent.
+pub const NO_MIRROR: &str = "NO_MIRROR";
+/// The reasons of a chart that runs nevertheless.
+pub const CHART_FLAWS: [&str; 3] = ["DRIFT", OTHER_IMAGE, NO_MIRROR];
+
+/// Most images that a package carries for one chart. Each is an artifact of its application.
+const IMAGES_MAX: usize = 90;
 /// Longest name of a release, as Helm has it.
 const RELEASE_MAX_BYTES: usize = 53;
 /// Highest index of a list in a path, as Helm has it.
@@ -49,6 +58,8 @@ pub struct ChartSpec {
     pub ignored_resources: Vec<IgnoredResource>,
     /// Whether its `crds` folders are left out.
     pub skip_crds: crate::Added<1734, bool>,
+    /// The images that its package carries for its pods, each as `NAME[:TAG]@DIGEST`.
+    pub images: crate::Added<1737, Vec<String>>,
 }
 
 /// A key of a secret.
@@ -145,6 +156,22 @@ impl ChartSpec {
         self.documents().filter_map(|text| text.parse().ok())
     }
 
+    /// The names and digests of the images for its pods.
+    pub fn pod_images(&self) -> impl Iterator<Item = (&str, Digest)> {
+        self.images.iter().filter_map(|text| pinned_image(text))
+    }
+
+    /// [`ChartSpec::pod_images`], each with a role that stays when its tag changes.
+    pub(crate) fn image_roles(&self) -> impl Iterator<Item = (String, Digest)> {
+        let mut counts = BTreeMap::<&str, usize>::new();
+        self.pod_images().map(move |(name, digest)| {
+            let repository = without_tag(name);
+            let count = counts.entry(repository).or_default();
+            *count += 1;
+            (format!("@{repository}#{count}"), digest)
+        })
+    }
+
     /// Its secrets as variables, so that they reach hosts and restart jobs like all others.
     pub(crate) fn secret_variables(&self) -> impl Iterator<Item = (String, Value)> {
         self.secrets.iter().map(|(path, SecretKey { name, key })| {
@@ -156,7 +183,35 @@ impl ChartSpec {
     }
 }
 
+/// Splits `NAME[:TAG]@DIGEST`.
+pub fn pinned_image(text: &str) -> Option<(&str, Digest)> {
+    let (name, digest) = text.split_once('@')?;
+    Some((name, digest.parse().ok()?))
+}
+
+/// The name of an image without its tag and digest.
+pub fn without_tag(image: &str) -> &str {
+    let name = image.split_once('@').map_or(image, |(name, _)| name);
+    name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name)
+}
+
+/// Whether a name from [`crate::Workload::image_uses`] is that of an image for pods.
+pub fn is_use_by_pods(name: &str) -> bool {
+    name.matches(['/', '#', '@']).nth(1) == Some("@")
+}
+
+/// Whether a text can be the name of a pod or of its container.
+pub fn is_pod_name(text: &str) -> bool {
+    let is_inner = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.".contains(c);
+    text.len() <= 253 && text.starts_with(char::is_alphanumeric) && text.chars().all(is_inner)
+}
+
 impl Process {
+    /// The images that it needs beside that of its program: the contents of volumes, and those of a chart's pods.
+    pub fn further_images(&self) -> impl Iterator<Item = Digest> {
+        self.contents().chain(self.chart.pod_images().map(|(_, digest)| digest))
+    }
+
     /// Name and namespace of the Helm release that an application has in a deployment.
     pub fn release_of(&self, deployment: &str, application: &str) -> (String, String) {
         let mut name = match self.chart.release.as_str() {
@@ -216,9 +271,36 @@ pub(crate) fn check(application: &Application, at: &str) -> CheckResult {
     {
         return Err(invalid("ignored_resources", "a resource needs a kind and a name".to_owned()));
     }
+    check_images(application, &format!("{at}images"))?;
     check_sizes(chart, at)?;
     check::labels(&chart.namespace_labels, &format!("{at}namespace_labels"), LABELS_MAX)?;
     check::range(chart.timeout_ms, 0, CHART_TIMEOUT_MAX_MS, &format!("{at}timeout"))
+}
+
+fn check_images(application: &Application, field: &str) -> CheckResult {
+    let images = &application.process.chart.images;
+    if images.len() > IMAGES_MAX {
+        return Err(check::too_many(field, images.len(), IMAGES_MAX));
+    }
+    let mut tags = BTreeMap::new();
+    for text in images.iter() {
+        let is_plain = text.len() <= PATH_MAX_BYTES && text.bytes().all(|c| c.is_ascii_graphic());
+        let is_stored =
+            |(_, pinned): &(&str, Digest)| application.artifacts.values().any(|a| a == pinned);
+        let problem = match pinned_image(text).filter(|_| is_plain).filter(is_stored) {
+            None => "is not the name of a stored image with its digest",
+            Some((name, digest)) if name != without_tag(name) => {
+                if *tags.entry(name).or_insert(digest) == digest {
+                    continue;
+                }
+                "gives its tag a second digest"
+            }
+            Some(_) => continue,
+        };
+        let message = format!("{} {problem}", check::shown(text));
+        return Err(Code::ProcessInvalid.reject(message).at(field));
+    }
+    Ok(())
 }
 
 fn check_sizes(chart: &ChartSpec, at: &str) -> CheckResult {
@@ -252,6 +334,20 @@ fn check_sizes(chart: &ChartSpec, at: &str) -> CheckResult {
 #[cfg(test)]
 mod tests {
     use super::{PathStep::*, *};
+
+    #[test]
+    fn image_keeps_its_role_when_its_tag_changes() {
+        let digest = Digest([1; 32]);
+        let images =
+            ["shop:5000/web:1", "db", "shop:5000/web:2"].map(|name| format!("{name}@{digest}"));
+        let chart = ChartSpec { images: images.to_vec().into(), ..ChartSpec::default() };
+        let roles = Vec::from_iter(chart.image_roles().map(|(role, _)| role));
+        assert_eq!(roles, ["@shop:5000/web#1", "@db#1", "@shop:5000/web#2"]);
+        assert!(is_use_by_pods(&format!("shop/web{}", roles[0])));
+        for other in ["shop/web", "shop/web/data@1", "shop/web#load", "~task/shop/web"] {
+            assert!(!is_use_by_pods(other), "{other}");
+        }
+    }
 
     #[test]
     fn paths_are_read_as_helm_reads_them() {

@@ -126,7 +126,7 @@ impl Deployment {
 }
 
 fn images_of(workload: &Workload) -> impl Iterator<Item = Digest> + '_ {
-    std::iter::once(workload.image).chain(workload.process.contents())
+    std::iter::once(workload.image).chain(workload.process.further_images())
 }
 
 impl State {
@@ -164,7 +164,7 @@ impl State {
                     let is_new = |image: &Digest| known.is_none_or(|own| !own.contains(image));
                     images.due.extend(images_of(&workload).filter(|own| is_due && is_new(own)));
                     if is_new(&workload.image)
-                        || workload.process.contents().any(|own| is_new(&own))
+                        || workload.process.further_images().any(|digest| is_new(&digest))
                     {
                         images.uses.extend(workload.image_uses(deployment, &application));
                     }

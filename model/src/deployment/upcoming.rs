@@ -81,15 +81,16 @@ impl<'a> UpcomingByDeployment<'a> {
         keys.filter_map(|key| self.state.jobs.get(key)).filter(rolled_back).count()
     }
 
-    /// The first change by others to a chart, which runs nevertheless.
+    /// The first flaw of a chart that runs nevertheless, such as a change by others.
     fn drift(&self, row: &Deployment, cluster: Option<&Name>) -> Option<String> {
         let (state, name) = (self.state, &row.meta.name);
         state
             .workloads_of(&self.tenant, name, row.workload_revision)
             .find(|(_, workload)| workload.driver == DriverKind::Helm)?;
         let found = |(key, job): (&JobKey, &Job)| {
-            let error = worst_error(job).filter(|error| error.reason == "DRIFT")?;
-            Some(format!("DRIFT on {}: {}", key.cluster, error.text))
+            let error =
+                worst_error(job).filter(|error| crate::CHART_FLAWS.contains(&&*error.reason))?;
+            Some(format!("{} on {}: {}", error.reason, key.cluster, error.text))
         };
         state.jobs_with_errors(&self.tenant, name, cluster).take(LOOKED_AT_MAX).find_map(found)
     }

@@ -27,6 +27,8 @@ pub struct PortForward {
     pub target: ForwardTarget,
     /// Whether it is a further connection of a forward, which a recent record may cover.
     pub continues: bool,
+    /// The pod, if the target is the job of a chart.
+    pub pod: crate::Added<1738, String>,
 }
 
 /// The other end of a forward, as its caller names it.
@@ -61,6 +63,8 @@ pub struct ForwardRoute {
     pub device: String,
     /// The number at which the program listens.
     pub port: u16,
+    /// The pod of a chart; otherwise empty.
+    pub pod: String,
 }
 
 /// A forward that somebody has begun.
@@ -86,10 +90,16 @@ impl ForwardRecord {
 }
 
 impl ForwardRoute {
+    fn to_job(key: &JobKey, copy: &Placement, port: u16) -> Self {
+        let (host, job) = (copy.host.clone(), Some(key.clone()));
+        Self { host, job, device: String::new(), port, pod: String::new() }
+    }
+
     /// The other end in words, without the host.
     pub fn text(&self) -> String {
-        let Self { device, port, .. } = self;
+        let Self { device, port, pod, .. } = self;
         match &self.job {
+            Some(key) if !pod.is_empty() => format!("port {port} of pod {pod} of job {key}"),
             Some(key) => format!("port {port} of job {key}"),
             None => crate::socket_address(device, port),
         }
@@ -104,6 +114,9 @@ impl State {
     pub fn forward_route(&self, forward: &PortForward) -> Result<ForwardRoute, Rejection> {
         let tenant = &forward.tenant;
         let route = match &forward.target {
+            ForwardTarget::Job { jobs, port, .. } if !forward.pod.is_empty() => {
+                self.pod_route(tenant, jobs, &forward.pod, port)?
+            }
             ForwardTarget::Job { jobs, host, port } => {
                 self.job_route(tenant, jobs, host.as_ref(), port)?
             }
@@ -112,7 +125,8 @@ impl State {
                     let message = format!("{:?} is not an address with a port", shown(address));
                     Code::AddressSyntax.reject(message).at("address")
                 })?;
-                ForwardRoute { host: host.clone(), job: None, device: device.to_owned(), port }
+                let (host, device) = (host.clone(), device.to_owned());
+                ForwardRoute { host, job: None, device, port, pod: String::new() }
             }
         };
         let host = &route.host;
@@ -158,9 +172,33 @@ impl State {
         let (key, copy) = self.jobs_named(tenant, jobs).find_map(|(key, job)| {
             Some((key, job.placements.iter().rfind(|copy| is_meant(copy))?))
         })?;
-        let port = port_of(copy, port, false)?;
-        let (host, job) = (copy.host.clone(), Some(key.clone()));
-        Some(ForwardRoute { host, job, device: String::new(), port })
+        Some(ForwardRoute::to_job(key, copy, port_of(copy, port, false)?))
+    }
+
+    /// A pod may be reached while its release is not ready. Only the agent knows whether it is one of the job's.
+    fn pod_route(
+        &self,
+        tenant: &Name,
+        jobs: &str,
+        pod: &str,
+        port: &str,
+    ) -> Result<ForwardRoute, Rejection> {
+        let port = port_number(port).ok_or_else(|| {
+            let message = format!("the port of a pod is a number, not {:?}", shown(port));
+            Code::UnknownPort.reject(message).at("port")
+        })?;
+        let is_chart = |(_, job): &(&JobKey, &Job)| job.workload.driver == crate::DriverKind::Helm;
+        let mut charts = self.jobs_named(tenant, jobs).filter(is_chart);
+        let found = charts.find_map(|(key, job)| Some((key, job.placements.last()?)));
+        let Some((key, copy)) = found.filter(|_| crate::is_pod_name(pod)) else {
+            let message = format!("no chart of {:?} has a pod {:?}", shown(jobs), shown(pod));
+            return Err(Code::NotRunning.reject(message).at("pod"));
+        };
+        let level = self.host(tenant, &copy.host).map_or(0, |row| row.agent.feature_level);
+        if level < crate::LEVEL_V0_17 {
+            return Err(agent_cannot_forward(&copy.host));
+        }
+        Ok(ForwardRoute { pod: pod.to_owned(), ..ForwardRoute::to_job(key, copy, port) })
     }
 
     fn job_route(
@@ -194,9 +232,7 @@ impl State {
             !row.is_some_and(|row| matches!(row.contact, Contact::Connected { .. }))
         });
         let found = running.iter().find_map(|&(key, copy)| {
-            let port = port_of(copy, port, is_one_application)?;
-            let (host, job) = (copy.host.clone(), Some(key.clone()));
-            Some(ForwardRoute { host, job, device: String::new(), port })
+            Some(ForwardRoute::to_job(key, copy, port_of(copy, port, is_one_application)?))
         });
         found.ok_or_else(|| {
             let mut copies = selected.iter().flat_map(|(_, job)| &job.placements);
@@ -276,7 +312,11 @@ fn unknown_port(jobs: &str, port: &str, running: &[(&JobKey, &Placement)]) -> Re
     let ports: Vec<String> = ports.into_iter().take(PORTS_SHOWN_MAX).collect();
     let ports = if ports.is_empty() { "none".to_owned() } else { ports.join(", ") };
     let message = format!("no job of {jobs} declares the TCP port {:?}", shown(port));
-    Code::UnknownPort.reject(message).at("port").with("declared", ports)
+    let rejection = Code::UnknownPort.reject(message).at("port").with("declared", ports);
+    if running.iter().all(|(_, copy)| copy.scheduled.workload.driver == crate::DriverKind::Helm) {
+        return Rejection { remedy: "name a pod of the chart with --pod".to_owned(), ..rejection };
+    }
+    rejection
 }
 
 fn port_number(text: &str) -> Option<u16> {

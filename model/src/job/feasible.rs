@@ -229,7 +229,7 @@ pub(crate) fn able(
     let needs_process = *workload.process != Process { reservations, ..Process::default() };
     let needs_volumes =
         !workload.process.volumes.is_empty() || !workload.process.devices.is_empty();
-    let known = row.agent.feature_level;
+    let (known, chart) = (row.agent.feature_level, &workload.process.chart);
     let needed = [
         (needs_new, LEVEL_SERVING),
         (needs_process, LEVEL_REPOSITORIES),
@@ -237,7 +237,7 @@ pub(crate) fn able(
         (workload.process.cdi_devices().next().is_some(), LEVEL_CDI),
         (*workload.process.stop_after_ms > 0, crate::LEVEL_STOP_AFTER),
         (workload.process.needs_level_of_groups(), crate::LEVEL_GROUPS),
-        (*workload.process.chart.skip_crds, crate::LEVEL_V0_17),
+        (*chart.skip_crds || !chart.images.is_empty(), crate::LEVEL_V0_17),
         (workload.process.container.has_tty(), crate::LEVEL_V0_16),
         (workload.process.container.has_open_stdin(), crate::LEVEL_V0_16),
         (known < crate::LEVEL_VALUES && has_typed_secret(workload), crate::LEVEL_VALUES),

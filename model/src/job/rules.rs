@@ -177,7 +177,9 @@ fn version_of(state: &State, members: &Members, has_providers: bool) -> GroupVer
         let is_unplaced = || state.jobs.get(key).is_none_or(|job| job.placements.is_empty());
         if may_wait(workload) || any_waits && is_unplaced() {
             version.late_members.push(key.application.clone());
-            version.late_images.extend([workload.image].into_iter().chain(process.contents()));
+            version
+                .late_images
+                .extend([workload.image].into_iter().chain(process.further_images()));
         } else {
             version.members.push(key.application.clone());
         }

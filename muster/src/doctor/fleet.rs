@@ -86,6 +86,9 @@ fn judge_summary(section: &mut Section, tenant: &str, summary: &v1::FleetSummary
                 section.warning("problems", &format!("{}. {}", problem.title, problem.text), &see);
             }
             Some(_) => section.warning("problems", &problem.title, &problem.text),
+            None if problem.text.contains("#set-up-the-mirror") => {
+                section.warning("mirror", &problem.title, &problem.text)
+            }
             None => section.warning("problems", &problem.title, &see),
         }
     }

@@ -41,6 +41,8 @@ pub(super) struct HostFolder {
     servers: Vec<String>,
     process: io::Result<Option<u32>>,
     jobs: Vec<Value>,
+    /// For each chart whose package carries images, why they do not come from the mirror.
+    bypasses: Vec<Option<String>>,
 }
 
 impl HostFolder {
@@ -62,6 +64,7 @@ impl HostFolder {
             settings: AgentSettings::load(file, own, []).ok(),
             process: processes::lock_holder(&data.join("lock")),
             jobs: jobs(data),
+            bypasses: agent::drivers::helm::mirror_bypasses(data),
         }
     }
 
@@ -122,6 +125,15 @@ pub(super) async fn check(host: &HostFolder, named: &[String], limit: Duration) 
     );
     check_agent(&mut section, host);
     check_settings(&mut section, host);
+    match host.bypasses.iter().flatten().next() {
+        Some(why) => section.warning(
+            "mirror",
+            why,
+            "set the mirror up, and run `muster restart` for the chart",
+        ),
+        None if host.bypasses.is_empty() => {}
+        None => section.ok("mirror", "Kubernetes gets the images of packages from the agent"),
+    }
     match &host.certificate {
         Some(own) => {
             let renew = "the agent renews it while it runs and is in contact";

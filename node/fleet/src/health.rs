@@ -106,7 +106,7 @@ impl<'a> FleetView<'a> {
         let error = copy.and_then(|copy| copy.current.as_ref()).and_then(|current| {
             current.error.as_deref().filter(|error| match error.reason.as_str() {
                 "STOPPED" => false,
-                "DRIFT" | model::LOOPBACK => true,
+                "DRIFT" | model::OTHER_IMAGE | model::NO_MIRROR | model::LOOPBACK => true,
                 "UNREADY" | "WAITING" => {
                     self.now.since_ms(job.progress_since) > UNREADY_MS
                         && !self.state.waits_for_download(key, job, self.now)

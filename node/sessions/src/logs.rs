@@ -98,6 +98,7 @@ impl LogStream {
             masked: asked.masked,
             search: asked.search.clone().map(Box::new),
             transfer: asked.transfer,
+            pod: asked.pod.clone().map(Box::new),
         };
         let is_transfer = asked.transfer.is_some();
         let reader = LogReader { chunks: sender, end_slot: Some(end_slot), is_transfer };

@@ -124,23 +124,19 @@ impl ChangeApplier {
             }
             Some(Wanted::Compose(_) | Wanted::KeepVersion(false)) | None => return Err(no_source()),
         };
-        if let Some(mut settings) = request.settings.take() {
-            if found.application.driver() == v1::DriverKind::Helm {
-                let (state, tenant) = (self.context.ledger.read(State::clone), tenant.clone());
-                let typed = move |_: &Self| {
-                    deploy::make_typed(&state, &tenant, &mut settings).map(|()| settings)
-                };
-                settings = self.compute(&call, |changes| typed(changes).map_err(rejected)).await?;
-            }
-            if let Some(chart) = &mut settings.chart {
-                let stored = self.store_values(
-                    &tenant,
-                    (&mut chart.values, &mut chart.set),
-                    (preview, call.deadline),
-                );
-                options.registrations.extend(stored.await?);
-            }
-            request.settings = Some(settings);
+        if found.application.driver() == v1::DriverKind::Helm {
+            request.settings = self.typed(&call, &tenant, request.settings.take()).await?;
+        }
+        if request.chart_only && preview {
+            return Box::pin(self.describe_chart(&call, &tenant, (request, found.application)))
+                .await;
+        }
+        if let Some(chart) = request.settings.as_mut().and_then(|settings| settings.chart.as_mut())
+        {
+            let values = (&mut chart.values[..], &mut chart.set);
+            let stored = self.store_values(&tenant, values, (preview, call.deadline)).await?;
+            options.registrations.extend(stored);
+            Box::pin(self.pin_images(&call, &tenant, &mut chart.images, &mut options)).await?;
         }
         options.registrations.extend(found.registration);
         options.warnings.extend(found.warning);
@@ -148,6 +144,22 @@ impl ChangeApplier {
         let mut response = self.commit(&call, options, Deploy { request, source }).await?;
         response.images.extend(found.full_name.map(|full_name| (name, full_name)));
         Ok(response)
+    }
+
+    /// See [`deploy::make_typed`].
+    async fn typed(
+        &self,
+        call: &AuthorizedCall<v1::DeployRequest>,
+        tenant: &model::Name,
+        settings: Option<v1::ApplicationSettings>,
+    ) -> Result<Option<v1::ApplicationSettings>, Status> {
+        let Some(mut settings) = settings else { return Ok(None) };
+        let (state, tenant) = (self.context.ledger.read(State::clone), tenant.clone());
+        let typed = move |_: &Self| {
+            deploy::make_typed(&state, &tenant, &mut settings).map_err(rejected)?;
+            Ok(Some(settings))
+        };
+        self.compute(call, typed).await
     }
 
     pub(crate) async fn scale(

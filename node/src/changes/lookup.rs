@@ -111,6 +111,7 @@ impl ChangeApplier {
             }
             (entry.rejections, entry.images) = (rejections, images);
         }
+        Box::pin(fetching.pin_all_images(call, manifests, preview, options)).await?;
         Ok(full_names)
     }
 

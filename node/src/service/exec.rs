@@ -2,7 +2,7 @@
 
 mod forward;
 
-use super::logs::locate;
+use super::logs::{locate, pods};
 use api::{
     BoxStream,
     reason::bad_field,
@@ -74,11 +74,12 @@ impl Service for Exec {
             )));
         }
         (asked.volume_task, asked.input_of, asked.forward) = (None, String::new(), None);
+        asked.lists_pods = false;
+        if asked.pod.is_some() {
+            pods::check(context, (&key, &host), asked.pod.as_ref())?;
+        }
         // Recorded first: no command runs that nobody knows about.
-        let user = ["--user".to_owned(), asked.user.clone()]
-            .into_iter()
-            .filter(|_| !asked.user.is_empty());
-        let command = recorded(&user.chain(asked.command.iter().cloned()).collect::<Vec<_>>());
+        let command = recorded(&with_flags(&asked));
         let command = Command::ExecJob { key, host: host.1.clone(), command };
         context.decided(call.caller.clone(), None, command, call.deadline).await?;
         asked.host = Some(host.1.to_string());
@@ -92,6 +93,14 @@ impl Service for Exec {
         });
         Ok(Response::new(context.while_granted_to_end(&call, output.boxed())))
     }
+}
+
+/// The command behind the flags that say where it runs, and as whom.
+fn with_flags(asked: &v1::ExecInput) -> Vec<String> {
+    let v1::PodContainer { pod, container, .. } = asked.pod.clone().unwrap_or_default();
+    let flags = [("--user", asked.user.clone()), ("--pod", pod), ("--container", container)];
+    let given = flags.into_iter().filter(|(_, value)| !value.is_empty());
+    given.flat_map(|(flag, value)| [flag.to_owned(), value]).chain(asked.command.clone()).collect()
 }
 
 /// The command as the log records it: quoted, without line breaks, and cut with its length and digest.

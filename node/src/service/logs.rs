@@ -3,6 +3,7 @@
 mod failures;
 mod last_lines;
 mod lines;
+pub(super) mod pods;
 mod resume;
 
 use api::{
@@ -63,6 +64,14 @@ impl Service for Logs {
         self.last_lines(call.request.clone(), call.deadline).await.map(Response::new)
     }
 
+    async fn list_pods(
+        &self,
+        request: Request<v1::ListPodsRequest>,
+    ) -> Result<Response<v1::PodList>, Status> {
+        let call = self.0.context().granted_in_tenant(request).await?;
+        Box::pin(pods::list(&self.0, call.request.clone(), call.deadline)).await.map(Response::new)
+    }
+
     async fn read_failures(
         &self,
         request: Request<v1::ReadFailuresRequest>,
@@ -107,6 +116,9 @@ impl Logs {
                 .read(|state| former_host(state, &key, asked.host.as_deref()))
                 .ok_or(status)?,
         };
+        if asked.pod.is_some() {
+            pods::check(context, (&key, &host), asked.pod.as_ref())?;
+        }
         resume::open(&self.0, host, node, asked).await
     }
 }

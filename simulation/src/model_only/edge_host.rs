@@ -248,6 +248,7 @@ impl ModelSimulation {
             let round = reconcile(&ReconcileInput {
                 downloads: &Default::default(),
                 control_level: model::FEATURE_LEVEL_MAX,
+                pulled: None,
                 unusable_secrets: &Default::default(),
                 agent_state: &agent.memory,
                 orders_received: agent.heard,

@@ -85,7 +85,7 @@ impl ModelSimulation {
                 let result = self.hosts[host].machine.forget(now, key).map(|()| true);
                 self.later(now + 1, (host, incarnation), step, StepProgress::Done(result));
             }
-            (StepProgress::Second, Step::FetchImage { .. }) => {}
+            (StepProgress::Second, Step::FetchImage { .. }) | (_, Step::PullImages { .. }) => {}
         }
     }
 

@@ -170,6 +170,7 @@ impl FakeMachine {
             unready: None,
             checks: Default::default(),
             drift: None,
+            image_flaw: None,
             release: None,
             can_pause: true,
         };

@@ -53,7 +53,7 @@ pub(crate) fn start_command(
     }
 }
 
-fn with_pipes(mut start: Command) -> io::Result<JobCommand> {
+pub(in crate::drivers) fn with_pipes(mut start: Command) -> io::Result<JobCommand> {
     let start = start.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = start.spawn()?;
     let parts = (process.stdin.take(), process.stdout.take(), process.stderr.take());
@@ -69,13 +69,17 @@ fn with_pipes(mut start: Command) -> io::Result<JobCommand> {
 }
 
 /// Opens a terminal as the job sees it, so that its programs find it by its name. A container may have put a link there.
-fn open_terminal(init: u32) -> io::Result<File> {
+pub(in crate::drivers) fn open_terminal(init: u32) -> io::Result<File> {
     let root = ImageRoot::open(Path::new(&format!("/proc/{init}/root")))?;
     let flags = OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_NONBLOCK;
     root.open_with(Path::new("dev/ptmx"), flags)
 }
 
-fn with_terminal(mut start: Command, terminal: &File, size: Winsize) -> io::Result<JobCommand> {
+pub(in crate::drivers) fn with_terminal(
+    mut start: Command,
+    terminal: &File,
+    size: Winsize,
+) -> io::Result<JobCommand> {
     unlockpt(terminal)?;
     tcsetwinsize(terminal, size)?;
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;

@@ -16,7 +16,7 @@ use super::values::{read_values, values_of};
 use super::workloads::{identity, text};
 use super::{
     HelmDriver, Notes, RESTART, REVISION, VALUES, additions, claims, conditions, crds, disk, hooks,
-    manifest, pods, prerequisites,
+    images, manifest, pods, prerequisites,
 };
 use crate::driver::{
     Cause, ChartStep, DriverError, GuardPhase, JobId, JobSpec, JobState, ReleaseState,
@@ -64,9 +64,11 @@ impl Installation<'_> {
 }
 
 impl HelmDriver {
-    fn installation<'a>(
+    /// `folder` has the files of the specification's values.
+    pub(super) fn installation<'a>(
         &self,
         (job, spec): (&'a JobId, &'a JobSpec),
+        folder: &Path,
         secrets: &[SecretVariable],
     ) -> Result<Installation<'a>, DriverError> {
         let module = spec
@@ -75,7 +77,7 @@ impl HelmDriver {
             .ok_or_else(|| DriverError::permanent(Cause::Spec, format!("{job} has no chart")))?;
         secrets.iter().for_each(|secret| self.kubernetes.hidden.add(&secret.value));
         let unreadable = || disk("read the chart's values");
-        let (files, typed) = read_values(&self.dir(job).join(VALUES)).map_err(unreadable())?;
+        let (files, typed) = read_values(&folder.join(VALUES)).map_err(unreadable())?;
         let (values, integers) = values_of(&typed, &module.env, secrets)?;
         let texts: Result<Vec<_>, _> = files.iter().map(fs::read_to_string).collect();
         // It is stored beside the values themselves, so it tells nobody more about a secret.
@@ -111,7 +113,7 @@ impl HelmDriver {
         secrets: &[SecretVariable],
     ) -> Result<JobState, DriverError> {
         let (spec, cluster) = (self.spec(job)?, &self.kubernetes);
-        let wanted = self.installation((job, &spec), secrets)?;
+        let wanted = self.installation((job, &spec), &self.dir(job), secrets)?;
         let (release, mut notes) = (&wanted.release, self.notes(job));
         let patience =
             if wanted.step.is_return { Default::default() } else { hooks::patience_of(&spec) };
@@ -130,6 +132,7 @@ impl HelmDriver {
         check_printed(cluster, release, (&wanted.source(&rest), &wanted.values), secrets).await?;
         self.prepare_namespace(job, &spec, release).await?;
         let all = cluster.list(pods::KINDS).await?;
+        self.move_tags(&wanted, &mut notes).await?;
         let installed = self.replace(&wanted, &rest, (&notes, &history), &all).await?;
         let workloads = manifest::of_kinds(&installed, &WORKLOAD_KINDS);
         let expected = |workload| ExpectedWorkload::of(workload, release, &spec.process.chart);
@@ -145,6 +148,7 @@ impl HelmDriver {
             ),
             crashes: None,
             adopted: notes.adopted,
+            images: notes.images,
         };
         // A hook may have made the pods of the version before crash. Without an answer, the first look begins the count.
         let earlier = BTreeSet::from_iter(all.iter().map(|object| text(object, "/metadata/uid")));
@@ -181,9 +185,12 @@ impl HelmDriver {
             before = pods::workloads(cluster, release).await?;
         }
         claims::protect(cluster, release).await?;
-        if restarts {
-            pods::delete_single(cluster, &before).await?;
-        }
+        let outdated = if restarts {
+            before.clone()
+        } else {
+            images::with_other_images(cluster, wanted.spec, release, all).await
+        };
+        pods::delete_single(cluster, &outdated).await?;
         let is_known = wanted.step.is_return || notes.chart.as_deref() == Some(wanted.chart);
         let definitions =
             if is_known { claims::definitions(cluster, release).await? } else { Vec::new() };
@@ -209,8 +216,8 @@ impl HelmDriver {
         {
             tracing::warn!(release = release.name, %error, "could not remove what others have added");
         }
-        if restarts {
-            pods::restart(cluster, release, &before, &format!("revision-{revision}")).await?;
+        if !outdated.is_empty() {
+            pods::restart(cluster, release, &outdated, &format!("revision-{revision}")).await?;
         }
         Ok(installed)
     }

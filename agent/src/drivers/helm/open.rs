@@ -33,8 +33,11 @@ impl HelmDriver {
     ) -> Result<Self, DriverError> {
         let jobs = folder.join(JOBS);
         fs::create_dir_all(&jobs).map_err(disk("create the driver's folder"))?;
-        let (known, compared, pauses) = Default::default();
-        Ok(Self { jobs, kubernetes, pull_secrets, known, compared, pauses })
+        let scratch = folder.join("helm-scratch");
+        guard::files::removed(fs::remove_dir_all(&scratch))
+            .map_err(disk("remove temporary files"))?;
+        let (known, compared, pauses, pulls) = Default::default();
+        Ok(Self { jobs, kubernetes, pull_secrets, known, compared, pauses, pulls, scratch })
     }
 
     /// Whether a job was prepared here.
@@ -48,4 +51,16 @@ impl HelmDriver {
         guard::files::removed(fs::remove_dir_all(&jobs))?;
         fs::create_dir_all(jobs)
     }
+}
+
+/// For each chart in an agent's folder whose package carries images, the reason if they do not come from the mirror.
+pub fn mirror_bypasses(data: &Path) -> Vec<Option<String>> {
+    let folders = [data.join(JOBS), data.join("kubernetes").join(JOBS)];
+    let jobs = folders.into_iter().flat_map(fs::read_dir).flatten().flatten();
+    let notes = jobs
+        .flat_map(|job| guard::files::read_json::<super::Notes>(&job.path().join(super::NOTES)));
+    notes
+        .filter(|notes| !notes.images.tagged.is_empty())
+        .map(|notes| notes.images.pull.bypass)
+        .collect()
 }

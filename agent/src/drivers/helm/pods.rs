@@ -115,6 +115,7 @@ pub(super) async fn restart(
         if ["Deployment", "StatefulSet", "DaemonSet"].iter().any(|kind| object["kind"] == *kind)
             && before.iter().any(is_same)
             || replaces_no_pods(&object)
+                && before.iter().any(|old| old["metadata"]["uid"] == object["metadata"]["uid"])
         {
             cluster.patch(&object, &patch).await?;
         }

@@ -50,6 +50,7 @@ struct Finding {
     revision: Option<u64>,
     generations: i64,
     problem: Option<String>,
+    image_flaw: Option<(String, String)>,
     ready_since: Option<Instant>,
     /// Whether conditions of custom resources may change soon.
     is_restless: bool,
@@ -103,7 +104,7 @@ impl HelmDriver {
         if self.state(job) != before {
             return Ok(self.state(job));
         }
-        state.unready = finding.problem;
+        (state.unready, state.image_flaw) = (finding.problem, finding.image_flaw);
         self.pull_secrets.renew(&release.namespace).await?;
         let own = fs::read_to_string(self.dir(job).join(REVISION)).ok();
         if let Some(own) = own.and_then(|own| own.parse::<u64>().ok()).filter(|own| revision > *own)
@@ -150,8 +151,9 @@ impl HelmDriver {
         let age_ms = files::boottime_ms().saturating_sub(state.started_at_boot_ms);
         let is_restless = unready.is_some() || !custom.is_empty() && age_ms < YOUNG_MS;
         let problem = self.problem(job, &release, &all, &mut notes).await.or(unready);
-        let problem = problem.map(|text| one_line(&self.kubernetes.hidden.remove(&text)));
         let pods = all.pods_below(all.of(&release).chain(&custom));
+        let (problem, image_flaw) = notes.images.judge((spec, &release), (&pods, &all), problem);
+        let problem = problem.map(|text| one_line(&self.kubernetes.hidden.remove(&text)));
         let mut crash = None;
         if is_whole {
             let crashes = notes.crashes.get_or_insert_with(|| Crashes::after(pods.iter().copied()));
@@ -192,6 +194,7 @@ impl HelmDriver {
             revision,
             generations,
             problem,
+            image_flaw,
             ready_since,
             is_restless,
             has_logged,

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
+mod images;
 mod updates;
 
 use super::*;
@@ -22,6 +23,8 @@ case "${0##*/} $*" in
 "helm list"*) echo '[{"name": "shop", "namespace": "default", "status": "deployed", "revision": "2"}]' ;;
 *--no-hooks*) ;;
 helm*) [ -f hangs ] && exec sleep 60; cat >input; [ -f error ] && { cat error >&2; exit 1; }; [ -f next ] && mv next manifest; [ -f next-definitions ] && mv next-definitions definitions; echo "REVISION: 2" ;;
+"kubectl get pods -A -l"*) cat pulling ;;
+"kubectl get secret login"*) ;;
 "kubectl get secrets"*) cat history ;;
 "kubectl get secret "*) cat secret ;;
 "kubectl get events"*) cat events ;;
@@ -30,6 +33,8 @@ helm*) [ -f hangs ] && exec sleep 60; cat >input; [ -f error ] && { cat error >&
 "kubectl get customresourcedefinitions"*) echo {} ;;
 "kubectl get deployments"* | "kubectl get jobs"* | "kubectl get pods -A"*) [ -f slow ] && { cat slow >&2; exit 1; }; cat workloads ;;
 "kubectl get --ignore-not-found -f"*) cat resources ;;
+"kubectl create -f -"*) cat >pod; [ -f refusal ] && { cat refusal >&2; exit 1; }; cat pulling ;;
+"kubectl get namespace"*) echo '{"kind": "Namespace"}' ;;
 "kubectl logs"*) echo "no database" ;;
 "kubectl replace"*) cat >secret ;;
 "kubectl config"*) echo {} ;;
@@ -46,6 +51,7 @@ struct Cluster {
     driver: HelmDriver,
     job: JobId,
     step: Option<ChartStep>,
+    images: Vec<crate::driver::PodImage>,
 }
 
 fn object(kind: &str, name: &str, rest: Value) -> Value {
@@ -99,7 +105,7 @@ impl Cluster {
         let kubernetes = Kubernetes::scripted(folder.path());
         let pull_secrets = Arc::new(PullSecrets::none(kubernetes.clone()));
         let driver = HelmDriver::open(folder.path(), kubernetes, pull_secrets).await.unwrap();
-        Self { folder, driver, job: JobId::new("shop").unwrap(), step: None }
+        Self { folder, driver, job: JobId::new("shop").unwrap(), step: None, images: Vec::new() }
     }
 
     fn set(&self, name: &str, text: &str) {
@@ -127,17 +133,21 @@ impl Cluster {
         release::decoded(secret["data"]["release"].as_str().unwrap()).unwrap()
     }
 
-    async fn start(
-        &self,
-        restart: &str,
-        secrets: &[SecretVariable],
-    ) -> Result<JobState, DriverError> {
+    fn spec(&self, restart: &str) -> JobSpec {
         let module = json!({ "name": "main", "path": self.folder.path().join("chart.tgz"), "args": [], "env": [[RESTART, restart]] });
         let spec = json!({
             "tenant": "acme", "deployment": "shop", "app": "shop", "slot": "0", "assignment": 1, "driver": DriverKind::Helm,
             "modules": [module], "data_dir": "", "stop_grace_ms": 0, "chart_step": self.step,
         });
-        self.driver.prepare(&self.job, serde_json::from_value(spec).unwrap()).await?;
+        JobSpec { pod_images: self.images.clone(), ..serde_json::from_value(spec).unwrap() }
+    }
+
+    async fn start(
+        &self,
+        restart: &str,
+        secrets: &[SecretVariable],
+    ) -> Result<JobState, DriverError> {
+        self.driver.prepare(&self.job, self.spec(restart)).await?;
         self.driver.start(&self.job, secrets).await
     }
 

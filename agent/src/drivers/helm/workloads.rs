@@ -49,9 +49,13 @@ impl Workloads {
             .collect()
     }
 
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &Value> {
+        self.objects.iter().filter(|object| object["kind"] == "Node")
+    }
+
     /// The boot id of each node.
     pub(super) fn boots(&self) -> BTreeMap<String, String> {
-        let nodes = self.objects.iter().filter(|object| object["kind"] == "Node");
+        let nodes = self.nodes();
         let boot = |node| text(node, "/status/nodeInfo/bootID").to_owned();
         nodes.map(|node| (identity(node).2.to_owned(), boot(node))).collect()
     }

@@ -17,6 +17,7 @@ fn image(layers: &[(u8, u64)]) -> DescribedImage {
         size_bytes: size << 20,
         diff_id: artifact::Digest::from_bytes([number; 32]),
         name: number.to_string(),
+        keeps_archive: false,
     });
     DescribedImage { layers: layers.collect(), process: ImageProcess::default() }
 }

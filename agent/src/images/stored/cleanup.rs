@@ -27,6 +27,23 @@ impl<D: Disk> StoredImages<D> {
         blocking(move || prune(&unpacked, &compiled, &kept, layers)).await.map_err(transient)
     }
 
+    /// Aborts the downloads that no job needs. An incomplete image may need any delta.
+    async fn drop_downloads(
+        &self,
+        needed: &BTreeSet<Digest>,
+        is_incomplete: bool,
+    ) -> Result<(), ImageError> {
+        for upload in self.store.uploads() {
+            let is_needed = needed.contains(&Digest(*upload.digest.as_bytes()))
+                || is_incomplete && upload.id.as_str().starts_with(DELTA);
+            if !is_needed {
+                tracing::info!(image = %upload.digest, "dropped a download that no job needs");
+                self.store.abort(&upload.id).await.map_err(|error| store_error(&error))?;
+            }
+        }
+        Ok(())
+    }
+
     /// See [`HostImages::retain`].
     pub(super) async fn remove_unused(
         &self,
@@ -37,12 +54,13 @@ impl<D: Disk> StoredImages<D> {
         in_use.extend(fetched);
         needed.extend(&in_use);
         // The layers of ordered images that have not been unpacked yet.
-        let mut awaited = BTreeSet::new();
+        let (mut awaited, mut described) = (BTreeSet::new(), BTreeSet::new());
         for image in &in_use {
-            let (parts, described) = self.documents(*image).await;
+            let ((parts, documents), form) = (self.documents(*image).await, self.form_of(*image));
             needed.extend(parts);
-            for layer in described.into_iter().flat_map(|own| own.layers) {
-                awaited.extend((!self.layers.join(&layer.name).exists()).then_some(layer.diff_id));
+            for layer in documents.into_iter().flat_map(|document| document.layers) {
+                awaited.extend(self.lacks_layer(&layer, form).then_some(layer.diff_id));
+                described.insert(layer.diff_id);
                 layers.insert(layer.name);
             }
         }
@@ -61,14 +79,7 @@ impl<D: Disk> StoredImages<D> {
             layers.extend(delta.bases.iter().filter(|_| is_pending).cloned());
             is_pending
         });
-        for upload in self.store.uploads() {
-            let is_needed = needed.contains(&Digest(*upload.digest.as_bytes()))
-                || is_incomplete && upload.id.as_str().starts_with(DELTA);
-            if !is_needed {
-                tracing::info!(image = %upload.digest, "dropped a download that no job needs");
-                self.store.abort(&upload.id).await.map_err(|error| store_error(&error))?;
-            }
-        }
+        self.drop_downloads(&needed, is_incomplete).await?;
         let left = self.remove_folders(in_use, layers, is_short).await?;
         let mut unpacked = BTreeSet::new();
         for image in left {
@@ -82,7 +93,11 @@ impl<D: Disk> StoredImages<D> {
         let (local, shares) = (self.local.clone(), self.peers.is_enabled() && !is_short);
         let mut offered = needed.clone();
         offered.extend(unpacked.iter().chain(&awaited).map(|layer| Digest(*layer.as_bytes())));
+        let (archives, is_served) = (self.mirror.archives.clone(), self.mirror.is_enabled);
         let tidied = blocking(move || {
+            archives.retain(|layer| {
+                is_served && (unpacked.contains(layer) || described.contains(layer))
+            });
             import::remove_remains(&local);
             local.end_imports(|layer| {
                 !awaited.contains(layer) && (blocks_order || unpacked.contains(layer))

@@ -23,6 +23,7 @@ impl<D: Disk> StoredImages<D> {
             UnpackedImage::Container { container } => {
                 return self.lone(image, DESCRIPTION, &container.layers).await;
             }
+            UnpackedImage::Documents { .. } => return Err(damaged()),
             UnpackedImage::Chart { chart } => return self.lone(image, &chart, &[]).await,
         };
         let mut modules = Vec::new();

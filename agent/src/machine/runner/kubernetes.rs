@@ -340,6 +340,7 @@ impl Run<'_> {
                 ("MUSTER_KUBERNETES_VERSION", wanted.version.to_string().into()),
                 ("MUSTER_KUBERNETES_FILES", self.local.files().into_os_string()),
                 ("MUSTER_REGISTRIES", self.local.config.registries.join(" ").into()),
+                ("MUSTER_MIRROR", self.local.config.mirror.clone().into()),
                 ("MUSTER_REGISTRY_CA", self.local.authority.clone().into_os_string()),
             ];
         }

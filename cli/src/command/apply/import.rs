@@ -55,6 +55,21 @@ fn descriptors(
             let entry = entries.iter().find(|entry| entry.digest == field.volume.content)?;
             Some(field.given(position, (entry.digest.clone(), entry.size), None))
         }));
+        for field in manifest::pod_image_fields(&mut draft) {
+            let is_named =
+                |entry: &&&IndexEntry| field.text.ends_with(&format!("@{}", entry.digest));
+            let Some(entry) = entries.iter().find(is_named) else { continue };
+            images.push(v1::ManifestImage {
+                document: position,
+                application: field.application,
+                migration: field.migration,
+                image: Some(v1::Image {
+                    digest: entry.digest.clone(),
+                    size_bytes: entry.size,
+                    ..Default::default()
+                }),
+            });
+        }
         let Some(Draft::Package(package)) = draft.draft else { continue };
         for (own, application) in package.applications.into_iter().zip(0..) {
             for (role, digest) in &own.artifacts {

@@ -92,7 +92,11 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         && package
             .applications
             .iter()
-            .any(|application| application.driver() == v1::DriverKind::Helm)
+            .filter(|application| application.driver() == v1::DriverKind::Helm)
+            .any(|application| {
+                let chart = application.process.as_ref().and_then(|process| process.chart.as_ref());
+                chart.is_none_or(|chart| chart.images.is_empty())
+            })
     {
         session.printer.say("warning: the images that the pods of charts run are not in the archive; add them with --image");
     }

@@ -1,6 +1,7 @@
 //! `muster cluster import`: installs an agent in a Kubernetes cluster, which becomes a cluster with one host.
 
 mod image;
+mod mirror;
 
 use super::Verb;
 use crate::{
@@ -57,6 +58,9 @@ pub struct ImportFlags {
     /// Use the network of the Kubernetes node, if its pods cannot reach the control nodes
     #[arg(long)]
     host_network: bool,
+    /// Let the agent serve the images of packages to a cluster of one node; it gets that node's network and a folder
+    #[arg(long)]
+    mirror: bool,
     /// HTTP proxy through which the agent reaches the control nodes; '' for none
     #[arg(long, value_name = "URL", env = "HTTPS_PROXY", hide_env_values = true)]
     proxy: Option<String>,
@@ -132,6 +136,9 @@ pub(super) async fn install(session: &Session, import: &ImportFlags) -> Result<(
     }
     let path = "jsonpath={.items[*].status.nodeInfo.architecture}";
     let architectures = import.ask(&["get", "nodes", "-o", path])?;
+    if import.mirror {
+        mirror::check_nodes(architectures.split_whitespace().count())?;
+    }
     let path = "jsonpath={.spec.clusterIP}:{.spec.ports[0].port}";
     let api = import.ask(&["get", "service", "kubernetes", "-n", "default", "-o", path])?;
     let tenant = session.client.tenant().await?;
@@ -160,7 +167,7 @@ pub(super) async fn install(session: &Session, import: &ImportFlags) -> Result<(
     let mut poll = Poll::new(session, import.wait);
     loop {
         match ResourceKind::Host.get(&session.client, &host).await {
-            Ok(host) if number(&host["contact"]["session"]) > earlier => return Ok(()),
+            Ok(host) if number(&host["contact"]["session"]) > earlier => break,
             Err(failure) if failure.code != "NOT_FOUND" => return Err(failure),
             Ok(_) | Err(_) => {}
         }
@@ -168,6 +175,10 @@ pub(super) async fn install(session: &Session, import: &ImportFlags) -> Result<(
             return Err(silent(import));
         }
     }
+    if import.mirror {
+        say(&mirror::instructions());
+    }
+    Ok(())
 }
 
 /// Rejects a Helm that the agent could not use.
@@ -296,7 +307,7 @@ fn deployment(import: &ImportFlags, image: &str, (servers, registry): (&[&str], 
     // Each import makes a new pod, which replaces the short-lived pull secret by its own.
     let metadata =
         json!({ "labels": labels, "annotations": { "muster/imported": now_ms().to_string() } });
-    let pod = json!({
+    let mut pod = json!({
         "serviceAccountName": AGENT, "imagePullSecrets": [{ "name": PULL_SECRET }],
         "hostNetwork": import.host_network,
         "securityContext": { "runAsUser": USER, "runAsGroup": USER, "fsGroup": USER },
@@ -306,6 +317,9 @@ fn deployment(import: &ImportFlags, image: &str, (servers, registry): (&[&str], 
             { "name": "settings", "configMap": { "name": AGENT } },
         ],
     });
+    if import.mirror {
+        mirror::add_to(&mut pod, &import.name);
+    }
     object(
         "apps/v1",
         "Deployment",

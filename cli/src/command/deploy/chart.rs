@@ -63,6 +63,12 @@ pub(super) struct ChartFlags {
     /// Neither install nor update the CRDs in the chart's crds folders
     #[arg(long)]
     skip_crds: bool,
+    /// Store the images of the chart's pods in the package, so that sites get them from muster; later deploys keep doing so
+    #[arg(long)]
+    pub(super) with_images: bool,
+    /// Further image to store, such as one that only an operator names; repeat for more
+    #[arg(long = "image", value_name = "IMAGE")]
+    images: Vec<String>,
     // Both are always done.
     #[arg(long, hide = true)]
     create_namespace: bool,
@@ -86,6 +92,7 @@ impl ChartFlags {
             timeout_ms: self.hook_timeout.map_or(0, parse::ms),
             ignored_resources: self.ignore_resource.clone(),
             skip_crds: self.skip_crds,
+            images: self.images.clone(),
             ..Default::default()
         };
         for (path, (value, is_typed)) in self.single_values()? {

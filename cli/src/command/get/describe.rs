@@ -2,19 +2,17 @@
 
 mod deployment;
 mod fields;
+mod job;
 mod machine;
 mod recent;
 mod secret;
 
 use super::{history, past, read_as};
 use crate::{
-    command::{Session, host::operation, rollout, secret::SECRET, source, task},
+    command::{Session, host::operation, pods, rollout, secret::SECRET, source, task},
     failure::Failure,
     global::Output,
-    render::{
-        self, JOB_ON_HOST, age, arguments, bytes, number, pairs, phase, placement, short_digest,
-        time_left, word, words,
-    },
+    render::{self, JOB_ON_HOST, age, bytes, number, pairs, time_left, word, words},
     resource_kind::{ListFilter, ReadConsistency, ResourceKind},
 };
 use deployment::deployment_spec;
@@ -22,6 +20,8 @@ use serde_json::Value;
 
 /// Number of jobs that are listed; those that do not run come first.
 const JOBS_SHOWN: usize = 20;
+/// Number of those jobs whose pods are listed.
+const CHARTS_SHOWN: usize = 3;
 
 /// Flags of `muster describe`.
 #[derive(Debug, clap::Args)]
@@ -66,7 +66,7 @@ pub(in crate::command) async fn run(
         ResourceKind::Deployment => filter.deployment = name,
         ResourceKind::Cluster => filter.cluster = name,
         ResourceKind::Host => filter.host = name,
-        ResourceKind::Job => return job(session, one).await,
+        ResourceKind::Job => return job::print(session, one, past.is_none()).await,
         task::TASK | task::DATABASE => {
             return task::describe(session, kind, one, past.is_none()).await;
         }
@@ -103,6 +103,11 @@ pub(in crate::command) async fn run(
     session.printer.text(&facts(&state))?;
     jobs.sort_by_key(|job| matches!(job["phase"].as_str(), Some("RUNNING" | "COMPLETED")));
     print_jobs(session, kind, &jobs)?;
+    // Each list is a request to a site, so only those of the first charts are shown.
+    let has_pods = past.is_none() && kind == ResourceKind::Deployment;
+    for job in jobs.iter().filter(|job| has_pods && pods::is_chart(job)).take(CHARTS_SHOWN) {
+        pods::print(session, job, &format!("Pods of {}", render::job_name(job))).await?;
+    }
     session.printer.text(&format!("\nSpec:\n{}", indented(&facts(&spec))))?;
     recent::print_events(session, filter, past).await
 }
@@ -130,62 +135,6 @@ fn print_jobs(session: &Session, kind: ResourceKind, jobs: &[Value]) -> Result<(
         }
     }
     Ok(())
-}
-
-async fn job(session: &Session, one: Value) -> Result<(), Failure> {
-    let reason = render::reason(&one);
-    let why = reason.and_then(|reason| Some((reason, api::job_reason::meaning(reason)?)));
-    let transitions = history::transitions(session, &one).await?;
-    if session.printer.is_structured() {
-        let mut document = one.clone();
-        if let Some((_, meaning)) = why {
-            document["meaning"] = meaning.into();
-        }
-        document["transitions"] = transitions.into();
-        return session.printer.document(&document);
-    }
-    let (copy, workload) = (placement(&one), &one["workload"]);
-    let process = &workload["process"];
-    let since = match &copy["current"]["since"] {
-        Value::Null => &one["trouble"]["since"],
-        since => since,
-    };
-    let state = [
-        ("Name", render::job_name(&one)),
-        ("Phase", since_text(&phase(&one), since)),
-        ("Host", word(&copy["host"])),
-        ("Detail", render::detail(&one)),
-        ("Meaning", why.map_or_else(String::new, |(_, meaning)| meaning.to_owned())),
-        ("Restarts", number(&copy["current"]["restarts"]).to_string()),
-    ];
-    session.printer.text(&facts(&state))?;
-    let spec = [
-        ("Version", word(&workload["version"])),
-        ("Image", short_digest(&workload["image"])),
-        ("Command", arguments(&process["command"])),
-        ("Arguments", arguments(&process["args"])),
-        ("User", word(&process["user"])),
-        ("Volumes", volumes(&process["volumes"])),
-        ("Devices", words(&process["devices"])),
-        ("Namespace", word(&process["namespace"])),
-        ("Limits", resources(&workload["limits"])),
-        (
-            "Reserved",
-            resources(
-                one.get("reserved").filter(|own| own.is_object()).unwrap_or(&workload["limits"]),
-            ),
-        ),
-        ("Policy", policy(workload)),
-        ("Environment", pairs(&workload["env"])),
-        ("Zones", words(&workload["zones"])),
-    ];
-    session.printer.text(&format!("\nSpec:\n{}", indented(&facts(&spec))))?;
-    let lines: String = transitions.iter().map(history::line).collect();
-    if lines.is_empty() {
-        Ok(())
-    } else {
-        session.printer.text(&format!("\nTransitions:\n{lines}"))
-    }
 }
 
 /// Volumes as `muster deploy --volume` takes them.

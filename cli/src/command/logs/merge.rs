@@ -54,6 +54,8 @@ pub(super) struct LogMerger<'a> {
     arguments: &'a Arguments,
     selection: JobSelection,
     search: Option<Search>,
+    /// The container to read in place of the job's own log.
+    pub(super) pod: Option<v1::PodContainer>,
     output: LogOutput,
     sources: Vec<LogSource>,
     /// By the address of their node.
@@ -84,6 +86,7 @@ impl<'a> LogMerger<'a> {
             arguments,
             selection,
             search,
+            pod: None,
             output: LogOutput::new(arguments.timestamps, arguments.tail),
             sources: Vec::new(),
             channels: Mutex::default(),
@@ -180,6 +183,7 @@ impl<'a> LogMerger<'a> {
             since_ms: since.map(crate::parse::ms),
             masked: false,
             transfer: None,
+            pod: self.pod.clone(),
             search: self.search.as_ref().map(|search| search.request(tail)),
         };
         let client = &self.session.client;
@@ -206,8 +210,11 @@ impl<'a> LogMerger<'a> {
     async fn print_stored(&mut self) -> Result<(), Failure> {
         let follow = self.arguments.follow;
         // A host is silent while it searches.
-        let limit =
-            if follow && self.search.is_none() { SILENCE } else { self.session.client.timeout };
+        let limit = if follow && self.search.is_none() && self.pod.is_none() {
+            SILENCE
+        } else {
+            self.session.client.timeout
+        };
         loop {
             for source in &mut self.sources {
                 while source.is_awaited() {
@@ -224,7 +231,7 @@ impl<'a> LogMerger<'a> {
     /// Prints the last failure of each copy whose host is away. The copy still counts as unread, because these lines
     /// may be days old. Programs that ask for JSON get no lines that only a note tells from the log.
     async fn print_last_lines(&mut self) -> Result<(), Failure> {
-        if self.session.printer.is_structured() {
+        if self.session.printer.is_structured() || self.pod.is_some() {
             return Ok(());
         }
         let mut asked = Vec::new();

@@ -53,7 +53,10 @@ pub(crate) fn target_of(request: &dyn Any) -> Option<String> {
     }
     let job = match request.downcast_ref::<v1::ExecInput>() {
         Some(asked) => asked.job.as_ref()?,
-        None => request.downcast_ref::<v1::ReadLogsRequest>()?.job.as_ref()?,
+        None => match request.downcast_ref::<v1::ListPodsRequest>() {
+            Some(asked) => asked.job.as_ref()?,
+            None => request.downcast_ref::<v1::ReadLogsRequest>()?.job.as_ref()?,
+        },
     };
     let key = api::convert::job::key_from_proto("job", Some(job.clone())).ok()?;
     api::resource::format(&model::Key::Job(key))

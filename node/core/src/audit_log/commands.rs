@@ -109,18 +109,22 @@ fn job(action: &str, key: &JobKey) -> Entry {
     of(action, (&key.tenant, "jobs"), key)
 }
 
-/// Arguments often hold passwords, so the record has only the user and the program, if they are plain words.
+/// Arguments often hold passwords, so the record has only the user, the pod and the program, if they are plain words.
 fn exec(key: &JobKey, command: &str) -> Entry {
     let is_plain =
         |word: &&str| word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c));
     let mut words = command.split(' ').take_while(is_plain).peekable();
-    let user = words.next_if_eq(&"--user").and_then(|_| words.next());
-    job("job.exec", key).with_all("user", user).with_all("program", words.next())
+    let mut entry = job("job.exec", key);
+    for flag in ["--user", "--pod", "--container"] {
+        entry = entry.with_all(&flag[2..], words.next_if_eq(&flag).and_then(|_| words.next()));
+    }
+    entry.with_all("program", words.next())
 }
 
 fn forwarded(forward: &PortForward) -> Entry {
     match &forward.target {
-        ForwardTarget::Job { jobs, .. } => of("job.forward", (&forward.tenant, "jobs"), jobs),
+        ForwardTarget::Job { jobs, .. } => of("job.forward", (&forward.tenant, "jobs"), jobs)
+            .with_all("pod", Some(forward.pod.as_str()).filter(|pod| !pod.is_empty())),
         ForwardTarget::Device { host, .. } => of("host.forward", (&forward.tenant, "hosts"), host),
     }
 }

@@ -201,7 +201,8 @@ impl<'a> FleetView<'a> {
             (None, _) => found.id.clone(),
         };
         // A job may have these reasons while its program has run for months.
-        let may_run = matches!(found.reason, "DRIFT" | model::HeldUpdate::REASON);
+        let may_run =
+            model::CHART_FLAWS.contains(&found.reason) || found.reason == model::HeldUpdate::REASON;
         let is_critical = match (found.kind(), item) {
             ("jobs", Some(ListItem::Job(key, job))) if may_run => {
                 self.of_job(key, job) == Health::Failing

@@ -5,8 +5,8 @@ use api::{
     convert::package::{application_from_proto, application_to_proto},
     v1::{self, document::Draft},
 };
-use manifest::{Target, image_fields};
-use model::{Blob, Digest, Image, Key, Name, Package, State};
+use manifest::{Target, image_fields, pin_image, pod_image_fields};
+use model::{Blob, Digest, Image, Key, Name, Package, State, pinned_image};
 use node_core::grpc_status::rejected;
 use node_registry::{Artifacts, ImageDescription};
 use sha2::{Digest as _, Sha256};
@@ -54,13 +54,34 @@ pub(super) fn fill(
             }
         };
         *field.text = digest.to_string();
-        options.warnings.push(v1::Warning {
-            resource: resource.clone(),
-            code: "IMAGE_NOT_CHECKED".to_owned(),
-            message: format!("this plan does not check the image {name:?}, and uses a stand-in"),
-        });
+        options.warnings.push(not_checked(&resource, &name));
+    }
+    for field in pod_image_fields(draft) {
+        let name = field.text.clone();
+        let known = registry.and_then(|registry| registry.known_tag(tenant, &name));
+        let known = pinned_image(&name).map(|(_, digest)| digest).or(known.map(|tag| tag.digest));
+        let all = stored.into_iter().flat_map(|package| &package.applications);
+        let earlier = all.flat_map(|own| own.process.chart.pod_images()).find(|own| own.0 == name);
+        let digest = match earlier.map(|(_, digest)| digest).or(known).and_then(image) {
+            Some(row) => row.digest,
+            None => {
+                let described = stand_in(&name, v1::DriverKind::Container, None)?;
+                options.registrations.push(described.registration(tenant));
+                options.warnings.push(not_checked(&resource, &name));
+                described.blob.digest
+            }
+        };
+        pin_image(field.text, &digest.to_string());
     }
     Ok(())
+}
+
+fn not_checked(resource: &str, name: &str) -> v1::Warning {
+    v1::Warning {
+        resource: resource.to_owned(),
+        code: "IMAGE_NOT_CHECKED".to_owned(),
+        message: format!("this plan does not check the image {name:?}, and uses a stand-in"),
+    }
 }
 
 /// The package version with this resource name, and the newest version of that package.

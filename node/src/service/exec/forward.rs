@@ -40,7 +40,7 @@ pub(super) fn job_target(asked: &v1::PortForwardInput) -> Result<ForwardTarget, 
 
 /// The target of `Exec.Tunnel`.
 pub(super) fn device_target(asked: &v1::PortForwardInput) -> Result<ForwardTarget, Status> {
-    if !asked.jobs.is_empty() || !asked.port.is_empty() {
+    if !asked.jobs.is_empty() || !asked.port.is_empty() || !asked.pod.is_empty() {
         let remedy = "write the port into `address`, or call Exec.Forward for a job";
         return Err(rejected(bad_field("jobs", "a device has only an address", remedy)));
     }
@@ -56,7 +56,8 @@ pub(super) async fn open(
 ) -> Result<ForwardOutput, Status> {
     let context = sessions.context();
     let tenant = name_in("tenant", &call.request.tenant)?;
-    let forward = PortForward { tenant: tenant.clone(), target, continues: call.request.continues };
+    let (continues, pod) = (call.request.continues, call.request.pod.clone().into());
+    let forward = PortForward { tenant: tenant.clone(), target, continues, pod };
     let find = || context.ledger.read(|state| locate(state, &forward));
     let (route, node) = match find() {
         Ok(found) => found,
@@ -79,6 +80,7 @@ pub(super) async fn open(
             device: route.device.clone(),
             port: route.port.into(),
             check_only: call.request.check_only,
+            pod: route.pod.clone(),
         }),
         ..Default::default()
     };

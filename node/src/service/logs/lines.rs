@@ -83,6 +83,9 @@ fn check(asked: &mut v1::ReadLinesRequest) -> Result<LineFilter, Rejection> {
         let field = if asked.follow { "follow" } else { "all" };
         return Err(bad_field(field, "follow, all and before exclude each other", "set only one"));
     }
+    if asked.pod.is_some() && asked.job.is_none() {
+        return Err(bad_field("pod", "a pod belongs to one job", "set `job` too"));
+    }
     let is_mark = |text: &String| text.is_empty() || Mark::parse(text).is_some();
     if asked.before.len() > COPIES_MAX as usize || !asked.before.values().all(is_mark) {
         let remedy = "send `older` of the last answer unchanged";
@@ -273,6 +276,7 @@ impl LogMerge {
             tail_lines: if splitter.is_limited { Some(UNSEARCHED_LINES_MAX) } else { newest },
             timestamps: true,
             search: Some(search),
+            pod: self.asked.pod.clone(),
             ..Default::default()
         };
         source::open(self.logs.clone(), asked, splitter)

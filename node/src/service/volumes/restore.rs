@@ -142,6 +142,7 @@ impl ResourceApi {
         outcome
             .warnings
             .extend(volumes.iter().find_map(|own| in_folder(&before, &asked.resource, own)));
+        outcome.warnings.extend(claims_of_charts(&before, &asked.resource, (tenant, host)));
         Ok(v1::HostReplacement {
             outcome: Some(outcome),
             volumes: volumes.iter().map(restore::replaced_to_proto).collect(),
@@ -153,6 +154,24 @@ impl ResourceApi {
             allow,
         })
     }
+}
+
+/// Warns that the data of a host's charts is in no backup.
+fn claims_of_charts(
+    state: &State,
+    resource: &str,
+    (tenant, host): (&model::Name, &model::Name),
+) -> Option<v1::Warning> {
+    let mut jobs = state.jobs_on(tenant, host);
+    let (key, _) = jobs.find(|(_, job)| job.workload.driver == model::DriverKind::Helm)?;
+    Some(v1::Warning {
+        resource: resource.to_owned(),
+        code: "CLAIMS_NOT_RESTORED".to_owned(),
+        message: format!(
+            "muster neither backs up nor restores the volume claims of charts, such as {}: on a new Kubernetes cluster they start empty",
+            key.deployment
+        ),
+    })
 }
 
 /// Warns of the copy that a job has left behind, which has all that was written after the last backup.

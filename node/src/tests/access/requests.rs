@@ -413,7 +413,7 @@ async fn streams(path: &str, channel: Channel, new: &str) -> Result<(), Status> 
                 logs_client::LogsClient.read_failures(v1::ReadFailuresRequest { resource })
             )
         }
-        "/muster.v1.Logs/Read" | "/muster.v1.Exec/Run" => {
+        "/muster.v1.Logs/Read" | "/muster.v1.Logs/ListPods" | "/muster.v1.Exec/Run" => {
             let job = Some(v1::JobKey {
                 tenant,
                 deployment: "d1".to_owned(),
@@ -425,6 +425,12 @@ async fn streams(path: &str, channel: Channel, new: &str) -> Result<(), Status> 
                 let command = vec!["sh".to_owned()];
                 let asked = v1::ExecInput { job, command, ..Default::default() };
                 return ask!(channel, exec_client::ExecClient.run(tokio_stream::once(asked)));
+            }
+            if path.ends_with("ListPods") {
+                return ask!(
+                    channel,
+                    logs_client::LogsClient.list_pods(v1::ListPodsRequest { job })
+                );
             }
             let asked = v1::ReadLogsRequest { job, ..Default::default() };
             ask!(channel, logs_client::LogsClient.read(asked))

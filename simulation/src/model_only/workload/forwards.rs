@@ -14,6 +14,11 @@ fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
         let host = some_host(rng, state)?.meta.name.clone();
         ForwardTarget::Device { host, address: format!("camera-{}:443", rng.below(2)) }
     };
-    let forward = PortForward { tenant: name(TENANT), target, continues: rng.permille(500) };
+    let forward = PortForward {
+        tenant: name(TENANT),
+        target,
+        continues: rng.permille(500),
+        pod: Default::default(),
+    };
     Some(Command::ForwardPort(Box::new(forward)))
 }

@@ -65,6 +65,26 @@ impl Kubernetes {
         self.reach(registry);
     }
 
+    /// Makes the agent on the node the mirror of all registries that have no settings of their own.
+    pub(in crate::story) fn use_mirror(&self) {
+        let folder = self.folder.join("node/k8s/certs.d/_default");
+        fs::create_dir_all(&folder).unwrap();
+        let hosts = format!(
+            "[host.'http://{}']\ncapabilities = ['pull', 'resolve']\n",
+            artifact::chart::pods::MIRROR
+        );
+        fs::write(folder.join("hosts.toml"), hosts).unwrap();
+    }
+
+    /// Restarts the node. It then reaches nothing, and has none of these images.
+    pub(in crate::story) fn restart_without(&self, repository: &str) {
+        let remove = format!(
+            "ctr -n k8s.io images ls -q | grep -F {repository} | xargs ctr -n k8s.io images rm --sync"
+        );
+        assert!(tool("exec", &self.folder, &["sh", "-c", &remove]));
+        assert!(tool("down", &self.folder, &[]) && tool("up", &self.folder, &[]));
+    }
+
     /// The output of a program that speaks to this cluster. It must succeed.
     pub(in crate::story) fn ask(&self, program: &str, arguments: &[&str]) -> String {
         let mut command = Command::new(program);

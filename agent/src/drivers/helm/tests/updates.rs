@@ -21,7 +21,7 @@ impl Cluster {
         (cluster, history)
     }
 
-    fn set_record(&self, mut record: Value) {
+    pub(super) fn set_record(&self, mut record: Value) {
         record["info"] = json!({});
         let data = json!({ "release": release::encoded(&record).unwrap() });
         self.set("secret", &json!({ "kind": "Secret", "metadata": {}, "data": data }).to_string());

@@ -1,0 +1,46 @@
+//! `muster cluster import --mirror`: the agent serves the images of packages to the node on which it runs.
+
+use crate::failure::Failure;
+use artifact::chart::pods::MIRROR;
+use serde_json::{Value, json};
+
+pub(super) fn check_nodes(nodes: usize) -> Result<(), Failure> {
+    if nodes == 1 {
+        return Ok(());
+    }
+    let message =
+        format!("the mirror serves only the agent's own node, but the cluster has {nodes}");
+    Err(Failure::usage(message, "omit --mirror, so that the pods pull from their registries")
+        .at("mirror"))
+}
+
+/// Changes the agent's pod. Its images have to outlast it, because the node may restart without a link. Only root gets
+/// the mirror's port, and unpacks layers with their owners.
+pub(super) fn add_to(pod: &mut Value, host: &str) {
+    let folder =
+        json!({ "path": format!("/var/lib/muster-imports/{host}"), "type": "DirectoryOrCreate" });
+    pod["volumes"][0] = json!({ "name": "data", "hostPath": folder });
+    pod["hostNetwork"] = true.into();
+    pod["securityContext"] = json!({ "runAsUser": 0, "runAsGroup": 0 });
+    pod["priorityClassName"] = "system-node-critical".into();
+    if let Some(arguments) = pod["containers"][0]["args"].as_array_mut() {
+        arguments.push("--mirror".into());
+    }
+}
+
+pub(super) fn instructions() -> String {
+    format!(
+        "Make the agent the mirror of the node's containerd. In the folder of its setting `config_path`, usually
+/etc/containerd/certs.d, write this to _default/hosts.toml, and add it to the hosts.toml of other registries:
+
+  [host.\"http://{MIRROR}\"]
+  capabilities = [\"pull\", \"resolve\"]
+
+For k3s, add this to /etc/rancher/k3s/registries.yaml instead, with the same line for each registry under
+`configs`, and restart k3s:
+
+  mirrors:
+    \"*\": {{endpoint: [\"http://{MIRROR}\"]}}
+"
+    )
+}

@@ -1,0 +1,3 @@
+image: ""
+pinned: ""
+policy: Always
