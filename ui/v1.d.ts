@@ -20,6 +20,7 @@ export type Methods = {
   "Backups/Forget": { request: BackupsRequest; response: BackupsRequested };
   "Backups/History": { request: BackupsRequest; response: BackupHistory };
   "Backups/List": { request: ListBackupsRequest; response: ListBackupsResponse };
+  "Backups/Retire": { request: RetireRepositoryRequest; response: Outcome };
   "Backups/Run": { request: BackupsRequest; response: BackupsRequested };
   "Backups/Verify": { request: BackupsRequest; response: BackupsRequested };
   "Callers/CreateLink": { request: CreateLinkRequest; response: SignInLink };
@@ -76,6 +77,7 @@ export type Methods = {
   "GitSources/Sync": { request: SyncSourceRequest; response: Outcome };
   "History/GetRevision": { request: GetRevisionRequest; response: PastRevision };
   "History/ListChanges": { request: ListChangesRequest; response: ListChangesResponse };
+  "Hosts/AcceptExposure": { request: AcceptExposureRequest; response: Outcome };
   "Hosts/Apply": { request: ApplyHostRequest; response: Outcome };
   "Hosts/Approve": { request: ApproveHostRequest; response: Outcome };
   "Hosts/Cordon": { request: CordonHostRequest; response: Outcome };
@@ -106,6 +108,7 @@ export type Methods = {
   "Logins/Approve": { request: ApproveLoginRequest; response: ApproveLoginResponse };
   "Logins/End": { request: EndLoginRequest; response: EndLoginResponse };
   "Logs/ListLastLines": { request: ListLastLinesRequest; response: LastLinesList };
+  "Logs/ListPods": { request: ListPodsRequest; response: PodList };
   "Logs/Read": { request: ReadLogsRequest; stream: LogsChunk };
   "Logs/ReadFailures": { request: ReadFailuresRequest; response: ReleaseFailures };
   "Logs/ReadLines": { request: ReadLinesRequest; stream: LogLines };
@@ -173,6 +176,12 @@ export type Methods = {
 };
 
 export type AcceptBackupRequest = {
+  resource: string;
+  validate_only: boolean;
+  request_id: string;
+};
+
+export type AcceptExposureRequest = {
   resource: string;
   validate_only: boolean;
   request_id: string;
@@ -347,6 +356,7 @@ export type ApplyResponse = {
   sheet_parts: number;
   reports: DeployReport[];
   affected?: AffectedDeployments;
+  chart?: Application;
   site_values: { [key: string]: Value };
 };
 
@@ -576,6 +586,7 @@ export type Chart = {
   timeout_ms: number;
   ignored_resources: IgnoredResource[];
   skip_crds: boolean;
+  images: string[];
 };
 
 export type ChartEnding = {
@@ -879,6 +890,7 @@ export type DeployRequest = {
   data: string;
   stopped: boolean;
   keep_version?: boolean;
+  chart_only: boolean;
 };
 
 export type Deployment = {
@@ -1164,6 +1176,8 @@ export type ExecInput = {
   volume_task?: VolumeTask;
   input_of: string;
   forward?: PortForwardTarget;
+  pod?: PodContainer;
+  lists_pods: boolean;
 };
 
 export type ExecOutput = {
@@ -1179,6 +1193,7 @@ export type ExecOutput = {
   written: boolean;
   docker_import?: DockerImport;
   backup_history?: BackupHistory;
+  pods?: PodList;
 };
 
 export type ExecRecord = {
@@ -1325,6 +1340,7 @@ export type GenerationNote = {
 };
 
 export type GetAuthorityRequest = {
+  lasting: boolean;
 };
 
 export type GetCallerRequest = {
@@ -1942,6 +1958,10 @@ export type ListPackagesResponse = {
   revision: number;
 };
 
+export type ListPodsRequest = {
+  job?: JobKey;
+};
+
 export type ListPushedRequest = {
   tenant: string;
 };
@@ -2503,6 +2523,28 @@ export type PlanFilesRequest = {
   complete: string[];
 };
 
+export type Pod = {
+  name: string;
+  namespace: string;
+  state: string;
+  ready: number;
+  containers: string[];
+  init_containers: string[];
+  restarts: number;
+  created_at?: string;
+  node: string;
+};
+
+export type PodContainer = {
+  pod: string;
+  container: string;
+  previous: boolean;
+};
+
+export type PodList = {
+  pods: Pod[];
+};
+
 export type PolicyMode = "enforce" | "warn" | "off";
 
 export type PolicySpec = {
@@ -2521,6 +2563,7 @@ export type PortForwardInput = {
   continues: boolean;
   data: string;
   end: boolean;
+  pod: string;
 };
 
 export type PortForwardOpened = {
@@ -2542,6 +2585,7 @@ export type PortForwardTarget = {
   device: string;
   port: number;
   check_only: boolean;
+  pod: string;
 };
 
 export type PortRange = {
@@ -2724,6 +2768,7 @@ export type ReadLinesRequest = {
   until?: string;
   before: { [key: string]: string };
   all: boolean;
+  pod?: PodContainer;
 };
 
 export type ReadLogsRequest = {
@@ -2737,6 +2782,7 @@ export type ReadLogsRequest = {
   masked: boolean;
   search?: LogSearch;
   transfer?: LogTransfer;
+  pod?: PodContainer;
 };
 
 export type ReadRunFileRequest = {
@@ -2996,6 +3042,12 @@ export type RestoreVolumesRequest = {
   request_id: string;
   from: string;
   dump: boolean;
+};
+
+export type RetireRepositoryRequest = {
+  resource: string;
+  validate_only: boolean;
+  request_id: string;
 };
 
 export type RetryDeploymentRequest = {

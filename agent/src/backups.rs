@@ -182,7 +182,8 @@ impl<D: Disk> BackupRunner<D> {
     pub(crate) fn secret_keys(&self) -> Vec<(Name, String)> {
         let mut all = Vec::new();
         for order in self.orders() {
-            all.push((order.password.clone(), order.password_key()));
+            let each = order.for_each_repository();
+            all.extend(each.map(|one| (order.password.clone(), one.password_key())));
             if let Some(name) = &order.credentials {
                 all.extend(order.login_keys.iter().map(|key| (name.clone(), key.clone())));
             }

@@ -337,7 +337,7 @@ impl AgentConfig {
         }
         self.usage.validate().and_then(|()| self.forward.validate())?;
         self.problems.validate()?;
-        self.machine.kubernetes.validate().and_then(|()| self.containers.validate())
+        self.machine.validate().and_then(|()| self.containers.validate())
     }
 
     /// Folder of the key and certificate.

@@ -6,3 +6,4 @@ mod readmission;
 pub(crate) mod rejoin;
 pub(crate) mod renewal;
 pub(crate) mod state_secret;
+pub mod used_token;

@@ -43,7 +43,7 @@ pub(crate) struct OperationInput {
     pub(crate) kubernetes: Option<v1::KubernetesOrder>,
     /// Whether the present session has delivered all orders.
     pub(crate) in_contact: bool,
-    /// The ordered jobs that are not ready. Known only while there is an order.
+    /// The ordered jobs that are not ready. Known only while there is an order, or a system on trial.
     pub(crate) unready: BTreeSet<String>,
     /// Time until jobs would stop without an agent, in ms; `None` if none would.
     pub(crate) lease_left_ms: Option<u64>,
@@ -55,6 +55,8 @@ pub(crate) struct OperationOutput {
     pub(crate) report: Option<v1::HostRunReport>,
     /// The available updates of the operating system.
     pub(crate) updates: Vec<String>,
+    /// Whether the system is kept only if its jobs come back.
+    pub(crate) is_on_trial: bool,
     /// The image from which this program came, if it is not the installed one.
     pub(crate) program: Option<String>,
     /// The Kubernetes that an operation has installed.

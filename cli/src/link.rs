@@ -87,7 +87,7 @@ impl Link {
     /// If the address is no client port, or does not answer.
     pub async fn clock_seconds(&self) -> Result<Option<i64>, LinkError> {
         let mut client = EnrolClient::new(self.channel.clone());
-        let answer = self.in_time(client.get_authority(GetAuthorityRequest {})).await?;
+        let answer = self.in_time(client.get_authority(GetAuthorityRequest::default())).await?;
         let date = answer.metadata().get("date").and_then(|date| date.to_str().ok());
         let time = date.and_then(|date| jiff::fmt::rfc2822::parse(date).ok());
         Ok(time.map(|time| time.timestamp().as_second()))

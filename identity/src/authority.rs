@@ -39,14 +39,15 @@ const TIME_MS_MAX: u64 = 253_402_300_799_000;
 /// DNS names and addresses one certificate may carry.
 const SERVER_NAMES_MAX: usize = 32;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+/// A validity without a practical end.
+const LASTING_MS: u64 = 365_000 * DAY_MS;
 
 /// Validity of certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuthorityConfig {
-    /// The certificate of the authority lasts this long.
+    /// The certificate of a new authority lasts this long. Only programs other than muster check that date.
     pub authority_validity_ms: u64,
-    /// The certificates that it signs last this long, but never beyond its own. The minimum is 10 s and twice
-    /// `backdate_ms`.
+    /// The certificates that it signs last this long. The minimum is 10 s and twice `backdate_ms`.
     pub certificate_validity_ms: u64,
     /// A certificate is valid from this long before it was signed, for hosts with a slow clock.
     pub backdate_ms: u64,
@@ -55,7 +56,7 @@ pub struct AuthorityConfig {
 impl Default for AuthorityConfig {
     fn default() -> Self {
         Self {
-            authority_validity_ms: 3_650 * DAY_MS,
+            authority_validity_ms: LASTING_MS,
             certificate_validity_ms: 365 * DAY_MS,
             backdate_ms: DAY_MS / 24,
         }
@@ -80,7 +81,6 @@ pub struct CertificateSpec {
 pub struct Authority {
     cluster: Name,
     certificate: CertificateDer<'static>,
-    not_after_ms: u64,
     issuer: Issuer<'static, KeyPair>,
     config: AuthorityConfig,
 }
@@ -117,18 +117,25 @@ impl Authority {
         entropy: &dyn Entropy,
         config: AuthorityConfig,
     ) -> Result<Self, Error> {
-        let serial = crate::entropy::random_serial(entropy).map_err(Error::Entropy)?;
-        let mut params = parameters(format!("muster authority {cluster}"), serial)?;
-        let not_after_ms = now_ms.checked_add(config.authority_validity_ms);
-        let not_after_ms = not_after_ms.ok_or(Error::Validity)?;
-        set_validity(&mut params, now_ms.saturating_sub(config.backdate_ms), not_after_ms)?;
-        params.subject_alt_names = vec![SanType::URI(ia5(authority_uri(&cluster))?)];
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let certificate = params
-            .self_signed(&key)
-            .map_err(|source| Error::X509 { attempt: "sign authority certificate", source })?;
-        Self::new(certificate.der().clone(), key, config)
+        let end_ms = now_ms.checked_add(config.authority_validity_ms).ok_or(Error::Validity)?;
+        let valid_ms = (now_ms.saturating_sub(config.backdate_ms), end_ms);
+        Self::new(self_signed(&key, &cluster, valid_ms, entropy)?, key, config)
+    }
+
+    /// The certificate (PEM) for programs that check its date. If it ends within a century, this is a copy with the same
+    /// name and key that does not. muster keeps the first one, because its hash is the identity of the control plane.
+    pub fn lasting_certificate_pem(
+        &self,
+        now_ms: u64,
+        entropy: &dyn Entropy,
+    ) -> Result<String, Error> {
+        let fields = CertificateFields::read(&self.certificate)?;
+        if fields.not_after_ms > now_ms.saturating_add(LASTING_MS / 10) {
+            return Ok(self.certificate_pem());
+        }
+        let valid_ms = (fields.not_before_ms, now_ms.saturating_add(LASTING_MS));
+        let copy = self_signed(self.issuer.key(), &self.cluster, valid_ms, entropy)?;
+        Ok(x509::certificate_to_pem(&copy))
     }
 
     /// An authority from another voter: the certificate and `export_key` of the sender (PEM).
@@ -236,7 +243,7 @@ impl Authority {
             Identity { cluster: self.cluster.clone(), principal: issue.principal.clone() };
         let mut params = parameters(issue.principal.to_string(), issue.serial)?;
         let wanted = issue.now_ms.checked_add(self.config.certificate_validity_ms);
-        let not_after_ms = wanted.ok_or(Error::Validity)?.min(self.not_after_ms).min(end_ms);
+        let not_after_ms = wanted.ok_or(Error::Validity)?.min(end_ms);
         if not_after_ms <= issue.now_ms {
             return Err(Error::Validity);
         }
@@ -266,10 +273,10 @@ impl Authority {
         config: AuthorityConfig,
     ) -> Result<Self, Error> {
         let cluster = x509::cluster_of_authority(&certificate)?;
-        let not_after_ms = CertificateFields::read(&certificate)?.not_after_ms;
+        CertificateFields::read(&certificate)?;
         let issuer = Issuer::from_ca_cert_der(&certificate, key)
             .map_err(|source| Error::X509 { attempt: "read authority certificate", source })?;
-        Ok(Self { cluster, certificate, not_after_ms, issuer, config })
+        Ok(Self { cluster, certificate, issuer, config })
     }
 }
 
@@ -294,6 +301,24 @@ pub(crate) fn read_request(request_pem: &str) -> Result<CertificateSigningReques
         return Err(Error::KeyKind);
     }
     Ok(request)
+}
+
+fn self_signed(
+    key: &KeyPair,
+    cluster: &Name,
+    (begin_ms, end_ms): (u64, u64),
+    entropy: &dyn Entropy,
+) -> Result<CertificateDer<'static>, Error> {
+    let serial = crate::entropy::random_serial(entropy).map_err(Error::Entropy)?;
+    let mut params = parameters(format!("muster authority {cluster}"), serial)?;
+    set_validity(&mut params, begin_ms, end_ms)?;
+    params.subject_alt_names = vec![SanType::URI(ia5(authority_uri(cluster))?)];
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let certificate = params
+        .self_signed(key)
+        .map_err(|source| Error::X509 { attempt: "sign authority certificate", source })?;
+    Ok(certificate.der().clone())
 }
 
 fn parameters(common_name: String, serial: u128) -> Result<CertificateParams, Error> {

@@ -191,6 +191,7 @@ pub(crate) fn show(state: &State, words: &mut ScriptWords) -> ParseResult<String
             (" verify", order.verify.0 > 0),
             (" folders", *order.format == BackupPolicy::FOLDERS),
             (" exists", *order.has_backups),
+            (" after a theft", !order.retired.is_empty()),
         ];
         writeln!(out, "{}", String::from_iter(flags.iter().filter(|own| own.1).map(|own| own.0)))?;
     }

@@ -26,11 +26,8 @@ pub(crate) fn command(
     let (tenant, name) = words.pair()?;
     let (caller, command) = match words.verb() {
         "calendar" => {
-            let row = world
-                .state
-                .objects
-                .get(&(tenant.clone(), ObjectKind::Window, name.clone()))
-                .ok_or("no window")?;
+            let key = (tenant.clone(), ObjectKind::Window, name.clone());
+            let row = world.state.objects.get(&key).ok_or("no window")?;
             let mut time = |key| {
                 ParseResult::Ok(
                     world.time.plus_ms(parse::duration_ms(words.take(key).ok_or(key)?)?),
@@ -40,17 +37,16 @@ pub(crate) fn command(
                 vec![Interval { start: time("from")?, end: time("to")?, text: "02:00".to_owned() }];
             let (zone, calendar) =
                 (words.take("zone").unwrap_or_default(), Calendar { intervals, known_until: None });
-            (
-                control(),
-                InfrastructureCommand::SetCalendar {
-                    tenant,
-                    window: row.meta.uid,
-                    name,
-                    generation: row.meta.generation,
-                    zone,
-                    calendar,
-                },
-            )
+            let (window, generation) = (row.meta.uid, row.meta.generation);
+            let set = InfrastructureCommand::SetCalendar {
+                tenant,
+                window,
+                name,
+                generation,
+                zone,
+                calendar,
+            };
+            (control(), set)
         }
         "operate" => {
             (control(), InfrastructureCommand::AdvanceOperation { tenant, operation: name })
@@ -77,6 +73,10 @@ pub(crate) fn command(
             (control(), InfrastructureCommand::RequestReadmission { tenant, host: name, agent_key })
         }
         "approve" => (operator(), InfrastructureCommand::ApproveReadmission { tenant, host: name }),
+        "accept-exposure" => {
+            (operator(), InfrastructureCommand::AcceptExposure { tenant, host: name })
+        }
+        "retire" => (operator(), InfrastructureCommand::RetireRepository { tenant, cluster: name }),
         "confirm-routes" => {
             let caller = Caller::Agent { tenant: tenant.clone(), host: name.clone() };
             let revision = world.state.globals.revision;
@@ -198,4 +198,22 @@ fn progress(
         progress.waiting,
         downloads.chain(leaving).collect::<Vec<_>>().concat()
     ))
+}
+
+/// `exposures acme/h1` lists the credentials that the distrusted machine knew, and that still work.
+pub(crate) fn exposures(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<String> {
+    let (tenant, host) = words.pair()?;
+    let open = world.state.open_exposures(&tenant, &host, world.state.globals.time);
+    let lines = open.into_iter().map(|exposure| match exposure {
+        model::Exposure::Value { secret, key, .. } => format!("value {secret}/{key}\n"),
+        model::Exposure::Login { secret, values } => {
+            format!("login {secret} {:?}\n", values.keys())
+        }
+        model::Exposure::Database { database, role, .. } => format!("database {database} {role}\n"),
+        model::Exposure::Repository { address, .. } => format!("repository {address}\n"),
+        model::Exposure::Token { id, .. } => format!("token {id}\n"),
+    });
+    Ok(Some(String::from_iter(lines))
+        .filter(|text| !text.is_empty())
+        .unwrap_or("none\n".to_owned()))
 }

@@ -33,9 +33,10 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         }
         "task" | "database" | "tasks" | "task-report" => crate::task::command(world, words)?,
         "calendar" | "operate" | "retry-operation" | "update-now" | "host-report" | "restart"
-        | "confirm-routes" | "programs" | "readmit" | "approve" => {
+        | "confirm-routes" | "programs" | "readmit" | "approve" | "accept-exposure" | "retire" => {
             crate::infrastructure::command(world, words)?
         }
+        "exposures" => return crate::infrastructure::exposures(world, words),
         "lease" => crate::infrastructure::lease(words)?,
         "return" => (operator(), return_to(world, words)?),
         "waited" => (control(), stop_wait(world, words)?),

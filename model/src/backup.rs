@@ -5,6 +5,7 @@
 
 mod coverage;
 mod failure;
+mod generations;
 mod order;
 mod policy;
 mod update_copy;

@@ -51,6 +51,7 @@ mod sync;
 mod targets;
 mod task;
 mod tenant;
+mod theft;
 mod unchanged;
 mod volume;
 

@@ -226,6 +226,7 @@ pub enum Event {
         agent_key: Digest,
         machine: crate::Added<1671, u64>,
         issued_at: crate::Added<1686, Option<crate::Timestamp>>,
+        token: crate::Added<1791, Option<Name>>,
     },
     /// The failed or waiting copies of a job are retried now, with their attempts counted from 1.
     JobRetried { key: JobKey },
@@ -359,4 +360,6 @@ pub enum Event {
     PackageExpirySet { tenant: Name, package: Name, version: Version, expiry: crate::Expiry },
     /// The new generation of a deployment is a rollback, which takes back those from this revision on.
     RollbackNoted { tenant: Name, deployment: Name, since: crate::Revision },
+    /// A host is about to be distrusted, the risk of a theft was accepted, or a repository was retired.
+    TheftsStored { tenant: Name, thefts: std::sync::Arc<crate::Thefts> },
 }

@@ -56,18 +56,20 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::HostDeclaredLost { tenant, host, lost } => {
             write.change_host(tenant, host, |row| row.declared_lost = *lost);
         }
-        Event::HostReplaced { tenant, host, replaced } => write.change_host(tenant, host, |row| {
-            (row.agent_key, row.fingerprint.0, row.readmission.0) = (None, 0, None);
-            (row.replaced.0, row.outages) = (Some(replaced.clone()), Default::default());
-        }),
+        Event::HostReplaced { tenant, host, replaced } => {
+            write.host_replaced(tenant, host, replaced)
+        }
         Event::HostDistrusted { tenant, host, reason } => {
             write.host_distrusted(tenant, host, reason);
         }
         Event::HostConnected { tenant, host, node, session, profile } => {
             write.host_connected(tenant, host, (*node, *session), profile.as_deref());
         }
-        Event::HostEnrolled { tenant, host, agent_key, machine, issued_at } => {
-            write.host_enrolled(tenant, host, *agent_key, (machine.0, issued_at.0));
+        Event::HostEnrolled { tenant, host, agent_key, machine, issued_at, token } => {
+            write.host_enrolled(tenant, host, (*agent_key, token), (machine.0, issued_at.0));
+        }
+        Event::TheftsStored { tenant, thefts } => {
+            write.change_tenant(tenant, |row| row.thefts.0 = Some(thefts.clone()));
         }
         Event::HostLost { tenant, host } => write.host_lost(tenant, host),
         Event::ReadmissionStored { tenant, host, readmission } => {
@@ -349,12 +351,7 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::TokenCreated { id, uid, kind, secret_hash, expires_at, uses } => {
             write.token_created((id, *uid), kind, secret_hash, (*expires_at, *uses));
         }
-        Event::TokenUsed { id } => {
-            let Some(mut token) = write.state.tokens.get(id).cloned() else { return };
-            token.uses_left = token.uses_left.saturating_sub(1);
-            token.meta.touch(write.context);
-            write.state.tokens.put(id.clone(), token);
-        }
+        Event::TokenUsed { id } => write.token_used(id),
         Event::TokenRevoked { id } => {
             write.state.tokens.remove(id);
         }

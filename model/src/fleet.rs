@@ -10,3 +10,4 @@ mod peers;
 pub(crate) mod readmission;
 pub(crate) mod stop_after;
 pub(crate) mod tenant;
+pub(crate) mod theft;

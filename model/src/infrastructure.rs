@@ -66,6 +66,10 @@ pub enum InfrastructureCommand {
     AcceptBackup { tenant: Name, deployment: Name },
     /// Set the [lease of the fleet](crate::FleetLease). All leases from before the revision `ended` are over.
     SetLease { ttl_ms: u64, ended: Option<Revision> },
+    /// Stop reporting the credentials that the stolen machine of a host knew.
+    AcceptExposure { tenant: Name, host: Name },
+    /// Send the later backups of a cluster to its next repository, as a theft does.
+    RetireRepository { tenant: Name, cluster: Name },
 }
 
 impl InfrastructureCommand {
@@ -81,6 +85,7 @@ impl InfrastructureCommand {
             }
             Self::AcceptBackup { .. } => crate::LEVEL_LOSSES,
             Self::SetLease { .. } => crate::LEVEL_FLEET_LEASE,
+            Self::AcceptExposure { .. } | Self::RetireRepository { .. } => crate::LEVEL_V0_17,
             _ => crate::LEVEL_INFRASTRUCTURE,
         }
     }

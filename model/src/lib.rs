@@ -147,6 +147,7 @@ pub use fleet::lease::{Heartbeats, LeaseTimes, SessionStatus, session_status};
 pub use fleet::readmission::Readmission;
 pub use fleet::stop_after::StopWait;
 pub use fleet::tenant::Tenant;
+pub use fleet::theft::{Exposure, Theft, Thefts};
 pub use infrastructure::*;
 pub use job::counts::{LOOPBACK, NO_ANSWER};
 pub use job::download::Download;

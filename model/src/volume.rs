@@ -337,7 +337,7 @@ impl State {
     }
 
     /// Whether this is the copy that was used last.
-    pub(crate) fn is_current_copy(&self, key: &VolumeKey) -> bool {
+    pub fn is_current_copy(&self, key: &VolumeKey) -> bool {
         self.current_copy(key.clone()).is_some_and(|(current, _)| current == key)
     }
 

@@ -6,6 +6,7 @@ mod import;
 pub(crate) mod on_site;
 mod panics;
 pub(crate) mod settings;
+mod signals;
 mod status;
 mod uninstall;
 mod wait;
@@ -26,7 +27,6 @@ use std::{
     str::FromStr,
     sync::Arc,
 };
-use tokio::signal::unix::{SignalKind, signal};
 
 /// Flags of `muster agent`.
 #[derive(Debug, clap::Args)]
@@ -255,8 +255,14 @@ fn run_agent(run: RunArguments, global: &cli::GlobalFlags) -> Result<()> {
     let entropy = Arc::new(identity::SystemEntropy::new());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        handle_ignored_signals();
+        signals::handle_ignored();
         let until = node::asked_by_signal();
+        if let (Some(settings), Some(token)) = (run.config, run.join) {
+            let (file, config) = (settings.with_file_name("agent.env"), config.clone());
+            tokio::spawn(async move {
+                agent::credentials::used_token::forget_when_used(&file, &config, &token).await;
+            });
+        }
         let ended = agent::run_host_agent(config, ticket, clock, entropy, Box::pin(until)).await;
         if let Err(agent::RunError::Enrol(error)) = &ended {
             agent::machine::pause_after_rejection(error, node::asked_by_signal()).await;
@@ -273,21 +279,6 @@ fn secret(text: &str) -> Result<(String, String), String> {
         text.split_once('/').filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty());
     let (namespace, name) = both.ok_or("write it as NAMESPACE/SECRET, such as muster/agent")?;
     Ok((namespace.to_owned(), name.to_owned()))
-}
-
-/// Handles the signals that this process ignores, as under `nohup`: otherwise all jobs would ignore them too.
-fn handle_ignored_signals() {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:\t"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask, 16).ok()).unwrap_or(0);
-    let kinds = [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::quit()];
-    let more = [SignalKind::user_defined1(), SignalKind::user_defined2()];
-    for kind in kinds.into_iter().chain(more) {
-        if (ignored >> (kind.as_raw_value() - 1)) & 1 == 1 {
-            // The handler stays.
-            drop(signal(kind));
-        }
-    }
 }
 
 /// Returns how to join, if a token is given.

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Builds the disk, kernel and initrd of an x86-64 Debian 12 in FOLDER. It needs root, mmdebstrap, e2fsprogs, kmod and cpio.
+# The same system with two slots goes into FOLDER/slots.
 set -euo pipefail
 out=$(realpath -m "${1:?usage: build.sh FOLDER}") here=$(dirname "$(realpath "$0")")
 work=$(mktemp -d)
@@ -8,12 +9,13 @@ cd "$work"
 
 # The kernel's package demands a builder of initrds, so it gets the smallest.
 INITRD=No unshare --mount mmdebstrap --quiet --variant=essential --dpkgopt=force-unsafe-io \
-    --include=linux-image-cloud-amd64,tiny-initramfs,systemd-sysv,dbus,curl,busybox-static \
+    --include=linux-image-cloud-amd64,tiny-initramfs,systemd-sysv,dbus,curl,busybox-static,apt,rauc-service,grub-common \
     bookworm root /etc/apt/sources.list.d/debian.sources
 echo east >root/etc/hostname
 echo '/dev/vda / ext4 defaults' >root/etc/fstab
 : >root/etc/resolv.conf
 cp "$here"/units/* root/etc/systemd/system
+rm -rf root/etc/apt/sources.list* root/etc/apt/apt.conf.d/99mmdebstrap
 chroot root systemd-id128 new >root/etc/machine-id
 chroot root systemctl --quiet enable wire commands
 # The story boots four times, so the machine starts little. It has no udev either.
@@ -26,4 +28,5 @@ rm root/lib/systemd/system-generators/systemd-{cryptsetup,getty,gpt,hibernate,in
 mv root/boot/vmlinuz-* kernel
 mke2fs -q -t ext4 -E lazy_itable_init=0 -d root disk 4G >/dev/null
 mkdir -p "$out"
+"$here/build-slots.sh" "$out/slots"
 mv kernel initrd.cpio disk "$out"

@@ -203,7 +203,7 @@ function more({ meta: { name, resource: own }, cordoned, contact, declared_lost,
       method: "Hosts/Distrust",
       name,
       destroys: () => true,
-      text: "For a stolen or compromised machine. Its agent is rejected from now on, and this cannot be undone.",
+      text: "For a stolen or compromised machine. Its agent is rejected from now on, and this cannot be undone. Change the credentials that it knew, and then run `muster host replace`.",
       fields: () => field("Reason", values, "reason", { required: true }),
       change: () => ({ calls: [step("Hosts/Distrust", { resource: own, ...values })], command: muster("host", "distrust", name, `--reason=${values.reason}`) }),
     });

@@ -84,6 +84,7 @@ export function pageOf(problem) {
   if (kind === "backuppolicies") return ["Backups", link("backups", { deployment: problem.deployment })];
   if (problem.deployment) return ["Rollout", link(`deployments/${problem.deployment}`)];
   if (problem.id === "approval/expired") return ["Hosts", link("hosts", { health: "lost,idle" })];
+  if (kind === "theft") return ["Secrets", link("secrets")];
   if (kind === "hosts") return ["Hosts", link("hosts", { health: "lost,degraded" })];
   if (kind === "approval") return ["Hosts", link("hosts", { health: "idle" })];
   if (kind === "routes") return ["Routes", link("routes")];

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use api::v1;
 use model::{BackupOrder, Rejection, rejection::Code};
 
-use super::BackupHost;
+use super::{BackupHost, operations::may_be_absent};
 
 /// Most backups in an answer.
 const BACKUPS_MAX: usize = 1_000;
@@ -38,15 +38,27 @@ impl HistoryReader {
         let order = order.ok_or_else(|| {
             Code::NoBackup.reject(format!("host {} has no backup order for {name}", self.host.name))
         })?;
-        let all = self.host.backups(&order).await.map_err(|error| Rejection {
-            remedy: error.cause.remedy().to_owned(),
-            ..Code::BackupFailed.reject(self.host.cleaned(&error).failure().to_string())
-        })?;
-        let backups = all.iter().take(BACKUPS_MAX).map(|(id, record)| {
-            let backup = record.backup(id, &order.repository, 0);
-            api::convert::backup::to_proto(&backup, record.host.as_str())
-        });
+        let mut backups = Vec::new();
+        for one in order.for_each_repository() {
+            let all = match self.host.backups(&one).await {
+                Err(error) if may_be_absent(&order, &error) => continue,
+                // A thief may have damaged it, which must not hide the later backups.
+                Err(error) if one.repository != order.repository && !backups.is_empty() => {
+                    tracing::warn!(error = %self.host.cleaned(&error), "could not read a retired repository");
+                    continue;
+                }
+                listed => listed.map_err(|error| Rejection {
+                    remedy: error.cause.remedy().to_owned(),
+                    ..Code::BackupFailed.reject(self.host.cleaned(&error).failure().to_string())
+                })?,
+            };
+            backups.extend(all.iter().map(|(id, record)| {
+                let backup = record.backup(id, &one.repository, 0);
+                api::convert::backup::to_proto(&backup, record.host.as_str())
+            }));
+        }
+        backups.truncate(BACKUPS_MAX);
         let cluster = order.cluster.to_string();
-        Ok(v1::BackupHistory { backups: backups.collect(), cluster, warning: None })
+        Ok(v1::BackupHistory { backups, cluster, warning: None })
     }
 }

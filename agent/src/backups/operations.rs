@@ -116,6 +116,30 @@ impl BackupHost {
         Ok(all)
     }
 
+    /// The newest backup that fits, and the order for its repository. `fits` also gets whether the repository is the
+    /// present one. A failure of one repository does not hide the backups in another.
+    pub(super) async fn find_backup(
+        &self,
+        order: &BackupOrder,
+        fits: impl Fn(&str, &ClosingRecord, bool) -> bool,
+    ) -> Result<Option<(String, ClosingRecord, BackupOrder)>, BackupError> {
+        let mut failure = None;
+        for one in order.for_each_repository() {
+            let is_present = one.repository == order.repository;
+            match self.backups(&one).await {
+                Ok(all) => {
+                    let found = all.into_iter().find(|(id, record)| fits(id, record, is_present));
+                    if let Some((id, record)) = found {
+                        return Ok(Some((id, record, one)));
+                    }
+                }
+                Err(error) if may_be_absent(order, &error) => {}
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        failure.map_or(Ok(None), Err)
+    }
+
     /// Downloads the backup with this id, or the newest if it is empty, into a local set as a restore would. Without ample
     /// room it only reads the backup. Returns its id.
     pub(super) async fn verify(
@@ -124,10 +148,9 @@ impl BackupHost {
         id: &str,
         set: &str,
     ) -> Result<String, BackupError> {
-        let mut all = self.backups(order).await?.into_iter();
-        let (id, record) =
-            all.find(|(own, _)| id.is_empty() || own == id).ok_or_else(|| not_found(id))?;
-        let access = self.access(order).await?;
+        let found = self.find_backup(order, |other, _, _| id.is_empty() || other == id).await?;
+        let (id, record, source) = found.ok_or_else(|| not_found(id))?;
+        let access = self.access(&source).await?;
         for (file, archive) in &record.files {
             let folder = self.parts.local.stage(set, archive.bytes.saturating_mul(2)).await.ok();
             let to = folder.map(|folder| folder.join("0"));
@@ -158,6 +181,11 @@ impl BackupHost {
         };
         Err(BackupError::new(error.cause, format!("{file} of backup {id}: {error}")))
     }
+}
+
+/// After a theft the new repository may not exist yet, and people may have deleted a retired one.
+pub(super) fn may_be_absent(order: &BackupOrder, error: &BackupError) -> bool {
+    error.cause == BackupCause::NoRepository && !order.retired.is_empty()
 }
 
 pub(super) fn not_found(id: &str) -> BackupError {

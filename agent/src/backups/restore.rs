@@ -50,6 +50,8 @@ pub(super) enum Stage {
 pub(super) struct Chosen {
     pub(super) id: String,
     pub(super) record: ClosingRecord,
+    /// The address of its repository, if that is a retired one.
+    pub(super) retired: model::Added<1794, Option<String>>,
 }
 
 /// A local set for the files of the chosen backup.
@@ -184,7 +186,7 @@ impl SavedRestore {
             message,
             ..Default::default()
         };
-        if let Some(Chosen { id, record }) = &self.chosen {
+        if let Some(Chosen { id, record, .. }) = &self.chosen {
             let archived = record.files.values().filter_map(|archive| archive.volume.as_ref());
             let names = archived.chain(&record.dumped_volumes);
             report.volumes = names.filter_map(|name| host.name_here(record, name)).collect();

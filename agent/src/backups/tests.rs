@@ -40,6 +40,7 @@ fn hourly() -> BackupOrder {
         format: 0.into(),
         has_backups: false.into(),
         update: None.into(),
+        retired: Default::default(),
     }
 }
 

@@ -12,8 +12,12 @@ pub struct MachineConfig {
     pub reboot_command: String,
     /// This command installs the updates of the operating system.
     pub update_command: String,
-    /// This command prints one line for each available update.
+    /// This command prints one line for each update that `update_command` would install.
     pub check_command: String,
+    /// This command tells the boot loader to keep the running system: docs/infrastructure.md#two-system-slots.
+    pub commit_command: String,
+    /// The machine has this long to go down, and then this long for its jobs to run again.
+    pub reboot_ms: u64,
     /// The agent runs `check_command` at this interval.
     pub check_every_ms: u64,
     /// This file exists when updates need a reboot.
@@ -113,6 +117,8 @@ impl Default for MachineConfig {
             reboot_command: String::new(),
             update_command: String::new(),
             check_command: String::new(),
+            commit_command: String::new(),
+            reboot_ms: 15 * 60_000,
             check_every_ms: 6 * 3_600_000,
             reboot_required_file: "/run/reboot-required".into(),
             boot_id_file: "/proc/sys/kernel/random/boot_id".into(),
@@ -126,6 +132,18 @@ impl Default for MachineConfig {
 }
 
 impl MachineConfig {
+    /// Returns the first invalid setting and the reason.
+    pub(super) fn validate(&self) -> Result<(), (&'static str, &'static str)> {
+        let has_others = !self.reboot_command.is_empty() && !self.check_command.is_empty();
+        if !self.commit_command.is_empty() && !has_others {
+            return Err(("host.commit_command", "it needs reboot_command and check_command"));
+        }
+        if self.reboot_ms == 0 {
+            return Err(("host.reboot_ms", "it must be above 0"));
+        }
+        self.kubernetes.validate()
+    }
+
     /// Reads the identifiers from the firmware, unless the settings have one.
     pub(crate) fn identify(&mut self) {
         let read = |path: &str| {

@@ -102,7 +102,9 @@ pub(crate) fn advice<'a>(
     let join = join_remedy((tenant, host), data);
     let remedy = match code_of(why) {
         Some("HOST_DELETED" | "NOT_JOINED" | "UNKNOWN_HOST") => join,
-        Some("HOST_REPLACED") => format!("to get it back once the other machine is gone, {join}"),
+        Some("HOST_REPLACED") => format!(
+            "to get it back once the other machine is gone, {join}; if the host waits for a new machine, take the token of `muster host replace {host}`"
+        ),
         Some("UNTRUSTED_HOST") => {
             format!("to trust it again, `muster host delete {host} --tenant {tenant}`; then {join}")
         }

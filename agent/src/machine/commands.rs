@@ -48,6 +48,11 @@ pub(super) async fn wait_for_earlier(log: &Path) -> io::Result<()> {
     in_time(ended, "an earlier command is still running").await
 }
 
+fn note_start(child: &Child, log: &Path) -> io::Result<()> {
+    let mark = child.id().and_then(|pid| mark_of(&pid.to_string()));
+    fs::write(log.with_extension("pid"), mark.unwrap_or_default())
+}
+
 /// Runs a command, with its output in `log`. It waits for the one before, so no reboot interrupts an update.
 pub(super) async fn run(
     command: &str,
@@ -55,16 +60,19 @@ pub(super) async fn run(
     log: &Path,
 ) -> io::Result<ExitStatus> {
     wait_for_earlier(log).await?;
-    let (file, mark_file) = (File::create(log)?, log.with_extension("pid"));
+    let file = File::create(log)?;
     let mut child = start(command, variables, file.try_clone()?, file)?;
-    fs::write(mark_file, child.id().and_then(|pid| mark_of(&pid.to_string())).unwrap_or_default())?;
+    note_start(&child, log)?;
     in_time(child.wait(), "it did not finish within 45 minutes").await?
 }
 
 /// The lines that a command prints into `output`; `None` if it fails. Its errors go to that name with `.log`.
 pub(super) async fn lines(command: &str, output: &Path) -> Option<Vec<String>> {
+    // An abandoned one may still hold a lock, and would write into the same file.
+    wait_for_earlier(output).await.ok()?;
     let errors = File::create(output.with_extension("log")).ok()?;
     let mut child = start(command, &[], File::create(output).ok()?, errors).ok()?;
+    note_start(&child, output).ok()?;
     let status = timeout(TIMEOUT, child.wait()).await.ok()?.ok()?;
     let text = fs::read(output).ok().filter(|_| status.success())?;
     Some(

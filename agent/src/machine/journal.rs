@@ -23,6 +23,10 @@ pub(super) struct OperationJournal {
     pub(super) has_begun: bool,
     /// Whether the updates are installed.
     pub(super) is_updated: bool,
+    /// The updates that were available before; `None` if the check has failed.
+    pub(super) listed: Option<Vec<String>>,
+    /// The kernels that were installed before.
+    pub(super) kernels: Option<BTreeSet<String>>,
     /// The boot in which a reboot was asked for.
     pub(super) boot_id: Option<String>,
     /// Reboots that were asked for.

@@ -1,6 +1,8 @@
 //! Takes the steps of the ordered run, and looks for updates in between.
 
 mod kubernetes;
+mod os_update;
+mod trial;
 
 use super::{
     AgentUpgrade, HostKubernetes, OperationHandle, OperationInput, OperationOrder, OperationOutput,
@@ -27,17 +29,16 @@ use tokio::{
 
 /// Attempts of a command or a download.
 const ATTEMPTS: u32 = 3;
-/// Time for the machine to go down, and afterwards for its jobs to run again.
-const REBOOT_TIME: Duration = Duration::from_secs(15 * 60);
 const POLL: Duration = Duration::from_millis(200);
 
-/// Names of problems of the host.
-const CHECK_FAILS: &str = "host.check_command fails";
+/// The name of a problem of the host.
 const UPGRADE_UNDONE: &str = "its upgraded agent kept failing";
 
 pub(crate) struct OperationRunner {
     config: MachineConfig,
     data: PathBuf,
+    /// The folder of the installed kernels.
+    pub(super) kernels: PathBuf,
     images: (Arc<dyn HostImages>, Name),
     /// `None` on a host whose settings name no kubeconfig.
     kubernetes: Option<(HostKubernetes, Arc<dyn DistributionSource>)>,
@@ -71,15 +72,17 @@ impl OperationRunner {
         images: (Arc<dyn HostImages>, Name),
     ) -> (Self, OperationHandle) {
         let (tell, situation) = watch::channel(OperationInput::default());
-        let problems =
-            probation::verdict(data).map(|text| (UPGRADE_UNDONE, text)).into_iter().collect();
+        let undone = probation::verdict(data).map(|text| (UPGRADE_UNDONE, text));
+        let problems = undone.into_iter().chain(os_update::outdated_commands(&config)).collect();
         let (findings, found) = watch::channel(OperationOutput {
             program: programs::running(),
             problems,
+            is_on_trial: trial::is_recorded(data),
             ..OperationOutput::default()
         });
+        let (data, kernels) = (data.to_owned(), "/boot".into());
         (
-            Self { config, data: data.to_owned(), images, kubernetes: None, situation, findings },
+            Self { config, data, kernels, images, kubernetes: None, situation, findings },
             OperationHandle { situation: tell, findings: found },
         )
     }
@@ -105,6 +108,7 @@ impl OperationRunner {
     }
 
     async fn follow_orders(&mut self) -> AgentUpgrade {
+        Box::pin(self.commit_or_return()).await;
         let (mut done, mut check_at) = (None, Instant::now());
         loop {
             let is_new =
@@ -112,7 +116,7 @@ impl OperationRunner {
             let mut situation = self.situation.clone();
             let check = async {
                 sleep_until(check_at).await;
-                self.check().await;
+                drop(self.check().await);
             };
             let order = tokio::select! {
                 biased;
@@ -129,32 +133,6 @@ impl OperationRunner {
                 check_at = Instant::now() + Duration::from_millis(self.config.check_every_ms);
             }
         }
-    }
-
-    async fn check(&self) {
-        let MachineConfig { check_command, reboot_command, update_command, .. } = &self.config;
-        let listed = if check_command.is_empty() {
-            Some(Vec::new())
-        } else {
-            commands::lines(check_command, &self.data.join("updates")).await
-        };
-        // An update also reboots a machine that needs nothing else.
-        let needs_reboot = self.config.reboot_required_file.exists()
-            && !reboot_command.is_empty()
-            && !update_command.is_empty();
-        self.findings.send_modify(|found| match listed {
-            Some(updates) => {
-                found.problems.remove(CHECK_FAILS);
-                found.updates = updates;
-                if needs_reboot && found.updates.is_empty() {
-                    found.updates.push("a reboot".to_owned());
-                }
-            }
-            None => {
-                let words = commands::last_words(&self.data.join("updates.log"));
-                found.problems.insert(CHECK_FAILS, format!("cannot check for updates{words}"));
-            }
-        });
     }
 
     fn report(&self, id: u64, state: v1::HostRunState, text: &str) {
@@ -177,14 +155,16 @@ impl OperationRunner {
         }
         let ending = match (journal.ending.clone(), order.action) {
             (Some(ending), _) => Err(ending),
-            (None, HostAction::Reboot) => self.reboot(&mut journal).await.map(|()| "rebooted"),
-            (None, HostAction::Update) => self.update(&mut journal).await,
+            (None, HostAction::Reboot) => {
+                self.reboot(&mut journal).await.map(|()| "rebooted".to_owned())
+            }
+            (None, HostAction::Update) => Box::pin(self.update(&mut journal)).await,
             (None, HostAction::Upgrade(image))
                 if programs::running() == Some(image.to_string()) =>
             {
                 probation::begin(&self.data, &self.config.boot_id_file);
                 self.findings.send_modify(|found| _ = found.problems.remove(UPGRADE_UNDONE));
-                Ok("it already runs this program")
+                Ok("it already runs this program".to_owned())
             }
             (None, HostAction::Upgrade(image)) => match self.upgrade(&mut journal, image).await {
                 Ok(handover) => return Some(handover),
@@ -197,8 +177,7 @@ impl OperationRunner {
                 | HostAction::RemoveKubernetes,
             ) => Err(Box::pin(self.change_kubernetes(order)).await),
         };
-        let ending =
-            ending.map_or_else(|ending| ending, |text| OperationResult::Succeeded(text.to_owned()));
+        let ending = ending.map_or_else(|ending| ending, OperationResult::Succeeded);
         journal.ending = Some(ending.clone());
         if let Err(error) = journal.save(&self.data) {
             tracing::warn!(%error, "could not save the result of an operation");
@@ -268,6 +247,10 @@ impl OperationRunner {
         }
     }
 
+    fn reboot_time(&self) -> Duration {
+        Duration::from_millis(self.config.reboot_ms)
+    }
+
     fn boot_id(&self) -> Step<String> {
         let file = &self.config.boot_id_file;
         let text = std::fs::read_to_string(file).map_err(|error| {
@@ -295,12 +278,17 @@ impl OperationRunner {
                 None => self.wait_for_shutdown(journal).await?,
             }
         }
+        // The boot may have changed without a restart of the agent.
+        if trial::is_recorded(&self.data) {
+            Box::pin(self.commit_or_return()).await;
+            OperationJournal::of(&self.data, journal.id).ending.map_or(Ok(()), Err)?;
+        }
         self.report(journal.id, v1::HostRunState::Running, "rebooted; waiting for its jobs");
         let is_over = |now: &OperationInput| {
             now.order.is_none_or(|order| order.id != journal.id)
                 || now.in_contact && now.unready.is_subset(&journal.unready)
         };
-        if timeout(REBOOT_TIME, self.situation.wait_for(is_over)).await.is_ok() {
+        if timeout(self.reboot_time(), self.situation.wait_for(is_over)).await.is_ok() {
             return Ok(());
         }
         let missing = self.situation.borrow().unready.difference(&journal.unready).next().cloned();
@@ -310,7 +298,7 @@ impl OperationRunner {
     }
 
     async fn wait_for_shutdown(&self, journal: &OperationJournal) -> Step {
-        let deadline = Instant::now() + REBOOT_TIME;
+        let deadline = Instant::now() + self.reboot_time();
         while journal.boot_id == Some(self.boot_id()?) {
             if Instant::now() > deadline {
                 return Err(OperationResult::Failed(
@@ -320,30 +308,6 @@ impl OperationRunner {
             sleep(POLL).await;
         }
         Ok(())
-    }
-
-    async fn update(&mut self, journal: &mut OperationJournal) -> Step<&'static str> {
-        allowed(!self.config.update_command.is_empty(), "update_command")?;
-        let mut attempt = 0;
-        while !journal.is_updated {
-            self.begin(journal.id, attempt, "installing updates").await?;
-            attempt += 1;
-            match self.command("update_command", &self.config.update_command, &[]).await? {
-                None => journal.is_updated = true,
-                Some(reason) if attempt >= ATTEMPTS => return Err(OperationResult::Failed(reason)),
-                Some(_) => {}
-            }
-        }
-        let text = if journal.boot_id.is_none() && !self.config.reboot_required_file.exists() {
-            "updated"
-        } else if self.config.reboot_command.is_empty() {
-            "updated; it needs a reboot, which the host does not allow"
-        } else {
-            self.reboot(journal).await?;
-            "updated and rebooted"
-        };
-        self.check().await;
-        Ok(text)
     }
 
     async fn upgrade(&self, journal: &mut OperationJournal, image: Digest) -> Step<AgentUpgrade> {

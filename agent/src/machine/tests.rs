@@ -49,7 +49,7 @@ fn machine() -> tempfile::TempDir {
     root
 }
 
-async fn reaches(link: &mut OperationHandle, state: v1::HostRunState, text: &str) {
+pub(super) async fn reaches(link: &mut OperationHandle, state: v1::HostRunState, text: &str) {
     let is_it = |found: &OperationOutput| {
         found
             .report

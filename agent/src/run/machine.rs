@@ -188,7 +188,8 @@ impl<D: Disk> AgentLoop<D> {
             in_contact: self.orders_received,
             ..OperationInput::default()
         };
-        if situation.order.is_none() {
+        let is_on_trial = |link: &OperationHandle| link.findings.borrow().is_on_trial;
+        if situation.order.is_none() && !self.machine.link.as_ref().is_some_and(is_on_trial) {
             return situation;
         }
         let now = self.deps.driver.boottime_ms();

@@ -188,6 +188,7 @@ pub fn order_to_proto(order: &BackupOrder) -> v1::BackupOrder {
         verify_id: order.verify_id.clone(),
         format: *order.format,
         has_backups: *order.has_backups,
+        retired: order.retired.0.clone(),
         live: is_live(&order.method),
         update: order.update.0.map(update_copy::terms_to_proto),
     }
@@ -231,6 +232,7 @@ pub fn order_from_proto(order: v1::BackupOrder) -> Result<BackupOrder, Rejection
         verify_id: order.verify_id,
         format: order.format.into(),
         has_backups: order.has_backups.into(),
+        retired: order.retired.into(),
         update: order.update.map(update_copy::terms_from_proto).transpose()?.into(),
     })
 }

@@ -148,6 +148,28 @@ pub fn approve_host(request: &v1::ApproveHostRequest) -> FieldResult<Command> {
     Ok(Command::Infrastructure(Box::new(approve)))
 }
 
+/// The command for `Hosts.AcceptExposure`.
+///
+/// # Errors
+/// `FIELD` when the name is not a host's.
+pub fn accept_exposure(request: &v1::AcceptExposureRequest) -> FieldResult<Command> {
+    let (tenant, host) = host(&request.resource)?;
+    let accept = model::InfrastructureCommand::AcceptExposure { tenant, host };
+    Ok(Command::Infrastructure(Box::new(accept)))
+}
+
+/// The command for `Backups.Retire`.
+///
+/// # Errors
+/// `FIELD` when the name is not a cluster's.
+pub fn retire_repository(request: &v1::RetireRepositoryRequest) -> FieldResult<Command> {
+    let Key::Cluster(tenant, cluster) = resource::parse("resource", &request.resource)? else {
+        return Err(resource::other_kind("resource", v1::Kind::Cluster));
+    };
+    let retire = model::InfrastructureCommand::RetireRepository { tenant, cluster };
+    Ok(Command::Infrastructure(Box::new(retire)))
+}
+
 /// The command for `Hosts.Distrust`.
 ///
 /// # Errors

@@ -45,6 +45,7 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         succession: _,
         sends_data: _,
         moves: _,
+        joined_with: _,
         newer_jobs,
         readmission,
     } = host;

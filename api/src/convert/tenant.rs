@@ -6,7 +6,7 @@ use model::{Key, Tenant};
 
 /// The message of a tenant.
 pub fn to_proto(tenant: &Tenant) -> v1::Tenant {
-    let Tenant { meta, display_name, status, pending: _ } = tenant;
+    let Tenant { meta, display_name, status, pending: _, thefts: _ } = tenant;
     v1::Tenant {
         meta: Some(meta::to_proto(&Key::Tenant(meta.name.clone()), meta)),
         display_name: display_name.clone(),

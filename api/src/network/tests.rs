@@ -76,7 +76,7 @@ async fn a_service_learns_who_calls() {
     let address = serve(tcp, AcceptConfig::default()).await;
     let channel = channel(&tcp, &address, plain, GrpcConfig::default()).unwrap();
     let mut client = EnrolClient::new(channel);
-    let answer = client.get_authority(v1::GetAuthorityRequest {}).await.unwrap();
+    let answer = client.get_authority(v1::GetAuthorityRequest::default()).await.unwrap();
     assert_eq!(answer.into_inner().cluster_id, "ann");
 }
 
@@ -104,7 +104,7 @@ async fn callers_that_say_nothing_or_nonsense_keep_nobody_out() {
     nonsense.write_all(b"x").await.unwrap();
     let wire = GrpcConfig { connect_timeout_ms: 10_000, ..GrpcConfig::default() };
     let channel = channel(&tcp, &address, plain, wire).unwrap();
-    let answer = EnrolClient::new(channel).get_authority(v1::GetAuthorityRequest {}).await;
+    let answer = EnrolClient::new(channel).get_authority(v1::GetAuthorityRequest::default()).await;
     assert_eq!(answer.unwrap().into_inner().cluster_id, "ann");
 }
 
@@ -116,7 +116,7 @@ async fn a_channel_outlives_its_server() {
     let address = address.to_string();
     let channel = channel(&tcp, &address, plain, GrpcConfig::default()).unwrap();
     let mut client = EnrolClient::new(channel);
-    let refused = client.get_authority(v1::GetAuthorityRequest {}).await.unwrap_err();
+    let refused = client.get_authority(v1::GetAuthorityRequest::default()).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::Unavailable);
     let incoming = tcp.listen(address).await.unwrap();
     let handshake = |io| -> BoxFuture<'static, _> {
@@ -125,7 +125,7 @@ async fn a_channel_outlives_its_server() {
     let incoming = accept(incoming, handshake, AcceptConfig::default());
     let service = enrol_server::EnrolServer::new(Mirror);
     tokio::spawn(server(GrpcConfig::default()).add_service(service).serve_with_incoming(incoming));
-    let answer = client.get_authority(v1::GetAuthorityRequest {}).await.unwrap();
+    let answer = client.get_authority(v1::GetAuthorityRequest::default()).await.unwrap();
     assert_eq!(answer.into_inner().cluster_id, "bob");
 }
 
@@ -144,7 +144,7 @@ async fn a_dial_that_hangs_ends_at_its_timeout() {
     }
     let began = tokio::time::Instant::now();
     let channel = channel(&Void, "void:1", plain, GrpcConfig::default()).unwrap();
-    let error = EnrolClient::new(channel).get_authority(v1::GetAuthorityRequest {}).await;
+    let error = EnrolClient::new(channel).get_authority(v1::GetAuthorityRequest::default()).await;
     assert_eq!(error.unwrap_err().code(), tonic::Code::Unavailable);
     assert!(began.elapsed() < Duration::from_millis(2_100), "{:?}", began.elapsed());
 }
@@ -195,7 +195,7 @@ async fn large_answer_arrives_over_a_slow_link() {
     tokio::spawn(server(GrpcConfig::default()).add_service(service).serve_with_incoming(incoming));
     let channel = channel(&SlowNetwork(dialled), "slow:1", plain, GrpcConfig::default()).unwrap();
     let began = Instant::now();
-    let answer = EnrolClient::new(channel).get_authority(v1::GetAuthorityRequest {}).await;
+    let answer = EnrolClient::new(channel).get_authority(v1::GetAuthorityRequest::default()).await;
     assert_eq!(answer.unwrap().into_inner().ca_pem.len(), 1 << 20);
     assert!(began.elapsed() > Duration::from_secs(8), "{:?}", began.elapsed());
 }

@@ -5,6 +5,7 @@ mod approve;
 mod import;
 pub(super) mod operation;
 mod replace;
+mod theft;
 
 use crate::{
     client::request_id,
@@ -137,18 +138,9 @@ pub enum Verb {
         undo: bool,
     },
     /// Permanently reject a stolen or compromised host
-    #[command(after_help = "Examples:\n  \
-        muster host distrust till-17 --reason 'stolen on Friday'\n\
-        \n\
-        The control nodes reject its agent from now on. This cannot be undone: to use\n\
-        the name again, delete the host and join with a new token.")]
-    Distrust {
-        /// Name of the host
-        name: String,
-        /// Reason, shown to other operators
-        #[arg(long, value_name = "TEXT")]
-        reason: String,
-    },
+    Distrust(theft::Distrust),
+    /// List the credentials that a distrusted machine knew, and that have not changed
+    Exposure(theft::Exposure),
     /// Delete a host
     #[command(after_help = "Examples:\n  \
         muster host delete till-17\n  \
@@ -223,7 +215,8 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Drain(arguments) => drain::run(session, &arguments).await,
         Verb::Replace(arguments) => replace::run(session, &arguments).await,
         Verb::DeclareLost { name, undo } => declare_lost(session, &name, !undo).await,
-        Verb::Distrust { name, reason } => distrust(session, &name, reason).await,
+        Verb::Distrust(arguments) => theft::distrust(session, &arguments).await,
+        Verb::Exposure(arguments) => theft::exposure(session, &arguments).await,
         Verb::Delete { name, force } => remove(session, ResourceKind::Host, &name, force).await,
     }
 }
@@ -270,17 +263,4 @@ async fn declare_lost(session: &Session, name: &str, lost: bool) -> Result<(), F
     });
     let done = if lost { "declared lost" } else { "no longer declared lost" };
     print_outcome(session, ResourceKind::Host, name, call.await, done).await
-}
-
-async fn distrust(session: &Session, name: &str, reason: String) -> Result<(), Failure> {
-    let tenant = session.client.tenant().await?;
-    let resource = ResourceKind::Host.resource(&tenant, name)?;
-    let call = session.change_naming_data(async |validate_only, at_revision| {
-        let (resource, request_id) = (resource.clone(), request_id()?);
-        let reason = reason.clone();
-        let request =
-            v1::DistrustHostRequest { resource, reason, validate_only, request_id, at_revision };
-        session.client.change(rpc::hosts::Distrust, request).await
-    });
-    print_outcome(session, ResourceKind::Host, name, call.await, "distrusted").await
 }

@@ -102,6 +102,10 @@ pub enum Verb {
     },
     /// Back up the state of the control nodes into a file or their repository
     Backup(backup::Arguments),
+    /// Print a CA certificate without a practical end, for programs such as curl, Docker and containerd
+    #[command(after_help = "Examples:\n  \
+        muster control ca > muster-ca.pem")]
+    Ca,
     /// List the programs that hosts get, by architecture
     #[command(after_help = "Examples:\n  \
         muster control programs")]
@@ -156,6 +160,14 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             print_change(session, &changed.await?, "leads")
         }
         Verb::Backup(arguments) => backup::run(session, &arguments).await,
+        Verb::Ca => {
+            let request = v1::GetAuthorityRequest { lasting: true };
+            let authority = client.call(rpc::enrol::GetAuthority, request).await?;
+            if session.printer.is_structured() {
+                return session.printer.document(&client.json(&authority)?);
+            }
+            session.printer.text(&authority.ca_pem)
+        }
         Verb::Programs => programs::show(session).await,
         Verb::SetPrograms(arguments) => programs::set(session, &arguments).await,
         Verb::Members => get::list(session, ResourceKind::Node, ListFilter::default()).await,

@@ -92,6 +92,15 @@ pub enum Verb {
         #[arg(long, value_name = "ID")]
         backup: Option<String>,
     },
+    /// Send the later backups of a cluster to a new repository, with another password
+    #[command(after_help = "Examples:\n  \
+        muster backup retire north\n\
+        \n\
+        `muster host distrust` does this by itself. The earlier backups stay restorable.")]
+    Retire {
+        /// Name of the cluster
+        cluster: String,
+    },
     /// Stop listing backups that no policy keeps up to date; they stay in the repository
     #[command(after_help = "Examples:\n  \
         muster backup forget old-shop --yes\n\
@@ -135,6 +144,16 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             }
             let rows = history.backups.iter().map(|backup| session.client.json(backup));
             show(session, &HISTORY, &rows.collect::<Result<Vec<_>, _>>()?, |row| word(&row["id"]))
+        }
+        Verb::Retire { cluster } => {
+            let resource =
+                ResourceKind::Cluster.resource(&session.client.tenant().await?, &cluster)?;
+            need_consent(session, &format!("this makes {cluster} upload all its data again"))?;
+            let request_id = crate::client::request_id()?;
+            let request =
+                v1::RetireRepositoryRequest { resource, validate_only: false, request_id };
+            let outcome = session.client.change(rpc::backups::Retire, request).await?;
+            session.print_changed(&outcome, "given a new backup repository")
         }
         Verb::Run(arguments) => request::run(session, arguments, None).await,
         Verb::Verify { arguments, backup } => {

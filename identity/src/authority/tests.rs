@@ -158,16 +158,21 @@ fn serials_and_dates_are_as_asked() {
 }
 
 #[test]
-fn no_certificate_outlives_the_authority_or_the_calendar() {
-    let made = authority("c1");
+fn certificates_outlive_the_authority_but_not_the_calendar() {
+    let ten_years =
+        AuthorityConfig { authority_validity_ms: 3_650 * DAY_MS, ..AuthorityConfig::default() };
+    let made = generate(NOW_MS, ten_years).unwrap();
     let wish = CertificateRequest::generate(&node(1)).unwrap();
-    let end = NOW_MS + 3_650 * DAY_MS;
-    let late = CertificateSpec { now_ms: end - DAY_MS, ..issue(&node(1)) };
-    let pem = made.sign(wish.request_pem(), &late).unwrap();
-    let facts =
-        CertificateFields::read(&x509::certificate_from_pem(&pem, "leaf").unwrap()).unwrap();
-    assert_eq!(facts.not_after_ms, end);
-    for now_ms in [end, end + 1, u64::MAX] {
+    let now_ms = NOW_MS + 4_000 * DAY_MS;
+    let pem =
+        made.sign(wish.request_pem(), &CertificateSpec { now_ms, ..issue(&node(1)) }).unwrap();
+    assert_eq!(made.holder_of(&pem).unwrap().not_after_ms, now_ms + 365 * DAY_MS);
+    let copy = made.lasting_certificate_pem(now_ms, &SystemEntropy::new()).unwrap();
+    let copy = Authority::import(&copy, &made.export_key(), AuthorityConfig::default()).unwrap();
+    assert!(copy.holder_of(&pem).is_some() && copy.sha256() != made.sha256());
+    let again = copy.lasting_certificate_pem(now_ms, &SystemEntropy::new()).unwrap();
+    assert_eq!(again, copy.certificate_pem(), "it has no practical end");
+    for now_ms in [TIME_MS_MAX, u64::MAX] {
         let refused = made.sign(wish.request_pem(), &CertificateSpec { now_ms, ..issue(&node(1)) });
         assert!(matches!(refused, Err(Error::Validity)), "{now_ms}");
     }

@@ -52,6 +52,8 @@ pub struct BackupOrder {
     pub has_backups: Added<1722, bool>,
     /// The terms for copies before updates; `None` without the deployment, and below feature level 17.
     pub update: Added<1750, Option<UpdateTerms>>,
+    /// The repositories that the cluster had before thefts, the oldest first. The host only reads them.
+    pub retired: Added<1793, Vec<String>>,
 }
 
 /// Data on a host that a policy names.
@@ -67,13 +69,6 @@ pub struct BackupTarget<'a> {
     pub method: &'a BackupMethod,
     /// See [`BackupOrder::volumes`].
     pub volumes: Vec<VolumeId>,
-}
-
-impl BackupOrder {
-    /// The key of the cluster's password. No stored key has a `/`.
-    pub fn password_key(&self) -> String {
-        format!("backup/{}", self.cluster)
-    }
 }
 
 impl Component {
@@ -195,8 +190,8 @@ impl State {
     /// The reason why a host with a present agent cannot back up a target, if the state shows one.
     pub fn backup_obstacle(&self, target: &BackupTarget<'_>) -> Option<BackupCause> {
         let host = self.host(&target.key.tenant, &target.key.host)?;
-        let address =
-            RepositoryAddress::parse(&target.policy.repository_of(&target.key.cluster)).ok()?;
+        let address = self.repository_of(&target.key.tenant, target.policy, &target.key.cluster);
+        let address = RepositoryAddress::parse(&address).ok()?;
         if !host.facts.has_restic()? {
             return Some(BackupCause::NoRestic);
         }
@@ -216,7 +211,11 @@ impl State {
     }
 
     /// The keys of a policy's login that restic uses. Hosts get no others.
-    fn backup_login_keys(&self, tenant: &Name, policy: &BackupPolicy) -> Option<Vec<String>> {
+    pub(crate) fn backup_login_keys(
+        &self,
+        tenant: &Name,
+        policy: &BackupPolicy,
+    ) -> Option<Vec<String>> {
         let secret = self.secret(tenant, policy.credentials.as_ref()?)?;
         let kind = RepositoryAddress::parse(&policy.repository).ok()?.kind();
         let known = kind.required_keys().iter().chain(kind.optional_keys());
@@ -258,13 +257,9 @@ impl State {
         });
         let record = self.backups.get(key);
         let verifies = record.filter(|own| own.is_verifying());
-        let (repository, is_new) =
-            (policy.repository_of(&key.cluster), self.globals.feature_level >= LEVEL_V0_17);
-        let neighbours = self.deployments_on(&key.tenant, &key.cluster);
-        let all = (neighbours.chain([&key.deployment]))
-            .flat_map(|name| self.backups_of(&key.tenant, Some(name), Some(&key.cluster)));
-        let mut known = all.filter_map(|(_, record)| record.newest.as_ref());
-        let has_backups = is_new && known.any(|backup| backup.repository == repository);
+        let repository = self.repository_of(&key.tenant, policy, &key.cluster);
+        let is_new = self.globals.feature_level >= LEVEL_V0_17;
+        let has_backups = is_new && self.has_backups_in(key, &repository);
         BackupOrder {
             deployment: key.deployment.clone(),
             cluster: key.cluster.clone(),
@@ -275,6 +270,7 @@ impl State {
             format: if is_new { BackupPolicy::TAR.max(*policy.format) } else { 0 }.into(),
             has_backups: has_backups.into(),
             update: self.update_terms(key, policy).into(),
+            retired: self.retired_repositories(key, policy).into(),
             password: policy.password.clone(),
             credentials: policy.credentials.clone(),
             login_keys: self.backup_login_keys(&key.tenant, policy).unwrap_or_default(),

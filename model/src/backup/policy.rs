@@ -154,12 +154,6 @@ impl BackupPolicy {
     /// The format with one folder for each volume.
     pub const FOLDERS: u32 = 2;
 
-    /// The address of a cluster's repository.
-    pub fn repository_of(&self, cluster: &Name) -> String {
-        let address = RepositoryAddress::parse(&self.repository);
-        address.map(|own| own.join(cluster.as_str()).to_string()).unwrap_or_default()
-    }
-
     /// The values that it cannot do without, each as the name of a secret and a key.
     pub fn secret_keys(&self) -> impl Iterator<Item = (&Name, &'static str)> {
         let address = RepositoryAddress::parse(&self.repository);

@@ -175,19 +175,9 @@ impl Decision<'_> {
                         "the token is for hosts that are registered and approved",
                     );
                 }
-                let is_awaited = |own: &Name| {
-                    let replaced =
-                        self.state.host(tenant, host).and_then(|row| row.replaced.as_ref());
-                    own == host && replaced.is_some_and(|replaced| replaced.by.is_none())
-                };
-                if rules.host.as_ref().is_some_and(|own| !is_awaited(own)) {
-                    return refused(
-                        Code::TokenKind,
-                        "the token is for a host that no longer waits for a new machine",
-                    );
-                }
+                self.check_successor_token((tenant, host), rules.host.as_ref())?;
                 self.register_host(tenant, host)?;
-                self.enrol_host(tenant, host, key, machine)?;
+                self.enrol_host(tenant, host, (key, id), machine)?;
                 if rules.cluster_per_host {
                     self.give_own_cluster(tenant, host)?;
                 }
@@ -206,6 +196,31 @@ impl Decision<'_> {
         };
         self.emit(Event::TokenUsed { id: id.clone() });
         done(resource, true)
+    }
+
+    /// A replaced host and the token that names it admit only each other: the barred machine may have any other token.
+    fn check_successor_token(
+        &self,
+        (tenant, host): (&Name, &Name),
+        named: Option<&Name>,
+    ) -> Result<(), Rejection> {
+        let replaced = self.state.host(tenant, host).and_then(|row| row.replaced.as_ref());
+        let refused = |message: &str| Code::TokenKind.reject(message).at("token");
+        match (named, replaced) {
+            (Some(named), Some(replaced)) if named == host && replaced.by.is_none() => Ok(()),
+            (Some(_), _) => {
+                Err(refused("the token is for a host that no longer waits for a new machine"))
+            }
+            (None, Some(replaced)) if self.context.feature_level >= crate::LEVEL_V0_17 => {
+                let remedy = match replaced.by {
+                    None => format!("use the line that `muster host replace {host}` prints"),
+                    Some(_) => format!("choose another name, or run `muster host delete {host}`"),
+                };
+                let message = format!("host {host} was replaced, and does not accept this token");
+                Err(Rejection { remedy, ..refused(&message) })
+            }
+            (None, _) => Ok(()),
+        }
     }
 
     /// A machine chooses its name, so it never enters a cluster that exists: it would get the secrets of its jobs.

@@ -89,7 +89,7 @@ impl Decision<'_> {
             let (field, message, remedy) = if let Some(deployment) = shared {
                 let message = format!("the backup policy {} names {deployment} already", meta.name);
                 ("spec.deployments", message, "remove it from that policy first")
-            } else if other.repository_of(name) == policy.repository_of(name)
+            } else if other.repository_after(name, 0) == policy.repository_after(name, 0)
                 && other.password != policy.password
             {
                 let message = format!(
@@ -123,10 +123,9 @@ impl Decision<'_> {
         }
         let orphan = self.state.backups_of(tenant, None, None).find(|(key, record)| {
             record.password.as_ref().is_some_and(|secret| *secret != policy.password)
-                && record
-                    .newest
-                    .as_ref()
-                    .is_some_and(|own| own.repository == policy.repository_of(&key.cluster))
+                && record.newest.as_ref().is_some_and(|backup| {
+                    self.state.names_repository(key, policy, &backup.repository)
+                })
         });
         orphan.map_or(Ok(()), |(key, _)| {
             let message = format!("the repository has backups of {key} with another password");
@@ -275,7 +274,8 @@ impl Decision<'_> {
         let Some(target) = self.state.backup_target(&key.tenant, key.clone()) else {
             return Ok(());
         };
-        let (now, address) = (self.context.time, target.policy.repository_of(&key.cluster));
+        let now = self.context.time;
+        let address = self.state.repository_of(&key.tenant, target.policy, &key.cluster);
         let known = record.newest.as_ref();
         let new = report.newest.as_ref().filter(|backup| {
             let same_copy =

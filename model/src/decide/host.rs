@@ -69,6 +69,9 @@ impl Decision<'_> {
         if reason.len() > TEXT_MAX_BYTES {
             return Err(check::too_large("reason", reason.len(), TEXT_MAX_BYTES));
         }
+        // A host that an earlier release has distrusted has no record yet.
+        let is_recorded = (changed || self.state.theft(tenant, host).is_none())
+            && self.record_theft(tenant, host);
         if changed {
             let cluster = self.state.cluster_of(tenant, host).cloned();
             self.emit(Event::HostDistrusted {
@@ -78,7 +81,7 @@ impl Decision<'_> {
             });
             self.host_left(tenant, cluster);
         }
-        done(resource(tenant, host), changed)
+        done(resource(tenant, host), changed || is_recorded)
     }
 
     pub(super) fn delete_host(&mut self, tenant: &Name, host: &Name, force: bool) -> Decided {
@@ -102,7 +105,7 @@ impl Decision<'_> {
         check_profile(profile)?;
         self.state.check_displaced_machine(tenant, host)?;
         if known.is_none() {
-            self.emit_enrolment((tenant, host), agent_key, 0, None);
+            self.emit_enrolment((tenant, host), (agent_key, None), 0, None);
         }
         self.excuse_absence(tenant, host);
         self.emit(Event::HostConnected {
@@ -163,7 +166,7 @@ impl Decision<'_> {
         &mut self,
         tenant: &Name,
         host: &Name,
-        agent_key: Digest,
+        (agent_key, token): (Digest, &Name),
         machine: u64,
     ) -> Result<(), Rejection> {
         let row = self.need_trusted_host(tenant, host)?;
@@ -188,20 +191,22 @@ impl Decision<'_> {
         }
         // Before the event, which drops the reports that show which jobs have started.
         self.question_copies(tenant, host);
-        self.emit_enrolment((tenant, host), agent_key, machine, None);
+        self.emit_enrolment((tenant, host), (agent_key, Some(token)), machine, None);
         Ok(())
     }
 
     pub(super) fn emit_enrolment(
         &mut self,
         (tenant, host): (&Name, &Name),
-        agent_key: Digest,
+        (agent_key, token): (Digest, Option<&Name>),
         machine: u64,
         issued_at: Option<crate::Timestamp>,
     ) {
         let (tenant, host) = (tenant.clone(), host.clone());
         let (machine, issued_at) = (machine.into(), issued_at.into());
-        self.emit(Event::HostEnrolled { tenant, host, agent_key, machine, issued_at });
+        let is_kept = self.context.feature_level >= crate::LEVEL_V0_17;
+        let token = token.filter(|_| is_kept).cloned().into();
+        self.emit(Event::HostEnrolled { tenant, host, agent_key, machine, issued_at, token });
     }
 
     /// Whether an unreachable host may still run a job that must not run twice.

@@ -63,6 +63,12 @@ impl Decision<'_> {
             InfrastructureCommand::ApproveReadmission { tenant, host } => {
                 self.approve_readmission((tenant, host))
             }
+            InfrastructureCommand::AcceptExposure { tenant, host } => {
+                self.accept_exposure(tenant, host)
+            }
+            InfrastructureCommand::RetireRepository { tenant, cluster } => {
+                self.retire_repository(tenant, cluster)
+            }
             InfrastructureCommand::AcceptBackup { tenant, deployment } => {
                 self.accept_backup(tenant, deployment)
             }

@@ -155,6 +155,8 @@ fn infrastructure_owner(command: &InfrastructureCommand) -> (Owner<'_>, &'static
         | InfrastructureCommand::AdvanceOperation { .. } => (Owner::Control, "status"),
         InfrastructureCommand::UpdateNow { .. }
         | InfrastructureCommand::AcceptBackup { .. }
+        | InfrastructureCommand::AcceptExposure { .. }
+        | InfrastructureCommand::RetireRepository { .. }
         | InfrastructureCommand::Restart { .. }
         | InfrastructureCommand::RestartJob(_)
         | InfrastructureCommand::SetPrograms(_)

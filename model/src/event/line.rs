@@ -144,6 +144,7 @@ impl fmt::Display for Event {
             Self::HostEnrolled { tenant, host, agent_key, .. } => write!(f, "host {tenant}/{host} is the machine with key {}", agent_key.short()),
             Self::HostWaited { tenant, host, waited_ms } => write!(f, "host {tenant}/{host} lost for {waited_ms} ms"),
             Self::ReadmissionStored { tenant, host, readmission } => write!(f, "host {tenant}/{host} {} a new certificate", if readmission.approved_until.is_some() { "may get" } else { "asks for" }),
+            Self::TheftsStored { tenant, thefts } => write!(f, "stolen machines of tenant {tenant} knew {} credentials", thefts.hosts.values().map(|theft| theft.exposures.len()).sum::<usize>()),
             Self::HostLost { tenant, host } => write!(f, "host {tenant}/{host} lost"),
             Self::HostReported { tenant, host, .. } => write!(f, "host {tenant}/{host} reported a new profile"),
             Self::HostGraceEnded { tenant, host } => write!(f, "host {tenant}/{host} stayed away for the grace"),

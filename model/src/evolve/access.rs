@@ -8,6 +8,13 @@ use crate::{
 use std::sync::Arc;
 
 impl StateWriter<'_> {
+    pub(super) fn token_used(&mut self, id: &Name) {
+        let Some(mut token) = self.state.tokens.get(id).cloned() else { return };
+        token.uses_left = token.uses_left.saturating_sub(1);
+        token.meta.touch(self.context);
+        self.state.tokens.put(id.clone(), token);
+    }
+
     pub(super) fn role_bound(
         &mut self,
         (operator, scope): (&Name, &Scope),

@@ -1,11 +1,16 @@
 //! Events about tenants, hosts and clusters.
 
+mod status;
+
+pub(crate) use status::deleting_text;
+
 use super::StateWriter;
 use crate::{
     Assignment, Cluster, ClusterSpec, Contact, Digest, Host, HostProfile, HostState, Indicator,
     JobKey, Meta, Name, NodeId, PlantedBug, Resources, Revision, Status, Tenant, Timestamp,
     Tombstone, event::WrittenMeta,
 };
+use status::{say_cluster, say_host, say_tenant};
 
 impl StateWriter<'_> {
     /// Changes a tenant.
@@ -76,6 +81,7 @@ impl StateWriter<'_> {
             meta: Meta::written(before.map(|row| &row.meta), written, self.context),
             display_name: display_name.into(),
             pending: before.map(|row| row.pending.clone()).unwrap_or_default(),
+            thefts: before.map(|row| row.thefts.clone()).unwrap_or_default(),
             status: before.map(|row| row.status.clone()).unwrap_or_default(),
         };
         say_tenant(&mut row, self.context.time);
@@ -188,7 +194,7 @@ impl StateWriter<'_> {
         &mut self,
         tenant: &Name,
         host: &Name,
-        agent_key: Digest,
+        (agent_key, token): (Digest, &Option<Name>),
         (machine, issued_at): (u64, Option<Timestamp>),
     ) {
         let before = self.state.host(tenant, host).and_then(|row| row.agent_key);
@@ -211,6 +217,7 @@ impl StateWriter<'_> {
             row.succession.0 = is_restored.then(|| Box::new(succession));
             row.agent_key = Some(agent_key);
             row.fingerprint.0 = machine;
+            row.joined_with.0.clone_from(token);
             row.readmission.0 = None;
         });
         if before.is_none_or(|before| before == agent_key) {
@@ -224,6 +231,17 @@ impl StateWriter<'_> {
         for (key, assignment) in copies {
             self.change_placement(&key, assignment, |placement| placement.current = None);
         }
+    }
+
+    pub(super) fn host_replaced(&mut self, tenant: &Name, host: &Name, replaced: &crate::Replaced) {
+        self.change_host(tenant, host, |row| {
+            (row.agent_key, row.fingerprint.0, row.readmission.0) = (None, 0, None);
+            (row.replaced.0, row.outages) = (Some(replaced.clone()), Default::default());
+            // The distrust was meant for the machine, which has lost the name.
+            if replaced.by.is_none() && row.state == HostState::Untrusted {
+                row.state = HostState::Onboarded;
+            }
+        });
     }
 
     pub(super) fn host_distrusted(&mut self, tenant: &Name, host: &Name, reason: &str) {
@@ -317,71 +335,6 @@ fn new_host(meta: Meta) -> Host {
         waited_ms: Default::default(),
         sends_data: Default::default(),
         moves: Default::default(),
+        joined_with: Default::default(),
     }
-}
-
-/// The resources that block a requested deletion, in one line.
-pub(crate) fn deleting_text(meta: &Meta) -> Option<String> {
-    let deletion = meta.deletion.as_ref()?;
-    Some(match deletion.waiting_on.as_slice() {
-        [] => "deleting".into(),
-        [one] => format!("deleting: waits for {one}"),
-        [first, ..] => format!("deleting: waits for {first} and others"),
-    })
-}
-
-fn say_tenant(row: &mut Tenant, now: Timestamp) {
-    match deleting_text(&row.meta) {
-        Some(text) => row.status.say(Indicator::InProgress, &text, now),
-        None => row.status.say(Indicator::Idle, "active", now),
-    }
-}
-
-fn say_cluster(row: &mut Cluster, now: Timestamp) {
-    match deleting_text(&row.meta) {
-        Some(text) => row.status.say(Indicator::InProgress, &text, now),
-        None if row.spec.members.is_empty() => {
-            row.status.say(Indicator::InProgress, "has no hosts", now);
-        }
-        None => row.status.say(Indicator::Idle, "active", now),
-    }
-}
-
-fn say_host(row: &mut Host, now: Timestamp) {
-    if row.state == HostState::Untrusted && row.meta.deletion.is_none() {
-        return;
-    }
-    let (indicator, text) = match (deleting_text(&row.meta), row.contact) {
-        (Some(text), _) => (Indicator::InProgress, text),
-        (None, _) if row.awaits_readmission().is_some() => {
-            (Indicator::Error, "certificate expired: waits for `muster host approve`".into())
-        }
-        (None, _) if row.readmission.is_some() => {
-            (Indicator::Error, "out of contact since its approval".into())
-        }
-        (None, _) if let Some(replaced) = &*row.replaced => match &replaced.by {
-            Some(by) => (Indicator::Idle, format!("replaced by host {by}")),
-            None => (Indicator::InProgress, "waits for a new machine".into()),
-        },
-        (None, Contact::Never) if row.awaits_approval() => {
-            (Indicator::InProgress, "waits for `muster host approve`".into())
-        }
-        (None, Contact::Never) => (Indicator::InProgress, "registered, never seen".into()),
-        (None, Contact::Connected { .. }) if *row.draining => {
-            (Indicator::InProgress, "in contact, drained: its jobs move to other hosts".into())
-        }
-        (None, Contact::Connected { .. }) if row.cordoned => {
-            (Indicator::Idle, "in contact, cordoned".into())
-        }
-        (None, Contact::Connected { .. }) if *row.metered => {
-            (Indicator::Idle, "in contact, metered".into())
-        }
-        (None, Contact::Connected { .. }) => (Indicator::Idle, "in contact".into()),
-        (None, Contact::Lost { .. }) if row.declared_lost => {
-            (Indicator::Error, "declared lost by an operator".into())
-        }
-        (None, Contact::Lost { .. }) => (Indicator::Error, "out of contact".into()),
-    };
-    row.status.say(indicator, &text, now);
-    row.status.retryable = matches!(row.contact, Contact::Lost { .. });
 }

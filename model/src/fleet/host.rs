@@ -195,7 +195,7 @@ pub enum HostState {
     Registered,
     /// Its agent has joined.
     Onboarded,
-    /// Distrusted: rejected until deleted.
+    /// Distrusted: rejected until it is replaced or deleted.
     Untrusted,
 }
 
@@ -270,6 +270,8 @@ pub struct Host {
     pub sends_data: Added<1727, bool>,
     /// The moves of volumes from and to it, oldest first.
     pub moves: Added<1728, Vec<std::sync::Arc<crate::DataMove>>>,
+    /// The id of the token with which its machine has joined, from feature level 17 on.
+    pub joined_with: Added<1792, Option<Name>>,
 }
 
 impl Host {

@@ -14,4 +14,6 @@ pub struct Tenant {
     pub status: Status,
     /// The work on its clusters that commands have left to later steps.
     pub pending: Added<1546, Option<Box<PendingWork>>>,
+    /// The credentials that stolen machines knew.
+    pub thefts: Added<1790, Option<std::sync::Arc<crate::Thefts>>>,
 }

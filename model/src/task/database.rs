@@ -313,7 +313,7 @@ impl State {
         }
     }
 
-    pub(super) fn provision(
+    pub(crate) fn provision(
         &self,
         tenant: &Name,
         cluster: &Name,

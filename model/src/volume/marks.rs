@@ -121,8 +121,17 @@ enum Cause {
 impl DataConflict {
     fn new(state: &State, volume: VolumeKey, cause: Cause) -> Self {
         let all = state.copies_of(volume.clone());
-        let present = all.filter(|(_, copy)| {
-            !copy.deleting && !copy.is_lost() && *copy.doubt != Some(CopyConflict::Missing)
+        let is_stolen = |key: &VolumeKey| {
+            state.globals.feature_level >= crate::LEVEL_V0_17
+                && state
+                    .host(&key.tenant, &key.host)
+                    .is_some_and(|row| row.state == HostState::Untrusted)
+        };
+        let present = all.filter(|(key, copy)| {
+            !is_stolen(key)
+                && !copy.deleting
+                && !copy.is_lost()
+                && *copy.doubt != Some(CopyConflict::Missing)
         });
         Self { copies: present.map(|(key, _)| key.host.clone()).take(8).collect(), volume, cause }
     }

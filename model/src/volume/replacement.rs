@@ -159,7 +159,7 @@ impl State {
         let Some(address) = recorded.map(|own| &own.repository) else { return Ok(()) };
         let BackupKey { tenant, deployment, cluster, .. } = key;
         let policy = self.backup_policy_of(tenant, deployment);
-        if policy.is_some_and(|(_, own)| own.repository_of(cluster) == *address) {
+        if policy.is_some_and(|(_, policy)| self.names_repository(key, policy, address)) {
             return Ok(());
         }
         let message = format!(
@@ -179,8 +179,13 @@ impl State {
     ) -> bool {
         let of_source = source.host.clone().map(|host| BackupKey { host, ..key.clone() });
         let newest = of_source.and_then(|key| self.backups.get(&key)?.newest.as_ref());
-        let is_new = newest.is_some_and(|backup| *backup.has_folders && backup.id == source.id)
-            || *source.options != RestoreOptions::default();
+        let policy = self.backup_policy_of(&key.tenant, &key.deployment);
+        let retired = policy.map(|(_, policy)| self.retired_repositories(key, policy));
+        let is_retired =
+            |backup: &crate::Backup| retired.iter().flatten().any(|old| *old == backup.repository);
+        let is_new = newest.is_some_and(|backup| {
+            (*backup.has_folders || is_retired(backup)) && backup.id == source.id
+        }) || *source.options != RestoreOptions::default();
         let needed = if is_new { LEVEL_V0_17 } else { LEVEL_V0_16 };
         self.globals.feature_level >= LEVEL_V0_17
             && self.host(&key.tenant, host).is_some_and(|row| {
@@ -239,7 +244,9 @@ impl State {
                 && self.cluster(tenant, &key.cluster).is_some()
                 && self.has_latest_data(key, copy)
         });
-        self.cluster_of(tenant, host).or_else(|| Some(&of_volumes.next()?.0.cluster))
+        let known =
+            self.cluster_of(tenant, host).or_else(|| self.cluster_before_theft(tenant, host));
+        known.or_else(|| Some(&of_volumes.next()?.0.cluster))
     }
 
     /// Whether a job would use this copy, or has moved on without its data.

@@ -236,6 +236,7 @@ pub(super) fn kind_of(path: &[&str], argument: &Arg, first: &str) -> Option<&'st
         (["agent", _], own @ "JOB")
         | (_, own @ ("HOSTS" | "DEPLOYMENT" | "PRODUCT" | "TENANT" | "PACKAGE" | "NODE")) => own,
         (_, "PRODUCT@VERSION") => "release",
+        (["backup", "retire"], _) => "cluster",
         (["token", _], "ID") => "token",
         (["role", _], "OPERATOR") => "role",
         (["image", _], "NAME") => return None,

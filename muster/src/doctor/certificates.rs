@@ -52,11 +52,9 @@ pub(super) fn of_nodes(section: &mut Section, probes: &[Probe]) {
     let remedy = "a node renews it by itself: read its log, check its clock, and restart it";
     let times = (first.server.valid_ms.1, now, soon_ms(&first.server));
     judge(section, &name, times, (remedy, remedy));
-    if let Some(end) = first.server.authority_ends_ms {
-        let remedy = "no certificate outlasts it: create a new control plane, and let the hosts \
-                      join it (docs/recovery.md)";
-        let name = "the certificate authority";
-        judge(section, name, (end, now, AUTHORITY_SOON_MS), (remedy, remedy));
+    if first.server.authority_ends_ms.is_some_and(|end| end.abs_diff(now) < AUTHORITY_SOON_MS) {
+        let remedy = "muster keeps working; give other programs the output of `muster control ca`";
+        section.add(Status::Warning, CHECK, "the CA certificate is near its end", remedy);
     }
 }
 

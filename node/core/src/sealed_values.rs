@@ -49,7 +49,7 @@ impl NodeContext {
         &self,
         tenant: &Name,
         secret: &Name,
-        cluster: &Name,
+        salt: &str,
         value: &SealedValue,
     ) -> Option<Secret<Vec<u8>>> {
         let plain = self.open((tenant, secret, model::BackupPolicy::PASSWORD_KEY), value)?;
@@ -61,7 +61,7 @@ impl NodeContext {
         if key.trim_ascii().is_empty() {
             return Some(Secret::new(Vec::new()));
         }
-        let derived = identity::hmac_sha256(key, cluster.as_str().as_bytes());
+        let derived = identity::hmac_sha256(key, salt.as_bytes());
         Some(Secret::new(hex::encode(derived).into_bytes()))
     }
 

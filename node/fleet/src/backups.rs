@@ -184,7 +184,9 @@ impl<'a> FleetView<'a> {
     /// The newest backup of a target, unless its policy has another repository by now.
     pub(crate) fn restorable_backup(self, target: &BackupTarget<'_>) -> Option<&'a Backup> {
         let newest = self.state.backups.get(&target.key)?.newest.as_ref();
-        newest.filter(|own| own.repository == target.policy.repository_of(&target.key.cluster))
+        newest.filter(|backup| {
+            self.state.names_repository(&target.key, target.policy, &backup.repository)
+        })
     }
 
     /// The records and the targets that `wanted` accepts, in key order. `deployment` and `cluster` only save work.

@@ -33,7 +33,7 @@ mod versions;
 pub use facts::FleetFacts;
 pub use health::word;
 pub(crate) use problems::scope::ProblemScope;
-pub use problems::{Case, Causes, HiddenCase, Place, RouteFacts, notifier_key};
+pub use problems::{Case, Causes, HiddenCase, Place, RouteFacts, exposure_text, notifier_key};
 
 use model::{Cluster, Host, Name, State, Timestamp};
 use node_core::{rows::of_tenant, vitals::ControlProblems};

@@ -16,6 +16,7 @@ mod restores;
 mod routes;
 pub(crate) mod scope;
 mod sources;
+mod thefts;
 mod update_copies;
 mod work;
 
@@ -23,6 +24,7 @@ pub(crate) use causes::CaseNames;
 pub use causes::{Case, Causes, HiddenCase, Place};
 pub use notifiers::notifier_key;
 pub use routes::RouteFacts;
+pub use thefts::exposure_text;
 
 use super::{FleetView, counted, cut, rows::ListItem, small};
 use api::{
@@ -147,6 +149,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_overcommitted_hosts());
             all.extend(self.of_unapproved_hosts());
             all.extend(self.of_expired_hosts());
+            all.extend(self.of_thefts());
             all.extend(self.of_notifiers());
             all.extend(self.of_heartbeats());
             all.extend(self.of_control_plane());

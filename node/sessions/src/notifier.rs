@@ -101,6 +101,9 @@ impl Sessions {
                 Key::Backup(key) => self.wake(&(key.tenant.clone(), key.host.clone())),
                 Key::Object(tenant, ObjectKind::Site, site) => self.wake_site(tenant, site, true),
                 Key::Cluster(tenant, _) => self.wake_members(tenant, change),
+                Key::Tenant(_) if retired(&change.before) != retired(&change.after) => {
+                    self.wake_all()
+                }
                 Key::Deployment(tenant, name)
                     if prefetched(&change.before) != prefetched(&change.after) =>
                 {
@@ -296,6 +299,12 @@ fn data_report(row: &Option<Row>) -> (model::Revision, &[model::NewerJob], bool)
         &host.newer_jobs,
         host.declared_lost || host.state == model::HostState::Untrusted,
     )
+}
+
+/// The number of backup repositories that a tenant has given up after thefts.
+fn retired(row: &Option<Row>) -> u32 {
+    let Some(Row::Tenant(tenant)) = row else { return 0 };
+    tenant.thefts.iter().flat_map(|thefts| thefts.retired_repositories.values()).sum()
 }
 
 /// The site of whose `downloadRate` a host takes a share.

@@ -100,6 +100,19 @@ impl Service for Backups {
         self.request(&call, self.keys(&call, Scope::Records).await?, BackupCommand::Forget).await
     }
 
+    async fn retire(
+        &self,
+        request: Request<v1::RetireRepositoryRequest>,
+    ) -> Result<Response<v1::Outcome>, Status> {
+        let call = self.0.0.context.granted_in_tenant(request).await?;
+        let v1::RetireRepositoryRequest { validate_only, request_id, .. } = &call.request;
+        let options = super::WriteOptions { validate_only: *validate_only, request_id };
+        self.0
+            .0
+            .changed(&call, api::convert::command::retire_repository(&call.request), options)
+            .await
+    }
+
     async fn history(
         &self,
         request: Request<v1::BackupsRequest>,

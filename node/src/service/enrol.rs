@@ -36,11 +36,14 @@ impl Service for Enrol {
         &self,
         request: Request<v1::GetAuthorityRequest>,
     ) -> Result<Response<v1::Authority>, Status> {
-        let _call = self.0.granted(request)?;
-        Ok(Response::new(v1::Authority {
-            ca_pem: self.0.authority.certificate_pem(),
-            cluster_id: self.0.cluster_id.to_string(),
-        }))
+        let (call, authority) = (self.0.granted(request)?, &self.0.authority);
+        let ca_pem = if call.request.lasting {
+            let copy = authority.lasting_certificate_pem(self.0.clock.now().0, &*self.0.entropy);
+            copy.map_err(|error| Status::internal(error.to_string()))?
+        } else {
+            authority.certificate_pem()
+        };
+        Ok(Response::new(v1::Authority { ca_pem, cluster_id: self.0.cluster_id.to_string() }))
     }
 
     async fn enrol(

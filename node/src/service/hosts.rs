@@ -1,5 +1,7 @@
 //! Hosts: the edge machines in the state.
 
+mod theft;
+
 use crate::service::{ResourceApi, WriteOptions, page_request, tenant_of};
 use api::{
     convert::{self, draft},
@@ -222,11 +224,36 @@ impl Service for Hosts {
         request: Request<v1::DistrustHostRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        let command = convert::command::distrust(call.request.clone())
+        let command = convert::command::distrust(call.request.clone());
+        let guarded = (command.clone())
             .map(|command| convert::command::at_revision(command, call.request.at_revision));
         let v1::DistrustHostRequest { validate_only, request_id, .. } = &call.request;
-        self.0
-            .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
-            .await
+        let options = WriteOptions { validate_only: *validate_only, request_id };
+        let mut response = self.0.changed(&call, guarded, options).await?;
+        theft::drop_drain_advice(response.get_mut());
+        if let Ok(command @ Command::DistrustHost { tenant, host, .. }) = &command {
+            // A trial has changed nothing, and this node may be behind the real change.
+            let (mut state, now) = self.0.context.fork();
+            self.0.context.try_on(&mut state, call.caller.clone(), command, &Default::default());
+            response.get_mut().warnings.extend(theft::of_distrust(&state, (tenant, host), now));
+        }
+        Ok(response)
+    }
+
+    async fn accept_exposure(
+        &self,
+        request: Request<v1::AcceptExposureRequest>,
+    ) -> Result<Response<v1::Outcome>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        let v1::AcceptExposureRequest { resource, validate_only, request_id } = &call.request;
+        self.0.context.linearize(call.deadline).await?;
+        let (before, now) = self.0.context.fork();
+        let command = convert::command::accept_exposure(&call.request);
+        let options = WriteOptions { validate_only: *validate_only, request_id };
+        let mut response = self.0.changed(&call, command, options).await?;
+        if let Ok(Key::Host(tenant, host)) = api::resource::parse("resource", resource) {
+            response.get_mut().warnings.extend(theft::exposures(&before, (&tenant, &host), now));
+        }
+        Ok(response)
     }
 }

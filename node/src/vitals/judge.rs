@@ -140,7 +140,13 @@ fn certificate(kind: &str, (begin_ms, end_ms): (u64, u64), now: Timestamp) -> Op
             ("certificate", 30, "The node renews it by itself: read its log, and check its clock.")
         }
         AUTHORITY => {
-            ("certificate authority", 180, "No certificate outlasts it: see docs/recovery.md.")
+            let step = "muster keeps working. Give other programs, such as curl and containerd, the output of `muster control ca`.";
+            // No node can see those programs, so the reminder ends by itself.
+            let is_near =
+                now.0.abs_diff(end_ms) < (180 * DAY_MS).min(end_ms.saturating_sub(begin_ms) / 4);
+            let text = format!("Its end is {}. {step}", date(Timestamp(end_ms)));
+            return is_near
+                .then(|| (Health::Degraded, "has a CA certificate near its end".to_owned(), text));
         }
         _ => (
             "web certificate",

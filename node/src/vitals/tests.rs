@@ -70,6 +70,7 @@ fn certificates_are_problems_before_they_expire() {
         judged(&node, of_authority - 90 * DAY_MS),
         ["certificate failing", "authority degraded"]
     );
+    assert_eq!(judged(&node, of_authority + 200 * DAY_MS), ["certificate failing"]);
 }
 
 async fn register(node: &TestNode, id: u64, peer_addr: &str) {

@@ -2,6 +2,7 @@
 //! cut and a full disk.
 
 mod guest;
+mod os_updates;
 
 use super::{
     compose::{PASSWORDS, Story},
@@ -185,7 +186,7 @@ fn a_host_keeps_its_rows_without_a_repair() {
     let Some(old) = prerequisites::old_program("157b343") else { return };
     // The install script and the unit come from the control node, so that is of 0.15.0 too.
     let Some(story) = Story::begin_with("machine", &old) else { return };
-    let guest = Guest::start(&folder, &story.cluster);
+    let guest = Guest::start(&folder, &story.cluster, None);
     let mut site = Site { guest, story };
     site.install();
     let _writer = site.deploy();

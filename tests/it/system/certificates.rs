@@ -1,5 +1,6 @@
 //! Certificates that live for 30 s instead of a year. Running nodes, agents and operators renew them before
-//! they expire, without a restart. An agent or operator that was away beyond the end can come back.
+//! they expire, without a restart. An agent or operator that was away beyond the end can come back. The
+//! authority ends after 30 s too, which only other programs notice.
 
 use crate::{BINARY, acme_of, system::loss};
 use identity::{CertificateBundle, TimeSource};
@@ -17,7 +18,8 @@ const ENDS: usize = 2;
 fn settings() -> ClusterSettings {
     let mut settings = ClusterSettings::new(3).patient();
     settings.lease_ttl_ms = 8_000;
-    for (name, ms) in [("CERTIFICATE_VALIDITY_MS", LIFE_MS), ("BACKDATE_MS", 1_000)] {
+    let lives = [("AUTHORITY_VALIDITY_MS", LIFE_MS), ("CERTIFICATE_VALIDITY_MS", LIFE_MS)];
+    for (name, ms) in lives.into_iter().chain([("BACKDATE_MS", 1_000)]) {
         settings.env.insert(format!("MUSTER_CERTIFICATES__{name}"), ms.to_string());
     }
     settings
@@ -57,6 +59,24 @@ fn outlast(cluster: &Cluster, folders: &[PathBuf], ann: &Path) {
     });
 }
 
+fn curl_needs_the_lasting_copy(cluster: &Cluster) {
+    let (ended, copy) =
+        (cluster.nodes[0].folder.join("admin/ca.pem"), cluster.root().join("copy.pem"));
+    fs::write(&copy, cluster.cli(&["control", "ca"]).ok()).unwrap();
+    let trusts = |file: &Path| {
+        let mut curl = std::process::Command::new("curl");
+        curl.args(["-fsS", "--noproxy", "*", "--cacert"]).arg(file);
+        curl.arg(format!("https://{}/readyz", cluster.web_addr(0)))
+            .output()
+            .unwrap()
+            .status
+            .success()
+    };
+    if prerequisites::require_programs(&["curl"]) {
+        assert_eq!((trusts(&ended), trusts(&copy)), (false, true));
+    }
+}
+
 #[test]
 fn certificates_are_renewed_before_they_expire() {
     let mut cluster = acme_of(BINARY, settings(), 2);
@@ -87,6 +107,7 @@ fn certificates_are_renewed_before_they_expire() {
     });
     an_agent_and_an_operator_come_back(&mut cluster, &ann);
     a_new_administrator_gets_in(&cluster);
+    curl_needs_the_lasting_copy(&cluster);
 }
 
 /// Both agents and a copy of `ann`'s identity are away until their certificates have expired.

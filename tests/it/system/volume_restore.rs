@@ -1,6 +1,8 @@
 //! Volumes return from backups in a folder: to their own host, and to a spare. A repository that cannot be read changes no
 //! volume, and stops no job. A failed load and `volume use` return to the earlier data.
 
+mod theft;
+
 use super::{
     full_disk::{add_agent_on_small_disk, require_mounts},
     waits::muster,

@@ -68,7 +68,11 @@ impl BackupHost {
         set: String,
     ) -> Result<(Chosen, Downloads), BackupError> {
         self.check_copy(copy).await?;
-        let chosen = Chosen { id: copy.summary.id.clone(), record: copy.record.clone() };
+        let chosen = Chosen {
+            id: copy.summary.id.clone(),
+            record: copy.record.clone(),
+            retired: None.into(),
+        };
         let folder = match self.parts.local.stage(&set, copy.record.size_bytes()).await {
             Err(error) if error.cause == BackupCause::NoSpace => {
                 let (set, archives) = (copy.set.clone(), copy.archives.clone());

@@ -16,28 +16,6 @@ const READY_EVERY: Duration = Duration::from_secs(2);
 /// Time for that job to become ready. A new machine may have to download its image first.
 const READY_WITHIN: Duration = Duration::from_secs(30 * 60);
 
-/// Finds the backup of an order. It is never older than the one that control names, and never of another copy.
-fn choose(
-    newest_first: Vec<(String, ClosingRecord)>,
-    order: &v1::RestoreOrder,
-) -> Result<Chosen, BackupError> {
-    // In later steps control has already checked the named one.
-    let may_be_newer = order.step() == RestoreStep::Fetch;
-    let found = newest_first.into_iter().find(|(id, record)| {
-        *id == order.backup
-            || may_be_newer && record.copy == order.copy && record.number >= order.number
-    });
-    let (id, record) = found.ok_or_else(|| not_found(&order.backup))?;
-    let record = record.for_restore(order.dump);
-    if order.dump && record.dump_application.is_none() {
-        return Err(BackupError::new(
-            BackupCause::NotFound,
-            format!("the backup {id} has no dump"),
-        ));
-    }
-    Ok(Chosen { id, record })
-}
-
 fn whole_name(order: &v1::RestoreOrder, name: &str) -> String {
     format!("{}/{}/{name}", order.deployment, order.cluster)
 }
@@ -78,6 +56,33 @@ impl BackupHost {
         Some(id.to_string())
     }
 
+    /// Finds the backup of an order. It is never older than the one that control names, and never of another copy.
+    async fn choose(
+        &self,
+        policy: &BackupOrder,
+        order: &v1::RestoreOrder,
+    ) -> Result<Chosen, BackupError> {
+        // In later steps control has already checked the named one.
+        let may_be_newer = order.step() == RestoreStep::Fetch;
+        // A thief can add backups to a retired repository, so only the named one counts there.
+        let fits = |id: &str, record: &ClosingRecord, is_present: bool| {
+            id == order.backup
+                || may_be_newer
+                    && is_present
+                    && record.copy == order.copy
+                    && record.number >= order.number
+        };
+        let found = self.find_backup(policy, fits).await?;
+        let (id, record, source) = found.ok_or_else(|| not_found(&order.backup))?;
+        let record = record.for_restore(order.dump);
+        if order.dump && record.dump_application.is_none() {
+            let message = format!("the backup {id} has no dump");
+            return Err(BackupError::new(BackupCause::NotFound, message));
+        }
+        let retired = Some(source.repository).filter(|address| *address != policy.repository);
+        Ok(Chosen { id, record, retired: retired.into() })
+    }
+
     /// Chooses the backup unless that is done, and creates the local set for it.
     pub(in crate::backups) async fn prepare(
         &self,
@@ -99,7 +104,7 @@ impl BackupHost {
             None => {
                 let deployment =
                     Name::new(&order.from).unwrap_or_else(|_| policy.deployment.clone());
-                choose(self.backups(&BackupOrder { deployment, ..policy.clone() }).await?, order)?
+                self.choose(&BackupOrder { deployment, ..policy.clone() }, order).await?
             }
         };
         if chosen.record.dump_application.is_some() {
@@ -114,15 +119,18 @@ impl BackupHost {
     pub(in crate::backups) async fn download_next(
         &self,
         policy: &BackupOrder,
-        Chosen { id, record }: &Chosen,
+        Chosen { id, record, retired }: &Chosen,
         downloads: &Downloads,
     ) -> Result<Option<LocalArchive>, BackupError> {
         let number = downloads.archives.len();
         let (file, archive) = record.files.iter().nth(number).ok_or_else(|| not_found(id))?;
         // Names from a repository never become paths.
         let path = downloads.folder.join(number.to_string());
+        let source =
+            policy.for_each_repository().find(|one| retired.as_ref() == Some(&one.repository));
+        let access = self.access(source.as_ref().unwrap_or(policy)).await?;
         // Jobs wait for this data, so the policy's rate does not apply.
-        let access = RepositoryAccess { bytes_per_second: 0, ..self.access(policy).await? };
+        let access = RepositoryAccess { bytes_per_second: 0, ..access };
         let is_complete = self.download(&access, id, file, archive, Some(&path)).await?;
         Ok(is_complete.then(|| LocalArchive { archive: archive.clone(), path, live: None.into() }))
     }

@@ -86,7 +86,7 @@ impl Decision<'_> {
             if !self.state.is_unreported(tenant, host) {
                 self.note_displaced(tenant, host);
             }
-            self.emit_enrolment((tenant, host), agent_key, 0, Some(issued_at));
+            self.emit_enrolment((tenant, host), (agent_key, None), 0, Some(issued_at));
         }
         done(format!("tenants/{tenant}/hosts/{host}"), changed)
     }
@@ -102,7 +102,8 @@ impl Decision<'_> {
             let message = format!("host {host} has never been in contact");
             return Err(refusal(Code::Replacement, "host", message, "use `muster host add`"));
         }
-        if row.state == HostState::Untrusted && spare.is_none() {
+        let needs_spare = self.context.feature_level < crate::LEVEL_V0_17;
+        if row.state == HostState::Untrusted && spare.is_none() && needs_spare {
             let message =
                 format!("host {host} is not trusted, so no machine can join under its name");
             let remedy = "add the new machine under another name, and give that with --with";
@@ -340,7 +341,7 @@ impl Decision<'_> {
             pause_ms: 0,
             volumes: Vec::new(),
             version: version.clone(),
-            repository: policy.repository_of(&key.cluster),
+            repository: self.state.filled_repository(key, policy),
             has_folders: (*policy.format == crate::BackupPolicy::FOLDERS).into(),
             omission: None.into(),
         });

@@ -26,7 +26,8 @@ pub(crate) fn target_of(request: &dyn Any) -> Option<String> {
         RollbackDeploymentRequest, ScaleRequest, SetSecretRequest, SourcePlanRequest,
         SourceRequest, SubmitReleaseRequest, SyncSourceRequest, TaskInput,
         TaskRequest, TestNotifierRequest, UploadRunFileRequest, UploadVolumeRequest,
-        UsageHistoryRequest, UseVolumeRequest, AcceptLossRequest, AcceptBackupRequest
+        UsageHistoryRequest, UseVolumeRequest, AcceptLossRequest, AcceptBackupRequest,
+        AcceptExposureRequest, RetireRepositoryRequest
     );
     if let Some(asked) = request.downcast_ref::<v1::ApplyHostRequest>() {
         return Some(asked.host.as_ref()?.resource.clone());

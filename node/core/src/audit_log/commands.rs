@@ -313,6 +313,12 @@ fn infrastructure(command: &InfrastructureCommand) -> Option<Entry> {
         InfrastructureCommand::ApproveReadmission { tenant, host } => {
             of("host.approve", (tenant, "hosts"), host)
         }
+        InfrastructureCommand::AcceptExposure { tenant, host } => {
+            of("host.accept-exposure", (tenant, "hosts"), host)
+        }
+        InfrastructureCommand::RetireRepository { tenant, cluster } => {
+            of("backup.retire", (tenant, "clusters"), cluster)
+        }
         InfrastructureCommand::SetPrograms(programs) => Entry::new("control.set-programs", "")
             .with_all("image", programs.as_ref().map(|programs| programs.image)),
         InfrastructureCommand::SetCalendar { .. }

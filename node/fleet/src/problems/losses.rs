@@ -50,9 +50,11 @@ impl<'a> FleetView<'a> {
             format!("is empty or older on host {host}")
         };
         let mut records = self.state.backups_of(self.tenant, Some(deployment), Some(cluster));
-        let is_left = self.state.data_left_on(key, copy) == Some(&loss.host);
-        let is_reachable = (self.state.host(self.tenant, &loss.host))
-            .is_some_and(|row| matches!(row.contact, Contact::Connected { .. }));
+        let origin = self.state.host(self.tenant, &loss.host);
+        let is_left = self.state.data_left_on(key, copy) == Some(&loss.host)
+            && origin.is_none_or(|row| row.state != model::HostState::Untrusted);
+        let is_reachable =
+            origin.is_some_and(|row| matches!(row.contact, Contact::Connected { .. }));
         let has_backup = records.any(|(_, record)| record.newest.is_some());
         // A copy that was left behind is newer than its backup.
         let way_back = if is_left && (is_reachable || !has_backup) {

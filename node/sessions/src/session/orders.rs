@@ -81,7 +81,7 @@ impl Session {
         let (orders, tasks) = (state.orders(tenant, host), state.task_orders(tenant, host));
         let backups = state.backup_orders(tenant, host);
         let mut secrets = secrets::named_by(state, &self.host, &orders, &tasks);
-        secrets::add_of_backups(state, tenant, &backups, &mut secrets);
+        secrets::add_of_backups(state, &self.host, &backups, &mut secrets);
         self.objects.set(secrets::used_by(state, &self.host, (&orders, &tasks), &backups));
         let unreported = state.awaited_on(tenant, state.cluster_of(tenant, host));
         let kept = Kept {

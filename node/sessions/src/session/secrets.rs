@@ -20,20 +20,27 @@ pub(super) enum SecretSource {
     Stored(SealedValue),
     /// A password or URL of a database on a cluster.
     Database(Name, Box<DatabaseConnection>, DatabaseField),
-    /// The password of a cluster's backups, which derives from this value.
-    Backup(Name, SealedValue),
+    /// The password of a repository, which derives from its name and this value.
+    Backup(String, SealedValue),
 }
 
 impl SecretSource {
-    fn digest(&self) -> Digest {
+    fn digest(&self) -> ValueDigest {
         match self {
-            Self::Stored(value) | Self::Backup(_, value) => value.digest,
-            Self::Database(_, connection, field) => connection.login(*field).2.digest,
+            Self::Stored(value) => (value.digest, String::new()),
+            // An agent of 0.16 gets the password of a new repository under the same key.
+            Self::Backup(salt, value) => (value.digest, salt.clone()),
+            Self::Database(_, connection, field) => {
+                (connection.login(*field).2.digest, String::new())
+            }
         }
     }
 }
+
+/// The digest of a stored value, and the text with which another one derives from it.
+type ValueDigest = (Digest, String);
 /// Digests of the values. They differ when a secret changed.
-pub(super) type SecretDigests = (BTreeMap<Entry, Digest>, bool);
+pub(super) type SecretDigests = (BTreeMap<Entry, ValueDigest>, bool);
 
 /// The secrets that the orders name, as far as they exist.
 pub(super) fn named_by(
@@ -107,10 +114,12 @@ pub(super) fn named_by(
 /// Adds the logins of backups, and the cluster's own password in place of the policy's.
 pub(super) fn add_of_backups(
     state: &State,
-    tenant: &Name,
+    (tenant, host): &HostKey,
     backups: &[BackupOrder],
     found: &mut BTreeMap<Name, Named>,
 ) {
+    let knows_retired =
+        state.host(tenant, host).is_some_and(|row| row.agent.feature_level >= model::LEVEL_V0_17);
     let mut add =
         |name: &Name, stored: &str, key: String, source: &dyn Fn(SealedValue) -> SecretSource| {
             let Some(secret) = state.secret(tenant, name) else { return };
@@ -120,8 +129,12 @@ pub(super) fn add_of_backups(
             values.insert((key, None), source(value.clone()));
         };
     for order in backups {
-        let derived = |value| SecretSource::Backup(order.cluster.clone(), value);
-        add(&order.password, BackupPolicy::PASSWORD_KEY, order.password_key(), &derived);
+        for one in order.for_each_repository().take(if knows_retired { usize::MAX } else { 1 }) {
+            let key =
+                if knows_retired { one.password_key() } else { format!("backup/{}", one.cluster) };
+            let derived = |value| SecretSource::Backup(one.password_salt(), value);
+            add(&order.password, BackupPolicy::PASSWORD_KEY, key, &derived);
+        }
         let Some(name) = &order.credentials else { continue };
         order.login_keys.iter().for_each(|key| add(name, key, key.clone(), &SecretSource::Stored));
     }
@@ -182,8 +195,8 @@ impl Session {
                 let (context, tenant) = (self.sessions.context(), &self.host.0);
                 let plain = match &value {
                     SecretSource::Stored(value) => context.open((tenant, &name, &key), value),
-                    SecretSource::Backup(cluster, value) => {
-                        context.backup_password(tenant, &name, cluster, value)
+                    SecretSource::Backup(salt, value) => {
+                        context.backup_password(tenant, &name, salt, value)
                     }
                     SecretSource::Database(cluster, connection, field) => {
                         context.database_value(tenant, cluster, connection, *field)

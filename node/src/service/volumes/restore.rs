@@ -179,6 +179,7 @@ fn newer_copy(state: &State, volume: &model::VolumeKey) -> Option<v1::Warning> {
     let loss =
         state.volumes.get(volume)?.loss.as_deref().filter(|loss| loss.host != volume.host)?;
     let left = model::VolumeKey { host: loss.host.clone(), ..volume.clone() };
+    state.host(&left.tenant, &left.host).filter(|row| row.state != model::HostState::Untrusted)?;
     state.volumes.get(&left).filter(|copy| !copy.is_lost() && !copy.deleting)?;
     Some(v1::Warning {
         resource: format!("tenants/{}/volumes/{volume}", volume.tenant),
@@ -193,8 +194,7 @@ fn newer_copy(state: &State, volume: &model::VolumeKey) -> Option<v1::Warning> {
 /// Warns of a backup in a folder, which may have died with the machine.
 fn in_folder(state: &State, resource: &str, volume: &model::ReplacedVolume) -> Option<v1::Warning> {
     let key = Some(&volume.key).filter(|_| volume.fate == model::VolumeFate::Restored)?;
-    let folder =
-        state.backup_policy_of(&key.tenant, &key.deployment)?.1.repository_of(&key.cluster);
+    let folder = &state.backup_policy_of(&key.tenant, &key.deployment)?.1.repository;
     folder.starts_with('/').then(|| v1::Warning {
         resource: resource.to_owned(),
         code: "LOCAL_REPOSITORY".to_owned(),

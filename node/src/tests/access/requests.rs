@@ -54,6 +54,11 @@ pub(super) async fn call(
                 "List" => ask!(channel, backups_client::BackupsClient.list(all)),
                 "Run" => ask!(channel, backups_client::BackupsClient.run(asked)),
                 "Verify" => ask!(channel, backups_client::BackupsClient.verify(asked)),
+                "Retire" => {
+                    let resource = "tenants/acme/clusters/c1".to_owned();
+                    let asked = v1::RetireRepositoryRequest { resource, ..Default::default() };
+                    ask!(channel, backups_client::BackupsClient.retire(asked))
+                }
                 "Forget" => ask!(channel, backups_client::BackupsClient.forget(asked)),
                 _ => ask!(channel, backups_client::BackupsClient.history(asked)),
             }
@@ -198,6 +203,11 @@ async fn fleet(node: &TestNode, path: &str, channel: Channel, new: &str) -> Resu
             let asked = v1::ApproveHostRequest { resource, ..Default::default() };
             ask!(channel, hosts_client::HostsClient.approve(asked))
         }
+        "/muster.v1.Hosts/AcceptExposure" => {
+            node.decide(host("acme", new)).await;
+            let asked = v1::AcceptExposureRequest { resource, ..Default::default() };
+            ask!(channel, hosts_client::HostsClient.accept_exposure(asked))
+        }
         "/muster.v1.Hosts/Distrust" => {
             node.decide(host("acme", new)).await;
             let reason = "stolen".to_owned();
@@ -300,7 +310,7 @@ async fn cluster_wide(
         }
         "/muster.v1.Nodes/List" => ask!(channel, nodes_client::NodesClient.list(list(""))),
         "/muster.v1.Enrol/GetAuthority" => {
-            let asked = v1::GetAuthorityRequest {};
+            let asked = v1::GetAuthorityRequest::default();
             ask!(channel, enrol_client::EnrolClient.get_authority(asked))
         }
         "/muster.v1.Enrol/Enrol" => {

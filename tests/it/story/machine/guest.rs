@@ -24,11 +24,12 @@ pub(super) struct Guest {
 }
 
 impl Guest {
-    pub(super) fn start(image: &Path, cluster: &Cluster) -> Self {
+    /// With a `program`, it is the machine with two slots.
+    pub(super) fn start(image: &Path, cluster: &Cluster, program: Option<&str>) -> Self {
         let (address, folder) = (free_addr(), cluster.root().to_owned());
         let mut start =
             Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/machine/start.sh"));
-        start.current_dir(&folder).arg(image);
+        start.current_dir(&folder).arg(image).env("MUSTER_PROGRAM", program.unwrap_or_default());
         for forwarded in [address.clone(), cluster.client_addr(0), cluster.web_addr(0)] {
             start.arg(forwarded.rsplit_once(':').unwrap().1);
         }

@@ -1,0 +1,170 @@
+//! Updates the operating system. The list of available updates decides whether that has worked, not an exit code.
+
+#[cfg(test)]
+mod tests;
+
+use super::{ATTEMPTS, OperationRunner, Step, allowed, failed};
+use crate::{
+    config::MachineConfig,
+    machine::{
+        commands,
+        journal::{OperationJournal, OperationResult::Failed},
+    },
+};
+use std::{collections::BTreeSet, fs, os::unix::fs::MetadataExt};
+
+/// Names of problems of the host.
+const CHECK_FAILS: &str = "host.check_command fails";
+const OUTDATED: &str = "its update commands are outdated";
+
+/// The beginning of both packaged commands up to release 0.16.
+const EARLIER_COMMAND: &str = "apt-get update -qq && ";
+/// Updates that a message names.
+const NAMED_MAX: usize = 3;
+
+/// The problem of a host that has kept the packaged commands of an earlier release.
+pub(super) fn outdated_commands(config: &MachineConfig) -> Option<(&'static str, String)> {
+    let commands = [&config.check_command, &config.update_command];
+    commands.iter().any(|command| command.starts_with(EARLIER_COMMAND)).then(|| {
+        let text = "they miss an unreachable mirror and an interrupted dpkg: copy check_command and update_command \
+            from docs/infrastructure.md into /etc/muster/agent.toml, and restart the agent";
+        (OUTDATED, text.to_owned())
+    })
+}
+
+impl OperationRunner {
+    /// Lists the available updates, and tells control. The error has the last words of the command.
+    pub(super) async fn check(&self) -> Result<Vec<String>, String> {
+        let MachineConfig { check_command, reboot_command, update_command, .. } = &self.config;
+        let listed = if check_command.is_empty() {
+            Some(Vec::new())
+        } else {
+            commands::lines(check_command, &self.data.join("updates")).await
+        };
+        let listed = listed.ok_or_else(|| commands::last_words(&self.data.join("updates.log")));
+        // An update also reboots a machine that needs nothing else.
+        let needs_reboot = self.config.reboot_required_file.exists()
+            && !reboot_command.is_empty()
+            && !update_command.is_empty();
+        self.findings.send_modify(|found| match &listed {
+            Ok(updates) => {
+                found.problems.remove(CHECK_FAILS);
+                found.updates.clone_from(updates);
+                if needs_reboot && found.updates.is_empty() {
+                    found.updates.push("a reboot".to_owned());
+                }
+            }
+            Err(words) => {
+                found.problems.insert(CHECK_FAILS, format!("cannot check for updates{words}"));
+            }
+        });
+        listed
+    }
+
+    pub(super) async fn update(&mut self, journal: &mut OperationJournal) -> Step<String> {
+        allowed(!self.config.update_command.is_empty(), "update_command")?;
+        if !journal.is_updated {
+            self.install(journal).await?;
+        }
+        // A second slot runs only after a reboot, whether or not the command asks for one.
+        let fills_slot =
+            self.has_slots() && journal.listed.as_ref().is_none_or(|all| !all.is_empty());
+        let needs_reboot = fills_slot || self.config.reboot_required_file.exists();
+        let text = if journal.boot_id.is_none() && !needs_reboot {
+            self.end_trial();
+            "updated"
+        } else if self.config.reboot_command.is_empty() {
+            "updated; it needs a reboot, which the host does not allow"
+        } else {
+            self.reboot(journal).await?;
+            "updated and rebooted"
+        };
+        if self.config.check_command.is_empty() {
+            drop(self.check().await);
+            return Ok(format!("{text}; not checked, because host.check_command is not set"));
+        }
+        Ok(match self.remaining_updates(journal).await?.len() {
+            0 => text.to_owned(),
+            number => format!("{text}; host.check_command still lists {number}"),
+        })
+    }
+
+    pub(super) fn has_slots(&self) -> bool {
+        !self.config.commit_command.is_empty()
+    }
+
+    async fn install(&self, journal: &mut OperationJournal) -> Step {
+        for attempt in 0..ATTEMPTS {
+            self.begin(journal.id, attempt, "installing updates").await?;
+            if journal.kernels.is_none() {
+                // A failure ends nothing yet: the update may repair its cause, such as an interrupted dpkg.
+                journal.listed = self.check().await.ok();
+                journal.kernels = Some(self.installed_kernels());
+                journal.save(&self.data).map_err(|error| failed(&error))?;
+            }
+            self.prepare_trial(journal.id)?;
+            let failure = self.command("update_command", &self.config.update_command, &[]).await?;
+            // Debian asks for a reboot after a new kernel only if unattended-upgrades is installed.
+            if journal.kernels.as_ref().is_some_and(|old| !self.installed_kernels().is_subset(old))
+            {
+                let file = fs::File::options()
+                    .create(true)
+                    .append(true)
+                    .open(&self.config.reboot_required_file);
+                file.map_err(|error| Failed(format!("could not ask for a reboot: {error}")))?;
+            }
+            let Some(reason) = failure else { break };
+            self.end_trial();
+            if attempt + 1 == ATTEMPTS {
+                return Err(Failed(reason));
+            }
+        }
+        journal.is_updated = true;
+        journal.save(&self.data).map_err(|error| failed(&error))
+    }
+
+    /// Each kernel's file, with the marks that tell a replaced one.
+    fn installed_kernels(&self) -> BTreeSet<String> {
+        let entries = fs::read_dir(&self.kernels).into_iter().flatten().flatten();
+        let marks = entries.filter_map(|entry| {
+            let name =
+                entry.file_name().into_string().ok().filter(|name| name.starts_with("vmlinu"))?;
+            let file = entry.metadata().ok().filter(fs::Metadata::is_file)?;
+            Some(format!("{name} {} {}", file.len(), file.mtime()))
+        });
+        marks.collect()
+    }
+
+    /// The updates that are still available. It fails unless one of the earlier list has left it.
+    async fn remaining_updates(&self, journal: &OperationJournal) -> Step<Vec<String>> {
+        let mut attempt = 0;
+        let after = loop {
+            self.begin(journal.id, attempt, "checking the result").await?;
+            attempt += 1;
+            match self.check().await {
+                Ok(updates) => break updates,
+                Err(words) if attempt == ATTEMPTS => {
+                    return Err(Failed(format!(
+                        "the result is unknown, because {CHECK_FAILS}{words}"
+                    )));
+                }
+                Err(_) => {}
+            }
+        };
+        let has_progress = |before: &Vec<String>| {
+            before.is_empty() || before.iter().any(|update| !after.contains(update))
+        };
+        // After a return to the previous slot, a newer system may have replaced the failed one in the list.
+        if after.is_empty()
+            || !self.has_slots() && journal.listed.as_ref().is_some_and(has_progress)
+        {
+            return Ok(after);
+        }
+        let names = after[..after.len().min(NAMED_MAX)].join(", ");
+        let cause = match journal.boot_id {
+            Some(_) => "the machine may have started its previous system",
+            None => "host.update_command succeeded without effect",
+        };
+        Err(Failed(format!("{cause}: host.check_command still lists {names:.200}")))
+    }
+}
