@@ -13,7 +13,7 @@ import { action, command, pill, problem, table } from "./basics.js";
 const POLL_MS = 10_000;
 
 /** @param {v1.Job} job */
-export const isChart = (job) => job.workload.driver.toLowerCase() === "helm";
+export const isChart = (job) => job.workload.driver?.toLowerCase() === "helm";
 
 /** The container that the address names. */
 export const askedPod = () => (asked("pod") ? { pod: asked("pod"), container: asked("container"), previous: asked("run") === "previous" } : undefined);

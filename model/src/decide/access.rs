@@ -198,28 +198,25 @@ impl Decision<'_> {
         done(resource, true)
     }
 
-    /// A replaced host and the token that names it admit only each other: the barred machine may have any other token.
+    /// A host that waits for a new machine takes only a token that names it: the barred machine may have any other.
     fn check_successor_token(
         &self,
         (tenant, host): (&Name, &Name),
         named: Option<&Name>,
     ) -> Result<(), Rejection> {
-        let replaced = self.state.host(tenant, host).and_then(|row| row.replaced.as_ref());
+        let is_waiting =
+            self.state.host(tenant, host).is_some_and(crate::Host::is_waiting_for_machine);
         let refused = |message: &str| Code::TokenKind.reject(message).at("token");
-        match (named, replaced) {
-            (Some(named), Some(replaced)) if named == host && replaced.by.is_none() => Ok(()),
-            (Some(_), _) => {
+        match named {
+            Some(named) if named != host || !is_waiting => {
                 Err(refused("the token is for a host that no longer waits for a new machine"))
             }
-            (None, Some(replaced)) if self.context.feature_level >= crate::LEVEL_V0_17 => {
-                let remedy = match replaced.by {
-                    None => format!("use the line that `muster host replace {host}` prints"),
-                    Some(_) => format!("choose another name, or run `muster host delete {host}`"),
-                };
+            None if is_waiting && self.context.feature_level >= crate::LEVEL_V0_17 => {
+                let remedy = format!("use the line that `muster host replace {host}` prints");
                 let message = format!("host {host} was replaced, and does not accept this token");
                 Err(Rejection { remedy, ..refused(&message) })
             }
-            (None, _) => Ok(()),
+            _ => Ok(()),
         }
     }
 

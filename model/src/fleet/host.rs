@@ -275,6 +275,11 @@ pub struct Host {
 }
 
 impl Host {
+    /// Whether it was replaced without a spare, and its new machine has yet to connect.
+    pub fn is_waiting_for_machine(&self) -> bool {
+        self.replaced.as_ref().is_some_and(|replaced| replaced.by.is_none())
+    }
+
     /// The profile that its agent reported last.
     pub fn profile(&self) -> HostProfile {
         HostProfile {

@@ -67,14 +67,16 @@ impl State {
         self.cluster(tenant, cluster).filter(|row| row.meta.deletion.is_none()).map(|_| cluster)
     }
 
-    /// A deployment on a cluster whose newest backup is in this repository.
+    /// A deployment on a cluster with data whose newest backup is in this repository.
     pub fn backed_up_only_in(&self, tenant: &Name, cluster: &Name, address: &str) -> Option<&Name> {
         self.deployments_on(tenant, cluster).find(|name| {
-            let records = self.backups_of(tenant, Some(name), Some(cluster));
-            let all = records.filter_map(|(_, record)| record.newest.as_ref());
-            let newest = all.max_by_key(|backup| backup.time);
+            let mut records = self.backups_of(tenant, Some(name), Some(cluster));
             self.backup_policy_of(tenant, name).is_some()
-                && newest.is_some_and(|backup| backup.repository == address)
+                && records.any(|(key, record)| {
+                    record.newest.as_ref().is_some_and(|backup| backup.repository == address)
+                        && (self.volumes_to_back_up(key).next().is_some()
+                            || self.may_need_backups(key))
+                })
         })
     }
 

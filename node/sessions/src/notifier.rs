@@ -59,6 +59,7 @@ impl Sessions {
                             self.wake(&(key.tenant.clone(), placement.host.clone()));
                         }
                     }
+                    self.wake_restoring(&key.tenant, &key.deployment, &key.cluster);
                 }
                 Key::Host(tenant, host) => {
                     let host = (tenant.clone(), host.clone());
@@ -121,6 +122,15 @@ impl Sessions {
             let has_rate =
                 state.site(tenant, site).is_some_and(|own| !own.download_rate.is_empty());
             state.hosts_at(tenant, site).take_while(|_| has_rate || has_changed).cloned().collect()
+        });
+        hosts.into_iter().for_each(|host| self.wake(&(tenant.clone(), host)));
+    }
+
+    /// Wakes the hosts whose restores may wait for a job on another host to stop.
+    fn wake_restoring(&self, tenant: &Name, deployment: &Name, cluster: &Name) {
+        let hosts: Vec<Name> = self.context().ledger.read(|state| {
+            let sets = state.restores_in(tenant, deployment, cluster);
+            sets.into_iter().map(|set| set.key.host).collect()
         });
         hosts.into_iter().for_each(|host| self.wake(&(tenant.clone(), host)));
     }

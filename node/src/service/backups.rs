@@ -210,6 +210,12 @@ impl Backups {
             let message = match state.backup_policy_of(&tenant, &deployment) {
                 _ if !keys.is_empty() => return Ok(keys),
                 _ if records => format!("no backup of {deployment} is known{place}"),
+                Some(_)
+                    if place.is_empty()
+                        && state.volumes_of(&tenant, Some(&deployment)).next().is_some() =>
+                {
+                    format!("no member of a cluster has the volumes of {deployment}")
+                }
                 Some(_) => format!("{deployment} has no volumes{place}"),
                 None => format!("no backup policy names {deployment}"),
             };

@@ -77,7 +77,7 @@ impl Hosts {
 
     /// Replaces the remedy for a host that cannot be declared lost yet: a dead machine stays in
     /// contact until its lease has ended.
-    fn explain_contact(&self, status: Status) -> Status {
+    fn explain_contact(&self, status: Status, is_distrusted: bool) -> Status {
         let (code, error) = (Code::HostConnected, ClientError::from(status.clone()));
         if error.reason != code.as_str() {
             return status;
@@ -90,6 +90,11 @@ impl Hosts {
             "if the machine is dead, wait until `muster get hosts` says LOST, at most {seconds} s after its end, \
              and repeat the command; if it is alive, cordon or delete the host instead"
         );
+        if is_distrusted {
+            rejection.remedy = format!(
+                "the lease of the distrusted machine ends within {seconds} s: repeat the command then"
+            );
+        }
         grpc_status::of_decision(&rejection)
     }
 }
@@ -193,7 +198,7 @@ impl Service for Hosts {
         let command =
             command.map(|command| convert::command::at_revision(command, call.request.at_revision));
         let done = self.0.changed(&call, command, options).await;
-        let mut response = done.map_err(|status| self.explain_contact(status))?;
+        let mut response = done.map_err(|status| self.explain_contact(status, false))?;
         response.get_mut().warnings.extend(warning.into_iter().chain(backups));
         Ok(response)
     }
@@ -204,7 +209,14 @@ impl Service for Hosts {
     ) -> Result<Response<v1::HostReplacement>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         let replaced = self.0.replace_host(&call).await;
-        replaced.map(Response::new).map_err(|status| self.explain_contact(status))
+        let is_distrusted = |state: &State| match api::resource::parse("", &call.request.resource) {
+            Ok(Key::Host(tenant, host)) => state
+                .host(&tenant, &host)
+                .is_some_and(|row| row.state == model::HostState::Untrusted),
+            _ => false,
+        };
+        let is_distrusted = self.0.context.ledger.read(is_distrusted);
+        replaced.map(Response::new).map_err(|status| self.explain_contact(status, is_distrusted))
     }
 
     async fn approve(

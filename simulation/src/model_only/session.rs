@@ -112,12 +112,12 @@ impl ModelSimulation {
         let (tenant, named) = self.hosts[host].at.clone();
         let row = self.nodes[node].state.host(&tenant, &named);
         let welcome = |row: &&Host| row.agent_key.is_none() && row.state != HostState::Untrusted;
-        if row.filter(welcome).is_none() {
-            return;
-        }
+        let Some(row) = row.filter(welcome) else { return };
+        let awaited = row.is_waiting_for_machine().then(|| named.clone());
+        let rules = model::JoinRules { host: awaited.into(), ..Default::default() }.into();
         let (id, secret_hash) = (name(&format!("token-{connection}")), "0".repeat(64));
         let expires_at = self.nodes[node].wall(self.now).plus_ms(TOKEN_MS);
-        let kind = TokenKind::Agent { rules: Default::default(), tenant };
+        let kind = TokenKind::Agent { rules, tenant };
         let (token, hash) = (id.clone(), secret_hash.clone());
         let create = Command::CreateToken { id, kind, secret_hash, expires_at, uses: 1 };
         self.propose(node, (operator(), create), Proposer::Background);

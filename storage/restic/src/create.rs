@@ -57,8 +57,7 @@ impl Repository {
         let started = Instant::now();
         let Err(mut error) = self.open().await else { return Ok(()) };
         let pause = (started.elapsed() * 2).clamp(Duration::from_secs(2), Duration::from_secs(20));
-        let (writer, password) = (&self.settings.writer, self.settings.password.expose());
-        let first_password = hash(&format!("muster init\n{writer}\n{password}"));
+        let first_password = self.first_password();
         let (mut looks, mut not_created) = (4, None);
         if error.kind == Kind::Missing {
             self.check_disk().await?;
@@ -88,6 +87,12 @@ impl Repository {
             }
         }
         Err(error)
+    }
+
+    /// The password with which this machine creates the repository, before it sets the real one.
+    fn first_password(&self) -> String {
+        let (writer, password) = (&self.settings.writer, self.settings.password.expose());
+        hash(&format!("muster init\n{writer}\n{password}"))
     }
 
     /// Does nothing if another machine has created the repository.
@@ -134,5 +139,39 @@ impl Repository {
             }
             _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::settings;
+    use std::process::Stdio;
+
+    #[tokio::test]
+    async fn lock_of_an_interrupted_creation_is_removed() {
+        if !prerequisites::require_programs(&["restic"]) {
+            return;
+        }
+        let root = tempfile::tempdir().unwrap();
+        let folder = root.path().join("site");
+        let repository =
+            Repository::new(settings(root.path(), folder.to_str().unwrap(), "one")).unwrap();
+        let first = repository.first_password();
+        repository.run(Call { password: Some(&first), ..Call::of(&["init"]) }).await.unwrap();
+        let mut restic = tokio::process::Command::new("restic");
+        restic
+            .args(["key", "passwd", "--no-cache", "--new-password-file=/dev/stdin", "-r"])
+            .arg(&folder);
+        let mut waiting =
+            restic.env("RESTIC_PASSWORD", &first).stdin(Stdio::piped()).spawn().unwrap();
+        let is_lock = |entry: std::fs::DirEntry| entry.file_name().len() == 64;
+        while !std::fs::read_dir(folder.join("locks")).unwrap().flatten().any(is_lock) {
+            assert!(waiting.try_wait().unwrap().is_none());
+            tokio::task::yield_now().await;
+        }
+        fs::write(repository.trace_of(waiting.id().unwrap()), "").await.unwrap();
+        waiting.kill().await.unwrap();
+        repository.open_or_create(false).await.unwrap();
     }
 }

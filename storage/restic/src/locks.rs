@@ -32,8 +32,10 @@ impl Repository {
                 Err(error) if error.kind == Kind::Locked => {}
                 result => return result,
             }
-            if self.has_only_abandoned_locks().await == Some(true) {
-                self.run(Call::of(&["unlock"])).await?;
+            // A repository whose creation was interrupted still has its first password.
+            let password = call.password;
+            if self.has_only_abandoned_locks(password).await == Some(true) {
+                self.run(Call { password, ..Call::of(&["unlock"]) }).await?;
             }
             sleep(pauses.pause(earlier)).await;
         }
@@ -42,10 +44,12 @@ impl Repository {
 
     /// `restic unlock` also removes the live lock of another machine with the same hostname, which cloned machines have.
     /// So it may run only if each lock is old or from a process of this machine.
-    async fn has_only_abandoned_locks(&self) -> Option<bool> {
-        let ids = self.run(Call::of(&["list", "locks", "--no-lock"])).await.ok()?;
+    async fn has_only_abandoned_locks(&self, password: Option<&str>) -> Option<bool> {
+        let ids =
+            self.run(Call { password, ..Call::of(&["list", "locks", "--no-lock"]) }).await.ok()?;
         for id in ids.split_whitespace() {
-            let text = self.run(Call::of(&["cat", "--no-lock", "--", "lock", id])).await.ok()?;
+            let read = ["cat", "--no-lock", "--", "lock", id];
+            let text = self.run(Call { password, ..Call::of(&read) }).await.ok()?;
             let lock: Lock = serde_json::from_str(&text).ok()?;
             let renewed = lock.time.parse::<jiff::Timestamp>().ok()?.as_second();
             let is_old = jiff::Timestamp::now().as_second() - renewed > STALE_SECONDS;

@@ -224,7 +224,8 @@ impl Repository {
         let fallback = match read {
             Ok((bytes, ())) => {
                 let status = child.wait().await?;
-                if status.code().is_some() {
+                // A creation that has lost its server leaves a lock, which blocks every other command.
+                if status.success() || status.code().is_some() && call.password.is_none() {
                     drop(fs::remove_file(self.trace_of(pid)).await);
                 }
                 if has_result(status, call, messages) {

@@ -7,7 +7,7 @@ use crate::process::Call;
 use std::{fs, process::Stdio};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-fn settings(root: &Path, address: &str, writer: &str) -> Settings {
+pub(crate) fn settings(root: &Path, address: &str, writer: &str) -> Settings {
     Settings {
         program: "restic".into(),
         work_folder: root.join(writer),

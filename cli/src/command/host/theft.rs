@@ -72,7 +72,9 @@ pub(super) async fn exposure(session: &Session, arguments: &Exposure) -> Result<
         return session.printer.document(&serde_json::json!({ "exposures": lines }));
     }
     if lines.is_empty() {
-        session.printer.say(&format!("no credential of host {name} is left to change"));
+        session.printer.say(&format!(
+            "no distrusted machine of host {name} has a credential that is left to change"
+        ));
     }
     session.printer.text(&lines.iter().map(|line| visible(line) + "\n").collect::<String>())
 }

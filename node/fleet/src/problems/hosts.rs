@@ -88,6 +88,18 @@ impl<'a> FleetView<'a> {
             format!("No host has connected in {}", new.places()),
             "Start an agent, and add its host to the cluster.".to_owned(),
         );
+        let thefts = self.state.thefts(self.tenant).into_iter().flat_map(|all| &all.hosts);
+        let mut emptied = thefts.filter(|(host, theft)| {
+            self.state.host(self.tenant, host).is_some_and(|row| {
+                row.state == model::HostState::Untrusted && row.replaced.is_none()
+            }) && theft.cluster.as_ref().is_some_and(|cluster| new.clusters.contains(cluster))
+        });
+        if let Some((host, _)) = emptied.next() {
+            new.title = format!("No trusted host is in {}", new.places());
+            new.text = format!(
+                "`muster host replace {host}` gives that host and its backups to a new machine."
+            );
+        }
         all.into_iter().chain([new]).filter(|found| !found.cases.is_empty()).collect()
     }
 

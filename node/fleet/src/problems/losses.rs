@@ -49,10 +49,18 @@ impl<'a> FleetView<'a> {
         } else {
             format!("is empty or older on host {host}")
         };
+        if let Some(set) = self.state.restores_in(self.tenant, deployment, cluster).first() {
+            return format!(
+                "The volume {key} {state}: {loss}. A restore on host {} is under way.",
+                set.key.host
+            );
+        }
         let mut records = self.state.backups_of(self.tenant, Some(deployment), Some(cluster));
         let origin = self.state.host(self.tenant, &loss.host);
         let is_left = self.state.data_left_on(key, copy) == Some(&loss.host)
-            && origin.is_none_or(|row| row.state != model::HostState::Untrusted);
+            && origin.is_none_or(|row| {
+                row.state != model::HostState::Untrusted && row.replaced.is_none()
+            });
         let is_reachable =
             origin.is_some_and(|row| matches!(row.contact, Contact::Connected { .. }));
         let has_backup = records.any(|(_, record)| record.newest.is_some());

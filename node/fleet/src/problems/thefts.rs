@@ -10,7 +10,7 @@ pub fn exposure_text(state: &State, tenant: &Name, exposure: &Exposure) -> Strin
     match exposure {
         Exposure::Value { secret, key, .. } => {
             format!(
-                "the value {key} of the secret {secret}: change it with `muster secret set {secret} {key} < FILE`"
+                "the secret {secret}/{key}: change it with `muster secret set {secret} {key} < FILE`"
             )
         }
         Exposure::Login { secret, values } => {
@@ -33,7 +33,7 @@ pub fn exposure_text(state: &State, tenant: &Name, exposure: &Exposure) -> Strin
             let first = state.backed_up_only_in(tenant, cluster, address);
             let name = first.map_or("DEPLOYMENT", Name::as_str);
             format!(
-                "the key of the backups in {address}: once the data is back, fill the new repository with `muster backup run {name}/{cluster}`"
+                "the key of the backups in {address}: after `muster host replace`, fill the new repository with `muster backup run {name}/{cluster}`"
             )
         }
         Exposure::Token { id, .. } => {

@@ -29,8 +29,9 @@ pub(super) fn of_distrust(state: &State, at: (&Name, &Name), now: Timestamp) -> 
     };
     all.extend(theft.exposures.iter().filter_map(|exposure| {
         let Exposure::Repository { cluster, address } = exposure else { return None };
+        let number = state.thefts(at.0)?.retired_repositories.get(cluster)? + 1;
         let message = format!(
-            "later backups of {cluster} go to a new repository with a new password; those in {address} stay restorable"
+            "later backups go to the new repository {cluster}.{number}, with a new password; those in {address} stay restorable"
         );
         Some(warning(at, "NEW_REPOSITORY", message))
     }));

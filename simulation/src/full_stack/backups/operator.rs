@@ -113,7 +113,8 @@ impl FullSimulation {
             let waits =
                 self.edges.iter().filter(is_own).find(|edge| edge.standing == Standing::Joining);
             let machine = waits.map(|edge| edge.number).unwrap_or_else(|| self.add_machine(&host));
-            return Some((Caller::System, sites::join(&host, machine, rng.next_u64())));
+            let join = sites::join((&host, row.is_waiting_for_machine()), machine, rng.next_u64());
+            return Some((Caller::System, join));
         }
         if choice < 2 {
             return Some((operator(), Command::DeclareHostLost { tenant, host, lost: true }));

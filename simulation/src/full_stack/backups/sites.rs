@@ -41,12 +41,14 @@ pub(super) fn data_sets() -> impl Iterator<Item = DataSet> {
     [PAUSED, DUMPED].into_iter().flat_map(on_all)
 }
 
-/// Lets a machine join as a host, with a new token.
-pub(super) fn join(host: &Name, machine: usize, unique: u64) -> Command {
+/// Lets a machine join as a host, with a new token. That of a replaced host names it.
+pub(super) fn join((host, is_replaced): (&Name, bool), machine: usize, unique: u64) -> Command {
+    let named = is_replaced.then(|| host.clone());
+    let rules = model::JoinRules { host: named.into(), ..Default::default() };
     let (id, secret_hash) = (name(&format!("till-{unique:x}")), "0".repeat(64));
     let create = Command::CreateToken {
         id: id.clone(),
-        kind: TokenKind::Agent { rules: Default::default(), tenant: tenant() },
+        kind: TokenKind::Agent { rules: rules.into(), tenant: tenant() },
         secret_hash: secret_hash.clone(),
         expires_at: Timestamp(EPOCH_MS + 20 * 3_600_000),
         uses: 1,
@@ -143,7 +145,7 @@ impl FullSimulation {
         self.recorder().judge("founding", set);
         for host in HOSTS.map(name) {
             let machine = self.add_machine(&host);
-            let command = join(&host, machine, machine as u64);
+            let command = join((&host, false), machine, machine as u64);
             let found = users.clone().asks_as(machine as u64, model::Caller::System, command).await;
             if found.as_ref().is_none_or(|outcome| outcome.result.is_err()) {
                 return self.recorder().fail("founding", format!("{host} is answered {found:?}"));

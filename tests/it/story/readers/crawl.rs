@@ -133,6 +133,8 @@ impl Reader {
             let needs = requirement(&path.replace("/v1/", "/muster.v1.")).unwrap();
             let is_for_viewers =
                 needs.role == Some(Role::Viewer) && needs.scope != RequiredScope::Cluster;
+            // Only a chart has pods, and this story has no Kubernetes.
+            let is_for_viewers = is_for_viewers && path != "/v1/Logs/ListPods";
             let is_refused = is_for_viewers
                 && answers
                     .iter()

@@ -13,6 +13,27 @@ fn opens(cluster: &Cluster, repository: &str, name: &str) -> bool {
 }
 
 #[test]
+fn restore_on_the_successor_continues_when_the_job_has_stopped_on_a_peer() {
+    if !prerequisites::require_programs(&["restic"]) {
+        return;
+    }
+    let (mut cluster, allowed) = begin();
+    cluster.add_agent("acme", "h1", &[&allowed]);
+    deploy_shop(&cluster, IDLE);
+    apply_policy(&cluster, "shop", &json!({}));
+    back_up(&cluster, "1 loaf");
+    for host in ["peer", "spare"] {
+        cluster.add_agent("acme", host, &[&allowed]);
+    }
+    muster(&cluster, "cluster add-host north peer").ok();
+    cluster.kill_agent(0);
+    muster(&cluster, "host distrust h1 --reason stolen --yes").ok();
+    until("the peer has taken over", 90, || muster(&cluster, "get volumes").ok().contains("peer"));
+    muster(&cluster, "host replace h1 --with spare --overwrite --yes --wait=1m").ok();
+    assert_eq!(orders(&cluster, 2), "1 loaf");
+}
+
+#[test]
 fn stolen_machine_is_replaced_and_its_backups_move() {
     if !prerequisites::require_programs(&["restic"]) {
         return;
