@@ -9,12 +9,13 @@ rm -rf "$out" && mkdir -p "$out/shared"/{grub,server,mirror,muster,muster-agent}
 # Without udev, systemd cannot mount the shared disk.
 # shellcheck disable=SC2016
 sed -i '$d' initrd/init && echo 'mount -t devtmpfs dev /dev; mount -t proc proc /root; read -r line </root/cmdline; line=${line#*root=}
-mount -t ext4 "${line%% *}" /root; mount -t ext4 /dev/vdc /root/data; mount -o bind /root/data/muster-agent /root/var/lib/muster-agent
+mount -t ext4 "${line%% *}" /root; mount -t ext4 /dev/vdc /root/data; mount -t ext4 /dev/vdd /root/grub
+mount -o bind /root/data/muster-agent /root/var/lib/muster-agent
 exec switch_root /root /lib/systemd/systemd' >>initrd/init
 (cd initrd && find . | cpio --quiet -o -H newc) >root/initrd.new
 rm -f root/{vmlinuz,initrd.img}* && cp kernel root/vmlinuz && mv root/initrd.new root/initrd.img
 : >root/etc/fstab
-mkdir -p root/{data,etc/rauc,var/lib/muster-agent}
+mkdir -p root/{data,grub,etc/rauc,var/lib/muster-agent}
 # Each megabyte is hashed and copied under emulation.
 rm -rf root/usr/share/{doc,man,locale} root/var/{cache,lib/apt/lists}/* root/lib/modules/*/kernel/net root/etc/dpkg/dpkg.cfg.d/99mmdebstrap
 printf '%s\n' 'loop' 'squashfs' >root/etc/modules-load.d/rauc.conf
@@ -28,7 +29,7 @@ ln -s /data/muster root/etc/muster
 ln -s /data/program root/usr/local/bin/muster
 chroot root systemctl --quiet enable muster-agent
 cp "$example/grub.cfg" "$out/shared/grub"
-grub-mkimage -O i386-pc -p '(hd2)/grub' -o "$out/grub.img" biosdisk ext2 normal linux loadenv test boot reboot
+grub-mkimage -O i386-pc -p '(hd3)/' -o "$out/grub.img" biosdisk ext2 normal linux loadenv test boot reboot
 
 # package VERSION [POSTINST]: the later version also brings a kernel.
 package() {

@@ -15,11 +15,12 @@ done
 [ -f disk ] || cp "$image/disk" .
 boot=(-kernel "$image/kernel" -initrd "$image/initrd.cpio" -append "${options[*]}") disks=(disk)
 if [ -n "${MUSTER_PROGRAM:-}" ]; then
-    boot=(-kernel "$image/grub.img") disks+=(second shared)
+    boot=(-kernel "$image/grub.img") disks+=(second shared loader)
     if [ ! -f shared ]; then
         cp -r "$image/shared" files
         strip -o files/program "$MUSTER_PROGRAM"
         grub-editenv files/grub/grubenv set ORDER='A B' A_OK=1 A_TRY=0 B_OK=0 B_TRY=0 options="${options[*]}"
+        mke2fs -q -t ext2 -d files/grub loader 8M
         truncate -r disk second
         mke2fs -q -t ext4 -E lazy_itable_init=0 -d files shared 2G
     fi
