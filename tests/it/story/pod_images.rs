@@ -134,14 +134,13 @@ fn pods_get_their_images_and_their_operators_through_muster() {
     site.publish("web", "2", "second");
     site.deploy("2", "", &[]).ok();
     assert_eq!(site.page("web-0"), "second");
-    let sent = until_some("the cost is known", 60, || {
+    // The bytes that were sent also count the image of the other pod.
+    let saved = until_some("the cost is known", 60, || {
         let status = run(&site.cluster, &["rollout", "status", "shop", "-o", "json"]).json();
-        let images = &status["clusters"][0]["images"];
-        tests::number(&images["sent_bytes"])
-            .filter(|_| tests::number(&images["saved_bytes"]) > Some(0))
+        tests::number(&status["clusters"][0]["images"]["saved_bytes"]).filter(|saved| *saved > 0)
     });
-    assert!(sent < PROGRAM_BYTES / 10, "{sent}");
-    steps.done(&format!("an update arrives as a delta of {sent} bytes"));
+    assert!(saved > PROGRAM_BYTES, "{saved}");
+    steps.done(&format!("an update arrives as a delta, which saves {saved} bytes"));
 
     moved_tag(&site);
     steps.done("a moved tag restarts its pod with the new image, and a rollback with the old one");
