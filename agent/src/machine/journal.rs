@@ -25,6 +25,8 @@ pub(super) struct OperationJournal {
     pub(super) is_updated: bool,
     /// The updates that were available before; `None` if the check has failed.
     pub(super) listed: Option<Vec<String>>,
+    /// Whether an earlier run has installed a system that has not booted yet.
+    pub(super) inherits_trial: bool,
     /// The kernels that were installed before.
     pub(super) kernels: Option<BTreeSet<String>>,
     /// The boot in which a reboot was asked for.

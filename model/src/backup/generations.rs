@@ -1,6 +1,6 @@
 //! The repositories of a cluster. After a theft its backups go to the next one, which has another password.
 
-use super::{BackupKey, BackupOrder, BackupPolicy};
+use super::{Backup, BackupKey, BackupOrder, BackupPolicy};
 use crate::{Name, RepositoryAddress, State};
 
 /// The last part of a repository's address, from which its password derives too. No cluster has a dot in its name.
@@ -79,9 +79,19 @@ impl State {
     }
 
     /// The repository to record for a backup that only its id has named. A record would forbid creating a new one.
-    pub(crate) fn filled_repository(&self, key: &BackupKey, policy: &BackupPolicy) -> String {
+    pub(crate) fn filled_repository(
+        &self,
+        key: &BackupKey,
+        policy: &BackupPolicy,
+        newest: Option<&Backup>,
+    ) -> String {
         let present = self.repository_of(&key.tenant, policy, &key.cluster);
-        let retired = self.retired_repositories(key, policy).pop();
-        retired.filter(|_| !self.has_backups_in(key, &present)).unwrap_or(present)
+        let mut retired = self.retired_repositories(key, policy);
+        match newest.filter(|backup| retired.contains(&backup.repository)) {
+            Some(backup) => backup.repository.clone(),
+            None => {
+                retired.pop().filter(|_| !self.has_backups_in(key, &present)).unwrap_or(present)
+            }
+        }
     }
 }

@@ -71,7 +71,7 @@ impl OperationRunner {
             self.has_slots() && journal.listed.as_ref().is_none_or(|all| !all.is_empty());
         let needs_reboot = fills_slot || self.config.reboot_required_file.exists();
         let text = if journal.boot_id.is_none() && !needs_reboot {
-            self.end_trial();
+            self.end_own_trial(journal);
             "updated"
         } else if self.config.reboot_command.is_empty() {
             "updated; it needs a reboot, which the host does not allow"
@@ -93,12 +93,20 @@ impl OperationRunner {
         !self.config.commit_command.is_empty()
     }
 
+    /// A run that has installed nothing must leave the untried system of an earlier run on trial.
+    fn end_own_trial(&self, journal: &OperationJournal) {
+        if !journal.inherits_trial {
+            self.end_trial();
+        }
+    }
+
     async fn install(&self, journal: &mut OperationJournal) -> Step {
         for attempt in 0..ATTEMPTS {
             self.begin(journal.id, attempt, "installing updates").await?;
             if journal.kernels.is_none() {
                 // A failure ends nothing yet: the update may repair its cause, such as an interrupted dpkg.
                 journal.listed = self.check().await.ok();
+                journal.inherits_trial = super::trial::is_recorded(&self.data);
                 journal.kernels = Some(self.installed_kernels());
                 journal.save(&self.data).map_err(|error| failed(&error))?;
             }
@@ -114,7 +122,7 @@ impl OperationRunner {
                 file.map_err(|error| Failed(format!("could not ask for a reboot: {error}")))?;
             }
             let Some(reason) = failure else { break };
-            self.end_trial();
+            self.end_own_trial(journal);
             if attempt + 1 == ATTEMPTS {
                 return Err(Failed(reason));
             }

@@ -327,6 +327,7 @@ impl Decision<'_> {
         let from = BackupKey { host: host.as_ref().unwrap_or(&key.host).clone(), ..key.clone() };
         let known = self.state.backups.get(&from).and_then(|record| record.newest.clone());
         let replaced_copy = known.as_ref().map(|own| own.copy.clone()).unwrap_or_default();
+        let repository = self.state.filled_repository(key, policy, known.as_ref());
         let mut backup = known.filter(|own| own.id == *id).unwrap_or_else(|| Backup {
             id: id.clone(),
             copy: replaced_copy,
@@ -341,7 +342,7 @@ impl Decision<'_> {
             pause_ms: 0,
             volumes: Vec::new(),
             version: version.clone(),
-            repository: self.state.filled_repository(key, policy),
+            repository,
             has_folders: (*policy.format == crate::BackupPolicy::FOLDERS).into(),
             omission: None.into(),
         });

@@ -162,3 +162,14 @@ async fn power_cut_during_the_installation_commits_no_untried_system() {
     let _link = machine.boot("new", false).await;
     machine.has_called("commit install reboot commit").await;
 }
+
+#[tokio::test]
+async fn run_without_updates_leaves_an_installed_system_on_trial() {
+    let mut machine = Machine::about_to_try(1_000).await;
+    machine.agent.shutdown().await;
+    machine.write("available", "");
+    fs::remove_file(machine.root.path().join("operation.json")).unwrap();
+    reaches(&mut machine.start(true), Succeeded, "updated").await;
+    let _link = machine.boot("new", false).await;
+    machine.has_called("commit reboot reboot").await;
+}
