@@ -357,6 +357,6 @@ impl Driver for HelmDriver {
     }
 
     fn recover(&self) -> BoxFuture<'_, Result<Vec<RecoveredJob>, DriverError>> {
-        std::future::ready(self.jobs()).boxed()
+        self.recover_with_readiness().boxed()
     }
 }

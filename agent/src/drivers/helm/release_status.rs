@@ -8,7 +8,7 @@ use guard::files;
 use guard::state::Checks;
 use model::{ChartSpec, RestartPolicy};
 use serde_json::Value;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::crashes::{Crash, Crashes};
 use super::listings::Listings;
@@ -17,8 +17,11 @@ use super::workloads::{Workloads, condition, identity, text};
 use super::{HelmDriver, Notes, REVISION, conditions, drift, one_line};
 use crate::driver::{
     Cause, DriverError, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState, LogStream,
+    RecoveredJob,
 };
 
+/// The longest time for which the checks of all releases delay the start of the agent.
+const RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// How long the last answer stands while the cluster gives no new one in time.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Custom resources are read this often while they are not ready, and for [`YOUNG_MS`] after a start.
@@ -67,6 +70,20 @@ pub(super) struct DriftCheck {
 }
 
 impl HelmDriver {
+    /// The jobs of an earlier agent. Their files lack the readiness, and an update must not pass for healthy meanwhile.
+    pub(super) async fn recover_with_readiness(&self) -> Result<Vec<RecoveredJob>, DriverError> {
+        let (mut all, deadline) = (self.jobs()?, Instant::now() + RECOVERY_TIME);
+        for found in all.iter_mut().filter(|found| found.state.phase == GuardPhase::Running) {
+            let state = &mut found.state;
+            (state.unready, state.checks) = match timeout_at(deadline, self.look(&found.job)).await
+            {
+                Ok(Ok(now)) if now.phase == GuardPhase::Running => (now.unready, now.checks),
+                _ => (Some("the agent has yet to check it".to_owned()), Checks::Unanswered),
+            };
+        }
+        Ok(all)
+    }
+
     /// The job's state, with the first object that is not ready, and with changes by others.
     pub(super) async fn look(&self, job: &JobId) -> Result<JobState, DriverError> {
         let mut known = self.known.lock().await;

@@ -133,6 +133,8 @@ async fn custom_resource_has_to_be_ready() {
     let status = json!({ "status": { "conditions": [{ "type": "Ready", "status": "False" }] } });
     cluster.set_objects("resources", &[object("Database", "main", status)]);
     assert_eq!(cluster.unready(&[]).await.unwrap(), "database main: Ready=False");
+    let recovered = cluster.driver.recover().await.unwrap();
+    assert!(recovered[0].state.unready.is_some(), "a restart of the agent makes it healthy");
 }
 
 #[tokio::test]
