@@ -59,6 +59,13 @@ pub(crate) fn troubles(host: &Host, now: Timestamp) -> impl Iterator<Item = &str
     reported(host).chain(host.outages.is_recurring(now).then_some("it keeps losing contact"))
 }
 
+/// Whether the error of a job counts. Where all jobs run, only that of a chart whose pods miss its images does.
+pub(crate) fn may_be_failure(job: &Job, state: DeploymentState) -> bool {
+    let mut errors = job.placements.iter().filter_map(|copy| copy.current.as_ref()?.error.as_ref());
+    state != DeploymentState::Running
+        || errors.any(|error| [model::OTHER_IMAGE, model::NO_MIRROR].contains(&&*error.reason))
+}
+
 pub(crate) fn of_host(host: &Host, now: Timestamp) -> Health {
     match host.contact {
         _ if host.state == HostState::Untrusted => Health::Lost,
@@ -188,9 +195,8 @@ impl<'a> FleetView<'a> {
         if self.facts.and_then(|facts| facts.get(cluster)).is_none_or(|own| own.has_errors) {
             let (state, tenant) = (self.state, self.tenant);
             jobs.extend(state.recurring_jobs(tenant, deployment, Some(cluster), self.now));
-            if part.state != DeploymentState::Running {
-                jobs.extend(state.jobs_with_errors(tenant, deployment, Some(cluster)));
-            }
+            let all = state.jobs_with_errors(tenant, deployment, Some(cluster));
+            jobs.extend(all.filter(|(_, job)| may_be_failure(job, part.state)));
         }
         jobs.into_iter().filter_map(move |(key, job)| Some((key, job, self.cause(key, job)?)))
     }

@@ -3,9 +3,7 @@
 use super::ProblemGroup;
 use crate::{FleetView, cut, health::ProblemCause, rollback::suggestion, rows::ListItem};
 use api::v1::Health;
-use model::{
-    Deployment, DeploymentState, Job, JobKey, Name, Placement, Revision, limits::BROKEN_ATTEMPTS,
-};
+use model::{Deployment, Job, JobKey, Name, Placement, Revision, limits::BROKEN_ATTEMPTS};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Failures that begin this long after an update may still come from it, in ms. Many need the load of the next day.
@@ -32,6 +30,8 @@ fn verb(cause: ProblemCause<'_>) -> String {
         ("UPDATE_HELD", _) => "has no room for its update",
         ("NO_SECRET", _) => "lacks a secret",
         ("IMAGE", _) => "cannot pull its image",
+        (model::NO_MIRROR, _) => "does not use the mirror",
+        (model::OTHER_IMAGE, _) => "runs another image than its package has",
         ("DOWNLOAD_STALLED", _) => "gets no data for its download",
         ("PROGRESS_DEADLINE", _) => "makes no progress",
         (other, _) => return format!("fails with {}", cut(other, 40)),
@@ -56,10 +56,10 @@ impl<'a> FleetView<'a> {
     /// The clusters on which jobs of a deployment may fail.
     fn clusters_with_errors(self, row: &'a Deployment) -> BTreeSet<&'a Name> {
         let name = &row.meta.name;
-        let jobs = (row.state != DeploymentState::Running)
-            .then(|| self.state.jobs_with_errors(self.tenant, name, None));
+        let jobs = self.state.jobs_with_errors(self.tenant, name, None);
+        let jobs = jobs.filter(|(_, job)| crate::health::may_be_failure(job, row.state));
         let recurring = self.state.recurring_jobs(self.tenant, name, None, self.now);
-        let mut jobs = jobs.into_iter().flatten().chain(recurring).map(|(key, _)| &key.cluster);
+        let mut jobs = jobs.chain(recurring).map(|(key, _)| &key.cluster);
         let mut all = BTreeSet::from_iter(jobs.by_ref().take(JOBS_READ_MAX));
         match (jobs.next(), self.facts) {
             (None, _) => {}

@@ -358,3 +358,13 @@ fn only_replica_is_critical_also_between_its_crashes() {
     let found: Vec<_> = cases.map(|case| (case.health, case.severity)).collect();
     assert_eq!(found, [(model::AlertHealth::Degraded, model::AlertSeverity::Critical)]);
 }
+
+#[test]
+fn running_chart_that_misses_the_mirror_is_a_problem() {
+    let mut fleet = fleet();
+    fleet.play(MINUTE_MS, &[(Phase::Running, Some((model::NO_MIRROR, 0)))]);
+    let problems = fleet.view().summary(None).problems;
+    let [problem] = &problems[..] else { panic!("{problems:?}") };
+    assert_eq!(problem.title, "shop 1 does not use the mirror on c01");
+    assert_eq!(problem.health(), Health::Degraded);
+}
