@@ -89,7 +89,8 @@ def bad_fallback(intent: Intent, sights: dict[str, Sight]) -> str:
     facts = ["stop"] if intent.is_harmed or intent.had_bad_secret() else ["stop", "secret"]
     with_fallback = {site: sight for site, sight in sights.items() if site not in intent.without_fallback}
     for site, sight in sights.items():
-        if intent.asks_for_bad() and True in intent.should_run(site) and site not in with_fallback and broken(intent, sight):
+        runs_bad = broken(intent, sight) or sight.page and not intent.is_good(sight.page.version)
+        if intent.asks_for_bad() and True in intent.should_run(site) and site not in with_fallback and runs_bad:
             continue
         if text := site_difference(intent, site, sight, facts) or sight.page and broken(intent, sight):
             return f"after a failed update, site {site} {text}"
