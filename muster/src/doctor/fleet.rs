@@ -86,7 +86,7 @@ fn judge_summary(section: &mut Section, tenant: &str, summary: &v1::FleetSummary
                 section.warning("problems", &format!("{}. {}", problem.title, problem.text), &see);
             }
             Some(_) => section.warning("problems", &problem.title, &problem.text),
-            None if problem.text.contains("#set-up-the-mirror") => {
+            None if problem.reason == model::NO_MIRROR => {
                 section.warning("mirror", &problem.title, &problem.text)
             }
             None => section.warning("problems", &problem.title, &see),

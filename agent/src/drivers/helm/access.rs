@@ -41,8 +41,10 @@ impl HelmDriver {
             |object: &Value| object["metadata"]["annotations"]["helm.sh/hook"].is_string();
         let history =
             if listed.iter().any(is_hook) { release.history(cluster).await? } else { Vec::new() };
-        let mut roots =
-            conditions::look(cluster, &notes.custom_resources).await.0.unwrap_or_default();
+        let (roots, failure) = conditions::look(cluster, &notes.custom_resources).await;
+        // Without them the pods of an operator would be missing from the list.
+        let mut roots = roots
+            .ok_or_else(|| DriverError::transient(Cause::NoAnswer, failure.unwrap_or_default()))?;
         let all = Workloads::new(listed);
         for revision in history.iter().rev().take(REVISIONS) {
             let record = release.record(cluster, revision).await?;

@@ -5,7 +5,7 @@
 
 use super::{ATTEMPTS, OperationRunner, Step, failed};
 use crate::{
-    host_files::load,
+    host_files::{Unusable, blocking, load},
     machine::{
         OperationInput,
         journal::{self, OperationJournal, OperationResult},
@@ -50,6 +50,11 @@ pub(super) fn is_recorded(data: &Path) -> bool {
     data.join(FILE).exists()
 }
 
+fn sync() -> io::Result<()> {
+    rustix::fs::sync();
+    Ok(())
+}
+
 impl Trial {
     fn save(&self, data: &Path) -> io::Result<()> {
         journal::replace(&data.join(FILE), &serde_json::to_vec(self)?)
@@ -91,8 +96,13 @@ impl OperationRunner {
     }
 
     async fn judge_boot(&self) -> Result<(), String> {
-        let (boot, trial) = (self.present_boot(), load::<Trial>(&self.data.join(FILE)).ok());
-        let Some(mut trial) = trial else { return self.commit().await };
+        let boot = self.present_boot();
+        let mut trial = match load::<Trial>(&self.data.join(FILE)) {
+            Ok(trial) => trial,
+            Err(Unusable::Missing) => return self.commit().await,
+            // This may be the new system, so it has to earn its commit.
+            Err(Unusable::Damaged | Unusable::Unreadable(_)) => Trial::default(),
+        };
         match &trial.given_up {
             None if trial.installed.id == boot.id => return Ok(()),
             None => match self.try_system(&mut trial, &boot).await {
@@ -100,8 +110,11 @@ impl OperationRunner {
                 Err(reason) => return self.give_up(trial, boot, &reason).await,
             },
             Some(failed) if failed.id == boot.id => return self.reboot_to_return().await,
+            // A damaged record does not tell the earlier system.
             Some(failed)
-                if failed.system == boot.system && boot.system != trial.installed.system =>
+                if failed.system == boot.system
+                    && boot.system != trial.installed.system
+                    && !trial.installed.id.is_empty() =>
             {
                 return Err("the boot loader has started the failed system again: reboot until it returns, and allow it one attempt".to_owned());
             }
@@ -149,7 +162,8 @@ impl OperationRunner {
         for attempt in 0..ATTEMPTS {
             sleep(Duration::from_secs(u64::from(attempt) * 2)).await;
             match self.command("commit_command", &self.config.commit_command, &[]).await {
-                Ok(None) => return Ok(()),
+                // The command may have left the boot loader's file in the page cache.
+                Ok(None) => return blocking(sync).await.map_err(|error| error.to_string()),
                 Ok(Some(text)) | Err(OperationResult::Failed(text)) => reason = text,
                 Err(_) => {}
             }
