@@ -21,7 +21,7 @@ nav:
       [cluster.md, onboarding.md, network-access.md, infrastructure.md, peers.md, kubernetes.md, proxies.md, remote-access.md, backups.md, upgrades.md,
        recovery.md, what-if.md]
   - Monitor: [troubleshooting.md, doctor.md, logs.md, log-sinks.md, usage.md, alerting.md, history.md, monitoring.md]
-  - Secure: [roles.md, sign-on.md, audit.md, theft.md]
+  - Secure: [roles.md, sign-on.md, audit.md, signatures.md, theft.md]
   - Publish: [images.md, building.md, registry.md, npm.md, catalog.md, releases.md]
   - Reference:
       [cli.md, cli-reference.md, manifests.md, settings.md, rest.md, permissions.md, compose-reference.md, image-format.md, monitoring-reference.md,

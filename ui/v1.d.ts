@@ -52,6 +52,7 @@ export type Methods = {
   "Deployments/List": { request: ListRequest; response: ListDeploymentsResponse };
   "Deployments/ListClusters": { request: ListDeploymentClustersRequest; response: ListDeploymentClustersResponse };
   "Deployments/PauseRollout": { request: PauseRolloutRequest; response: Outcome };
+  "Deployments/Promote": { request: PromoteRequest; response: Outcome };
   "Deployments/Retry": { request: RetryDeploymentRequest; response: Outcome };
   "Deployments/Rollback": { request: RollbackDeploymentRequest; response: Outcome };
   "Deployments/Scale": { request: ScaleRequest; response: ApplyResponse };
@@ -264,6 +265,8 @@ export type Application = {
   stateless: boolean;
   every_host: boolean;
   process?: Process;
+  idle_probe?: Probe;
+  max_defer_ms?: number;
 };
 
 export type ApplicationSettings = {
@@ -292,6 +295,8 @@ export type ApplicationSettings = {
   chart?: Chart;
   stop_after_ms?: number;
   tmpfs_options: { [key: string]: string };
+  idle_probe?: Probe;
+  max_defer_ms?: number;
 };
 
 export type ApplyClusterRequest = {
@@ -356,6 +361,7 @@ export type ApplyResponse = {
   sheet_parts: number;
   reports: DeployReport[];
   affected?: AffectedDeployments;
+  canary?: ClusterNames;
   chart?: Application;
   site_values: { [key: string]: Value };
 };
@@ -890,6 +896,7 @@ export type DeployRequest = {
   data: string;
   stopped: boolean;
   keep_version?: boolean;
+  canary?: Targets;
   chart_only: boolean;
 };
 
@@ -2551,6 +2558,7 @@ export type PolicySpec = {
   mode?: PolicyMode;
   certified_by?: Certifiers;
   all_packages: boolean;
+  signed_by: SignatureRule[];
 };
 
 export type PortForwardInput = {
@@ -2701,6 +2709,14 @@ export type ProjectFile = {
 
 export type PromoteNodeRequest = {
   node: number;
+};
+
+export type PromoteRequest = {
+  resource: string;
+  generation: number;
+  force: boolean;
+  validate_only: boolean;
+  request_id: string;
 };
 
 export type Protocol = "tcp" | "udp";
@@ -3136,6 +3152,7 @@ export type Rollout = {
   waves_began: { [key: string]: string };
   now: boolean;
   waiting: string;
+  awaits_approval?: boolean;
 };
 
 export type RolloutPhase = "UPDATING" | "SOAKING" | "PAUSED" | "HELD";
@@ -3281,6 +3298,11 @@ export type SignInToken = {
   name: string;
   link: boolean;
   parent?: string;
+};
+
+export type SignatureRule = {
+  images: string[];
+  keys: string[];
 };
 
 export type SilenceRequest = {
@@ -3666,6 +3688,7 @@ export type UpdateProgress = {
   wave: number;
   waves: number;
   clusters: { [key: string]: number };
+  awaits_approval?: boolean;
 };
 
 export type Upload = {
@@ -3817,7 +3840,7 @@ export type Verdict = {
   text: string;
 };
 
-export type VerdictReason = "running" | "updating" | "in_steps" | "leaving" | "waiting" | "restarting" | "uncertified" | "no_clusters" | "paused" | "stopped" | "unreconciled" | "held" | "job_failed" | "restart_failed" | "replaced" | "deleted";
+export type VerdictReason = "running" | "updating" | "in_steps" | "leaving" | "waiting" | "restarting" | "uncertified" | "no_clusters" | "paused" | "stopped" | "unreconciled" | "held" | "job_failed" | "restart_failed" | "replaced" | "deleted" | "approval";
 
 export type VerdictState = "done" | "working" | "needs_person" | "failed";
 
@@ -3880,7 +3903,7 @@ export type VolumesRestore = {
   taken_at?: string;
 };
 
-export type WaitGoal = "update" | "run" | "restart" | "stop";
+export type WaitGoal = "update" | "run" | "restart" | "stop" | "canary";
 
 export type Warning = {
   resource: string;
@@ -3920,6 +3943,7 @@ export type Wave = {
   percent?: number;
   selector?: LabelSelector;
   soak_ms: number;
+  approval?: boolean;
 };
 
 export type WaveReport = {
@@ -3928,6 +3952,7 @@ export type WaveReport = {
   began_at?: string;
   soak_ms: number;
   result: string;
+  needs_approval?: boolean;
 };
 
 export type WindowSpec = {
@@ -3962,6 +3987,8 @@ export type Workload = {
   stateless: boolean;
   every_host: boolean;
   process?: Process;
+  idle_probe?: Probe;
+  max_defer_ms?: number;
 };
 
 export type WriteChunkRequest = {

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use agent::agent_state::{AgentState, OrderSet, StateRecord};
 use agent::config::{StateBounds, Tuning};
 use agent::reconcile::{
-    ActiveStep, Failure, FailureStage, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan,
-    Step, failed, reconcile,
+    ActiveStep, Failure, FailureStage, IdleAnswer, IdleAnswers, LeaseState, ObservedJob,
+    ReconcileInput, ReconcilePlan, Step, failed, reconcile,
 };
 use guard::state::{ExitReason, GuardPhase, JobExit};
 use model::{
@@ -40,6 +40,9 @@ pub struct ScriptedHost {
     pub data: BTreeSet<JobKey>,
     pub suspended: BTreeMap<JobKey, String>,
     pub copy_rules: agent::reconcile::CopyRules,
+    /// The jobs whose idle probes fail.
+    pub occupied: BTreeSet<JobKey>,
+    pub idle: IdleAnswers,
     pub lease: LeaseState,
     pub now_boot_ms: u64,
     pub tuning: Tuning,
@@ -64,6 +67,8 @@ impl ScriptedHost {
             data: BTreeSet::new(),
             suspended: BTreeMap::new(),
             copy_rules: BTreeMap::new(),
+            occupied: BTreeSet::new(),
+            idle: IdleAnswers::new(),
             lease: LeaseState::Never,
             now_boot_ms: 1_000,
             tuning: Tuning::default(),
@@ -106,6 +111,7 @@ impl ScriptedHost {
             data: &self.data,
             suspended: &self.suspended,
             copy_rules: &self.copy_rules,
+            idle: Some(&self.idle),
             lease: self.lease,
             now_boot_ms: self.now_boot_ms,
             tuning: &self.tuning,
@@ -116,11 +122,23 @@ impl ScriptedHost {
     pub fn begin_plan(&mut self) -> ReconcilePlan {
         let plan = self.plan();
         self.remember(&plan.records);
+        self.idle.retain(|question, _| plan.idle_questions.contains(question));
         for step in &plan.steps {
             self.busy.insert(step.key().clone(), step.busy());
             self.begun.push(step.clone());
         }
         plan
+    }
+
+    /// Ends a round of each question that a plan has now.
+    pub fn answer(&mut self) {
+        for question in self.plan().idle_questions {
+            let answer = match question.jobs.iter().find(|key| self.occupied.contains(key)) {
+                Some(key) => IdleAnswer::Busy(key.clone(), "answered 409".to_owned()),
+                None => IdleAnswer::Idle(1),
+            };
+            self.idle.insert(question, answer);
+        }
     }
 
     /// Finishes the oldest step in progress.

@@ -13,7 +13,7 @@ use crate::fake::key;
 use crate::{HostScript, describe_report, describe_step};
 
 /// The further arguments of `order`: `[standby=true] [volume=NAME] [path=HOST_PATH] [password=MARK] [interval=SECONDS]
-/// [server=ADDRESS [database=NAME]] [chart=true [takes-back=SPEC]]`.
+/// [server=ADDRESS [database=NAME]] [chart=true [takes-back=SPEC]] [max-defer=SECONDS] [urgent=true]`.
 pub fn add_settings(
     order: &mut Order,
     args: &mut ArgumentConsumer<'_>,
@@ -36,6 +36,12 @@ pub fn add_settings(
             Some(model::Probe { period_seconds: seconds.parse()?, ..probe });
         order.rules.times.start_period_ms = 1_000;
     }
+    if let Some(seconds) = args.take_key("max-defer") {
+        let probe = model::Probe::new(model::ProbeCheck::Exec { command: Vec::new() });
+        workload.serving.probes.idle.0 = Some(Box::new(probe));
+        workload.serving.probes.max_defer_ms.0 = Some(seconds.parse::<u64>()? * 1_000);
+    }
+    order.rules.is_urgent.0 = args.take_key("urgent").is_some();
     if let Some(mark) = args.take_key("password") {
         let (name, key, (file, path)) =
             (Name::new("db")?, format!("db/1/{mark}"), Default::default());
@@ -102,8 +108,6 @@ impl HostScript {
                 let found = keys.next().and_then(|key| self.host.found.get_mut(&key));
                 found.ok_or("no such job")?.checks = checks;
             }
-            // kubernetes: the cluster of charts pulls images.
-            "kubernetes" => self.host.pulled = Some(Default::default()),
             // lose-image PARTITION: the image of its last launch is damaged.
             "lose-image" => {
                 let job = keys.next().and_then(|key| self.host.agent_state.job(&key));
@@ -128,41 +132,51 @@ impl HostScript {
                 let state = if word == "slow" { Advancing(download) } else { Stalled(download) };
                 self.host.downloads.extend(keys.map(|key| (key, state)));
             }
+            // busy [PARTITION..]: the idle probes of exactly these jobs fail in the next round, which ends now.
+            "busy" => {
+                self.host.occupied = keys.collect();
+                self.host.answer();
+            }
             // steps [downloads=hang]: like `run`, and prints only the steps, one plan in each line.
             "steps" => out = self.describe_steps(args.take_key("downloads").is_some())?,
-            // reports: prints the last report of each job.
-            "reports" => {
-                for report in
-                    self.host.agent_state.jobs().filter_map(|(_, job)| job.reported.as_ref())
-                {
-                    writeln!(out, "{}", describe_report(report))?;
-                }
-            }
-            other => out = self.run_for_copies(other, args)?,
+            other => out = self.run_for_host(other, args)?,
         }
         Ok(out)
     }
 
-    fn run_for_copies(
+    fn run_for_host(
         &mut self,
         command: &str,
         args: &mut ArgumentConsumer<'_>,
     ) -> Result<String, Box<dyn Error>> {
         let mut out = String::new();
         match command {
-            // copy [cleared=SPEC]: updates wait for a copy of the data, except the one to this spec.
+            // copy [cleared=SPEC] [drafted=true]: updates wait for a copy of the data, except the one to this spec.
             "copy" => {
                 let cleared = Revision(args.take_key("cleared").unwrap_or("0").parse()?);
-                let rule = agent::reconcile::CopyRule { cleared, ..Default::default() };
+                let is_drafted = args.take_key("drafted").is_some();
+                let rule = agent::reconcile::CopyRule { cleared, is_drafted, ..Default::default() };
                 self.host.copy_rules = [((key(0).deployment, key(0).cluster), rule)].into();
             }
             // users: prints what the plan says about the users of the data.
             "users" => {
                 for users in self.host.plan().data_users.into_values() {
+                    let awaits_idle = users.due.as_ref().is_some_and(|due| due.awaits_idle);
                     let due = users.due.map(|due| (due.revision.0, due.writers.len()));
                     let settled = users.settled_at.map(|revision| revision.0);
                     let (back, failing) = (users.has_fallen_back, users.is_failing);
-                    writeln!(out, "due={due:?} settled={settled:?} back={back} failing={failing}")?;
+                    write!(out, "due={due:?} settled={settled:?} back={back} failing={failing}")?;
+                    writeln!(out, "{}", if awaits_idle { " awaits_idle" } else { "" })?;
+                }
+            }
+            // kubernetes: the cluster of charts pulls images.
+            "kubernetes" => self.host.pulled = Some(Default::default()),
+            // reports: prints the last report of each job.
+            "reports" => {
+                for report in
+                    self.host.agent_state.jobs().filter_map(|(_, job)| job.reported.as_ref())
+                {
+                    writeln!(out, "{}", describe_report(report))?;
                 }
             }
             other => return Err(format!("no command {other}").into()),

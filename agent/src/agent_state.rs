@@ -27,7 +27,7 @@ use model::{Assignment, JobError, JobKey, Order, Report, Revision, ScheduledStat
 use serde::{Deserialize, Serialize};
 
 pub use fencing::{OrderCheck, OrderSet, StaleOrders};
-pub use update::{Backoff, JobUpdate, Stage, Trial};
+pub use update::{Backoff, Deferral, DeferralEnd, JobUpdate, Stage, Trial};
 
 /// Identifies the newest order accepted for a job. A later order compares greater.
 ///

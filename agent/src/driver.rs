@@ -241,6 +241,11 @@ pub trait Driver: Send + Sync + 'static {
     /// lives but does not answer.
     fn probe<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<JobState, DriverError>>;
 
+    /// Runs the idle probe of a running job once. Returns why the job is busy, which no answer in time also means.
+    fn busy<'a>(&'a self, _job: &'a JobId, _timeout_ms: u64) -> BoxFuture<'a, Option<String>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// The way to hear of changes of running jobs; `None` if only `probe` shows them. Charts never announce any.
     fn watcher(&self) -> Option<GuardWatcher> {
         None

@@ -47,12 +47,20 @@ pub(crate) struct OperationInput {
     pub(crate) unready: BTreeSet<String>,
     /// Time until jobs would stop without an agent, in ms; `None` if none would.
     pub(crate) lease_left_ms: Option<u64>,
+    /// Whether a job can defer the order.
+    pub(crate) has_idle_probes: bool,
+    /// Whether a freeze has begun since the order.
+    pub(crate) is_frozen: bool,
+    /// The answer to [`OperationOutput::asks_since`], with that time.
+    pub(crate) idleness: Option<(u64, crate::reconcile::Idleness)>,
 }
 
 /// The knowledge of the operator.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct OperationOutput {
     pub(crate) report: Option<v1::HostRunReport>,
+    /// Set while it waits for the idle probes: the start of their limits, in ms of `CLOCK_BOOTTIME`.
+    pub(crate) asks_since: Option<u64>,
     /// The available updates of the operating system.
     pub(crate) updates: Vec<String>,
     /// Whether the system is kept only if its jobs come back.

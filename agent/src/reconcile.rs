@@ -15,6 +15,7 @@
 //! - A group switches to a new version once all of it is on the disk. If that version fails, the last good one runs
 //!   again until the order changes, and the reports say so: see `update`.
 //! - An update waits for the copy of the data that it may convert: see `update::copy`.
+//! - An update or a restart waits while a job of its group is busy: see `update::defer`.
 //! - A job stops after those that depend on it: see `stop_order`.
 //! - A job starts after those in its `dependsOn`, and the version before runs until then. A job whose restart policy
 //!   allows it may complete: see `start_order`.
@@ -23,6 +24,7 @@
 //!   both waits: see [`retry_now`].
 
 mod failure;
+mod idle;
 mod job;
 mod next_step;
 mod pull;
@@ -46,6 +48,8 @@ use crate::download_watch::DownloadState;
 
 pub use failure::{Failure, FailureStage, failed, retry_now};
 pub(crate) use failure::{IMAGE, failure_of_program, reason};
+pub(crate) use idle::{Deferrer, IdleWait, Idleness};
+pub use idle::{IdleAnswer, IdleAnswers, IdleQuestion};
 pub use update::{CopyRule, CopyRules, DataUsers, DueCopy, GoodVersions, Programs};
 
 /// Everything that a plan depends on.
@@ -73,6 +77,8 @@ pub struct ReconcileInput<'a> {
     pub suspended: &'a BTreeMap<JobKey, String>,
     /// The copies of data that updates wait for.
     pub copy_rules: &'a CopyRules,
+    /// The answers to [`ReconcilePlan::idle_questions`]; `None` on a host that asks no idle probes.
+    pub idle: Option<&'a IdleAnswers>,
     /// The host's lease.
     pub lease: LeaseState,
     /// `CLOCK_BOOTTIME` in milliseconds.
@@ -306,6 +312,8 @@ pub struct ReconcilePlan {
     pub wake_at_boot_ms: Option<u64>,
     /// Whether a job waits for one that has just started, so that the next probe should come early.
     pub probe_soon: bool,
+    /// The idle probes that the plan waits for.
+    pub idle_questions: BTreeSet<IdleQuestion>,
     /// The jobs of each deployment and cluster in [`ReconcileInput::copy_rules`].
     pub data_users: BTreeMap<(model::Name, model::Name), DataUsers>,
 }

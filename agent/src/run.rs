@@ -19,6 +19,7 @@ mod dependencies;
 mod downloads;
 mod full_disk;
 mod host;
+mod idle;
 mod last_lines;
 mod log_sinks;
 mod machine;
@@ -185,6 +186,7 @@ struct AgentLoop<D: Disk> {
     newer_jobs: BTreeSet<JobKey>,
     steps: JoinSet<FinishedStep>,
     probes: host::ProbeRounds,
+    idle: idle::IdleChecks,
     rechecks: rechecks::Rechecks,
     rest: rest::Rest,
     repairs: repairs::Repairs,
@@ -251,6 +253,7 @@ impl<D: Disk> AgentLoop<D> {
             newer_jobs: BTreeSet::new(),
             steps: JoinSet::new(),
             probes: Default::default(),
+            idle: Default::default(),
             rechecks: Default::default(),
             repairs: Default::default(),
             rest: rest::Rest::new(deps.driver.watcher()),
@@ -312,6 +315,7 @@ impl<D: Disk> AgentLoop<D> {
                 Some(()) = moves::finished(&mut self.moves) => {}
                 () = self.rest.news(&mut self.machine, &mut self.usage, &mut self.log_sinks) => {}
                 Some(()) = self.peers.changed() => {}
+                Some(()) = self.idle.answered() => {}
                 () = sleep_until(next) => {}
             }
             let now = Instant::now();
@@ -344,6 +348,7 @@ impl<D: Disk> AgentLoop<D> {
         self.follow_guards();
         self.report_full_disk();
         self.follow_machine();
+        self.idle.follow(&self.deps.driver);
         self.follow_usage();
         self.report_log_sinks();
         self.begin_recheck();

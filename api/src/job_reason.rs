@@ -11,6 +11,8 @@ pub const ALL: &[(&str, &str)] = &[
     ("UNREADY", "it runs, but its health probes do not succeed"),
     ("EXITED_UNREADY", "the program exited with code 0 before its health check had ever passed"),
     ("WAITING", "it starts after another application of its group"),
+    ("DEFERRED", "its update or restart waits until a busy application is idle"),
+    ("DEFER_EXPIRED", "it was still busy at the end of its `maxDefer`, so the change went ahead"),
     ("DRIFT", "it is running, but its Kubernetes objects were modified externally"),
     ("OTHER_IMAGE", "it is running, but a pod has another image than its package carries"),
     ("NO_MIRROR", "it is running, but its pods do not get their images from the agent"),

@@ -102,6 +102,7 @@ fn either(first: &Probes, second: &Probes) -> Probes {
         startup: first.startup.clone().or_else(|| second.startup.clone()),
         readiness: first.readiness.clone().or_else(|| second.readiness.clone()),
         liveness: first.liveness.clone().or_else(|| second.liveness.clone()),
+        ..Probes::default()
     }
 }
 

@@ -67,6 +67,11 @@ pub(crate) const SIMPLE_KINDS: &[SimpleKind] = &[
             column("MODE", |policy| word(&policy["spec"]["mode"])),
             column("CERTIFIED BY", |policy| word(&policy["spec"]["certified_by"])),
             column("ALL PACKAGES", |policy| word(&policy["spec"]["all_packages"])),
+            column("SIGNED IMAGES", |policy| {
+                let rules = policy["spec"]["signed_by"].as_array().into_iter().flatten();
+                let prefixes = rules.filter_map(|rule| rule["images"].as_array()).flatten();
+                crate::render::words(&prefixes.cloned().collect())
+            }),
             AGE,
         ],
     },

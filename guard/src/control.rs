@@ -1,5 +1,5 @@
 //! The guard's control socket: `status`, `plan`, `lease <ms of CLOCK_BOOTTIME>`, `stop <grace ms>`,
-//! `kill`, `pause <ms>` or `watch`, one line each.
+//! `kill`, `pause <ms>`, `idle` or `watch`, one line each.
 //!
 //! A connection carries one request and one answer, the job's state as a line of JSON, or for `plan` the plan of its
 //! init process. `status`, `plan` and `lease` are answered at once, `stop` and `kill` when all processes of the job have ended. The number of
@@ -8,7 +8,8 @@
 //! because a socket's path may have only 107 bytes.
 //!
 //! After `watch` a connection stays open until the guard ends, and gets an empty line at once and after each change of
-//! the state (see `watchers`). That of `pause` stays open as long as the [pause](crate::pause) lasts.
+//! the state (see `watchers`). That of `pause` stays open as long as the [pause](crate::pause) lasts. `idle` is answered
+//! with the result of one check of the idle probe.
 
 mod watchers;
 
@@ -55,6 +56,8 @@ pub enum GuardRequest {
         /// Time after which it continues in any case.
         limit_ms: u64,
     },
+    /// Runs the idle probe once. The answer is a `Result<(), String>`.
+    Idle,
     /// Stops the job.
     Stop {
         /// Time until the job is killed.
@@ -68,6 +71,7 @@ impl GuardRequest {
         match self {
             Self::Status => "status\n".to_owned(),
             Self::Plan => "plan\n".to_owned(),
+            Self::Idle => "idle\n".to_owned(),
             Self::Lease { deadline_boot_ms } => format!("lease {deadline_boot_ms}\n"),
             Self::Pause { limit_ms } => format!("pause {limit_ms}\n"),
             Self::Stop { grace_ms: 0 } => "kill\n".to_owned(),
@@ -79,6 +83,7 @@ impl GuardRequest {
         match line.trim_end() {
             "status" => Some(Self::Status),
             "plan" => Some(Self::Plan),
+            "idle" => Some(Self::Idle),
             "kill" => Some(Self::Stop { grace_ms: 0 }),
             other => match other.split_once(' ')? {
                 ("stop", ms) => Some(Self::Stop { grace_ms: ms.parse().ok()? }),
@@ -264,6 +269,7 @@ mod tests {
         for request in [
             GuardRequest::Status,
             GuardRequest::Plan,
+            GuardRequest::Idle,
             GuardRequest::Lease { deadline_boot_ms: 7 },
             GuardRequest::Stop { grace_ms: 0 },
             GuardRequest::Stop { grace_ms: 9 },

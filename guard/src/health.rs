@@ -6,6 +6,7 @@
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use model::{Probe, ProbeCheck, ProbePort, Probes};
@@ -46,6 +47,10 @@ pub(crate) struct HealthProbes {
     startup: Option<ProbeRun>,
     readiness: Option<ProbeRun>,
     liveness: Option<ProbeRun>,
+    /// It runs only on request, because an earlier answer says nothing about this moment.
+    idle: Option<ProbeRun>,
+    /// The clients that wait for its check.
+    askers: Vec<UnixStream>,
     commands: u64,
     was_ready: bool,
     /// With a start period: a failed check of readiness that ends at this time or later counts against the job.
@@ -62,7 +67,11 @@ impl HealthProbes {
             let next_at_ms = started_at_ms.saturating_add(delay_ms);
             Some(ProbeRun { probe, running: None, next_at_ms, row: 0, last: None, result: None })
         };
+        let once = |probe: Probe| Probe { success_threshold: 1, failure_threshold: 1, ..probe };
+        let idle = run(&probes.idle.as_deref().cloned().map(once));
         Self {
+            idle: idle.map(|run| ProbeRun { next_at_ms: u64::MAX, ..run }),
+            askers: Vec::new(),
             startup: run(&probes.startup),
             readiness: run(&probes.readiness),
             liveness: run(&probes.liveness),
@@ -106,7 +115,8 @@ impl HealthProbes {
 
     /// Descriptors to poll.
     pub(crate) fn fds(&self) -> Vec<BorrowedFd<'_>> {
-        let runs = [&self.startup, &self.readiness, &self.liveness].into_iter().flatten();
+        let runs =
+            [&self.startup, &self.readiness, &self.liveness, &self.idle].into_iter().flatten();
         let running = runs.filter_map(|run| match &run.running {
             Some((Running::Http { stream, .. }, _)) => Some(stream.as_fd()),
             _ => None,
@@ -117,7 +127,7 @@ impl HealthProbes {
     /// When the next check begins or must have ended.
     pub(crate) fn wake_at_ms(&self) -> u64 {
         let wake = |run: &ProbeRun| run.running.as_ref().map_or(run.next_at_ms, |(_, ends)| *ends);
-        self.active().map(wake).min().unwrap_or(u64::MAX)
+        self.active().chain(&self.idle).map(wake).min().unwrap_or(u64::MAX)
     }
 
     /// The probes that run now: only the startup probe until it has succeeded.
@@ -129,7 +139,7 @@ impl HealthProbes {
 
     /// Leaves the time of a pause out of all periods and timeouts.
     pub(crate) fn postpone(&mut self, by_ms: u64) {
-        let runs = [&mut self.startup, &mut self.readiness, &mut self.liveness];
+        let runs = [&mut self.startup, &mut self.readiness, &mut self.liveness, &mut self.idle];
         let times = runs.into_iter().flatten().flat_map(|run| {
             run.running.as_mut().map(|(_, ends)| ends).into_iter().chain([&mut run.next_at_ms])
         });
@@ -140,7 +150,7 @@ impl HealthProbes {
 
     /// Notes the end of a command.
     pub(crate) fn command_ended(&mut self, id: u64, result: Result<(), String>) {
-        let runs = [&mut self.startup, &mut self.readiness, &mut self.liveness];
+        let runs = [&mut self.startup, &mut self.readiness, &mut self.liveness, &mut self.idle];
         for run in runs.into_iter().flatten() {
             if let Some((Running::Command { id: own, ended }, _)) = &mut run.running
                 && *own == id
@@ -151,8 +161,27 @@ impl HealthProbes {
         }
     }
 
+    /// Begins a check of the idle probe, unless one runs. Without that probe, the client's connection is closed.
+    pub(crate) fn ask_idle(&mut self, client: UnixStream) {
+        if let Some(idle) = &mut self.idle {
+            idle.next_at_ms = 0;
+            self.askers.push(client);
+        }
+    }
+
+    fn advance_idle(&mut self, now_ms: u64, job: &mut dyn RunningJob) {
+        let Some(idle) = &mut self.idle else { return };
+        idle.advance(now_ms, job, &mut self.commands);
+        idle.next_at_ms = u64::MAX;
+        let Some(result) = idle.result.take() else { return };
+        let line = serde_json::to_string(&result).unwrap_or_default() + "\n";
+        // A client that has gone asks again.
+        self.askers.drain(..).for_each(|mut client| drop(client.write_all(line.as_bytes())));
+    }
+
     /// Begins and ends checks. Returns the reason if the job must be restarted.
     pub(crate) fn advance(&mut self, now_ms: u64, job: &mut dyn RunningJob) -> Option<String> {
+        self.advance_idle(now_ms, job);
         if let Some(startup) = &mut self.startup
             && !matches!(startup.result, Some(Ok(())))
         {

@@ -273,6 +273,10 @@ impl Supervisor {
                     self.control.answer(number, &answer);
                 }
                 GuardRequest::Pause { limit_ms } => self.begin_pause(launched, number, limit_ms),
+                GuardRequest::Idle => {
+                    let both = self.control.take(number).zip(self.health.as_mut());
+                    both.into_iter().for_each(|(client, health)| health.ask_idle(client));
+                }
                 GuardRequest::Plan => {
                     self.admit_command(launched, number);
                     self.control.answer(number, launched.plan(&self.state.isolation));

@@ -4,7 +4,7 @@
 //! new member's way to its first certificate), `rotating_certificate` (the certificate in use), `tls`
 //! (checks of certificates), `api_token`,
 //! `pass` and `web_certificate` (the web port), `secret` and `mask` (values that must never be printed), `sealing` (encryption of
-//! secrets), `id_token` and `login` (single sign-on).
+//! secrets), `id_token` and `login` (single sign-on), `cosign` (signatures of images).
 //!
 //! Time and randomness are arguments: this crate reads no clock, and gets random bytes only from
 //! `Entropy`. Key generation and signing inside the TLS and X.509 libraries use the operating
@@ -14,6 +14,7 @@ mod age;
 mod api_token;
 mod authority;
 mod certificate;
+pub mod cosign;
 mod entropy;
 mod error;
 mod file;

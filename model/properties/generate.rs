@@ -88,11 +88,11 @@ fn strategy(dice: u32) -> Strategy {
     let mut strategy = Strategy::new(1 + dice % 2);
     let soak_ms = u64::from(dice >> 1 & 1) * 5_000;
     strategy.waves.0 = match dice >> 2 & 7 {
-        0 => vec![Wave { clusters: WaveClusters::Percent(100), soak_ms }],
-        1 => vec![Wave { clusters: WaveClusters::Count(1), soak_ms }],
+        0 => vec![Wave::new(WaveClusters::Percent(100), soak_ms)],
+        1 => vec![Wave::new(WaveClusters::Count(1), soak_ms)],
         2 => {
             let blue = [("color".into(), "blue".into())].into();
-            vec![Wave { clusters: WaveClusters::Selector(blue), soak_ms }]
+            vec![Wave::new(WaveClusters::Selector(blue), soak_ms)]
         }
         _ => Vec::new(),
     };

@@ -18,6 +18,21 @@ pub(crate) fn lease(words: &mut ScriptWords) -> ParseResult<(Caller, Command)> {
     Ok((control(), Command::Infrastructure(Box::new(command))))
 }
 
+/// `promote acme/shop [force]` is about the present generation.
+fn promotion(
+    state: &State,
+    (tenant, deployment): (model::Name, model::Name),
+    words: &mut ScriptWords,
+) -> ParseResult<InfrastructureCommand> {
+    let generation = state.deployment(&tenant, &deployment).ok_or("no deployment")?.meta.generation;
+    Ok(InfrastructureCommand::Promote {
+        tenant,
+        deployment,
+        generation,
+        force: words.flag("force"),
+    })
+}
+
 /// `calendar acme/night from=1h to=2h` counts from now. `host-report acme/h1 failed` is about the present run.
 pub(crate) fn command(
     world: &ScriptRunner,
@@ -62,6 +77,7 @@ pub(crate) fn command(
             (operator(), InfrastructureCommand::SetPrograms(programs))
         }
         "update-now" => (operator(), InfrastructureCommand::UpdateNow { tenant, deployment: name }),
+        "promote" => (operator(), promotion(&world.state, (tenant, name), words)?),
         "restart" => {
             let cluster = words.take("cluster").map(|text| parse::name(&text)).transpose()?;
             let (scope, now) =

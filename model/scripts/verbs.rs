@@ -33,9 +33,8 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         }
         "task" | "database" | "tasks" | "task-report" => crate::task::command(world, words)?,
         "calendar" | "operate" | "retry-operation" | "update-now" | "host-report" | "restart"
-        | "confirm-routes" | "programs" | "readmit" | "approve" | "accept-exposure" | "retire" => {
-            crate::infrastructure::command(world, words)?
-        }
+        | "promote" | "confirm-routes" | "programs" | "readmit" | "approve" | "accept-exposure"
+        | "retire" => crate::infrastructure::command(world, words)?,
         "exposures" => return crate::infrastructure::exposures(world, words),
         "lease" => crate::infrastructure::lease(words)?,
         "return" => (operator(), return_to(world, words)?),
@@ -89,6 +88,7 @@ pub(crate) fn draft(name: Name, words: &mut ScriptWords) -> ParseResult<Draft> {
     let expires =
         words.take("generated").map(|_| (model::EXPIRES_ANNOTATION.into(), String::new()));
     let rollback = words.take("rollback").map(|to| (model::ROLLBACK_ANNOTATION.into(), to));
+    let canary = words.take("canary").map(|names| (model::CANARY_ANNOTATION.into(), names));
     let kept = ["by", "id"];
     let labels: BTreeMap<String, String> = words
         .pairs
@@ -106,6 +106,7 @@ pub(crate) fn draft(name: Name, words: &mut ScriptWords) -> ParseResult<Draft> {
             .chain(compose)
             .chain(expires)
             .chain(rollback)
+            .chain(canary)
             .collect(),
         if_revision,
     })
@@ -336,6 +337,11 @@ fn delete(words: &mut ScriptWords) -> ParseResult<Command> {
     })
 }
 
+/// A public key that consists of one letter.
+pub(crate) fn signing_key(letter: &str) -> String {
+    format!("MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAE{}==", letter.repeat(86))
+}
+
 /// `ports=http,admin:9000 copies=stateless ready=http`.
 fn serving(words: &mut ScriptWords) -> ParseResult<ServiceSpec> {
     let ports = words.take("ports").unwrap_or_default();
@@ -366,11 +372,12 @@ fn serving(words: &mut ScriptWords) -> ParseResult<ServiceSpec> {
     Ok(serving)
 }
 
-/// `1,50%,color:blue`, each with the same time to soak.
+/// `1,50%,color:blue`, each with the same time to soak. One that ends with `!` needs approval.
 fn waves(words: &mut ScriptWords) -> ParseResult<Vec<Wave>> {
     let soak_ms = words.take("soak").map(parse::duration_ms).transpose()?.unwrap_or(0);
     let text = words.take("waves").unwrap_or_default();
     let wave = |text: &str| -> ParseResult<Wave> {
+        let (text, approval) = (text.trim_end_matches('!'), text.ends_with('!').into());
         let clusters = match (text.strip_suffix('%'), text.split_once(':')) {
             (Some(percent), _) => WaveClusters::Percent(percent.parse()?),
             (None, Some((key, value))) => {
@@ -378,7 +385,7 @@ fn waves(words: &mut ScriptWords) -> ParseResult<Vec<Wave>> {
             }
             (None, None) => WaveClusters::Count(text.parse()?),
         };
-        Ok(Wave { clusters, soak_ms })
+        Ok(Wave { clusters, soak_ms, approval })
     };
     text.split(',').filter(|wave| !wave.is_empty()).map(wave).collect()
 }
@@ -631,7 +638,9 @@ fn node(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<Command> {
             let main = words.take("main").unwrap_or_else(|| image.to_string());
             let interpreters = model::Added(words.take("needs").into_iter().collect());
             let placeholders = model::Added(words.take("fills").into_iter().collect());
-            let parts = model::ImageParts { interpreters, placeholders, ..Default::default() };
+            let mut parts = model::ImageParts { interpreters, placeholders, ..Default::default() };
+            parts.names.extend(words.take("name"));
+            parts.signers.extend(words.take("signer").map(|letter| signing_key(&letter)));
             let application = Box::new(application(parse::name(&app)?, &main, words)?);
             Command::RegisterImage { tenant, digest, size_bytes, application, parts: parts.into() }
         }

@@ -8,6 +8,7 @@
 mod access;
 mod advance_time;
 mod alert;
+mod approval;
 mod backup;
 mod catalog;
 mod chart;

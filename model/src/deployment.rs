@@ -276,6 +276,8 @@ pub struct Deployment {
     pub restart: Added<1517, Option<Box<crate::Restart>>>,
     /// The revision at which a person first chose its version after a restore of the control plane.
     pub redeployed_at: Added<1658, Revision>,
+    /// The clusters that get its update, and each correction of it, before a person promotes that.
+    pub canary: Added<1764, Option<BTreeSet<Name>>>,
 }
 
 /// A deployment on one cluster. Derived. The row exists while the cluster is a target or still has

@@ -362,4 +362,6 @@ pub enum Event {
     RollbackNoted { tenant: Name, deployment: Name, since: crate::Revision },
     /// A host is about to be distrusted, the risk of a theft was accepted, or a repository was retired.
     TheftsStored { tenant: Name, thefts: std::sync::Arc<crate::Thefts> },
+    /// The next update of a deployment goes to these clusters, and then waits for approval.
+    CanarySet { tenant: Name, deployment: Name, clusters: std::collections::BTreeSet<Name> },
 }

@@ -3,12 +3,14 @@
 //! One match, a few lines per variant; longer bodies are in `evolve/<nouns>.rs`.
 
 mod access;
+mod approval;
 mod deletion;
 mod deployment;
 mod fleet;
 mod forward;
 mod job;
 mod labels;
+mod node;
 mod object;
 mod people;
 mod ports;
@@ -17,8 +19,8 @@ mod rollout;
 mod steps;
 
 use crate::{
-    Content, Context, Event, Image, Meta, NodeId, Object, ObjectKind, RemovedNode, State,
-    common::feature_level::LEVEL_REMOVED_NODES, limits::REMOVED_NODES_MAX,
+    Content, Context, Event, Image, Meta, Object, ObjectKind, State,
+    common::feature_level::LEVEL_REMOVED_NODES,
 };
 use std::sync::Arc;
 
@@ -148,10 +150,13 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
             write.annotate(tenant, deployment, |note| note.reason.clone_from(reason));
         }
         Event::DeploymentRolledBack { tenant, deployment, is_accepted } => {
-            write.annotate(tenant, deployment, |note| note.is_automatic_rollback.0 = !is_accepted);
+            write.rolled_back(tenant, deployment, *is_accepted);
         }
         Event::RollbackNoted { tenant, deployment, since } => {
-            write.annotate(tenant, deployment, |note| note.takes_back.0 = Some(*since));
+            write.rollback_noted(tenant, deployment, *since);
+        }
+        Event::CanarySet { tenant, deployment, clusters } => {
+            write.canary_set(tenant, deployment, clusters);
         }
         Event::LeaseSet { lease } => write.state.globals.lease.0 = *lease,
         Event::HostProgramsSet { programs } => {
@@ -382,16 +387,4 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
 struct StateWriter<'a> {
     state: &'a mut State,
     context: &'a Context,
-}
-
-impl StateWriter<'_> {
-    fn remember_removed(&mut self, id: NodeId) {
-        let removed = &mut self.state.removed_nodes;
-        removed.put(id, RemovedNode { at: self.context.time });
-        let full = removed.len() > REMOVED_NODES_MAX;
-        let oldest = removed.iter().next().map(|(id, _)| *id);
-        if let Some(oldest) = oldest.filter(|_| full) {
-            removed.remove(&oldest);
-        }
-    }
 }

@@ -70,6 +70,8 @@ pub enum InfrastructureCommand {
     AcceptExposure { tenant: Name, host: Name },
     /// Send the later backups of a cluster to its next repository, as a theft does.
     RetireRepository { tenant: Name, cluster: Name },
+    /// Approve the present wave of this generation's update. With `force` it need not be ready for that yet.
+    Promote { tenant: Name, deployment: Name, generation: u64, force: bool },
 }
 
 impl InfrastructureCommand {
@@ -85,7 +87,9 @@ impl InfrastructureCommand {
             }
             Self::AcceptBackup { .. } => crate::LEVEL_LOSSES,
             Self::SetLease { .. } => crate::LEVEL_FLEET_LEASE,
-            Self::AcceptExposure { .. } | Self::RetireRepository { .. } => crate::LEVEL_V0_17,
+            Self::AcceptExposure { .. } | Self::RetireRepository { .. } | Self::Promote { .. } => {
+                crate::LEVEL_V0_17
+            }
             _ => crate::LEVEL_INFRASTRUCTURE,
         }
     }

@@ -3,6 +3,7 @@
 
 pub(crate) mod counts;
 mod current;
+pub(crate) mod deferral;
 pub(crate) mod download;
 pub(crate) mod ending;
 pub(crate) mod failures;

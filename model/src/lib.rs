@@ -118,8 +118,8 @@ pub use deployment::restart::{
     ClusterRestart, Restart, RestartPhase, RestartScope, RestartStep, restart_step,
 };
 pub use deployment::rollout::{
-    EarlierSpec, HaltCause, OnFailure, Rollout, RolloutPhase, RolloutStep, Wave, WaveClusters,
-    rollout_step,
+    CANARY_ANNOTATION, EarlierSpec, HaltCause, OnFailure, Rollout, RolloutPhase, RolloutStep, Wave,
+    WaveClusters, rollout_step,
 };
 pub use deployment::settings::{ProcessOverride, is_template};
 pub use deployment::stopped::StoppedOn;
@@ -150,6 +150,7 @@ pub use fleet::tenant::Tenant;
 pub use fleet::theft::{Exposure, Theft, Thefts};
 pub use infrastructure::*;
 pub use job::counts::{LOOPBACK, NO_ANSWER};
+pub use job::deferral::{DEFER_EXPIRED, DEFERRED};
 pub use job::download::Download;
 pub use job::failures::{JobFailures, without_retry_note};
 pub use job::feasible::{Obstacle, feasible};

@@ -331,3 +331,12 @@ pub const COMMIT_NOTES_KEPT: usize = 10;
 pub const COMMIT_CHANGES_KEPT: usize = 50;
 /// Most bytes of labels and specs that a source keeps to show manual changes.
 pub const DRIFT_MAX_BYTES: u64 = 1 << 20;
+
+/// Most clusters in the canary of an update.
+pub const CANARY_MAX: usize = 1_000;
+/// The time for which a busy application may defer a restart, unless it states another one, in ms.
+pub const DEFER_MS: u64 = 3_600_000;
+/// The longest such time that it may state, in ms.
+pub const DEFER_MAX_MS: u64 = 7 * 24 * 3_600_000;
+/// Most rules in `signedBy`, and most prefixes and keys in each.
+pub const SIGNATURE_RULES_MAX: usize = 100;

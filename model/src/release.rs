@@ -10,12 +10,14 @@ mod gate;
 mod history;
 mod revoked;
 mod run;
+pub(crate) mod signatures;
 mod stages;
 
 pub use command::{ReleaseCommand, RunReport};
 pub(crate) use gate::CERTIFIED;
 pub use history::ProductHistory;
 pub use run::{Run, RunFile, RunKey, RunPhase, RunStep, TestCounts, TestResults};
+pub use signatures::{SignatureRule, UNSIGNED_DETAIL, UnsignedImage};
 pub use stages::{StageProgress, Validation};
 
 use crate::{

@@ -25,6 +25,7 @@ pub(crate) mod required;
 mod restart;
 pub(crate) mod rollback;
 pub(crate) mod secrets;
+mod signatures;
 mod sources;
 mod versions;
 mod warnings;
@@ -73,6 +74,8 @@ struct Options {
     reason: String,
     /// Whether their updates ignore windows.
     now: bool,
+    /// The clusters that get them first.
+    canary: Option<model::Targets>,
     /// For `validate_only`: the images that the real request would have registered.
     registrations: Vec<Command>,
     /// Warnings about the images.
@@ -126,14 +129,36 @@ impl ChangeApplier {
         })
     }
 
-    /// Builds the change on the present state, and proposes it until no other change comes first.
+    /// Carries out a change. If it lacks signatures that have arrived meanwhile, it is tried again.
     async fn commit<T>(
         &self,
         call: &AuthorizedCall<T>,
-        options: Options,
+        mut options: Options,
         plan: impl Plan,
     ) -> Result<v1::ApplyResponse, Status> {
-        let (options, plan) = (Arc::new(options), Arc::new(plan));
+        let plan = Arc::new(plan);
+        loop {
+            let status = match self.build_and_propose(call, options.clone(), plan.clone()).await {
+                Err(status) => status,
+                done => return done,
+            };
+            let mut signed = Box::pin(self.late_signatures(&status, options.validate_only)).await;
+            signed.retain(|command| !options.registrations.contains(command));
+            if signed.is_empty() {
+                return Err(status);
+            }
+            options.registrations.extend(signed);
+        }
+    }
+
+    /// Builds the change on the present state, and proposes it until no other change comes first.
+    async fn build_and_propose<T>(
+        &self,
+        call: &AuthorizedCall<T>,
+        options: Options,
+        plan: Arc<impl Plan>,
+    ) -> Result<v1::ApplyResponse, Status> {
+        let options = Arc::new(options);
         let mut attempt = 0;
         loop {
             self.context.linearize(call.deadline).await?;
@@ -149,6 +174,7 @@ impl ChangeApplier {
                         let mut trial =
                             DryRun::new(context, caller, state, &own.registrations, deadline)?;
                         plan.build(changes.schema()?, &mut trial)?;
+                        trial.add_canary(own.canary.as_ref())?;
                         let finished = trial.finish(
                             own.at_revision,
                             own.validate_only,

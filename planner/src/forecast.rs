@@ -226,10 +226,7 @@ fn updated(state: &State, after: &State, changes: &[RowChange]) -> State {
         let row = row
             .filter(|row| next.is_none_or(|next| next.workload_revision == row.workload_revision));
         let phase = row.and_then(|row| Some(row.rollout.as_ref()?.phase));
-        if !matches!(
-            phase,
-            Some(RolloutPhase::Updating | RolloutPhase::Soaking(_) | RolloutPhase::Paused)
-        ) {
+        if phase.is_none_or(|phase| phase == RolloutPhase::Held) {
             continue;
         }
         let parts = state.deployment_clusters_of(tenant, deployment);

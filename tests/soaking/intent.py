@@ -62,6 +62,8 @@ class Intent:
     """An upper bound of the number of generations."""
     is_frozen: bool = False
     is_paused: bool = False
+    has_canary: bool = False
+    """An update has had a canary since the last rest, so that its corrections may wait for approval too."""
     keeps_failed_updates: bool = False
     """The strategy has had `onFailure: pause` since the last rest, so that no site returns as a whole."""
     is_harmed: bool = False
@@ -146,4 +148,4 @@ class Intent:
             self.started[site].settle(True)
         self.confirm_version()
         self.without_fallback.clear()
-        self.keeps_failed_updates = False
+        self.keeps_failed_updates = self.has_canary = False

@@ -81,7 +81,8 @@ class Judge:
         intent = self.intent
         is_stopped = any(started.values != {True} for started in intent.started.values())
         is_recovering = "newer/" in intent.excused or any(site.is_moving for site in self.sites.values())
-        if self.fleet.is_upgraded() and not (intent.may_fail() or intent.is_paused or intent.is_frozen or is_stopped or is_recovering):
+        is_held = intent.is_paused or intent.is_frozen or intent.has_canary
+        if self.fleet.is_upgraded() and not (intent.may_fail() or is_held or is_stopped or is_recovering):
             self.check("false-failure", f"nothing holds the change up, but its wait exits with {answer.code}: {answer.error['message']}")
 
     def _read_version(self, package: str) -> int:

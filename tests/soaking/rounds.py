@@ -2,13 +2,13 @@
 
 from threading import Thread
 
-from . import faults, recoveries, steps
+from . import faults, holds, recoveries, steps
 from .intent import SITES
 from .plan import action_of
 from .soak import Soak
 from .waiting import eventually, say, until
 
-STEP_MODULES = (steps, recoveries, faults)
+STEP_MODULES = (steps, recoveries, faults, holds)
 """Importing a module adds its steps."""
 
 
@@ -95,7 +95,8 @@ def repair(soak: Soak) -> bool:
         steps.secret(soak, "s", "go")
     if report.failures or "newer/" in problems or not all(map(intent.is_good, intent.version.values)):
         answer = soak.deploy(soak.next_stack("none", "good"), "patient")
-        if not judge.check("good-deploy", answer.complaint):
+        is_canary = intent.has_canary and answer.error.get("reason") == "NEEDS_APPROVAL"
+        if not judge.check("good-deploy", "" if is_canary else answer.complaint):
             return False
     if soak.has_source:
         ann.delete("gitsource stores")

@@ -28,6 +28,8 @@ SCRIPTS = {
     "www/cgi-bin/add": r"""echo "<$RUN $QUERY_STRING>" >>/data/numbers && printf '\r\nok'""",
     "www/cgi-bin/all": r"printf '\r\n'; cat /data/numbers && echo end",
     "www/cgi-bin/store": r"printf '\r\n'; exec wget -qO- http://$STORE/cgi-bin/$QUERY_STRING",
+    "www/cgi-bin/open": r"touch /tmp/sale; printf '\r\nok'",
+    "www/cgi-bin/pay": r"rm /tmp/sale && printf '\r\nok'",
     "www/cgi-bin/page": r"printf '\r\n'; read shipped </shipped; echo page $VERSION $shipped $SECRET $LABEL $RUN",
 }
 
@@ -78,6 +80,8 @@ class Stack:
         }
         if self.flaw == "typo":
             web["command"] = ["/missing"]
+        if "idle" in self.edits:
+            web["x-muster"] = {"idleProbe": {"exec": {"command": ["/bin/test", "!", "-e", "/tmp/sale"]}, "periodSeconds": 1}, "maxDefer": "30s"}
         if "extra" in self.edits:
             services["extra"] = self._service("extra", "worker")
         if "setup" in self.edits or self.flaw == "setup":

@@ -77,6 +77,23 @@ export function pause({ meta: { name, resource } }, paused) {
   });
 }
 
+/**
+ * It names the generation on the page, so that a later one does not get this approval.
+ * @param {v1.Deployment} found
+ */
+export const promote = ({ meta: { name, resource, generation }, spec }) =>
+  propose({
+    title: `Promote the update of ${name}`,
+    label: "Promote",
+    method: "Deployments/Promote",
+    name,
+    text: `Generation ${generation}, with ${spec.package}@${spec.version}, goes on to its next wave.`,
+    change: () => ({
+      calls: [step("Deployments/Promote", { resource, generation })],
+      command: muster("rollout", "promote", name, `--generation=${generation}`),
+    }),
+  });
+
 /** @param {v1.Deployment} found */
 export const retry = ({ meta: { name, resource } }) =>
   propose({

@@ -11,7 +11,7 @@ import { authorLink } from "../parts/names.js";
 import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
 import { UsageHistory } from "../parts/usage/history.js";
 import { author, clock, count, defused, duration, number, sentence, sourceOf, span, sum } from "../text.js";
-import { more, pause, retry, rollBack, rollBackButton } from "./deployment-actions.js";
+import { more, pause, promote, retry, rollBack, rollBackButton } from "./deployment-actions.js";
 import { managedNotice } from "./git/managed.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
 
@@ -80,7 +80,7 @@ function header(found, report, row) {
   const { spec, note, meta, rollout: update } = found;
   const version = progress.from_version === spec.version ? `${spec.package}@${spec.version}` : `${progress.from_version} → ${spec.version}`;
   const isHalted = update?.phase === "PAUSED" || update?.phase === "HELD";
-  const word = { PAUSED: "paused", HELD: "update failed" }[String(update?.phase)] ?? row?.state;
+  const word = { PAUSED: update?.awaits_approval ? "needs approval" : "paused", HELD: "update failed" }[String(update?.phase)] ?? row?.state;
   // The cluster on which a held update failed runs the version before again.
   const failing = update?.phase === "HELD" ? 0 : progress.clusters.failing;
   const { degraded } = progress.clusters;
@@ -101,8 +101,10 @@ function header(found, report, row) {
     ],
     actions: [
       generations.length > 1 && action([icon("back"), "Roll back…"], "Deployments/Rollback", () => rollBack(found, report)),
-      update && action(isHalted ? "Resume update…" : [icon("pause"), "Pause update…"], "Deployments/PauseRollout", () => pause(found, !isHalted)),
-      action("Edit", "Deployments/Deploy", link(`edit/${meta.name}`), { class: "primary" }),
+      update?.awaits_approval
+        ? action("Promote…", "Deployments/Promote", () => promote(found), { class: "primary" })
+        : update && action(isHalted ? "Resume update…" : [icon("pause"), "Pause update…"], "Deployments/PauseRollout", () => pause(found, !isHalted)),
+      action("Edit", "Deployments/Deploy", link(`edit/${meta.name}`), { class: update?.awaits_approval ? "" : "primary" }),
       action(icon("more"), "Deployments/Apply", () => more(found), { class: "square", "aria-label": "Restart, stop, scale or delete" }),
     ],
   });
@@ -249,7 +251,7 @@ function migrationsView(found, { page, results }) {
  * @param {v1.WaveReport} own
  * @param {number} total
  */
-function wave({ meta, rollout: update }, { number: position, clusters, began_at, soak_ms, result }, total) {
+function wave({ meta, rollout: update }, { number: position, clusters, began_at, soak_ms, result, needs_approval }, total) {
   const { counts } = clusters;
   const isCurrent = update?.wave === position && began_at;
   const worst = Object.keys(HEALTH).find((health) => counts[health] && (health !== "lost" || sum(counts) === counts.lost)) ?? "idle";
@@ -275,6 +277,7 @@ function wave({ meta, rollout: update }, { number: position, clusters, began_at,
       ),
       h("p.note", null, count(sum(counts), "cluster"), result ? `, ${result}` : began_at ? `, since ${clock(began_at)}` : position > 0 && ", expected"),
       soak && h("p.note", null, soak),
+      needs_approval && !result && h("p.note", null, isCurrent && update.awaits_approval ? "Waits for approval" : "Then an approval"),
     ),
     cells(clusters, { isLarge: total > CELLS_MAX, healthy: update ? "new" : "", pick: openCluster(filter) }),
   );

@@ -301,6 +301,7 @@ impl Engine {
             }
             agent.needs_reconcile = false;
             let round = reconcile(&ReconcileInput {
+                idle: None,
                 downloads: &Default::default(),
                 control_level: model::LEVEL_V0_16,
                 pulled: None,
@@ -338,11 +339,8 @@ impl Engine {
                     agent.needs_reconcile = true;
                 }
                 let at = self.now + self.rng.range(1, 60);
-                let step = Box::new(step);
-                self.schedule(
-                    at,
-                    Event::Step { host, incarnation, step, stage: StepProgress::Begin },
-                );
+                let (step, stage) = (Box::new(step), StepProgress::Begin);
+                self.schedule(at, Event::Step { host, incarnation, step, stage });
             }
         }
         self.send_reports(host);

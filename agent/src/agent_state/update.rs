@@ -20,6 +20,32 @@ pub struct JobUpdate {
     pub earlier: Backoff,
     /// [`UpdateRules::database_variables`] of all workloads that the job keeps, by variable and value.
     pub database_fields: BTreeMap<(String, String), String>,
+    /// The wait for the idle probes of its group. A restart of the agent does not renew its limit.
+    pub deferral: model::Added<1772, Option<Deferral>>,
+}
+
+/// A wait for idle probes, which all jobs of a group share. Times are in ms of `CLOCK_BOOTTIME`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deferral {
+    /// The begin of the open question.
+    pub since: Option<u64>,
+    /// The time that earlier questions have taken. Only that counts towards `maxDefer`.
+    pub waited_ms: u64,
+    /// The end of the last question that has taken long. The deadline of a switch begins anew with it.
+    pub resumed_at: u64,
+    /// Set once the jobs may be stopped.
+    pub end: Option<DeferralEnd>,
+}
+
+/// The end of a wait for idle probes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeferralEnd {
+    /// Its time.
+    pub at: u64,
+    /// The newest order of the group. A later one has to ask again.
+    pub order: Revision,
+    /// The application that was still busy.
+    pub overdue: Option<model::Name>,
 }
 
 impl JobUpdate {

@@ -9,6 +9,7 @@
 //! down for it. So after a power cut the jobs start, and the work begins anew. `saved` has the rules for keeping copies.
 
 mod saved;
+mod work;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,11 +23,13 @@ use storage::Disk;
 use tokio::time::Instant;
 
 pub(super) use self::saved::{SavedCopies, SavedCopy};
+pub(super) use self::work::CopyWork;
+use self::work::{Phase, give_up_at};
 use super::journal::{Entry, Key};
 use super::{
-    BackupError, BackupRunner, CaptureMethod, CapturePass, CaptureRequest, Captured, Finished, Task,
+    BackupError, BackupRunner, CaptureMethod, CapturePass, CaptureRequest, Captured, Finished,
 };
-use crate::reconcile::{CopyRule, CopyRules, DataUsers, DueCopy};
+use crate::reconcile::{CopyRule, CopyRules, DataUsers};
 
 /// The longest time for which a copy keeps jobs down.
 const DOWN_MAX: Duration = Duration::from_secs(300);
@@ -36,52 +39,6 @@ const STOPS_MAX: u32 = 2;
 const QUIET_FAILURES: u32 = 2;
 /// An attempt may stop jobs, so they become rare.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(3_600));
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Phase {
-    Waiting,
-    Drafting,
-    Stopping,
-    Finishing,
-    Saving,
-}
-
-/// The work on the copy of one deployment.
-pub(super) struct CopyWork {
-    /// The update; `None` if a copy is being restored.
-    due: Option<DueCopy>,
-    phase: Phase,
-    /// The end of the pause in [`Phase::Waiting`], and otherwise that of the patience.
-    until: Option<Instant>,
-    /// The end of all attempts at an optional copy. Control counts the wait towards the progress deadline.
-    give_up_at: Option<Instant>,
-    failures: u32,
-    /// See [`STOPS_MAX`].
-    stops: u32,
-    /// Whether the jobs were well when it began.
-    was_well: bool,
-    /// The begin of [`Phase::Finishing`].
-    time: Timestamp,
-    /// The local set that it writes.
-    pub(super) set: Option<String>,
-    task: Option<Task>,
-}
-
-impl CopyWork {
-    fn enter(&mut self, phase: Phase, until: Option<Instant>) {
-        (self.phase, self.until, self.task) = (phase, until, None);
-    }
-
-    fn has_expired(&self, is_required: bool) -> bool {
-        let phase_end = self.until.filter(|_| self.phase != Phase::Waiting);
-        let work_end = self.give_up_at.filter(|_| !is_required && self.phase != Phase::Saving);
-        phase_end.into_iter().chain(work_end).any(|end| end <= Instant::now())
-    }
-
-    fn jobs<'a>(&'a self, users: &'a DataUsers) -> &'a [JobKey] {
-        self.due.as_ref().map_or(&users.jobs, |due| &due.writers)
-    }
-}
 
 impl Entry {
     /// The copy from before a failed update satisfies the policy, so that a full disk blocks no correction.
@@ -101,17 +58,18 @@ impl<D: Disk> BackupRunner<D> {
     pub(crate) fn copy_rules(&self) -> CopyRules {
         let rule = |(key, entry): (&Key, &Entry)| {
             let terms = entry.order.update.0.filter(|_| entry.is_ordered)?;
-            let is_at_work = self.copying.get(key).is_some_and(|work| work.due.is_some());
+            let work = self.copying.get(key).filter(|work| work.due.is_some());
             let failure = entry.update.event.as_ref().and_then(|event| {
                 let CopyEventKind::Blocked(failure) = &event.kind else { return None };
                 (event.before == terms.revision).then(|| failure.to_string())
             });
             let rule = CopyRule {
                 is_off: terms.mode == BeforeUpdate::Never,
-                cleared: if is_at_work { Default::default() } else { entry.update.cleared },
+                cleared: if work.is_some() { Default::default() } else { entry.update.cleared },
                 volumes: entry.order.volumes.clone(),
                 good: entry.update.good.clone(),
                 failure,
+                is_drafted: work.is_some_and(|work| work.phase >= Phase::Drafted),
             };
             Some((key.clone(), rule))
         };
@@ -197,8 +155,7 @@ impl<D: Disk> BackupRunner<D> {
                         due: due.cloned(),
                         phase: Phase::Waiting,
                         until: None,
-                        give_up_at: due
-                            .map(|due| Instant::now() + Duration::from_millis(due.deadline_ms / 3)),
+                        give_up_at: due.map(give_up_at),
                         failures: 0,
                         stops: 0,
                         was_well: !users.is_shaky,
@@ -257,10 +214,15 @@ impl<D: Disk> BackupRunner<D> {
                     wake_at.push(now);
                 }
                 Phase::Waiting => self.begin_copy_step(&key, &mut work, Phase::Drafting),
+                Phase::Drafted if !work.awaits_idle() => {
+                    work.give_up_at = work.due.as_ref().map(give_up_at);
+                    work.enter(Phase::Stopping, Some(now + DOWN_MAX));
+                    wake_at.push(now);
+                }
                 Phase::Stopping if has_stopped => {
                     self.begin_copy_step(&key, &mut work, Phase::Finishing);
                 }
-                Phase::Drafting | Phase::Stopping | Phase::Finishing => {}
+                Phase::Drafting | Phase::Drafted | Phase::Stopping | Phase::Finishing => {}
             }
             wake_at.extend(work.until);
             wake_at.extend(work.give_up_at.filter(|at| *at > now));
@@ -311,7 +273,9 @@ impl<D: Disk> BackupRunner<D> {
         let Some((key, captured)) = self.copy_result(number, result) else { return };
         let both = self.copying.get_mut(&key).zip(self.journal.entries.get_mut(&key));
         let Some((work, entry)) = both else { return };
-        if work.phase == Phase::Drafting {
+        if work.phase == Phase::Drafting && work.awaits_idle() {
+            return work.enter(Phase::Drafted, None);
+        } else if work.phase == Phase::Drafting {
             return work.enter(Phase::Stopping, Some(Instant::now() + DOWN_MAX));
         }
         work.enter(Phase::Saving, None);

@@ -287,6 +287,10 @@ impl Driver for GuardedDriver {
         crate::host::listeners::all().unwrap_or_default()
     }
 
+    fn busy<'a>(&'a self, job: &'a JobId, timeout_ms: u64) -> BoxFuture<'a, Option<String>> {
+        self.ask_idle(job, timeout_ms).boxed()
+    }
+
     fn replace_certificates<'a>(
         &'a self,
         job: &'a JobId,

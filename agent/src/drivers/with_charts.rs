@@ -194,6 +194,10 @@ impl Driver for WithCharts {
         self.guards.listeners()
     }
 
+    fn busy<'a>(&'a self, job: &'a JobId, timeout_ms: u64) -> BoxFuture<'a, Option<String>> {
+        self.guards.busy(job, timeout_ms)
+    }
+
     fn replace_certificates<'a>(
         &'a self,
         job: &'a JobId,

@@ -35,6 +35,12 @@ pub(super) struct OperationJournal {
     pub(super) reboots: u32,
     /// The jobs that were not ready before.
     pub(super) unready: BTreeSet<String>,
+    /// The start of the limits of the idle probes, while the run waits for them.
+    pub(super) asks_since: Option<u64>,
+    /// The time that earlier steps have waited for them, in ms.
+    pub(super) deferred_ms: u64,
+    /// The application that was still busy at its limit.
+    pub(super) overdue: Option<String>,
     pub(super) ending: Option<OperationResult>,
 }
 

@@ -1,5 +1,6 @@
 //! Takes the steps of the ordered run, and looks for updates in between.
 
+mod idle;
 mod kubernetes;
 mod os_update;
 mod trial;
@@ -67,13 +68,13 @@ fn deleted() -> OperationResult {
 
 impl OperationRunner {
     pub(crate) fn new(
-        config: MachineConfig,
+        mut config: MachineConfig,
         data: &Path,
         images: (Arc<dyn HostImages>, Name),
     ) -> (Self, OperationHandle) {
         let (tell, situation) = watch::channel(OperationInput::default());
         let undone = probation::verdict(data).map(|text| (UPGRADE_UNDONE, text));
-        let problems = undone.into_iter().chain(os_update::outdated_commands(&config)).collect();
+        let problems = undone.into_iter().chain(os_update::correct_commands(&mut config)).collect();
         let (findings, found) = watch::channel(OperationOutput {
             program: programs::running(),
             problems,
@@ -177,6 +178,10 @@ impl OperationRunner {
                 | HostAction::RemoveKubernetes,
             ) => Err(Box::pin(self.change_kubernetes(order)).await),
         };
+        let overdue = journal.overdue.as_ref().map(|application| {
+            format!("; application {application} was still busy at the end of its maxDefer")
+        });
+        let ending = ending.map(|text| text + &overdue.unwrap_or_default());
         let ending = ending.map_or_else(|ending| ending, OperationResult::Succeeded);
         journal.ending = Some(ending.clone());
         if let Err(error) = journal.save(&self.data) {
@@ -262,6 +267,7 @@ impl OperationRunner {
     async fn reboot(&mut self, journal: &mut OperationJournal) -> Step {
         if journal.boot_id.is_none() {
             allowed(!self.config.reboot_command.is_empty(), "reboot_command")?;
+            self.await_idle(journal).await?;
             (journal.boot_id, journal.unready) =
                 (Some(self.boot_id()?), self.situation.borrow().unready.clone());
         }

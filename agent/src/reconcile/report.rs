@@ -120,8 +120,9 @@ pub(super) fn running(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> 
 /// The last error, until the program has run for `tuning.settle_ms`.
 fn error(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobError> {
     if !order.scheduled.active {
-        if reconciler.part(order).is_some() {
-            return Some(wait("the host keeps it until the update has proved healthy".to_owned()));
+        if let Some(part) = reconciler.part(order) {
+            let text = "the host keeps it until the update has proved healthy";
+            return deferred(part).or_else(|| Some(wait(text.to_owned())));
         }
         let Some(ReleaseState::NotEnded(text)) = reconciler.found?.release.clone() else {
             return None;
@@ -140,6 +141,10 @@ fn error(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobErr
     };
     if let Some(error) = waiting(reconciler, order) {
         return Some(error);
+    }
+    let overdue = reconciler.part(order).and_then(|part| part.overdue.clone());
+    if let Some(text) = overdue.filter(|_| reconciler.retry(order).is_none()) {
+        return Some(JobError { reason: model::DEFER_EXPIRED.to_owned(), ..wait(text) });
     }
     match reconciler.retry(order) {
         Some(retry) if retry.fell_back => Some(retry.error.clone()),
@@ -170,8 +175,14 @@ fn waiting(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobE
         && !input.unusable_secrets.contains_key(reconciler.key)
         && input.may_start(workload)
         && !reconciler.retry(order).is_some_and(|retry| retry.permanent || retry.fell_back);
-    let holdup = reconciler.part(order).filter(|_| is_due)?.holdup.clone();
-    holdup.or_else(|| Some(reconciler.wait_of(order, workload)?.text)).map(wait)
+    let part = reconciler.part(order).filter(|_| is_due)?;
+    let text = part.holdup.clone().or_else(|| Some(reconciler.wait_of(order, workload)?.text));
+    deferred(part).or(text.map(wait))
+}
+
+fn deferred(part: &super::update::Part) -> Option<JobError> {
+    let text = part.holdup.clone().filter(|_| part.is_busy)?;
+    Some(JobError { reason: model::DEFERRED.to_owned(), ..wait(text) })
 }
 
 /// The error of a download that has stalled. It goes on, so this counts as no attempt.

@@ -5,7 +5,9 @@
 //! job begins another attempt.
 
 mod copy;
+mod defer;
 mod member;
+mod readiness;
 mod verdict;
 
 use std::collections::BTreeMap;
@@ -16,11 +18,11 @@ use model::{Digest, GroupVersion, JobKey, LEVEL_V0_16, Revision, UpdateRules, Wo
 pub use self::copy::{CopyRule, CopyRules, DataUsers, DueCopy, GoodVersions, Programs};
 use self::member::Member;
 pub(super) use self::member::differ;
+use self::readiness::Readiness;
 use self::verdict::Verdict;
-use super::pull::awaits_pull;
 use super::stop_order::conflict;
 use super::{ReconcileInput, ReconcilePlan};
-use crate::agent_state::{JobUpdate, Stage, StateRecord, Trial};
+use crate::agent_state::{Deferral, JobUpdate, Stage, StateRecord, Trial};
 
 /// The version that a job runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +46,10 @@ pub(super) struct Part {
     pub(super) goal: Option<Arc<Workload>>,
     /// Why its group keeps it from following its order.
     pub(super) holdup: Option<String>,
+    /// Whether that is a busy application.
+    pub(super) is_busy: bool,
+    /// The text about a `maxDefer` of this job that has just passed.
+    pub(super) overdue: Option<String>,
     /// The application whose health check has to pass before the new version of this job counts as running.
     pub(super) awaits_check: Option<model::Name>,
     /// Images that it downloads for members without an order.
@@ -97,13 +103,13 @@ impl<'a> Unit<'a> {
             member.is_standby() || member.job.launch.is_some() && member.is_pending()
         };
         let is_updating = is_on_trial || self.members.iter().any(replaces);
-        let (obstacle, due, is_prepared) = self.readiness(is_updating, plan);
+        let Readiness { obstacle, due, is_prepared, deferring } = self.readiness(is_updating, plan);
         let verdict = is_on_trial.then(|| self.judge(is_prepared, plan));
         let stage = match verdict {
             Some(Verdict::Open(stage)) => Some(stage),
             Some(Verdict::Proved) | None => None,
         };
-        self.note(stage, verdict == Some(Verdict::Proved), plan);
+        self.note((stage, deferring.record), verdict == Some(Verdict::Proved), plan);
         let is_held = match stage {
             Some(Stage::Switched { .. }) => {
                 obstacle.is_some() || self.input.agent_state.is_disk_full()
@@ -126,6 +132,8 @@ impl<'a> Unit<'a> {
             let suspension = self.input.suspended.get(member.key).cloned();
             let role = if suspension.is_some() {
                 Role::Leaving
+            } else if deferring.holdup.is_some() && member.only_restarts() && !member.is_urgent() {
+                Role::Untouched
             } else {
                 self.role(member, stage, is_held)
             };
@@ -133,6 +141,8 @@ impl<'a> Unit<'a> {
                 role,
                 goal: member.goal(role),
                 holdup: suspension.or_else(|| holdup.clone().filter(|_| role != Role::Ordered)),
+                is_busy: deferring.is_busy,
+                overdue: member.overdue_notice(),
                 images: images
                     .take_if(|_| member.is_current() && member.is_pending())
                     .unwrap_or_default(),
@@ -146,31 +156,6 @@ impl<'a> Unit<'a> {
             };
             parts.insert(member.key, part);
         }
-    }
-
-    /// The reason why the update waits, the copy that it needs, and whether its trial may go on.
-    fn readiness(
-        &self,
-        is_updating: bool,
-        plan: &mut ReconcilePlan,
-    ) -> (Option<String>, Option<DueCopy>, bool) {
-        let lack = is_updating.then(|| self.obstacle()).flatten();
-        let due = (lack.is_none() && self.can_start()).then(|| self.due_copy(plan)).flatten();
-        let mut suspensions =
-            self.members.iter().filter_map(|own| self.input.suspended.get(own.key));
-        let suspension = suspensions.next().filter(|_| is_updating).cloned();
-        let copy =
-            due.as_ref().map(|_| match self.copy_rule().and_then(|rule| rule.failure.as_ref()) {
-                Some(failure) => format!("waits for the required copy of its data, but {failure}"),
-                None => "waits for the copy of its data".to_owned(),
-            });
-        // The copy for a member whose order has come late belongs to the switch, and does not interrupt it.
-        let has_switched =
-            |own: &Member<'_>| matches!(own.job.stage(), Some(Stage::Switched { .. }));
-        let is_late = due.is_some() && self.members.iter().any(has_switched);
-        let obstacle = suspension.or(lack).or(copy);
-        let is_prepared = obstacle.is_none() || is_late;
-        (obstacle, due, is_prepared)
     }
 
     /// The member whose health check the new version waits for.
@@ -260,9 +245,14 @@ impl<'a> Unit<'a> {
         }
     }
 
-    /// Records a changed stage for all members.
-    fn note(&self, stage: Option<Stage>, is_proved: bool, plan: &mut ReconcilePlan) {
-        for member in self.members.iter().filter(|member| member.takes_part()) {
+    /// Records a changed stage or deferral for all members.
+    fn note(
+        &self,
+        (stage, deferral): (Option<Stage>, Option<Deferral>),
+        is_proved: bool,
+        plan: &mut ReconcilePlan,
+    ) {
+        for member in &self.members {
             let is_removed = match stage {
                 Some(Stage::Switched { .. }) => {
                     member.is_standby() && self.input.control_level >= model::LEVEL_V0_17
@@ -270,21 +260,24 @@ impl<'a> Unit<'a> {
                 Some(Stage::Overtaken { .. }) => member.is_removed(),
                 _ => false,
             };
-            let trial = stage.map(|stage| Trial {
+            let takes_part = member.takes_part();
+            let trial = stage.filter(|_| takes_part).map(|stage| Trial {
                 order: member.order.scheduled.revision,
                 was_unwell: member.was_unwell(),
                 stage,
                 is_removed: is_removed.into(),
             });
-            if is_proved && member.is_healthy() {
+            if is_proved && takes_part && member.is_healthy() {
                 plan.records.push(StateRecord::BecameGood { key: member.key.clone() });
             }
             if is_proved && member.is_standby() {
                 plan.records.extend(member.job.without_versions(member.key));
             }
-            if trial != member.job.update.trial {
-                let update = JobUpdate { trial, ..member.job.update.clone() };
-                plan.records.push(update.record(member.key));
+            let stored = &member.job.update;
+            if (&trial, &deferral) != (&stored.trial, &*stored.deferral) {
+                let deferral = deferral.clone().into();
+                plan.records
+                    .push(JobUpdate { trial, deferral, ..stored.clone() }.record(member.key));
             }
         }
     }
@@ -332,44 +325,6 @@ impl<'a> Unit<'a> {
             || self.members.iter().filter_map(|own| Some((own, own.job.last_good.as_ref()?)));
         good().all(|(other, _)| other.key.application != member.key.application)
             && good().any(|(_, workload)| fits(workload.spec_revision))
-    }
-
-    /// The first thing that the new version lacks on this host.
-    fn obstacle(&self) -> Option<String> {
-        let is_missing = |image: Digest| !self.input.images.contains(&image);
-        let mut awaited = self.version().into_iter().flat_map(|version| &version.members);
-        if let Some(name) = awaited.find(|name| !self.has_order_of(name)) {
-            return Some(format!("waits until application {name} can be updated on this host"));
-        }
-        self.current().filter(|member| member.is_pending()).find_map(|member| {
-            let name = &member.key.application;
-            let mut late = self.version().into_iter().flat_map(|version| &version.late_images);
-            let lacks_image = !self.input.has_images(member.ordered());
-            if self.awaits_room(lacks_image) {
-                Some("waits for free space on the disk".to_owned())
-            } else if lacks_image || awaits_pull(self.input, (member.key, member.job), member.order)
-            {
-                Some(format!("waits for the download of application {name}"))
-            } else if let Some(failure) = self.input.unusable_secrets.get(member.key) {
-                let is_device = failure.reason == crate::driver::Cause::Device.code();
-                let what = if is_device { "CDI device" } else { "secret" };
-                Some(format!("waits for a {what} of application {name}"))
-            } else {
-                late.any(|image| is_missing(*image))
-                    .then(|| "waits for the downloads of its group".to_owned())
-            }
-        })
-    }
-
-    /// Whether a full disk puts off the switch. One that has begun goes on, so that it can fail, and so does one that
-    /// replaces a broken job.
-    fn awaits_room(&self, lacks_image: bool) -> bool {
-        let goes_on = |own: &Member<'_>| {
-            matches!(own.job.stage(), Some(Stage::Switched { .. }))
-                || own.is_changed() && (own.was_unwell() || own.job.update.earlier.attempt > 1)
-        };
-        self.input.agent_state.is_on_reserve()
-            && (lacks_image || self.is_on_trial() && !self.members.iter().any(goes_on))
     }
 
     /// Whether the disk and the lease allow starts.

@@ -6,7 +6,7 @@ use crate::download_watch::{Contact, DownloadState, DownloadWatch};
 use crate::host::add_component;
 use crate::images::HostImages;
 use crate::machine::{OperationHandle, OperationInput, OperationOrder, OperationOutput};
-use crate::reconcile::LeaseState;
+use crate::reconcile::{Deferrer, IdleWait, LeaseState};
 use api::v1::{self, agent_message::Message};
 use model::{Component, Digest, Facts, HostAction, InstalledKubernetes, OnDisconnect};
 use std::{
@@ -28,6 +28,9 @@ pub(super) struct MachineWork {
     /// A simulated host has none.
     pub(super) link: Option<OperationHandle>,
     order: Option<OperationOrder>,
+    /// Whether the order asks no idle probe.
+    is_urgent: bool,
+    is_frozen: bool,
     kubernetes: Option<v1::KubernetesOrder>,
     findings: OperationOutput,
     /// The report that the present session has.
@@ -61,6 +64,7 @@ impl MachineWork {
         }
         self.download_failure.take_if(|_| self.upcoming.is_empty());
         self.has_had_orders = true;
+        (self.is_urgent, self.is_frozen) = (orders.is_urgent, orders.is_frozen);
         self.kubernetes.clone_from(&orders.kubernetes);
         self.order = orders.run.as_ref().and_then(|run| {
             Some(OperationOrder {
@@ -188,6 +192,7 @@ impl<D: Disk> AgentLoop<D> {
             in_contact: self.orders_received,
             ..OperationInput::default()
         };
+        self.add_idleness(&mut situation);
         let is_on_trial = |link: &OperationHandle| link.findings.borrow().is_on_trial;
         if situation.order.is_none() && !self.machine.link.as_ref().is_some_and(is_on_trial) {
             return situation;
@@ -222,6 +227,24 @@ impl<D: Disk> AgentLoop<D> {
             }
         }
         situation
+    }
+
+    /// Tells an operation whether it has to ask idle probes, and their answer once it does.
+    fn add_idleness(&mut self, situation: &mut OperationInput) {
+        let asks = situation.order.is_some() && !self.machine.is_urgent;
+        let jobs = self.log.state().jobs().filter(|_| asks).filter_map(|(key, job)| {
+            Deferrer::of(key, job, self.found.get(key), self.busy.get(key).copied())
+        });
+        let deferrers = Vec::from_iter(jobs);
+        (situation.has_idle_probes, situation.is_frozen) =
+            (!deferrers.is_empty(), self.machine.is_frozen);
+        let since = self.machine.link.as_ref().and_then(|link| link.findings.borrow().asks_since);
+        let wait = since.map(|since| {
+            let waited_ms = self.deps.driver.boottime_ms().saturating_sub(since);
+            (since, IdleWait::new(&deferrers, &self.idle.answers, waited_ms))
+        });
+        situation.idleness = wait.as_ref().map(|(since, wait)| (*since, wait.idleness.clone()));
+        self.idle.of_machine = wait.and_then(|(_, wait)| wait.question);
     }
 
     /// The ordered and the upcoming images that are here.

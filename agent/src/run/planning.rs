@@ -29,10 +29,12 @@ impl<D: Disk> AgentLoop<D> {
             data: &self.data,
             suspended: &suspended,
             copy_rules: &self.tasks.copy_rules,
+            idle: Some(&self.idle.answers),
             lease: self.lease.at(now_boot_ms),
             now_boot_ms,
             tuning: &self.config.tuning,
         });
+        self.idle.of_updates = std::mem::take(&mut plan.idle_questions);
         self.request_copies(&mut plan);
         plan
     }

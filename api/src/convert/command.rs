@@ -114,6 +114,35 @@ pub fn add_now(command: &mut Command, state: &model::State) {
     }
 }
 
+/// Gives a command that applies a deployment its canary. Returns the names of the clusters.
+///
+/// # Errors
+/// The control plane is not ready for a canary, and would update all clusters.
+pub fn add_canary(
+    command: &mut Command,
+    wanted: &model::Targets,
+    state: &model::State,
+) -> FieldResult<Vec<String>> {
+    let is_known = state.globals.feature_level >= model::LEVEL_V0_17;
+    let (Command::ApplyDeployment { tenant, draft, spec }, true) = (command, is_known) else {
+        let message = "a canary needs control nodes of release 0.17";
+        return Err(crate::reason::bad_field("canary", message, "upgrade all control nodes first"));
+    };
+    let names: Vec<String> = if let model::Targets::Clusters(names) = wanted {
+        names.iter().map(ToString::to_string).collect()
+    } else {
+        let parts =
+            state.deployment_clusters_of(tenant, &draft.name).filter(|(_, part)| part.targeted);
+        let chosen = parts.map(|((.., name), _)| name).filter(|name| {
+            state.cluster(tenant, name).is_some_and(|cluster| wanted.includes(name, cluster))
+                && !spec.is_stopped_on(name)
+        });
+        chosen.map(ToString::to_string).collect()
+    };
+    draft.annotations.insert(model::CANARY_ANNOTATION.to_owned(), names.join(","));
+    Ok(names)
+}
+
 /// The command for `Hosts.Cordon`.
 ///
 /// # Errors
@@ -213,6 +242,21 @@ pub fn pause_rollout(request: &v1::PauseRolloutRequest) -> FieldResult<Command> 
         }
         _ => Err(resource::other_kind("resource", v1::Kind::Deployment)),
     }
+}
+
+/// The command for `Deployments.Promote`.
+///
+/// # Errors
+/// `FIELD` when the name is not a deployment's, or the generation is missing.
+pub fn promote(request: &v1::PromoteRequest) -> FieldResult<Command> {
+    let Key::Deployment(tenant, deployment) = resource::parse("resource", &request.resource)?
+    else {
+        return Err(resource::other_kind("resource", v1::Kind::Deployment));
+    };
+    let generation = field::required("generation", Some(request.generation).filter(|&n| n > 0))?;
+    let force = request.force;
+    let command = model::InfrastructureCommand::Promote { tenant, deployment, generation, force };
+    Ok(Command::Infrastructure(Box::new(command)))
 }
 
 /// The command for `Deployments.AcceptBackup`.

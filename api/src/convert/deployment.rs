@@ -34,6 +34,7 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
         note,
         restart: _,
         redeployed_at: _,
+        canary: _,
     } = deployment;
     let key = Key::Deployment(tenant.clone(), meta.name.clone());
     let revision = |DeploymentRevision { generation, at, spec, note }: &DeploymentRevision| {

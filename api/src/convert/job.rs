@@ -166,6 +166,8 @@ pub fn workload_to_proto(workload: &Workload) -> v1::Workload {
         startup_probe: serving.startup_probe,
         readiness_probe: serving.readiness_probe,
         liveness_probe: serving.liveness_probe,
+        idle_probe: serving.idle_probe,
+        max_defer_ms: serving.max_defer_ms,
         stateless: serving.stateless,
         every_host: serving.every_host,
         process: process::to_proto(&workload.process),
@@ -198,6 +200,8 @@ fn read_workload(workload: v1::Workload) -> FieldResult<Workload> {
             startup_probe: workload.startup_probe,
             readiness_probe: workload.readiness_probe,
             liveness_probe: workload.liveness_probe,
+            idle_probe: workload.idle_probe,
+            max_defer_ms: workload.max_defer_ms,
             stateless: workload.stateless,
             every_host: workload.every_host,
         })?

@@ -82,6 +82,8 @@ pub fn application_to_proto(application: &Application) -> v1::Application {
         startup_probe: serving.startup_probe,
         readiness_probe: serving.readiness_probe,
         liveness_probe: serving.liveness_probe,
+        idle_probe: serving.idle_probe,
+        max_defer_ms: serving.max_defer_ms,
         stateless: serving.stateless,
         every_host: serving.every_host,
         process: process::to_proto(&application.process),
@@ -117,6 +119,8 @@ pub fn application_from_proto(application: v1::Application) -> FieldResult<Appli
             startup_probe: application.startup_probe,
             readiness_probe: application.readiness_probe,
             liveness_probe: application.liveness_probe,
+            idle_probe: application.idle_probe,
+            max_defer_ms: application.max_defer_ms,
             stateless: application.stateless,
             every_host: application.every_host,
         })?

@@ -80,12 +80,17 @@ pub(super) fn policy_to_proto(policy: &Policy) -> v1::PolicySpec {
     v1::PolicySpec {
         mode: mode_to_proto(policy.mode),
         certified_by: certifiers_to_proto(policy.certified_by),
+        signed_by: (policy.signed_by.iter().cloned())
+            .map(|model::SignatureRule { images, keys }| v1::SignatureRule { images, keys })
+            .collect(),
         all_packages: policy.all_packages,
     }
 }
 
 pub(super) fn policy_from_proto(policy: v1::PolicySpec) -> FieldResult<Policy> {
+    let rule = |v1::SignatureRule { images, keys }| model::SignatureRule { images, keys };
     Ok(Policy {
+        signed_by: Vec::from_iter(policy.signed_by.into_iter().map(rule)).into(),
         mode: mode_from_proto(policy.mode)?,
         certified_by: certifiers_from_proto(policy.certified_by)?,
         all_packages: policy.all_packages,

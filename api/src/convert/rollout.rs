@@ -16,13 +16,15 @@ use model::{
 
 pub(crate) fn strategy_to_proto(strategy: &Strategy) -> v1::Strategy {
     let wave = |wave: &Wave| v1::Wave {
-        clusters: Some(match &wave.clusters {
-            WaveClusters::Count(count) => v1::wave::Clusters::Count(*count),
-            WaveClusters::Percent(percent) => v1::wave::Clusters::Percent(*percent),
+        clusters: match &wave.clusters {
+            WaveClusters::Count(count) => Some(v1::wave::Clusters::Count(*count)),
+            WaveClusters::Percent(percent) => Some(v1::wave::Clusters::Percent(*percent)),
             WaveClusters::Selector(labels) => {
-                v1::wave::Clusters::Selector(v1::LabelSelector { labels: labels.clone() })
+                Some(v1::wave::Clusters::Selector(v1::LabelSelector { labels: labels.clone() }))
             }
-        }),
+            WaveClusters::Canary(_) => None,
+        },
+        approval: wave.approval.then_some(true),
         soak_ms: wave.soak_ms,
     };
     v1::Strategy {
@@ -51,7 +53,11 @@ pub(crate) fn strategy_from_proto(strategy: Option<v1::Strategy>) -> FieldResult
             v1::wave::Clusters::Percent(percent) => WaveClusters::Percent(percent),
             v1::wave::Clusters::Selector(selector) => WaveClusters::Selector(selector.labels),
         };
-        Ok(Wave { clusters, soak_ms: wave.soak_ms })
+        Ok(Wave {
+            clusters,
+            soak_ms: wave.soak_ms,
+            approval: wave.approval.unwrap_or(false).into(),
+        })
     };
     let on_failure = match v1::OnFailure::try_from(strategy.on_failure) {
         Ok(v1::OnFailure::Unspecified | v1::OnFailure::Rollback) => OnFailure::Rollback,
@@ -148,9 +154,14 @@ pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
         halt: _,
         has_run: _,
         replaces_newer: _,
+        promoted: _,
+        is_unused: _,
     } = rollout;
+    let awaits_approval = rollout.awaits_approval();
     let (phase, soaks_until) = match *phase {
-        RolloutPhase::Updating => (v1::RolloutPhase::Updating, None),
+        // Clients of 0.16 know no other phase that needs a person.
+        RolloutPhase::Approval if awaits_approval => (v1::RolloutPhase::Paused, None),
+        RolloutPhase::Updating | RolloutPhase::Approval => (v1::RolloutPhase::Updating, None),
         RolloutPhase::Soaking(until) => (v1::RolloutPhase::Soaking, Some(until)),
         RolloutPhase::Paused => (v1::RolloutPhase::Paused, None),
         RolloutPhase::Held => (v1::RolloutPhase::Held, None),
@@ -163,7 +174,8 @@ pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
     v1::Rollout {
         phase: phase.into(),
         wave: *wave,
-        reason: reason.clone(),
+        reason: if awaits_approval { "it waits for approval".to_owned() } else { reason.clone() },
+        awaits_approval: awaits_approval.then_some(true),
         soaks_until: soaks_until.map(field::time),
         stable_revision: stable.0,
         now: **now,

@@ -11,6 +11,8 @@ pub(crate) struct ServingFields {
     pub(crate) startup_probe: Option<v1::Probe>,
     pub(crate) readiness_probe: Option<v1::Probe>,
     pub(crate) liveness_probe: Option<v1::Probe>,
+    pub(crate) idle_probe: Option<v1::Probe>,
+    pub(crate) max_defer_ms: Option<u64>,
     pub(crate) stateless: bool,
     pub(crate) every_host: bool,
 }
@@ -18,12 +20,14 @@ pub(crate) struct ServingFields {
 pub(crate) fn to_proto(serving: &ServiceSpec) -> ServingFields {
     let port =
         |(name, number): (&Name, &Option<u16>)| (name.to_string(), number.map_or(0, u32::from));
-    let Probes { startup, readiness, liveness } = &serving.probes;
+    let Probes { startup, readiness, liveness, idle, max_defer_ms } = &serving.probes;
     ServingFields {
         ports: serving.ports.iter().map(port).collect(),
         startup_probe: startup.as_ref().map(probe_to_proto),
         readiness_probe: readiness.as_ref().map(probe_to_proto),
         liveness_probe: liveness.as_ref().map(probe_to_proto),
+        idle_probe: idle.as_deref().map(probe_to_proto),
+        max_defer_ms: **max_defer_ms,
         stateless: serving.copies == ReplicaMode::Stateless,
         every_host: serving.copies == ReplicaMode::EveryHost,
     }
@@ -42,6 +46,8 @@ pub(crate) fn from_proto(fields: ServingFields) -> FieldResult<ServiceSpec> {
             startup: probe("startup_probe", fields.startup_probe)?,
             readiness: probe("readiness_probe", fields.readiness_probe)?,
             liveness: probe("liveness_probe", fields.liveness_probe)?,
+            idle: probe("idle_probe", fields.idle_probe)?.map(Box::new).into(),
+            max_defer_ms: fields.max_defer_ms.into(),
         },
         copies: match (fields.stateless, fields.every_host) {
             (false, false) => ReplicaMode::Partitions,

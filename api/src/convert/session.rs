@@ -33,6 +33,7 @@ fn rules_to_proto(rules: &UpdateRules) -> v1::UpdateRules {
     v1::UpdateRules {
         deadline_ms: rules.deadline_ms,
         pauses: rules.pauses,
+        is_urgent: *rules.is_urgent,
         standby: rules.standby,
         start_period_ms: rules.times.start_period_ms,
         stop_lead_ms: rules.times.stop_lead_ms,
@@ -57,6 +58,7 @@ fn rules_from_proto(rules: v1::UpdateRules) -> FieldResult<UpdateRules> {
         pauses,
         standby,
         times: GuardTimes { start_period_ms, stop_lead_ms },
+        is_urgent: rules.is_urgent.into(),
         database_variables: rules.database_variables,
         secrets_mark: rules.secrets_mark,
         rolls_back: (rules.rolled_back_at > 0)

@@ -202,7 +202,10 @@ fn serving() -> impl Strategy<Value = ServiceSpec> {
         select(vec![ReplicaMode::Partitions, ReplicaMode::Stateless, ReplicaMode::EveryHost]);
     let probes = (option::of(probe()), option::of(probe()), option::of(probe()));
     (ports, probes, copies).prop_map(|(ports, (startup, readiness, liveness), copies)| {
-        ServiceSpec { ports, probes: Probes { startup, readiness, liveness }, copies }
+        let idle = liveness.clone().filter(|_| startup.is_none()).map(Box::new);
+        let max_defer_ms = idle.as_ref().map(|probe| probe.period_seconds.into()).into();
+        let probes = Probes { startup, readiness, liveness, idle: idle.into(), max_defer_ms };
+        ServiceSpec { ports, probes, copies }
     })
 }
 
@@ -355,6 +358,7 @@ pub(super) fn order() -> impl Strategy<Value = Order> {
                 secrets_mark: assignment / 5,
                 rolls_back: data_elsewhere.then_some(model::Revision(0)..model::Revision(9)).into(),
                 pauses: data_elsewhere,
+                is_urgent: (assignment % 2 == 1).into(),
                 standby: !scheduled.active,
                 times: model::GuardTimes { start_period_ms: assignment / 3, stop_lead_ms: 7 },
                 database_variables: [("HOST".to_owned(), "shop/0".to_owned())].into(),
@@ -409,7 +413,11 @@ fn update() -> impl Strategy<Value = UpdateStrategy> {
         any::<u32>().prop_map(WaveClusters::Percent),
         pairs().prop_map(WaveClusters::Selector),
     ];
-    let wave = (clusters, any::<u64>()).prop_map(|(clusters, soak_ms)| Wave { clusters, soak_ms });
+    let wave = (clusters, any::<u64>()).prop_map(|(clusters, soak_ms)| Wave {
+        clusters,
+        soak_ms,
+        approval: (soak_ms % 3 == 0).into(),
+    });
     let on_failure = select(vec![OnFailure::Rollback, OnFailure::Pause]);
     (any::<u32>(), vec(wave, 0..3), on_failure).prop_map(|(max_unavailable, waves, on_failure)| {
         UpdateStrategy {

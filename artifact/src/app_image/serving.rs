@@ -65,6 +65,7 @@ pub(crate) fn probes(fields: &mut Fields<'_>, findings: &mut Findings) -> Probes
         startup: probe(fields, "startup_probe", findings),
         readiness: probe(fields, "readiness_probe", findings),
         liveness: probe(fields, "liveness_probe", findings),
+        ..Probes::default()
     }
 }
 

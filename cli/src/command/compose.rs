@@ -59,11 +59,16 @@ pub(super) async fn deploy(
     let contents = RefCell::new(contents);
     let sent = session.guarded_change(async |validate_only, confirmed| {
         let request = super::deploy::guarded(&request, confirmed);
-        let flags = [("var", !options.values.is_empty()), ("stopped", request.stopped)];
+        let flags = [
+            ("var", !options.values.is_empty()),
+            ("stopped", request.stopped),
+            ("canary", request.canary.is_some()),
+        ];
         let new_flag = flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag));
         if !validate_only && (!contents.borrow().is_empty() || new_flag.is_some()) {
             // A project that is rejected uploads nothing.
             let plan = send(session, &request, true).await?;
+            super::deploy::canary::check_known(&request, &plan)?;
             new_flag.map_or(Ok(()), |flag| check_knows(&plan, flag))?;
             for content in contents.take() {
                 image::push_content(session, &request.tenant, content).await?;

@@ -1,5 +1,6 @@
 //! `muster deploy`: deploys an image, a package version or a Compose project to clusters in one step.
 
+pub(super) mod canary;
 mod chart;
 mod container;
 mod errors;
@@ -13,7 +14,7 @@ pub(super) use settings::volume;
 
 use crate::{
     client::request_id,
-    command::{Session, apply, compose, image, status},
+    command::{Session, apply, compose, image, wait::Awaited},
     failure::Failure,
     parse,
     resource_kind::ResourceKind,
@@ -32,6 +33,7 @@ use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
 #[command(after_help = "Examples:\n  \
     muster deploy web:1.0 --cluster north                 an image that was pushed to the registry\n  \
     muster deploy compose.yaml --cluster north            a Compose file\n  \
+    muster deploy compose.yaml --canary north --wait      update one cluster, and wait for approval\n  \
     muster deploy -f compose.yaml -f production.yaml --env-file site.env --selector kind=shop\n  \
     muster deploy ./ticker/image --name ticker --cluster north\n  \
     muster deploy sha256:0123... --name ticker --selector color=blue --replicas 8 --wait\n  \
@@ -48,7 +50,7 @@ use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
     \n\
     In an existing deployment, only the image and the given settings change.\n\
     --port, --volume, --device, --values and --set replace the previous list.\n\
-    An update goes to one cluster first. docs/rollouts.md shows how to choose that canary.")]
+    An update goes to one cluster first, and by itself to the others. See docs/rollouts.md.")]
 pub struct Arguments {
     // First, because each later field takes its argument out of the matches.
     #[command(flatten)]
@@ -75,6 +77,9 @@ pub struct Arguments {
     /// Deploy to all clusters with these labels, including later ones: K=V, K!=V, K in (V,..), K notin (V,..), K or !K
     #[arg(long, value_name = "SELECTOR", value_parser = parse::targets, conflicts_with = "clusters")]
     selector: Option<BTreeMap<String, String>>,
+    /// Update these clusters, or those of a selector, and then wait for `muster rollout promote`
+    #[arg(long, value_name = "CLUSTERS", value_parser = canary::parse)]
+    canary: Option<v1::Targets>,
     /// Deploy only to the clusters on which other deployments require it
     #[arg(long, conflicts_with_all = ["clusters", "selector"])]
     where_required: bool,
@@ -137,7 +142,7 @@ pub struct Arguments {
     /// Reason for the change, for `muster rollout history`
     #[arg(long, value_name = "TEXT", help_heading = "Options")]
     reason: Option<String>,
-    /// Ignore maintenance windows and freezes
+    /// Ignore maintenance windows, freezes and idle probes
     #[arg(long, help_heading = "Options")]
     now: bool,
     /// Wait until the deployment runs on all hosts in contact, at most this long [default: 10m]
@@ -173,6 +178,7 @@ impl Arguments {
             reason: self.reason.clone().unwrap_or_default(),
             now: self.now,
             stopped: self.stopped,
+            canary: self.canary.clone(),
             ..Default::default()
         }
     }
@@ -272,8 +278,10 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
     let sent = async {
         parameters::ask_for_missing(session, &mut request).await?;
         Box::pin(images::add(session, &mut request, &arguments)).await?;
-        if request.stopped {
-            compose::check_knows(&send(session, &request, true).await?, "stopped")?;
+        if request.stopped || request.canary.is_some() {
+            let plan = send(session, &request, true).await?;
+            canary::check_known(&request, &plan)?;
+            compose::check_knows(&plan, "stopped")?;
         }
         let sent = session.guarded_change(async |validate_only, confirmed| {
             send(session, &guarded(&request, confirmed), validate_only).await
@@ -281,7 +289,7 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
         sent.await
     };
     match Box::pin(sent).await {
-        Ok(response) => finish(session, response, arguments.wait).await,
+        Ok(response) => finish(session, response, &arguments).await,
         Err(failure) => {
             Err(with_suggestion(session, &arguments, parameters::with_flags(failure)).await)
         }
@@ -304,15 +312,18 @@ fn take_outcome(response: &mut v1::ApplyResponse) -> v1::Outcome {
 async fn finish(
     session: &Session,
     mut response: v1::ApplyResponse,
-    wait: Option<Duration>,
+    arguments: &Arguments,
 ) -> Result<ExitCode, Failure> {
     let outcome = take_outcome(&mut response);
-    if let Some(span) = wait.filter(|_| !session.dry_run) {
+    let is_canary = arguments.canary.is_some();
+    if let Some(span) = arguments.wait.filter(|_| !session.dry_run) {
         let name = outcome.resource.rsplit('/').next().unwrap_or_default();
         apply::print_notes(session, &response);
         apply::print_required(session, &response)?;
         super::wait::say_waiting(session, name, span);
-        return status::wait(session, name, response.revision, span).await;
+        let goal = if is_canary { v1::WaitGoal::Canary } else { v1::WaitGoal::Update };
+        let awaited = Awaited::named(session, name, (goal, response.revision)).await?;
+        return awaited.show_once_done(session, span).await;
     }
     apply::print(session, &v1::ApplyResponse { outcomes: vec![outcome], ..response })?;
     Ok(ExitCode::SUCCESS)

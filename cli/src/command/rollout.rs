@@ -3,6 +3,7 @@
 mod data_plan;
 mod history;
 mod images;
+mod promote;
 
 use crate::{
     client::request_id,
@@ -47,7 +48,7 @@ pub enum Verb {
         muster rollout resume shop\n  \
         muster rollout resume shop --now")]
     Resume {
-        /// Instead, let a waiting update ignore maintenance windows and freezes
+        /// Instead, let a waiting update ignore maintenance windows, freezes and idle probes
         #[arg(long)]
         now: bool,
         /// Name of the deployment
@@ -55,6 +56,8 @@ pub enum Verb {
         #[command(flatten)]
         wait: WaitFlag,
     },
+    /// Let an update that waits for approval go on to its next wave
+    Promote(promote::Arguments),
     /// After a restore, replace the jobs that are newer than the backup by its version, or stop them if it has none
     #[command(after_help = "Examples:\n  \
         muster rollout accept-backup shop")]
@@ -133,6 +136,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<ExitCode, Failu
             pause(session, &name, false, now).await?;
             wait.for_deployment(session, &name, (WaitGoal::Update, 0)).await?;
         }
+        Verb::Promote(arguments) => promote::run(session, arguments).await?,
         Verb::AcceptBackup { name, wait } => {
             accept_backup(session, &name).await?;
             wait.for_deployment(session, &name, (WaitGoal::Update, 0)).await?;
@@ -211,6 +215,11 @@ pub(super) fn summary(deployment: &Value) -> String {
             format!("{update} is on all clusters in contact")
         }
         None => format!("{update} is on all clusters"),
+        Some("PAUSED") if rollout["awaits_approval"] == true => format!(
+            "{update} waits for approval after wave {}; `muster rollout promote {}` lets it go on",
+            number(&rollout["wave"]),
+            word(&deployment["meta"]["name"])
+        ),
         Some("PAUSED") if reason == "by an operator" => {
             format!("{update} is paused by an operator")
         }
@@ -255,7 +264,8 @@ fn details(deployment: &Value) -> Vec<String> {
     let restart = (progress["restarting"] == true)
         .then(|| "the running versions are being restarted".to_owned());
     let phase = &deployment["rollout"]["phase"];
-    let has_failed = deployment["rollout"]["reason"] != "by an operator";
+    let has_failed = deployment["rollout"]["reason"] != "by an operator"
+        && deployment["rollout"]["awaits_approval"] != true;
     let last_lines = (phase == "HELD" || phase == "PAUSED" && has_failed).then(|| {
         let name = word(&deployment["meta"]["name"]);
         format!("`muster logs {name} --previous` shows the last lines of the jobs that failed")

@@ -19,7 +19,7 @@ use std::{process::ExitCode, time::Duration};
     muster status shop\n  \
     muster status shop --wait=2m\n\
     \n\
-    Exit codes with --wait: 0 running, 3 timed out, 4 failed permanently")]
+    Exit codes with --wait: 0 running, 3 timed out, 4 failed permanently or waits for approval")]
 pub struct Arguments {
     /// Name of a deployment; without it all are listed, with the problems of the fleet
     deployment: Option<String>,
@@ -114,6 +114,8 @@ pub(super) fn show(session: &Session, deployment: &Value) -> Result<(), Failure>
 /// The reason for which a deployment is not done, where its status does not give it.
 fn unfinished(deployment: &Value) -> Option<&str> {
     let progress = &deployment["progress"];
-    let waiting = progress["waiting"].as_str().filter(|_| deployment["state"] == "RUNNING");
+    let waiting = progress["waiting"]
+        .as_str()
+        .filter(|_| deployment["state"] == "RUNNING" || deployment["rollout"].is_object());
     progress["leaving"].as_str().or(waiting).filter(|text| !text.is_empty())
 }

@@ -84,7 +84,7 @@ fn liveness_begins_after_startup_and_restarts_the_job() {
     let probes = Probes {
         startup: Some(command("start")),
         liveness: Some(command("live")),
-        readiness: None,
+        ..Probes::default()
     };
     let (mut health, mut job) = (HealthProbes::new(&probes, 0, 0), TestJob::default());
     assert_eq!(health.advance(0, &mut job), None);
@@ -99,6 +99,26 @@ fn liveness_begins_after_startup_and_restarts_the_job() {
     assert_eq!(health.advance(1_002, &mut job), None);
     let why = health.advance(2_002, &mut job).unwrap();
     assert_eq!((why.as_str(), job.ended.as_slice()), ("live: no answer within 1 s", &[3][..]));
+}
+
+#[test]
+fn idle_probe_runs_only_when_asked_and_no_answer_means_busy() {
+    let check = probe(ProbeCheck::Exec { command: vec!["idle".into()] });
+    let probes = Probes { idle: Some(Box::new(check)).into(), ..Probes::default() };
+    let (mut health, mut job) = (HealthProbes::new(&probes, 0, 0), TestJob::default());
+    for (id, ends, expected) in [(1, true, "Ok"), (2, false, "no answer"), (3, true, "Ok")] {
+        let (mut client, server) = UnixStream::pair().unwrap();
+        health.advance(id * 10_000, &mut job);
+        assert_eq!((job.begun.len() as u64, health.wake_at_ms()), (id - 1, u64::MAX));
+        health.ask_idle(server);
+        health.advance(id * 10_000, &mut job);
+        if ends {
+            health.command_ended(id, Ok(()));
+        }
+        assert_eq!(health.advance(id * 10_000 + 1_000, &mut job), None);
+        assert!(io::read_to_string(&mut client).unwrap().contains(expected));
+        assert_eq!(health.unready(), None);
+    }
 }
 
 /// The second at which a job turns unhealthy, if its checks pass only in these seconds.

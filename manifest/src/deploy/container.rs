@@ -4,10 +4,12 @@ use api::v1;
 use std::collections::BTreeSet;
 
 /// Their names, for `unset` and for the list of given settings.
-pub(super) const SETTINGS: [&str; 11] = [
+pub(super) const SETTINGS: [&str; 13] = [
     "startup-probe",
     "readiness-probe",
     "liveness-probe",
+    "idle-probe",
+    "max-defer",
     "init",
     "cap-add",
     "group-add",
@@ -31,6 +33,8 @@ pub(super) fn unset(
         "startup-probe" => application.startup_probe = image.startup_probe,
         "readiness-probe" => application.readiness_probe = image.readiness_probe,
         "liveness-probe" => application.liveness_probe = image.liveness_probe,
+        "idle-probe" => (application.idle_probe, application.max_defer_ms) = (None, None),
+        "max-defer" => application.max_defer_ms = None,
         "init" => process.without_init = is_container,
         "cap-add" => process.cap_add.clear(),
         "group-add" => process.groups.clear(),
@@ -57,10 +61,14 @@ pub(super) fn set(
         ("startup-probe", &settings.startup_probe, &mut application.startup_probe),
         ("readiness-probe", &settings.readiness_probe, &mut application.readiness_probe),
         ("liveness-probe", &settings.liveness_probe, &mut application.liveness_probe),
+        ("idle-probe", &settings.idle_probe, &mut application.idle_probe),
     ] {
         if give(name, wanted.is_some()) {
             *probe = wanted.clone().filter(|probe| probe.check.is_some());
         }
+    }
+    if give("max-defer", settings.max_defer_ms.is_some()) || application.idle_probe.is_none() {
+        application.max_defer_ms = settings.max_defer_ms;
     }
     let process = application.process.get_or_insert_default();
     if give("init", settings.init.is_some()) {

@@ -70,7 +70,8 @@ impl State {
         all.take_while(move |((of, _), _)| of == tenant).map(|(_, row)| row)
     }
 
-    pub(crate) fn repositories_of(&self, tenant: &Name) -> Vec<Repository> {
+    /// The repositories of a tenant.
+    pub fn repositories_of(&self, tenant: &Name) -> Vec<Repository> {
         let next = |last: &Repository| {
             let (of, own) = self.repository_after(Some(&(tenant.clone(), last.clone())))?;
             (of == *tenant).then_some(own)

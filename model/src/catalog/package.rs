@@ -220,6 +220,12 @@ pub struct ImageParts {
     /// The containers among the modules of an application image. Each has an image of its own.
     #[serde(default)]
     pub containers: Added<1559, Option<Box<crate::ImageContainers>>>,
+    /// The repositories under which a container image was resolved, each with its registry or tenant.
+    #[serde(default)]
+    pub names: Added<1767, BTreeSet<String>>,
+    /// The [keys](crate::SignatureRule::key_ids) whose signatures a control node has verified.
+    #[serde(default)]
+    pub signers: Added<1768, BTreeSet<String>>,
 }
 
 /// An image in another registry.
@@ -241,6 +247,8 @@ impl ImageParts {
         self.architectures.sort_unstable();
         self.architectures.dedup();
         self.placeholders.extend(earlier.placeholders.iter().cloned());
+        self.names.extend(earlier.names.iter().cloned());
+        self.signers.extend(earlier.signers.iter().cloned());
         if self.origin.is_none() {
             self.origin.clone_from(&earlier.origin);
         }

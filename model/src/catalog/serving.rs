@@ -41,10 +41,21 @@ pub struct Probes {
     pub readiness: Option<Probe>,
     /// If it fails, the copy is restarted.
     pub liveness: Option<Probe>,
+    /// The host asks it before it restarts the copy, and waits while it fails.
+    #[serde(default)]
+    pub idle: Added<1765, Option<Box<Probe>>>,
+    /// See [`Probes::max_defer`]; `None`: the default.
+    #[serde(default)]
+    pub max_defer_ms: Added<1766, Option<u64>>,
 }
 
 impl Probes {
-    /// The probes with their names.
+    /// The longest wait for the idle probe, in ms.
+    pub fn max_defer(&self) -> u64 {
+        self.max_defer_ms.unwrap_or(crate::limits::DEFER_MS)
+    }
+
+    /// The probes of its health, with their names.
     pub fn named(&self) -> impl Iterator<Item = (&'static str, &Probe)> {
         let all = [
             ("startup_probe", &self.startup),
@@ -56,7 +67,8 @@ impl Probes {
 
     /// All probes.
     pub(crate) fn each(&mut self) -> impl Iterator<Item = &mut Probe> {
-        [&mut self.startup, &mut self.readiness, &mut self.liveness].into_iter().flatten()
+        let health = [&mut self.startup, &mut self.readiness, &mut self.liveness];
+        health.into_iter().flatten().chain(self.idle.as_deref_mut())
     }
 }
 

@@ -118,7 +118,13 @@ impl Decision<'_> {
         for (.., spec) in row.specs() {
             let key = spec.release(tenant);
             let why = self.state.uncertified_in(tenant, Some(row), spec);
-            let word = if why.is_some() { "UNCERTIFIED" } else { "FAILED_VALIDATION" };
+            let word = match &why {
+                None => "FAILED_VALIDATION",
+                Some(_) if self.state.missing_certificate(tenant, Some(row), spec).is_none() => {
+                    "UNSIGNED"
+                }
+                Some(_) => "UNCERTIFIED",
+            };
             let Some(why) = why.or_else(|| self.state.releases.get(&key)?.late_failure()) else {
                 continue;
             };

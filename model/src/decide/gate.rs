@@ -135,6 +135,10 @@ impl Decision<'_> {
                 .not_certified(tenant, Some(row), spec, "the update is paused or held")
                 .at("spec.stopped"));
         }
+        if row.has_approval_ahead() {
+            let fact = "the update has to be promoted first";
+            return Err(self.not_certified(tenant, Some(row), spec, fact).at("spec.stopped"));
+        }
         let step = Box::new(RolloutStep::Begin { wave: rollout.wave.max(1), clusters });
         // The rest of the command has to see the versions of these clusters.
         self.at_once(tenant);
@@ -155,6 +159,19 @@ impl Decision<'_> {
     ) -> Rejection {
         let key = spec.release(tenant);
         let why = self.state.uncertified_in(tenant, row, spec).unwrap_or_default();
+        let unsigned = self.state.unsigned_in(tenant, row, spec);
+        if let Some(image) = unsigned.first()
+            && self.state.missing_certificate(tenant, row, spec).is_none()
+        {
+            let digests = Vec::from_iter(unsigned.iter().map(|image| image.digest.to_string()));
+            let remedy = format!("run `cosign sign --key KEY {image}`, and repeat the command");
+            let rejection = Code::NotSigned.reject(format!("{fact}, and {key} {why}"));
+            let rejection = rejection.with("tenant", tenant);
+            return Rejection {
+                remedy,
+                ..rejection.with(crate::UNSIGNED_DETAIL, digests.join(","))
+            };
+        }
         let more =
             self.state.unvalidated(&key).map(|reason| format!("; {reason}")).unwrap_or_default();
         Code::NotCertified.reject(format!("{fact}, and {key} {why}{more}"))

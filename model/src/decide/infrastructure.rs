@@ -10,7 +10,9 @@ mod readmission;
 use super::{Decided, Decision, check, check::CheckResult, done, package::in_use};
 use crate::{
     Cluster, Event, InfrastructureCommand, LEVEL_INFRASTRUCTURE, Name, Object, ObjectKind,
-    ObjectSpec, RolloutStep, WindowScope, limits::REGION_DEPTH_MAX, object::references::Reference,
+    ObjectSpec, RolloutStep, WindowScope,
+    limits::{ITEMS_MAX, REGION_DEPTH_MAX},
+    object::references::Reference,
     rejection::Code,
 };
 use std::collections::BTreeSet;
@@ -27,18 +29,10 @@ impl Decision<'_> {
                 calendar,
             } => self.set_calendar((tenant, name), (*window, *generation), zone, calendar),
             InfrastructureCommand::UpdateNow { tenant, deployment } => {
-                if self.state.deployment(tenant, deployment).is_none() {
-                    return Err(check::unknown(
-                        Code::UnknownDeployment,
-                        "deployment",
-                        deployment,
-                        "deployment",
-                    ));
-                }
-                done(
-                    format!("tenants/{tenant}/deployments/{deployment}"),
-                    self.update_now(tenant, deployment) | self.restart_now(tenant, deployment),
-                )
+                self.hurry_deployment(tenant, deployment)
+            }
+            InfrastructureCommand::Promote { tenant, deployment, generation, force } => {
+                self.promote((tenant, deployment), *generation, *force)
             }
             InfrastructureCommand::AdvanceOperation { tenant, operation } => {
                 self.advance_operation(tenant, operation)
@@ -104,6 +98,30 @@ impl Decision<'_> {
             self.review_database_changes(tenant);
         }
         done("", is_current)
+    }
+
+    fn hurry_deployment(&mut self, tenant: &Name, name: &Name) -> Decided {
+        if self.state.deployment(tenant, name).is_none() {
+            return Err(check::unknown(Code::UnknownDeployment, "deployment", name, "deployment"));
+        }
+        let changed = self.update_now(tenant, name) | self.restart_now(tenant, name);
+        done(
+            format!("tenants/{tenant}/deployments/{name}"),
+            self.end_deferrals(tenant, name) | changed,
+        )
+    }
+
+    /// Renews the deferred orders of an urgent change, because a session looks only when a job changes.
+    pub(super) fn end_deferrals(&mut self, tenant: &Name, name: &Name) -> bool {
+        let row = self.state.deployment(tenant, name);
+        if !row.is_some_and(|row| row.is_urgent() && self.state.has_idle_probes(tenant, row)) {
+            return false;
+        }
+        let deferred = self.state.jobs_of(tenant, name).filter(|(_, job)| job.deferral().is_some());
+        let keys = Vec::from_iter(deferred.take(ITEMS_MAX).map(|(key, _)| key.clone()));
+        let changed = !keys.is_empty();
+        keys.into_iter().for_each(|key| self.emit(Event::JobRetried { key }));
+        changed
     }
 
     /// Lets the present update of a deployment ignore windows. Returns whether it did not before.

@@ -155,6 +155,7 @@ fn infrastructure_owner(command: &InfrastructureCommand) -> (Owner<'_>, &'static
         | InfrastructureCommand::AdvanceOperation { .. } => (Owner::Control, "status"),
         InfrastructureCommand::UpdateNow { .. }
         | InfrastructureCommand::AcceptBackup { .. }
+        | InfrastructureCommand::Promote { .. }
         | InfrastructureCommand::AcceptExposure { .. }
         | InfrastructureCommand::RetireRepository { .. }
         | InfrastructureCommand::Restart { .. }

@@ -40,7 +40,12 @@ impl Decision<'_> {
         // Packages that were generated from the image are compared with the defaults that it had then.
         let kept = known.as_ref().filter(|_| self.context.feature_level >= LEVEL_VOLUMES);
         let application = Box::new(kept.map_or(application, |known| &known.application).clone());
+        let concerns_gate = known.as_ref().is_some_and(|known| {
+            (&known.parts.names, &known.parts.signers) != (&parts.names, &parts.signers)
+                && !self.state.policy(tenant).signed_by.is_empty()
+        });
         let uid = known.map_or_else(|| self.next_uid(), |known| known.meta.uid);
+        let name = application.name.clone();
         self.emit(Event::ImageRegistered {
             tenant: tenant.clone(),
             uid,
@@ -49,6 +54,9 @@ impl Decision<'_> {
             application,
             parts,
         });
+        if concerns_gate {
+            self.review_deployments(tenant, Some(&name));
+        }
         done(resource, true)
     }
 

@@ -25,6 +25,7 @@ impl Decision<'_> {
                     pins.into_iter().for_each(|event| self.emit(event));
                 }
                 self.update_now(tenant, &draft.name);
+                self.end_deferrals(tenant, &draft.name);
                 for name in self.with_new_rollout(tenant) {
                     self.update_now(tenant, &name);
                 }
@@ -126,7 +127,11 @@ impl Decision<'_> {
                 let effect = format!("it would reach cluster {cluster} despite a freeze or window");
                 return Err(other_update(name, &effect));
             }
+            if row.is_some_and(|row| row.restart.as_ref().is_some_and(|own| own.renews.is_some())) {
+                self.restart_now(tenant, name);
+            }
             self.update_now(tenant, name);
+            self.end_deferrals(tenant, name);
         }
         Ok(())
     }
@@ -199,7 +204,11 @@ impl Decision<'_> {
             && draft.annotations.remove(crate::REDEPLOY_ANNOTATION).is_some();
         let target = (self.context.feature_level >= crate::LEVEL_V0_17)
             .then(|| draft.annotations.remove(crate::ROLLBACK_ANNOTATION)?.parse().ok());
+        let has_canary = self.take_canary(tenant, &mut draft, spec)?;
         let mut reply = self.apply_with_reason(tenant, &draft, spec)?;
+        if has_canary {
+            self.check_providers_unchanged(tenant, &draft.name)?;
+        }
         if let Some(generation) = target.flatten() {
             self.note_rollback(tenant, &draft.name, generation);
         }
@@ -222,6 +231,13 @@ impl Decision<'_> {
     fn note_rollback(&mut self, tenant: &Name, deployment: &Name, target: u64) {
         let row = self.state.deployment(tenant, deployment);
         let row = row.filter(|row| *row.note.revision == self.context.revision);
+        // The return to an update that was never promoted is a correction, and needs approval like one.
+        let row = row.filter(|row| {
+            let mut all = row.revisions.iter();
+            !row.has_approval_ahead()
+                || row.revisions.first().is_some_and(|oldest| oldest.generation > target)
+                || all.any(|own| own.note.has_worked() && own.spec.runs_like(&row.spec))
+        });
         let mut earlier = row.into_iter().flat_map(|row| &row.revisions);
         if let Some(first) = earlier.find(|earlier| earlier.generation > target) {
             let (tenant, deployment, since) =

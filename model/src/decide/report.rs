@@ -112,7 +112,7 @@ impl Decision<'_> {
     }
 
     fn store_report(&mut self, key: &JobKey, assignment: Assignment, current: CurrentState) {
-        let downloads = |state: &State| state.jobs.get(key).and_then(Job::download).is_some();
+        let downloads = |state: &State| state.jobs.get(key).and_then(Job::slow_host).is_some();
         let downloaded = downloads(&self.state);
         self.emit(Event::JobReported { key: key.clone(), assignment, current: Box::new(current) });
         if downloaded != downloads(&self.state) {

@@ -22,6 +22,15 @@ impl Decision<'_> {
                 || restart.scope == *scope
                 || *scope == RestartScope::default()
         };
+        if row.restart.as_ref().is_some_and(|restart| restart.renews.is_some()) {
+            let message = format!("the jobs of {name} are being restarted for a changed secret");
+            let remedy =
+                format!("wait for the end; after a failure, run `muster retry deployment {name}`");
+            return Err(Rejection {
+                remedy,
+                ..Code::UpdateUnfinished.reject(message).at("deployment")
+            });
+        }
         if !row.restart.as_deref().is_none_or(is_replaced) {
             let message = format!("a restart of other jobs of {name} is under way");
             let remedy = "wait for its end, or restart all jobs".to_owned();

@@ -11,6 +11,13 @@ impl Decision<'_> {
     /// Takes the next step of a rollout. One at a time: the state of the clusters follows from it first.
     pub(super) fn step_rollout(&mut self, tenant: &Name, deployment: &Name) -> bool {
         let step = rollout_step(&self.state, tenant, deployment, self.context.time);
+        let row = self.state.deployment(tenant, deployment);
+        let renewed = row.filter(|_| step == Some(RolloutStep::RenewStable));
+        // A renewal needs a second revision.
+        if renewed.is_some_and(|row| row.workload_revision == self.context.revision) {
+            return false;
+        }
+        let pins = renewed.map(|row| self.pins_of_restart(tenant, row, &row.spec));
         let changed = step.is_some();
         if let Some(step) = step.map(Box::new) {
             let finishes = *step == RolloutStep::Finish;
@@ -20,6 +27,7 @@ impl Decision<'_> {
                 deployment: deployment.clone(),
                 step,
             });
+            pins.into_iter().flatten().for_each(|event| self.emit(event));
             if fails && self.context.feature_level >= crate::LEVEL_V0_16 {
                 self.note_failed_values(tenant, deployment);
             }
@@ -119,8 +127,17 @@ impl Decision<'_> {
         };
         let is_paused = match rollout.phase {
             RolloutPhase::Paused | RolloutPhase::Held => true,
-            RolloutPhase::Updating | RolloutPhase::Soaking(_) => false,
+            RolloutPhase::Updating | RolloutPhase::Soaking(_) | RolloutPhase::Approval => false,
         };
+        if !paused && rollout.awaits_approval() {
+            let message =
+                format!("the update of {deployment} is not paused: it waits for approval");
+            let remedy = format!("run `muster rollout promote {deployment}`");
+            return Err(Rejection {
+                remedy,
+                ..Code::UpdateUnfinished.reject(message).at("deployment")
+            });
+        }
         let changed = is_paused != paused;
         if retries && !changed {
             return self.retry_deployment(tenant, deployment, None);

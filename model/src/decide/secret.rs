@@ -204,7 +204,8 @@ impl Decision<'_> {
     pub(super) fn apply_restart(&mut self, tenant: &Name, row: Deployment, spec: DeploymentSpec) {
         let is_paused =
             row.rollout.as_ref().is_some_and(|rollout| rollout.phase == RolloutPhase::Paused);
-        let pins = self.pins_of_restart(tenant, &row, &spec);
+        let (pins, has_approvals) =
+            (self.pins_of_restart(tenant, &row, &spec), row.has_approvals());
         let Meta { name, labels, annotations, .. } = row.meta;
         let written = WrittenMeta {
             name: name.clone(),
@@ -222,7 +223,10 @@ impl Decision<'_> {
             self.emit(Event::RolloutStepped { tenant, deployment, step });
         }
         self.drop_unused_providers(&tenant, &name);
-        self.step_new_rollout(&tenant, &name);
+        // A renewal has to come before the first wave, and needs the previous values, which are not stored yet.
+        if !has_approvals {
+            self.step_new_rollout(&tenant, &name);
+        }
         self.flag(&tenant, &name);
     }
 

@@ -5,7 +5,7 @@ use crate::{
     DriverKind, Probe, ProbeCheck, ProbePort, Process, Rejection, ServiceSpec,
     job::ports::Sockets,
     limits::{
-        ARTIFACTS_MAX, ENV_MAX_BYTES, PORTS_MAX, PROBE_CHECKS_MAX, PROBE_SECONDS_MAX,
+        ARTIFACTS_MAX, DEFER_MAX_MS, ENV_MAX_BYTES, PORTS_MAX, PROBE_CHECKS_MAX, PROBE_SECONDS_MAX,
         PUBLISHED_PORTS_MAX, START_PERIOD_SECONDS_MAX,
     },
     rejection::Code,
@@ -21,7 +21,17 @@ impl ServiceSpec {
             return Err(Code::PortInvalid.reject(message).at(format!("{prefix}ports")));
         }
         check_ports(self, driver, process, &format!("{prefix}ports"))?;
-        for (name, probe) in self.probes.named() {
+        let idle = self.probes.idle.as_deref().map(|probe| ("idle_probe", probe));
+        if let Some(limit_ms) = *self.probes.max_defer_ms {
+            let message = match idle {
+                None => "maxDefer needs an idleProbe".to_owned(),
+                Some(_) => format!("maxDefer must be between 1s and {}h", DEFER_MAX_MS / 3_600_000),
+            };
+            if idle.is_none() || !(1_000..=DEFER_MAX_MS).contains(&limit_ms) {
+                return Err(Code::ProbeInvalid.reject(message).at(format!("{prefix}max_defer_ms")));
+            }
+        }
+        for (name, probe) in self.probes.named().chain(idle) {
             if *probe.start_period_seconds > 0 && name != "readiness_probe" {
                 let message = "only a readiness probe has a start period; use initialDelaySeconds";
                 let field = format!("{prefix}{name}.start_period_seconds");

@@ -132,6 +132,7 @@ impl Decision<'_> {
         match step {
             RolloutStep::Begin { clusters, .. } => self.fits(clusters.iter()),
             RolloutStep::Queue { clusters, .. } => self.fits(clusters.iter()),
+            RolloutStep::Withdraw(clusters) => self.fits(clusters.iter()),
             RolloutStep::Fail { .. } => {
                 let row = self.state.deployment(tenant, name);
                 let Some(rollout) = row.and_then(|row| row.rollout.as_deref()) else { return true };
@@ -148,6 +149,9 @@ impl Decision<'_> {
             RolloutStep::Soak { .. }
             | RolloutStep::Interrupt
             | RolloutStep::Pause
+            | RolloutStep::AwaitApproval { .. }
+            | RolloutStep::Promote
+            | RolloutStep::RenewStable
             | RolloutStep::IgnoreWindows => true,
         }
     }
@@ -202,6 +206,7 @@ impl Decision<'_> {
                 &**command,
                 InfrastructureCommand::UpdateNow { deployment, .. }
                 | InfrastructureCommand::AcceptBackup { deployment, .. }
+                | InfrastructureCommand::Promote { deployment, .. }
                 | InfrastructureCommand::Restart { deployment, .. }
                     if state.is_in_steps(tenant, deployment)
             ),

@@ -36,6 +36,7 @@ pub(super) fn check_strategy(strategy: &Strategy) -> Result<(), Rejection> {
             WaveClusters::Percent(percent) => {
                 check::range((*percent).into(), 1, 100, &format!("{at}.percent"))?;
             }
+            WaveClusters::Canary(_) => {}
             WaveClusters::Selector(labels) => {
                 check::labels(labels, &format!("{at}.selector"), SELECTOR_MAX)?;
             }

@@ -1,7 +1,7 @@
 //! How far the newest change of a deployment has come. It is computed for each reader, from what the jobs run.
 
 use super::{
-    rollout::{UpdateEvidence, is_reachable, watches_removal},
+    rollout::{UpdateEvidence, is_absent_from_approval, is_reachable, watches_removal},
     workload::{has_stopped, stateless_copies},
 };
 use crate::{
@@ -179,6 +179,9 @@ impl State {
         }
         let (mut progress, mut runs, mut is_open) = (RolloutProgress::default(), false, false);
         let may_wait = self.has_preconditions(tenant, row);
+        let may_defer = self.has_idle_probes(tenant, row);
+        let wave = row.rollout.as_ref().filter(|rollout| !rollout.awaits_approval());
+        let needs_all = wave.is_some_and(|rollout| row.needs_approval(rollout.wave));
         for (at, part) in self.deployment_clusters_of(tenant, &row.meta.name) {
             if !part.targeted || row.spec.is_stopped_on(&at.2) {
                 continue;
@@ -207,6 +210,16 @@ impl State {
             if !is_done && !is_absent && may_wait && progress.waiting.is_empty() {
                 progress.waiting = self.obstacle_on(row, at, part).unwrap_or_default();
             }
+            if may_defer
+                && (*part.awaited || part.counts.pending > 0)
+                && progress.waiting.is_empty()
+            {
+                let text = self.deferral_on(at).map(|text| format!("cluster {}: {text}", at.2));
+                progress.waiting = text.unwrap_or_default();
+            }
+            if needs_all && is_absent_from_approval(self, row, (at, part)) {
+                progress.waiting = format!("{} has to be in contact before the approval", at.2);
+            }
         }
         let restart = row.restart.as_deref();
         if let Some(text) = restart.and_then(|restart| restart.waiting(self, (tenant, row), now)) {
@@ -215,6 +228,7 @@ impl State {
         let is_halted = restart.is_some_and(|restart| !restart.failure.is_empty())
             || row.rollout.as_ref().is_some_and(|rollout| {
                 matches!(rollout.phase, RolloutPhase::Held | RolloutPhase::Paused)
+                    || row.has_approval_ahead()
             });
         let is_sound = row.meta.deletion.is_none() && row.state != DeploymentState::InternalError;
         // Without absent sites the rollout ends by itself, and may still find a failure before that.

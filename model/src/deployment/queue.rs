@@ -1,6 +1,9 @@
 //! Keeps the clusters of a wave from their update until their maintenance window opens.
 
-use super::rollout::{is_affected, is_reachable};
+use super::{
+    rollout::{is_affected, is_reachable},
+    workload::on_one_cluster,
+};
 use crate::{
     Deployment, DeploymentCluster, LEVEL_ROLLOUTS, Maintenance, Name, RolloutStep, State,
     Timestamp, WindowWait, state::index::DeploymentClusterKey,
@@ -82,6 +85,37 @@ impl<'a> WindowQueue<'a> {
         }
     }
 
+    /// Takes the update back from the clusters that a freeze has reached while they deferred it. The end of a window does
+    /// not do that, or a broken probe would block the update in every window.
+    pub(super) fn withdrawal(
+        &self,
+        updated: &[(&DeploymentClusterKey, &DeploymentCluster)],
+    ) -> Option<RolloutStep> {
+        let Self { state, tenant, row, .. } = *self;
+        if self.is_urgent || !state.has_idle_probes(tenant, row) {
+            return None;
+        }
+        let open = updated.iter().filter(|(_, part)| *part.awaited || part.counts.pending > 0);
+        let frozen = open.filter_map(|(at, _)| {
+            let jobs = || state.jobs_of_deployment_cluster(tenant, &at.1, &at.2);
+            let reports = jobs().filter_map(|(_, job)| job.deferral());
+            let runs = reports.map(|(_, report)| report.spec_revision).min()?;
+            row.specs().skip(1).find(|(revision, ..)| *revision == runs)?;
+            let wait = self.maintenance.of_cluster(state.cluster(tenant, &at.2)?, false)?;
+            let before = on_one_cluster(state, at, (row, runs));
+            // A job that has switched already would otherwise return during the freeze.
+            let is_untouched = jobs().all(|(key, job)| {
+                job.deferral().is_some()
+                    || !job.active
+                    || before.iter().any(|(application, workload)| {
+                        *application == key.application && workload.runs_like(&job.workload)
+                    })
+            });
+            is_untouched.then(|| (at.2.clone(), runs, wait))
+        });
+        Some(Vec::from_iter(frozen)).filter(|all| !all.is_empty()).map(RolloutStep::Withdraw)
+    }
+
     /// Begins the queued clusters that need not wait any longer, or notes new reasons of the others.
     pub(super) fn step(
         &self,
@@ -153,9 +187,12 @@ pub(crate) fn kept_back<'a>(
     now: Timestamp,
 ) -> Option<&'a Name> {
     let queue = WindowQueue::new(state, (tenant, row), *row.rollout.as_ref()?.now, now);
+    // The urgency ends with the canary.
+    let canary = row.canary.as_ref().filter(|_| row.needs_approval(1));
     let mut parts = state.deployment_clusters_of(tenant, &row.meta.name);
     let (at, _) = parts.find(|(at, part)| {
         part.targeted
+            && canary.is_none_or(|canary| canary.contains(&at.2))
             && !row.spec_at(row.revision_on(part)).1.runs_like(&row.spec)
             && queue.wait(&at.2).is_some()
     })?;

@@ -2,6 +2,9 @@
 //!
 //! Any other restart is an update that changes a counter of the spec. This one leaves the specs alone, and has the same
 //! waves, soak times and windows.
+//!
+//! A renewal is such a restart for changed secrets, while the update waits for approval. It takes each cluster to a copy of
+//! the stable spec, which becomes the stable one at its end.
 
 use super::{
     queue::WindowQueue,
@@ -43,6 +46,8 @@ pub struct Restart {
     pub failure: String,
     /// The begin of its wave, or its last failure: earlier flapping does not count. It is 0 below feature level 17.
     pub watched_since: crate::Added<1711, Timestamp>,
+    /// For a renewal: the workload revision of the spec with the present secrets.
+    pub renews: crate::Added<1769, Option<Revision>>,
 }
 
 /// The place of a cluster in a restart.
@@ -122,8 +127,25 @@ impl Restart {
         })
     }
 
+    /// Whether it has anything to do on a cluster.
+    fn concerns(&self, state: &State, at: &DeploymentClusterKey, part: &DeploymentCluster) -> bool {
+        let Some(renewed) = *self.renews else { return self.jobs(state, at).next().is_some() };
+        state.deployment(&at.0, &at.1).is_some_and(|row| {
+            let runs = row.revision_on(part);
+            let is_stable = row.rollout.as_ref().is_some_and(|rollout| rollout.stable == runs);
+            part.targeted
+                && runs != row.workload_revision
+                && (is_stable
+                    || runs == renewed
+                    || row.spec_at(runs).1.runs_like(row.spec_at(renewed).1))
+        })
+    }
+
     /// Whether one of its jobs runs on a cluster; `None` while one on a host in contact does not, or has yet to restart.
     fn proof(&self, state: &State, at: &DeploymentClusterKey) -> Option<bool> {
+        let renewed = self.renews.filter(|renewed| {
+            state.deployment_clusters.get(at).is_some_and(|part| *part.runs == *renewed)
+        });
         self.jobs(state, at).try_fold(false, |runs, (key, job)| {
             let has_answered = |copy: &Placement| {
                 copy.current
@@ -132,7 +154,7 @@ impl Restart {
             };
             match job_health(state, &key.tenant, job) {
                 JobHealth::Unknown { seen: false } => Some(runs),
-                JobHealth::Running(_) => {
+                JobHealth::Running(revision) if renewed.is_none_or(|due| due == revision) => {
                     let is_done =
                         !is_due(state, key, job) && job.placements.iter().any(has_answered);
                     is_done.then_some(true)
@@ -171,7 +193,7 @@ impl Restart {
         at: &DeploymentClusterKey,
         part: &DeploymentCluster,
     ) -> bool {
-        self.jobs(state, at).next().is_none()
+        !self.concerns(state, at, part)
             || self.turn_of(part).is_some_and(|turn| turn != RestartPhase::Queued)
                 && self.proof(state, at).is_some()
     }
@@ -222,7 +244,7 @@ pub fn restart_step(
     let step = |restart, clusters| Some(RestartStep { restart, clusters });
     let changed = |restart| step(Some(restart), Vec::new());
     let parts = state.deployment_clusters_of(tenant, name);
-    let parts: Vec<_> = parts.filter(|(at, _)| restart.jobs(state, at).next().is_some()).collect();
+    let parts: Vec<_> = parts.filter(|(at, part)| restart.concerns(state, at, part)).collect();
     let with = |turn| -> Vec<&DeploymentClusterKey> {
         parts.iter().filter(|(_, part)| restart.turn_of(part) == turn).map(|(at, _)| *at).collect()
     };
@@ -277,8 +299,9 @@ pub fn restart_step(
         proving = rest.iter().copied().filter(|at| is_reachable(state, at)).collect();
     }
     proving.sort_by_cached_key(|at| (queue.closed(&at.2).map(|wait| wait.until), &at.2));
+    let done = parts.len() - rest.len();
     let candidates =
-        PendingClusters { done: parts.len() - rest.len(), rest, proving, touched: 0, proven };
+        PendingClusters { done, rest, proving, touched: 0, proven, has_approvals: false };
     let Some((wave, clusters)) = candidates.next_wave(state, row.waves(), restart.wave) else {
         return interrupted();
     };

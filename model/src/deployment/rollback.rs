@@ -68,7 +68,11 @@ impl State {
         } else if !row.spec.runs_like(stable) {
             // The update may have overtaken a restart.
             let mut all = row.revisions.iter().map(|revision| &revision.spec);
-            all.rfind(|spec| spec.runs_like(stable)).unwrap_or(stable)
+            let last = all.rfind(|spec| spec.runs_like(stable)).unwrap_or(stable);
+            // A renewal has given the stable spec the counts of the update.
+            let is_renewed = (stable.restarts, &stable.restarts_of)
+                == (row.spec.restarts, &row.spec.restarts_of);
+            if is_renewed { stable } else { last }
         } else if row.rollout.as_ref().is_some_and(|rollout| rollout.has_failed()) {
             stable
         } else {

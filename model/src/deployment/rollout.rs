@@ -4,11 +4,14 @@
 //! [`Rollout`], and [`rollout_step`] says how it goes on: a function of the state. Planners propose
 //! `AdvanceRollout` when there is a step, and `decide` computes it again.
 
+mod approval;
 mod choice;
 mod evidence;
 mod removal;
 mod step;
 
+pub use approval::CANARY_ANNOTATION;
+pub(super) use approval::is_absent_from_approval;
 pub(super) use choice::PendingClusters;
 pub(super) use evidence::{UpdateEvidence, is_affected, is_reachable};
 pub(crate) use evidence::{awaited, can_prove, crashing_jobs, flapping_jobs, is_proven};
@@ -17,7 +20,7 @@ pub use step::rollout_step;
 
 use crate::{Deployment, DeploymentCluster, DeploymentSpec, Labels, Name, Revision, Timestamp};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The clusters that one wave updates.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -28,6 +31,9 @@ pub enum WaveClusters {
     Percent(u32),
     /// All clusters with these labels.
     Selector(Labels),
+    /// The canary of one update. No strategy has such a wave.
+    #[serde(skip)]
+    Canary(BTreeSet<Name>),
 }
 
 /// One wave of an update.
@@ -37,6 +43,15 @@ pub struct Wave {
     pub clusters: WaveClusters,
     /// Time for which they must run before the next wave begins, in ms.
     pub soak_ms: u64,
+    /// Whether the next wave then waits for a promotion.
+    pub approval: crate::Added<1761, bool>,
+}
+
+impl Wave {
+    /// A wave that needs no approval.
+    pub const fn new(clusters: WaveClusters, soak_ms: u64) -> Self {
+        Self { clusters, soak_ms, approval: crate::Added(false) }
+    }
 }
 
 /// The end of an update that failed on a cluster.
@@ -71,6 +86,9 @@ pub enum RolloutPhase {
     Paused,
     /// It failed: all clusters run the spec before.
     Held,
+    /// The clusters of the wave have passed their soak, and are watched until the wave is promoted.
+    #[serde(serialize_with = "crate::added_variant::<17, _>")]
+    Approval,
 }
 
 /// An update that has not reached all clusters of its deployment.
@@ -98,6 +116,10 @@ pub struct Rollout {
     pub has_run: crate::Added<1688, bool>,
     /// Whether it has reached jobs that were newer than a restored backup, so that `stable` is no version to return to.
     pub replaces_newer: crate::Added<1657, bool>,
+    /// The last wave that a person has promoted.
+    pub promoted: crate::Added<1762, u32>,
+    /// Whether no cluster has had its workload revision yet. Only set for an update that may need approval.
+    pub is_unused: crate::Added<1763, bool>,
 }
 
 /// The cause for which a rollout is paused or held.
@@ -112,6 +134,11 @@ pub enum HaltCause {
 impl Rollout {
     pub(crate) fn halt_cause(&self) -> HaltCause {
         self.halt.0.clone().unwrap_or_else(|| crate::legacy_text::halt_cause(&self.reason))
+    }
+
+    /// Whether only a promotion keeps the next wave from beginning.
+    pub fn awaits_approval(&self) -> bool {
+        self.phase == RolloutPhase::Approval && *self.promoted < self.wave
     }
 
     /// Whether a failure has halted it.
@@ -167,6 +194,17 @@ pub enum RolloutStep {
     /// It no longer waits for windows and freezes.
     #[serde(rename = "Hurry")]
     IgnoreWindows,
+    /// The wave waits for a promotion.
+    AwaitApproval {
+        /// Whether one of its clusters runs the update.
+        has_run: bool,
+    },
+    /// A person lets the next wave begin.
+    Promote,
+    /// The clusters that wait for the approval get changed secrets in the version that they run.
+    RenewStable,
+    /// A freeze has begun while these clusters deferred the update. Each keeps the revision that it runs, and is queued.
+    Withdraw(Vec<(Name, Revision, crate::WindowWait)>),
 }
 
 impl RolloutStep {
@@ -176,13 +214,14 @@ impl RolloutStep {
             Self::Begin { wave, .. } | Self::Queue { wave, .. } => {
                 (1..*wave).contains(&rollout.wave)
             }
+            Self::AwaitApproval { has_run } => *has_run,
             step => matches!(step, Self::Soak { .. }),
         }
     }
 }
 
 /// The waves of a strategy without any: one cluster, then all others.
-const FIRST_WAVE: &[Wave] = &[Wave { clusters: WaveClusters::Count(1), soak_ms: 0 }];
+const FIRST_WAVE: &[Wave] = &[Wave::new(WaveClusters::Count(1), 0)];
 
 impl Deployment {
     /// The current spec and those that clusters still run or return to, each with its workload
@@ -207,7 +246,7 @@ impl Deployment {
         found.map_or((self.meta.generation, &self.spec), |(_, generation, spec)| (generation, spec))
     }
 
-    /// The waves of its updates before the last one, which takes all other clusters.
+    /// The waves of its strategy before the last one, which takes all other clusters. See also [`Self::update_waves`].
     pub fn waves(&self) -> &[Wave] {
         match self.spec.strategy.waves.as_slice() {
             [] => FIRST_WAVE,

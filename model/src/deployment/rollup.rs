@@ -159,6 +159,10 @@ fn rollout_text(row: &Deployment, rollout: &Rollout) -> String {
         }
         RolloutPhase::Updating => format!("wave {wave}"),
         RolloutPhase::Soaking(_) => format!("wave {wave} runs and is watched"),
+        RolloutPhase::Approval if rollout.awaits_approval() => {
+            format!("wave {wave} waits for approval")
+        }
+        RolloutPhase::Approval => format!("wave {wave} is promoted"),
         RolloutPhase::Paused => format!("paused in wave {wave}: {reason}"),
         RolloutPhase::Held => {
             let runs = row.spec_at(*stable).0;

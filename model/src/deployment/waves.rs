@@ -1,6 +1,6 @@
 //! The wave of each cluster in an update, for people.
 
-use crate::{Deployment, DeploymentCluster, Name, RolloutPhase, State, Targets, WaveClusters};
+use crate::{Deployment, DeploymentCluster, Name, RolloutPhase, State, WaveClusters};
 
 /// A target cluster of a deployment, with its wave.
 #[derive(Clone, Copy, Debug)]
@@ -33,16 +33,15 @@ impl State {
             .collect();
         let Some(rollout) = row.rollout.as_deref() else { return all };
         let runs = |member: &WaveMember<'_>| member.part.counts.running > 0;
-        for (wave, number) in row.waves().iter().zip(1..).skip(rollout.wave as usize) {
+        let waves = row.update_waves();
+        for (wave, number) in waves.iter().zip(1..).skip(rollout.wave as usize) {
             let assigned = all.iter().filter(|member| member.wave > 0).count();
             let (most, wanted) = match &wave.clusters {
                 WaveClusters::Count(count) => (*count as usize, None),
                 WaveClusters::Percent(percent) => {
                     ((all.len() * *percent as usize).div_ceil(100).saturating_sub(assigned), None)
                 }
-                WaveClusters::Selector(labels) => {
-                    (usize::MAX, Some(Targets::Selector(labels.clone())))
-                }
+                named => (usize::MAX, named.targets()),
             };
             // A cluster that does not run proves nothing, so it comes last if there is a choice.
             let has_choice = all.iter().any(|member| member.wave == 0 && runs(member));
@@ -58,7 +57,7 @@ impl State {
                 .take(most)
                 .for_each(|member| member.wave = number);
         }
-        let last = row.waves().len() as u32 + 1;
+        let last = waves.len() as u32 + 1;
         all.iter_mut().filter(|member| member.wave == 0).for_each(|member| member.wave = last);
         all
     }

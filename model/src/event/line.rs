@@ -114,6 +114,10 @@ impl fmt::Display for RolloutStep {
             ),
             Self::IgnoreWindows => f.write_str("no longer waits for windows"),
             Self::Resume => f.write_str("goes on"),
+            Self::AwaitApproval { .. } => f.write_str("waits for approval"),
+            Self::Promote => f.write_str("is promoted"),
+            Self::RenewStable => f.write_str("restarts the version before with changed secrets"),
+            Self::Withdraw(clusters) => write!(f, "is withdrawn from {} frozen", clusters.len()),
         }
     }
 }
@@ -222,6 +226,7 @@ impl fmt::Display for Event {
             Self::ExtensionSourceSet { tenant: Some(tenant) } => write!(f, "new tenants get the extensions of {tenant}"),
             Self::DeploymentRolledBack { tenant, deployment, is_accepted: false } => write!(f, "deployment {tenant}/{deployment} is rolled back"),
             Self::DeploymentRolledBack { tenant, deployment, .. } => write!(f, "the rollback of deployment {tenant}/{deployment} is accepted"),
+            Self::CanarySet { tenant, deployment, clusters } => write!(f, "the update of deployment {tenant}/{deployment} has a canary of {}", clusters.len()),
             Self::RollbackNoted { tenant, deployment, .. } => write!(f, "the new generation of deployment {tenant}/{deployment} is a rollback"),
             Self::DeploymentExplained { tenant, deployment, reason } => write!(f, "deployment {tenant}/{deployment} has the reason {reason:?}"),
             Self::ExtensionSourceSet { tenant: None } => f.write_str("new tenants get no extensions"),

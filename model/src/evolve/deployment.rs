@@ -152,6 +152,7 @@ impl StateWriter<'_> {
                 note: Added(note),
                 restart: Added::default(),
                 redeployed_at: Added::default(),
+                canary: Added::default(),
             },
             Some(before) => {
                 let mut row = before.clone();

@@ -5,10 +5,17 @@ use crate::{
     JobKey, Name, PartChange, RestartPhase, RestartStep, Revision, deployment::restart,
     state::index::DeploymentClusterKey,
 };
+use std::collections::BTreeMap;
 
 impl StateWriter<'_> {
     pub(super) fn restart_stepped(&mut self, tenant: &Name, deployment: &Name, step: &RestartStep) {
         self.change_deployment(tenant, deployment, |row| {
+            let ended = row.restart.as_ref().filter(|_| step.restart.is_none());
+            if let Some(renewed) = ended.and_then(|restart| *restart.renews)
+                && let Some(rollout) = row.rollout.as_deref_mut()
+            {
+                rollout.stable = renewed;
+            }
             row.restart.0 = step.restart.clone().map(Box::new);
         });
         let turns =
@@ -21,9 +28,16 @@ impl StateWriter<'_> {
         let row = self.state.deployment(&at.0, &at.1);
         let Some(restart) = row.and_then(|row| row.restart.as_deref()) else { return };
         let id = restart.id;
-        let jobs = restart.jobs(self.state, &at).filter(|_| turn != RestartPhase::Queued);
+        let (has_begun, renews) = (turn != RestartPhase::Queued, *restart.renews);
+        let jobs = restart.jobs(self.state, &at).filter(|_| has_begun && renews.is_none());
         let begun: Vec<_> = jobs.map(|(key, _)| (key.application.clone(), id)).collect();
         self.change_part(at, |part| {
+            if let Some(renewed) = renews.filter(|renewed| has_begun && *part.runs < *renewed) {
+                // The cluster keeps the settings that it has, whatever its labels say by now.
+                let before = std::mem::replace(&mut part.runs.0, renewed);
+                copy_entry(&mut part.pinned.0, before, renewed);
+                copy_entry(&mut part.kept_labels.pinned.0, before, renewed);
+            }
             let own = part.restart.get_or_insert_default();
             (own.id, own.turn) = (id, turn);
             own.begun.extend(begun);
@@ -42,4 +56,9 @@ impl StateWriter<'_> {
             }
         });
     }
+}
+
+fn copy_entry<T: Clone>(pins: &mut BTreeMap<Revision, T>, from: Revision, to: Revision) {
+    pins.remove(&to);
+    pins.extend(pins.get(&from).cloned().map(|entry| (to, entry)));
 }

@@ -24,6 +24,9 @@ impl StateWriter<'_> {
         may_return: bool,
     ) {
         let name = &before.meta.name;
+        if row.has_approvals() {
+            self.unbegin_restart(tenant, before);
+        }
         let parts = targeted(self.state, tenant, name);
         let stable =
             before.rollout.as_ref().map_or(before.workload_revision, |rollout| rollout.stable);
@@ -33,7 +36,10 @@ impl StateWriter<'_> {
             workload_fields(before.spec_at(stable).1, &[]) == workload_fields(&row.spec, &[])
         };
         let is_back = may_return && before.rollout.is_some() && is_stable;
+        // The new rollout begins its own renewal, if it needs one.
+        row.restart.take_if(|restart| restart.renews.is_some());
         if is_back || parts.is_empty() {
+            row.canary.0 = None;
             // A return to the last proven spec needs no proof.
             row.workload_revision = if is_back { stable } else { row.workload_revision };
             row.rollout = Added::default();
@@ -46,7 +52,14 @@ impl StateWriter<'_> {
                 generation,
                 spec: spec.clone(),
             });
+            // A changed secret or label does not put an approval in doubt.
+            let promoted = (before.rollout.as_ref())
+                .filter(|rollout| *rollout.promoted > 0 && !rollout.has_failed())
+                .filter(|_| before.spec.runs_like(&row.spec))
+                .map_or(0, |rollout| *rollout.promoted);
             row.rollout.0 = Some(Box::new(Rollout {
+                promoted: promoted.into(),
+                is_unused: row.has_approvals().into(),
                 earlier: earlier.collect(),
                 stable,
                 wave: 0,
@@ -110,6 +123,8 @@ impl StateWriter<'_> {
         let Some(row) = self.state.deployment(tenant, deployment).cloned() else { return };
         let Some(mut rollout) = row.rollout.as_deref().cloned() else { return };
         let mut changes = Changes::new();
+        rollout.is_unused.0 &=
+            !matches!(step, RolloutStep::Begin { .. } | RolloutStep::Queue { .. });
         rollout.has_run.0 |=
             self.context.feature_level >= crate::LEVEL_V0_16 && step.follows_proof(&rollout);
         match step {
@@ -133,23 +148,18 @@ impl StateWriter<'_> {
             RolloutStep::Interrupt => rollout.phase = RolloutPhase::Updating,
             RolloutStep::Fail { reason, halt } => {
                 rollout.halt.0.clone_from(&halt.0);
-                rollout.reason.clone_from(reason);
-                if !row.note.by.is_empty() {
-                    let change = row
-                        .failed_change(reason, self.context.time)
-                        .filter(|_| self.context.feature_level >= crate::LEVEL_V0_16);
-                    self.change_deployment(tenant, deployment, |row| match change {
-                        Some(change) => row.note.0.failed_change.0 = Some(change),
-                        None => row.note.0.failure.clone_from(reason),
-                    });
-                }
-                rollout.phase = RolloutPhase::Paused;
-                // A rollback would give newer jobs the spec of a restored backup. Their hosts fall back by themselves.
-                let has_newer =
-                    *rollout.replaces_newer || self.state.has_newer_jobs(tenant, deployment, None);
-                if *row.spec.strategy.on_failure == OnFailure::Rollback && !has_newer {
-                    rollout.phase = RolloutPhase::Held;
-                    changes = self.held((tenant, &row), &rollout);
+                changes = self.rollout_failed((tenant, &row), &mut rollout, reason);
+            }
+            RolloutStep::AwaitApproval { .. } => rollout.phase = RolloutPhase::Approval,
+            // The promotion may come days after the urgency, in a freeze.
+            RolloutStep::Promote => (rollout.promoted.0, rollout.now.0) = (rollout.wave, false),
+            RolloutStep::RenewStable => return self.stable_renewed(tenant, &row),
+            RolloutStep::Withdraw(clusters) => {
+                for (cluster, runs, wait) in clusters {
+                    let (runs, awaited) = (*runs, Some(false));
+                    let release = PartChange::Release { runs, awaited, clears_wave: false };
+                    let both = [release, PartChange::Queue(wait.clone())];
+                    changes.extend(both.map(|change| (cluster.clone(), change)));
                 }
             }
             RolloutStep::Pause => {
@@ -165,6 +175,37 @@ impl StateWriter<'_> {
         self.change_deployment(tenant, deployment, |row| row.rollout.0 = Some(Box::new(rollout)));
     }
 
+    fn rollout_failed(
+        &mut self,
+        (tenant, row): (&Name, &Deployment),
+        rollout: &mut Rollout,
+        reason: &str,
+    ) -> Changes {
+        let deployment = &row.meta.name;
+        reason.clone_into(&mut rollout.reason);
+        if !row.note.by.is_empty() {
+            let change = row
+                .failed_change(reason, self.context.time)
+                .filter(|_| self.context.feature_level >= crate::LEVEL_V0_16);
+            self.change_deployment(tenant, deployment, |row| match change {
+                Some(change) => row.note.0.failed_change.0 = Some(change),
+                None => reason.clone_into(&mut row.note.0.failure),
+            });
+        }
+        rollout.phase = RolloutPhase::Paused;
+        // A rollback would give newer jobs the spec of a restored backup. Their hosts fall back by themselves.
+        let has_newer =
+            *rollout.replaces_newer || self.state.has_newer_jobs(tenant, deployment, None);
+        if *row.spec.strategy.on_failure != OnFailure::Rollback || has_newer {
+            return Changes::new();
+        }
+        rollout.phase = RolloutPhase::Held;
+        if row.restart.as_ref().is_some_and(|restart| restart.renews.is_some()) {
+            self.change_deployment(tenant, deployment, |row| row.restart.0 = None);
+        }
+        self.held((tenant, row), rollout)
+    }
+
     fn rollout_finished(&mut self, tenant: &Name, row: &Deployment) {
         let name = &row.meta.name;
         let parts = targeted(self.state, tenant, name).into_iter();
@@ -173,11 +214,14 @@ impl StateWriter<'_> {
             .map(|(at, _)| (at.2.clone(), PartChange::Unpin(row.workload_revision)))
             .collect();
         self.change_parts((tenant, name), changes);
+        // A correction may still follow an automatic rollback.
+        let keeps_canary = row.canary.is_some() && row.spec.runs_like(row.stable_spec());
         self.change_deployment(tenant, name, |row| {
             row.rollout = Added::default();
+            row.canary.take_if(|_| !keeps_canary);
             row.note.0.failed_change.take_if(|change| change.generation == row.meta.generation);
             // The update has replaced the jobs whose restart failed.
-            row.restart.take_if(|restart| !restart.failure.is_empty());
+            row.restart.take_if(|restart| !restart.failure.is_empty() || restart.renews.is_some());
         });
         self.mark_deployment_clusters(tenant, name);
     }
@@ -269,8 +313,9 @@ fn begun(state: &State, (tenant, row): (&Name, &Deployment), wave: u32, names: &
     parts.retain(|(at, _)| names.contains(&at.2));
     // Once the update is proven, each cluster is judged alone, so that can wait for its step.
     let all = (!is_proven(state, tenant, row)).then(|| awaited(state, row, &parts));
+    let needs_approval = row.needs_approval(wave).then_some(true);
     let changes = parts.iter().map(|(at, _)| {
-        let awaited = all.as_ref().map(|all| all.contains(&at.2));
+        let awaited = needs_approval.or_else(|| all.as_ref().map(|all| all.contains(&at.2)));
         (at.2.clone(), PartChange::Begin { runs: row.workload_revision, wave, awaited })
     });
     changes.collect()
@@ -280,7 +325,7 @@ fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Roll
     let runs = row.workload_revision;
     let flapping = flapping_jobs(state, tenant, row);
     if rollout.phase == RolloutPhase::Held {
-        (rollout.wave, rollout.began, rollout.has_run) = Default::default();
+        (rollout.wave, rollout.began, rollout.has_run, rollout.promoted) = Default::default();
     }
     rollout.phase = RolloutPhase::Updating;
     // The operator has seen the failures that paused it.

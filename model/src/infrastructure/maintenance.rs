@@ -74,6 +74,11 @@ impl<'a> Maintenance<'a> {
         waits.flatten().chain(lacks).max()
     }
 
+    /// Whether a freeze covers a machine.
+    pub fn is_frozen(&self, host: &Name) -> bool {
+        self.verdict(Some(host), self.state.cluster_of(self.tenant, host)).frozen.is_some()
+    }
+
     /// The wait of work on a machine. Without `needs_window` a host that has no windows is always open.
     pub fn of_host(&self, host: &Name, needs_window: bool) -> Option<WindowWait> {
         let verdict = self.verdict(Some(host), self.state.cluster_of(self.tenant, host));

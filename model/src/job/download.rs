@@ -82,6 +82,11 @@ impl Job {
             .find_map(|(host, current)| Some((host, current.download.as_deref()?)))
     }
 
+    /// The host at which its progress deadline does not run: it downloads, or a busy application defers the order.
+    pub(crate) fn slow_host(&self) -> Option<&Name> {
+        self.download().map(|(host, _)| host).or_else(|| Some(self.deferral()?.0))
+    }
+
     /// The reports about its present orders, unless they keep failing.
     fn hopeful_reports(&self) -> impl Iterator<Item = (&Name, &CurrentState)> {
         self.placements.iter().filter(|copy| copy.scheduled.active).filter_map(|copy| {
@@ -126,7 +131,7 @@ impl State {
             .max_by_key(Download::seconds_left)
     }
 
-    /// The status text of a deployment on a cluster, with its download. The stored text lacks the figures, so that a
+    /// The status text of a deployment on a cluster, with its download or deferral. The stored text lacks the figures, so that a
     /// report changes only the row of its job.
     pub fn with_download(
         &self,
@@ -135,8 +140,12 @@ impl State {
         text: String,
     ) -> String {
         let is_open = !matches!(part.state, DeploymentState::Running | DeploymentState::Unknown);
-        match is_open.then(|| self.download_on(at)).flatten() {
-            Some(download) => format!("downloading {download}; {text}"),
+        let wait = || match self.download_on(at) {
+            Some(download) => Some(format!("downloading {download}")),
+            None => self.deferral_on(at).map(str::to_owned),
+        };
+        match is_open.then(wait).flatten() {
+            Some(wait) => format!("{wait}; {text}"),
             None => text,
         }
     }
@@ -176,7 +185,7 @@ impl State {
         now: Timestamp,
     ) -> bool {
         let jobs = self.jobs_in(tenant, cluster);
-        let jobs = jobs.filter_map(|(key, job)| Some((Some(&key.deployment), job.download()?.0)));
+        let jobs = jobs.filter_map(|(key, job)| Some((Some(&key.deployment), job.slow_host()?)));
         let tasks = self.live_targets(tenant, cluster);
         let tasks = tasks.filter_map(|(_, row)| Some((None, row.present_download()?.0)));
         jobs.chain(tasks).any(|(source, host)| {
@@ -191,10 +200,10 @@ impl State {
             || self.deployment(tenant, name).is_some_and(|row| self.has_preconditions(tenant, row))
     }
 
-    /// Whether a job downloads, or waits for others that may.
+    /// Whether a job downloads or is deferred, or waits for others that may.
     pub fn waits_for_download(&self, key: &JobKey, job: &Job, now: Timestamp) -> bool {
         let broken_at = self.download_broken_at(&key.tenant, job);
-        job.download().is_some_and(|(host, _)| self.may_download(&key.tenant, host, now))
+        job.slow_host().is_some_and(|host| self.may_download(&key.tenant, host, now))
             || broken_at.is_some_and(|since| now.since_ms(since) < DOWNLOAD_ABSENCE_MS)
             || self.starts_after_others(key, job)
                 && self.downloads_for((&key.tenant, &key.deployment, &key.cluster), now)

@@ -238,6 +238,7 @@ pub(crate) fn able(
         (*workload.process.stop_after_ms > 0, crate::LEVEL_STOP_AFTER),
         (workload.process.needs_level_of_groups(), crate::LEVEL_GROUPS),
         (*chart.skip_crds || !chart.images.is_empty(), crate::LEVEL_V0_17),
+        (workload.serving.probes.idle.is_some(), crate::LEVEL_V0_17),
         (workload.process.container.has_tty(), crate::LEVEL_V0_16),
         (workload.process.container.has_open_stdin(), crate::LEVEL_V0_16),
         (known < crate::LEVEL_VALUES && has_typed_secret(workload), crate::LEVEL_VALUES),

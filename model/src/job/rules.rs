@@ -29,6 +29,8 @@ pub struct UpdateRules {
     pub secrets_mark: u64,
     /// For a chart: the spec revisions from which the way to its order is a rollback.
     pub rolls_back: crate::Added<1736, Option<std::ops::Range<Revision>>>,
+    /// Whether the host asks no idle probe. Only set in a deployment that has one.
+    pub is_urgent: crate::Added<1770, bool>,
 }
 
 /// Times that a guard gets beside the workload.
@@ -102,7 +104,11 @@ impl RulesReader {
         let revision = group.map_or(workload.spec_revision, |group| group.version.spec_revision);
         let deadline = row.spec_at(revision).1.strategy.progress_deadline();
         let is_default = deadline == UpdateRules::default().deadline();
+        // The restart of a single job is the last resort against a job that hangs.
+        let is_urgent =
+            row.is_urgent() || row.takes_back(copy) || *copy.restarted == copy.scheduled.revision;
         UpdateRules {
+            is_urgent: (is_urgent && state.has_idle_probes(&key.tenant, row)).into(),
             deadline_ms: if is_default { 0 } else { deadline },
             pauses: *strategy.on_failure == OnFailure::Pause,
             standby: *copy.standby,

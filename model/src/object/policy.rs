@@ -16,6 +16,8 @@ pub struct Policy {
     pub certified_by: Certifiers,
     /// Whether packages that belong to no product count as uncertified.
     pub all_packages: bool,
+    /// The container images that need a signature.
+    pub signed_by: crate::Added<1771, Vec<crate::SignatureRule>>,
 }
 
 /// The effect of a missing certificate.
@@ -45,8 +47,7 @@ pub enum Certifiers {
 }
 
 impl Policy {
-    /// All combinations of its fields are valid.
     pub(super) fn check(&self) -> Result<(), Rejection> {
-        Ok(())
+        crate::release::signatures::check_rules(&self.signed_by)
     }
 }

@@ -118,6 +118,9 @@ codes! {
     NoRollout, "NO_ROLLOUT", FailedPrecondition, "update the deployment first";
     UpdateUnfinished, "UPDATE_UNFINISHED", FailedPrecondition, "finish the update, take it back, or leave out --now";
     WorkPending, "WORK_PENDING", Aborted, "repeat the change when the earlier one has reached all clusters";
+    CanaryInvalid, "CANARY_INVALID", FailedPrecondition, "name clusters on which the deployment runs";
+    NotAwaitingApproval, "NOT_AWAITING_APPROVAL", FailedPrecondition, "see `muster rollout status`";
+    OtherGeneration, "OTHER_GENERATION", FailedPrecondition, "look at the present generation, and promote that";
     MigrationUnknown, "MIGRATION_UNKNOWN", FailedPrecondition, "check the data of the migration, then use `muster retry`";
     ProbeInvalid, "PROBE_INVALID", InvalidArgument, "correct the probe; docs/manifests.md has its fields";
     PortInvalid, "PORT_INVALID", InvalidArgument, "give each port a number of its own or none, and a wasm application no ports";
@@ -128,6 +131,7 @@ codes! {
     ObjectField, "OBJECT_FIELD", InvalidArgument, "correct the field; docs/manifests.md has its rule";
     NotRunning, "NOT_RUNNING", FailedPrecondition, "see `muster get jobs` for the jobs that run";
     UnknownPort, "UNKNOWN_PORT", NotFound, "name a declared port, or one application of a private network";
+    NotSigned, "NOT_SIGNED", FailedPrecondition, "sign the image with a key of the policy, and repeat the command";
     NotCertified, "NOT_CERTIFIED", FailedPrecondition, "see `muster release show`, and have the version certified";
     NotValidated, "NOT_VALIDATED", FailedPrecondition, "wait for these validators, or certify with --override";
     UpdatePath, "UPDATE_PATH", FailedPrecondition, "deploy one of those versions first";

@@ -106,9 +106,19 @@ impl State {
             .collect()
     }
 
-    /// Why a spec counts as uncertified in a deployment, which may be a new one, as the end of a sentence about its
-    /// version.
+    /// Why the gate objects to a spec in a deployment, which may be a new one, as the end of a sentence about its
+    /// version. It lacks a certificate or a signature.
     pub fn uncertified_in(
+        &self,
+        tenant: &Name,
+        row: Option<&Deployment>,
+        spec: &DeploymentSpec,
+    ) -> Option<String> {
+        self.missing_certificate(tenant, row, spec)
+            .or_else(|| super::signatures::reason(&self.unsigned_in(tenant, row, spec)))
+    }
+
+    pub(crate) fn missing_certificate(
         &self,
         tenant: &Name,
         row: Option<&Deployment>,

@@ -57,7 +57,7 @@ pub(crate) fn of_deployment(deployment: &Deployment) -> Option<Timestamp> {
     let soaks =
         soaks.filter(|_| !*deployment.spec.stopped).and_then(|rollout| match rollout.phase {
             RolloutPhase::Soaking(until) => Some(until),
-            RolloutPhase::Updating | RolloutPhase::Paused | RolloutPhase::Held => None,
+            _ => None,
         });
     let restart = deployment.restart.as_ref().and_then(|restart| restart.soaks_until);
     of_grace(deployment).into_iter().chain(soaks).chain(restart).min()

@@ -57,6 +57,7 @@ impl Command {
             Self::Infrastructure(command) => match &**command {
                 InfrastructureCommand::UpdateNow { tenant, .. }
                 | InfrastructureCommand::AcceptBackup { tenant, .. }
+                | InfrastructureCommand::Promote { tenant, .. }
                 | InfrastructureCommand::Restart { tenant, .. } => Some(tenant),
                 _ => None,
             },

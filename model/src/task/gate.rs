@@ -135,6 +135,16 @@ impl State {
         if let Some(release) = self.revoked_with(tenant, image) {
             return Some(format!("this is production, and {release} with its image was revoked"));
         }
+        // A schedule keeps running when its key is removed.
+        let order = self.tasks.get(key).and_then(|row| row.order.as_ref());
+        let has_it = order.is_some_and(|order| order.workload.image == image);
+        if let Some(unsigned) = self.unsigned_image(tenant, &self.policy(tenant), image)
+            && !(unsigned.has_other_signer && has_it)
+        {
+            return Some(format!(
+                "this is production, and no key of the policy has signed its image: run `cosign sign --key KEY {unsigned}`"
+            ));
+        }
         let is_certified = || {
             let mut all = self.releases_of(tenant, None);
             all.any(|(at, release)| {

@@ -183,6 +183,10 @@ fn deployment(before: &Deployment, after: &Deployment) -> Option<String> {
     let [old, new] = [before, after].map(|row| {
         row.rollout.as_ref().map(|rollout| (rollout.wave, rollout.phase == RolloutPhase::Paused))
     });
+    let [waited, waits] =
+        [before, after].map(|row| row.rollout.as_ref().is_some_and(|own| own.awaits_approval()));
+    let [promoted_before, promoted] =
+        [before, after].map(|row| row.rollout.as_ref().map_or(0, |rollout| *rollout.promoted));
     let reason = Some(&after.note.reason)
         .filter(|reason| !reason.is_empty() && before.note.at != after.note.at);
     let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -194,6 +198,8 @@ fn deployment(before: &Deployment, after: &Deployment) -> Option<String> {
         _ if before.state != after.state => {
             format!("{}: {}", after.shown_state(), after.status.text)
         }
+        _ if waits && !waited => "update waits for approval".to_owned(),
+        _ if promoted > promoted_before => format!("wave {promoted} promoted"),
         (Some((_, false)), Some((_, true))) => "update paused".to_owned(),
         (Some((_, true)), Some((_, false))) => "update resumed".to_owned(),
         (Some((old, _)), Some((wave, _))) if wave > old => format!("began wave {wave}"),

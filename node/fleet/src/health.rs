@@ -112,7 +112,7 @@ impl<'a> FleetView<'a> {
         }
         let error = copy.and_then(|copy| copy.current.as_ref()).and_then(|current| {
             current.error.as_deref().filter(|error| match error.reason.as_str() {
-                "STOPPED" => false,
+                "STOPPED" | model::DEFERRED | model::DEFER_EXPIRED => false,
                 "DRIFT" | model::OTHER_IMAGE | model::NO_MIRROR | model::LOOPBACK => true,
                 "UNREADY" | "WAITING" => {
                     self.now.since_ms(job.progress_since) > UNREADY_MS
@@ -373,7 +373,9 @@ impl<'a> FleetView<'a> {
                     Health::Failing
                 }
                 Some(Health::Failing | Health::Lost | Health::Degraded) => Health::Degraded,
-                _ if phase == Some(RolloutPhase::Paused) => Health::Idle,
+                _ if matches!(phase, Some(RolloutPhase::Paused | RolloutPhase::Approval)) => {
+                    Health::Idle
+                }
                 Some(Health::Idle) if row.rollout.is_none() => Health::Idle,
                 _ => Health::Updating,
             },

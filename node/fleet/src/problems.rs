@@ -186,6 +186,37 @@ impl<'a> FleetView<'a> {
             .unwrap_or_default()
     }
 
+    /// The kind, health, title and text of a rollout that waits for a person.
+    fn halt_of(self, row: &Deployment) -> Option<(&'static str, Health, String, String)> {
+        let (name, version, rollout) = (&row.meta.name, &row.spec.version, row.rollout.as_deref()?);
+        let held = |title| Some(("held", Health::Failing, title, rollout.reason.clone()));
+        let stable = &row.spec_at(rollout.stable).1.version;
+        match rollout.phase {
+            RolloutPhase::Held if row.is_relabelling() => {
+                held(format!("{name} failed with the changed labels"))
+            }
+            RolloutPhase::Held if stable == version => {
+                held(format!("The new settings of {name} failed, and were rolled back"))
+            }
+            RolloutPhase::Held => held(format!(
+                "The update of {name} to {version} failed, and was rolled back to {stable}"
+            )),
+            RolloutPhase::Paused => {
+                let title = format!("The update of {name} to {version} is paused");
+                Some(("paused", Health::Degraded, title, rollout.reason.clone()))
+            }
+            RolloutPhase::Approval if rollout.awaits_approval() => {
+                let (text, generation) = (self.approval_text(row), row.meta.generation);
+                let text = format!(
+                    "{text}: run `muster rollout promote {name} --generation {generation}`"
+                );
+                let title = format!("The update of {name} waits for approval");
+                Some(("approval", Health::Degraded, title, text))
+            }
+            RolloutPhase::Updating | RolloutPhase::Soaking(_) | RolloutPhase::Approval => None,
+        }
+    }
+
     /// The problems of a deployment as a whole.
     fn of_rollout(self, row: &'a Deployment) -> Vec<ProblemGroup<'a>> {
         let (name, version) = (&row.meta.name, &row.spec.version);
@@ -195,38 +226,20 @@ impl<'a> FleetView<'a> {
             of: Some((row, row.workload_revision)),
             ..ProblemGroup::new(format!("{kind}/{name}"), health, row.status.since)
         };
-        let halted = row.rollout.as_deref().and_then(|rollout| match rollout.phase {
-            RolloutPhase::Held if row.is_relabelling() => {
-                let title = format!("{name} failed with the changed labels");
-                Some(found("held", Health::Failing, title, &rollout.reason))
-            }
-            RolloutPhase::Held => {
-                let stable = &row.spec_at(rollout.stable).1.version;
-                let title = if *stable == row.spec.version {
-                    format!("The new settings of {name} failed, and were rolled back")
-                } else {
-                    format!(
-                        "The update of {name} to {version} failed, and was rolled back to {stable}"
-                    )
-                };
-                Some(found("held", Health::Failing, title, &rollout.reason))
-            }
-            RolloutPhase::Paused => Some(found(
-                "paused",
-                Health::Degraded,
-                format!("The update of {name} to {version} is paused"),
-                &rollout.reason,
-            )),
-            RolloutPhase::Updating | RolloutPhase::Soaking(_) => None,
-        });
+        let halted =
+            self.halt_of(row).map(|(kind, health, title, text)| found(kind, health, title, &text));
         let title =
             || format!("The last update of {name} failed, and was rolled back to {version}");
         let undone = row.undone_failure().map(|text| found("held", Health::Failing, title(), text));
         let flagged = row.flag().map(|text| {
+            let mut specs = row.specs().map(|(.., spec)| spec);
+            let is_unsigned =
+                specs.any(|spec| !self.state.unsigned_in(self.tenant, Some(row), spec).is_empty());
+            let lack = if is_unsigned { "signed" } else { "certified" };
             found(
                 "uncertified",
                 Health::Degraded,
-                format!("{name} is not certified for production"),
+                format!("{name} is not {lack} for production"),
                 text,
             )
         });

@@ -44,6 +44,7 @@ impl<'a> FleetView<'a> {
                 .clone(),
             to_version: row.spec.version.clone(),
             phase: rollout.map_or(0, |own| rollout::to_proto(own).phase),
+            awaits_approval: rollout.is_some_and(Rollout::awaits_approval).then_some(true),
             wave: rollout.map_or(0, |rollout| rollout.wave),
             waves: cells.keys().copied().max().unwrap_or(0),
             clusters: tally(cells.values().flatten().copied()),
@@ -51,9 +52,9 @@ impl<'a> FleetView<'a> {
     }
 
     pub fn rollout(self, schema: &Schema, row: &'a Deployment) -> v1::RolloutReport {
-        let cells = self.cells_by_wave(row);
+        let (cells, waves) = (self.cells_by_wave(row), row.update_waves());
         let wave = |(number, members): (&u32, &Vec<Health>)| {
-            let own = (*number as usize).checked_sub(1).and_then(|index| row.waves().get(index));
+            let own = (*number as usize).checked_sub(1).and_then(|index| waves.get(index));
             let name = match own.map(|wave| &wave.clusters) {
                 Some(WaveClusters::Count(count)) if *number == 1 => {
                     super::counted(*count as usize, "cluster")
@@ -65,6 +66,7 @@ impl<'a> FleetView<'a> {
                     .map(|(key, value)| format!("{key}={value}"))
                     .collect::<Vec<_>>()
                     .join(","),
+                Some(WaveClusters::Canary(_)) => "canary".to_owned(),
                 None if *number == 0 => "all clusters".to_owned(),
                 None => "all others".to_owned(),
             };
@@ -74,6 +76,7 @@ impl<'a> FleetView<'a> {
                 number: *number,
                 clusters: Some(group(name, String::new(), members)),
                 began_at: rollout.and_then(|rollout| time_to_proto(*rollout.began.get(number)?)),
+                needs_approval: own.is_some_and(|wave| *wave.approval).then_some(true),
                 soak_ms: own.map_or(0, |wave| wave.soak_ms),
                 result: wave_result(row, *number, members).to_owned(),
             }
@@ -146,6 +149,9 @@ fn result(note: &GenerationNote, present: Option<&Deployment>) -> &'static str {
     match present.map(|row| (row.rollout.as_ref().map(|rollout| rollout.phase), row)) {
         Some((Some(RolloutPhase::Held), _)) => "failed",
         Some((Some(RolloutPhase::Paused), _)) => "paused",
+        Some((_, row)) if row.rollout.as_deref().is_some_and(Rollout::awaits_approval) => {
+            "waits for approval"
+        }
         Some((Some(_), _)) => "in progress",
         _ if note.has_worked() => "ran",
         Some((None, row)) if *row.spec.stopped => "stopped",

@@ -193,7 +193,7 @@ pub fn shop(mode: &str) -> Command {
         ..spec("shop", "c01")
     };
     spec.strategy.waves.0 = [WaveClusters::Count(2), WaveClusters::Percent(75)]
-        .map(|clusters| Wave { clusters, soak_ms: 0 })
+        .map(|clusters| Wave::new(clusters, 0))
         .into();
     let mut command = deployment("acme", "shop", spec);
     let Command::ApplyDeployment { draft, .. } = &mut command else { unreachable!() };

@@ -1,5 +1,6 @@
 //! The views of a small fleet whose agents the test plays.
 
+mod approval;
 mod backups;
 mod fallback;
 mod grants;

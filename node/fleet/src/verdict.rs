@@ -43,15 +43,20 @@ impl FleetView<'_> {
             WaitGoal::Restart => self.of_restart(row, &progress, change.revision),
             _ => replaced::verdict(self, row, change),
         };
-        let is_update = matches!(change.goal(), WaitGoal::Unspecified | WaitGoal::Update);
+        let goal = change.goal();
+        let is_update = matches!(goal, WaitGoal::Unspecified | WaitGoal::Update | WaitGoal::Canary);
         let of_data = self.of_returning_data(row).filter(|_| is_update && own.is_none());
         progress.done &= of_data.is_none();
         progress.data_warning = self.data_warning(row);
-        let verdict =
-            own.or(of_data).or_else(|| Some(self.of_newest_change(row, &progress, is_update)));
+        let mut verdict =
+            own.or(of_data).unwrap_or_else(|| self.of_newest_change(row, &progress, is_update));
+        let has_run = row.rollout.as_ref().is_some_and(|rollout| *rollout.has_run);
+        if goal == WaitGoal::Canary && verdict.reason() == Reason::Approval && has_run {
+            verdict.set_state(Done);
+        }
         // Clients of 0.16 know no verdict, and must not take the rollback for their update.
         let done = progress.done && !(is_update && row.undone_failure().is_some());
-        v1::DeploymentProgress { verdict, done, ..progress }
+        v1::DeploymentProgress { verdict: Some(verdict), done, ..progress }
     }
 
     /// The verdict while the data of a rollback is not back. The earlier version may well run on the other data.
@@ -123,6 +128,8 @@ impl FleetView<'_> {
             verdict(Failed, Reason::JobFailed, format!("deployment {name} failed: {status}"))
         } else if let Some(leaving) = leaving {
             leaving
+        } else if rollout.is_some_and(model::Rollout::awaits_approval) && !progress.restarting {
+            verdict(NeedsPerson, Reason::Approval, self.approval_text(row))
         } else if is_update && self.state.waits_at_gate(self.tenant, row, None) {
             // The clusters at the gate may not be targets yet, so the counts lack them.
             open(Working, Reason::Uncertified, "")
@@ -139,6 +146,25 @@ impl FleetView<'_> {
         } else {
             open(Working, Reason::Updating, "")
         }
+    }
+
+    /// Says where an update that waits for approval runs, and what is left.
+    pub(crate) fn approval_text(self, row: &Deployment) -> String {
+        const NAMED_MAX: usize = 3;
+        let name = &row.meta.name;
+        let parts = self.state.deployment_clusters_of(self.tenant, name);
+        let parts = parts.filter(|(_, part)| part.targeted);
+        let (updated, rest): (Vec<_>, Vec<_>) =
+            parts.partition(|(_, part)| row.revision_on(part) == row.workload_revision);
+        let places = match updated.len() {
+            0 => "no cluster".to_owned(),
+            1..=NAMED_MAX => Vec::from_iter(updated.iter().map(|(at, _)| at.2.as_str())).join(", "),
+            number => crate::counted(number, "cluster"),
+        };
+        let (generation, rest) = (row.meta.generation, crate::counted(rest.len(), "more cluster"));
+        format!(
+            "generation {generation} of deployment {name} is on {places}, and waits for approval before it goes to {rest}"
+        )
     }
 
     /// Whether a job has failed permanently. During a rollout, the failure of an earlier spec may be what the update

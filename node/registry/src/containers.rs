@@ -132,7 +132,7 @@ impl Artifacts {
         Ok(Reference { registry: None, repository, tag: String::new(), digest })
     }
 
-    pub(crate) async fn register_described(
+    pub async fn register_described(
         &self,
         tenant: &Name,
         described: &ImageDescription,
@@ -226,6 +226,7 @@ impl Artifacts {
         let text = self.whole_content(tenant, blob_of(digest, size_bytes)).await?;
         let mut described = self.describe_container(tenant, &Origin::Stored, &text, &own).await?;
         described.parts.origin = Added(super::resolve::origin_of(&reference, &text));
+        self.add_provenance(tenant, &mut described, (&reference, None)).await;
         Ok(described)
     }
 }

@@ -10,7 +10,7 @@
 //! `finish`, `content` (what clients of the registry push), `resolve` and `describe` (images by
 //! name), `pull`, `manifests` and `logins` (of other registries), `charts` (of classic repositories), `containers` (of application images),
 //! `file_lists` and `selection` (the files that a host lacks), `deltas` (of layers), `derived` (the cache of both),
-//! `paced` (downloads of agents),
+//! `paced` (downloads of agents), `signatures` (of cosign),
 //! `repair` (fetches missing content, removes unused content).
 
 #![expect(missing_docs, reason = "items are public only for the other layers of the node")]
@@ -44,6 +44,7 @@ mod resolve;
 mod run_files;
 mod selection;
 pub mod service;
+mod signatures;
 pub mod spool;
 mod upload;
 mod upstream;
@@ -195,9 +196,12 @@ impl Artifacts {
         let pulls = context.background("architectures").while_leader(&context.ledger);
         let pulls =
             pulls.start(self, |all| async move { Box::pin(all.follow_architectures()).await });
+        let signatures = context.background("signatures").while_leader(&context.ledger);
+        let signatures =
+            signatures.start(self, |all| async move { Box::pin(all.follow_signatures()).await });
         tasks.close();
         tokio::spawn(async move {
-            drop((repair.await, pulls.await));
+            drop((repair.await, pulls.await, signatures.await));
             tasks.wait().await;
         })
     }

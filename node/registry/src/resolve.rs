@@ -85,6 +85,10 @@ impl Artifacts {
         if own.is_none() && described.parts.volumes.is_some() {
             described.parts.origin = Added(origin_of(&reference, &manifest));
         }
+        let name = (&reference, own.as_ref().map(|own| &own.repository));
+        let unsearched = self.add_provenance(tenant, &mut described, name).await;
+        let warning =
+            Some(warning).filter(|text| !text.is_empty()).or(unsearched).unwrap_or_default();
         let Blob { digest, size_bytes } = described.blob;
         let item = Item::copy(tenant, Digest::from_bytes(digest.0), size_bytes);
         let item = item.ok_or_else(errors::unknown_upload)?;
@@ -161,7 +165,8 @@ impl Artifacts {
                 }
             }
         };
-        let found = match self.find(tenant, &reference) {
+        let own = self.find(tenant, &reference);
+        let found = match own.clone() {
             Some(found) => found,
             None => {
                 self.check_own(tenant, &reference)?;
@@ -172,7 +177,9 @@ impl Artifacts {
             }
         };
         let manifest = self.whole_content(tenant, found.blob).await?;
-        let described = self.describe(tenant, &Origin::Stored, &manifest, &reference).await?;
+        let mut described = self.describe(tenant, &Origin::Stored, &manifest, &reference).await?;
+        let name = (&reference, own.as_ref().map(|own| &own.repository));
+        self.add_provenance(tenant, &mut described, name).await;
         Ok((described, full_name(tenant, &found.repository, &reference, found.blob.digest)))
     }
 
@@ -184,8 +191,9 @@ impl Artifacts {
         let (upstream, repository) = self.upstream(tenant, reference)?;
         let wanted = reference.digest.as_deref().unwrap_or(&reference.tag);
         let (manifest, _) = self.current_manifest(tenant, &upstream, wanted).await?;
-        let described =
+        let mut described =
             self.describe(tenant, &Origin::Upstream(&upstream), &manifest, reference).await?;
+        self.add_provenance(tenant, &mut described, (reference, None)).await;
         let digest = model::Digest(*Digest::of(&manifest).as_bytes());
         Ok((described, full_name(tenant, &repository, reference, digest)))
     }

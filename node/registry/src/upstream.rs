@@ -187,6 +187,18 @@ impl Upstream {
         Ok((text.into(), kind.unwrap_or_default()))
     }
 
+    /// The indexes of the manifests that are about an image. A mirror may list fewer than its registry.
+    pub(crate) async fn referrers(&self, image: &str) -> Vec<Result<Vec<u8>, UpstreamError>> {
+        let (path, mut lists) = (format!("referrers/{image}"), Vec::new());
+        for endpoint in self.mirror.iter().chain([&self.origin]) {
+            lists.push(match endpoint.get(&path, headers(MANIFESTS, 0)).await {
+                Ok(response) => self.document(response).await,
+                Err(error) => Err(error),
+            });
+        }
+        lists
+    }
+
     /// The tags of the repository.
     pub(crate) async fn tags(&self) -> Result<Vec<String>, UpstreamError> {
         let (mut tags, mut query) = (Vec::new(), "n=1000".to_owned());

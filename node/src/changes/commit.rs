@@ -224,7 +224,13 @@ impl ChangeApplier {
     ) -> Result<SyncResult, Status> {
         let (selection, files) = self.select(work, folder, state, true).await?;
         let mut prepared = Box::pin(self.prepare(work, &selection, &files, Pass::Preview)).await?;
-        let mut trial = match self.try_commit(work, &prepared).await {
+        let mut tried = self.try_commit(work, &prepared).await;
+        while let Err(status) = &tried
+            && !Box::pin(self.late_signatures(status, false)).await.is_empty()
+        {
+            tried = self.try_commit(work, &prepared).await;
+        }
+        let mut trial = match tried {
             Err(status) if versions::lacks_only_certificates(&status) => {
                 Box::pin(self.store_versions(work, &files, &prepared)).await?;
                 let state = self.context.ledger.read(State::clone);

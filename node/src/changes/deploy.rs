@@ -58,6 +58,12 @@ fn check_decrypted(request: &v1::DeployRequest) -> Result<(), Status> {
     Err(rejected(Rejection { code: INVALID_OPTION.to_owned(), ..rejection }))
 }
 
+fn canary_of(request: &v1::DeployRequest) -> Result<Option<model::Targets>, Status> {
+    let read = |canary| api::convert::deployment::targets_from_proto(Some(canary));
+    let canary = request.canary.clone().map(read).transpose();
+    canary.map_err(|rejection| rejected(Rejection { field: "canary".to_owned(), ..rejection }))
+}
+
 fn no_source() -> Status {
     let remedy = "set image, package, compose or keep_version";
     let missing = bad_field("image", "there is nothing to deploy", remedy);
@@ -92,6 +98,7 @@ impl ChangeApplier {
             self.options(&call, request.validate_only, &request.request_id, request.at_revision)?;
         options.reason.clone_from(&request.reason);
         options.now = request.now;
+        options.canary = canary_of(&request)?;
         let tenant = name_in("tenant", &request.tenant)?;
         check_decrypted(&request)?;
         if let Some(project) = take_project(&mut request)? {

@@ -20,6 +20,7 @@ pub(super) struct DryRunDetails {
     pub(super) required: Vec<v1::RequiredDeployment>,
     reports: Vec<v1::DeployReport>,
     affected: Option<v1::AffectedDeployments>,
+    canary: Option<v1::ClusterNames>,
 }
 
 impl DryRunDetails {
@@ -29,7 +30,7 @@ impl DryRunDetails {
         }
         (response.warnings, response.forecast) = (self.warnings, self.forecast);
         (response.required, response.reports) = (self.required, self.reports);
-        response.affected = self.affected;
+        (response.affected, response.canary) = (self.affected, self.canary);
     }
 }
 
@@ -59,6 +60,7 @@ pub(super) struct DryRun {
     resources: BTreeSet<String>,
     pub(super) warnings: Vec<v1::Warning>,
     pub(super) reports: Vec<v1::DeployReport>,
+    canary: Option<v1::ClusterNames>,
     time: ValidationTime,
     /// The caller stops waiting at this time.
     pub(super) deadline: Instant,
@@ -93,6 +95,7 @@ impl DryRun {
             resources,
             warnings,
             reports: Vec::new(),
+            canary: None,
             time,
             deadline,
         })
@@ -227,6 +230,16 @@ impl DryRun {
         Ok(())
     }
 
+    /// Gives the deployment that was added last its canary.
+    pub(super) fn add_canary(&mut self, wanted: Option<&model::Targets>) -> Result<(), Status> {
+        let (Some(wanted), Some(command)) = (wanted, self.commands.last_mut()) else {
+            return Ok(());
+        };
+        let names = api::convert::command::add_canary(command, wanted, &self.before);
+        self.canary = Some(v1::ClusterNames { names: names.map_err(rejected)? });
+        Ok(())
+    }
+
     /// Adds the secrets with the generated passwords of its databases.
     pub(super) fn add_passwords(&mut self) -> Result<(), Status> {
         let secrets = missing_seeds(&self.context, &self.before, &self.commands)?;
@@ -290,6 +303,7 @@ impl DryRun {
                 .collect(),
             forecast: None,
             affected: None,
+            canary: self.canary.take(),
             reports: std::mem::take(&mut self.reports),
             required: required::changes(
                 &self.before,

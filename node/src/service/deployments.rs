@@ -213,6 +213,17 @@ impl Service for Deployments {
             .await
     }
 
+    async fn promote(
+        &self,
+        request: Request<v1::PromoteRequest>,
+    ) -> Result<Response<v1::Outcome>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        let command = convert::command::promote(&call.request);
+        let v1::PromoteRequest { validate_only, request_id, .. } = &call.request;
+        let options = WriteOptions { validate_only: *validate_only, request_id };
+        self.0.changed(&call, command, options).await
+    }
+
     async fn accept_backup(
         &self,
         request: Request<v1::AcceptBackupRequest>,

@@ -159,6 +159,7 @@ fn has_no_other_end(path: &str) -> bool {
         "Callers/CreateLink",
         "Fleet/GetRollout",
         "Jobs/Restart",
+        "Deployments/Promote",
         "Hosts/Replace",
         "Artifacts/Resolve",
         "Artifacts/TestRegistry",

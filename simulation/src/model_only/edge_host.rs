@@ -246,6 +246,7 @@ impl ModelSimulation {
             agent.stirred = false;
             let lease = agent.lease.at(now_boot_ms);
             let round = reconcile(&ReconcileInput {
+                idle: None,
                 downloads: &Default::default(),
                 control_level: model::FEATURE_LEVEL_MAX,
                 pulled: None,

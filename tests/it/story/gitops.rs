@@ -3,7 +3,7 @@
 
 mod afterwards;
 mod environments;
-mod repository;
+pub(super) mod repository;
 mod restore;
 mod secrets;
 

@@ -46,7 +46,8 @@ impl Site {
         let (revision, writers) = (Revision(number), self.users.jobs.clone());
         self.set_terms(|terms| (terms.revision, terms.is_settled) = (revision, false));
         let programs = programs(program);
-        self.users.due = Some(DueCopy { revision, writers, programs, deadline_ms: 600_000 });
+        self.users.due =
+            Some(DueCopy { revision, writers, programs, deadline_ms: 600_000, awaits_idle: false });
         self.pass_minutes(1).await;
         self.is_cleared(number)
     }

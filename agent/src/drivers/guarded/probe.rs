@@ -40,6 +40,24 @@ impl GuardedDriver {
         request: GuardRequest,
         patience_ms: u64,
     ) -> Result<Option<JobState>, DriverError> {
+        self.ask_for(job, request, patience_ms).await
+    }
+
+    /// A job that has ended is not busy.
+    pub(super) async fn ask_idle(&self, job: &JobId, timeout_ms: u64) -> Option<String> {
+        let patience_ms = timeout_ms.saturating_add(self.config.limits.answer_ms_max);
+        match self.ask_for::<Result<(), String>>(job, GuardRequest::Idle, patience_ms).await {
+            Ok(answer) => answer?.err(),
+            Err(_) => Some("its guard does not answer".to_owned()),
+        }
+    }
+
+    async fn ask_for<T: serde::de::DeserializeOwned>(
+        &self,
+        job: &JobId,
+        request: GuardRequest,
+        patience_ms: u64,
+    ) -> Result<Option<T>, DriverError> {
         let dir = self.dir(job);
         let talk = async {
             let mut stream = connect_to_guard(&dir).await?;

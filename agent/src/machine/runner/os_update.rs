@@ -22,11 +22,17 @@ const EARLIER_COMMAND: &str = "apt-get update -qq && ";
 /// Updates that a message names.
 const NAMED_MAX: usize = 3;
 
-/// The problem of a host that has kept the packaged commands of an earlier release.
-pub(super) fn outdated_commands(config: &MachineConfig) -> Option<(&'static str, String)> {
-    let commands = [&config.check_command, &config.update_command];
-    commands.iter().any(|command| command.starts_with(EARLIER_COMMAND)).then(|| {
-        let text = "they miss an unreachable mirror and an interrupted dpkg: copy check_command and update_command \
+/// Makes the packaged commands of an earlier release fail without a mirror. Returns the problem of a host that has them.
+pub(super) fn correct_commands(config: &mut MachineConfig) -> Option<(&'static str, String)> {
+    let mut is_outdated = false;
+    for command in [&mut config.check_command, &mut config.update_command] {
+        if let Some(rest) = command.strip_prefix(EARLIER_COMMAND) {
+            *command = format!("apt-get update -qq -o APT::Update::Error-Mode=any && {rest}");
+            is_outdated = true;
+        }
+    }
+    is_outdated.then(|| {
+        let text = "they cannot repair an interrupted dpkg: copy check_command and update_command \
             from docs/infrastructure.md into /etc/muster/agent.toml, and restart the agent";
         (OUTDATED, text.to_owned())
     })
@@ -110,6 +116,8 @@ impl OperationRunner {
                 journal.kernels = Some(self.installed_kernels());
                 journal.save(&self.data).map_err(|error| failed(&error))?;
             }
+            self.await_idle(journal).await?;
+            self.begin(journal.id, 0, "installing updates").await?;
             self.prepare_trial(journal.id)?;
             let failure = self.command("update_command", &self.config.update_command, &[]).await?;
             // Debian asks for a reboot after a new kernel only if unattended-upgrades is installed.

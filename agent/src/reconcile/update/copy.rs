@@ -38,6 +38,8 @@ pub struct CopyRule {
     pub good: GoodVersions,
     /// The reason why a required copy has failed.
     pub failure: Option<String>,
+    /// Whether the first pass of a copy, which stops no job, is done.
+    pub is_drafted: bool,
 }
 
 /// An update that waits only for its copy.
@@ -51,6 +53,8 @@ pub struct DueCopy {
     pub programs: Programs,
     /// Its progress deadline in ms.
     pub deadline_ms: u64,
+    /// Whether the writers must not stop yet, because an idle probe has to allow that.
+    pub awaits_idle: bool,
 }
 
 /// The jobs of one deployment on this host.
@@ -143,6 +147,7 @@ impl<'a> Unit<'a> {
             writers: replaced.iter().map(|member| member.key.clone()).collect(),
             programs: self.current().map(program).collect(),
             deadline_ms: self.rules.deadline(),
+            awaits_idle: false,
         };
         match &mut plan.data_users.entry(place).or_default().due {
             Some(other) if other.revision == revision => {
@@ -152,6 +157,16 @@ impl<'a> Unit<'a> {
             other => *other = other.take().or_else(|| Some(due.clone())),
         }
         Some(due)
+    }
+
+    /// Keeps the copy of the plan from stopping its writers.
+    pub(super) fn hold_last_pass(&self, plan: &mut ReconcilePlan) {
+        let users =
+            self.members.first().and_then(|first| plan.data_users.get_mut(&place_of(first.key)));
+        users
+            .and_then(|users| users.due.as_mut())
+            .into_iter()
+            .for_each(|due| due.awaits_idle = true);
     }
 
     /// Whether the update gives the volumes of this job to another program.

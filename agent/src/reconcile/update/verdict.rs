@@ -103,6 +103,9 @@ impl<'a> Unit<'a> {
         plan: &mut ReconcilePlan,
     ) -> Verdict {
         let (now, settle_ms) = (self.input.now_boot_ms, self.input.tuning.settle_ms);
+        // A later time is one of an earlier boot.
+        let deferral = self.stored_deferral().filter(|own| own.resumed_at <= now);
+        since = deferral.map_or(since, |own| since.max(own.resumed_at));
         let (changed, unchanged): (Vec<_>, Vec<_>) =
             (self.current().filter(|own| own.counts())).partition(|member| member.is_new());
         let is_healthy = changed.iter().all(|member| member.is_healthy())
@@ -201,6 +204,8 @@ impl<'a> Unit<'a> {
             _ if !self.can_start() || self.members.iter().any(Member::is_unanswered) => {
                 return None;
             }
+            // A new member that does not get healthy may be the reason why a probe fails.
+            Some(member) if member.is_pending() && self.is_asking() => return None,
             Some(member) => {
                 let unready = member.found_as_ordered().and_then(|found| found.unready.as_ref());
                 let why = unready.map(|text| format!(": {text}")).unwrap_or_default();

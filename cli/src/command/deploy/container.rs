@@ -16,6 +16,12 @@ pub(super) struct ContainerFlags {
     /// Delay the other probes until this check succeeds
     #[arg(long, value_name = "CHECK", value_parser = probe)]
     startup_probe: Option<v1::Probe>,
+    /// Let updates, restarts and reboots wait until this check succeeds
+    #[arg(long, value_name = "CHECK", value_parser = probe)]
+    idle_probe: Option<v1::Probe>,
+    /// The longest wait for the idle probe [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = parse::span)]
+    max_defer: Option<std::time::Duration>,
     /// Run an init process that forwards signals and reaps processes
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     init: Option<bool>,
@@ -47,6 +53,8 @@ impl ContainerFlags {
             startup_probe: own.startup_probe,
             readiness_probe: own.readiness_probe,
             liveness_probe: own.liveness_probe,
+            idle_probe: own.idle_probe,
+            max_defer_ms: own.max_defer.map(parse::ms),
             init: own.init,
             cap_add: own.cap_add,
             groups: own.group_add,

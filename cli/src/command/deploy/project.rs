@@ -18,6 +18,7 @@ const ALLOWED: &[&str] = &[
     "name",
     "cluster",
     "selector",
+    "canary",
     "stopped",
     "profile",
     "volume",
@@ -88,7 +89,7 @@ pub(super) async fn run(
         }
         return session.printer.document(&json).map(|()| ExitCode::SUCCESS);
     }
-    finish(session, response, arguments.wait).await
+    finish(session, response, arguments).await
 }
 
 #[cfg(test)]

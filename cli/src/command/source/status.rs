@@ -104,6 +104,8 @@ pub(super) fn failure_of(status: &v1::SourceStatus, commit: &v1::SourceCommit) -
             let is_gated = |error: &v1::ManifestError| error.reason == "NOT_CERTIFIED";
             let remedy = if !commit.errors.is_empty() && commit.errors.iter().all(is_gated) {
                 "submit and certify the version with `muster release`; the commit then proceeds"
+            } else if commit.errors.iter().any(|error| error.reason == "NOT_SIGNED") {
+                "sign the image, and run `muster source sync`"
             } else {
                 "push a commit that corrects it"
             };

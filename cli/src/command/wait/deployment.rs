@@ -67,7 +67,12 @@ impl Awaited {
     ) -> Result<ExitCode, Failure> {
         let (found, verdict) = self.last_verdict(session, &mut Poll::new(session, span)).await?;
         if verdict.state() == VerdictState::Done {
-            return status::show(session, &found).map(|()| ExitCode::SUCCESS);
+            status::show(session, &found)?;
+            if verdict.reason() == Reason::Approval {
+                session.printer.say(&verdict.text);
+                session.printer.say(&self.choices(&found));
+            }
+            return Ok(ExitCode::SUCCESS);
         }
         if !is_halted(&verdict) {
             session.printer.before_error(KIND, &found)?;
@@ -103,6 +108,14 @@ impl Awaited {
             session.printer.say(&format!("warning: {}", render::visible(text)));
         }
         Ok(is_done.then_some(found))
+    }
+
+    /// The ways to end a wait for approval.
+    fn choices(&self, found: &Value) -> String {
+        let (name, generation) = (self.name(), render::number(&found["meta"]["generation"]));
+        format!(
+            "continue with `muster rollout promote {name} --generation {generation}`, or undo it with `muster rollback {name}`"
+        )
     }
 
     fn is_excused(&self, found: &Value, verdict: &v1::Verdict) -> bool {
@@ -179,6 +192,9 @@ impl Awaited {
             (VerdictState::Failed, _) => {
                 failed(text, format!("see the changes with `muster rollout history {name}`"))
             }
+            (VerdictState::NeedsPerson, Reason::Approval) => {
+                Failure::of(exit::FAILED, "NEEDS_APPROVAL", text, &self.choices(found))
+            }
             (VerdictState::NeedsPerson, Reason::Paused) => open(
                 text,
                 format!(
@@ -211,7 +227,7 @@ impl Awaited {
 /// Whether an operator has to let the change continue. Other obstacles may end during the wait, as when a cluster joins.
 fn is_halted(verdict: &v1::Verdict) -> bool {
     verdict.state() == VerdictState::NeedsPerson
-        && matches!(verdict.reason(), Reason::Paused | Reason::Stopped)
+        && matches!(verdict.reason(), Reason::Paused | Reason::Stopped | Reason::Approval)
 }
 
 /// Returns the distinct reasons for which jobs of a deployment do not run; `None` if there are

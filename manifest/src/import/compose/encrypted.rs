@@ -59,7 +59,7 @@ impl Filler<'_> {
     fn check_decrypted_keys(self, tree: &mut Tree, allowed: &[&str]) {
         let Some(entries) = tree.map_mut() else { return };
         entries.retain(|key, value| {
-            key.starts_with("x-")
+            key.starts_with("x-") && key != super::schema::EXTENSION
                 || allowed.contains(&key.as_str())
                 || !self.reject_decrypted(value)
         });

@@ -24,6 +24,7 @@ pub(super) fn add(application: &mut Application<'_>) {
     add_order(application);
     add_restart(application);
     add_probe(application);
+    add_idle_probe(application);
     add_resources(application);
     add_limits(application);
     add_privileges(application);
@@ -196,6 +197,25 @@ fn add_probe(application: &mut Application<'_>) {
             within("start_period", 1_000_000_000, 1, START_PERIOD_SECONDS_MAX).into();
     }
     application.put("readinessProbe", check.get("test"), probe);
+}
+
+fn add_idle_probe(application: &mut Application<'_>) {
+    let extension = application.service.get(super::schema::EXTENSION);
+    let (probe, limit) = (extension.get("idleProbe"), extension.get("maxDefer"));
+    if probe.is_set() && !["httpGet", "tcpSocket", "exec"].iter().any(|key| probe.get(key).is_on())
+    {
+        let remedy = "add `httpGet`, `tcpSocket` or `exec`";
+        return application.report.fail(probe, "the idle probe has no check", remedy);
+    }
+    for keys in ["httpGet.path", "httpGet.port", "tcpSocket.port"] {
+        application.put(&format!("idleProbe.{keys}"), probe.dig(keys), probe.dig(keys).text());
+    }
+    let command = probe.dig("exec.command");
+    application.put("idleProbe.exec.command", command, command.texts());
+    for key in ["periodSeconds", "timeoutSeconds", "successThreshold"] {
+        application.put(&format!("idleProbe.{key}"), probe.get(key), probe.get(key).int());
+    }
+    application.put("maxDefer", limit, limit.int().map(|ns| format!("{}ms", ns / 1_000_000)));
 }
 
 /// CPU and memory. A limit alone would reserve its amount in a manifest, so it gets a reservation of 0.

@@ -138,6 +138,17 @@ pub(super) const SERVICE: Shape = Object(&[
         Object(&[("type", Text), ("options", Names(&Short(short::list, &List(&Scalar))))]),
     ),
     ("blkio_config credential_spec", Any),
+    (EXTENSION, Object(&[("idleProbe", IDLE_PROBE), ("maxDefer", Kept(&Duration))])),
+]);
+
+/// The key of a service for the fields that Compose lacks. Docker ignores it.
+pub(super) const EXTENSION: &str = "x-muster";
+
+const IDLE_PROBE: Shape = Object(&[
+    ("httpGet", Object(&[("path", Text), ("port", Scalar)])),
+    ("tcpSocket", Object(&[("port", Scalar)])),
+    ("exec", Object(&[("command", Command)])),
+    ("periodSeconds timeoutSeconds successThreshold", Int),
 ]);
 
 fn target(item: &Tree) -> String {

@@ -14,11 +14,24 @@ pub(crate) struct PendingClusters<'a> {
     pub(crate) done: usize,
     /// Whether one of those has proven it.
     pub(crate) proven: bool,
+    /// Whether waves wait for their approval. They do not for a restart.
+    pub(crate) has_approvals: bool,
+}
+
+impl WaveClusters {
+    /// The clusters, unless the rollout chooses them.
+    pub(crate) fn targets(&self) -> Option<Targets> {
+        match self {
+            Self::Count(_) | Self::Percent(_) => None,
+            Self::Selector(labels) => Some(Targets::Selector(labels.clone())),
+            Self::Canary(names) => Some(Targets::Clusters(names.clone())),
+        }
+    }
 }
 
 impl PendingClusters<'_> {
-    /// The number and the clusters of the wave after `begun`. A wave without clusters is left out. Until a cluster has
-    /// proven the change, only waves of the user's own choice go to more than one.
+    /// The number and the clusters of the wave after `begun`. A wave without clusters is left out, unless it needs
+    /// approval. Until a cluster has proven the change, only waves of the user's own choice go to more than one.
     pub(crate) fn next_wave(
         &self,
         state: &State,
@@ -30,6 +43,10 @@ impl PendingClusters<'_> {
             let clusters = self.members(state, wave);
             if !clusters.is_empty() {
                 return Some((number, clusters));
+            }
+            if self.has_approvals && *wave.approval {
+                // It takes its clusters once some are in contact.
+                return (self.proven || self.size(wave) == 0).then_some((number, clusters));
             }
         }
         if !self.proven {
@@ -54,15 +71,12 @@ impl PendingClusters<'_> {
                 let all = (self.done + self.rest.len()) * (*percent as usize);
                 all.div_ceil(100).saturating_sub(self.done)
             }
-            WaveClusters::Selector(_) => 0,
+            WaveClusters::Selector(_) | WaveClusters::Canary(_) => 0,
         }
     }
 
     fn members(&self, state: &State, wave: &Wave) -> Vec<Name> {
-        let WaveClusters::Selector(labels) = &wave.clusters else {
-            return self.first(self.size(wave));
-        };
-        let wanted = Targets::Selector(labels.clone());
+        let Some(wanted) = wave.clusters.targets() else { return self.first(self.size(wave)) };
         let chosen = self.rest.iter().filter(|at| {
             state.cluster(&at.0, &at.2).is_some_and(|cluster| wanted.includes(&at.2, cluster))
         });

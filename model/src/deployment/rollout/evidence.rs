@@ -126,7 +126,10 @@ pub(crate) fn can_prove(
 /// Whether a cluster has an earlier update that nothing has proven. It gets the newest one first, so that no
 /// other cluster has something unproven.
 pub(super) fn is_touched(row: &Deployment, part: &DeploymentCluster) -> bool {
-    row.rollout.as_ref().is_some_and(|rollout| rollout.stable != row.revision_on(part))
+    let runs = row.revision_on(part);
+    // A restart of the stable version must not draw a cluster into a wave that needs approval.
+    row.rollout.as_ref().is_some_and(|rollout| rollout.stable != runs)
+        && !(row.has_approval_ahead() && row.spec_at(runs).1.runs_like(row.stable_spec()))
 }
 
 /// The jobs that have begun to crash repeatedly with the update, one for each cluster. They count even after a quiet time,

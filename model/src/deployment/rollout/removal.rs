@@ -60,7 +60,9 @@ impl<'a> Removals<'a> {
     pub(super) fn is_awaited(&self, at: &DeploymentClusterKey, now: Timestamp) -> bool {
         self.any_left(at, |job, host| {
             let since = job.progress_since.plus_ms(job.workload.stop_grace_ms);
-            (job.active || now < since.plus_ms(self.row.spec.strategy.progress_deadline()))
+            (job.active
+                || job.deferral().is_some()
+                || now < since.plus_ms(self.row.spec.strategy.progress_deadline()))
                 && self.state.host(&at.0, host).is_some_and(in_contact)
         })
     }

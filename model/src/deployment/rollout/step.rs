@@ -1,11 +1,12 @@
 //! The next step of a rollout.
 
 use super::{
-    PendingClusters, RolloutPhase, RolloutStep,
+    PendingClusters, Rollout, RolloutPhase, RolloutStep,
     evidence::{
         UpdateEvidence, can_prove, crashing_jobs, flapping_jobs, gets_labels, has_update,
         is_for_labels, is_proven, is_reachable, is_touched, misses_values,
     },
+    is_absent_from_approval,
     removal::Removals,
 };
 use crate::{
@@ -29,16 +30,18 @@ pub fn rollout_step(
 ) -> Option<RolloutStep> {
     let row = state.deployment(tenant, deployment)?;
     let rollout = row.rollout.as_deref()?;
-    let soaks_until = match rollout.phase {
-        RolloutPhase::Updating => None,
-        RolloutPhase::Soaking(until) => Some(until),
-        RolloutPhase::Paused | RolloutPhase::Held => return None,
-    };
-    if row.meta.deletion.is_some() || *row.spec.stopped || state.is_in_steps(tenant, deployment) {
+    let is_halted = matches!(rollout.phase, RolloutPhase::Paused | RolloutPhase::Held);
+    let is_off = row.meta.deletion.is_some() || *row.spec.stopped;
+    if is_halted || is_off || state.is_in_steps(tenant, deployment) {
         return None;
     }
     if let Some((provider, reason)) = state.failed_provider(tenant, row) {
         return Some(fail(state, None, format!("the required deployment {provider}: {reason}")));
+    }
+    if *rollout.is_unused && super::approval::needs_renewal(state, tenant, row) {
+        // A deployment has one restart at a time.
+        let is_free = row.restart.as_ref().is_none_or(|restart| !restart.failure.is_empty());
+        return is_free.then_some(RolloutStep::RenewStable);
     }
     let parts = state.deployment_clusters_of(tenant, deployment).filter(|(_, part)| part.targeted);
     let (updated, rest): (Vec<_>, Vec<_>) = parts.partition(|(_, part)| has_update(row, part));
@@ -46,6 +49,9 @@ pub fn rollout_step(
     let is_barred = state.is_barred(tenant, Some(row), &row.spec)
         && rest.iter().any(|part| state.updates_production(row, *part));
     let mut awaited: Vec<_> = updated.iter().copied().filter(|(_, part)| *part.awaited).collect();
+    let needs_approval = !rest.is_empty() && row.needs_approval(rollout.wave);
+    // A job that the update adds has no host there yet, and would miss its deadline.
+    awaited.retain(|(at, _)| !needs_approval || is_reachable(state, at));
     let removals = Removals::of(state, tenant, row);
     let failed = failure(state, row, &removals, &awaited);
     if let Some((cluster, reason)) = failed.or_else(|| drop_flapping(state, row, &mut awaited)) {
@@ -55,6 +61,9 @@ pub fn rollout_step(
         return Some(step);
     }
     let queue = WindowQueue::new(state, (tenant, row), *rollout.now, now);
+    if let Some(step) = queue.withdrawal(&updated) {
+        return Some(step);
+    }
     let (queued, rest): (Vec<_>, Vec<_>) =
         rest.into_iter().partition(|(_, part)| part.queued.is_some());
     if let Some(step) = queue.step(rollout.wave, &queued).filter(|_| !is_barred) {
@@ -70,38 +79,88 @@ pub fn rollout_step(
             });
         return (!is_early).then_some(step);
     }
-    // Clusters out of contact do not hold up the next wave, but the update is not finished without them.
-    if queued.iter().any(|(at, _)| is_reachable(state, at)) || !queued.is_empty() && rest.is_empty()
-    {
-        return soaks_until.map(|_| RolloutStep::Interrupt);
-    }
-    // Only a verified update passes a cluster that downloads. That may still fail, so the rollout does not end without it.
-    let outcome = WaveOutcome::of(state, row, &removals, awaited, now).filter(|outcome| {
-        !(outcome.has_slow || outcome.has_break) || outcome.is_proven && !rest.is_empty()
-    });
-    let Some(outcome) = outcome else {
-        return soaks_until.map(|_| RolloutStep::Interrupt);
-    };
-    let wave = (rollout.wave as usize).checked_sub(1).and_then(|wave| row.waves().get(wave));
-    let soak_ms = wave.filter(|_| !rest.is_empty()).map_or(0, |wave| wave.soak_ms);
-    let soak_ms = if outcome.removes && !is_barred { soak_ms.max(ANTI_FLAP_MS) } else { soak_ms };
-    // If no other cluster can try the removal, the rollout does not wait for a job that is left.
-    let proven =
-        outcome.is_proven || outcome.runs && !rest.iter().any(|part| can_prove(state, row, *part));
-    let done = (updated.len() + queued.len(), proven);
-    let step = match soaks_until {
-        Some(until) if now < until => return None,
-        None if soak_ms > 0 && outcome.runs => {
-            Some(RolloutStep::Soak { until: now.plus_ms(soak_ms) })
+    let wave = PresentWave { state, row, rollout, updated, queued, rest, is_barred };
+    let outcome = || WaveOutcome::of(state, row, &removals, awaited, now);
+    wave.step(&queue, needs_approval, outcome, now)
+}
+
+/// The clusters of a rollout in which no cluster has failed, and no queued one can begin.
+struct PresentWave<'a> {
+    state: &'a State,
+    row: &'a Deployment,
+    rollout: &'a Rollout,
+    updated: Vec<Part<'a>>,
+    queued: Vec<Part<'a>>,
+    /// Those of later waves.
+    rest: Vec<Part<'a>>,
+    is_barred: bool,
+}
+
+impl PresentWave<'_> {
+    /// Watches the wave, and ends it.
+    fn step(
+        &self,
+        queue: &WindowQueue<'_>,
+        needs_approval: bool,
+        outcome: impl FnOnce() -> Option<WaveOutcome>,
+        now: Timestamp,
+    ) -> Option<RolloutStep> {
+        let Self { state, row, rollout, ref updated, ref queued, ref rest, is_barred } = *self;
+        let soaks_until = match rollout.phase {
+            RolloutPhase::Soaking(until) => Some(until),
+            RolloutPhase::Approval => Some(Timestamp(0)),
+            _ => None,
+        };
+        let interrupted = soaks_until.map(|_| RolloutStep::Interrupt);
+        // Clusters out of contact do not hold up the next wave, but the update is not finished without them.
+        if queued.iter().any(|(at, _)| is_reachable(state, at))
+            || !queued.is_empty() && rest.is_empty()
+        {
+            return interrupted;
         }
-        _ if rest.is_empty() => (outcome.runs || !outcome.has_dark).then_some(RolloutStep::Finish),
-        _ if is_barred => None,
-        _ => next_wave(state, row, &queue, done, &rest).map(|step| queue.hold_back(step)),
-    };
-    // Hosts that have lost contact meanwhile are watched again when they return.
-    step.or(soaks_until
-        .filter(|_| outcome.removes && !outcome.runs)
-        .map(|_| RolloutStep::Interrupt))
+        // Only a verified update passes a cluster that downloads. That may still fail, so the rollout does not end without it.
+        let outcome = outcome().filter(|outcome| {
+            !(outcome.has_slow || outcome.has_break) || outcome.is_proven && !rest.is_empty()
+        });
+        let Some(outcome) = outcome else { return interrupted };
+        // A person judges the whole wave. Once that is possible, a broken link no longer ends the wait.
+        if needs_approval
+            && rollout.phase != RolloutPhase::Approval
+            && (outcome.has_slow
+                || !queued.is_empty()
+                || updated.iter().any(|part| is_absent_from_approval(state, row, *part)))
+        {
+            return interrupted;
+        }
+        let waves = row.update_waves();
+        let wave = (rollout.wave as usize).checked_sub(1).and_then(|wave| waves.get(wave));
+        let soak_ms = wave.filter(|_| !rest.is_empty()).map_or(0, |wave| wave.soak_ms);
+        let soak_ms =
+            if outcome.removes && !is_barred { soak_ms.max(ANTI_FLAP_MS) } else { soak_ms };
+        // If no other cluster can try the removal, the rollout does not wait for a job that is left.
+        let proven = outcome.is_proven
+            || outcome.runs && !rest.iter().any(|part| can_prove(state, row, *part));
+        let done = (updated.len() + queued.len(), proven);
+        let step = match soaks_until {
+            Some(until) if now < until => return None,
+            None if soak_ms > 0 && outcome.runs => {
+                Some(RolloutStep::Soak { until: now.plus_ms(soak_ms) })
+            }
+            _ if rest.is_empty() => {
+                (outcome.runs || !outcome.has_dark).then_some(RolloutStep::Finish)
+            }
+            _ if needs_approval => {
+                let step = RolloutStep::AwaitApproval { has_run: outcome.runs };
+                return (rollout.phase != RolloutPhase::Approval).then_some(step);
+            }
+            _ if is_barred => None,
+            _ => {
+                next_wave(state, (row, &waves), queue, done, rest).map(|step| queue.hold_back(step))
+            }
+        };
+        // Hosts that have lost contact meanwhile are watched again when they return.
+        step.or(interrupted.filter(|_| outcome.removes && !outcome.runs))
+    }
 }
 
 /// Stops waiting for the clusters on which a job keeps flapping, which would hold up their wave forever. Returns the
@@ -267,14 +326,14 @@ fn repeated_crashes(
 /// Chooses the clusters of the next wave among the `rest`, which do not have the update.
 fn next_wave(
     state: &State,
-    row: &Deployment,
+    (row, waves): (&Deployment, &[super::Wave]),
     queue: &WindowQueue<'_>,
     (updated, proven): (usize, bool),
     rest: &[Part<'_>],
 ) -> Option<RolloutStep> {
     let begun = row.rollout.as_ref().map_or(0, |rollout| rollout.wave);
     // The last wave takes all clusters, so it needs no evidence from any.
-    let is_last = proven && begun as usize >= row.waves().len();
+    let is_last = proven && begun as usize >= waves.len();
     let mut ranked = if is_last { Vec::new() } else { rest.to_vec() };
     // A cluster that is healthy with an earlier update has something to lose, so it takes its turn.
     let is_new = state.globals.feature_level >= LEVEL_ROLLOUTS;
@@ -291,9 +350,10 @@ fn next_wave(
         rest: rest.iter().map(|(at, _)| *at).collect(),
         done: updated,
         proven,
+        has_approvals: true,
     };
     // The evidence of a cluster is costly, so the search ends when the wave is full.
-    let most = candidates.most_proving(row.waves(), begun);
+    let most = candidates.most_proving(waves, begun);
     let best = |is_fit: &dyn Fn(Part<'_>) -> bool| {
         let fit = ranked.iter().copied().filter(|part| is_fit(*part)).enumerate();
         let wanted = fit.take_while(|(position, part)| *position < most || needs_repair(*part));
@@ -312,6 +372,6 @@ fn next_wave(
     }
     candidates.touched = proving.iter().filter(|part| needs_repair(**part)).count();
     candidates.proving = proving.iter().map(|(at, _)| *at).collect();
-    let (wave, clusters) = candidates.next_wave(state, row.waves(), begun)?;
+    let (wave, clusters) = candidates.next_wave(state, waves, begun)?;
     Some(RolloutStep::Begin { wave, clusters })
 }

@@ -20,7 +20,7 @@ pub(crate) fn target_of(request: &dyn Any) -> Option<String> {
         DeleteRequest, DeleteVolumeRequest, DistrustHostRequest, DownloadArtifactRequest,
         DownloadVolumeRequest, FleetResourceRequest, GetRequest, GetRunRequest,
         ImportDockerRequest, IssueTokenRequest, ListDeploymentClustersRequest, ListTaskResultsRequest, ListTaskTargetsRequest,
-        PauseRolloutRequest, PlanFilesRequest, ReadFailuresRequest, ReadRunFileRequest,
+        PauseRolloutRequest, PromoteRequest, PlanFilesRequest, ReadFailuresRequest, ReadRunFileRequest,
         ReadTaskOutputRequest, RepeatMigrationsRequest, ReportRunRequest, RestartJobRequest,
         RetryDeploymentRequest, RetryJobRequest, RetryOperationRequest, RetryValidationRequest,
         RollbackDeploymentRequest, ScaleRequest, SetSecretRequest, SourcePlanRequest,

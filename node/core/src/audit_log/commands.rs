@@ -297,6 +297,9 @@ fn infrastructure(command: &InfrastructureCommand) -> Option<Entry> {
         InfrastructureCommand::UpdateNow { tenant, deployment } => {
             of("deployment.update-now", (tenant, "deployments"), deployment)
         }
+        InfrastructureCommand::Promote { tenant, deployment, .. } => {
+            of("deployment.promote", (tenant, "deployments"), deployment)
+        }
         InfrastructureCommand::AcceptBackup { tenant, deployment } => {
             of("deployment.accept-backup", (tenant, "deployments"), deployment)
         }

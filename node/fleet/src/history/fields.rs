@@ -148,7 +148,10 @@ fn switches(host: &Host) -> [(&'static str, bool); 4] {
 fn decisions(before: &Deployment, after: &Deployment) -> Vec<v1::FieldChange> {
     let [was, is] = [before, after].map(|row| {
         row.rollout.as_deref().map(|rollout| match rollout.phase {
-            RolloutPhase::Updating | RolloutPhase::Soaking(_) => "updating",
+            RolloutPhase::Approval if rollout.awaits_approval() => "waiting for approval",
+            RolloutPhase::Updating | RolloutPhase::Soaking(_) | RolloutPhase::Approval => {
+                "updating"
+            }
             RolloutPhase::Paused => "paused",
             RolloutPhase::Held => "rolled back",
         })

@@ -192,10 +192,8 @@ fn rollout_goes_on_after_lost_readiness_late_reports_or_crashes_on_one_of_many_c
     for (wave, times, reports) in [(2, 3, &unready[..]), (2, 1, &late[..]), (11, 3, CRASH)] {
         let (mut fleet, mut update) = (fleet(), shop("two"));
         let Command::ApplyDeployment { spec, .. } = &mut update else { unreachable!() };
-        spec.strategy.waves.0 = vec![model::Wave {
-            clusters: model::WaveClusters::Count(wave),
-            soak_ms: 60 * MINUTE_MS,
-        }];
+        spec.strategy.waves.0 =
+            vec![model::Wave::new(model::WaveClusters::Count(wave), 60 * MINUTE_MS)];
         fleet.user(update);
         fleet.settle(|_| false);
         (0..times).for_each(|_| fleet.play(2 * MINUTE_MS, reports));
@@ -215,7 +213,7 @@ impl Fleet {
         (fleet.level, fleet.state.globals.feature_level) = (level, level);
         let Command::ApplyDeployment { spec, .. } = &mut update else { unreachable!() };
         let clusters = model::WaveClusters::Count(clusters);
-        spec.strategy.waves.0 = vec![model::Wave { clusters, soak_ms: 24 * 60 * MINUTE_MS }];
+        spec.strategy.waves.0 = vec![model::Wave::new(clusters, 24 * 60 * MINUTE_MS)];
         spec.strategy.on_failure.0 = on_failure;
         fleet.user(update);
         fleet.settle(|_| false);

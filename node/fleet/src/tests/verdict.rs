@@ -10,17 +10,22 @@ use model::{LEVEL_V0_16, Wave, WaveClusters};
 use node_core::testing::{digest, draft, name, package};
 
 #[track_caller]
-fn assert_verdict(sites: &Sites, change: (WaitGoal, u64), state: VerdictState, words: &str) {
+pub(super) fn assert_verdict(
+    sites: &Sites,
+    change: (WaitGoal, u64),
+    state: VerdictState,
+    words: &str,
+) {
     let verdict = sites.verdict(change.0, change.1);
     assert!(verdict.state() == state && verdict.text.contains(words), "{verdict:?}");
 }
 
-fn finish(sites: &mut Sites) {
+pub(super) fn finish(sites: &mut Sites) {
     (0..15).for_each(|_| sites.step());
 }
 
 /// The version and the password of each process.
-fn running(sites: &Sites) -> Vec<String> {
+pub(super) fn running(sites: &Sites) -> Vec<String> {
     let all = sites.processes.values();
     all.map(|own| format!("{} {}", own.workload.version, own.password)).collect()
 }
@@ -85,7 +90,7 @@ fn scale_targets_and_stop_fail_only_if_they_are_undone() {
 #[test]
 fn rollback_keeps_targets_and_waves_unless_it_is_asked_for_the_targets() {
     let mut sites = Sites::running();
-    let waves = vec![Wave { clusters: WaveClusters::Count(2), soak_ms: 0 }];
+    let waves = vec![Wave::new(WaveClusters::Count(2), 0)];
     sites.change(|spec| {
         (spec.version, spec.targets) = ("3".to_owned(), clusters(&[1, 2]));
         spec.strategy.waves.0.clone_from(&waves);
@@ -100,7 +105,7 @@ fn rollback_keeps_targets_and_waves_unless_it_is_asked_for_the_targets() {
 #[test]
 fn rollback_leaves_the_update_at_once_although_a_secret_continues_in_waves() {
     let mut sites = Sites::running();
-    let waves = [1, 1].map(|n| Wave { clusters: WaveClusters::Count(n), soak_ms: 600_000 });
+    let waves = [1, 1].map(|n| Wave::new(WaveClusters::Count(n), 600_000));
     sites.change(|spec| spec.strategy.waves.0 = waves.into());
     sites.set_password(1);
     sites.deploy("3");

@@ -42,6 +42,11 @@ impl UpstreamLocation {
         Self::with_entry(state, tenant, known, registry, repository)
     }
 
+    /// `REGISTRY/REPOSITORY`, with one name for Docker Hub.
+    pub(crate) fn full_name(&self) -> String {
+        format!("{}/{}", canonical(&self.registry), self.repository)
+    }
+
     /// The place that a `Registry` itself names.
     pub(crate) fn of_entry(state: &State, tenant: &Name, entry: &Registry) -> Self {
         let (registry, path) = (host(&entry.address).to_owned(), path(entry).to_owned());

@@ -234,14 +234,16 @@ fn machine_orders(
             _ => None,
         }
     });
-    let is_late = |run: &HostRun| {
+    let is_late = row.present_run().is_some_and(|run: &HostRun| {
         !operation.is_some_and(|own| own.now)
             && run.since.plus_ms(PROMPT_MS) < now
             && Maintenance::new(state, tenant, now).of_host(host, false).is_some()
-    };
+    });
     let model::UpcomingImages { due, uses } = state.upcoming_images(tenant, host);
     v1::MachineOrders {
-        is_late: row.present_run().is_some_and(is_late),
+        is_late,
+        is_frozen: is_late && Maintenance::new(state, tenant, now).is_frozen(host),
+        is_urgent: operation.is_some_and(|operation| operation.now),
         download_bytes_per_second: state.download_rate_of(tenant, host).unwrap_or(0),
         kubernetes: operation
             .and_then(|own| api::convert::operation::kubernetes_order(state, (tenant, host), own)),

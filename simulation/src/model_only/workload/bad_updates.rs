@@ -172,7 +172,7 @@ fn member(image: &Application, own: &str, needed: Option<&Application>) -> Appli
 
 fn on_all_stores(version: &str) -> Command {
     let mut strategy = Strategy::new(1);
-    strategy.waves.push(Wave { clusters: WaveClusters::Percent(100), soak_ms: 0 });
+    strategy.waves.push(Wave::new(WaveClusters::Percent(100), 0));
     strategy.progress_deadline_ms.0 = Some(DEADLINE_MS);
     let mut command = deployment(version, &strategy, 0);
     if let Command::ApplyDeployment { spec, .. } = &mut command {

@@ -190,7 +190,7 @@ impl ModelSimulation {
     pub(crate) fn run_breaking_change(&mut self, kind: ChangeKind) {
         let first_wave = self.rng.range(1, 2) as u32;
         let mut strategy = Strategy::new(self.rng.range(1, 2) as u32);
-        strategy.waves.push(Wave { clusters: WaveClusters::Count(first_wave), soak_ms: 0 });
+        strategy.waves.push(Wave::new(WaveClusters::Count(first_wave), 0));
         strategy.on_failure.0 =
             if self.rng.permille(500) { OnFailure::Pause } else { OnFailure::Rollback };
         for command in

@@ -8,22 +8,22 @@ use std::{
 };
 use tests::{CommandOutput, free_addr};
 
-pub(super) const PASSWORD: &str = "test-pass-1";
+pub(in crate::story) const PASSWORD: &str = "test-pass-1";
 pub(super) const WEBHOOK_TOKEN: &str = "token-of-the-webhook";
 
-pub(super) struct Repository {
+pub(in crate::story) struct Repository {
     server: Child,
     /// Has the server's certificate, the SSH keys, and the files that hold a fetch.
-    pub(super) files: PathBuf,
+    pub(in crate::story) files: PathBuf,
     pub(super) clone: PathBuf,
-    pub(super) https_url: String,
+    pub(in crate::story) https_url: String,
     pub(super) ssh_url: String,
     push_url: String,
 }
 
 impl Repository {
     /// Starts the server, which reports each push to `webhook`.
-    pub(super) fn start(root: &Path, webhook: &str) -> Self {
+    pub(in crate::story) fn start(root: &Path, webhook: &str) -> Self {
         let (files, clone) = (root.join("git-server"), root.join("clone"));
         for folder in [&files, &clone] {
             fs::create_dir(folder).unwrap();
@@ -64,7 +64,7 @@ impl Repository {
         CommandOutput::of(&output).ok().trim().to_owned()
     }
 
-    pub(super) fn write(&self, path: &str, text: &str) {
+    pub(in crate::story) fn write(&self, path: &str, text: &str) {
         let path = self.clone.join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
@@ -78,7 +78,7 @@ impl Repository {
     }
 
     /// Commits and pushes all changes. Returns the id of the commit.
-    pub(super) fn push(&self, subject: &str) -> String {
+    pub(in crate::story) fn push(&self, subject: &str) -> String {
         self.git(&["add", "--all"]);
         self.git(&["commit", "--quiet", "--message", subject]);
         self.git(&["push", "--quiet", &self.push_url, "main"]);

@@ -4,8 +4,9 @@ use crate::{
     config::MachineConfig,
     images::FakeImages,
     machine::{AgentUpgrade, OperationHandle, OperationOrder, OperationRunner, tests::reaches},
+    reconcile::Idleness,
 };
-use api::v1::HostRunState::{Failed, Succeeded};
+use api::v1::HostRunState::{Failed, Running, Succeeded};
 use model::{HostAction, Name};
 use std::{fs, sync::Arc, time::Duration};
 use tokio::task::JoinSet;
@@ -108,9 +109,10 @@ async fn the_list_of_updates_decides_and_not_the_exit_code() {
 #[tokio::test]
 async fn earlier_packaged_commands_are_a_problem_and_the_present_ones_are_in_the_manual() {
     let mut machine = Machine::with("true");
-    assert!(super::outdated_commands(&machine.config).is_none());
+    assert!(super::correct_commands(&mut machine.config).is_none());
     machine.config.update_command = "apt-get update -qq && apt-get upgrade".to_owned();
-    let (_, detail) = super::outdated_commands(&machine.config).unwrap();
+    let (_, detail) = super::correct_commands(&mut machine.config).unwrap();
+    assert!(machine.config.update_command.contains("Error-Mode=any && apt-get upgrade"));
     assert!(detail.len() <= model::limits::FACT_MAX_BYTES);
     let packaged = include_str!("../../../../../packaging/agent.toml").lines();
     let lines = Vec::from_iter(packaged.filter(|line| line.contains("apt-get")));
@@ -161,6 +163,35 @@ async fn power_cut_during_the_installation_commits_no_untried_system() {
     machine.has_called("commit install").await;
     let _link = machine.boot("new", false).await;
     machine.has_called("commit install reboot commit").await;
+}
+
+#[tokio::test]
+async fn damaged_record_of_a_trial_commits_no_untried_system() {
+    let mut machine = Machine::about_to_try(100).await;
+    machine.write("trial.json", "{\"run\":");
+    let _link = machine.boot("new", false).await;
+    machine.has_called("commit reboot reboot").await;
+}
+
+#[tokio::test]
+async fn busy_application_defers_the_installation_and_the_reboot() {
+    let mut machine = Machine::with(": >available; echo install >>calls; touch required");
+    let mut link = machine.start(true);
+    link.situation.send_modify(|now| now.has_idle_probes = true);
+    let mut last = None;
+    for (calls, answer) in
+        [("", Idleness::Idle), ("install", Idleness::Overdue(Name::new("till").unwrap()))]
+    {
+        let asked =
+            link.findings.wait_for(|found| found.asks_since.is_some() && found.asks_since != last);
+        last = asked.await.unwrap().asks_since;
+        let busy = Idleness::Busy(format!("busy after [{calls}]"));
+        link.situation.send_modify(|now| now.idleness = last.zip(Some(busy)));
+        reaches(&mut link, Running, &format!("busy after [{calls}]")).await;
+        assert_eq!(machine.calls(), calls);
+        link.situation.send_modify(|now| now.idleness = last.zip(Some(answer)));
+    }
+    reaches(&mut link, Succeeded, "rebooted; application till was still busy").await;
 }
 
 #[tokio::test]

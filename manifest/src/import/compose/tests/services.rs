@@ -182,6 +182,7 @@ fn no_key_is_dropped_in_silence() {
         "{replicas: 2}",
         "{watch: [{}]}",
         "{type: a}",
+        "{maxDefer: 1m}",
     ];
     let outcome = |files: &Files| {
         let translation = translate(&load(files, &options()).ok()?, files, &options());
@@ -389,5 +390,21 @@ fn pull_policies_that_muster_does_not_follow_get_a_warning() {
         let translation = Files::web(&format!("pull_policy: {policy}")).translation();
         assert_eq!(translation.images[0].is_always_pulled, is_always_pulled, "{policy}");
         assert_eq!(warnings(&translation).contains("pull_policy"), is_ignored, "{policy}");
+    }
+}
+
+#[test]
+fn extension_of_muster_is_read_and_checked() {
+    let keys = "x-muster: {idleProbe: {httpGet: {path: /idle, port: 80}}, maxDefer: 1h30m}";
+    let web = Files::web(keys).application("web");
+    assert_eq!(web["idleProbe"], json!({ "httpGet": { "path": "/idle", "port": "80" } }));
+    assert_eq!(web["maxDefer"], "5400000ms");
+    let web =
+        Files::web("x-muster: {idleProbe: {exec: {command: test ! -e /sale}}}").application("web");
+    assert_eq!(web["idleProbe"]["exec"]["command"], json!(["test", "!", "-e", "/sale"]));
+    for (keys, words) in
+        [("{idleprobe: {}}", "idleprobe"), ("{idleProbe: {periodSeconds: 1}}", "has no check")]
+    {
+        assert!(Files::web(&format!("x-muster: {keys}")).errors()[0].contains(words), "{keys}");
     }
 }

@@ -55,6 +55,38 @@ impl Sites {
         self.change(|spec| spec.version = version.to_owned())
     }
 
+    /// Returns the revision of the change, or the rejection.
+    pub(in crate::tests) fn deploy_canary(
+        &mut self,
+        version: &str,
+        canary: &str,
+    ) -> Result<u64, String> {
+        self.attempt(&self.canary(version, canary))
+    }
+
+    pub(in crate::tests) fn canary(&self, version: &str, canary: &str) -> Command {
+        let spec = DeploymentSpec { version: version.to_owned(), ..self.row().spec.clone() };
+        let mut command = deployment("acme", "shop", spec);
+        let Command::ApplyDeployment { draft, .. } = &mut command else { unreachable!() };
+        draft.annotations.insert(model::CANARY_ANNOTATION.to_owned(), canary.to_owned());
+        command
+    }
+
+    pub(in crate::tests) fn promote(
+        &mut self,
+        generation: u64,
+        force: bool,
+    ) -> Result<u64, String> {
+        let (tenant, deployment) = (name("acme"), name("shop"));
+        let promote = InfrastructureCommand::Promote { tenant, deployment, generation, force };
+        self.attempt(&Command::Infrastructure(Box::new(promote)))
+    }
+
+    pub(in crate::tests) fn attempt(&mut self, command: &Command) -> Result<u64, String> {
+        let result = self.fleet.apply(Caller::Operator(name("ann")), command).result;
+        result.map(|_| self.fleet.state.globals.revision.0).map_err(|rejection| rejection.message)
+    }
+
     pub(in crate::tests) fn scale(&mut self, replicas: u32) -> u64 {
         self.change(|spec| {
             spec.overrides.entry(name("web")).or_default().num_partitions = Some(replicas);
@@ -62,11 +94,15 @@ impl Sites {
     }
 
     pub(in crate::tests) fn set_password(&mut self, number: u8) {
+        self.fleet.user(Self::password(number));
+    }
+
+    pub(in crate::tests) fn password(number: u8) -> Command {
         let value =
             SealedValue { key: 1, digest: digest(number), sealed: number.to_string().into() };
         let values = [("password".to_owned(), value)].into();
         let spec = Box::new(ObjectSpec::Secret(Secret { values, memory_only: false }));
-        self.fleet.user(Command::ApplyObject { tenant: name("acme"), draft: draft("db"), spec });
+        Command::ApplyObject { tenant: name("acme"), draft: draft("db"), spec }
     }
 
     /// Says whether `c01` has an old scanner.

@@ -22,10 +22,12 @@ pub(in crate::tests) struct Process {
 pub(in crate::tests) struct Sites {
     pub(in crate::tests) fleet: Fleet,
     pub(in crate::tests) processes: BTreeMap<JobKey, Process>,
+    /// The cluster whose application defers every order.
+    pub(in crate::tests) busy: Option<&'static str>,
 }
 
 impl Sites {
-    /// A fleet with the stateless versions 2 to 9 of `shop`.
+    /// A fleet with the stateless versions 2 to 9 of `shop`. Version 8 has an idle probe.
     pub(in crate::tests) fn new() -> Self {
         let mut fleet = Fleet::connected();
         fleet.state.globals.feature_level = FEATURE_LEVEL_MAX;
@@ -42,9 +44,11 @@ impl Sites {
             let (name, key) = (name("db"), "password".to_owned());
             let (file, path) = Default::default();
             own.env.insert("PASSWORD".to_owned(), Value::SecretRef { name, key, file, path });
+            let probe = model::Probe::new(model::ProbeCheck::Exec { command: vec!["idle".into()] });
+            own.serving.probes.idle.0 = (number == 8).then(|| Box::new(probe));
             fleet.user(command);
         }
-        Self { fleet, processes: BTreeMap::new() }
+        Self { fleet, processes: BTreeMap::new(), busy: None }
     }
 
     /// Plans, lets every agent follow its orders, and waits for the anti-flap time.
@@ -67,9 +71,22 @@ impl Sites {
     }
 
     fn follow(&mut self, key: &JobKey, copy: &model::Placement) {
-        let (tenant, host, order) = (key.tenant.clone(), copy.host.clone(), &copy.scheduled);
-        if copy.current.as_ref().is_some_and(|current| current.order == order.revision) {
+        let (tenant, order) = (key.tenant.clone(), &copy.scheduled);
+        let state = &self.fleet.state;
+        if matches!(state.host(&tenant, &copy.host).unwrap().contact, model::Contact::Lost { .. }) {
             return;
+        }
+        let current = copy.current.as_ref();
+        let is_busy = self.busy == Some(key.cluster.as_str());
+        let has_deferred = current.is_some_and(|current| current.phase == Phase::Accepted);
+        if current.is_some_and(|own| own.order == order.revision) && (is_busy || !has_deferred) {
+            return;
+        }
+        if let Some(process) = self.processes.get(key).filter(|_| is_busy) {
+            let (reason, text) = (model::DEFERRED.to_owned(), "waits for the till".to_owned());
+            let error = JobError { reason, text, retryable: true, attempt: 0 };
+            let workload = process.workload.clone();
+            return self.report(key, copy, (Phase::Accepted, &workload), Some(error));
         }
         let workload = order.workload.clone();
         let started = if workload.version == BROKEN { Phase::Failed } else { Phase::Running };
@@ -92,6 +109,17 @@ impl Sites {
         }
         let (reason, text) = ("CRASHED".to_owned(), "exit code 1".to_owned());
         let error = JobError { reason, text, retryable: false, attempt: 3 };
+        self.report(key, copy, (phase, &workload), (phase == Phase::Failed).then_some(error));
+    }
+
+    fn report(
+        &mut self,
+        key: &JobKey,
+        copy: &model::Placement,
+        (phase, workload): (Phase, &Workload),
+        error: Option<JobError>,
+    ) {
+        let (tenant, host, order) = (key.tenant.clone(), copy.host.clone(), &copy.scheduled);
         let report = Report {
             key: key.clone(),
             assignment: copy.assignment,
@@ -101,11 +129,11 @@ impl Sites {
             image: workload.image,
             restarts: 0,
             data_left_behind: false,
-            still_ready: false.into(),
+            still_ready: (phase == Phase::Accepted).into(),
             ready_on_other_ports: false.into(),
             download: None.into(),
             completed: false.into(),
-            error: (phase == Phase::Failed).then_some(error),
+            error,
         };
         let first = self.fleet.state.next_report(&tenant, &host);
         let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };

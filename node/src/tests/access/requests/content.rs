@@ -104,6 +104,10 @@ pub(super) async fn content(
             let asked = v1::PauseRolloutRequest { resource, paused: true, ..Default::default() };
             ask!(channel, deployments_client::DeploymentsClient.pause_rollout(asked))
         }
+        "/muster.v1.Deployments/Promote" => {
+            let asked = v1::PromoteRequest { resource, generation: 1, ..Default::default() };
+            ask!(channel, deployments_client::DeploymentsClient.promote(asked))
+        }
         "/muster.v1.Deployments/AcceptBackup" => {
             let resource = "tenants/acme/deployments/d1".to_owned();
             let asked = v1::AcceptBackupRequest { resource, ..Default::default() };

@@ -1,0 +1,76 @@
+//! Waves that wait for a person: those of the strategy with `approval`, and the canary of one update.
+//!
+//! Only another version or other settings need approval. A rollback, a restart, a label and a secret do not.
+
+use super::{UpdateEvidence, Wave, WaveClusters, is_reachable};
+use crate::{Deployment, DeploymentCluster, Name, State, state::index::DeploymentClusterKey};
+
+/// The annotation of a draft with the clusters of its canary, separated by commas. It is not stored.
+pub const CANARY_ANNOTATION: &str = "muster/canary";
+
+impl Deployment {
+    /// Whether any of its updates can wait for approval.
+    pub(crate) fn has_approvals(&self) -> bool {
+        self.canary.is_some() || self.waves().iter().any(|wave| *wave.approval)
+    }
+
+    /// Whether its rollout brings another version or other settings, and is no rollback.
+    pub(crate) fn rolls_forward(&self) -> bool {
+        !self.spec.runs_like(self.stable_spec()) && self.rolled_back_revisions().is_none()
+    }
+
+    /// The waves of its present update before the last one. Only those that still need an approval have one.
+    pub fn update_waves(&self) -> Vec<Wave> {
+        let asks = self.has_approvals() && self.rolls_forward();
+        let mut waves = match self.canary.as_ref().filter(|_| asks) {
+            Some(canary) => {
+                let clusters = WaveClusters::Canary(canary.clone());
+                let first = Wave { clusters, soak_ms: 0, approval: true.into() };
+                [first].into_iter().chain(self.spec.strategy.waves.iter().cloned()).collect()
+            }
+            None => self.waves().to_vec(),
+        };
+        let promoted = self.rollout.as_ref().map_or(0, |rollout| *rollout.promoted);
+        for (wave, number) in waves.iter_mut().zip(1..) {
+            wave.approval.0 &= asks && number > promoted;
+        }
+        waves
+    }
+
+    /// Whether the wave with this number has to be promoted before the next one begins.
+    pub fn needs_approval(&self, wave: u32) -> bool {
+        let position = (wave as usize).checked_sub(1).filter(|_| self.has_approvals());
+        position.is_some_and(|at| self.update_waves().get(at).is_some_and(|wave| *wave.approval))
+    }
+
+    /// Whether the present wave of its update, or a later one, has to be promoted.
+    pub fn has_approval_ahead(&self) -> bool {
+        let Some(rollout) = self.rollout.as_ref().filter(|_| self.has_approvals()) else {
+            return false;
+        };
+        let passed = rollout.wave.saturating_sub(1) as usize;
+        self.update_waves().iter().skip(passed).any(|wave| *wave.approval)
+    }
+}
+
+/// Whether a changed secret has to reach the clusters behind an approval. One that came in one command with a generation
+/// belongs to the update, and waits with it.
+pub(super) fn needs_renewal(state: &State, tenant: &Name, row: &Deployment) -> bool {
+    let notes = || row.revisions.iter().map(|earlier| &earlier.note.0).chain([&row.note.0]);
+    row.has_approval_ahead()
+        && (state.outdated_secrets(tenant, row).iter())
+            .any(|old| notes().all(|note| *note.revision != old.until))
+}
+
+/// Whether a cluster of the present wave is fully or partly out of contact. Such a wave is not ready for approval.
+pub(in crate::deployment) fn is_absent_from_approval(
+    state: &State,
+    row: &Deployment,
+    (at, part): (&DeploymentClusterKey, &DeploymentCluster),
+) -> bool {
+    row.rollout.as_ref().is_some_and(|rollout| *part.wave == rollout.wave)
+        && *part.awaited
+        && row.revision_on(part) == row.workload_revision
+        && !row.spec.is_stopped_on(&at.2)
+        && (!is_reachable(state, at) || UpdateEvidence::of(state, row, (at, part)).dark > 0)
+}

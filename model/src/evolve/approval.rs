@@ -1,0 +1,73 @@
+//! Events about the canary of an update, and about the clusters that wait behind an approval.
+
+use super::StateWriter;
+use crate::{Deployment, EarlierSpec, Name, PartChange, Restart, Revision};
+use std::collections::BTreeSet;
+
+impl StateWriter<'_> {
+    /// Begins a restart that takes the clusters from the stable spec to a copy of it with the present secrets.
+    ///
+    /// Hosts choose the values of secrets by the revision of a spec, and take a lower revision for a return. So the copy
+    /// gets the unused revision of the update, and the update gets a new one.
+    pub(super) fn stable_renewed(&mut self, tenant: &Name, row: &Deployment) {
+        let Some(rollout) = row.rollout.as_deref() else { return };
+        let (name, revision) = (&row.meta.name, self.context.revision);
+        let (generation, stable) = row.spec_at(rollout.stable);
+        let (restarts, restarts_of) = (row.spec.restarts, row.spec.restarts_of.clone());
+        let spec = crate::DeploymentSpec { restarts, restarts_of, ..stable.clone() };
+        let copy = EarlierSpec { revision: row.workload_revision, generation, spec };
+        let renews = Some(copy.revision).into();
+        let restart = Restart { id: revision, now: *rollout.now, renews, ..Restart::default() };
+        // In two writes, so that the index drops the workloads of that revision first.
+        self.change_deployment(tenant, name, |row| row.workload_revision = revision);
+        self.change_deployment(tenant, name, |row| {
+            row.restart.0 = Some(Box::new(restart));
+            if let Some(rollout) = row.rollout.as_deref_mut() {
+                rollout.is_unused.0 = false;
+                rollout.earlier.push(copy);
+            }
+        });
+    }
+
+    /// Stores the canary of the update that the same command applies. Its guard has to see the row's earlier revision.
+    pub(super) fn canary_set(&mut self, tenant: &Name, name: &Name, clusters: &BTreeSet<Name>) {
+        if let Some(row) = self.state.deployment(tenant, name) {
+            let row = Deployment { canary: Some(clusters.clone()).into(), ..row.clone() };
+            self.state.put_deployment((tenant.clone(), name.clone()), Some(row));
+        }
+    }
+
+    /// The correction of a failed update has its canary, until an operator accepts the rollback.
+    pub(super) fn rolled_back(&mut self, tenant: &Name, name: &Name, is_accepted: bool) {
+        self.change_deployment(tenant, name, |row| {
+            row.note.0.is_automatic_rollback.0 = !is_accepted;
+            row.canary.take_if(|_| is_accepted);
+        });
+    }
+
+    pub(super) fn rollback_noted(&mut self, tenant: &Name, name: &Name, since: Revision) {
+        self.change_deployment(tenant, name, |row| {
+            (row.note.0.takes_back.0, row.canary.0) = (Some(since), None);
+        });
+    }
+
+    /// Takes back the first wave of a secret that came in the same command as an update with an approval. Its clusters
+    /// have the revision that the update is about to get, and would run it unasked.
+    pub(super) fn unbegin_restart(&mut self, tenant: &Name, row: &Deployment) {
+        let (name, revision) = (&row.meta.name, self.context.revision);
+        let Some(rollout) = row.rollout.as_deref().filter(|_| row.workload_revision == revision)
+        else {
+            return;
+        };
+        let parts = self.state.deployment_clusters_of(tenant, name);
+        let begun = parts.filter(|(_, part)| part.targeted && row.revision_on(part) == revision);
+        let changes = Vec::from_iter(begun.map(|(at, _)| {
+            let jobs = self.state.jobs_of_deployment_cluster(tenant, name, &at.2);
+            let known = |at: &Revision| rollout.earlier.iter().any(|own| own.revision == *at);
+            let runs = jobs.map(|(_, job)| job.workload.spec_revision).filter(known).max();
+            let runs = runs.unwrap_or(rollout.stable);
+            (at.clone(), PartChange::Release { runs, awaited: Some(false), clears_wave: true })
+        }));
+        changes.into_iter().for_each(|(at, change)| self.apply_to_part(at, &change));
+    }
+}
