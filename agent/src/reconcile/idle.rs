@@ -117,7 +117,7 @@ impl IdleWait {
         let idleness = why.map_or(Idleness::Unknown, |why| {
             let name = &job.key.application;
             Idleness::Busy(format!(
-                "waits at most {left} more for application {name}, which is busy ({why:.WHY_CHARS_MAX$})"
+                "application {name} is busy, and gets at most {left} more ({why:.WHY_CHARS_MAX$})"
             ))
         });
         Self { idleness, question: Some(question), changes_in_ms: Some(changes_in_ms) }

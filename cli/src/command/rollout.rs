@@ -293,7 +293,7 @@ async fn pause(session: &Session, name: &str, paused: bool, now: bool) -> Result
     });
     let done = match (paused, now) {
         (true, _) => "paused",
-        (false, true) => "no longer waits for windows",
+        (false, true) => "no longer waits for windows or busy applications",
         (false, false) => "resumed",
     };
     print_outcome(session, ResourceKind::Deployment, name, call.await, done).await

@@ -126,7 +126,11 @@ impl Decision<'_> {
             Err(Rejection { remedy, ..code.reject(message).at("deployment") })
         };
         let look = format!("look at it with `muster rollout status {name}`");
-        if generation != row.meta.generation {
+        // A changed secret or the stop of a cluster raises the number, and shares its entry in the history.
+        let replaced = row.revisions.last().map_or(0, |last| {
+            last.note.failed_change.as_ref().map_or(0, |own| own.generation).max(last.generation)
+        });
+        if !(replaced + 1..=row.meta.generation).contains(&generation) {
             let (present, spec) = (row.meta.generation, &row.spec);
             let message = format!(
                 "deployment {name} has generation {present} ({}@{}), not {generation}",

@@ -203,7 +203,17 @@ impl Artifacts {
         {
             let text = self.whole_content(tenant, blob).await?;
             match self.describe_container(tenant, &Origin::Stored, &text, &own).await {
-                Ok(described) => return Ok(described),
+                Ok(mut described) => {
+                    let name = repository.and_then(|name| {
+                        artifact::Reference::read(&format!("{name}@{digest}")).ok()
+                    });
+                    if let Some(reference) = &name {
+                        let found = self.find(tenant, reference);
+                        let own = found.as_ref().map(|found| &found.repository);
+                        self.add_provenance(tenant, &mut described, (reference, own)).await;
+                    }
+                    return Ok(described);
+                }
                 // The registry may have the parts that the tenant lacks.
                 Err(status) => failure = Some(status),
             }

@@ -31,7 +31,7 @@ const TAGS_SHOWN: usize = 10;
 /// A manifest of a repository.
 #[derive(Clone, Debug)]
 pub(crate) struct FoundManifest {
-    repository: Repository,
+    pub(crate) repository: Repository,
     blob: Blob,
 }
 

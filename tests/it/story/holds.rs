@@ -94,7 +94,7 @@ impl Shop {
         self.deploy(2, "10m", &["--canary", "south"]).ok();
         until("the status names the till", 180, || {
             let status = run(&self.cluster, &["status", "shop"]).ok();
-            status.contains("m more for application till, which is busy") && began.elapsed() > sale
+            status.contains("application till is busy, and gets at most") && began.elapsed() > sale
         });
         assert_eq!(self.ask("pay"), ["paid in 1"; 2]);
         self.steps.done("the update has waited for the sale");

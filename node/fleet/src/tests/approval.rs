@@ -99,7 +99,8 @@ fn changed_secret_restarts_each_site_at_its_version() {
         assert_eq!(running(&sites), [2, 3, 2].map(|version| format!("{version} {password}")));
         assert_verdict(&sites, (Update, revision), NeedsPerson, "is on c02");
     }
-    sites.promote_newest();
+    sites.promote(2, false).unwrap();
+    finish(&mut sites);
     assert_eq!(running(&sites), ["3 2"; 3]);
 }
 
