@@ -228,9 +228,11 @@ fn line_tells_how_the_join_went(cluster: &Cluster, machine: &Machine, used_line:
         "of tenant acme, not of beta",
     );
 
-    let before = machine.sh("cat /etc/muster/agent.env").ok();
+    let settings = || machine.sh("cat /etc/muster/agent.env").ok();
+    until("the agent has removed its token", 60, || !settings().contains("MUSTER_TOKEN"));
+    let before = settings();
     machine.fails(&line.replace("MUSTER_TOKEN=MST", "MUSTER_TOKEN="), "--join is invalid");
-    assert_eq!(machine.sh("cat /etc/muster/agent.env").ok(), before);
+    assert_eq!(settings(), before);
 }
 
 fn init_prepares_control_nodes(machine: &Machine) {
