@@ -4,7 +4,7 @@
 //! settings, but elections are fair only with equal timings.
 
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use storage::log::LogConfig;
 
 /// Settings of one node's ledger.
@@ -15,8 +15,8 @@ pub struct LedgerConfig {
     pub heartbeat_ms: u64,
     /// A follower waits at least this long after the leader's lease has ended before it starts an election.
     pub election_min_ms: u64,
-    /// This is the longest such wait, and the length of the leader's lease. Raise it where disks stall, because a
-    /// follower does not answer during a stall.
+    /// This is the longest such wait, and the length of the leader's lease. Raise it where machines stall for longer.
+    /// A leader whose port is closed loses its lease at once.
     pub election_max_ms: u64,
     /// A follower has this long to store entries and answer. Then the leader drops the connection.
     pub append_ms: u64,
@@ -127,9 +127,9 @@ pub struct LedgerConfig {
 impl Default for LedgerConfig {
     fn default() -> Self {
         Self {
-            heartbeat_ms: 50,
-            election_min_ms: 80,
-            election_max_ms: 200,
+            heartbeat_ms: 150,
+            election_min_ms: 300,
+            election_max_ms: 600,
             append_ms: 1_000,
             snapshot_transfer_ms: 300_000,
             snapshot_chunk_ms: 2_000,
@@ -197,16 +197,44 @@ pub struct BadConfig {
 }
 
 impl LedgerConfig {
+    /// Replaces each of the three default timings that does not fit to those which an operator has set.
+    #[must_use]
+    pub fn with_fitting_times(mut self) -> Self {
+        let times =
+            |config: &Self| [config.heartbeat_ms, config.election_min_ms, config.election_max_ms];
+        let (mut all, defaults) = (times(&self), times(&Self::default()));
+        let is_set = [0, 1, 2].map(|at| all[at] != defaults[at]);
+        for at in [1, 2] {
+            if !is_set[at] && is_set[..at].contains(&true) && all[at] <= all[at - 1] {
+                all[at] = all[at - 1].saturating_mul(2);
+            }
+        }
+        if !is_set[1] && all[1] >= all[2] {
+            all[1] = if is_set[0] { all[0].midpoint(all[2]) } else { all[2] / 2 };
+        }
+        if !is_set[0] && all[0] >= all[1] {
+            all[0] = all[1] / 2;
+        }
+        [self.heartbeat_ms, self.election_min_ms, self.election_max_ms] = all;
+        self
+    }
+
+    /// A member or a majority counts as out of contact after this time, which outlasts an election.
+    pub(crate) fn silence(&self) -> Duration {
+        Duration::from_millis(self.election_max_ms.saturating_mul(3).max(1_000))
+    }
+
     /// Checks everything that can be checked without starting.
     ///
     /// # Errors
     /// The first invalid setting.
     pub fn validate(&self) -> Result<(), BadConfig> {
         let bad = |setting, reason: &str| Err(BadConfig { setting, reason: reason.to_owned() });
-        if self.heartbeat_ms == 0 || self.heartbeat_ms >= self.election_min_ms {
+        let times = self.clone().with_fitting_times();
+        if times.heartbeat_ms == 0 || times.heartbeat_ms >= times.election_min_ms {
             return bad("heartbeat_ms", "it must be above 0 and below election_min_ms");
         }
-        if self.election_min_ms >= self.election_max_ms {
+        if times.election_min_ms >= times.election_max_ms {
             return bad("election_min_ms", "it must be below election_max_ms");
         }
         let positive: [(&'static str, u64); 16] = [
@@ -262,9 +290,12 @@ impl LedgerConfig {
         self.validate()?;
         let config = openraft::Config {
             cluster_name: "muster".to_owned(),
-            heartbeat_interval: self.heartbeat_ms,
-            election_timeout_min: self.election_min_ms,
-            election_timeout_max: self.election_max_ms,
+            // `raft::pace` has the timers. These are the timeouts of a heartbeat and of a vote, and the time for which a
+            // leader accepts writes without an answer of its majority.
+            enable_tick: false,
+            heartbeat_interval: self.election_max_ms,
+            election_timeout_min: self.election_max_ms.saturating_mul(2),
+            election_timeout_max: self.election_max_ms.saturating_mul(2).saturating_add(1),
             install_snapshot_timeout: self.snapshot_transfer_ms,
             max_payload_entries: self.payload_entries_max,
             max_append_entries: Some(self.append_entries_max),
@@ -290,14 +321,38 @@ impl LedgerConfig {
 mod tests {
     use super::*;
 
+    fn with_times([heartbeat_ms, election_min_ms, election_max_ms]: [u64; 3]) -> LedgerConfig {
+        LedgerConfig { heartbeat_ms, election_min_ms, election_max_ms, ..LedgerConfig::default() }
+    }
+
+    #[test]
+    fn unset_timings_follow_those_that_are_set() {
+        for (given, expected) in [
+            ([50, 80, 200], [50, 80, 200]),
+            ([150, 300, 2_000], [150, 300, 2_000]),
+            ([150, 300, 250], [62, 125, 250]),
+            ([150, 100, 600], [50, 100, 600]),
+            ([150, 1_000, 600], [150, 1_000, 2_000]),
+            ([400, 300, 600], [400, 800, 1_600]),
+            ([70, 300, 100], [70, 85, 100]),
+        ] {
+            assert_eq!(with_times(given).with_fitting_times(), with_times(expected));
+            assert_eq!(with_times(given).validate(), Ok(()));
+        }
+    }
+
     #[test]
     fn defaults_are_valid_and_impossible_timings_are_rejected() {
         assert_eq!(LedgerConfig::default().validate(), Ok(()));
         assert!(LedgerConfig::default().raft().is_ok());
-        let config = LedgerConfig { heartbeat_ms: 150, ..LedgerConfig::default() };
-        assert_eq!(config.validate().map_err(|bad| bad.setting), Err("heartbeat_ms"));
-        let config = LedgerConfig { election_max_ms: 80, ..LedgerConfig::default() };
-        assert_eq!(config.validate().map_err(|bad| bad.setting), Err("election_min_ms"));
+        assert_eq!(
+            with_times([90, 80, 600]).validate().map_err(|bad| bad.setting),
+            Err("heartbeat_ms")
+        );
+        assert_eq!(
+            with_times([50, 90, 80]).validate().map_err(|bad| bad.setting),
+            Err("election_min_ms")
+        );
         let config = LedgerConfig { duty_ms: 0, ..LedgerConfig::default() };
         assert_eq!(config.validate().map_err(|bad| bad.setting), Err("duty_ms"));
     }

@@ -30,9 +30,6 @@ use std::{
 use storage::Failpoint;
 use tokio::{sync::MutexGuard, time::Instant};
 
-/// A member counts as out of contact after this many leader leases without an answer.
-const SILENT_LEASES: u32 = 5;
-
 /// Carries out a change through the current leader, until the deadline. A rejection is returned at
 /// once. After a try with an unknown outcome, the whole change stays unknown, even if later tries
 /// have no effect.
@@ -150,20 +147,16 @@ impl LedgerCore {
     /// On the leader: whether a member is in contact.
     pub(crate) fn is_up(&self, id: NodeId) -> bool {
         let heard = || self.metrics().heartbeat?.get(&id.0)?.as_ref().map(crate::raft::core::age);
-        id == self.node_id || heard().is_some_and(|age| age <= self.silent_after())
+        id == self.node_id || heard().is_some_and(|age| age <= self.config.silence())
     }
 
-    /// Waits up to `silent_after` for answers of members. A newly elected leader has heard from few
+    /// Waits up to `LedgerConfig::silence` for answers of members. A newly elected leader has heard from few
     /// of them.
     pub(crate) async fn wait_for_contact(&self, enough: impl Fn() -> bool) {
-        let until = Instant::now() + self.silent_after();
+        let until = Instant::now() + self.config.silence();
         while !enough() && Instant::now() < until {
             tokio::time::sleep(Duration::from_millis(self.config.heartbeat_ms)).await;
         }
-    }
-
-    fn silent_after(&self) -> Duration {
-        Duration::from_millis(self.config.election_max_ms) * SILENT_LEASES
     }
 
     /// On the leader: the number of log entries that a member may lack. `None` if the member has

@@ -4,6 +4,7 @@ pub(crate) mod backoff;
 pub(crate) mod clocks;
 pub(crate) mod committer;
 pub(crate) mod core;
+pub(crate) mod election;
 pub(crate) mod forward;
 pub(crate) mod leader;
 pub(crate) mod machine;

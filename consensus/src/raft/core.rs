@@ -29,9 +29,6 @@ use tokio::{
     time::Instant,
 };
 
-/// A majority counts as missing after this many of the longest election timeouts without contact.
-const QUORUM_ELECTIONS: u32 = 5;
-
 pub(crate) struct LedgerCore {
     pub(crate) node_id: NodeId,
     pub(crate) config: Arc<LedgerConfig>,
@@ -358,7 +355,7 @@ impl LedgerCore {
     /// Whether a majority recently followed the leader. Otherwise this node can do nothing, and
     /// requests fail with that reason only.
     pub(crate) fn has_quorum(&self) -> bool {
-        let lately = Duration::from_millis(self.config.election_max_ms) * QUORUM_ELECTIONS;
+        let lately = self.config.silence();
         let heard = self.leadership.borrow().quorum_at;
         heard.is_some_and(|at| at.elapsed() <= lately) || self.is_only_voter()
     }

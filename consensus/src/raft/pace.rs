@@ -1,23 +1,20 @@
 //! Keeps the thread of Raft asleep between two heartbeats.
 //!
-//! openraft checks its timers on a tick, five times for each heartbeat. The tick has only two effects, so it runs only
-//! when an election may be due:
-//!
-//! - It sends the heartbeats of a leader. Here a timer of its own does so.
-//! - It starts an election once the leader's lease and then the election timeout have passed. Here it is off until the
-//!   lease ends, so an election starts at the same time as with a constant tick.
+//! openraft's tick never runs. This task sends the heartbeats of a leader, and `election` has the timer of the others.
 //!
 //! At rest the thread has only these timers. New periodic work has to use [`Pace::duty_ticks`].
 //!
 //! | timer | default interval | runs |
 //! |---|---|---|
-//! | heartbeat | 50 ms | on the leader; a confirmation by the majority counts as one |
-//! | openraft's tick | 10 ms | after `raft.election_max_ms` without a leader |
-//! | stall watcher | 25 ms | only without heartbeats |
+//! | heartbeat | 150 ms | on the leader; a confirmation by the majority counts as one |
+//! | stall watcher | 75 ms | only without heartbeats |
 //! | leases, clocks, snapshots, purge, members, leadership log | 500 ms | on every node, in one wake-up |
 //! | exchange of state hashes | 500 ms; 5 s while a majority agrees | on followers, in the same wake-up |
 
-use crate::{LedgerConfig, raft::core::LedgerCore};
+use crate::{
+    LedgerConfig,
+    raft::{core::LedgerCore, election},
+};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 use std::{sync::Arc, time::Duration};
 use tokio::{
@@ -25,13 +22,18 @@ use tokio::{
     time::{Instant, Interval, MissedTickBehavior, sleep_until},
 };
 
+/// Followers of release 0.16 start an election after 280 ms.
+const EARLIER_HEARTBEAT_MS: u64 = 50;
+
 /// The newest heartbeats since this node's role or leader changed.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Beats {
-    /// The arrival of a heartbeat or of entries that this node accepted.
-    heard: Option<Instant>,
+    /// The arrival of the leader's last heartbeat or entries, while its lease lasts.
+    pub(super) heard: Option<Instant>,
     /// A heartbeat of this node to all others.
     sent: Option<Instant>,
+    /// Whether the leader has since named a successor.
+    pub(super) is_handed_over: bool,
 }
 
 impl Beats {
@@ -46,12 +48,14 @@ pub(crate) struct Pace {
     beats: watch::Sender<Beats>,
     started: Instant,
     duty: Duration,
+    lease: Duration,
 }
 
 impl Pace {
     pub(crate) fn new(config: &LedgerConfig) -> Self {
         let (beats, duty) = (watch::Sender::default(), Duration::from_millis(config.duty_ms));
-        Self { beats, started: Instant::now(), duty }
+        let lease = Duration::from_millis(config.election_max_ms);
+        Self { beats, started: Instant::now(), duty, lease }
     }
 
     /// Ticks every `duty_ms`. The ticks of all tasks coincide, also after a delay, so they wake the thread once.
@@ -65,9 +69,9 @@ impl Pace {
         self.beats.subscribe()
     }
 
-    /// Notes that openraft renewed the lease of the leader at `at` or later.
+    /// Renews the lease of the leader.
     pub(crate) fn note_heard(&self, at: Instant) {
-        self.beats.send_modify(|beats| beats.heard = beats.heard.max(Some(at)));
+        self.beats.send_modify(|beats| (beats.heard, beats.is_handed_over) = (Some(at), false));
     }
 
     /// Notes that this leader sent a heartbeat to all nodes at `at` or later. The next one counts from then.
@@ -75,25 +79,40 @@ impl Pace {
         self.beats.send_modify(|beats| beats.sent = beats.sent.max(Some(at)));
     }
 
-    /// Notes that the lease of the leader may have ended early. A leader sends a heartbeat at once.
-    pub(crate) fn reset(&self) {
-        self.beats.send_replace(Beats::default());
+    /// Notes that the leader has named a successor, which ends its lease.
+    pub(crate) fn note_hand_over(&self) {
+        // The leader repeats that, which must not put off the election if its successor fails.
+        let handed_over = Beats { is_handed_over: true, ..Beats::default() };
+        self.beats.send_if_modified(|beats| !std::mem::replace(beats, handed_over).is_handed_over);
+    }
+
+    /// Ends the lease of the leader, and wakes no task.
+    pub(super) fn end_lease(&self) {
+        self.beats.send_if_modified(|beats| {
+            beats.heard = None;
+            false
+        });
+    }
+
+    /// Whether this node follows a leader whose lease lasts.
+    pub(crate) fn has_lease(&self) -> bool {
+        self.beats.borrow().heard.is_some_and(|at| at.elapsed() < self.lease)
     }
 }
 
 /// Runs until it is aborted, or until Raft ends.
 pub(crate) async fn run(core: Arc<LedgerCore>) {
-    let heartbeat = Duration::from_millis(core.config.heartbeat_ms);
-    let lease = Duration::from_millis(core.config.election_max_ms);
     let (mut roles, mut beats) = (core.raft.server_metrics(), core.pace.beats());
+    let mut led_term = roles.borrow_watched().vote.leader_id.term;
     loop {
-        let leads = roles.borrow_watched().state == ServerState::Leader;
-        let Beats { heard, sent } = *beats.borrow_and_update();
+        let (role, newest) = (roles.borrow_watched().clone(), *beats.borrow_and_update());
+        let (term, leads) = (role.vote.leader_id.term, role.state == ServerState::Leader);
+        if role.current_leader.is_some() {
+            led_term = term;
+        }
         let now = Instant::now();
-        let due = if leads { sent.map(|at| at + heartbeat) } else { heard.map(|at| at + lease) };
-        let until = due.filter(|due| *due > now);
-        core.raft.runtime_config().tick(!leads && until.is_none());
-        if leads && until.is_none() {
+        let due = newest.sent.filter(|_| leads).map_or(now, |at| at + heartbeat(&core));
+        if leads && due <= now {
             // This change ends the wait below.
             core.pace.note_sent(now);
             if core.raft.trigger().heartbeat().await.is_err() {
@@ -103,11 +122,19 @@ pub(crate) async fn run(core: Arc<LedgerCore>) {
         tokio::select! {
             biased;
             changed = roles.changed() => match changed {
-                Ok(()) => core.pace.reset(),
+                Ok(()) => drop(core.pace.beats.send_replace(Beats::default())),
                 Err(_) => return,
             },
             _ = beats.changed() => {}
-            () = sleep_until(until.unwrap_or(now)), if until.is_some() => {}
+            () = sleep_until(due), if leads => {}
+            _ = election::campaign(&core, &role, newest, term.saturating_sub(led_term)), if !leads => return,
         }
     }
+}
+
+fn heartbeat(core: &LedgerCore) -> Duration {
+    let own_ms = core.config.heartbeat_ms;
+    let level = core.replica.published.read(|state| state.globals.feature_level);
+    let is_early = level < model::LEVEL_V0_17 && own_ms == LedgerConfig::default().heartbeat_ms;
+    Duration::from_millis(if is_early { EARLIER_HEARTBEAT_MS } else { own_ms })
 }

@@ -18,7 +18,9 @@ use crate::{
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use model::Outcome;
-use openraft::{Snapshot, alias::SnapshotOf};
+use openraft::{
+    Snapshot, alias::SnapshotOf, async_runtime::watch::WatchReceiver, raft::AppendEntriesRequest,
+};
 use std::{sync::Arc, time::Duration};
 use storage::Failpoint;
 use tokio::{
@@ -67,11 +69,12 @@ impl PeerService {
         let answer = match method {
             Method::Append => {
                 // The answer may wait for the disk, but the lease of the leader counts from the arrival.
-                let arrived = Instant::now();
-                let answer =
-                    raft.append_entries(messages::decode(&body)?).await.map_err(stopped)?;
+                let request: AppendEntriesRequest<RaftTypes> = messages::decode(&body)?;
+                if request.vote == raft.server_metrics().borrow_watched().vote {
+                    self.inner.core.pace.note_heard(Instant::now());
+                }
+                let answer = raft.append_entries(request).await.map_err(stopped)?;
                 if answer.is_success() {
-                    self.inner.core.pace.note_heard(arrived);
                     self.inner.core.stalls.note_leader(Instant::now());
                 }
                 messages::encode(&answer)?
@@ -81,13 +84,15 @@ impl PeerService {
             }
             Method::PreVote => {
                 let mut answer = raft.pre_vote(messages::decode(&body)?).await.map_err(stopped)?;
-                answer.vote_granted &= !self.inner.core.stalls.holds(Instant::now());
+                // openraft does not renew a lease that has once been ended, although its leader is back.
+                let core = &self.inner.core;
+                answer.vote_granted &= !core.stalls.holds(Instant::now()) && !core.pace.has_lease();
                 messages::encode(&answer)?
             }
             Method::TransferLeader => {
                 let request = messages::decode(&body)?;
                 let answer = raft.handle_transfer_leader(request).await.map_err(stopped)?;
-                self.inner.core.pace.reset();
+                self.inner.core.pace.note_hand_over();
                 messages::encode(&answer)?
             }
             Method::Snapshot => messages::encode(&self.snapshot(messages::decode(&body)?).await?)?,

@@ -58,6 +58,8 @@ pub(crate) struct TestNetwork {
     mute: Mutex<BTreeSet<NodeId>>,
     /// These nodes are told that they were removed.
     barred: Mutex<BTreeSet<NodeId>>,
+    /// The calls from and to this node wait until that time.
+    pub(crate) stall: Mutex<Option<(NodeId, Instant)>>,
     /// Whether answers to proposals are lost after the proposals were carried out.
     pub(crate) lose_answers: AtomicBool,
     /// Number of calls by method.
@@ -112,6 +114,10 @@ impl Transport for TestTransport {
             *net.calls.lock().unwrap().entry(method).or_default() += 1;
             let lost = || TransportError::Lost { to, reason: "cut".to_owned() };
             tokio::time::sleep(Duration::from_millis(1)).await;
+            let stall = net.stall.lock().unwrap().filter(|(id, _)| [me, to].contains(id));
+            if let Some((_, until)) = stall {
+                tokio::time::sleep_until(until).await;
+            }
             if !alive.load(Ordering::SeqCst) || net.is_cut(me, to) {
                 tokio::time::sleep_until(deadline).await;
                 return Err(lost());

@@ -97,7 +97,8 @@ pub struct Config {
     /// Sockets.
     #[serde(with = "foreign::Tcp")]
     pub tcp: api::TcpConfig,
-    /// Replication. Elections are fair only if all nodes have the same timings.
+    /// Replication. Elections are fair only if all nodes have the same timings. Those of the three that have their
+    /// defaults change as far as the others require.
     pub raft: consensus::LedgerConfig,
     /// The Raft log.
     #[serde(with = "foreign::Log")]
@@ -269,7 +270,8 @@ impl Config {
     ) -> Result<Self, ConfigError> {
         // These variables are for an agent on the same machine.
         let env = env.into_iter().filter(|(name, _)| !name.starts_with(AGENT_ENV_PREFIX));
-        let config: Self = load(ENV_PREFIX, file, env, flags)?;
+        let mut config: Self = load(ENV_PREFIX, file, env, flags)?;
+        config.raft = config.raft.with_fitting_times();
         config.validate()?;
         Ok(config)
     }
