@@ -13,13 +13,14 @@ use crate::fake::key;
 use crate::{HostScript, describe_report, describe_step};
 
 /// The further arguments of `order`: `[standby=true] [volume=NAME] [path=HOST_PATH] [password=MARK] [interval=SECONDS]
-/// [server=ADDRESS [database=NAME]] [chart=true [takes-back=SPEC]] [max-defer=SECONDS] [urgent=true]`.
+/// [server=ADDRESS [database=NAME]] [chart=true [takes-back=SPEC]] [max-defer=SECONDS] [urgent=true] [when-idle=true]`.
 pub fn add_settings(
     order: &mut Order,
     args: &mut ArgumentConsumer<'_>,
 ) -> Result<(), Box<dyn Error>> {
     order.rules.standby = args.take_key("standby").is_some();
-    order.scheduled.active &= !order.rules.standby;
+    order.rules.stops_when_idle.0 = args.take_key("when-idle").is_some();
+    order.scheduled.active &= !order.rules.standby && !*order.rules.stops_when_idle;
     let workload = Arc::make_mut(&mut order.scheduled.workload);
     if let Some(name) = args.take_key("volume") {
         workload

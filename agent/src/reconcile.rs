@@ -23,6 +23,7 @@
 //! - A permanent failure waits for a new order. Other failures are retried with backoff. A change of the host ends
 //!   both waits: see [`retry_now`].
 
+mod departure;
 mod failure;
 mod idle;
 mod job;

@@ -128,6 +128,7 @@ pub(crate) async fn run_with<D: Disk>(
         spread_seed: planner::retry::stable_hash([&*format!("{}/{}", deps.tenant, deps.host)]),
         incarnation: format!("{:x}-{:x}", deps.driver.boottime_ms(), deps.run_id),
         progress: crate::session::LeaseProgress::at_start().into(),
+        known_orders: Default::default(),
         forwarded: 0.into(),
     };
     let data_gc = DataGc::open(&deps.disk, config.data_gc_path(), config.data_gc).await;

@@ -10,6 +10,7 @@
 mod attempts;
 mod bridge;
 mod end;
+mod orders;
 mod pacing;
 mod progress;
 mod routes;
@@ -31,6 +32,7 @@ use tokio::time::{Instant, sleep_until};
 
 use self::attempts::Attempts;
 use self::end::SessionEnd;
+pub(crate) use self::orders::KnownOrders;
 use self::pacing::ReconnectPacing;
 pub(crate) use self::progress::LeaseProgress;
 use self::search::{NodeSearch, SearchInput};
@@ -100,6 +102,7 @@ pub(crate) struct SessionClient {
     pub(crate) spread_seed: u64,
     pub(crate) incarnation: String,
     pub(crate) progress: Mutex<LeaseProgress>,
+    pub(crate) known_orders: Mutex<KnownOrders>,
     /// Revision of the newest orders that were passed to the main loop. `hello_info` has it only once they are stored.
     pub(crate) forwarded: AtomicU64,
 }

@@ -38,8 +38,8 @@ pub struct LedgerConfig {
     /// The node takes a snapshot after this many commands. A starting node applies those since its last snapshot before
     /// it serves.
     pub snapshot_every_commands: u64,
-    /// The node takes a snapshot after this many changed rows, from feature level 15 on. A lower value shortens a
-    /// start.
+    /// The node takes a snapshot after this many changed rows at the latest, from feature level 15 on. A small state
+    /// gets one sooner.
     pub snapshot_every_rows: u64,
     /// The node takes a snapshot after this many bytes of entries, without a pause.
     pub snapshot_every_bytes: u64,
@@ -230,11 +230,10 @@ impl LedgerConfig {
     /// The first invalid setting.
     pub fn validate(&self) -> Result<(), BadConfig> {
         let bad = |setting, reason: &str| Err(BadConfig { setting, reason: reason.to_owned() });
-        let times = self.clone().with_fitting_times();
-        if times.heartbeat_ms == 0 || times.heartbeat_ms >= times.election_min_ms {
+        if self.heartbeat_ms == 0 || self.heartbeat_ms >= self.election_min_ms {
             return bad("heartbeat_ms", "it must be above 0 and below election_min_ms");
         }
-        if times.election_min_ms >= times.election_max_ms {
+        if self.election_min_ms >= self.election_max_ms {
             return bad("election_min_ms", "it must be below election_max_ms");
         }
         let positive: [(&'static str, u64); 16] = [
@@ -337,7 +336,7 @@ mod tests {
             ([70, 300, 100], [70, 85, 100]),
         ] {
             assert_eq!(with_times(given).with_fitting_times(), with_times(expected));
-            assert_eq!(with_times(given).validate(), Ok(()));
+            assert_eq!(with_times(expected).validate(), Ok(()));
         }
     }
 

@@ -67,12 +67,11 @@ mod tests {
     #[test]
     fn every_bug_is_told_in_a_story_or_was_caught_by_a_seed() {
         let planted: Vec<PlantedBug> = CATALOGUE.iter().map(|entry| entry.bug).collect();
-        // These need a large fleet, or a node that confirms leases but admits no session. Its own tests arrange that.
+        // These need a node that confirms leases but admits no session. Its own tests arrange that.
         let of_node = [
             PlantedBug::LoseRenewedHost,
             PlantedBug::RenewDuringLoss,
             PlantedBug::RenewForOtherAgent,
-            PlantedBug::ForgetLongerLease,
         ];
         let tests = include_str!("../../node/src/tests/sessions/renewal.rs");
         assert!(of_node.iter().all(|bug| tests.contains(&format!("PlantedBug::{bug:?}"))));

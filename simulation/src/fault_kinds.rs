@@ -42,10 +42,12 @@ pub struct FaultKinds {
     /// Deployments with a backup policy are updated, fail, and are rolled back with their data. Only in the full-stack
     /// simulation, and not with `backups` or `moves`.
     pub updates: bool,
+    /// The default lease grows and shrinks, as in a fleet whose size changes. Only in the full-stack simulation.
+    pub leases: bool,
 }
 
 impl FaultKinds {
-    /// All but `slow`, `alerts`, `backups`, `moves` and `updates`, which need minutes to show an effect.
+    /// All but `slow`, `alerts`, `backups`, `moves`, `updates` and `leases`, which need minutes to show an effect.
     pub const ALL: Self = Self {
         nodes: true,
         links: true,
@@ -62,6 +64,7 @@ impl FaultKinds {
         backups: false,
         moves: false,
         updates: false,
+        leases: false,
     };
     /// None of them.
     pub const NONE: Self = Self {
@@ -80,6 +83,7 @@ impl FaultKinds {
         backups: false,
         moves: false,
         updates: false,
+        leases: false,
     };
 }
 
@@ -89,7 +93,7 @@ impl FaultKinds {
         self.backups || self.moves || self.updates
     }
 
-    pub(crate) fn words(self) -> [(&'static str, bool); 15] {
+    pub(crate) fn words(self) -> [(&'static str, bool); 16] {
         [
             ("nodes", self.nodes),
             ("links", self.links),
@@ -106,6 +110,7 @@ impl FaultKinds {
             ("backups", self.backups),
             ("moves", self.moves),
             ("updates", self.updates),
+            ("leases", self.leases),
         ]
     }
 }
@@ -129,6 +134,7 @@ impl FaultKinds {
             "backups" => &mut self.backups,
             "moves" => &mut self.moves,
             "updates" => &mut self.updates,
+            "leases" => &mut self.leases,
             other => return Err(format!("no kind of fault is called {other:?}")),
         };
         *fault = true;

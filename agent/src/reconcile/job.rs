@@ -8,6 +8,7 @@ use model::{JobKey, OnDisconnect, RestartPolicy, Workload};
 use super::failure::{
     EXITED_UNREADY, count, earlier_failed, failure_of_exit, reason, reboot, was_terminated,
 };
+use super::idle::Idleness;
 use super::report::{report, running};
 use super::start_order::has_completed;
 use super::stop_order::Endings;
@@ -34,6 +35,7 @@ pub(super) fn reconcile(
         job: job.clone(),
         found: input.found.get(key),
         busy: input.busy.get(key).copied(),
+        idleness: Idleness::Idle,
         plan,
     };
     match reconciler.job.order.clone() {
@@ -96,6 +98,8 @@ pub(super) struct JobReconciler<'a> {
     pub(super) job: SavedJob,
     pub(super) found: Option<&'a ObservedJob>,
     pub(super) busy: Option<ActiveStep>,
+    /// Whether it may be stopped, if its order is inactive.
+    pub(super) idleness: Idleness,
     pub(super) plan: &'a mut ReconcilePlan,
 }
 
@@ -134,9 +138,10 @@ impl<'a> JobReconciler<'a> {
         {
             self.note(StateRecord::Ended { key: self.key.clone() });
         }
+        self.idleness = self.await_idle(order);
         let running = running(self, order);
         report(self, order, running);
-        if self.is_starting_or_stopping() {
+        if self.is_starting_or_stopping() || self.defers_stop() {
             return;
         }
         if !up && self.job.update.rules.standby && self.job.launch.is_some() {
@@ -147,6 +152,11 @@ impl<'a> JobReconciler<'a> {
         } else if up {
             self.plan.steps.extend(self.stop_in_order());
         }
+    }
+
+    /// Whether the stop of the job waits for an idle probe.
+    pub(super) fn defers_stop(&self) -> bool {
+        matches!(self.idleness, Idleness::Unknown | Idleness::Busy(_))
     }
 
     /// Whether the job has a Helm release that has not ended as its inactive order says.

@@ -4,6 +4,7 @@ use guard::state::{Checks, ExitReason, GuardPhase, ReleaseState};
 use model::{Digest, JobError, OnDisconnect, Phase, Report, Revision};
 
 use super::failure::reason;
+use super::idle::Idleness;
 use super::job::JobReconciler;
 use super::{ActiveStep, ObservedJob};
 use crate::agent_state::{AcceptedOrder, StateRecord};
@@ -48,7 +49,9 @@ pub(super) fn report(
 /// Whether the copy that is ready has the order's ports; `None` if there is none, or control is too old to be told.
 fn ready_copy(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<bool> {
     let (ports, level) = (&order.scheduled.workload.serving.ports, reconciler.input.control_level);
-    reconciler.part(order)?;
+    if !reconciler.defers_stop() {
+        reconciler.part(order)?;
+    }
     let found = reconciler.found.filter(|found| found.is_ready(reconciler.busy))?;
     let has_ports =
         reconciler.launch_of(found).is_none_or(|launch| launch.workload.serving.ports == *ports);
@@ -123,6 +126,9 @@ fn error(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobErr
         if let Some(part) = reconciler.part(order) {
             let text = "the host keeps it until the update has proved healthy";
             return deferred(part).or_else(|| Some(wait(text.to_owned())));
+        }
+        if let Idleness::Busy(text) = &reconciler.idleness {
+            return Some(JobError { reason: model::DEFERRED.to_owned(), ..wait(text.clone()) });
         }
         let Some(ReleaseState::NotEnded(text)) = reconciler.found?.release.clone() else {
             return None;

@@ -30,10 +30,10 @@ impl ReconnectPacing {
         self.lasts >= MANY_HOSTS
     }
 
-    /// The time for which a host lets those with `stop` jobs go first. It is less than `spare`, so that a single host
-    /// is not lost by waiting. `hash` spreads the hosts.
+    /// The time for which a host waits, so that the fleet arrives as fast as control takes it, after the hosts with
+    /// `stop` jobs. It is less than `spare`, so that a single host is not lost by waiting. `hash` spreads the hosts.
     pub(super) fn giving_way(&self, spare: Duration, hash: u64) -> Duration {
-        self.lasts.min(spare) * (700 + (hash % 300) as u32) / 1_000
+        self.lasts.min(spare) * (100 + (hash % 900) as u32) / 1_000
     }
 }
 
@@ -45,11 +45,11 @@ mod tests {
     fn host_gives_way_for_as_long_as_its_fleet_needs_and_its_lease_allows() {
         let range_ms = |crowd_ms, spare_s| {
             let crowd = ReconnectPacing::of(&v1::Welcome { crowd_ms, ..Default::default() });
-            [0, 299].map(|hash| crowd.giving_way(Duration::from_secs(spare_s), hash).as_millis())
+            [0, 899].map(|hash| crowd.giving_way(Duration::from_secs(spare_s), hash).as_millis())
         };
         assert_eq!(range_ms(0, 15), [0, 0]);
-        assert_eq!(range_ms(2_000, 15), [1_400, 1_998]);
-        assert_eq!(range_ms(50_000, 10), [7_000, 9_990]);
+        assert_eq!(range_ms(2_000, 15), [200, 1_998]);
+        assert_eq!(range_ms(50_000, 10), [1_000, 9_990]);
         assert_eq!(range_ms(50_000, 0), [0, 0]);
     }
 }

@@ -11,7 +11,7 @@ use model::PlantedBug;
 use tokio::time::Instant;
 
 /// A renewal may be this much later than its interval. Grants are short by the age of the node's last confirmation.
-const SLACK: Duration = Duration::from_millis(500);
+pub(super) const SLACK: Duration = Duration::from_millis(500);
 /// Time for a node to answer before the next one is asked too.
 pub(super) const ANSWER: Duration = Duration::from_secs(1);
 /// Time for a grant after which a host without `stop` jobs asks another node too.

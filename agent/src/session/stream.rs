@@ -20,8 +20,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::attempts::{Answer, Attempt};
+use super::pacing::ReconnectPacing;
+use super::progress::SLACK;
 use super::routes::ReceivedTable;
-use super::{HelloInfo, SessionClient, SessionEnd, SessionEvent};
+use super::{HelloInfo, KnownOrders, SessionClient, SessionEnd, SessionEvent};
 use crate::contact::Contact;
 use crate::control::{OutboundQueues, message};
 use crate::credentials::rejoin;
@@ -45,6 +47,10 @@ pub(super) struct AdmittedSession {
     pub(super) out: OutboundQueues,
     pub(super) way: Option<&'static str>,
     inbound: Streaming<v1::ControlMessage>,
+    /// The time of Hello, also in ms of `CLOCK_BOOTTIME`. The first lease counts from then.
+    hello_at: (Instant, u64),
+    /// The orders that Hello has named.
+    known_orders: KnownOrders,
     /// Has seen the profile that Hello carried.
     hello_info: watch::Receiver<HelloInfo>,
 }
@@ -85,7 +91,9 @@ impl SessionClient {
         }
         let (mut hello_info, way) =
             (self.hello_info.clone(), self.control_nodes.way_to(&attempt.addr));
-        let hello = self.hello(hello_info.borrow_and_update().clone(), way);
+        let known_orders = storage::lock(&self.known_orders).clone();
+        let hello = self.hello(hello_info.borrow_and_update().clone(), way, &known_orders);
+        let hello_at = (Instant::now(), hello.boottime_ms);
         // The queue is new, so this fails only with the call.
         drop(out.urgent.try_send(message(agent_message::Message::Hello(hello))));
         let limit = Duration::from_millis(self.config.welcome_ms);
@@ -103,9 +111,16 @@ impl SessionClient {
             rejoin::notify(self.notices.as_ref(), false, self.config.call_ms).await;
         }
         match first {
-            control_message::Message::Welcome(welcome) => {
-                Ok(Box::new(AdmittedSession { welcome, calls, out, way, inbound, hello_info }))
-            }
+            control_message::Message::Welcome(welcome) => Ok(Box::new(AdmittedSession {
+                welcome,
+                calls,
+                out,
+                way,
+                inbound,
+                hello_at,
+                known_orders,
+                hello_info,
+            })),
             control_message::Message::Goodbye(goodbye) => Err(self.on_goodbye(&goodbye)),
             _ => Err(broken("the node's first message was not a welcome")),
         }
@@ -136,7 +151,7 @@ impl SessionClient {
         (OutboundQueues { urgent, bulk }, connected, Box::pin(call))
     }
 
-    fn hello(&self, hello_info: HelloInfo, way: Option<&str>) -> v1::Hello {
+    fn hello(&self, hello_info: HelloInfo, way: Option<&str>, known: &KnownOrders) -> v1::Hello {
         v1::Hello {
             profile: Some(profile_with(hello_info.profile, way)),
             newest_revision: hello_info.newest.0,
@@ -144,6 +159,8 @@ impl SessionClient {
             incarnation: self.incarnation.clone(),
             sends_last_lines: true,
             applies_routing_changes: true,
+            is_renewal: true,
+            known_orders: known.digests(),
             protocol: PROTOCOL,
             watches_lease: !PlantedBug::StayWithFailedNode.is_planted(),
             keeps_usage: self.usage.is_some(),
@@ -157,51 +174,36 @@ impl SessionClient {
         addr: String,
     ) -> SessionEnd {
         let mut table = ReceivedTable::default();
-        let mut sent: VecDeque<(u64, Instant)> = VecDeque::new();
+        let (hello_at, at_boot_ms) = session.hello_at;
+        let mut sent = VecDeque::from([(0, hello_at)]);
+        if self.events.send(SessionEvent::Renewing { sequence: 0, at_boot_ms }).await.is_err() {
+            return SessionEnd::Stopped;
+        }
+        *storage::lock(&self.known_orders) = std::mem::take(&mut session.known_orders);
+        // The first renewal brings the host's usage. A large fleet that connects has no time for that.
+        let is_large = ReconnectPacing::of(&session.welcome).has_many_hosts();
+        let first_at = Instant::now() + if is_large { SLACK } else { Duration::ZERO };
         loop {
-            let has_stop_jobs = self.has_stop_jobs();
-            let next = |(_, at): &(u64, Instant)| self.lease().next_renewal(*at, has_stop_jobs);
-            let renew_at = sent.back().map_or_else(Instant::now, next);
+            let renew_at = match sent.back() {
+                Some((sequence, at)) if *sequence > 0 || is_large && self.lease().is_granted() => {
+                    let has_stop_jobs = self.has_stop_jobs();
+                    self.lease().next_renewal(*at, has_stop_jobs)
+                }
+                _ => first_at,
+            };
             tokio::select! {
                 biased;
                 heard = session.inbound.message() => {
-                    let mut heard = match heard {
-                        Ok(Some(v1::ControlMessage { message: Some(heard) })) => heard,
-                        Ok(Some(v1::ControlMessage { message: None })) => continue,
-                        Ok(None) => return SessionEnd::Broken("the node ended the session".to_owned()),
-                        Err(status) => return SessionEnd::Broken(status_text(&status)),
+                    let end = match heard {
+                        Ok(Some(v1::ControlMessage { message: Some(heard) })) => {
+                            self.on_message(heard, (&session.welcome, &session.out, &addr), &sent, &mut table).await
+                        }
+                        Ok(Some(v1::ControlMessage { message: None })) => None,
+                        Ok(None) => Some(SessionEnd::Broken("the node ended the session".to_owned())),
+                        Err(status) => Some(SessionEnd::Broken(status_text(&status))),
                     };
-                    match &heard {
-                        control_message::Message::Goodbye(goodbye) => return self.on_goodbye(goodbye),
-                        control_message::Message::LeaseGranted(grant) => {
-                            if let Some((_, at)) = sent.iter().find(|(sequence, _)| *sequence == grant.sequence) {
-                                self.note_grant(*at, grant);
-                            }
-                        }
-                        control_message::Message::ExecRequest(asked) => {
-                            // Over a connection of its own: a command that reads nothing would hold up the lease.
-                            if let Ok(calls) = self.control_nodes.calls(&addr) {
-                                self.commands.start(asked.id, calls);
-                            }
-                            continue;
-                        }
-                        control_message::Message::LogCancel(asked) => self.commands.cancel(asked.id),
-                        control_message::Message::Orders(orders) => {
-                            if self.are_outdated(orders) {
-                                return SessionEnd::Behind;
-                            }
-                            if orders.full && session.welcome.session != 0 {
-                                self.note_connected();
-                                rejoin::notify(self.notices.as_ref(), true, self.config.call_ms).await;
-                            }
-                        }
-                        _ => {}
-                    }
-                    if !table.complete(&mut heard, &session.out.urgent) {
-                        return SessionEnd::Broken("could not request the routes".to_owned());
-                    }
-                    if self.events.send(SessionEvent::Received(heard)).await.is_err() {
-                        return SessionEnd::Stopped;
+                    if let Some(end) = end {
+                        return end;
                     }
                 }
                 () = self.silence() => return SessionEnd::Silent,
@@ -223,6 +225,50 @@ impl SessionClient {
                 }
             }
         }
+    }
+
+    /// Handles a message of control, or passes it on to the main loop. Returns the end of the session, if it has come.
+    async fn on_message(
+        &self,
+        mut heard: control_message::Message,
+        (welcome, out, addr): (&v1::Welcome, &OutboundQueues, &str),
+        sent: &VecDeque<(u64, Instant)>,
+        table: &mut ReceivedTable,
+    ) -> Option<SessionEnd> {
+        match &heard {
+            control_message::Message::Goodbye(goodbye) => return Some(self.on_goodbye(goodbye)),
+            control_message::Message::LeaseGranted(grant) => {
+                if let Some((_, at)) = sent.iter().find(|(sequence, _)| *sequence == grant.sequence)
+                {
+                    self.note_grant(*at, grant);
+                }
+            }
+            control_message::Message::ExecRequest(asked) => {
+                // Over a connection of its own: a command that reads nothing would hold up the lease.
+                if let Ok(calls) = self.control_nodes.calls(addr) {
+                    self.commands.start(asked.id, calls);
+                }
+                return None;
+            }
+            control_message::Message::LogCancel(asked) => self.commands.cancel(asked.id),
+            control_message::Message::Orders(orders) => {
+                if self.are_outdated(orders) {
+                    return Some(SessionEnd::Behind);
+                }
+                if orders.full && welcome.session != 0 {
+                    self.note_connected();
+                    rejoin::notify(self.notices.as_ref(), true, self.config.call_ms).await;
+                }
+            }
+            _ => {}
+        }
+        if !storage::lock(&self.known_orders).complete(&mut heard) {
+            return Some(SessionEnd::Broken("the node named an unknown order".to_owned()));
+        }
+        if !table.complete(&mut heard, &out.urgent) {
+            return Some(SessionEnd::Broken("could not request the routes".to_owned()));
+        }
+        self.events.send(SessionEvent::Received(heard)).await.err().map(|_| SessionEnd::Stopped)
     }
 
     /// Notes the revision of orders, and says whether they are a full set that the main loop would reject. It would

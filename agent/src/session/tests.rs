@@ -115,6 +115,7 @@ async fn met(revisions: &'static [u64], delays: &'static [u64]) -> (usize, usize
         spread_seed: 0,
         incarnation: "1".to_owned(),
         progress: Mutex::new(LeaseProgress::at_start()),
+        known_orders: Mutex::default(),
         forwarded: 0.into(),
     };
     assert!(timeout(Duration::from_secs(30), link.run()).await.is_err(), "it never gives up");

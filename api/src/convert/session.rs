@@ -29,11 +29,20 @@ pub fn order_to_proto(order: &Order) -> v1::Order {
     }
 }
 
+/// The digest by which node and agent recognise an order. If two releases differ in it, the order is sent again.
+pub fn order_digest(order: &v1::Order) -> u64 {
+    use std::hash::{DefaultHasher, Hasher as _};
+    let mut hasher = DefaultHasher::new();
+    hasher.write(&prost::Message::encode_to_vec(order));
+    hasher.finish()
+}
+
 fn rules_to_proto(rules: &UpdateRules) -> v1::UpdateRules {
     v1::UpdateRules {
         deadline_ms: rules.deadline_ms,
         pauses: rules.pauses,
         is_urgent: *rules.is_urgent,
+        stops_when_idle: *rules.stops_when_idle,
         standby: rules.standby,
         start_period_ms: rules.times.start_period_ms,
         stop_lead_ms: rules.times.stop_lead_ms,
@@ -59,6 +68,7 @@ fn rules_from_proto(rules: v1::UpdateRules) -> FieldResult<UpdateRules> {
         standby,
         times: GuardTimes { start_period_ms, stop_lead_ms },
         is_urgent: rules.is_urgent.into(),
+        stops_when_idle: rules.stops_when_idle.into(),
         database_variables: rules.database_variables,
         secrets_mark: rules.secrets_mark,
         rolls_back: (rules.rolled_back_at > 0)

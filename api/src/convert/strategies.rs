@@ -359,6 +359,7 @@ pub(super) fn order() -> impl Strategy<Value = Order> {
                 rolls_back: data_elsewhere.then_some(model::Revision(0)..model::Revision(9)).into(),
                 pauses: data_elsewhere,
                 is_urgent: (assignment % 2 == 1).into(),
+                stops_when_idle: (assignment % 3 == 1).into(),
                 standby: !scheduled.active,
                 times: model::GuardTimes { start_period_ms: assignment / 3, stop_lead_ms: 7 },
                 database_variables: [("HOST".to_owned(), "shop/0".to_owned())].into(),

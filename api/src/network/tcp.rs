@@ -33,7 +33,7 @@ pub struct TcpConfig {
 
 impl Default for TcpConfig {
     fn default() -> Self {
-        Self { connect_timeout_ms: 2_000, backlog_max: 512, accept_pause_ms: 100 }
+        Self { connect_timeout_ms: 2_000, backlog_max: 4_096, accept_pause_ms: 100 }
     }
 }
 

@@ -41,9 +41,9 @@ use tokio::{
 /// caller has most likely given up.
 const WAITS_MAX: u32 = 4;
 
-/// After an entry with this many commands, the cluster's own work gathers for [`GATHER`]. Each entry costs every
-/// node a sync and a write to the store. An operator's proposal ends the wait.
-const BUSY_COMMANDS: usize = 2;
+/// With this many hosts, the cluster's own work gathers for [`GATHER`]. Each entry costs every node a sync and a write
+/// to the store. An operator's proposal ends the wait, and so does one with much work.
+const GATHER_FROM_HOSTS: usize = 64;
 const GATHER: Duration = Duration::from_millis(20);
 
 /// Most work in one entry, by `State::work_of`. A command with more has an entry of its own.
@@ -57,6 +57,8 @@ pub(crate) trait Committer: Send + Sync + 'static {
     fn feature_level(&self) -> u32;
     /// The timestamp for the next entry.
     fn stamp(&self) -> Timestamp;
+    /// The number of hosts in the state.
+    fn hosts(&self) -> usize;
 }
 
 /// The priority of a proposal, by its caller.
@@ -216,8 +218,9 @@ impl ProposalQueue {
         {
             return Err(Error::Overloaded);
         }
+        let is_urgent = priority == Priority::Operator || item.work >= ENTRY_WORK_MAX / 4;
         items.push_back(item);
-        self.pending.is_urgent.fetch_or(priority == Priority::Operator, Ordering::SeqCst);
+        self.pending.is_urgent.fetch_or(is_urgent, Ordering::SeqCst);
         drop(items);
         self.pending.arrived.notify_one();
         Ok(())
@@ -244,7 +247,7 @@ impl QueueWorker {
         mut state: watch::Receiver<QueueState>,
         seen: watch::Sender<(QueueState, usize)>,
     ) {
-        let (mut under_way, mut gather_until) = (FuturesUnordered::new(), Instant::now());
+        let mut under_way = FuturesUnordered::new();
         loop {
             let now = *state.borrow_and_update();
             if now == QueueState::Closed {
@@ -253,15 +256,14 @@ impl QueueWorker {
             seen.send_replace((now, under_way.len()));
             let room =
                 under_way.len() < self.config.entries_in_flight_max && now == QueueState::Open;
+            let gather =
+                || if self.log.hosts() < GATHER_FROM_HOSTS { Duration::ZERO } else { GATHER };
             tokio::select! {
                 biased;
                 Some(()) = under_way.next(), if !under_way.is_empty() => {}
                 Ok(()) = state.changed() => {}
-                () = self.pending.some(gather_until), if room => {
-                    let (entry, answers, is_full) = self.gather();
-                    if answers.len() >= BUSY_COMMANDS && !is_full {
-                        gather_until = Instant::now() + GATHER;
-                    }
+                () = self.pending.some(gather), if room => {
+                    let (entry, answers) = self.gather();
                     if !answers.is_empty() {
                         under_way.push(self.commit(entry, answers));
                     }
@@ -271,8 +273,8 @@ impl QueueWorker {
         }
     }
 
-    /// Builds one entry from the pending proposals that fit. Also returns whether the entry is full.
-    fn gather(&self) -> (LogEntry, Vec<Answer>, bool) {
+    /// Builds one entry from the pending proposals that fit.
+    fn gather(&self) -> (LogEntry, Vec<Answer>) {
         let now = Instant::now();
         let longest = Duration::from_millis(self.config.queue_wait_ms) * WAITS_MAX;
         let (mut bytes, mut work) = (0, 0);
@@ -305,10 +307,9 @@ impl QueueWorker {
             answers.push(answer);
         }
         self.pending.is_urgent.fetch_and(!items.is_empty(), Ordering::SeqCst);
-        let is_full = !items.is_empty() || commands.len() == self.config.batch_commands_max;
         drop(items);
         let (stamp, feature_level) = (self.log.stamp(), self.log.feature_level());
-        (LogEntry::V1 { stamp, feature_level, hash_check: None, commands }, answers, is_full)
+        (LogEntry::V1 { stamp, feature_level, hash_check: None, commands }, answers)
     }
 
     fn commit(&self, entry: LogEntry, answers: Vec<Answer>) -> BoxFuture<'static, ()> {

@@ -56,4 +56,8 @@ impl Committer for RaftCommitter {
     fn stamp(&self) -> Timestamp {
         self.clocks.stamp()
     }
+
+    fn hosts(&self) -> usize {
+        self.replica.published.read(|state| state.hosts.len())
+    }
 }

@@ -11,7 +11,7 @@ use crate::{
         clocks::ClusterClocks,
         forward::ForwardBatches,
         machine::{ReplicaState, StateMachine},
-        pace::Pace,
+        pace::{Heartbeat, Pace},
         stalls::StallDetector,
     },
     snapshot::transfers::SnapshotTransfers,
@@ -196,13 +196,18 @@ impl LedgerCore {
 
     /// On the leader: confirms leadership with a majority. Returns the log index that a state must
     /// have applied to be up to date.
-    pub(crate) async fn read_index(&self, deadline: Instant) -> Result<Option<u64>, Error> {
+    pub(crate) async fn read_index(
+        &self,
+        heartbeat: Heartbeat,
+        deadline: Instant,
+    ) -> Result<Option<u64>, Error> {
         if PlantedBug::ReadWithoutQuorum.is_planted() && self.leadership.borrow().is_leader {
             return Ok(*self.replica.applied_index.borrow());
         }
         let started = Instant::now();
         let wait = deadline.saturating_duration_since(started);
-        let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(wait);
+        let sends = heartbeat == Heartbeat::Now || self.is_only_voter();
+        let option = LinearizerOption::new(Some(Duration::ZERO), sends).with_wait_timeout(wait);
         let linearizer = self.raft.get_read_linearizer(option);
         let Ok(answer) = tokio::time::timeout_at(deadline, linearizer).await else {
             return Err(Error::NotLeader { hint: None });
@@ -211,7 +216,7 @@ impl LedgerCore {
             Ok(linearizer) => {
                 self.note_quorum(started);
                 // The confirmation was a heartbeat to all nodes, unless this one needed no other vote.
-                if !self.is_only_voter() {
+                if sends && !self.is_only_voter() {
                     self.pace.note_sent(started);
                 }
                 Ok(Some(linearizer.read_log_id().index()))
@@ -235,6 +240,7 @@ impl LedgerCore {
     pub(crate) async fn read_index_for(
         &self,
         (node, ttl_ms): (NodeId, Option<u64>),
+        heartbeat: Heartbeat,
         deadline: Instant,
     ) -> Result<ForwardAnswer, Error> {
         if let Some(ttl_ms) = ttl_ms {
@@ -247,7 +253,7 @@ impl LedgerCore {
         }
         // Another thread may have seen the node lost before the exchange was noted.
         let lease_ttl_ms = lease_ttl_ms.filter(is_alive);
-        let index = self.read_index(deadline).await?;
+        let index = self.read_index(heartbeat, deadline).await?;
         let level = self.replica.published.read(|state| state.globals.feature_level);
         if level < model::LEVEL_MAJORITY_TIME {
             return Ok(ForwardAnswer::Index { index, lease_ttl_ms });

@@ -13,7 +13,10 @@ use crate::{
     divergence::{AppliedState, DivergenceDetector},
     ledger::publish::PublishedState,
     log::raft_types::{LogId, RaftTypes, SnapshotMeta, StoredMembership},
-    snapshot::{self, SnapshotContent, SnapshotStore, StoredSnapshot, trigger::SnapshotTrigger},
+    snapshot::{
+        self, SnapshotContent, SnapshotStore, StoredSnapshot,
+        trigger::{self, SnapshotTrigger},
+    },
     state::{position::Position, state_store::StateStore},
 };
 use futures::{Stream, TryStreamExt, future::BoxFuture};
@@ -124,11 +127,13 @@ impl ReplicaState {
     /// Whether a checkpoint is due because the store lacks the state: a start would take too long,
     /// or one damaged snapshot would lose purged entries, as after a restore or a received snapshot.
     /// The migration to such a store needs one too.
-    pub(crate) fn start_needs_snapshot(&self) -> bool {
+    pub(crate) fn start_needs_snapshot(&self, is_quiet: bool) -> bool {
         if !self.store.is_journal_only() {
             return self.store.awaits_snapshot();
         }
-        let is_slow = self.store.rows_to_replay() >= self.config.snapshot_every_rows;
+        let worth =
+            trigger::rows_worth_a_snapshot(self.published.read(State::rows_count), is_quiet);
+        let is_slow = self.store.rows_to_replay() >= worth.min(self.config.snapshot_every_rows);
         let purged = self.log.status().first.checked_sub(1);
         let has_no_spare = self.snapshots.covered_twice() < purged;
         has_no_spare || (is_slow && !self.snapshot_trigger.rests())

@@ -6,9 +6,10 @@
 //!
 //! | timer | default interval | runs |
 //! |---|---|---|
-//! | heartbeat | 150 ms | on the leader; a confirmation by the majority counts as one |
+//! | heartbeat | 150 ms | on the leader; a confirmation for a read counts as one |
 //! | stall watcher | 75 ms | only without heartbeats |
-//! | leases, clocks, snapshots, purge, members, leadership log | 500 ms | on every node, in one wake-up |
+//! | leases, snapshots, purge, members, leadership log | 500 ms | on every node, in one wake-up |
+//! | exchange of clocks | 2 s; 500 ms after a failure | on followers, in the same wake-up |
 //! | exchange of state hashes | 500 ms; 5 s while a majority agrees | on followers, in the same wake-up |
 
 use crate::{
@@ -24,6 +25,15 @@ use tokio::{
 
 /// Followers of release 0.16 start an election after 280 ms.
 const EARLIER_HEARTBEAT_MS: u64 = 50;
+
+/// The heartbeat with which a majority confirms the leader.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Heartbeat {
+    /// One that is sent for this purpose.
+    Now,
+    /// The next one that is due anyway.
+    Next,
+}
 
 /// The newest heartbeats since this node's role or leader changed.
 #[derive(Clone, Copy, Default)]

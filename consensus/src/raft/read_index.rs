@@ -9,6 +9,7 @@ use crate::{
     raft::{
         backoff::back_off,
         core::{LeaderConfirmation, LedgerCore},
+        pace::Heartbeat,
     },
     transport::messages::{ForwardAnswer, ForwardRequest},
 };
@@ -73,7 +74,7 @@ async fn rounds(core: Arc<LedgerCore>, mut waiting: mpsc::Receiver<WaitingRead>)
         let now = Instant::now();
         readers.retain(|reader| reader.deadline > now && !reader.answer.is_closed());
         let Some(deadline) = readers.iter().map(|reader| reader.deadline).max() else { continue };
-        match round(&core, core.try_until(deadline)).await {
+        match round(&core, Heartbeat::Now, core.try_until(deadline)).await {
             Ok(confirmed) => {
                 pauses = 0;
                 readers.drain(..).for_each(|reader| drop(reader.answer.send(Ok(confirmed))));
@@ -89,7 +90,12 @@ async fn rounds(core: Arc<LedgerCore>, mut waiting: mpsc::Receiver<WaitingRead>)
     }
 }
 
-async fn round(core: &LedgerCore, deadline: Instant) -> Result<LeaderConfirmation, Error> {
+/// Asks the leader once for a confirmation.
+pub(crate) async fn round(
+    core: &LedgerCore,
+    heartbeat: Heartbeat,
+    deadline: Instant,
+) -> Result<LeaderConfirmation, Error> {
     let (at, clock) = (Instant::now(), core.clocks.own());
     let (node, lease_ttl_ms) = (core.node_id, core.leases.ttl_ms());
     let confirmed = |index, lease_ttl_ms: Option<u64>, unbroken| LeaderConfirmation {
@@ -101,12 +107,16 @@ async fn round(core: &LedgerCore, deadline: Instant) -> Result<LeaderConfirmatio
     };
     match core.leader() {
         Some((id, _)) if id == node => {
-            Ok(confirmed(core.read_index(deadline).await?, lease_ttl_ms, Duration::ZERO))
+            Ok(confirmed(core.read_index(heartbeat, deadline).await?, lease_ttl_ms, Duration::ZERO))
         }
         Some(leader) => {
             let leader_id = leader.0;
-            let request =
-                |deadline_ms| ForwardRequest::Linearize { node, lease_ttl_ms, deadline_ms };
+            let request = |deadline_ms| match heartbeat {
+                Heartbeat::Now => ForwardRequest::Linearize { node, lease_ttl_ms, deadline_ms },
+                Heartbeat::Next => {
+                    ForwardRequest::LinearizeAtRest { node, lease_ttl_ms, deadline_ms }
+                }
+            };
             let of_leader = |index, lease_ttl_ms: Option<u64>, unbroken| {
                 if let Some(ttl_ms) = lease_ttl_ms {
                     core.leases.note_ttl(leader_id, Duration::from_millis(ttl_ms));

@@ -10,7 +10,7 @@ use crate::{
         queue::Priority,
         raft_types::RaftTypes,
     },
-    raft::forward,
+    raft::{forward, pace::Heartbeat},
     raft_ledger::RunningLedger,
     snapshot::{IncomingSnapshot, SnapshotContent},
     transport::messages::{self, ChunkAnswer, ForwardAnswer, ForwardRequest, SnapshotChunk},
@@ -118,7 +118,11 @@ impl PeerService {
             }
             ForwardRequest::Linearize { node, lease_ttl_ms, deadline_ms } => {
                 let asker = (node, lease_ttl_ms);
-                self.inner.core.read_index_for(asker, until(deadline_ms)).await
+                self.inner.core.read_index_for(asker, Heartbeat::Now, until(deadline_ms)).await
+            }
+            ForwardRequest::LinearizeAtRest { node, lease_ttl_ms, deadline_ms } => {
+                let asker = (node, lease_ttl_ms);
+                self.inner.core.read_index_for(asker, Heartbeat::Next, until(deadline_ms)).await
             }
             ForwardRequest::StateHashes { node, hashes } => {
                 Ok(ForwardAnswer::StateHashes(self.inner.core.exchange_hashes(node, hashes)))

@@ -97,7 +97,6 @@ impl RaftLedger {
         let LedgerDependencies { node_id, config, log_config, disk, snapshot_disk, dir, .. } =
             dependencies;
         let LedgerDependencies { kv_home, transport, clock, .. } = dependencies;
-        let config = config.with_fitting_times();
         let raft_config = config.raft()?;
         #[cfg(feature = "planted-bugs")]
         if let Some(bug) = config.planted_bug {

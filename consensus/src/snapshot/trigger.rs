@@ -13,6 +13,15 @@ use std::{
 };
 use tokio::time::Instant;
 
+/// The number of changed rows after which a state of this size gets a snapshot.
+///
+/// A start applies those changes again, and each takes longer than loading a row. Writing a row takes far less, so the
+/// snapshots cost a constant share of each change. A quiet node has time for one sooner.
+pub(crate) fn rows_worth_a_snapshot(state_rows: usize, is_quiet: bool) -> u64 {
+    let rows = (state_rows as u64).max(40_000);
+    if is_quiet { rows / 16 } else { rows }
+}
+
 /// Counts the work since the last checkpoint. The state machine writes the counts.
 #[derive(Default)]
 pub(crate) struct SnapshotTrigger {

@@ -15,7 +15,8 @@ use crate::{
     raft::{
         core::LedgerCore,
         leader::{self, OwnTerm},
-        read_index::ReadIndex,
+        pace::Heartbeat,
+        read_index::{self, ReadIndex},
     },
     tasks::log_purge,
     transport::messages::{ForwardAnswer, ForwardRequest},
@@ -25,44 +26,62 @@ use std::{sync::Arc, time::Duration};
 use storage::Failpoint;
 use tokio::time::Instant;
 
+/// A node tells the same leader its clock only after this many times `duty_ms`.
+const CLOCK_PERIODS: u32 = 4;
+/// The log is quiet after this time without an entry.
+const QUIET: Duration = Duration::from_secs(2);
+
 /// Runs until it is aborted.
 pub(crate) async fn run(core: Arc<LedgerCore>, reads: ReadIndex) {
-    let period = Duration::from_millis(core.config.duty_ms);
     let mut ticks = core.pace.duty_ticks();
-    let mut term = OwnTerm::default();
+    let (mut term, mut is_steady, mut told) = (OwnTerm::default(), false, None);
+    let mut changed = (None, Instant::now());
     loop {
         ticks.tick().await;
-        snapshot(&core).await;
+        let applied = *core.replica.applied_index.borrow();
+        if applied != changed.0 {
+            changed = (applied, Instant::now());
+        }
+        snapshot(&core, changed.1.elapsed() >= QUIET).await;
         log_purge::purge(&core).await;
         if let Some(since) = term.led_since(&core) {
             for command in leader_commands(&core, since) {
                 leader::propose(&core, &reads, command).await;
             }
         }
-        tokio::join!(
-            confirm_quorum(&core, &reads),
-            exchange_clocks(&core, Instant::now() + period)
+        (is_steady, ()) = tokio::join!(
+            confirm_quorum(&core, &reads, is_steady),
+            exchange_clocks(&core, &mut told)
         );
     }
 }
 
-async fn snapshot(core: &LedgerCore) {
+async fn snapshot(core: &LedgerCore, is_quiet: bool) {
     if core.check_not_disputed().is_err() {
         // A snapshot of a wrong state would replace the log that can correct it.
         return;
     }
     let due = core.replica.snapshot_trigger.is_due(&core.config) || core.transfers.needed_another();
-    let due = due || core.replica.start_needs_snapshot();
+    let due = due || core.replica.start_needs_snapshot(is_quiet);
     if due && let Err(error) = core.raft.trigger().snapshot().await {
         tracing::debug!(%error, "openraft did not start a snapshot");
     }
 }
 
-async fn confirm_quorum(core: &LedgerCore, reads: &ReadIndex) {
+/// Returns whether the confirmation came in time to wait for a heartbeat with the next one.
+async fn confirm_quorum(core: &LedgerCore, reads: &ReadIndex, is_steady: bool) -> bool {
     core.replica.store.failpoints().pass(Failpoint::LeaseBeforeConfirm).await;
     let asked = Instant::now();
     let deadline = asked + Duration::from_millis(core.config.duty_ms);
-    let confirmed = match reads.confirmed(deadline).await {
+    let level = core.replica.published.read(|state| state.globals.feature_level);
+    let heartbeat = Duration::from_millis(core.config.heartbeat_ms);
+    let (answer, needed) = if is_steady && level >= model::LEVEL_V0_17 {
+        (read_index::round(core, Heartbeat::Next, deadline).await, Duration::ZERO)
+    } else {
+        (reads.confirmed(deadline).await, heartbeat)
+    };
+    let has_time = Instant::now() + needed < deadline;
+    let confirmed = match answer {
         // Committed entries may arrive later than the confirmation.
         Ok(confirmed) => {
             let until = asked + Duration::from_millis(core.config.forward_ms);
@@ -70,9 +89,10 @@ async fn confirm_quorum(core: &LedgerCore, reads: &ReadIndex) {
         }
         Err(error) => Err(error),
     };
-    if let Err(error) = confirmed {
+    if let Err(error) = &confirmed {
         tracing::debug!(%error, "no majority confirmed the leader, or this node is behind");
     }
+    confirmed.is_ok() && has_time
 }
 
 /// The commands that the leader should propose now.
@@ -109,13 +129,19 @@ fn feature_level_to_raise(core: &LedgerCore, state: &State, members: &[Member]) 
     (core.config.raise_rules && level > entry::feature_level_in_force(state)).then_some(level)
 }
 
-/// Sends this node's clock to the leader, and notes those of all nodes.
-async fn exchange_clocks(core: &LedgerCore, deadline: Instant) {
+/// Sends this node's clock to the leader, and notes those of all nodes. `told` is the leader that has it, and since when.
+async fn exchange_clocks(core: &LedgerCore, told: &mut Option<(NodeId, Instant)>) {
     let Some(leader) = core.leader().filter(|(id, _)| *id != core.node_id) else { return };
+    let (asked, now, period) =
+        (leader.0, Instant::now(), Duration::from_millis(core.config.duty_ms));
+    if told.is_some_and(|(id, at)| id == asked && now < at + period * CLOCK_PERIODS) {
+        return;
+    }
     let (node, at) = (core.node_id, core.clocks.own());
     let request = |_deadline_ms| ForwardRequest::Clocks { node, at };
-    let answer = core.ask(leader, Method::Linearize, request, deadline).await;
+    let answer = core.ask(leader, Method::Linearize, request, now + period).await;
     if let Ok(ForwardAnswer::Clocks(all)) = answer {
+        *told = Some((asked, now));
         core.clocks.hear(core.voters(), &all);
     }
 }

@@ -38,8 +38,8 @@ async fn follower_at_rest_wakes_only_for_calls_and_asks_for_votes_in_time() {
     }
     assert!(wakes <= 40, "it woke {wakes} times");
     let heartbeats = (calls(&cluster, Method::Append) - appends) / 2;
-    // Each node also confirms its majority twice a second.
-    assert!((6..=13).contains(&heartbeats), "{heartbeats} heartbeats");
+    // The confirmations for leases cause none.
+    assert!((6..=7).contains(&heartbeats), "{heartbeats} heartbeats");
     assert_eq!(calls(&cluster, Method::PreVote), votes);
 
     cluster.net.isolate(leader);

@@ -37,6 +37,8 @@ pub(crate) enum ForwardRequest {
     /// Put several commands into the log, each by itself, and answer within `deadline_ms`. Leaders know it from
     /// `model::LEVEL_FORWARD_BATCHES` on.
     ProposeBatch { queued: Vec<EncodedBytes>, deadline_ms: u64 },
+    /// `Linearize` that waits for the next heartbeat instead of causing one. Leaders know it from `model::LEVEL_V0_17` on.
+    LinearizeAtRest { node: NodeId, lease_ttl_ms: Option<u64>, deadline_ms: u64 },
 }
 
 /// The leader's answer to a request.

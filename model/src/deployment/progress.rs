@@ -78,8 +78,8 @@ impl State {
         }
     }
 
-    /// The cluster and the host of a job that has yet to stop, because its host has left the cluster or fewer replicas are
-    /// wanted.
+    /// The cluster and the host of a job that has yet to stop, because its host has left the cluster, fewer replicas are
+    /// wanted, or it is busy.
     fn surplus_copy(&self, tenant: &Name, row: &Deployment) -> Option<(&Name, &Name)> {
         self.jobs_of(tenant, &row.meta.name).find_map(|(key, job)| {
             let wanted = stateless_copies(row, &key.application, &job.workload);
@@ -87,7 +87,8 @@ impl State {
                 && expected_workload(self, key).is_none();
             let copy = job.placements.iter().find(|copy| {
                 (self.cluster_of(tenant, &copy.host) != Some(&key.cluster)
-                    || is_surplus && !*copy.standby && !has_stopped(copy))
+                    || (is_surplus && !*copy.standby || self.stops_when_idle(key, job, copy))
+                        && !has_stopped(copy))
                     && self.is_awaited_to_stop(tenant, copy)
             })?;
             Some((&key.cluster, &copy.host))

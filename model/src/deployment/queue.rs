@@ -106,6 +106,7 @@ impl<'a> WindowQueue<'a> {
             // A job that has switched already would otherwise return during the freeze.
             let is_untouched = jobs().all(|(key, job)| {
                 job.deferral().is_some()
+                    && !job.placements.iter().any(|copy| job.may_defer_move(copy))
                     || !job.active
                     || before.iter().any(|(application, workload)| {
                         *application == key.application && workload.runs_like(&job.workload)

@@ -26,6 +26,8 @@
 //! after the leader's state has the new session. So a loss also waits for TTL + grace from that
 //! moment.
 //!
+//! The first message of a session counts as a renewal. Its grant follows 1 and 2, once the state has the session.
+//!
 //! An agent may open a second session while it keeps the first. Once the log has the second, the
 //! first node grants only from older confirmations (2), so this is the case above.
 //!

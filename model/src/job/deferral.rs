@@ -4,7 +4,8 @@
 //! runs meanwhile, and later waves pass the cluster once another one has proven the update.
 
 use crate::{
-    CurrentState, Deployment, Job, Name, Placement, State, state::index::DeploymentClusterKey,
+    CurrentState, Deployment, Job, JobKey, Name, Placement, State, job::feasible::belongs,
+    state::index::DeploymentClusterKey,
 };
 
 /// The reason of a copy whose order waits for a busy application.
@@ -12,11 +13,29 @@ pub const DEFERRED: &str = "DEFERRED";
 /// The reason with which a copy reports that it was still busy at the end of `maxDefer`.
 pub const DEFER_EXPIRED: &str = "DEFER_EXPIRED";
 
+impl Placement {
+    fn has_idle_probe(&self) -> bool {
+        self.scheduled.workload.serving.probes.idle.is_some()
+    }
+
+    fn is_leaving(&self) -> bool {
+        !self.scheduled.active && !*self.standby
+    }
+}
+
 impl Job {
+    /// Whether an update moves the job away from this copy, which may be busy.
+    pub(crate) fn may_defer_move(&self, copy: &Placement) -> bool {
+        copy.is_leaving() && copy.has_idle_probe() && self.is_updated_since(copy)
+    }
+
+    fn is_updated_since(&self, copy: &Placement) -> bool {
+        self.active && self.workload != copy.scheduled.workload
+    }
+
     /// The host that defers its present order, with the report that says so.
     pub fn deferral(&self) -> Option<(&Name, &CurrentState)> {
-        let copies = self.placements.iter().filter(|copy| copy.scheduled.active || *copy.standby);
-        let mut reports = copies.filter_map(|copy| {
+        let mut reports = self.placements.iter().filter_map(|copy| {
             let current = copy.current.as_ref()?;
             (current.order == copy.scheduled.revision).then_some((&copy.host, current))
         });
@@ -45,6 +64,44 @@ impl State {
         let mut all =
             row.specs().flat_map(|(at, ..)| self.workloads_of(tenant, &row.meta.name, at));
         all.any(|(_, workload)| workload.serving.probes.idle.is_some())
+    }
+
+    /// Whether a copy that has to stop first asks the idle probes of its group. It does if a change of its deployment
+    /// removes or moves it. Stops, drains and rollbacks ask nobody.
+    pub(crate) fn stops_when_idle(&self, key: &JobKey, job: &Job, copy: &Placement) -> bool {
+        let JobKey { tenant, deployment, cluster, .. } = key;
+        if !copy.is_leaving() || job.active && !job.is_updated_since(copy) {
+            return false;
+        }
+        let group = &copy.scheduled.workload.process.group;
+        let is_asked = |(other, row): (&JobKey, &Job)| {
+            other.deployment == *deployment
+                && row.placements.iter().any(|member| {
+                    member.host == copy.host
+                        && member.is_leaving()
+                        && member.has_idle_probe()
+                        && member.scheduled.workload.process.group == *group
+                })
+        };
+        let is_ordinary = |row: &Deployment| {
+            row.meta.deletion.is_none()
+                && !row.spec.is_stopped_on(cluster)
+                && !row.is_urgent()
+                && !row.takes_back(copy)
+        };
+        let at = || (tenant.clone(), deployment.clone(), cluster.clone());
+        (copy.has_idle_probe() || group.is_some() && self.jobs_on(tenant, &copy.host).any(is_asked))
+            && self.deployment(tenant, deployment).is_some_and(is_ordinary)
+            && self.deployment_clusters.get(&at()).is_some_and(|part| part.targeted)
+            && self.host(tenant, &copy.host).is_some_and(|host| !*host.draining)
+            && belongs(self, key, &copy.host).is_ok()
+    }
+
+    /// Whether a job without a host may need the ports or resources of a busy application that leaves.
+    pub(crate) fn may_succeed_busy_job(&self, key: &JobKey) -> bool {
+        let jobs = self.jobs_of_deployment_cluster(&key.tenant, &key.deployment, &key.cluster);
+        let mut copies = jobs.flat_map(|(_, job)| &job.placements);
+        copies.any(|copy| copy.is_leaving() && copy.has_idle_probe())
     }
 
     /// The host's text about the application that defers a deployment's change on a cluster.

@@ -3,8 +3,8 @@
 //! They are derived when an order is read. They are no part of the workload, so a change of them restarts nothing.
 
 use crate::{
-    Digest, JobKey, LEVEL_V0_16, Name, OnDisconnect, OnFailure, Placement, Revision, State, Value,
-    Workload, job::standby::neighbours, named_secrets, state::hash::portable_hash,
+    Digest, Job, JobKey, LEVEL_V0_16, Name, OnDisconnect, OnFailure, Placement, Revision, State,
+    Value, Workload, job::standby::neighbours, named_secrets, state::hash::portable_hash,
     task::database::named_databases,
 };
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,8 @@ pub struct UpdateRules {
     pub rolls_back: crate::Added<1736, Option<std::ops::Range<Revision>>>,
     /// Whether the host asks no idle probe. Only set in a deployment that has one.
     pub is_urgent: crate::Added<1770, bool>,
+    /// For an inactive order: whether the host asks the idle probes before it stops the job.
+    pub stops_when_idle: crate::Added<1773, bool>,
 }
 
 /// Times that a guard gets beside the workload.
@@ -82,12 +84,18 @@ pub(crate) struct RulesReader {
 }
 
 impl RulesReader {
-    pub(crate) fn read(&mut self, state: &State, key: &JobKey, copy: &Placement) -> UpdateRules {
+    pub(crate) fn read(
+        &mut self,
+        state: &State,
+        (key, job): (&JobKey, &Job),
+        copy: &Placement,
+    ) -> UpdateRules {
         let may_run = copy.scheduled.active || *copy.standby;
         let row = state.deployment(&key.tenant, &key.deployment);
         let Some(row) = row.filter(|_| may_run && state.globals.feature_level >= LEVEL_V0_16)
         else {
-            return UpdateRules::default();
+            let stops_when_idle = state.stops_when_idle(key, job, copy).into();
+            return UpdateRules { stops_when_idle, ..UpdateRules::default() };
         };
         let (workload, strategy) = (&copy.scheduled.workload, &row.spec.strategy);
         let group = workload.process.group.as_ref().map(|name| {
@@ -109,6 +117,7 @@ impl RulesReader {
             row.is_urgent() || row.takes_back(copy) || *copy.restarted == copy.scheduled.revision;
         UpdateRules {
             is_urgent: (is_urgent && state.has_idle_probes(&key.tenant, row)).into(),
+            stops_when_idle: false.into(),
             deadline_ms: if is_default { 0 } else { deadline },
             pauses: *strategy.on_failure == OnFailure::Pause,
             standby: *copy.standby,

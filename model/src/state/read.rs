@@ -249,7 +249,7 @@ impl State {
                 key: key.clone(),
                 assignment: placement.assignment,
                 scheduled,
-                rules: rules.read(self, key, placement),
+                rules: rules.read(self, (key, job), placement),
                 data_elsewhere: job.data_on.as_ref().is_some_and(|other| other != host),
                 deployment: self.deployment(tenant, &key.deployment).map(|row| row.meta.uid),
             })

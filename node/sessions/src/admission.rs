@@ -4,11 +4,14 @@
 //! then reports and losses. A report also needs a turn of the ledger's [`consensus::Throttle`], and keeps both until this
 //! node has applied it, so a slow node adds no work.
 
+use crate::Sessions;
+use consensus::Ledger;
+use model::Timestamp;
 use std::{sync::Mutex, time::Duration};
 use storage::lock;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
-    time::{Instant, sleep_until, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 use tonic::Status;
 
@@ -18,12 +21,6 @@ const BEGINNING_MAX: usize = 128;
 const URGENT_MAX: usize = 64;
 /// Reports that are proposed at a time.
 const REPORTS_MAX: usize = 64;
-/// A node with this many sessions proposes reports in rounds, because an entry in the log costs far more than a command.
-const ROUNDS_FROM_SESSIONS: u32 = 64;
-/// Each session adds this to the time between two rounds.
-const ROUND_PER_SESSION: Duration = Duration::from_millis(2);
-/// Well below the time for which a copy outlives its routes.
-const ROUND_MAX: Duration = Duration::from_millis(500);
 /// Losses that are proposed at a time. Each changes all deployments of its host, and so does the host's return.
 const LOSSES_MAX: usize = 16;
 /// A node is crowded while this many agents arrive or fall silent within [`CROWD_WINDOW`], and for as long afterwards.
@@ -37,13 +34,34 @@ pub(crate) fn longest_patience(hosts: usize) -> Duration {
     if hosts >= CROWD_AGENTS as usize { CROWD_PATIENCE } else { Duration::ZERO }
 }
 
+/// The time until the next round. A log entry costs far more than a command, so in a large fleet the new sessions and
+/// reports of all nodes share one in each round. Nodes whose clocks differ need one each.
+fn until_round(hosts: usize, now: Timestamp) -> Duration {
+    // The longest is well below the time for which a copy outlives its routes.
+    let every_ms = match hosts {
+        ..200 => return Duration::ZERO,
+        200..750 => 250,
+        750.. => 500,
+    };
+    Duration::from_millis(now.0.next_multiple_of(every_ms) - now.0)
+}
+
+impl Sessions {
+    /// Waits for the next round of proposals.
+    pub(crate) async fn next_round(&self) {
+        let context = self.context();
+        let wait = until_round(context.ledger.read(|state| state.hosts.len()), context.clock.now());
+        if !wait.is_zero() {
+            sleep(wait).await;
+        }
+    }
+}
+
 /// The turns of one node.
 pub struct SessionLimiter {
     beginning: Semaphore,
     urgent: Semaphore,
     reports: Semaphore,
-    /// The time of the last round of reports, or of the one that reports wait for.
-    round_at: Mutex<Instant>,
     losses: Semaphore,
     crowd: Mutex<ConnectBurst>,
 }
@@ -61,7 +79,6 @@ impl SessionLimiter {
             beginning: Semaphore::new(BEGINNING_MAX),
             urgent: Semaphore::new(URGENT_MAX),
             reports: Semaphore::new(REPORTS_MAX),
-            round_at: Mutex::new(now),
             losses: Semaphore::new(LOSSES_MAX),
             crowd: Mutex::new(ConnectBurst { counted_since: now, agents: 0, until: now }),
         }
@@ -80,26 +97,6 @@ impl SessionLimiter {
         let turns = if is_urgent { &self.urgent } else { &self.beginning };
         let turn = timeout_at(deadline, turns.acquire()).await;
         turn.ok().and_then(Result::ok).ok_or_else(api::status::overloaded)
-    }
-
-    /// Waits for the next round of reports, so that those of many sessions share an entry. After a quiet time a round
-    /// begins at once.
-    pub(crate) async fn next_round(&self, sessions: usize) {
-        let sessions = u32::try_from(sessions).unwrap_or(u32::MAX);
-        if sessions < ROUNDS_FROM_SESSIONS {
-            return;
-        }
-        let now = Instant::now();
-        let round_at = {
-            let mut round_at = lock(&self.round_at);
-            if *round_at < now {
-                *round_at = now.max(*round_at + (ROUND_PER_SESSION * sessions).min(ROUND_MAX));
-            }
-            *round_at
-        };
-        if round_at > now {
-            sleep_until(round_at).await;
-        }
     }
 
     /// Waits for the turn of a report.
@@ -143,7 +140,7 @@ impl SessionLimiter {
 mod tests {
     use super::*;
     use futures::poll;
-    use std::{collections::BTreeSet, pin::pin};
+    use std::pin::pin;
 
     #[tokio::test(start_paused = true)]
     async fn sessions_beyond_the_limit_wait_until_their_deadline() {
@@ -179,27 +176,11 @@ mod tests {
         assert!(report.await.is_some() && loss.await.is_some());
     }
 
-    /// Lets a report arrive every `gap_ms`. Returns the number of rounds, and the longest wait in ms.
-    async fn rounds(sessions: usize, gap_ms: u64) -> (usize, u128) {
-        let admission = &SessionLimiter::new();
-        let began = Instant::now() + Duration::from_secs(1);
-        let reports = (0..100).map(|number| async move {
-            let arrived = began + Duration::from_millis(gap_ms * number);
-            sleep_until(arrived).await;
-            admission.next_round(sessions).await;
-            (Instant::now(), arrived.elapsed().as_millis())
-        });
-        let (times, waits): (BTreeSet<Instant>, Vec<u128>) =
-            futures::future::join_all(reports).await.into_iter().unzip();
-        (times.len(), waits.into_iter().max().unwrap())
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn only_frequent_reports_of_many_sessions_wait_for_each_other() {
-        assert_eq!(rounds(63, 20).await, (100, 0));
-        assert_eq!(rounds(5_000, 600).await, (100, 0));
-        assert_eq!(rounds(100, 20).await, (11, 180));
-        assert_eq!(rounds(5_000, 20).await, (5, 480));
+    #[test]
+    fn rounds_of_a_large_fleet_begin_at_the_same_time_on_all_nodes() {
+        let waits = [(199, 7_020), (200, 7_020), (1_000, 7_020), (1_000, 7_499), (1_000, 7_500)];
+        let waits = waits.map(|(hosts, now)| until_round(hosts, Timestamp(now)).as_millis());
+        assert_eq!(waits, [0, 230, 480, 1, 0]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 pub(crate) async fn run(sessions: Sessions) {
     let context = sessions.context();
     let pause = Duration::from_millis(sessions.config().sweep_ms.max(1));
-    let old = Duration::from_millis(context.config.lease.renew_every_ms() / 10);
+    let old = Duration::from_millis(context.config.lease.renew_every_ms() / 5);
     let confirm = async {
         loop {
             let ttl_ms = context.ledger.read(|state| context.config.lease.ttl_ms_in(state));

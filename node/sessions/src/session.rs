@@ -89,6 +89,8 @@ pub(crate) struct Session {
     told: v1::Peers,
     /// The orders last sent to the agent.
     sent: BTreeMap<JobKey, orders::OrderMark>,
+    /// The digests of the orders that the agent has from its last session, until it has got the first ones.
+    known_orders: Vec<u64>,
     /// The secrets last sent to the agent.
     secrets_sent: BTreeMap<Name, secrets::SecretDigests>,
     objects: Arc<ObjectUse>,
@@ -159,6 +161,7 @@ impl Session {
             metered: false,
             told: v1::Peers::default(),
             sent: BTreeMap::new(),
+            known_orders: Vec::new(),
             secrets_sent: BTreeMap::new(),
             objects: Arc::default(),
             deletions_sent: Vec::new(),
@@ -303,6 +306,10 @@ impl Session {
                 self.renew(&renew).await?;
                 self.keep_usage(&renew);
                 self.confirm();
+                // A stop of the deployment ends such a wait without a change of the job.
+                if self.has_deferrable_stop() {
+                    self.send_orders(false).await?;
+                }
                 return self.send_peers().await;
             }
             agent_message::Message::Reports(reports) => return self.accept_reports(reports),

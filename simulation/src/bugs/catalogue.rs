@@ -81,6 +81,12 @@ const MOVES: SearchLevel = SearchLevel::Full {
     seconds: 120,
     faults: FaultKinds { moves: true, ..FaultKinds::NONE },
 };
+/// Hosts are cut off while the default lease changes.
+const LEASES: SearchLevel = SearchLevel::Full {
+    hosts: 8,
+    seconds: 40,
+    faults: FaultKinds { links: true, leases: true, ..FaultKinds::NONE },
+};
 
 const fn row(bug: PlantedBug, level: SearchLevel, why: &'static str) -> BugEntry {
     BugEntry { bug, level, why }
@@ -177,6 +183,7 @@ pub const CATALOGUE: &[BugEntry] = {
             OUTAGES,
             "the owner fails between the end of an outage and its resolution",
         ),
+        row(ForgetLongerLease, LEASES, "a host is declared lost while its longer lease runs"),
     ]
 };
 

@@ -52,8 +52,8 @@ struct Arguments {
     /// Number of control nodes.
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// Kinds of faults: `all`, `all,slow`, `all,alerts`, `all,backups`, `all,moves`, `all,updates`, `none`, or some of
-    /// nodes,links,hosts,messages,clocks,jobs,users,disks,members,points,slow,alerts,backups,moves,updates.
+    /// Kinds of faults: `all`, `all,slow`, `all,alerts`, `all,backups`, `all,moves`, `all,updates`, `all,leases`, `none`, or some of
+    /// nodes,links,hosts,messages,clocks,jobs,users,disks,members,points,slow,alerts,backups,moves,updates,leases.
     #[arg(long, default_value = "all")]
     faults: String,
     /// With `--level model`: updates a group instead of making random requests. Use it with `--faults clocks,messages`.

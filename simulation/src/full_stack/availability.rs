@@ -72,7 +72,7 @@ impl FullSimulation {
     pub(super) fn judge_availability(&mut self) {
         self.note_impairments();
         self.judge_slow_links();
-        let ttl = Duration::from_millis(self.common.config.lease.ttl_ms);
+        let ttl = Duration::from_millis(self.common.config.lease.base_ttl_ms());
         for edge in &self.edges {
             let stops = edge.host.lease_stops();
             let before = self.availability.stops.insert(edge.number, stops).unwrap_or_default();

@@ -122,7 +122,7 @@ impl FullSimulation {
     async fn follow_key(&mut self, number: usize, state: &State) {
         let (edge, recorder) = (&mut self.edges[number], &self.common.recorder);
         let key = state.host(&edge.at.0, &edge.at.1).and_then(|row| row.agent_key);
-        let ttl = Duration::from_millis(self.common.config.lease.ttl_ms);
+        let ttl = Duration::from_millis(self.common.config.lease.base_ttl_ms());
         match (edge.standing, key == Some(Digest(super::edge::key_of(number)))) {
             (Standing::Joining | Standing::Barred(_), true) => {
                 recorder.line(format_args!("e{number} is {}", edge.at.1));

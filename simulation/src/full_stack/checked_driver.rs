@@ -57,7 +57,9 @@ impl CheckedDriver {
     pub(super) fn new(edge: &EdgeMachine, common: &SimContext) -> Self {
         let (driver, disk) = (edge.host.driver(), edge.disk.clone());
         let (net, recorder) = (common.net.clone(), common.recorder.clone());
-        let (observers, ttl_ms) = (common.observers.clone(), common.config.lease.ttl_ms);
+        let (observers, lease) = (common.observers.clone(), &common.config.lease);
+        let ttl_ms =
+            if lease.follows_fleet() { super::settings::LONGER_TTL_MS } else { lease.ttl_ms };
         let (volumes, place, moving) = (edge.volumes.clone(), edge.endpoint(), Mutex::default());
         Self { driver, disk, volumes, net, recorder, place, observers, ttl_ms, moving }
     }

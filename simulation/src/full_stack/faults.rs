@@ -7,6 +7,7 @@
 
 mod disks;
 mod edges;
+mod leases;
 mod links;
 mod machines;
 mod members;
@@ -85,6 +86,7 @@ enum FaultKind {
     Data,
     Drain,
     Update,
+    LongerLease,
 }
 
 /// Whether a kind is switched on.
@@ -125,6 +127,7 @@ const KINDS: &[(FaultKind, u64, IsOn)] = &[
     (FaultKind::Data, 100, |on| on.backups),
     (FaultKind::Drain, 100, |on| on.moves),
     (FaultKind::Update, 100, |on| on.updates),
+    (FaultKind::LongerLease, 10, |on| on.leases),
 ];
 
 impl FaultKind {
@@ -228,6 +231,7 @@ impl FullSimulation {
             FaultKind::Data => self.strike_data(rng),
             FaultKind::Drain => self.strike_moves(rng),
             FaultKind::Update => self.strike_updates(rng),
+            FaultKind::LongerLease => self.lengthen_lease(rng),
             FaultKind::EndAgent => self.end_agent(rng),
             FaultKind::KillGuard => self.kill_some_guard(rng),
             FaultKind::Programs => self.spoil_programs(rng),

@@ -133,6 +133,9 @@ impl FullSimulation {
         for (key, job) in state.jobs.iter() {
             one_job(&state, key, job).map_err(|why| format!("job {key}: {why}"))?;
         }
+        if state.globals.lease.longest_ms > 0 {
+            return Err("losses still wait for a longer lease".to_owned());
+        }
         // No machine stays away, so no deletion may wait for one.
         deletions(&state, false)?;
         let now = self.members().next().map(|control| control.clock.now()).unwrap_or_default();

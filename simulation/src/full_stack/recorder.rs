@@ -25,6 +25,10 @@ pub struct BrokenRule {
 pub struct RunCounters {
     /// Messages between control nodes.
     pub messages: u64,
+    /// Messages between hosts and nodes, on the message wire.
+    pub host_messages: u64,
+    /// Their bytes.
+    pub host_bytes: u64,
     /// Messages that were lost or held.
     pub lost: u64,
     /// Faults that took effect.
@@ -61,6 +65,8 @@ impl RunCounters {
     /// Adds the counters of another seed.
     pub fn add(&mut self, more: &Self) {
         self.messages += more.messages;
+        self.host_messages += more.host_messages;
+        self.host_bytes += more.host_bytes;
         self.lost += more.lost;
         self.faults += more.faults;
         self.starts += more.starts;

@@ -147,7 +147,16 @@ impl Simulation for FullSimulation {
             control.ledger().is_some_and(|ledger| ledger.leadership().borrow().is_leader)
         };
         let leader = self.controls.iter().find(leads).map(|control| control.id);
-        Some(ClusterSnapshot { state, copies, leader })
+        let figures = self.recorder().figures();
+        let costs = [
+            ("entries", state.globals.applied_index),
+            ("commands", state.globals.revision.0),
+            ("syncs", self.controls.iter().map(|control| control.disk().syncs()).sum()),
+            ("node-messages", figures.messages),
+            ("host-messages", figures.host_messages),
+            ("host-bytes", figures.host_bytes),
+        ];
+        Some(ClusterSnapshot { state, copies, leader, costs: costs.into() })
     }
 
     fn now_ms(&self) -> u64 {

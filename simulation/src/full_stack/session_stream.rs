@@ -163,6 +163,10 @@ impl StreamLink {
                 Some(Ok(frame)) => frame.data_ref().map_or(0, Bytes::len),
                 Some(Err(_)) => 0,
             };
+            self.net.recorder.count(|figures| {
+                figures.host_messages += 1;
+                figures.host_bytes += bytes as u64;
+            });
             if self.net.recorder.trace.is_kept() {
                 self.note(&format!("{bytes} bytes"));
             }

@@ -155,6 +155,8 @@ impl FromStr for EnvironmentBug {
 /// Duration of a lease, in ms. It is shorter than the default, so that more leases end, and still longer than
 /// the longest grace of a job, also between two renewals.
 const TTL_MS: u64 = 12_000;
+/// The lease of a larger fleet, in ms, with the faults `leases`.
+pub(super) const LONGER_TTL_MS: u64 = 40_000;
 
 /// A disk without errors: syncs take 0.1 to 2 ms, and one in a thousand stalls.
 pub(super) fn disk(seed: u64) -> SimulatedDiskConfig {
@@ -177,6 +179,7 @@ pub(super) fn node(settings: &FullSettings) -> node::Config {
     let journal_rows_max = if is_short { 300 } else { 250_000 };
     let lease = match settings.scenario {
         Some(_) => node::LeaseConfig { ttl_ms: 20_000, renew_every_ms: 5_000, grace_ms: 5_000 },
+        None if settings.faults.leases => node::LeaseConfig::default(),
         None => node::LeaseConfig { ttl_ms: TTL_MS, renew_every_ms: 3_000, grace_ms: 3_000 },
     };
     let raft = consensus::LedgerConfig {

@@ -127,7 +127,7 @@ impl Simulation for ModelSimulation {
             }));
         }
         let leader = self.log.leader.map(|node| self.nodes[node].id);
-        Some(ClusterSnapshot { state, copies, leader })
+        Some(ClusterSnapshot { state, copies, leader, costs: Default::default() })
     }
 
     fn now_ms(&self) -> u64 {

@@ -5,7 +5,7 @@ use super::{
     grammar::{Assertion, ContactState},
 };
 use model::{Contact, Deployment, Name, NodeId, State};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A copy of a job whose guard runs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,18 +18,19 @@ pub(crate) struct RunningCopy {
     pub(crate) host: Name,
 }
 
-/// The copies and rows at the last `note`, and the targets of faults since then.
+/// The copies, rows and costs at the last `note`, and the targets of faults since then.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Baseline {
     copies: BTreeSet<RunningCopy>,
     rows: usize,
+    costs: BTreeMap<&'static str, u64>,
     pub(super) faulted: Targets,
 }
 
 impl Baseline {
     pub(super) fn note(snapshot: &ClusterSnapshot) -> Self {
         let (copies, rows) = (snapshot.copies.clone(), rows(&snapshot.state));
-        Self { copies, rows, faulted: Targets::new() }
+        Self { copies, rows, costs: snapshot.costs.clone(), faulted: Targets::new() }
     }
 }
 
@@ -64,6 +65,15 @@ impl Assertion {
                 Some((key, _)) => Err(format!("job {key} is there")),
             },
             Self::RowsAsNoted => same(rows(state), baseline.rows, "rows"),
+            Self::AtMost(limit, cost) => {
+                let before = |name| baseline.costs.get(name).unwrap_or(&0);
+                let all = snapshot.costs.iter().map(|(name, total)| (*name, total - before(name)));
+                let spent = BTreeMap::from_iter(all);
+                let holds = spent.get(cost.as_str()).is_some_and(|spent| spent <= limit);
+                holds
+                    .then_some(())
+                    .ok_or_else(|| format!("the {cost} are not within {limit}: {spent:?}"))
+            }
             Self::Says(shop, text) => says(deployment(state, shop), text),
             Self::Copies(shop, count) => {
                 same(running(&snapshot.copies, shop).len(), *count, "copies that run")

@@ -6,6 +6,7 @@
 //! | `deploy shop-1 package-1 1.0.0 where environment=blue` | deploys on every cluster with this label |
 //! | `rollback shop-1` | applies the previous spec as a new generation |
 //! | `cluster azure of edge-0,edge-2 in blue` | sets a cluster's members and its environment |
+//! | `sites` | makes each host a cluster of its own, in the environment `site` |
 //! | `tenant gamma` | creates a tenant |
 //! | `delete deployment shop-1`, `delete cluster azure force`, `delete tenant beta`, `delete host edge-2` | deletes a resource |
 //! | `delete host old=shop-1 force` | deletes the host of a copy that is not at the newest spec |
@@ -23,6 +24,7 @@
 //! | `struck hosts are connected` | the same for every host that had a fault since the last `note`, or was found by `old=` |
 //! | `tenant beta is gone`, `cluster azure is gone`, `jobs are gone` | there is no such row |
 //! | `rows are as noted` | the state has as many rows as at the last `note` |
+//! | `at most 20 entries` | the last `note` was so many `entries`, `commands`, `syncs`, `node-messages`, `host-messages` or `host-bytes` ago |
 
 use crate::script::ScriptError;
 use model::{DeploymentState, Name};
@@ -33,6 +35,7 @@ pub(crate) enum UserCommand {
     Deploy { deployment: Name, package: Name, version: String, on: DeploymentTargets },
     Rollback(Name),
     Cluster { cluster: Name, members: Vec<Name>, environment: Option<Name> },
+    Sites,
     Tenant(Name),
     DeleteDeployment(Name, bool),
     DeleteCluster(Name, bool),
@@ -72,6 +75,7 @@ pub(crate) enum Assertion {
     ClusterGone(Name),
     JobsGone,
     RowsAsNoted,
+    AtMost(u64, String),
 }
 
 /// The contact of a host, by control's state.
@@ -142,6 +146,7 @@ fn ask(words: &[&str]) -> Option<UserCommand> {
             members: names(members)?,
             environment: Some(name(environment)?),
         },
+        ["sites"] => UserCommand::Sites,
         ["tenant", tenant] => UserCommand::Tenant(name(tenant)?),
         ["delete", "tenant", tenant] => UserCommand::DeleteTenant(name(tenant)?),
         ["delete", "deployment", deployment, rest @ ..] => {
@@ -180,6 +185,7 @@ fn assertion(words: &[&str]) -> Option<Assertion> {
     let name = |word: &str| Name::new(word).ok();
     Some(match words {
         ["jobs", "are", "gone"] => Assertion::JobsGone,
+        ["at", "most", limit, cost] => Assertion::AtMost(limit.parse().ok()?, (*cost).to_owned()),
         ["rows", "are", "as", "noted"] => Assertion::RowsAsNoted,
         ["struck", "hosts", "are", how] => Assertion::Contact(None, contact(how)?),
         ["host", host, "is", how] => Assertion::Contact(Some(name(host)?), contact(how)?),

@@ -30,6 +30,8 @@ pub(crate) struct ClusterSnapshot {
     pub(crate) copies: std::collections::BTreeSet<RunningCopy>,
     /// The leader, if there is one.
     pub(crate) leader: Option<NodeId>,
+    /// The work of the control plane so far, by its name in assertions.
+    pub(crate) costs: std::collections::BTreeMap<&'static str, u64>,
 }
 
 /// A simulation that can run scenarios. The methods return errors of the scenario as texts. The simulation
@@ -244,6 +246,7 @@ impl<S: Simulation> Interpreter<'_, S> {
                     ..Default::default()
                 },
             },
+            UserCommand::Sites => sites(&self.snapshot()?.state),
             UserCommand::Tenant(tenant) => {
                 let display_name = tenant.to_string();
                 Command::ApplyTenant { draft: draft(tenant.as_str()), display_name }
@@ -276,6 +279,20 @@ impl<S: Simulation> Interpreter<'_, S> {
             }
         })
     }
+}
+
+fn sites(state: &State) -> Command {
+    let apply = |(tenant, cluster): &(Name, Name), spec| Command::ApplyCluster {
+        tenant: tenant.clone(),
+        draft: draft(cluster.as_str()),
+        spec,
+    };
+    let emptied = state.clusters.iter().map(|(key, _)| apply(key, ClusterSpec::default()));
+    let sites = state.hosts.iter().map(|(key, _)| {
+        let spec = ClusterSpec::of([key.1.clone()].into());
+        apply(key, ClusterSpec { environment: Some(name("site")), ..spec })
+    });
+    Command::Batch(emptied.chain(sites).collect())
 }
 
 fn deploy(deployment: Name, (package, version): (Name, String), on: DeploymentTargets) -> Command {

@@ -8,6 +8,7 @@ use std::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, oneshot},
@@ -41,7 +42,7 @@ pub(super) struct PendingProposal {
 pub(super) struct PendingProposals {
     pub(super) items: Mutex<VecDeque<PendingProposal>>,
     pub(super) arrived: Notify,
-    /// Whether a proposal of an operator has arrived since the queue was empty.
+    /// Whether a proposal that must not gather has arrived since the queue was empty.
     pub(super) is_urgent: AtomicBool,
     /// Whether the worker has ended. Changed under the lock of `items`.
     pub(super) closed: AtomicBool,
@@ -63,15 +64,18 @@ impl PendingProposals {
         items.clear();
     }
 
-    /// Waits until there is a pending proposal, and until `gather_until` unless one is urgent. Cancel safe.
-    pub(super) async fn some(&self, gather_until: Instant) {
+    /// Waits until the oldest proposal has waited for the time to `gather`, or one is urgent. Cancel safe.
+    pub(super) async fn some(&self, gather: impl Fn() -> Duration) {
         loop {
             let arrived = self.arrived.notified();
-            if self.items().is_empty() {
+            let oldest = self.items().front().map(|item| item.since);
+            let Some(until) = oldest.map(|since| since + gather()) else {
                 arrived.await;
-            } else if self.is_urgent.load(Ordering::SeqCst)
-                || Instant::now() >= gather_until
-                || tokio::time::timeout_at(gather_until, arrived).await.is_err()
+                continue;
+            };
+            if self.is_urgent.load(Ordering::SeqCst)
+                || Instant::now() >= until
+                || tokio::time::timeout_at(until, arrived).await.is_err()
             {
                 return;
             }

@@ -10,11 +10,13 @@ struct Slow {
     commands: AtomicU64,
     /// Commands in the largest entry.
     most: AtomicU64,
+    hosts: AtomicU64,
 }
 
 impl Slow {
     fn new(entry_ms: u64) -> Arc<Self> {
-        Arc::new(Self { entry_ms, commands: AtomicU64::new(0), most: AtomicU64::new(0) })
+        let [commands, most, hosts] = Default::default();
+        Arc::new(Self { entry_ms, commands, most, hosts })
     }
 }
 
@@ -38,6 +40,10 @@ impl Committer for Slow {
 
     fn stamp(&self) -> Timestamp {
         Timestamp(1)
+    }
+
+    fn hosts(&self) -> usize {
+        self.hosts.load(Ordering::Relaxed) as usize
     }
 }
 
@@ -118,6 +124,23 @@ async fn entry_is_limited_in_work_and_the_rest_follows_without_a_pause() {
         assert!(futures::future::join_all(asked).await.iter().all(Result::is_ok));
         assert_eq!(log.most.load(Ordering::Relaxed), most, "commands with work {work}");
         assert!(began.elapsed() < GATHER, "{:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn own_work_of_a_large_fleet_shares_an_entry_and_an_operator_does_not_wait() {
+    for (hosts, priority, most) in
+        [(63, Priority::System, 1), (64, Priority::System, 5), (64, Priority::Operator, 1)]
+    {
+        let (queue, log) = queue(LedgerConfig::default(), 1);
+        log.hosts.store(hosts, Ordering::Relaxed);
+        let mut asked = Vec::new();
+        for _ in 0..5 {
+            asked.push(ask(&queue, priority, 5_000).await);
+            tokio::time::sleep(GATHER / 6).await;
+        }
+        futures::future::join_all(asked).await;
+        assert_eq!(log.most.load(Ordering::Relaxed), most, "{hosts} hosts, {priority:?}");
     }
 }
 

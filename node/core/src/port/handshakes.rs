@@ -9,9 +9,10 @@ use api::{
     Incoming,
     network::{AcceptConfig, ByteStream, CallerConnection},
 };
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt};
 use identity::{Hello, ServerConfig, ServerStream};
 use std::{
+    io,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -66,20 +67,28 @@ pub(super) fn accept<Io: ByteStream + 'static>(
         limit: Duration::from_millis(config.handshake_timeout_ms),
         full_log: LogLimit::default(),
     });
-    let begun = incoming.map(move |accepted| {
-        if let Err(error) = &accepted
+    let incoming = incoming.inspect(move |accepted| {
+        if let Err(error) = accepted
             && error_log.allows()
         {
             tracing::warn!(port = name, %error, "could not accept a connection");
         }
-        let handshakes = handshakes.clone();
-        async move { handshakes.perform(accepted.ok()?).await.map(Ok) }
     });
-    begun.buffer_unordered(turns.saturating_mul(CALLERS_PER_TURN)).flat_map(stream::iter).boxed()
+    let handshake = move |io| {
+        let handshakes = handshakes.clone();
+        async move { handshakes.perform(io).await.ok_or(io::ErrorKind::ConnectionAborted.into()) }
+            .boxed()
+    };
+    // Each step has a limit of its own.
+    let callers = AcceptConfig {
+        handshakes_max: turns.saturating_mul(CALLERS_PER_TURN),
+        handshake_timeout_ms: u64::MAX,
+    };
+    api::network::accept(incoming.boxed(), handshake, callers).boxed()
 }
 
 impl Handshakes {
-    async fn perform<Io: ByteStream>(&self, io: Io) -> Option<Connection<Io>> {
+    async fn perform<Io: ByteStream>(&self, io: Io) -> Option<(ServerStream<Io>, ConnectionInfo)> {
         let port = self.port;
         let Ok(slot) = self.slots.clone().try_acquire_owned() else {
             if self.full_log.allows() {
@@ -99,7 +108,7 @@ impl Handshakes {
             proven.inspect_err(|error| tracing::debug!(port, %error, "rejected a connection"));
         let (stream, peer) = proven.ok()?;
         let caller = ConnectionInfo { peer: peer.map(Arc::new), slot: Some(Arc::new(slot)) };
-        Some(CallerConnection::new(stream, caller))
+        Some((stream, caller))
     }
 
     async fn turn(&self, is_operator: bool) -> Option<SemaphorePermit<'_>> {

@@ -185,6 +185,51 @@ fn deferral_outlasts_the_deadline_and_is_no_success() {
     assert_verdict(&sites, (Canary, revision), Done, "is on c02");
 }
 
+impl Sites {
+    /// The application of version 8 is busy on `c02`, where version 10 would remove it.
+    fn with_busy_removal() -> (Self, u64) {
+        let mut sites = Self::running();
+        sites.deploy("8");
+        finish(&mut sites);
+        sites.busy = Some("c02");
+        let revision = sites.change(|spec| {
+            spec.version = "10".to_owned();
+            spec.on_clusters.clear();
+            spec.overrides.clear();
+        });
+        finish(&mut sites);
+        sites.pass_a_day();
+        assert_eq!(sites.versions_on("c02"), ["8"]);
+        (sites, revision)
+    }
+
+    fn versions_on(&self, cluster: &str) -> Vec<&str> {
+        let here = self.processes.iter().filter(|(key, _)| key.cluster.as_str() == cluster);
+        let mut versions =
+            Vec::from_iter(here.map(|(_, process)| process.workload.version.as_str()));
+        versions.dedup();
+        versions
+    }
+}
+
+#[test]
+fn busy_application_defers_its_removal_and_its_successor_keeps_its_deadline() {
+    let (mut sites, revision) = Sites::with_busy_removal();
+    assert_verdict(&sites, (Update, revision), Working, "cluster c02: waits for the till");
+    sites.busy = None;
+    finish(&mut sites);
+    assert_eq!(sites.versions_on("c02"), ["10"]);
+    assert_verdict(&sites, (Update, revision), Done, "");
+}
+
+#[test]
+fn stop_of_the_deployment_ends_the_wait_of_a_removed_application() {
+    let (mut sites, _) = Sites::with_busy_removal();
+    sites.change(|spec| spec.stopped.0 = true);
+    finish(&mut sites);
+    assert!(sites.processes.is_empty());
+}
+
 #[test]
 fn return_to_an_unpromoted_generation_stays_in_the_canary() {
     let (mut sites, _) = Sites::with_canary();

@@ -118,6 +118,9 @@ impl Session {
         let gone = || Status::cancelled("the agent disconnected");
         self.send(control_message::Message::Welcome(welcome)).await.map_err(|_| gone())?;
         self.send_orders(true).await.map_err(|_| gone())?;
+        if let Some(sequence) = self.unanswered {
+            self.grant(sequence, false).await.map_err(|_| gone())?;
+        }
         self.request_last_lines().await.map_err(|_| gone())
     }
 
@@ -145,6 +148,7 @@ impl Session {
         }
         self.last_lines_turn = hello.sends_last_lines.then(Arc::default);
         self.watches_lease = hello.watches_lease;
+        (self.unanswered, self.known_orders) = (hello.is_renewal.then_some(0), hello.known_orders);
         self.routing.takes_changes = hello.applies_routing_changes;
         Ok((profile, Revision(hello.newest_revision), hello.incarnation))
     }
@@ -159,6 +163,9 @@ impl Session {
         let context = self.sessions.context();
         self.check_majority().await?;
         let is_urgent = context.ledger.read(|state| has_stop_jobs(state, &self.host));
+        if !is_urgent {
+            self.sessions.next_round().await;
+        }
         let _turn = self.sessions.inner.admission.begin(is_urgent, self.deadline()).await?;
         let (node, agent_key) = (context.node_id, self.agent_key);
         // A node that has just joined learns the level in force only in the checks below.

@@ -12,7 +12,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 impl Session {
     pub(super) async fn renew(&mut self, renew: &v1::Renew) -> Result<(), AgentGone> {
         self.renewed_at = Instant::now();
-        self.unanswered = Some(renew.sequence);
+        self.grant(renew.sequence, renew.usage.is_some()).await
+    }
+
+    /// Answers a renewal that was sent before `renewed_at`, if this node may grant a lease now.
+    pub(super) async fn grant(&mut self, sequence: u64, tells_time: bool) -> Result<(), AgentGone> {
+        self.unanswered = Some(sequence);
         let points = self.sessions.context().ledger.failpoints();
         points.pass(Failpoint::LeaseBeforeLookup).await;
         let Some(Grant { ttl_ms, full_ms }) = self.sessions.may_grant(&self.host, self.number)
@@ -25,11 +30,11 @@ impl Session {
         };
         self.unanswered = None;
         points.pass(Failpoint::LeaseBeforeGrant).await;
-        let time_ms = if renew.usage.is_some() { self.sessions.context().clock.now().0 } else { 0 };
+        let time_ms = if tells_time { self.sessions.context().clock.now().0 } else { 0 };
         let is_news =
             !self.metered && std::mem::replace(&mut self.full_ms_sent, full_ms) != full_ms;
         let full_ms = if is_news { full_ms } else { 0 };
-        let grant = v1::LeaseGranted { sequence: renew.sequence, ttl_ms, time_ms, full_ms };
+        let grant = v1::LeaseGranted { sequence, ttl_ms, time_ms, full_ms };
         self.send(control_message::Message::LeaseGranted(grant)).await
     }
 

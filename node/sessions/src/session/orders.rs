@@ -75,6 +75,13 @@ impl Session {
         state.hosts.get(&self.host).is_some_and(|row| row.contact.session() > self.number)
     }
 
+    /// Whether the agent has an order to stop a job once it is idle.
+    pub(super) fn has_deferrable_stop(&self) -> bool {
+        self.sent
+            .values()
+            .any(|(.., rules)| rules.as_ref().is_some_and(|rules| *rules.stops_when_idle))
+    }
+
     /// Reads all orders from one state, because they depend on each other.
     fn read_orders(&self, state: &State, full: bool, now: Timestamp) -> DueOrders {
         let (tenant, host) = &self.host;
@@ -129,7 +136,8 @@ impl Session {
         let tables = &self.sessions.inner.route_tables;
         let update = fork.map(|state| self.routing.update(tables, (&state, &self.host), full));
         let (routing, routing_changes) = update.unwrap_or_default();
-        let (changed, removed) = self.difference(&orders, full);
+        let (mut changed, removed) = self.difference(&orders, full);
+        let known_orders = take_known(&mut changed, std::mem::take(&mut self.known_orders));
         if full {
             self.secrets_sent.clear();
         }
@@ -166,6 +174,7 @@ impl Session {
         let orders = v1::Orders {
             machine,
             orders: changed,
+            known_orders,
             removed,
             tasks,
             routing,
@@ -201,6 +210,19 @@ impl Session {
         self.sent = now;
         (changed, removed)
     }
+}
+
+/// Removes the orders that the agent knows, and returns their digests.
+fn take_known(orders: &mut Vec<v1::Order>, mut known: Vec<u64>) -> Vec<u64> {
+    let mut taken = Vec::new();
+    if !known.is_empty() {
+        known.sort_unstable();
+        orders.retain(|order| {
+            let digest = api::convert::session::order_digest(order);
+            known.binary_search(&digest).inspect(|_| taken.push(digest)).is_err()
+        });
+    }
+    taken
 }
 
 fn data_request(state: &State) -> v1::DataRequest {

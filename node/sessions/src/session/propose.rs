@@ -142,8 +142,7 @@ fn count(items: &[Report]) -> u32 {
 
 /// Proposes in the next round of reports, until there is an outcome.
 pub(super) async fn persist(sessions: &Sessions, caller: Caller, command: Command) -> Outcome {
-    let count = sessions.entries().len();
-    sessions.inner.admission.next_round(count).await;
+    sessions.next_round().await;
     persist_now(sessions, caller, command).await
 }
 

@@ -106,8 +106,8 @@ async fn port_on_loopback_is_only_in_the_table_of_its_host() {
 #[tokio::test(start_paused = true)]
 async fn report_that_takes_a_copy_out_of_its_routes_waits_for_no_round() {
     let fixture = SessionFixture::start().await;
-    // The number of sessions from which reports wait for each other.
-    let mut sessions = south(&fixture, 64).await;
+    // The number of hosts from which reports wait for each other.
+    let mut sessions = south(&fixture, 200).await;
     deploy(&fixture, |web| _ = web.serving.0.ports.insert(name("http"), Some(8080))).await;
     let (host, order) = fixture.context.ledger.read(|state| {
         let order_of = |number| state.orders(&name("acme"), &name(&format!("h{number}"))).pop();

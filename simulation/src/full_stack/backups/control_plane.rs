@@ -36,7 +36,9 @@ impl FullSimulation {
                 }
                 // The manual asks for this wait.
                 let lease = &self.common.config.lease;
-                let wait = Duration::from_millis(lease.ttl_ms + lease.grace_ms);
+                let wait = Duration::from_millis(
+                    lease.base_ttl_ms() + lease.grace_ms(lease.base_ttl_ms()),
+                );
                 self.decide_later(wait, ScheduledAction::RestoreControl);
                 ControlBackup::Needed(state)
             }

@@ -27,12 +27,13 @@ pub(in crate::tests) struct Sites {
 }
 
 impl Sites {
-    /// A fleet with the stateless versions 2 to 9 of `shop`. Version 8 has an idle probe.
+    /// A fleet with the stateless versions 2 to 10 of `shop`. Version 8 has an idle probe and a fixed port. Version 10
+    /// renames its application.
     pub(in crate::tests) fn new() -> Self {
         let mut fleet = Fleet::connected();
         fleet.state.globals.feature_level = FEATURE_LEVEL_MAX;
         (1..=12).for_each(|number| connect(&mut fleet, number));
-        for number in 2..=9 {
+        for number in 2..=10 {
             let mut command = package("acme", "shop", digest(1));
             let Command::ApplyPackage { version, applications, .. } = &mut command else {
                 unreachable!()
@@ -41,11 +42,18 @@ impl Sites {
             let own = &mut applications[0];
             (own.version, own.serving.copies) = (number.to_string(), ReplicaMode::Stateless);
             own.env.insert("VERSION".to_owned(), Value::Literal(number.to_string()));
-            let (name, key) = (name("db"), "password".to_owned());
+            let (secret, key) = (name("db"), "password".to_owned());
             let (file, path) = Default::default();
-            own.env.insert("PASSWORD".to_owned(), Value::SecretRef { name, key, file, path });
+            own.env
+                .insert("PASSWORD".to_owned(), Value::SecretRef { name: secret, key, file, path });
             let probe = model::Probe::new(model::ProbeCheck::Exec { command: vec!["idle".into()] });
             own.serving.probes.idle.0 = (number == 8).then(|| Box::new(probe));
+            if [8, 10].contains(&number) {
+                own.serving.ports.insert(name("http"), Some(8_080));
+            }
+            if number == 10 {
+                own.name = name("till");
+            }
             fleet.user(command);
         }
         Self { fleet, processes: BTreeMap::new(), busy: None }
@@ -77,7 +85,9 @@ impl Sites {
             return;
         }
         let current = copy.current.as_ref();
-        let is_busy = self.busy == Some(key.cluster.as_str());
+        let orders = state.orders(&tenant, &copy.host);
+        let asks = orders.iter().any(|sent| sent.key == *key && *sent.rules.stops_when_idle);
+        let is_busy = self.busy == Some(key.cluster.as_str()) && (order.active || asks);
         let has_deferred = current.is_some_and(|current| current.phase == Phase::Accepted);
         if current.is_some_and(|own| own.order == order.revision) && (is_busy || !has_deferred) {
             return;
