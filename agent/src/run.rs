@@ -273,24 +273,27 @@ impl<D: Disk> AgentLoop<D> {
         })
     }
 
-    /// Handles events until `until` resolves. Reconciles after each event.
+    /// Handles events until `until` resolves. Reconciles after each event that may change a plan.
     async fn run(
         &mut self,
         mut events: mpsc::Receiver<SessionEvent>,
         mut until: std::pin::Pin<&mut impl Future<Output = ()>>,
     ) -> Result<(), RunError> {
-        let probe_every = Duration::from_millis(self.config.work.probe_every_ms.max(1));
-        let discover_every = Duration::from_millis(self.config.work.discover_every_ms.max(1));
-        let mut probe_at = Instant::now() + probe_every;
-        let mut discover_at = Instant::now() + discover_every;
-        let mut check_at = Instant::now() + watches::CHECK_EVERY;
+        let mut due = rest::Ticks::new(&self.config.work);
+        let (mut next, mut is_planned) = (Instant::now(), false);
         loop {
-            let next = self.advance(&mut probe_at).await?.min(discover_at).min(check_at);
-            let next = if self.is_at_rest() { next } else { next.min(probe_at) };
+            if !std::mem::take(&mut is_planned) {
+                next =
+                    self.advance(&mut due.probe_at).await?.min(due.discover_at).min(due.check_at);
+                next = if self.is_at_rest() { next } else { next.min(due.probe_at) };
+            }
             tokio::select! {
                 biased;
                 () = &mut until => return Ok(()),
-                Some(event) = events.recv() => self.on_session_event(event).await?,
+                Some(event) = events.recv() => {
+                    is_planned = self.is_routine(&event) && Instant::now() < next;
+                    self.on_session_event(event).await?;
+                }
                 Some(done) = self.steps.join_next() => {
                     if let Ok(done) = done {
                         self.on_step_finished(done).await?;
@@ -319,19 +322,8 @@ impl<D: Disk> AgentLoop<D> {
                 Some(()) = self.idle.answered() => {}
                 () = sleep_until(next) => {}
             }
-            let now = Instant::now();
-            if now >= probe_at {
-                probe_at = now + probe_every;
-                self.probe_jobs();
-                self.look_for_room().await?;
-            }
-            if now >= check_at.min(discover_at) {
-                check_at = now + watches::CHECK_EVERY;
-                self.rest.watches.check_all();
-            }
-            if now >= discover_at {
-                discover_at = now + discover_every;
-                self.refresh_host().await;
+            if !is_planned {
+                self.tick(&mut due).await?;
             }
         }
     }

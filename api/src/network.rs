@@ -14,12 +14,12 @@ mod tcp;
 pub use address::{AddressError, ServerAddress};
 pub use conn::CallerConnection;
 pub use staggered::staggered;
-pub use tcp::{Tcp, TcpConfig, connect_to_any, raise_open_files_limit};
+pub use tcp::{Tcp, TcpConfig, connect_to_any, poll_on_this_runtime, raise_open_files_limit};
 
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};
 use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
-use std::{convert::Infallible, future::Future, io, pin::Pin, sync::Arc, time::Duration};
+use std::{any::Any, convert::Infallible, future::Future, io, pin::Pin, sync::Arc, time::Duration};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::{
     body::Body,
@@ -174,9 +174,9 @@ where
 }
 
 /// A connection of any kind.
-pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send + Any {}
 
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for T {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + Any> ByteStream for T {}
 
 /// A connection that is being made.
 type Connecting = BoxFuture<'static, io::Result<TokioIo<Box<dyn ByteStream>>>>;

@@ -38,6 +38,10 @@ impl PeerWork {
         Self { views, view, list: None, port: None, saved, control_heard_at: None }
     }
 
+    pub(super) fn has_peers(&self) -> bool {
+        self.list.is_some()
+    }
+
     /// Waits for news of the site. `None` without peers.
     pub(super) async fn changed(&mut self) -> Option<()> {
         self.views.as_mut()?.changed().await.ok()

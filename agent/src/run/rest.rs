@@ -6,20 +6,26 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
+use std::time::Duration;
 
+use api::v1::control_message::Message;
 use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use storage::Disk;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+use tokio::time::Instant;
 
-use super::AgentLoop;
 use super::machine::MachineWork;
 use super::usage::UsageWork;
-use super::watches::JobWatches;
+use super::watches::{CHECK_EVERY, JobWatches};
+use super::{AgentLoop, RunError};
+use crate::config::WorkConfig;
 use crate::control::OutboundQueues;
 use crate::driver::GuardWatcher;
 use crate::logs::sinks::LogSinks;
+use crate::reconcile::LeaseState;
+use crate::session::SessionEvent;
 
 /// A time in the year 2242, in seconds since 1970.
 const NEVER: i64 = 1 << 33;
@@ -33,6 +39,24 @@ pub(super) struct Rest {
     pub(super) has_work_left: bool,
     /// Whether a port that a route names may not be open to proxies yet.
     pub(super) awaits_listeners: bool,
+}
+
+/// The next times of the loop's periodic work.
+pub(super) struct Ticks {
+    pub(super) probe_at: Instant,
+    pub(super) discover_at: Instant,
+    pub(super) check_at: Instant,
+}
+
+impl Ticks {
+    pub(super) fn new(config: &WorkConfig) -> Self {
+        let after = |ms: u64| Instant::now() + Duration::from_millis(ms.max(1));
+        Self {
+            probe_at: after(config.probe_every_ms),
+            discover_at: after(config.discover_every_ms),
+            check_at: Instant::now() + CHECK_EVERY,
+        }
+    }
 }
 
 impl Rest {
@@ -82,6 +106,37 @@ async fn clock_changed(timer: Option<&AsyncFd<OwnedFd>>) -> Option<()> {
 }
 
 impl<D: Disk> AgentLoop<D> {
+    /// Does the periodic work that is due.
+    pub(super) async fn tick(&mut self, due: &mut Ticks) -> Result<(), RunError> {
+        let (now, next) = (Instant::now(), Ticks::new(&self.config.work));
+        if now >= due.probe_at {
+            due.probe_at = next.probe_at;
+            self.probe_jobs();
+            self.look_for_room().await?;
+        }
+        if now >= due.check_at.min(due.discover_at) {
+            due.check_at = next.check_at;
+            self.rest.watches.check_all();
+        }
+        if now >= due.discover_at {
+            due.discover_at = next.discover_at;
+            self.refresh_host().await;
+        }
+        Ok(())
+    }
+
+    /// Whether an event only extends a live lease, which changes no plan. Routes to peers depend on each grant.
+    pub(super) fn is_routine(&mut self, event: &SessionEvent) -> bool {
+        match event {
+            SessionEvent::Renewing { .. } => true,
+            SessionEvent::Received(Message::LeaseGranted(_)) => {
+                let lease = self.lease.at(self.deps.driver.boottime_ms());
+                matches!(lease, LeaseState::Alive { .. }) && !self.peers.has_peers()
+            }
+            _ => false,
+        }
+    }
+
     /// Whether a job has run for less than `tuning.settle_ms`. Its report may change then, without a deadline in the plan.
     pub(super) fn has_unsettled_job(&self) -> bool {
         let (now_ms, settle_ms) = (self.deps.driver.boottime_ms(), self.config.tuning.settle_ms);

@@ -31,6 +31,8 @@ pub(crate) struct LeaseProgress {
     opened_at: Instant,
     /// The shortest time that a grant of this session took. A longer one is the node's delay, not the link's.
     round_trip: Duration,
+    /// Whether it is of this session.
+    has_round_trip: bool,
     is_granted: bool,
     /// When a piece of a large message last arrived. Grants wait behind it, so the node is not silent.
     data_at: Arc<Mutex<Instant>>,
@@ -48,6 +50,7 @@ impl LeaseProgress {
             counts_from: now,
             opened_at: now,
             round_trip: zero,
+            has_round_trip: false,
             is_granted: false,
             data_at: Arc::new(Mutex::new(now)),
         }
@@ -67,7 +70,7 @@ impl LeaseProgress {
         self.every = Duration::from_millis(welcome.renew_every_ms.max(10));
         self.ttl = Duration::from_millis(welcome.lease_ttl_ms);
         self.longest = if welcome.metered { Duration::ZERO } else { self.ttl };
-        (self.opened_at, self.is_granted) = (Instant::now(), false);
+        (self.opened_at, self.is_granted, self.has_round_trip) = (Instant::now(), false, false);
     }
 
     /// Follows a change of the lease during a session; 0 means none. After a reduction, each grant would otherwise look
@@ -83,8 +86,12 @@ impl LeaseProgress {
     pub(super) fn note_grant(&mut self, sent_at: Instant, ttl_ms: u64) {
         let granted = Duration::from_millis(ttl_ms);
         self.longest = self.longest.max(granted);
-        let took = sent_at.elapsed();
-        self.round_trip = if self.is_granted { self.round_trip.min(took) } else { took };
+        // The grant for Hello has also waited for the log.
+        if sent_at >= self.opened_at {
+            let took = sent_at.elapsed();
+            self.round_trip = if self.has_round_trip { self.round_trip.min(took) } else { took };
+            self.has_round_trip = true;
+        }
         self.is_granted = true;
         let missing = self.longest - granted;
         let missing =
@@ -210,6 +217,15 @@ mod tests {
         tokio::time::advance(Duration::from_secs(7)).await;
         lease.note_grant(at(5_000), 20_000);
         assert_eq!(lease.overdue_at(), at(11_500));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_admission_is_not_taken_for_a_slow_link() {
+        let (mut lease, hello_at) = (LeaseProgress::at_start(), Instant::now());
+        tokio::time::advance(Duration::from_secs(3)).await;
+        lease.begin_session(&pace());
+        lease.note_grant(hello_at, 20_000);
+        assert_eq!(lease.overdue_at(), hello_at + Duration::from_millis(6_500));
     }
 
     #[tokio::test(start_paused = true)]

@@ -21,6 +21,11 @@ impl<T, P> CallerConnection<T, P> {
         Self { io, caller }
     }
 
+    /// The connection.
+    pub fn io_mut(&mut self) -> &mut T {
+        &mut self.io
+    }
+
     /// The caller.
     pub fn caller(&self) -> &P {
         &self.caller

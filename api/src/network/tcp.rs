@@ -1,12 +1,12 @@
 //! The real network: TCP with nodelay, keepalive and timeouts.
 
-use crate::network::{BoxFuture, Incoming, Network, staggered};
+use crate::network::{BoxFuture, ByteStream, Incoming, Network, staggered};
 use futures::StreamExt;
 use nix::sys::{
     resource::{Resource, getrlimit, setrlimit},
     socket::{setsockopt, sockopt::TcpUserTimeout},
 };
-use std::{io, net::SocketAddr, time::Duration};
+use std::{any::Any, io, net::SocketAddr, os::fd::AsFd as _, time::Duration};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
 /// A connection ends when the other machine acknowledges no data for this long, in ms. HTTP/2's pings and
@@ -133,6 +133,16 @@ async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
     socket.connect(address).await
 }
 
+/// Lets the current runtime poll a TCP connection that another one has accepted. After an error the other one still does.
+pub fn poll_on_this_runtime(connection: &mut dyn ByteStream) {
+    if let Some(stream) = (connection as &mut dyn Any).downcast_mut::<TcpStream>()
+        && let Ok(socket) = stream.as_fd().try_clone_to_owned()
+        && let Ok(moved) = TcpStream::from_std(socket.into())
+    {
+        *stream = moved;
+    }
+}
+
 /// Lets this process open as many files as the system allows it: a shell starts programs with 1,024, and each
 /// connection is one. Returns the number.
 pub fn raise_open_files_limit() -> u64 {
@@ -178,6 +188,24 @@ mod tests {
             waiting.push(stream);
         }
         (address, listener, waiting)
+    }
+
+    #[tokio::test]
+    async fn moved_connection_works_while_its_first_runtime_stands_still() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let accepted = listener.accept().await.unwrap().0.into_std().unwrap();
+        let never_run = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+        let mut server: Box<dyn ByteStream> = {
+            let _entered = never_run.enter();
+            Box::new(TcpStream::from_std(accepted).unwrap())
+        };
+        client.write_u8(7).await.unwrap();
+        poll_on_this_runtime(&mut *server);
+        let read = timeout(Duration::from_secs(10), server.read_u8()).await;
+        never_run.shutdown_background();
+        assert_eq!(read.unwrap().unwrap(), 7);
     }
 
     #[tokio::test]

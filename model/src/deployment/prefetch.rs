@@ -6,6 +6,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     ops::AddAssign,
 };
@@ -137,6 +138,7 @@ impl State {
         // An earlier agent does not look at its disk first.
         let checks_room =
             self.host(tenant, host).is_some_and(|row| row.agent.feature_level >= LEVEL_V0_16);
+        let jobs = LazyCell::new(|| Vec::from_iter(self.jobs_on(tenant, host)));
         for deployment in self.deployments_on(tenant, cluster) {
             let Some(row) = self.deployment(tenant, deployment) else { continue };
             let Some(rollout) = row.rollout.as_deref() else { continue };
@@ -150,7 +152,7 @@ impl State {
             if !is_due && row.revision_on(part) != row.workload_revision {
                 continue;
             }
-            let own = self.jobs_on(tenant, host).filter(|(key, _)| key.deployment == *deployment);
+            let own = jobs.iter().filter(|(key, _)| key.deployment == *deployment);
             let mut ordered: BTreeMap<&Name, BTreeSet<Digest>> = BTreeMap::new();
             for (key, job) in own {
                 let copies = job.placements.iter().filter(|copy| copy.host == *host);

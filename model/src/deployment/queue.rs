@@ -108,6 +108,8 @@ impl<'a> WindowQueue<'a> {
                 job.deferral().is_some()
                     && !job.placements.iter().any(|copy| job.may_defer_move(copy))
                     || !job.active
+                    || job.is_unstarted()
+                        && before.iter().all(|(application, _)| *application != key.application)
                     || before.iter().any(|(application, workload)| {
                         *application == key.application && workload.runs_like(&job.workload)
                     })

@@ -4,8 +4,8 @@
 //! runs meanwhile, and later waves pass the cluster once another one has proven the update.
 
 use crate::{
-    CurrentState, Deployment, Job, JobKey, Name, Placement, State, job::feasible::belongs,
-    state::index::DeploymentClusterKey,
+    CurrentState, Deployment, DeploymentCluster, Job, JobKey, Name, Phase, Placement, State,
+    job::feasible::belongs, state::index::DeploymentClusterKey,
 };
 
 /// The reason of a copy whose order waits for a busy application.
@@ -21,25 +21,38 @@ impl Placement {
     fn is_leaving(&self) -> bool {
         !self.scheduled.active && !*self.standby
     }
+
+    /// Whether its host may keep it running for a busy application, although its order is inactive.
+    pub(crate) fn may_defer_stop(&self) -> bool {
+        self.is_leaving() && (self.has_idle_probe() || self.deferral().is_some())
+    }
+
+    fn deferral(&self) -> Option<&CurrentState> {
+        let current =
+            self.current.as_ref().filter(|report| report.order == self.scheduled.revision);
+        current.filter(|report| report.error.as_ref().is_some_and(|error| error.reason == DEFERRED))
+    }
 }
 
 impl Job {
     /// Whether an update moves the job away from this copy, which may be busy.
     pub(crate) fn may_defer_move(&self, copy: &Placement) -> bool {
-        copy.is_leaving() && copy.has_idle_probe() && self.is_updated_since(copy)
+        copy.may_defer_stop() && self.is_updated_since(copy)
     }
 
     fn is_updated_since(&self, copy: &Placement) -> bool {
         self.active && self.workload != copy.scheduled.workload
     }
 
+    /// Whether no host has begun to start it.
+    pub(crate) fn is_unstarted(&self) -> bool {
+        let mut reports = self.placements.iter().map(|copy| copy.current.as_ref());
+        reports.all(|report| report.is_some_and(|report| report.phase == Phase::Accepted))
+    }
+
     /// The host that defers its present order, with the report that says so.
     pub fn deferral(&self) -> Option<(&Name, &CurrentState)> {
-        let mut reports = self.placements.iter().filter_map(|copy| {
-            let current = copy.current.as_ref()?;
-            (current.order == copy.scheduled.revision).then_some((&copy.host, current))
-        });
-        reports.find(|(_, own)| own.error.as_ref().is_some_and(|error| error.reason == DEFERRED))
+        self.placements.iter().find_map(|copy| Some((&copy.host, copy.deferral()?)))
     }
 }
 
@@ -84,15 +97,19 @@ impl State {
                 })
         };
         let is_ordinary = |row: &Deployment| {
+            let at = (tenant.clone(), deployment.clone(), cluster.clone());
+            // A cluster that returns to an earlier spec leaves a version that may be broken.
+            let goes_forward = |part: &DeploymentCluster| {
+                part.targeted && copy.scheduled.workload.spec_revision <= row.revision_on(part)
+            };
             row.meta.deletion.is_none()
                 && !row.spec.is_stopped_on(cluster)
                 && !row.is_urgent()
                 && !row.takes_back(copy)
+                && self.deployment_clusters.get(&at).is_some_and(goes_forward)
         };
-        let at = || (tenant.clone(), deployment.clone(), cluster.clone());
         (copy.has_idle_probe() || group.is_some() && self.jobs_on(tenant, &copy.host).any(is_asked))
             && self.deployment(tenant, deployment).is_some_and(is_ordinary)
-            && self.deployment_clusters.get(&at()).is_some_and(|part| part.targeted)
             && self.host(tenant, &copy.host).is_some_and(|host| !*host.draining)
             && belongs(self, key, &copy.host).is_ok()
     }

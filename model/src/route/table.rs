@@ -80,9 +80,9 @@ pub fn socket_address(address: &str, port: impl std::fmt::Display) -> String {
     if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
 }
 
-fn is_ready(job: &Job, copy: &Placement) -> bool {
+fn is_ready(copy: &Placement) -> bool {
     let current = copy.current.as_ref();
-    (copy.scheduled.active || *copy.standby || job.may_defer_move(copy))
+    (copy.scheduled.active || *copy.standby || copy.may_defer_stop())
         && current.is_some_and(|current| {
             current.phase == Phase::Running && !*current.completed || *current.still_ready
         })
@@ -94,7 +94,7 @@ pub fn changes_endpoints(before: Option<&Job>, after: Option<&Job>) -> bool {
         let Some(job) = job else { return Vec::new() };
         let facts = job.placements.iter().filter_map(|copy| {
             let (ports, workload) = (copy.scheduled.ports.0.clone()?, &copy.scheduled.workload);
-            Some((copy.host.clone(), ports, is_ready(job, copy), workload.spec_revision))
+            Some((copy.host.clone(), ports, is_ready(copy), workload.spec_revision))
         });
         facts.collect()
     };
@@ -131,9 +131,8 @@ impl State {
         let cluster = self.cluster(&key.tenant, &key.cluster);
         let Some(job) = self.jobs.get(key) else { return false };
         cluster.is_some_and(|row| row.spec.members.len() > 1)
-            && (job.placements.iter()).any(|copy| {
-                copy.host == *host && copy.scheduled.ports.is_some() && is_ready(job, copy)
-            })
+            && (job.placements.iter())
+                .any(|copy| copy.host == *host && copy.scheduled.ports.is_some() && is_ready(copy))
     }
 
     /// The table of a host: that of its [cluster](State::routed_cluster), with the ports on its own loopback.
@@ -232,7 +231,7 @@ impl State {
                     host: copy.host.clone(),
                     address: bound.map(|ip| ip.to_string()).or_else(|| host.routed_address())?,
                     ports,
-                    ready: is_ready(job, copy) && !has_ended,
+                    ready: is_ready(copy) && !has_ended,
                     host_lost,
                 })
             }));

@@ -9,7 +9,7 @@ use api::{
     BoxFuture, Incoming,
     network::{ByteStream, GrpcConfig},
 };
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt};
 use handshakes::{Connection, accept};
 use identity::{Principal, ServerConfig};
 use std::{io, sync::Arc};
@@ -57,9 +57,9 @@ pub fn serve_port<Io: ByteStream + 'static>(
 
 /// Like [`serve_port`], but only agents are served on the current runtime. Handshakes and all other callers get
 /// `operators`, so that they do not wait behind sessions and downloads.
-pub fn serve_apart<Io: ByteStream + 'static>(
+pub fn serve_apart(
     context: &NodeContext,
-    incoming: Incoming<Io>,
+    incoming: Incoming<Box<dyn ByteStream>>,
     routes: Routes,
     port: Port,
     operators: &Handle,
@@ -80,6 +80,11 @@ pub fn serve_apart<Io: ByteStream + 'static>(
         }
     });
     let of_agents = futures::stream::poll_fn(move |task| of_agents.poll_recv(task));
+    // Otherwise each message of an agent would wake both threads.
+    let of_agents = of_agents.map_ok(|mut connection: Connection<Box<dyn ByteStream>>| {
+        api::network::poll_on_this_runtime(&mut **connection.io_mut().get_mut().0);
+        connection
+    });
     let others = operators.spawn(serve(context, of_others.boxed(), routes.clone(), &port));
     let agents = serve(context, of_agents.boxed(), routes, &port);
     let others = AbortOnDropHandle::new(others);

@@ -1,8 +1,8 @@
 //! Paces the work that sessions give to the log, so that renewals of leases and operators do not wait behind it.
 //!
-//! Renewals need no turn. Under overload, new sessions of hosts with `stop` jobs go first, then other new sessions, and
-//! then reports and losses. A report also needs a turn of the ledger's [`consensus::Throttle`], and keeps both until this
-//! node has applied it, so a slow node adds no work.
+//! Renewals wait for nothing, and new sessions only for a round. Reports and losses take turns, so that few of them are
+//! ahead in the log. A report also needs a turn of the ledger's [`consensus::Throttle`], and keeps both until this node has
+//! applied it, so a slow node adds no work.
 
 use crate::Sessions;
 use consensus::Ledger;
@@ -11,14 +11,9 @@ use std::{sync::Mutex, time::Duration};
 use storage::lock;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep},
 };
-use tonic::Status;
 
-/// Sessions that begin at a time. With fewer, handshakes would be faster than sessions begin, and be wasted.
-const BEGINNING_MAX: usize = 128;
-/// The same for hosts with `stop` jobs, which end with their lease. They do not wait behind the others.
-const URGENT_MAX: usize = 64;
 /// Reports that are proposed at a time.
 const REPORTS_MAX: usize = 64;
 /// Losses that are proposed at a time. Each changes all deployments of its host, and so does the host's return.
@@ -58,9 +53,7 @@ impl Sessions {
 }
 
 /// The turns of one node.
-pub struct SessionLimiter {
-    beginning: Semaphore,
-    urgent: Semaphore,
+pub(crate) struct SessionLimiter {
     reports: Semaphore,
     losses: Semaphore,
     crowd: Mutex<ConnectBurst>,
@@ -76,44 +69,20 @@ impl SessionLimiter {
     pub(crate) fn new() -> Self {
         let now = Instant::now();
         Self {
-            beginning: Semaphore::new(BEGINNING_MAX),
-            urgent: Semaphore::new(URGENT_MAX),
             reports: Semaphore::new(REPORTS_MAX),
             losses: Semaphore::new(LOSSES_MAX),
             crowd: Mutex::new(ConnectBurst { counted_since: now, agents: 0, until: now }),
         }
     }
 
-    /// Waits for the turn of a new session.
-    ///
-    /// # Errors
-    /// RESOURCE_EXHAUSTED at the deadline; the agent tries again later.
-    pub async fn begin(
-        &self,
-        is_urgent: bool,
-        deadline: Instant,
-    ) -> Result<SemaphorePermit<'_>, Status> {
-        self.note_agent();
-        let turns = if is_urgent { &self.urgent } else { &self.beginning };
-        let turn = timeout_at(deadline, turns.acquire()).await;
-        turn.ok().and_then(Result::ok).ok_or_else(api::status::overloaded)
-    }
-
     /// Waits for the turn of a report.
     pub(crate) async fn report(&self) -> Option<SemaphorePermit<'_>> {
-        self.after_new_sessions(&self.reports).await
+        self.reports.acquire().await.ok()
     }
 
     /// Waits for the turn of a loss.
     pub(crate) async fn loss(&self) -> Option<SemaphorePermit<'_>> {
-        self.after_new_sessions(&self.losses).await
-    }
-
-    /// Takes a turn, and lets the sessions go first that are waiting then: their hosts get no lease.
-    async fn after_new_sessions<'a>(&self, turns: &'a Semaphore) -> Option<SemaphorePermit<'a>> {
-        let turn = turns.acquire().await.ok();
-        drop(self.beginning.acquire().await);
-        turn
+        self.losses.acquire().await.ok()
     }
 
     /// The time by which a loss has to be delayed now. A later loss is always safe.
@@ -139,42 +108,6 @@ impl SessionLimiter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::poll;
-    use std::pin::pin;
-
-    #[tokio::test(start_paused = true)]
-    async fn sessions_beyond_the_limit_wait_until_their_deadline() {
-        let (admission, deadline) =
-            (SessionLimiter::new(), Instant::now() + Duration::from_secs(1));
-        let mut turns = Vec::new();
-        for _ in 0..BEGINNING_MAX {
-            turns.push(admission.begin(false, deadline).await.unwrap());
-        }
-        let late = admission.begin(false, deadline).await.unwrap_err();
-        assert_eq!((late.code(), Instant::now()), (tonic::Code::ResourceExhausted, deadline));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn hosts_with_stop_jobs_come_before_waiting_sessions_and_those_before_reports_and_losses()
-    {
-        let (admission, deadline) =
-            (SessionLimiter::new(), Instant::now() + Duration::from_secs(1));
-        let mut turns = Vec::new();
-        for _ in 0..BEGINNING_MAX {
-            turns.push(admission.begin(false, deadline).await.unwrap());
-        }
-        // The task has used up its budget, so each poll would be pending.
-        tokio::task::yield_now().await;
-        let mut session = pin!(admission.begin(false, deadline));
-        let (mut report, mut loss) = (pin!(admission.report()), pin!(admission.loss()));
-        assert!(poll!(&mut session).is_pending());
-        assert!(poll!(pin!(admission.begin(true, deadline))).is_ready());
-        assert!(poll!(&mut report).is_pending() && poll!(&mut loss).is_pending());
-        turns.pop();
-        assert!(poll!(&mut report).is_pending());
-        drop(session.await.unwrap());
-        assert!(report.await.is_some() && loss.await.is_some());
-    }
 
     #[test]
     fn rounds_of_a_large_fleet_begin_at_the_same_time_on_all_nodes() {

@@ -159,11 +159,6 @@ impl Sessions {
         sessions
     }
 
-    /// Paces new sessions, reports and losses.
-    pub fn admission(&self) -> &admission::SessionLimiter {
-        &self.inner.admission
-    }
-
     /// Number of route tables built so far.
     pub fn route_tables_built(&self) -> u64 {
         self.inner.route_tables.built.load(std::sync::atomic::Ordering::Relaxed)

@@ -21,7 +21,7 @@ const ACTORS_NICE: i32 = 10;
 pub struct Runtimes {
     /// Raft and the peer port.
     pub raft: Handle,
-    /// The calls of operators, the web port, and the sockets and handshakes of the client port.
+    /// The calls of operators, the web port, and the handshakes of the client port.
     pub operators: Handle,
     /// The reconcilers.
     pub actors: Handle,

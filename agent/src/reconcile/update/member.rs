@@ -36,7 +36,7 @@ pub(in crate::reconcile) fn differ(one: &Workload, other: &Workload) -> bool {
         }
         plain
     };
-    !one.runs_like(other) && !plain(one).runs_like(&plain(other))
+    !std::ptr::eq(one, other) && !one.runs_like(other) && !plain(one).runs_like(&plain(other))
 }
 
 impl<'a> Member<'a> {

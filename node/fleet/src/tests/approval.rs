@@ -223,6 +223,24 @@ fn busy_application_defers_its_removal_and_its_successor_keeps_its_deadline() {
 }
 
 #[test]
+fn return_from_an_open_update_asks_no_application_that_it_removes() {
+    let mut sites = Sites::running();
+    sites.change(|spec| {
+        spec.version = "10".to_owned();
+        spec.on_clusters.clear();
+        spec.overrides.clear();
+    });
+    finish(&mut sites);
+    sites.deploy_canary("8", "c02").unwrap();
+    finish(&mut sites);
+    assert_eq!(sites.versions_on("c02"), ["8"]);
+    sites.deploy("10");
+    sites.busy = Some("c02");
+    finish(&mut sites);
+    assert_eq!(sites.versions_on("c02"), ["10"]);
+}
+
+#[test]
 fn stop_of_the_deployment_ends_the_wait_of_a_removed_application() {
     let (mut sites, _) = Sites::with_busy_removal();
     sites.change(|spec| spec.stopped.0 = true);

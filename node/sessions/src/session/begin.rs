@@ -162,11 +162,11 @@ impl Session {
     async fn connect(&self, profile: HostProfile, newest: Revision) -> Result<Outcome, Status> {
         let context = self.sessions.context();
         self.check_majority().await?;
-        let is_urgent = context.ledger.read(|state| has_stop_jobs(state, &self.host));
-        if !is_urgent {
+        self.sessions.inner.admission.note_agent();
+        // The lease of a `stop` job may have little time left.
+        if !context.ledger.read(|state| has_stop_jobs(state, &self.host)) {
             self.sessions.next_round().await;
         }
-        let _turn = self.sessions.inner.admission.begin(is_urgent, self.deadline()).await?;
         let (node, agent_key) = (context.node_id, self.agent_key);
         // A node that has just joined learns the level in force only in the checks below.
         let command = || {

@@ -254,6 +254,7 @@ impl SessionFixture {
         let port = Port { name: "client", tls, wire, connections_max: 1_200, stop };
         let incoming = self.network.listen(addr.to_owned()).await.unwrap();
         let (here, _entered) = (tokio::runtime::Handle::current(), sessions.enter());
+        let incoming = Box::pin(futures::TryStreamExt::map_ok(incoming, |io| Box::new(io) as _));
         serve_apart(context, incoming, Routes::default(), port, &here);
     }
 

@@ -92,11 +92,10 @@ async fn stop_job_runs_on_while_its_host_waits_for_admission() {
     until("the job runs", 10_000, || fixture.phase(&key) == Some(Phase::Running)).await;
     let session = fixture.contact().session();
 
-    let (admission, soon) = (fixture.sessions.admission(), Instant::now());
-    let mut crowd = Vec::new();
-    while let Ok(turn) = admission.begin(true, soon + Duration::from_millis(10)).await {
-        crowd.push(turn);
-    }
+    // The log stays full for longer than the wait below.
+    let tries = (LOST_AFTER * 20).as_millis() as u64 / fixture.context.config.sessions.sweep_ms;
+    (0..tries)
+        .for_each(|_| fixture.context.memory_ledger().fail_proposal(consensus::Error::Overloaded));
     fixture.network.cut();
     fixture.network.mend();
     until("the session breaks", 1_000, || fixture.sessions.count() == 0).await;
@@ -104,8 +103,7 @@ async fn stop_job_runs_on_while_its_host_waits_for_admission() {
     assert!(machine.runs() && fixture.is_connected());
     assert_eq!((fixture.sessions.count(), fixture.contact().session()), (0, session));
 
-    drop(crowd);
-    until("the host is admitted", 10_000, || fixture.sessions.count() == 1).await;
+    until("the host is admitted", 20 * TTL_MS, || fixture.sessions.count() == 1).await;
     assert_eq!(machine.host.starts(), 1);
 }
 
