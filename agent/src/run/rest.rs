@@ -125,13 +125,16 @@ impl<D: Disk> AgentLoop<D> {
         Ok(())
     }
 
-    /// Whether an event only extends a live lease, which changes no plan. Routes to peers depend on each grant.
+    /// Whether an event only extends a live lease, which changes no plan. Routes to peers depend on each grant, and
+    /// the scan of the volumes shares its wake-up.
     pub(super) fn is_routine(&mut self, event: &SessionEvent) -> bool {
         match event {
             SessionEvent::Renewing { .. } => true,
             SessionEvent::Received(Message::LeaseGranted(_)) => {
                 let lease = self.lease.at(self.deps.driver.boottime_ms());
-                matches!(lease, LeaseState::Alive { .. }) && !self.peers.has_peers()
+                matches!(lease, LeaseState::Alive { .. })
+                    && !self.peers.has_peers()
+                    && !self.volumes.may_scan()
             }
             _ => false,
         }

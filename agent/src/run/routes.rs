@@ -71,7 +71,8 @@ impl<D: Disk> AgentLoop<D> {
             self.found.iter().filter(|(key, found)| found.is_ready(self.busy.get(key).copied()));
         let copies = ready.filter_map(|(key, found)| {
             let job = self.log.state().job(key)?;
-            job.running_order()?;
+            let may_defer = job.order.as_ref().filter(|_| *job.update.rules.stops_when_idle);
+            job.running_order().or(may_defer)?;
             let launch = job
                 .launch
                 .as_ref()

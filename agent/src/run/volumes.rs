@@ -218,6 +218,11 @@ impl VolumeSync {
         self.stopped == (false, false)
     }
 
+    /// Whether [`Self::advance`] would begin a scan now.
+    pub(super) fn may_scan(&self) -> bool {
+        self.store.is_some() && Instant::now() >= self.scan_at
+    }
+
     /// When [`Self::advance`] has work to begin. Work in progress tells its own end.
     pub(super) fn due(&self) -> Option<Instant> {
         let scans = self.store.is_some() && self.scan.is_empty();

@@ -215,6 +215,7 @@ impl State {
             let has_ended = host_lost
                 && workload.on_disconnect == OnDisconnect::Stop
                 && *workload.process.stop_after_ms == 0;
+            let has_to_stop = copy.may_defer_stop() && !self.stops_when_idle(key, job, copy);
             let mut by_address: BTreeMap<Option<IpAddr>, BTreeMap<Name, u16>> = BTreeMap::new();
             for (name, number) in copy.scheduled.ports.as_deref().into_iter().flatten() {
                 let bound = workload.process.bound_address(name);
@@ -231,7 +232,7 @@ impl State {
                     host: copy.host.clone(),
                     address: bound.map(|ip| ip.to_string()).or_else(|| host.routed_address())?,
                     ports,
-                    ready: is_ready(copy) && !has_ended,
+                    ready: is_ready(copy) && !has_ended && !has_to_stop,
                     host_lost,
                 })
             }));

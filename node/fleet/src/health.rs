@@ -129,7 +129,8 @@ impl<'a> FleetView<'a> {
             return Some(cause(&last.reason, without_retry_note(&last.text)));
         }
         let trouble = job.trouble.as_deref()?;
-        let waits = self.state.dependency_hold(key, &job.workload).is_some();
+        let waits = self.state.dependency_hold(key, &job.workload).is_some()
+            || self.state.waits_for_download(key, job, self.now);
         (!waits || trouble.reason != "UNSCHEDULABLE").then(|| cause(&trouble.reason, &trouble.text))
     }
 

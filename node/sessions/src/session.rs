@@ -302,16 +302,7 @@ impl Session {
 
     async fn handle_message(&mut self, heard: agent_message::Message) -> Result<(), AgentGone> {
         match heard {
-            agent_message::Message::Renew(renew) => {
-                self.renew(&renew).await?;
-                self.keep_usage(&renew);
-                self.confirm();
-                // A stop of the deployment ends such a wait without a change of the job.
-                if self.has_deferrable_stop() {
-                    self.send_orders(false).await?;
-                }
-                return self.send_peers().await;
-            }
+            agent_message::Message::Renew(renew) => return self.on_renewal(&renew).await,
             agent_message::Message::Reports(reports) => return self.accept_reports(reports),
             agent_message::Message::Profile(profile) => {
                 let profile =

@@ -216,6 +216,8 @@ impl Sites {
 fn busy_application_defers_its_removal_and_its_successor_keeps_its_deadline() {
     let (mut sites, revision) = Sites::with_busy_removal();
     assert_verdict(&sites, (Update, revision), Working, "cluster c02: waits for the till");
+    let problems = sites.fleet.present_problems();
+    assert!(problems.iter().all(|problem| !problem.title.contains("scheduled")), "{problems:?}");
     sites.busy = None;
     finish(&mut sites);
     assert_eq!(sites.versions_on("c02"), ["10"]);

@@ -203,10 +203,10 @@ fn secret_reaches_its_users_when_an_update_without_them_is_taken_back() {
         let model::Command::ApplyPackage { version, applications, .. } = &mut command else {
             unreachable!()
         };
-        *version = "10".to_owned();
+        *version = "11".to_owned();
         applications[0].serving.copies = model::ReplicaMode::Stateless;
         sites.fleet.user(command);
-        sites.deploy("10");
+        sites.deploy("11");
         sites.set_password(1);
         if is_rollback {
             sites.roll_back(0, false).unwrap();

@@ -10,7 +10,19 @@ use storage::Failpoint;
 use tokio::time::{Instant, sleep, sleep_until};
 
 impl Session {
-    pub(super) async fn renew(&mut self, renew: &v1::Renew) -> Result<(), AgentGone> {
+    /// Renews the lease, and does the periodic work of the session.
+    pub(super) async fn on_renewal(&mut self, renew: &v1::Renew) -> Result<(), AgentGone> {
+        self.renew(renew).await?;
+        self.keep_usage(renew);
+        self.confirm();
+        // A stop of the deployment ends such a wait without a change of the job.
+        if self.has_deferrable_stop() {
+            self.send_orders(false).await?;
+        }
+        self.send_peers().await
+    }
+
+    async fn renew(&mut self, renew: &v1::Renew) -> Result<(), AgentGone> {
         self.renewed_at = Instant::now();
         self.grant(renew.sequence, renew.usage.is_some()).await
     }
@@ -45,7 +57,7 @@ impl Session {
     }
 
     /// Keeps the summary of a renewal. It follows the grant, and only writes to memory.
-    pub(super) fn keep_usage(&self, renew: &v1::Renew) {
+    fn keep_usage(&self, renew: &v1::Renew) {
         let Some(summary) = &renew.usage else { return };
         let context = self.sessions.context();
         let now = context.clock.now();

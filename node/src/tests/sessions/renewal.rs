@@ -93,7 +93,7 @@ async fn stop_job_runs_on_while_its_host_waits_for_admission() {
     let session = fixture.contact().session();
 
     // The log stays full for longer than the wait below.
-    let tries = (LOST_AFTER * 20).as_millis() as u64 / fixture.context.config.sessions.sweep_ms;
+    let tries = (LOST_AFTER * 9).as_millis() as u64 / fixture.context.config.sessions.sweep_ms;
     (0..tries)
         .for_each(|_| fixture.context.memory_ledger().fail_proposal(consensus::Error::Overloaded));
     fixture.network.cut();

@@ -1,7 +1,7 @@
 //! Routing tables in a cluster of several hosts.
 
 use super::{
-    fleet::{deploy, news, report_address, south},
+    fleet::{deploy, news, operate, report_address, south},
     *,
 };
 use api::convert::route::{changes, table_from_proto};
@@ -106,8 +106,11 @@ async fn port_on_loopback_is_only_in_the_table_of_its_host() {
 #[tokio::test(start_paused = true)]
 async fn report_that_takes_a_copy_out_of_its_routes_waits_for_no_round() {
     let fixture = SessionFixture::start().await;
+    let mut sessions = south(&fixture, 2).await;
     // The number of hosts from which reports wait for each other.
-    let mut sessions = south(&fixture, 200).await;
+    for number in 0..200 {
+        operate(&fixture, node_core::testing::host("acme", &format!("other{number}"))).await;
+    }
     deploy(&fixture, |web| _ = web.serving.0.ports.insert(name("http"), Some(8080))).await;
     let (host, order) = fixture.context.ledger.read(|state| {
         let order_of = |number| state.orders(&name("acme"), &name(&format!("h{number}"))).pop();
