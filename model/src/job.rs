@@ -147,10 +147,12 @@ impl Workload {
                 (workload.driver, workload.num_partitions, workload.image, workload.limits);
             (identity, workload.on_disconnect, workload.stop_grace_ms)
         };
-        of(self) == of(other)
-            && self.env == other.env
-            && self.serving.runs_like(&other.serving)
-            && self.process.runs_like(&other.process)
+        // An agent's orders and launches mostly share one copy.
+        std::ptr::eq(self, other)
+            || of(self) == of(other)
+                && self.env == other.env
+                && self.serving.runs_like(&other.serving)
+                && self.process.runs_like(&other.process)
     }
 }
 

@@ -132,6 +132,19 @@ async fn new_node_starts_from_its_log_with_all_that_it_had_shown() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn quiet_node_takes_a_snapshot_that_a_busy_one_puts_off() {
+    let cluster = lone_node(LEVEL_JOURNAL_STORE, u64::MAX >> 1).await;
+    let rows = crate::snapshot::trigger::rows_worth_a_snapshot(0, true);
+    for round in 0..rows.div_ceil(100) {
+        add_tenants(&cluster, &format!("round-{round}"), 100).await;
+    }
+    tokio::time::sleep(CHECKPOINT).await;
+    assert_eq!(cluster.ledger(ONE).status().snapshot_index, None);
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert!(cluster.ledger(ONE).status().snapshot_index.is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn power_cut_or_full_disk_at_any_write_of_the_migration_loses_nothing() {
     use CrashLoss::{Nothing, Prefix, Subset, Torn, Unsynced};
     // Two entries, a checkpoint and the migration write five times to the store.

@@ -126,9 +126,14 @@ impl Decision<'_> {
 
     /// Lets the present update of a deployment ignore windows. Returns whether it did not before.
     pub(super) fn update_now(&mut self, tenant: &Name, deployment: &Name) -> bool {
-        let rollout =
-            self.state.deployment(tenant, deployment).and_then(|row| row.rollout.as_ref());
-        let waits = rollout.is_some_and(|rollout| !*rollout.now);
+        let Some(row) = self.state.deployment(tenant, deployment) else { return false };
+        // A host may still defer a change whose rollout has ended.
+        let is_deferred = || {
+            !row.is_urgent()
+                && self.state.has_idle_probes(tenant, row)
+                && self.state.jobs_of(tenant, deployment).any(|(_, job)| job.deferral().is_some())
+        };
+        let waits = row.rollout.as_ref().map_or_else(is_deferred, |rollout| !*rollout.now);
         if waits {
             let (tenant, deployment, step) =
                 (tenant.clone(), deployment.clone(), Box::new(RolloutStep::IgnoreWindows));

@@ -39,6 +39,8 @@ pub struct GenerationNote {
     pub is_automatic_rollback: Added<1702, bool>,
     /// For a rollback that somebody has asked for: the revision of the first generation that it takes back.
     pub takes_back: Added<1735, Option<Revision>>,
+    /// The workload revision that asks no idle probe. It outlasts the rollout, which absent hosts may miss.
+    pub urgent_revision: Added<1774, Revision>,
 }
 
 /// A generation that only brought labels, a secret or a restart, and failed.

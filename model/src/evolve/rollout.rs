@@ -121,6 +121,14 @@ impl StateWriter<'_> {
 
     pub(super) fn rollout_stepped(&mut self, tenant: &Name, deployment: &Name, step: &RolloutStep) {
         let Some(row) = self.state.deployment(tenant, deployment).cloned() else { return };
+        let urgent = match step {
+            RolloutStep::IgnoreWindows => Some(row.workload_revision),
+            RolloutStep::Promote => Some(Revision(0)),
+            _ => None,
+        };
+        if let Some(revision) = urgent.filter(|_| self.state.has_idle_probes(tenant, &row)) {
+            self.annotate(tenant, deployment, |note| note.urgent_revision.0 = revision);
+        }
         let Some(mut rollout) = row.rollout.as_deref().cloned() else { return };
         let mut changes = Changes::new();
         rollout.is_unused.0 &=

@@ -5,7 +5,9 @@
 
 use crate::{
     CurrentState, Deployment, DeploymentCluster, Job, JobKey, Name, Phase, Placement, State,
-    job::feasible::belongs, state::index::DeploymentClusterKey,
+    Workload,
+    job::feasible::{able, belongs, fits},
+    state::index::DeploymentClusterKey,
 };
 
 /// The reason of a copy whose order waits for a busy application.
@@ -59,7 +61,8 @@ impl Job {
 impl Deployment {
     /// Whether its present change asks no idle probe: one with `--now`, or an operator's rollback.
     pub(crate) fn is_urgent(&self) -> bool {
-        self.rollout.as_ref().is_some_and(|rollout| *rollout.now)
+        let was_urgent = *self.note.urgent_revision == self.workload_revision;
+        self.rollout.as_ref().map_or(was_urgent, |rollout| *rollout.now)
             || self.restart.as_ref().is_some_and(|restart| restart.now)
     }
 
@@ -115,10 +118,15 @@ impl State {
     }
 
     /// Whether a job without a host may need the ports or resources of a busy application that leaves.
-    pub(crate) fn may_succeed_busy_job(&self, key: &JobKey) -> bool {
+    pub(crate) fn may_succeed_busy_job(&self, key: &JobKey, workload: &Workload) -> bool {
+        let suits = |host: &Name| {
+            let has_room = |capacity| fits(self, workload.reserved(), Default::default(), capacity);
+            able(self, key, workload, host).is_ok()
+                && self.host(&key.tenant, host).is_some_and(|row| has_room(row.capacity).is_ok())
+        };
         let jobs = self.jobs_of_deployment_cluster(&key.tenant, &key.deployment, &key.cluster);
         let mut copies = jobs.flat_map(|(_, job)| &job.placements);
-        copies.any(|copy| copy.is_leaving() && copy.has_idle_probe())
+        copies.any(|copy| copy.is_leaving() && copy.has_idle_probe() && suits(&copy.host))
     }
 
     /// The host's text about the application that defers a deployment's change on a cluster.

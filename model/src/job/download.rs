@@ -215,7 +215,8 @@ impl State {
             return worst_error(job).is_some_and(|error| error.reason == WAITING);
         }
         job.active
-            && (self.start_hold(key, &job.workload).is_some() || self.may_succeed_busy_job(key))
+            && (self.start_hold(key, &job.workload).is_some()
+                || self.may_succeed_busy_job(key, &job.workload))
     }
 
     /// Whether the last report of a host about a download still counts. A break of its link does not end the phase.

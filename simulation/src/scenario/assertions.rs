@@ -65,14 +65,14 @@ impl Assertion {
                 Some((key, _)) => Err(format!("job {key} is there")),
             },
             Self::RowsAsNoted => same(rows(state), baseline.rows, "rows"),
-            Self::AtMost(limit, cost) => {
+            Self::Spent(bounds, cost) => {
                 let before = |name| baseline.costs.get(name).unwrap_or(&0);
                 let all = snapshot.costs.iter().map(|(name, total)| (*name, total - before(name)));
                 let spent = BTreeMap::from_iter(all);
-                let holds = spent.get(cost.as_str()).is_some_and(|spent| spent <= limit);
+                let holds = spent.get(cost.as_str()).is_some_and(|spent| bounds.contains(spent));
                 holds
                     .then_some(())
-                    .ok_or_else(|| format!("the {cost} are not within {limit}: {spent:?}"))
+                    .ok_or_else(|| format!("the {cost} are not within {bounds:?}: {spent:?}"))
             }
             Self::Says(shop, text) => says(deployment(state, shop), text),
             Self::Copies(shop, count) => {

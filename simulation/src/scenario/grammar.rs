@@ -24,7 +24,7 @@
 //! | `struck hosts are connected` | the same for every host that had a fault since the last `note`, or was found by `old=` |
 //! | `tenant beta is gone`, `cluster azure is gone`, `jobs are gone` | there is no such row |
 //! | `rows are as noted` | the state has as many rows as at the last `note` |
-//! | `at most 20 entries` | the last `note` was so many `entries`, `commands`, `syncs`, `node-messages`, `host-messages` or `host-bytes` ago |
+//! | `at most 20 entries`, `10 to 20 entries` | the last `note` was so many `entries`, `commands`, `syncs`, `node-messages`, `host-messages` or `host-bytes` ago |
 
 use crate::script::ScriptError;
 use model::{DeploymentState, Name};
@@ -75,7 +75,7 @@ pub(crate) enum Assertion {
     ClusterGone(Name),
     JobsGone,
     RowsAsNoted,
-    AtMost(u64, String),
+    Spent(std::ops::RangeInclusive<u64>, String),
 }
 
 /// The contact of a host, by control's state.
@@ -185,7 +185,10 @@ fn assertion(words: &[&str]) -> Option<Assertion> {
     let name = |word: &str| Name::new(word).ok();
     Some(match words {
         ["jobs", "are", "gone"] => Assertion::JobsGone,
-        ["at", "most", limit, cost] => Assertion::AtMost(limit.parse().ok()?, (*cost).to_owned()),
+        ["at", "most", most, cost] => Assertion::Spent(0..=most.parse().ok()?, (*cost).to_owned()),
+        [least, "to", most, cost] => {
+            Assertion::Spent(least.parse().ok()?..=most.parse().ok()?, (*cost).to_owned())
+        }
         ["rows", "are", "as", "noted"] => Assertion::RowsAsNoted,
         ["struck", "hosts", "are", how] => Assertion::Contact(None, contact(how)?),
         ["host", host, "is", how] => Assertion::Contact(Some(name(host)?), contact(how)?),

@@ -26,6 +26,17 @@ impl Sites {
         finish(self);
     }
 
+    fn host_on(&self, cluster: &str) -> String {
+        let mut jobs = self.fleet.state.jobs_in(&self.fleet.tenant, &cluster.parse().unwrap());
+        jobs.next().unwrap().1.placements[0].host.to_string()
+    }
+
+    fn hurry(&mut self) {
+        let (tenant, deployment) = (self.fleet.tenant.clone(), self.row().meta.name.clone());
+        let now = model::InfrastructureCommand::UpdateNow { tenant, deployment };
+        self.attempt(&Command::Infrastructure(Box::new(now))).unwrap();
+    }
+
     fn pass_a_day(&mut self) {
         self.step();
         self.fleet.now = self.fleet.now.plus_ms(86_400_000);
@@ -121,12 +132,7 @@ fn other_changes_do_not_pass_the_canary() {
 #[test]
 fn absent_canary_holds_the_update_and_only_force_promotes_it() {
     let mut sites = Sites::running();
-    let host = |sites: &Sites| {
-        let (_, job) =
-            sites.fleet.state.jobs_in(&sites.fleet.tenant, &"c02".parse().unwrap()).next().unwrap();
-        job.placements[0].host.to_string()
-    };
-    sites.fleet.lose(&host(&sites), 0);
+    sites.fleet.lose(&sites.host_on("c02"), 0);
     let revision = sites.deploy_canary("3", "c01,c02").unwrap();
     sites.pass_a_day();
     assert_eq!(running(&sites), ["3 0", "2 0", "2 0"]);
@@ -222,6 +228,55 @@ fn busy_application_defers_its_removal_and_its_successor_keeps_its_deadline() {
     finish(&mut sites);
     assert_eq!(sites.versions_on("c02"), ["10"]);
     assert_verdict(&sites, (Update, revision), Done, "");
+}
+
+#[test]
+fn successor_that_fits_no_host_is_a_problem_beside_a_busy_application() {
+    let mut sites = Sites::running();
+    sites.deploy("8");
+    finish(&mut sites);
+    sites.busy = Some("c01");
+    let limits = Some(model::Resources { cpu_millis: 64_000, memory_bytes: 1 << 20 });
+    sites.change(|spec| {
+        spec.version = "10".to_owned();
+        spec.on_clusters.clear();
+        spec.overrides =
+            [("till".parse().unwrap(), model::Override { limits, ..Default::default() })].into();
+    });
+    finish(&mut sites);
+    assert_eq!(sites.versions_on("c01"), ["8"]);
+    let problems = sites.fleet.present_problems();
+    assert!(problems.iter().any(|problem| problem.title.contains("scheduled")), "{problems:?}");
+}
+
+#[test]
+fn host_that_missed_an_urgent_update_asks_no_idle_probe() {
+    for is_late in [false, true] {
+        let mut sites = Sites::running();
+        sites.deploy("8");
+        finish(&mut sites);
+        let host = sites.host_on("c02");
+        sites.fleet.lose(&host, 0);
+        sites.set_password(1);
+        if !is_late {
+            sites.hurry();
+        }
+        sites.pass_a_day();
+        assert!(sites.row().rollout.is_none());
+        sites.busy = Some("c02");
+        super::plans::connect(&mut sites.fleet, host[1..].parse().unwrap());
+        finish(&mut sites);
+        let is_urgent = |sites: &Sites| {
+            *sites.fleet.state.orders(&sites.fleet.tenant, &host.parse().unwrap())[0]
+                .rules
+                .is_urgent
+        };
+        assert_eq!(is_urgent(&sites), !is_late);
+        sites.hurry();
+        assert!(is_urgent(&sites));
+        sites.set_password(2);
+        assert!(!is_urgent(&sites), "the next change asks again");
+    }
 }
 
 #[test]
