@@ -26,6 +26,7 @@ import { newPackage } from "./pages/new-package.js";
 import { overview } from "./pages/overview.js";
 import { registry } from "./pages/registry.js";
 import { product, products } from "./pages/releases.js";
+import { siteBackups } from "./pages/restore.js";
 import { routes } from "./pages/routes.js";
 import { secrets } from "./pages/secrets.js";
 import { task, tasks } from "./pages/tasks.js";
@@ -49,7 +50,7 @@ const PAGES = new Map([
   ["tasks", [tasks, task]],
   ["databases", [databases, database]],
   ["volumes", [volumes]],
-  ["backups", [backups]],
+  ["backups", [backups, siteBackups]],
   ["logs", [logs]],
   ["activity", [activity]],
   ["alerts", [alerts, alerts]],
@@ -59,7 +60,7 @@ const PAGES = new Map([
   ["catalog", [catalog, catalogEntry]],
   ["new-package", [newPackage]],
   ["deploy", [() => deploy({}), (name) => deploy({ package: name })]],
-  ["compose", [compose]],
+  ["compose", [() => compose(), compose]],
   ["edit", [deployments, (name) => deploy({ deployment: name })]],
   ["gitsources", [sources, source]],
   ["releases", [products, product]],

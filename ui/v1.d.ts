@@ -49,6 +49,7 @@ export type Methods = {
   "Deployments/Delete": { request: DeleteRequest; response: Outcome };
   "Deployments/Deploy": { request: DeployRequest; response: ApplyResponse };
   "Deployments/Get": { request: GetRequest; response: Deployment };
+  "Deployments/GetComposeFiles": { request: GetComposeFilesRequest; response: ComposeFiles };
   "Deployments/List": { request: ListRequest; response: ListDeploymentsResponse };
   "Deployments/ListClusters": { request: ListDeploymentClustersRequest; response: ListDeploymentClustersResponse };
   "Deployments/PauseRollout": { request: PauseRolloutRequest; response: Outcome };
@@ -362,6 +363,7 @@ export type ApplyResponse = {
   reports: DeployReport[];
   affected?: AffectedDeployments;
   canary?: ClusterNames;
+  compose_files?: ComposeFilesChange;
   chart?: Application;
   site_values: { [key: string]: Value };
 };
@@ -650,6 +652,26 @@ export type Component = {
   detail: string;
 };
 
+export type ComposeFiles = {
+  origin?: ComposeFilesOrigin;
+  source: string;
+  id: string;
+  files: { [key: string]: string };
+  compose_files: string[];
+  profiles: string[];
+  hidden_files: string[];
+  shipped_paths: string[];
+  variables: string[];
+  diffs: FileDiff[];
+};
+
+export type ComposeFilesChange = {
+  changed: boolean;
+  diffs: FileDiff[];
+};
+
+export type ComposeFilesOrigin = "kept" | "unknown" | "git";
+
 export type ComposeProject = {
   folder: string;
   files: { [key: string]: string };
@@ -667,6 +689,8 @@ export type ComposeProject = {
   host_selector: { [key: string]: string };
   project_directory: string;
   pull: boolean;
+  edits: string;
+  with_diff: boolean;
   values: { [key: string]: Value };
 };
 
@@ -1232,6 +1256,12 @@ export type FieldChange = {
   field: string;
   before?: string;
   after?: string;
+  shown_field?: string;
+};
+
+export type FileDiff = {
+  path: string;
+  text: string;
 };
 
 export type FileOptions = {
@@ -1335,6 +1365,7 @@ export type Generation = {
   note?: GenerationNote;
   result: string;
   changes: FieldChange[];
+  summary?: string;
 };
 
 export type GenerationNote = {
@@ -1357,6 +1388,11 @@ export type GetCallerRequest = {
 export type GetCatalogRequest = {
   tenant: string;
   package: string;
+};
+
+export type GetComposeFilesRequest = {
+  resource: string;
+  generation: number;
 };
 
 export type GetControlPlaneStatusRequest = {
@@ -3164,6 +3200,8 @@ export type RolloutReport = {
   generations: Generation[];
   revision: number;
   rollback_to?: number;
+  services: ServiceReport[];
+  site_values: { [key: string]: Value };
 };
 
 export type RotateKeysRequest = {
@@ -3254,6 +3292,16 @@ export type SecretSpec = {
   keys: string[];
   memory_only: boolean;
   used_by: string[];
+};
+
+export type ServiceReport = {
+  name: string;
+  image: string;
+  ports: string[];
+  volumes: string[];
+  depends_on: string[];
+  clusters: { [key: string]: number };
+  outdated_clusters: number;
 };
 
 export type SetProgramsRequest = {

@@ -14,6 +14,11 @@ const FLAGS = [
   [/, and --keep-releases leaves all/g, ""],
   [/with the `label` command and --now/g, "with the command `muster cluster label --now`"],
   [/omit --replicas/g, "leave the number of replicas unset"],
+  [/roll back without --with-data; .*/g, "roll back without the data; the page Backups shows what can be restored"],
+  [/(?:add |name the volume with )?--empty(?: (\S+\/\S+))?/g, "tick “Do not restore $1”"],
+  [/add --allow-newer/g, "tick “Even if a newer version wrote the backup”"],
+  [/add --overwrite/g, "tick “Return to the backup”"],
+  [/add --powered-off/g, "tick “The machine is certainly off”"],
   [/ with --(app|host|name|to|unset var\.NAME)(?![\w-])/g, ""],
 ];
 

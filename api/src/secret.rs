@@ -74,6 +74,18 @@ impl fmt::Debug for v1::ComposeProject {
     }
 }
 
+impl fmt::Debug for v1::ComposeFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ComposeFiles").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for v1::FileDiff {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FileDiff").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
 impl fmt::Debug for v1::HostSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("HostSecret").field("name", &self.name).finish_non_exhaustive()

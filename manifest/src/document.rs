@@ -4,6 +4,7 @@
 
 mod content;
 mod source;
+mod spelling;
 
 pub use content::{NamedPath, PathRole, fill_content_versions};
 pub use source::ComposeField;
@@ -14,7 +15,6 @@ use crate::{
     defaults::{self, ImageDefaults},
     field::{self, Field, Problem},
     merge, patch, path, read,
-    shape::{self, Property},
     sops::{ONLY_SOURCES_DECRYPT, reject_cipher_text},
     text::{self, Part},
     yaml::{self, Node, Position},
@@ -27,7 +27,7 @@ use api::{
 };
 use model::{Rejection, State};
 use serde_json::json;
-use std::{borrow::Cow, collections::BTreeSet};
+use std::collections::BTreeSet;
 
 /// Most memory that the trees of one request take, in bytes. Aliases can make them much larger than their text.
 const TREES_BYTES_MAX: usize = 64 << 20;
@@ -319,19 +319,6 @@ impl Document {
             change.document = self.read(&before, |root| read::draft(root, schema, tenant))?;
         }
         Ok(change.guarded(seen.unwrap_or(present.revision), &present.applied))
-    }
-
-    /// Its tree with the usual names. Simple kinds also accept those of the API, such as `strip_prefix`.
-    fn respelled(&self, schema: &Schema) -> Cow<'_, Node> {
-        let mut tree = Cow::Borrowed(&self.tree);
-        let Some(kind @ Kind::Simple(_)) = self.kind() else { return tree };
-        for Property { name, key, .. } in shape::spec(schema, kind).properties {
-            let is_written = self.tree.get("spec").is_some_and(|spec| spec.get(&key).is_some());
-            if is_written && name != key && !key.ends_with("_ms") {
-                tree.to_mut().rename("spec", &key, &name);
-            }
-        }
-        tree
     }
 
     fn read<T>(&self, tree: &Node, reader: impl FnOnce(&Field<'_>) -> T) -> Result<T, Errors> {

@@ -2,11 +2,13 @@
 
 use crate::{Kind, change::to_json, deploy::compose::image_names, diff::diff, export::export};
 use api::{json::Schema, v1};
-use model::{Deployment, DeploymentSpec, Digest, JobKey, Key, Name, Row, State};
+use model::{Deployment, DeploymentSpec, Digest, JobKey, Key, Name, Package, Row, State};
 use serde_json::Value;
 
 /// Longest value in a difference, in characters.
 const VALUE_MAX: usize = 300;
+/// Most services that the summary of a version names.
+const SUMMARY_MAX: usize = 5;
 
 /// A row as a manifest without its status; `None` for a kind that has none.
 pub(crate) fn manifest_of(schema: &Schema, key: &Key, row: &Row) -> Option<Value> {
@@ -96,6 +98,7 @@ pub fn between_specs(
             field: change.field.replacen("spec.", "package.", 1),
             before: shown(change.before, &before),
             after: shown(change.after, &after),
+            ..change
         }));
     }
     all.truncate(most);
@@ -136,15 +139,64 @@ fn with_tag(state: &State, tenant: &Name, package: &Row, value: &str) -> Option<
     let digest: Digest = text.parse().ok()?;
     let mut applications = package.applications.iter();
     let user = applications.find(|own| own.artifacts.iter().any(|(_, its)| *its == digest))?;
-    let name = image_names(package).remove(user.name.as_str()).or_else(|| {
-        let image = &state.images.get(&(tenant.clone(), digest))?.application;
-        Some(format!("{}:{}", image.name, image.version))
-    })?;
+    let name = image_names(package).remove(user.name.as_str());
+    let name = name.or_else(|| stored_name(state, tenant, digest))?;
     Some(Value::from(format!("{name} ({text:.19})")).to_string())
+}
+
+/// `NAME:TAG` with which an image was first stored.
+pub fn stored_name(state: &State, tenant: &Name, digest: Digest) -> Option<String> {
+    let image = &state.images.get(&(tenant.clone(), digest))?.application;
+    Some(format!("{}:{}", image.name, image.version))
+}
+
+/// The services in which a version of a Compose project differs from the one before, such as `web 1.26 to 1.27, db added`.
+pub fn compose_summary(before: Option<&Package>, after: &Package) -> Option<String> {
+    let (old_names, new_names) = (before.map(image_names).unwrap_or_default(), image_names(after));
+    let earlier = before.filter(|_| !old_names.is_empty()).map_or(&[][..], |old| &old.applications);
+    let changed = after.applications.iter().filter_map(|new| {
+        let (name, image) = (&new.name, new_names.get(new.name.as_str())?);
+        let Some(old) = earlier.iter().find(|old| old.name == *name) else {
+            let note = if earlier.is_empty() { tag_of(image) } else { Some("added") };
+            return Some(note.map_or_else(|| name.to_string(), |note| format!("{name} {note}")));
+        };
+        match old_names.get(name.as_str()).filter(|was| *was != image) {
+            Some(was) => Some(format!("{name} {}", image_change(was, image))),
+            None if old.running_image() != new.running_image() => Some(format!("{name} pulled")),
+            None => (old != new).then(|| format!("{name} changed")),
+        }
+    });
+    let removed = earlier.iter().filter(|old| !new_names.contains_key(old.name.as_str()));
+    let mut parts =
+        Vec::from_iter(changed.chain(removed.map(|old| format!("{} removed", old.name))));
+    if parts.len() > SUMMARY_MAX {
+        let more = parts.split_off(SUMMARY_MAX - 1).len();
+        parts.push(format!("and {more} more"));
+    }
+    (!parts.is_empty() && !new_names.is_empty()).then(|| parts.join(", "))
+}
+
+/// Names only the tags, if the repository is the same.
+fn image_change(old: &str, new: &str) -> String {
+    let split = |image| {
+        let tag = tag_of(image)?;
+        Some((str::strip_suffix(image, tag)?, tag))
+    };
+    match (split(old), split(new)) {
+        (Some((was, old)), Some((is, new))) if was == is => format!("{old} to {new}"),
+        _ => format!("{old:.60} to {new:.60}"),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn change_of_an_image_names_its_repository_only_if_that_changes() {
+        assert_eq!(super::image_change("hub:5000/web:1.26", "hub:5000/web:1.27"), "1.26 to 1.27");
+        assert_eq!(super::image_change("nginx:1", "caddy:1"), "nginx:1 to caddy:1");
+        assert_eq!(super::image_change("web", "web:2"), "web to web:2");
+    }
+
     #[test]
     fn tag_is_neither_a_port_nor_a_digest() {
         let names = ["web:1.2", "hub:5000/web", "web:2@sha256:ab", "web@sha256:ab", "sha256:ab"];

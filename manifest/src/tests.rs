@@ -357,7 +357,6 @@ fn all_errors_of_a_manifest_are_found() {
     let errors = parse(text, "acme").unwrap_err();
     let found: Vec<_> = errors.iter().map(|error| (error.line, error.field.as_str())).collect();
     let expected = [
-        (7, "spec.applications[0].numPartitions"),
         (9, "spec.applications[0].driver"),
         (10, "spec.applications[0].imag"),
         (11, "spec.applications[0].limits.memory"),
@@ -419,6 +418,27 @@ fn patched(fields: &str) -> Result<(Value, Vec<String>), Errors> {
         split(&text)[0].patch((&SCHEMA, &model::State::default()), "acme", Some(&present))?;
     let fields = change.fields.into_iter().map(|change| change.field).collect();
     Ok((change::canonical(&SCHEMA, &change.document)["spec"].take(), fields))
+}
+
+#[test]
+fn replicas_are_partitions_and_default_to_one() {
+    let package = |fields: &str| {
+        let text = format!(
+            "apiVersion: muster/v1\nkind: Package\nmetadata: {{name: a}}\n\
+            spec: {{version: 1, applications: [{{name: a, version: 1, driver: exec, image: x{fields}}}]}}"
+        );
+        parse(&text, "acme")
+    };
+    assert_eq!(package("").unwrap(), package(", numPartitions: 1").unwrap());
+    assert_eq!(package(", replicas: 3").unwrap(), package(", numPartitions: 3").unwrap());
+    assert_eq!(
+        package(", replicas: 3, numPartitions: 3").unwrap_err()[0].remedy,
+        "keep one of them"
+    );
+    assert_eq!(parse(&GOOD.replace("numPartitions", "replicas"), "acme"), parse(GOOD, "acme"));
+    let (spec, fields) = patched("{overrides: {web: {replicas: 5}}}").unwrap();
+    assert_eq!(fields, ["spec.overrides.web.numPartitions"]);
+    assert_eq!(spec["overrides"]["web"]["numPartitions"], 5);
 }
 
 #[test]

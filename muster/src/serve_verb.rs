@@ -60,7 +60,7 @@ pub(crate) struct Arguments {
     learner: bool,
     #[command(flatten)]
     restore: restore::Flags,
-    /// Settings file in TOML
+    /// Settings file in TOML [default: /etc/muster/node.toml with --data /var/lib/muster, if it exists]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Override one setting; repeat for more
@@ -83,7 +83,12 @@ pub(crate) fn run(arguments: Arguments, global: &cli::GlobalFlags) -> ExitCode {
 }
 
 fn serve(arguments: Arguments, global: &cli::GlobalFlags) -> Result<()> {
-    let mut config = Config::load(arguments.config.as_deref(), variables(), flags(&arguments)?)?;
+    let of_unit = || crate::packaged::node_settings(arguments.data.as_deref()?);
+    let mut config = Config::load(
+        arguments.config.as_deref().or_else(of_unit),
+        variables(),
+        flags(&arguments)?,
+    )?;
     if arguments.print_config {
         std::io::stdout().lock().write_all(config.to_toml().as_bytes())?;
         return Ok(());

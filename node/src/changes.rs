@@ -31,7 +31,7 @@ mod versions;
 mod warnings;
 
 pub(crate) use commit::{FetchedCommit, PastCommit, PlanOptions, SyncResult};
-pub(crate) use compose::owner_of_secret;
+pub(crate) use compose::{compose_files, owner_of_secret};
 
 use api::{json::Schema, v1};
 use consensus::Ledger;

@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from console import answer, expect, muster
+from console import Tab, answer, expect, muster
 
 PROJECT = """services:
   web:
@@ -79,8 +79,7 @@ def paste_project(tab):
     expect(tab.page.locator("main h1")).to_contain_text("kiosk")
 
     # A chosen file is corrected in place. It comes without its .env, and has lost a service.
-    tab.press("Edit")
-    tab.press("Deploy a Compose file")
+    tab.open("acme/compose?name=kiosk")
     broken = {"name": "compose.yaml", "mimeType": "text/yaml", "buffer": PASTED.encode()}
     tab.page.get_by_label("Files or an archive").set_input_files(broken)
     tab.sees("till.env does not exist")
@@ -133,9 +132,84 @@ def ask_on_terminal(folder):
     muster("-t", "acme", "delete", "deployment", "stall", "--yes")
 
 
+def edit_project(tab):
+    """Edits `blog`, which has a password in .env, a variable from the form, a secret for each site and a shipped folder."""
+
+    def web():
+        version = answer("-t", "acme", "get", "deployment", "blog")["spec"]["version"]
+        return answer("-t", "acme", "get", "package", f"blog@{version}")["applications"][-1]
+
+    def apply(text, line):
+        tab.press("Edit")
+        expect(tab.page.get_by_label("compose.yaml", exact=True)).to_have_value(muster("-t", "acme", "rollout", "files", "blog") + "\n")
+        tab.fill("compose.yaml", text)
+        expect(tab.page.locator(".plan .diff.file ins").first).to_have_text(line)
+        tab.check("compose-edit")
+        assert "hunter3" not in tab.page.content()
+        shown = tab.page.locator(".plan").inner_text()
+        tab.page.locator(".plan footer button").click()
+        expect(tab.page.locator("main h1")).to_have_text("blog")
+        return shown
+
+    before, commented = web(), f"# our blog\n{PROJECT}"
+    assert "No job restarts" in apply(commented, "+# our blog")
+    shown = apply(
+        commented.replace("services:", "services:\n  cache: {image: 'page:1', ports: ['6379:6379']}"), "+  cache: {image: 'page:1', ports: ['6379:6379']}"
+    )
+    assert "cache.image" in shown and "web." not in shown.split("compose.yaml")[-1] and "applications[" not in shown, shown
+    assert web() == before, "its variables, secrets and shipped files have stayed"
+    expect(tab.page.locator(".service").filter(has_text="cache")).to_contain_text("port 6379:6379")
+    expect(tab.page.locator(".service").filter(has_text="web")).to_contain_text("files /site")
+    tab.sees("cache added")
+    tab.check("stack")
+    tab.press("File changes of generation 2")
+    expect(tab.scope().locator("ins")).to_contain_text("cache:")
+    tab.page.keyboard.press("Escape")
+
+    tab.press("Values of one site")
+    tab.fill("BACKEND", "http://south")
+    tab.sees("muster secret set blog-south")
+    tab.check("site-values")
+    tab.confirm("Change")
+    assert "url" in muster("-t", "acme", "get", "secret", "blog-south")
+    muster("-t", "acme", "delete", "secret", "blog-south", "--yes", "--force")
+    view_project(tab)
+
+
+def view_project(admin):
+    muster("role", "bind", "vic", "viewer", "--tenant", "acme")
+    tab = Tab(admin.context.browser, f"{admin.base}#/acme/deployments/blog")
+    tab.fill("Or paste an API token", answer("token", "create", "--kind", "api", "--name", "vic")["token"])
+    tab.press("Sign in")
+    tab.sees("cache added")
+    for name in ["Edit", "File changes of generation 2", "Values of one site…"]:
+        expect(tab.page.get_by_role("button", name=name, exact=True)).to_be_disabled()
+    tab.page.goto(f"{tab.base}#/acme/compose/blog")
+    expect(tab.page.get_by_role("alert")).to_contain_text("operator")
+    assert "our blog" not in tab.page.content() and not tab.errors, tab.errors
+    tab.context.close()
+    muster("role", "unbind", "vic", "--tenant", "acme")
+
+
+def draw_large_project(tab):
+    needs = {"proxy": ["web", "api"], "web": ["api"], "api": ["db", "cache", "broker"], "backup": ["db"]}
+    needs |= {f"worker-{number}": ["db", "broker"] for number in range(8)} | {
+        name: [] for name in ["db", "cache", "broker", "clock", "logs", "printer", "scanner", "updater"]
+    }
+    services = {name: {"image": "page:1", "depends_on": others} for name, others in needs.items()}
+    services["proxy"]["ports"], services["db"]["volumes"] = ["443:443", "80:80"], ["data:/var/lib/data"]
+    muster("-t", "acme", "deploy", "-f", "-", "--name", "mall", "--cluster", "south", text=json.dumps({"services": services, "volumes": {"data": {}}}))
+    tab.open("acme/deployments/mall")
+    boxes = {box.locator("b").inner_text(): box.bounding_box() for box in tab.page.locator(".service").all()}
+    assert len(boxes) == 20 and all(boxes[name]["y"] < boxes[other]["y"] for name, others in needs.items() for other in others), boxes
+    tab.check("large-stack")
+    muster("-t", "acme", "delete", "deployment", "mall", "--yes")
+
+
 def upload_project(tab):
     push_image(tab)
     paste_project(tab)
+    draw_large_project(tab)
     sent = []
     tab.page.on("request", lambda request: request.url.endswith("/Deploy") and sent.append(request.post_data))
     with tempfile.TemporaryDirectory() as root:
@@ -168,8 +242,8 @@ def upload_project(tab):
         expect(tab.page.locator("main h1")).to_contain_text("blog")
         assert not any("local-rows" in body for body in sent)
 
+        edit_project(tab)
         tab.press("Edit")
-        tab.press("Deploy a Compose file")
         (folder / ".env").write_text("ADMIN_PASSWORD=hunter4\nTAG=1")
         tab.page.get_by_label("Files or an archive").set_input_files(shutil.make_archive(f"{root}/any", "zip", root, "blog"))
         tab.sees("./data is the volume")

@@ -11,6 +11,7 @@ mod containers;
 mod daily_updates;
 mod database;
 mod developer;
+mod disaster;
 mod docker;
 mod drain;
 mod editor;

@@ -67,6 +67,7 @@ function more({ deployment, cluster, host, newest, state: own }) {
       },
     });
   offer(title, [
+    ["List and restore…", "Backups/History", () => location.assign(link(`backups/${deployment}/${cluster}`))],
     own !== "kept" && ["Back up now…", "Backups/Run", request("Back up", "Backups/Run", "The jobs may be paused for up to 30 seconds.")],
     Boolean(newest) && ["Verify…", "Backups/Verify", request("Verify", "Backups/Verify", "The host downloads the newest backup and checks its data.")],
   ]);
@@ -98,7 +99,13 @@ function condition({ state: own, warning }) {
 
 /** @type {Column<v1.BackupEntry>[]} */
 const BACKUPS = [
-  ["Deployment", ({ deployment, cluster, host }) => [h("b", null, deployment), h("p.note", null, `${cluster}, host ${host}`)]],
+  [
+    "Deployment",
+    ({ deployment, cluster, host }) => [
+      h("a", { href: link(`backups/${deployment}/${cluster}`) }, h("b", null, deployment)),
+      h("p.note", null, `${cluster}, host ${host}`),
+    ],
+  ],
   ["State", condition],
   ["Age", ({ newest }) => (newest?.time ? h("span", { title: moment(newest.time) }, age(newest.time)) : "none yet"), "num"],
   [
@@ -111,7 +118,7 @@ const BACKUPS = [
   ["Detail", detail, "dim text roomy"],
   [
     "Actions",
-    (row) => action("More…", "Backups/Run", () => more(row), { class: "small", "aria-label": `Back up or verify ${row.deployment} on ${row.host}` }),
+    (row) => action("More…", "Backups/Run", () => more(row), { class: "small", "aria-label": `Restore, back up or verify ${row.deployment} on ${row.host}` }),
     "right",
   ],
 ];

@@ -6,6 +6,7 @@ import { h } from "../dom.js";
 import { segments } from "../parts/basics.js";
 import { choicesOf, field } from "../parts/fields.js";
 
+/** @import * as v1 from "../v1.js" */
 /** @import {ErrorText} from "../api.js" */
 
 const FILE_BYTES_MAX = 1 << 20;
@@ -31,9 +32,23 @@ export class Upload {
   /** The files that the editor offers, the one that it shows, and the path of a further one. */
   editor = { paths: new Set(["compose.yaml", ".env"]), path: "compose.yaml", line: 0, further: "" };
 
+  /** @type {v1.ComposeFiles | undefined} The files of the deployment that it edits. */
+  kept;
+
+  /** @param {v1.ComposeFiles} kept */
+  static editing(kept) {
+    const own = Object.assign(new Upload(), { kept });
+    Object.assign(own.texts, kept.files);
+    const paths = Object.keys(kept.files);
+    const path = paths.find((other) => other === kept.compose_files[0]) ?? paths.find(isUsual) ?? paths[0];
+    Object.assign(own.editor, { path, paths: new Set([path, ...paths]) });
+    return own;
+  }
+
   /**
    * @param {File[]} files
    * @param {Upload} earlier Its pasted files stay, and its chosen ones unless these are another project.
+   * @returns {Promise<Upload>}
    */
   static async of(files, earlier) {
     const own = new Upload();
@@ -47,6 +62,9 @@ export class Upload {
     const usual = yaml.filter(isUsual);
     // Without a usual name, the node finds the Compose file among the others.
     await own.send(usual.length ? usual : yaml);
+    // A folder is the whole project.
+    if (own.folder && earlier.kept) return Upload.of(files, new Upload());
+    own.kept = earlier.kept;
     const isProject = own.folder || usual.length || yaml.some((path) => !path.includes(".override.") && /^services:/m.test(own.texts[path]));
     /** @param {string} path */
     const stays = (path) => !own.files.has(path) && !(isProject && earlier.files.has(path)) && !(usual.length && isUsual(path));
@@ -55,7 +73,7 @@ export class Upload {
     if (!isProject) own.folder = earlier.folder;
     const paths = Object.keys(own.texts).filter((path) => yaml.includes(path) || earlier.editor.paths.has(path));
     own.editor.path = paths.find(isUsual) ?? paths.find(isYaml) ?? own.editor.path;
-    own.editor.paths = new Set([own.editor.path, ...paths, ".env"]);
+    own.editor.paths = new Set([own.editor.path, ...paths, ...(own.kept ? [] : [".env"])]);
     return own;
   }
 
@@ -90,7 +108,7 @@ export class Upload {
   fields() {
     const files = Object.fromEntries(Object.entries(this.texts).filter(([path, text]) => text || this.files.has(path)));
     const withheld = [...this.files].filter(([path]) => !this.#isSent(path)).map(([path, file]) => [path, file.size]);
-    return { folder: this.folder, files, binary_files: { ...this.binary }, withheld_files: Object.fromEntries(withheld) };
+    return { edits: this.kept?.id, folder: this.folder, files, binary_files: { ...this.binary }, withheld_files: Object.fromEntries(withheld) };
   }
 
   /**
@@ -150,14 +168,15 @@ export function filesEditor(upload, errors) {
   };
   const isChosen = upload.files.has(path);
   const placeholder = isYaml(path) ? "services:\n  web:\n    image: nginx:1.27" : path.endsWith(".env") && "NAME=value";
-  const note = isChosen && "Changes apply to this deploy only. Your file stays as it is.";
+  const isHidden = [...(upload.kept?.hidden_files ?? []), ...(upload.kept?.shipped_paths ?? [])].includes(path);
+  const note = isChosen ? "Your file stays as it is." : isHidden && "The kept file is not shown. Any text here replaces all of it.";
   return h(
     "div.files.wide",
     { after },
     segments(choicesOf([...editor.paths]), path, (chosen) => upload.open(chosen)),
     isChosen && !(path in texts)
       ? h("p.note", null, `${path} is too large or is not UTF-8, so it cannot be edited here.`)
-      : field(path, texts, path, { rows: 16, numbered, placeholder, note }),
+      : field(path, texts, path, { rows: upload.kept ? 26 : 16, numbered, placeholder, note }),
     places.size > 0 && h("div.row", { key: "errors" }, [...places].slice(0, ERRORS_SHOWN).map(jump)),
     h(
       "div.row",

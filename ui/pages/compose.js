@@ -4,7 +4,7 @@ import { call, hex } from "../api.js";
 import { app, asked, definePage, link, resource, toast } from "../app.js";
 import { h } from "../dom.js";
 import { finishDraft } from "../drafts.js";
-import { action, head, mark, segments } from "../parts/basics.js";
+import { action, afterLoading, empty, head, mark, segments } from "../parts/basics.js";
 import { editor, field, picker, section, tick } from "../parts/fields.js";
 import { outcomesOf, Plan, step } from "../parts/plan.js";
 import { reportsOf } from "../parts/report.js";
@@ -65,7 +65,7 @@ class ProjectPlan extends Plan {
   async renew(delay) {
     await super.renew(delay);
     const read = reportsOf(this.answers ?? []).flatMap((report) => report.files);
-    for (const { path, role } of read) if (role !== "secret") this.upload.editor.paths.add(path);
+    for (const { path, role } of read) if (role !== "secret" && !this.upload.kept?.hidden_files.includes(path)) this.upload.editor.paths.add(path);
     const needed = this.error?.metadata?.needed;
     if (!needed) return;
     const error = this.error;
@@ -89,7 +89,18 @@ async function changeOf(upload, values) {
   const profiles = list(values.profiles);
   const [targets, host_selector] = [(await targetsOf(values)) ?? undefined, await parseSelector(values.hostSelector)];
   const [given, unset] = [givenValues(values), list(values.unset).map((variable) => `var.${variable}`)];
-  const compose = { ...upload.fields(), compose_files, profiles, ship, volume, host_selector, pull, variables: variablesOf(values), values: given };
+  const compose = {
+    ...upload.fields(),
+    compose_files,
+    profiles,
+    ship,
+    volume,
+    host_selector,
+    pull,
+    with_diff: true,
+    variables: variablesOf(values),
+    values: given,
+  };
   // Plain values may be passwords.
   const ofSites = Object.entries(given).map(([variable, value]) =>
     typeof value === "string"
@@ -98,7 +109,10 @@ async function changeOf(upload, values) {
   );
   // Not as the body: the variables would then be in the address, which proxies log.
   const data = archive && hex(new Uint8Array(await archive.arrayBuffer()));
-  const only = !archive && upload.files.size <= 1 && [...upload.files.keys(), "compose.yaml"].find((path) => /\.ya?ml$/i.test(path));
+  const only =
+    !archive &&
+    upload.files.size <= 1 &&
+    [...upload.files.keys(), ...Object.keys(upload.kept?.files ?? {}), "compose.yaml"].find((path) => /\.ya?ml$/i.test(path));
   const words = [
     compose_files.length ? "" : only || ".",
     ...Object.entries({ file: compose_files, profile: profiles, ship, volume, unset, cluster: targets?.clusters ?? [] }).flatMap(([flag, all]) =>
@@ -171,6 +185,8 @@ function fields(values, plan, clusters) {
     plan.upload = await Upload.of([.../** @type {FileList} */ (/** @type {HTMLInputElement} */ (event.target).files)], plan.upload);
     plan.renew(0);
   };
+  const { kept } = plan.upload;
+  const staying = kept && [...kept.hidden_files, ...kept.shipped_paths, ...kept.variables.map((variable) => `$${variable}`)];
   const chosen = plan.upload.archive?.name ?? (plan.upload.files.size > 0 && count(plan.upload.files.size, "file"));
   /** @param {string} by */
   const chooseTargets = (by) => {
@@ -180,14 +196,17 @@ function fields(values, plan, clusters) {
   return [
     section(
       "Project",
-      "Paste a Compose file, or choose files. Choose the folder if services mount files from it.",
+      kept
+        ? "Edit the file. A chosen file replaces the one of its name, and a folder replaces all."
+        : "Paste a Compose file, or choose files. Choose the folder if services mount files from it.",
       picker("Files or an archive", choose, { multiple: true }),
       picker("Or a folder", choose, { webkitdirectory: true }),
       chosen && h("p.note.wide", null, `Chosen: ${chosen}`),
       (plan.upload.archive?.size ?? 0) > ARCHIVE_BYTES_MAX &&
         h("p.fail.wide", { role: "alert" }, "The archive has more than 2.5 MB. Choose its folder instead."),
       !plan.upload.archive && filesEditor(plan.upload, plan.error?.errors ?? []),
-      field("Name", values, "name", { placeholder: "That of the project" }),
+      Boolean(staying?.length) && h("p.note.wide", null, `These stay as they are: ${staying?.join(", ")}`),
+      field("Name", values, "name", { placeholder: "That of the project", disabled: Boolean(kept) }),
       field("Profiles", values, "profiles"),
       field("Compose files", values, "files", { wide: true, placeholder: "compose.yaml, compose.override.yaml", note: "Later files win." }),
       tick("Update images whose tags have moved", values, "pull"),
@@ -222,15 +241,35 @@ function fields(values, plan, clusters) {
   ];
 }
 
-export function compose() {
+/** @param {v1.ComposeFiles} kept */
+const elsewhere = ({ source }) =>
+  h(
+    "section.card",
+    null,
+    empty("Its Compose file is in Git.", "Commit your change there.", h("a.button", { href: link(`gitsources/${source}`) }, `Open the source ${source}`)),
+  );
+
+/** @param {string} [deployment] The one to edit. */
+export function compose(deployment) {
   const texts = { files: "", profiles: "", ship: "", volume: "", hostSelector: "", unset: "", reason: "", selector: "", clusters: "" };
   /** @type {Values} */
-  const values = { ...texts, name: asked("name"), by: "selector", variables: [], secrets: [], pull: false };
+  const values = { ...texts, name: deployment ?? asked("name"), by: "selector", variables: [], secrets: [], pull: false };
   /** @type {ProjectPlan} */
   const plan = new ProjectPlan(() => changeOf(plan.upload, values));
   const planned = () => plan.answers?.flatMap(outcomesOf).at(-1)?.resource.slice(resource("").length);
 
   const edited = values.name;
+  /** @type {v1.ComposeFiles | undefined} */
+  let kept;
+
+  /** It runs once, so that no new revision overwrites the user's edits. */
+  async function openFiles() {
+    kept = await call("Deployments/GetComposeFiles", { resource: resource(`deployments/${deployment}`) });
+    if (kept.origin !== "kept") return;
+    plan.upload = Upload.editing(kept);
+    Object.assign(values, { files: kept.compose_files.join(", "), profiles: kept.profiles.join(", ") });
+    plan.renew(0);
+  }
 
   /** The name of an existing deployment that the user has not set out to change. */
   function replaced() {
@@ -268,16 +307,27 @@ export function compose() {
   }
 
   const page = definePage({
-    crumbs: [["Catalog", "catalog"], ["Deploy"]],
-    load: async () => (await call("Fleet/List", { tenant: app.tenant, kind: "clusters" })).rows.map((row) => row.name),
+    crumbs: deployment ? [["Deployments", "deployments"], [deployment, `deployments/${deployment}`], ["Edit"]] : [["Catalog", "catalog"], ["Deploy"]],
+    async load() {
+      if (deployment && !kept) await openFiles();
+      return (await call("Fleet/List", { tenant: app.tenant, kind: "clusters" })).rows.map((row) => row.name);
+    },
     view(clusters) {
+      const other = deployment
+        ? action("Edit the settings", "Deployments/Deploy", link(`edit/${deployment}`))
+        : action("Deploy an image", "Deployments/Deploy", link("deploy"));
+      const top = head(deployment ? `Edit ${deployment}` : "Deploy a Compose file", { actions: other });
+      if (kept?.origin === "git") return [top, elsewhere(kept)];
       const answer = plan.answers?.[0];
       const status = answer ? "Nothing is applied yet." : plan.error ? "Correct the project or the form." : "Waiting for a Compose file.";
       // A control node of an earlier release sends no report, and would ignore the values of sites.
       const hasSiteValues = values.secrets.length > 0 || values.variables.some(({ value }) => /\$\{(cluster|host)\./.test(value ?? ""));
       if (answer && hasSiteValues && !reportsOf([answer]).length) [plan.answers, plan.note] = [null, "Values for each site need upgraded control nodes."];
       return [
-        head("Deploy a Compose file", { actions: action("Deploy an image", "Deployments/Deploy", link("deploy")) }),
+        top,
+        kept &&
+          kept.origin !== "kept" &&
+          h("p.alert", null, mark("warn"), `muster does not have the files of ${deployment}. Give them once, with its .env, and it keeps them.`),
         h(
           "form.split.form",
           // A plan may ask the registries of all images, so it waits for a longer pause than others.
@@ -290,6 +340,9 @@ export function compose() {
             replaced() && h("div.pad", null, h("p.alert", null, mark("warn"), `The deployment ${replaced()} exists. This replaces its services.`)),
             answer && "paths" in answer && choices(answer, changeChoice, removeValue),
             plan.view(),
+            plan.upload.kept &&
+              plan.error?.reason === "CONFLICT" &&
+              h("div.pad", null, action("Discard my edits and open the new files", "Deployments/GetComposeFiles", afterLoading(openFiles))),
             plan.footer({ label: "Deploy", method: "Deployments/Deploy", name: planned()?.split("/").at(-1) ?? app.tenant, destroys: Boolean(replaced()) }),
           ),
         ),

@@ -212,7 +212,7 @@ export function deploy(source) {
           text: entry && h("span.clamp", null, entry.package.catalog?.description),
           actions: [
             (!entry || form.existing?.meta.annotations["muster/compose"]) &&
-              action("Deploy a Compose file", "Deployments/Deploy", link("compose", { name: source.deployment })),
+              action(entry ? "Edit the Compose file" : "Deploy a Compose file", "Deployments/Deploy", link(entry ? `compose/${source.deployment}` : "compose")),
             entry && segments({ form: "Form", manifest: "Manifest" }, mode, changeMode),
           ],
         }),

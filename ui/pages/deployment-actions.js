@@ -1,11 +1,11 @@
 // The changes of one deployment, each with its plan.
 
-import { call, details } from "../api.js";
-import { link, resource as resourceOf, toast } from "../app.js";
-import { action } from "../parts/basics.js";
+import { call } from "../api.js";
+import { link, openDialog, resource as resourceOf } from "../app.js";
+import { action, afterLoading, empty, fileDiffs } from "../parts/basics.js";
 import { field, tick } from "../parts/fields.js";
 import { offer, patch, propose, step } from "../parts/plan.js";
-import { muster, sentence } from "../text.js";
+import { muster } from "../text.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Method, RequestOf} from "../api.js" */
@@ -16,28 +16,42 @@ import { muster, sentence } from "../text.js";
  */
 export function rollBack({ meta: { name, resource } }, { generations, rollback_to: offered }) {
   // The default names a generation: "the one before" would mean another one after somebody else's rollback.
-  const values = { to: String(offered ?? ""), with_targets: false, reason: "" };
-  const earlier = generations.slice(1).map((generation) => [generation.generation, `${generation.generation}: ${generation.package}, ${generation.result}`]);
+  const values = { to: String(offered ?? ""), with_targets: false, with_data: false, reason: "" };
+  const earlier = generations
+    .slice(1)
+    .map((generation) => [generation.generation, `${generation.generation}: ${generation.summary ?? generation.package}, ${generation.result}`]);
   const choices = { ...(offered === undefined && { "": "Choose one" }), ...(offered === 0 && { 0: "The one before" }), ...Object.fromEntries(earlier) };
   propose({
     title: `Roll back ${name}`,
     label: "Roll back",
     method: "Deployments/Rollback",
     name,
+    destroys: () => values.with_data,
+    done: () => values.with_data && "The rollback has begun. The tab Volumes shows the restores.",
     fields: () => [
       field("To generation", values, "to", { choices, note: !values.to && "No earlier generation with other settings is known to work." }),
       tick("Also restore the targets of that generation", values, "with_targets"),
+      tick("Also restore the data from before the update", values, "with_data"),
       field("Reason", values, "reason"),
     ],
     change: () =>
       values.to
         ? {
-            calls: [step("Deployments/Rollback", { resource, generation: values.to, with_targets: values.with_targets, reason: values.reason })],
+            calls: [
+              step("Deployments/Rollback", {
+                resource,
+                generation: values.to,
+                with_targets: values.with_targets,
+                with_data: values.with_data || undefined,
+                reason: values.reason,
+              }),
+            ],
             command: muster(
               "rollback",
               name,
               values.to !== "0" && `--to=${values.to}`,
               values.with_targets && "--with-targets",
+              values.with_data && "--with-data",
               values.reason && `--reason=${values.reason}`,
             ),
           }
@@ -51,12 +65,25 @@ export function rollBack({ meta: { name, resource } }, { generations, rollback_t
  */
 export function rollBackButton({ deployment, rollback_to }) {
   const own = { resource: resourceOf(`deployments/${deployment}`) };
-  const open = () =>
-    Promise.all([call("Deployments/Get", own), call("Fleet/GetRollout", own)]).then(
-      ([found, report]) => rollBack(found, { ...report, rollback_to }),
-      (error) => toast(sentence(details(error).message)),
-    );
+  const open = afterLoading(async () => {
+    const [found, report] = await Promise.all([call("Deployments/Get", own), call("Fleet/GetRollout", own)]);
+    rollBack(found, { ...report, rollback_to });
+  });
   return rollback_to !== undefined && action("Roll back…", "Deployments/Rollback", open, { class: "small", "aria-label": `Roll back ${deployment}` });
+}
+
+/**
+ * Shows how a generation has changed the Compose files.
+ * @param {v1.Deployment} found
+ * @param {v1.Generation["generation"]} generation
+ */
+export function fileChangesButton({ meta }, generation) {
+  const open = afterLoading(async () => {
+    const { origin, source, diffs } = await call("Deployments/GetComposeFiles", { resource: meta.resource, generation });
+    const why = origin === "git" ? `The Git source ${source} has the files.` : "The files are the same, or muster does not have both versions.";
+    openDialog(`The files of ${meta.name} in generation ${generation}`, () => (diffs.length ? fileDiffs(diffs) : empty("No differences to show.", why)));
+  });
+  return action("File changes", "Deployments/GetComposeFiles", open, { class: "small", "aria-label": `File changes of generation ${generation}` });
 }
 
 /**

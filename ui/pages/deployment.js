@@ -3,17 +3,19 @@
 import { call } from "../api.js";
 import { app, asked, definePage, link, reloadSoon, resource } from "../app.js";
 import { h } from "../dom.js";
-import { action, card, cells, diff, empty, facts, HEALTH, head, icon, legend, mark, pill, table, tabs } from "../parts/basics.js";
+import { action, afterLoading, card, cells, diff, empty, facts, HEALTH, head, icon, legend, mark, pill, table, tabs } from "../parts/basics.js";
 import { sections } from "../parts/events.js";
 import { LastLines } from "../parts/last-lines.js";
 import { listView, loadList, loadRow, openCluster, otherVersions, RESTARTS } from "../parts/list.js";
 import { authorLink } from "../parts/names.js";
+import { servicesView } from "../parts/services.js";
 import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
 import { UsageHistory } from "../parts/usage/history.js";
 import { author, clock, count, defused, duration, number, sentence, sourceOf, span, sum } from "../text.js";
-import { more, pause, promote, retry, rollBack, rollBackButton } from "./deployment-actions.js";
+import { fileChangesButton, more, pause, promote, retry, rollBack, rollBackButton } from "./deployment-actions.js";
 import { managedNotice } from "./git/managed.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
+import { siteValues } from "./site-values.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Child} from "../dom.js" */
@@ -21,13 +23,16 @@ import { CELLS_MAX, sharedLabels } from "./overview.js";
 /** @import {Filter} from "../parts/list.js" */
 /** @import {TargetList} from "../parts/targets.js" */
 
-const TABS = ["rollout", "clusters", "jobs", "logs", "manifest", "activity"];
+const TABS = ["rollout", "clusters", "jobs", "volumes", "logs", "manifest", "activity"];
 
 /** This many problems of jobs show last lines, beside a halted update. */
 const PROBLEMS_WITH_LINES = 3;
 
 /** @param {v1.Problem} problem */
 const isHalt = (problem) => /^(held|paused)\//.test(problem.id);
+
+/** @param {v1.Deployment} found */
+const isStack = ({ meta }) => "muster/compose" in meta.annotations;
 
 export function deployments() {
   const deploy = () => action([icon("plus"), "Deploy"], "Deployments/Deploy", link("catalog"), { class: "primary" });
@@ -64,7 +69,9 @@ export function deployment(name) {
       const runs = migrations.runs(targets);
       if (runs) parts.log.show(null);
       if (tab || runs) for (const own of lastLines) own.show(null);
-      const content = tab ? parts.view(tab, part) : runs || [rollout(found, report, parts.log, lastLines, targets?.list), usage.view()];
+      const content = tab
+        ? parts.view(tab, part)
+        : runs || [services(found, report), rollout(found, report, parts.log, lastLines, targets?.list), usage.view()];
       return [header(found, report, row), managed(found.meta), tabs(TABS), content];
     },
   });
@@ -104,10 +111,21 @@ function header(found, report, row) {
       update?.awaits_approval
         ? action("Promote…", "Deployments/Promote", () => promote(found), { class: "primary" })
         : update && action(isHalted ? "Resume update…" : [icon("pause"), "Pause update…"], "Deployments/PauseRollout", () => pause(found, !isHalted)),
-      action("Edit", "Deployments/Deploy", link(`edit/${meta.name}`), { class: update?.awaits_approval ? "" : "primary" }),
+      action("Edit", "Deployments/Deploy", link(`${isStack(found) ? "compose" : "edit"}/${meta.name}`), { class: update?.awaits_approval ? "" : "primary" }),
       action(icon("more"), "Deployments/Apply", () => more(found), { class: "square", "aria-label": "Restart, stop, scale or delete" }),
     ],
   });
+}
+
+/**
+ * A control node of the release before names no services.
+ * @param {v1.Deployment} found
+ * @param {v1.RolloutReport} report
+ */
+function services({ meta: { name } }, { services: all = [], site_values: variables = {} }) {
+  const open = afterLoading(() => siteValues(name, variables));
+  const button = Object.keys(variables).length > 0 && action("Values of one site…", "Clusters/Apply", open, { class: "small end" });
+  return all.length > 0 && card("Services", button, servicesView(name, all));
 }
 
 /**
@@ -212,7 +230,15 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
           ]),
         ),
       ),
-      card("History", null, h("ol.history", null, generations.map(generation))),
+      card(
+        "History",
+        null,
+        h(
+          "ol.history",
+          null,
+          generations.map((own, at) => generation(found, own, at)),
+        ),
+      ),
     ),
   ];
 }
@@ -335,8 +361,8 @@ function failure(found, problem, log) {
   );
 }
 
-/** @type {(own: v1.Generation, at: number) => Child} */
-const generation = ({ generation: own, package: version, note, result, changes }, at) =>
+/** @type {(found: v1.Deployment, own: v1.Generation, at: number) => Child} */
+const generation = (found, { generation: own, package: version, summary, note, result, changes }, at) =>
   h(
     "li",
     { key: own },
@@ -347,15 +373,17 @@ const generation = ({ generation: own, package: version, note, result, changes }
       h(
         "p.row.wrap",
         null,
-        h("b", null, version.split("@")[1]),
+        h("b", null, summary ?? version.split("@")[1]),
         h("span", { class: result === "failed" ? "fail" : "dim" }, result),
         note && h("time.end.note", null, !sourceOf(note.by) && `${author(note.by)}, `, clock(note.at)),
       ),
+      summary && h("p.note", null, version.split("@")[1]),
       note && sourceOf(note.by) && h("p.note", null, "Commit ", authorLink(note.by)),
       note?.reason && h("p.note", null, `“${defused(note.reason)}”`),
       note?.ran_at
         ? h("p.note", null, `Ran on all clusters after ${duration(Date.parse(note.ran_at) - Date.parse(note.at))}`)
         : note?.failure && h("p.note.clamp", null, note.shown_failure ?? note.failure),
       at < 2 ? diff(changes, 6) : changes.length > 0 && h("details", null, h("summary.note", null, count(changes.length, "change")), diff(changes, 50)),
+      summary && changes.length > 0 && h("p.after", null, fileChangesButton(found, own)),
     ),
   );

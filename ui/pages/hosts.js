@@ -3,7 +3,7 @@
 import { call } from "../api.js";
 import { app, asked, definePage, link, resource } from "../app.js";
 import { h } from "../dom.js";
-import { action, card, command, empty, facts, head, icon, labels, mark, meter, pill, tabs } from "../parts/basics.js";
+import { action, afterLoading, card, command, empty, facts, head, icon, labels, mark, meter, pill, tabs } from "../parts/basics.js";
 import { sections } from "../parts/events.js";
 import { field, tick } from "../parts/fields.js";
 import { listView, loadList, loadRow } from "../parts/list.js";
@@ -11,6 +11,7 @@ import { offer, patch, perform, propose, step } from "../parts/plan.js";
 import { UsageHistory } from "../parts/usage/history.js";
 import { bytes, clock, count, labelsOf, list, muster, sentence, shell } from "../text.js";
 import { operate, removeKubernetes } from "./infrastructure.js";
+import { replaceHost } from "./replace-host.js";
 
 /** @import * as v1 from "../v1.js" */
 
@@ -192,7 +193,7 @@ function more({ meta: { name, resource: own }, cordoned, contact, declared_lost,
       method: "Hosts/DeclareLost",
       name,
       destroys: () => true,
-      text: "Its jobs may then start on other hosts, without their data. Do this only if the machine will not return. `muster host replace` also restores their backups.",
+      text: "Its jobs may then start on other hosts, without their data. Do this only if the machine will not return. Replacing the host also restores their backups.",
       change: () => ({ calls: [step("Hosts/DeclareLost", { resource: own, lost: true })], command: muster("host", "declare-lost", name) }),
     });
   const values = { reason: "" };
@@ -203,7 +204,7 @@ function more({ meta: { name, resource: own }, cordoned, contact, declared_lost,
       method: "Hosts/Distrust",
       name,
       destroys: () => true,
-      text: "For a stolen or compromised machine. Its agent is rejected from now on, and this cannot be undone. Change the credentials that it knew, and then run `muster host replace`.",
+      text: "For a stolen or compromised machine. Its agent is rejected from now on, and this cannot be undone. Change the credentials that it knew, and then replace the host.",
       fields: () => field("Reason", values, "reason", { required: true }),
       change: () => ({ calls: [step("Hosts/Distrust", { resource: own, ...values })], command: muster("host", "distrust", name, `--reason=${values.reason}`) }),
     });
@@ -259,6 +260,13 @@ export function host(name) {
       const actions = [
         APPROVAL in found.meta.annotations && action("Approve…", "Hosts/Apply", () => approve(name), { class: "primary" }),
         found.readmission && !found.readmission.approved_until && action("Approve…", "Hosts/Approve", () => readmit(name), { class: "primary" }),
+        found.contact.state !== "CONNECTED" &&
+          Boolean(known.agent_version) &&
+          action(
+            "Replace…",
+            "Hosts/Replace",
+            afterLoading(() => replaceHost(name)),
+          ),
         found.cordoned && action("Uncordon…", "Hosts/Cordon", () => cordon("Uncordon", [name])),
         // A second drain retries a move that has given up, or leaves the data behind.
         (!found.draining || moves.some((move) => move.stuck)) && action("Drain…", "Hosts/Cordon", () => cordon("Drain", [name])),

@@ -3,7 +3,7 @@
 import { call, now } from "../api.js";
 import { app, definePage, link, reloadSoon, resource } from "../app.js";
 import { h } from "../dom.js";
-import { action, card, command, empty, facts, head, pill } from "../parts/basics.js";
+import { action, card, empty, facts, head, pill } from "../parts/basics.js";
 import { eventsView, loadEvents } from "../parts/events.js";
 import { withImageNames } from "../parts/image.js";
 import { LastLines } from "../parts/last-lines.js";
@@ -118,36 +118,75 @@ export function job(name) {
   });
 }
 
+/** @param {v1.FleetRow} row */
+const remove = ({ name, host, resource: own }) =>
+  propose({
+    title: `Delete ${name} on ${host}`,
+    label: "Delete",
+    method: "Volumes/Delete",
+    name,
+    destroys: () => true,
+    change: () => ({ calls: [step("Volumes/Delete", { resource: own, host })], command: muster("volume", "delete", name, `--host=${host}`) }),
+  });
+
+/** @param {v1.FleetRow} row */
+const accept = ({ name, host, deployment, state, resource: own }) =>
+  propose({
+    title: `Accept the loss of ${name}`,
+    label: "Accept the loss",
+    method: "Volumes/AcceptLoss",
+    name: deployment,
+    destroys: () => true,
+    text: `Its job ${state === "lost" ? "starts" : "continues"} without the data, and backups resume. If it has a backup, restore that instead.`,
+    change: () => ({ calls: [step("Volumes/AcceptLoss", { resource: own, host })], command: muster("volume", "accept-loss", name, `--host=${host}`) }),
+  });
+
+/** @param {v1.FleetRow} row Data that a restore has set aside. */
+const returnTo = ({ name, host, deployment, resource: own }) =>
+  propose({
+    title: `Return to ${name}`,
+    label: "Return",
+    method: "Volumes/Use",
+    name: deployment,
+    destroys: () => true,
+    text: "The jobs stop, and start on the data from before the restore. The present data is kept.",
+    done: "The exchange has begun. The volumes show its progress.",
+    change: () => ({ calls: [step("Volumes/Use", { resource: own, host })], command: muster("volume", "use", name, `--host=${host}`) }),
+  });
+
+/** @param {v1.FleetRow} row */
+const cancel = ({ host, deployment, cluster }) =>
+  propose({
+    title: `Cancel the restore of ${deployment} on ${host}`,
+    label: "Cancel the restore",
+    method: "Volumes/Restore",
+    text: "The jobs continue on their earlier data. Data that was lost stays lost.",
+    change: () => ({
+      calls: [step("Volumes/Restore", { resource: resource(`deployments/${deployment}`), cluster, host, cancel: true })],
+      command: muster("volume", "restore", `${deployment}/${cluster}`, `--host=${host}`, "--cancel"),
+    }),
+  });
+
+/**
+ * @param {v1.FleetRow} row
+ * @param {boolean} [leadsToBackups] False on the page that lists them.
+ */
+export function volumeActions(row, leadsToBackups = true) {
+  const small = { class: "small" };
+  const backups = leadsToBackups && action("Restore…", "Volumes/Restore", link(`backups/${row.deployment}/${row.cluster}`), small);
+  const isKept = /\/replaced-\d+-/.test(row.name);
+  const all =
+    row.state === "restoring"
+      ? [row.health === "failing" && backups, action("Cancel…", "Volumes/Restore", () => cancel(row), small)]
+      : row.health === "idle"
+        ? [isKept && action("Return to it…", "Volumes/Use", () => returnTo(row), small), action("Delete…", "Volumes/Delete", () => remove(row), small)]
+        : [backups, row.health === "failing" && action("Accept the loss…", "Volumes/AcceptLoss", () => accept(row), small)];
+  return h("span.buttons", null, all);
+}
+
 export function volumes() {
-  /** @param {v1.FleetRow} row */
-  const remove = ({ name, host, resource: own }) =>
-    propose({
-      title: `Delete ${name} on ${host}`,
-      label: "Delete",
-      method: "Volumes/Delete",
-      name,
-      destroys: () => true,
-      change: () => ({ calls: [step("Volumes/Delete", { resource: own, host })], command: muster("volume", "delete", name, `--host=${host}`) }),
-    });
-  /** @param {v1.FleetRow} row */
-  const accept = ({ name, host, deployment, cluster, state, resource: own }) =>
-    propose({
-      title: `Accept the loss of ${name}`,
-      label: "Accept the loss",
-      method: "Volumes/AcceptLoss",
-      name: deployment,
-      destroys: () => true,
-      text: `Its job ${state === "lost" ? "starts" : "continues"} without the data, and backups resume. If it has a backup, restore that instead:`,
-      fields: () => command(muster("volume", "restore", `${deployment}/${cluster}`)),
-      change: () => ({ calls: [step("Volumes/AcceptLoss", { resource: own, host })], command: muster("volume", "accept-loss", name, `--host=${host}`) }),
-    });
-  /** @param {v1.FleetRow} row */
-  const actions = (row) =>
-    row.health === "failing" && row.state !== "restoring"
-      ? action("Accept the loss…", "Volumes/AcceptLoss", () => accept(row), { class: "small" })
-      : row.health === "idle" && action("Delete…", "Volumes/Delete", () => remove(row), { class: "small" });
   /** @type {Column<v1.FleetRow>[]} */
-  const more = [["Actions", actions, "right"]];
+  const more = [["Actions", (row) => volumeActions(row), "right"]];
   return definePage({
     crumbs: [["Volumes"]],
     load: () => loadList("volumes"),

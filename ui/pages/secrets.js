@@ -78,6 +78,9 @@ function set(rows, name) {
   });
 }
 
+/** @param {Objects["secrets"]} row */
+const keeperOf = ({ meta: { annotations } }) => annotations["muster/compose"] && `the history of ${annotations["muster/compose"]}`;
+
 /**
  * @param {Objects["secrets"][]} rows
  * @returns {Column<Objects["secrets"]>[]}
@@ -85,7 +88,7 @@ function set(rows, name) {
 const columns = (rows) => [
   ["Secret", (row) => h("b", null, row.meta.name)],
   ["Keys", (row) => row.spec.secret.keys.join(", "), "text roomy"],
-  ["Used by", (row) => row.spec.secret.used_by.slice(0, 10).join(", ") || "nothing", "dim text roomy"],
+  ["Used by", (row) => row.spec.secret.used_by.slice(0, 10).join(", ") || keeperOf(row) || "nothing", "dim text roomy"],
   ["Changed", (row) => `${age(row.meta.updated_at)} ago`, "dim num roomy"],
   [
     "Actions",

@@ -3,7 +3,7 @@
 import { details, download } from "../api.js";
 import { app, asked, link, obstacle, toast } from "../app.js";
 import { h } from "../dom.js";
-import { capital, number, pairs, sentence, sum } from "../text.js";
+import { capital, defused, number, pairs, sentence, sum } from "../text.js";
 import { withoutFlags } from "../wording.js";
 import { withImageNames } from "./image.js";
 
@@ -175,8 +175,22 @@ export function diff(changes, most = 12) {
   /** @type {(tag: string, sign: string, field: string, value?: string) => Child} */
   const line = (tag, sign, field, value) =>
     value !== undefined && h(tag, null, `${sign} ${field.replace(/^spec\./, "")}: ${withImageNames(value.length > 300 ? `${value.slice(0, 300)}…` : value)}`);
-  const lines = changes.slice(0, most).map(({ field, before, after }) => [line("del", "-", field, before), line("ins", "+", field, after)]);
+  const lines = changes
+    .slice(0, most)
+    .map(({ field, shown_field: shown = field, before, after }) => [line("del", "-", shown, before), line("ins", "+", shown, after)]);
   return changes.length > 0 && [h("pre.diff", null, lines), changes.length > most && h("p.note", null, `and ${changes.length - most} more`)];
+}
+
+/** @param {v1.FileDiff[]} diffs */
+export function fileDiffs(diffs) {
+  /** @param {string} text */
+  const line = (text) =>
+    text.startsWith("@@")
+      ? h("span.dim", null, `from line ${/\+(\d+)/.exec(text)?.[1]}`)
+      : h({ "-": "del", "+": "ins" }[text[0]] ?? "span", null, defused(text));
+  return diffs.map(({ path, text }) =>
+    h("div.pad", { key: `file ${path}` }, h("b", null, path), h("pre.diff.file", null, text.trimEnd().split("\n").map(line))),
+  );
 }
 
 /**
@@ -305,3 +319,9 @@ export async function save(name, method, request) {
     toast(`${name} was not saved: ${details(error).message}.`);
   }
 }
+
+/**
+ * A handler that loads something before it opens a dialog, and tells the user if that fails.
+ * @param {() => Promise<unknown>} open
+ */
+export const afterLoading = (open) => () => void open().catch((error) => toast(sentence(details(error).message)));

@@ -19,6 +19,7 @@ const PAGES = {
   gitsources: ([name]) => `gitsources/${name}`,
   packages: ([name, , version]) => `catalog/${name}${version ? `@${version}` : ""}`,
   products: ([name]) => `releases/${name}`,
+  volumes: ([deployment, cluster]) => `backups/${deployment}/${cluster}`,
   secrets: () => "secrets",
   routes: () => "routes",
   sites: () => "sites",

@@ -6,7 +6,7 @@ import { h } from "../dom.js";
 import { finishDraft } from "../drafts.js";
 import { count, number, sentence, some } from "../text.js";
 import { withoutFlags } from "../wording.js";
-import { command, diff, mark, problem } from "./basics.js";
+import { command, diff, fileDiffs, mark, problem } from "./basics.js";
 import { field } from "./fields.js";
 import { reportsOf, reportView } from "./report.js";
 
@@ -15,7 +15,7 @@ import { reportsOf, reportView } from "./report.js";
 /** @import {Child} from "../dom.js" */
 
 /** @typedef {v1.Outcome | v1.ApplyResponse} Answer */
-/** @typedef {MethodWith<{request: {validate_only: boolean}, response: Answer}>} PlannedMethod */
+/** @typedef {MethodWith<{request: {validate_only: boolean}, response: Answer | {outcome?: v1.Outcome}}>} PlannedMethod */
 /** @typedef {MethodWith<{request: {resource: string, validate_only: boolean}, response: Answer}>} ResourceMethod */
 /** @typedef {{method: PlannedMethod, request: RequestOf<PlannedMethod>}} Step */
 /** @typedef {{calls: Step[], command: string, preview?: Preview}} Change */
@@ -30,7 +30,7 @@ import { reportsOf, reportView } from "./report.js";
 
 /** Methods that reject a change if something that it depends on has changed since its plan. Pause, cancel and retry never do. */
 const GUARDED =
-  /^(Apply\/|Deployments\/(Deploy|Scale|Rollback)$|Hosts\/(Cordon|DeclareLost|Distrust)$|Volumes\/(Use|AcceptLoss)$|Databases\/Drop$|\w+\/Delete$)/;
+  /^(Apply\/|Deployments\/(Deploy|Scale|Rollback)$|Hosts\/(Cordon|DeclareLost|Distrust|Replace)$|Volumes\/(Use|AcceptLoss)$|Databases\/Drop$|\w+\/Delete$)/;
 const TYPING_MS = 400;
 /** The button stays disabled this long after a plan that the user did not ask for, so that a second click does not accept it. */
 const NOTICE_MS = 1_000;
@@ -48,6 +48,18 @@ export const step = (method, request) => ({ method, request });
 /** @param {Answer} answer */
 export const outcomesOf = (answer) => ("outcomes" in answer ? answer.outcomes : [answer]);
 
+/**
+ * The plan of one call. The answers about restores have it in a field.
+ * @param {Step} step
+ */
+async function planOf({ method, request }) {
+  const answer = await call(method, { ...request, validate_only: true });
+  return /** @type {Answer} */ ("outcome" in answer ? answer.outcome : answer);
+}
+
+/** @param {Answer[]} answers */
+const keptFilesOf = (answers) => answers.flatMap((answer) => ("outcomes" in answer && answer.compose_files) || []).at(0);
+
 /** @param {Answer} answer */
 const imagesOf = (answer) => ("images" in answer ? answer.images : {});
 
@@ -61,7 +73,7 @@ const rollbackOf = (answers) => answers?.flatMap(outcomesOf).find((outcome) => o
  */
 async function checkImages({ method, request }, planned) {
   if (!Object.keys(planned).length) return;
-  const images = imagesOf(await call(method, { ...request, validate_only: true }));
+  const images = imagesOf(await planOf({ method, request }));
   const moved = Object.keys(planned).find((name) => images[name] !== planned[name]);
   if (moved) throw new ApiError({ code: "ABORTED", reason: "CONFLICT", message: `${moved} now refers to a different image` });
 }
@@ -81,6 +93,7 @@ const stakesOf = (answers, preview) =>
   JSON.stringify([
     answers.map((answer) => [outcomesOf(answer).map((outcome) => outcome.changes), answer.forecast?.versions, answer.forecast?.losses]),
     reportsOf(answers).map((report) => report.losses),
+    keptFilesOf(answers)?.diffs,
     preview?.stakes,
   ]);
 
@@ -166,7 +179,7 @@ export class Plan {
     let [change, error] = [/** @type {Change | null} */ (null), /** @type {Failure | null} */ (null)];
     try {
       change = await this.describe();
-      for (const { method, request } of change?.calls ?? []) answers.push(await call(method, { ...request, validate_only: true }));
+      for (const own of change?.calls ?? []) answers.push(await planOf(own));
       if (change?.preview?.answer) answers.push(change.preview.answer);
     } catch (thrown) {
       error = details(thrown);
@@ -260,7 +273,8 @@ export class Plan {
     /** @param {v1.Outcome} outcome */
     const changed = (outcome) =>
       outcome.changes.length > 0 && h("div.pad", null, h("b", null, outcome.resource.split("/").slice(2).join("/") || outcome.resource), diff(outcome.changes));
-    const checks = this.#checks(answers);
+    const [checks, files] = [this.#checks(answers), keptFilesOf(answers)];
+    const same = files?.changed ? "Only the kept files change. No job restarts." : "This changes nothing.";
     return [
       this.note && h("div.pad", { key: "note" }, h("p.alert", { role: "alert" }, mark("warn"), this.note)),
       this.error && h("div.pad", { key: "error" }, problem(this.error)),
@@ -277,9 +291,10 @@ export class Plan {
             h("li", null, mark(tone), h("div", null, h("b", null, title), Array.isArray(text) ? text : h("p.note", null, text))),
           ),
         ),
+      fileDiffs(files?.diffs ?? []),
       outcomes.slice(0, 5).map(changed),
       outcomes.length > 5 && h("p.pad.note", null, `and ${count(outcomes.length - 5, "more resource")}`),
-      outcomes.length > 0 && outcomes.every((outcome) => !outcome.changed) && h("p.pad.dim", null, "This changes nothing."),
+      outcomes.length > 0 && outcomes.every((outcome) => !outcome.changed) && h("p.pad.dim", null, same),
     ];
   }
 
@@ -361,7 +376,7 @@ export class Plan {
  * @property {string} [name] The word that confirms it.
  * @property {() => boolean} [destroys] Whether data is lost.
  * @property {string} [text]
- * @property {string} [done] The message afterwards, if the change only sets something off.
+ * @property {string | (() => string | false)} [done] The message afterwards, if the change only sets something off.
  * @property {() => Child} [fields]
  * @property {() => void} [applied] It is called even if the user has closed the dialog meanwhile.
  * @property {string | (() => string)} [next] The address to go to afterwards.
@@ -382,7 +397,7 @@ export function propose({ title, label, method, change, name = app.tenant, destr
     if (dialog) finishDraft(dialog);
     applied?.();
     const result = rollback?.only_cancels ? `${title}: only the waiting update was cancelled.` : `${title}: done.`;
-    toast(done ?? (rollback ? `${result} ${sentence(rollback.text)}` : result));
+    toast((typeof done === "function" ? done() : done) || (rollback ? `${result} ${sentence(rollback.text)}` : result));
     // The user may have left it meanwhile, and opened another one.
     if (app.dialog !== dialog) return;
     closeDialog();

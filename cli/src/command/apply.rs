@@ -378,10 +378,18 @@ pub(super) fn print_notes(session: &Session, response: &v1::ApplyResponse) {
     }
     session.warn(&response.warnings);
     session.say_reports(&response.reports);
+    if let Some(files) = response.compose_files.as_ref().filter(|_| session.printer.is_for_people())
+    {
+        files.diffs.iter().for_each(|diff| session.printer.say(diff_text(diff).trim_end()));
+    }
+}
+
+pub(super) fn diff_text(v1::FileDiff { path, text }: &v1::FileDiff) -> String {
+    format!("--- a/{path}\n+++ b/{path}\n{text}")
 }
 
 pub(super) fn change_line(change: &v1::FieldChange) -> String {
-    let field = &change.field;
+    let field = change.shown_field.as_ref().unwrap_or(&change.field);
     match (&change.before, &change.after) {
         (Some(before), Some(after)) => format!("  {field}: {before} -> {after}\n"),
         (Some(before), None) => format!("  {field}: {before} removed\n"),

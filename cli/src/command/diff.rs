@@ -181,10 +181,15 @@ pub(super) async fn add_causes(session: &Session, tenant: &str, summary: &mut Va
     }
 }
 
+/// The path of a changed field for people.
+pub(super) fn field_name(change: &Value) -> String {
+    word(change.get("shown_field").unwrap_or(&change["field"]))
+}
+
 /// A change before a problem in one line.
 pub(super) fn cause_line(change: &Value) -> String {
     let fields = change["changes"].as_array().into_iter().flatten().take(3);
-    let fields: Vec<_> = fields.map(|field| word(&field["field"])).collect();
+    let fields: Vec<_> = fields.map(field_name).collect();
     let fields = if change["action"] == "changed" {
         format!(" ({})", fields.join(", "))
     } else {
@@ -210,6 +215,7 @@ mod tests {
             field: "spec.version".into(),
             before: Some("1".into()),
             after: Some("2".into()),
+            shown_field: None,
         };
         let mut change = v1::ResourceChange {
             revision: 7,

@@ -1,6 +1,7 @@
 //! `muster rollout` and `muster rollback`: updates that go over the clusters of a deployment.
 
 mod data_plan;
+mod files;
 mod history;
 mod images;
 mod promote;
@@ -74,6 +75,8 @@ pub enum Verb {
         /// Name of the deployment
         name: String,
     },
+    /// Print the Compose file from which a deployment was deployed
+    Files(files::Arguments),
 }
 
 /// Flags of `muster rollback`.
@@ -142,6 +145,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<ExitCode, Failu
             wait.for_deployment(session, &name, (WaitGoal::Update, 0)).await?;
         }
         Verb::History { name } => history::run(session, &name).await?,
+        Verb::Files(arguments) => files::run(session, arguments).await?,
     }
     Ok(ExitCode::SUCCESS)
 }

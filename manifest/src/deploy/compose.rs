@@ -5,8 +5,8 @@ mod deployed;
 mod losses;
 mod values;
 
-pub use deployed::DeployedImages;
-pub(crate) use deployed::{image_names, is_same_project};
+pub(crate) use deployed::is_same_project;
+pub use deployed::{DeployedImages, image_names, is_translated};
 pub use losses::record_inputs;
 pub(super) use losses::{Deployed, lost_values, replaced_project};
 pub(super) use values::lost_site_values;
@@ -161,6 +161,19 @@ impl Choices {
             }
         }
         manifest
+    }
+}
+
+impl PathKind {
+    /// The facts that a request has about the path; `None` if it is missing.
+    pub fn to_proto(&self) -> Option<v1::MountedPath> {
+        let (is_folder, size_bytes, files, data) = match self.clone() {
+            Self::Missing => return None,
+            Self::File { bytes } => (false, bytes, 0, None),
+            Self::Folder { bytes, files, data } => (true, bytes, files, data),
+        };
+        let data_file = data.unwrap_or_default();
+        Some(v1::MountedPath { is_folder, size_bytes, files, data_file, ..Default::default() })
     }
 }
 

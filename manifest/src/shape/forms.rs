@@ -3,7 +3,7 @@
 
 use super::{
     Message, Property, Type, Word,
-    scalars::{ANY, DIGEST, PATHS, SIGNED, SIZE, STRING},
+    scalars::{ANY, DIGEST, NUMBER, PATHS, SIGNED, SIZE, STRING},
 };
 use crate::field::Object;
 use serde_json::{Map, Value, json};
@@ -29,7 +29,7 @@ pub(super) fn adapt(mut message: Message) -> Message {
         "DatabaseRef" => database_reference,
         "DeploymentSpec" => deployment,
         "Migration" => migration,
-        "Override" => set_stored,
+        "Override" => overrides,
         "Process" => process,
         "Schedule" => schedule,
         "SecretRef" => secret_reference,
@@ -96,7 +96,9 @@ fn application(message: &mut Message) -> Option<()> {
         of a pushed image; or a path relative to the manifest that begins with `.` or `/`, which the command line uploads.";
     *message.property("artifacts")? =
         Property::new("image", Type::Scalar(&STRING), description).required();
-    message.form.after_read = |application, _, _| {
+    add_replicas(message)?;
+    message.form.after_read = |application, _, fields| {
+        read_replicas(application, fields);
         let mut artifacts = Map::new();
         for migration in migrations(application) {
             if let image @ Value::String(_) = remove(migration, "image") {
@@ -252,6 +254,39 @@ fn chart(message: &mut Message) -> Option<()> {
     set_stored(message)
 }
 
+/// Manifests may use the manual's word. Exports keep `numPartitions`, which earlier releases and users' programs read.
+fn add_replicas(message: &mut Message) -> Option<()> {
+    let index = message.properties.iter().position(|property| property.key == "num_partitions")?;
+    let description = "Another name for `numPartitions`. Exports do not use it.";
+    message.properties.insert(index, Property::new("replicas", Type::Scalar(&NUMBER), description));
+    Some(())
+}
+
+fn read_replicas(json: &mut Value, fields: &Object<'_>) {
+    let replicas = remove(json, "replicas");
+    if !replicas.is_null() {
+        if fields.get("numPartitions").is_set() {
+            fields.get("replicas").must("means the same as numPartitions", "keep one of them");
+        }
+        json["num_partitions"] = replicas;
+    }
+}
+
+fn overrides(message: &mut Message) -> Option<()> {
+    set_stored(message)?;
+    message.form.after_read = |changes, _, fields| {
+        read_stored(changes);
+        read_replicas(changes, fields);
+    };
+    add_replicas(message)
+}
+
+fn read_stored(chart: &mut Value) {
+    for (path, digest) in remove_map(chart, "setStored") {
+        chart["set"][path] = digest;
+    }
+}
+
 /// A value of the API's `set` is JSON or a digest. A manifest has the digests in `setStored`.
 fn set_stored(message: &mut Message) -> Option<()> {
     let index = message.properties.iter().position(|property| property.key == "set")?;
@@ -259,11 +294,7 @@ fn set_stored(message: &mut Message) -> Option<()> {
     let description = "Like `set`, with the digests of large values that muster has stored.";
     let stored = Property::new("setStored", Type::map(Type::Scalar(&DIGEST), false), description);
     message.properties.insert(index + 1, stored);
-    message.form.after_read = |chart, _, _| {
-        for (path, digest) in remove_map(chart, "setStored") {
-            chart["set"][path] = digest;
-        }
-    };
+    message.form.after_read = |chart, _, _| read_stored(chart);
     message.form.before_write = Some(|chart| {
         for (path, text) in remove_map(chart, "set") {
             let is_stored = text.as_str().is_some_and(|text| text.starts_with("sha256:"));

@@ -4,6 +4,7 @@
 //! folder only start the agents, so the user's changes stay.
 
 mod screen;
+mod stack;
 
 pub(crate) use screen::{measure, print_next_steps};
 
@@ -95,12 +96,17 @@ pub(crate) async fn start(cluster: &mut DevCluster, began: Instant) -> Result<Va
     .await?;
     step(&format!("stopping the agent of {}, so that it loses contact", leaving.join(", ")));
     cluster.stop_agents(&leaving).await;
+    let stack = stack::deploy(cluster, &folder.join("demo")).await;
     until(cluster, &["get", "deployment", UPDATED], |deployment| {
         number(&deployment["counts"]["running"]) >= staying.len() as u64
     })
     .await?;
     step(&format!("updating {UPDATED} to a version that crashes in some stores"));
     apply(&cli, &folder.join("demo/update.yaml"), include_str!("demo/update.yaml")).await?;
+    match if stack.is_ok() { stack::settle(cluster).await } else { stack } {
+        Ok(()) => step(&format!("the Compose stack {} runs in three stores", stack::NAME)),
+        Err(error) => step(&format!("the demo has no Compose stack: {error:#}")),
+    }
     let mut status = until(cluster, &["status"], |status| {
         is_complete(&status["fleet"], staying.len() as u64, leaving.len() as u64)
     })

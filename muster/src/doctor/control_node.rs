@@ -8,6 +8,7 @@ use super::{
     report::Section,
     subjects::{Login, NODE_DATA, is_same_folder, unit_variables},
 };
+use crate::packaged::node_settings;
 use api::{rpc, v1};
 use cli::LinkError;
 use futures::future::{join_all, select_ok};
@@ -40,8 +41,10 @@ pub(super) struct NodeFolder {
 
 impl NodeFolder {
     pub(super) fn read(data: &Path) -> Self {
-        let loaded = is_same_folder(data, NODE_DATA)
-            .then(|| unit_variables(VARIABLES_FILE).map(|own| Config::load(None, own, []).ok()));
+        let loaded = is_same_folder(data, NODE_DATA).then(|| {
+            unit_variables(VARIABLES_FILE)
+                .map(|own| Config::load(node_settings(Path::new(NODE_DATA)), own, []).ok())
+        });
         let mut config = loaded.iter().flatten().flatten().next().cloned().unwrap_or_default();
         config.node.data = data.to_owned();
         crate::serve_verb::reuse_addresses(&mut config);
@@ -147,7 +150,13 @@ fn check_process(section: &mut Section, node: &NodeFolder) {
             section.attach("node-settings.json", bundle::without_texts(json!(node.config)));
         }
         Some(Ok(false)) => {
-            section.failed("settings", &format!("{VARIABLES_FILE} has an invalid one"), READ_LOG);
+            let file = node_settings(Path::new(NODE_DATA));
+            let file = file.map(|file| format!(" or {}", file.display())).unwrap_or_default();
+            section.failed(
+                "settings",
+                &format!("{VARIABLES_FILE}{file} has an invalid one"),
+                READ_LOG,
+            );
         }
         Some(Err(error)) => {
             let message = format!("{VARIABLES_FILE} cannot be read: {error}");

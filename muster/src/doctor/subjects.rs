@@ -11,7 +11,7 @@ use std::{
 
 /// The folders of the systemd units.
 pub(super) const AGENT_DATA: &str = "/var/lib/muster-agent";
-pub(super) const NODE_DATA: &str = "/var/lib/muster";
+pub(super) use crate::packaged::NODE_DATA;
 
 #[derive(Default)]
 pub(super) struct Subjects {

@@ -19,7 +19,7 @@ use std::{
 };
 
 /// The data folder of `muster-node.service`.
-const UNIT_DATA: &str = "/var/lib/muster";
+const UNIT_DATA: &str = crate::packaged::NODE_DATA;
 
 /// Flags of `muster init`.
 #[derive(Debug, clap::Args)]
@@ -112,7 +112,7 @@ fn config_of(arguments: &Arguments) -> Result<Config> {
             flags.push((format!("node.advertise_{name}"), model::socket_address(address, port)));
         }
     }
-    Ok(Config::load(None, variables(), flags)?)
+    Ok(Config::load(crate::packaged::node_settings(data), variables(), flags)?)
 }
 
 fn check_folder(folders: &Folders) -> Result<(), Failure> {

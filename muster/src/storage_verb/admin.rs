@@ -43,7 +43,8 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
 /// Creates the identity, and returns its folder.
 fn make(arguments: &Arguments) -> Result<PathBuf> {
     let place = ("node.data".to_owned(), arguments.data.display().to_string());
-    let mut config = Config::load(None, variables(), [place])?;
+    let mut config =
+        Config::load(crate::packaged::node_settings(&arguments.data), variables(), [place])?;
     reuse_addresses(&mut config);
     let folder = arguments.out.clone().unwrap_or_else(|| arguments.data.join("admin"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

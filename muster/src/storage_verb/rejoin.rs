@@ -129,7 +129,7 @@ fn config(data: &Path, member: Option<&ControlNode>) -> Result<Config> {
         fs::write(&addr_file, known.to_string()).context("write addr.json")?;
     }
     let place = ("node.data".to_owned(), data.display().to_string());
-    let mut config = Config::load(None, variables(), [place])?;
+    let mut config = Config::load(crate::packaged::node_settings(data), variables(), [place])?;
     reuse_addresses(&mut config);
     Ok(config)
 }

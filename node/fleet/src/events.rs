@@ -4,7 +4,7 @@ use super::{cut, rows::job_phase};
 use api::job_reason::without_retry_note;
 use model::{
     Cluster, Contact, Deployment, ForwardRecord, Host, HostState, Job, JobKey, Key, Meta,
-    ObjectKind, Phase, RolloutPhase, Row, RowChange, SourceSync,
+    ObjectKind, Phase, RolloutPhase, Row, RowChange, SourceSync, StoredVolume,
 };
 
 const TEXT_MAX: usize = 1_000;
@@ -22,6 +22,10 @@ pub fn text(change: &RowChange) -> Option<String> {
         }
         (_, before, Some(Row::Sync(after))) => {
             source(if let Some(Row::Sync(row)) = before { Some(row) } else { None }, after)
+        }
+        (Key::Volume(key), before, Some(Row::Volume(after))) => {
+            let before = if let Some(Row::Volume(row)) = before { Some(&**row) } else { None };
+            restore(before, after).map(|text| format!("on {}: {text}", key.host))
         }
         (_, None, Some(row)) => meta(row).map(|_| "created".to_owned()),
         (_, Some(row), None) => meta(row).map(|_| "deleted".to_owned()),
@@ -102,6 +106,31 @@ fn job(key: &JobKey, before: Option<&Job>, after: &Job) -> Option<String> {
             .unwrap_or_default();
         format!("{}{host}{why}", job_phase(key, after))
     })
+}
+
+/// The begin, the failures and the end of a volume's restore.
+fn restore(before: Option<&StoredVolume>, after: &StoredVolume) -> Option<String> {
+    let was = before.and_then(|row| row.restore.as_deref());
+    let known = after.restore.as_deref().or(was)?;
+    let source = match known.source.options.kept {
+        Some(_) => "the data from before a restore".to_owned(),
+        None => format!("backup {}", known.source.id),
+    };
+    let failed = |restore: &model::Restore| {
+        Some(format!("restore of {source} failed: {}", restore.failure.as_ref()?))
+    };
+    let Some(is) = after.restore.as_deref() else {
+        let is_back = after.used > known.id && after.loss.is_none();
+        return Some(match after.failed_restore.as_deref().and_then(failed) {
+            Some(text) => text,
+            None if is_back => format!("restored from {source}"),
+            None => format!("restore of {source} ended without restoring it"),
+        });
+    };
+    match was.filter(|was| was.id == is.id) {
+        None => Some(format!("restore of {source} requested")),
+        Some(was) => failed(is).filter(|_| was.failure != is.failure),
+    }
 }
 
 /// The source whose progress has this key. The events of its commits are shown under its name.

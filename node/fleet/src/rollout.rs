@@ -6,6 +6,7 @@ use api::{
     json::Schema,
     v1::{self, Health},
 };
+use manifest::{deploy::compose::Choices, history::compose_summary};
 use model::{Deployment, GenerationNote, Rollout, RolloutPhase, WaveClusters};
 use std::collections::BTreeMap;
 
@@ -93,6 +94,10 @@ impl<'a> FleetView<'a> {
             generations: self.generations(schema, row),
             revision: self.state.globals.revision.0,
             rollback_to: super::rollback::suggestion(self.state, self.tenant, row),
+            services: self.services(row),
+            site_values: Choices::of(self.state, self.tenant, &row.meta.name)
+                .site_values(self.state)
+                .unwrap_or_default(),
         }
     }
 
@@ -112,7 +117,10 @@ impl<'a> FleetView<'a> {
                     CHANGES_MAX,
                 )
             });
+            let package = |spec| self.state.package_of(self.tenant, spec);
             v1::Generation {
+                summary: package(spec)
+                    .and_then(|new| compose_summary(before.and_then(package), new)),
                 generation: *number,
                 package: format!("{}@{}", spec.package, spec.version),
                 note: rollout::note_to_proto(note),

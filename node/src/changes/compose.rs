@@ -2,40 +2,38 @@
 //! deployment as one change.
 //!
 //! `files` answers the questions of the translation from the request, `secret` keeps the values of all versions, and `tags`
-//! decides which images are looked up again. `of_commit` offers the same steps to a Git source.
+//! decides which images are looked up again. `kept` stores the files for later edits. `of_commit` offers the same steps to a
+//! Git source.
 
 mod files;
+mod images;
+mod kept;
 mod of_commit;
 mod secret;
 mod tags;
 
+pub(crate) use kept::compose_files;
 pub(super) use of_commit::Project;
 pub(super) use secret::has_passwords;
 pub(crate) use secret::owner_of_secret;
 
-use super::{
-    ChangeApplier, Options, Plan, dry_run::DryRun, folder::EncryptedFiles, images::ResolvedImage,
-    lookup::LOOKUPS_MAX, manifests::rejection_of,
-};
+use super::{ChangeApplier, Options, Plan, dry_run::DryRun, folder::EncryptedFiles};
 use api::{json::Schema, status::manifest_errors, v1};
-use artifact::{Reference, content::PackedContent};
+use artifact::content::PackedContent;
 use consensus::Ledger;
 use files::SentFiles;
-use futures::{StreamExt, stream};
+use kept::KeptProject;
 use manifest::{
     Document, ImageDefaults,
     deploy::compose::{self as stack, Choices},
     import::compose::{self, Bindings, Build, Inputs, Shipped},
 };
-use model::{Class, Command, Name, Rejection, Repository, State, rejection::Code};
+use model::{Command, Name, Rejection, State, rejection::Code};
 use node_core::{
     access::AuthorizedCall, grpc_status::rejected, limits::MEMORY_SHARE, rows::name_in,
 };
 use secret::ProjectSecret;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 use tags::Tags;
 use tonic::Status;
 
@@ -58,6 +56,9 @@ struct Stack {
     builds: Vec<Build>,
     secret: ProjectSecret,
     inputs: Inputs,
+    kept: KeptProject,
+    /// See [`v1::ComposeProject::edits`].
+    edits: String,
 }
 
 /// The things that a project needs or shows beside its resources.
@@ -69,6 +70,19 @@ struct Attachments {
     registrations: Vec<Command>,
     /// The paths, secret variables and warnings.
     answer: v1::ApplyResponse,
+}
+
+impl Attachments {
+    /// Adds the paths and the secret variables to the answer about the deployment `resource`.
+    fn describe(&mut self, translation: &compose::Translation, before: &Choices, resource: &str) {
+        let answer = &mut self.answer;
+        answer.paths = before.outcomes(translation);
+        let variables = translation.secrets.iter();
+        answer.secret_variables =
+            variables.map(|secret| format!("{}.{}", secret.application, secret.variable)).collect();
+        answer.secret_variables.dedup();
+        answer.warnings.iter_mut().for_each(|warning| resource.clone_into(&mut warning.resource));
+    }
 }
 
 impl Stack {
@@ -116,7 +130,10 @@ fn at_manifest_field(rejection: Rejection) -> Status {
 impl Plan for Option<Arc<Stack>> {
     fn build(&self, schema: &Schema, trial: &mut DryRun) -> Result<(), Status> {
         let own = self.as_ref().ok_or_else(api::status::unknown_outcome)?;
+        let at = (&own.tenant, &own.name);
+        kept::check_edit(trial.state(), at, &own.edits)?;
         let version = own.add_package(schema, trial)?;
+        own.kept.add_to(trial, at, &version)?;
         let named = (&own.name, version.as_str());
         let changes = stack::deployment((schema, trial.so_far()), &own.request, named, &own.after);
         changes
@@ -147,19 +164,21 @@ impl ChangeApplier {
         stack::check(&request, &project).map_err(rejected)?;
         self.context.linearize(call.deadline).await?;
         if self.remembered(&options).is_some() {
-            return self.commit(call, options, None::<Arc<Stack>>).await;
+            let mut response = self.commit(call, options, None::<Arc<Stack>>).await?;
+            kept::take_outcome(&mut response);
+            return Ok(response);
         }
         // The size of an archive and of aliases is unknown until they are read.
         let party = call.party(&self.context);
         let mut memory =
             self.context.turns.requests.wait(&party, MEMORY_SHARE, call.deadline).await?;
         let state = self.context.ledger.read(State::clone);
-        let read = move |changes: &Self| changes.translate(&state, request, project, None, false);
+        let read = move |changes: &Self| changes.read_request(&state, request, project);
         let (mut own, Attachments { packed, registrations, answer }) =
             Box::pin(self.compute(call, read)).await?;
         // The request may now wait for other registries.
         let layers: usize = packed.iter().map(|content| content.layer.len()).sum();
-        memory.shrink(layers + own.secret.size() + 4 * own.document.size());
+        memory.shrink(layers + own.secret.size() + own.kept.size() + 4 * own.document.size());
         options.warnings.extend(own.keep_images(self.images.as_ref()));
         let images = self.find_images(call, &mut own, &mut options).await?;
         options.warnings.extend(own.updated_images());
@@ -176,8 +195,11 @@ impl ChangeApplier {
             }
         }
         options.warnings.extend(answer.warnings);
-        let v1::ApplyResponse { paths, secret_variables, site_values, .. } = answer;
+        let v1::ApplyResponse { paths, secret_variables, site_values, compose_files, .. } = answer;
         let mut response = self.commit(call, options, Some(own)).await?;
+        let changed = kept::take_outcome(&mut response);
+        response.compose_files =
+            compose_files.map(|files| v1::ComposeFilesChange { changed, ..files });
         if response.outcomes.last().is_some_and(|deployment| !deployment.changed) {
             // Its package has at most got a new record of its inputs.
             response
@@ -185,6 +207,22 @@ impl ChangeApplier {
                 .retain(|outcome| outcome.resource.split('/').nth(2) != Some("packages"));
         }
         Ok(v1::ApplyResponse { images, paths, secret_variables, site_values, ..response })
+    }
+
+    /// Translates the project of an operator, and compares it with the kept one.
+    fn read_request(
+        &self,
+        state: &State,
+        request: v1::DeployRequest,
+        project: v1::ComposeProject,
+    ) -> Result<(Stack, Attachments), Status> {
+        let with_diff = project.with_diff;
+        let (stack, mut attachments) = self.translate(state, request, project, None, false)?;
+        let present = || KeptProject::present(&self.context, state, (&stack.tenant, &stack.name));
+        let diffs = with_diff.then(present).flatten().map(|earlier| stack.kept.diffs(&earlier));
+        attachments.answer.compose_files =
+            Some(v1::ComposeFilesChange { diffs: diffs.unwrap_or_default(), changed: false });
+        Ok((stack, attachments))
     }
 
     /// With `hides_passwords` the result does not depend on secret values: see [`ProjectSecret::stand_in`]. Only a source
@@ -198,6 +236,9 @@ impl ChangeApplier {
         hides_passwords: bool,
     ) -> Result<(Stack, Attachments), Status> {
         let tenant = name_in("tenant", &request.tenant)?;
+        let sent = (!project.edits.is_empty())
+            .then(|| KeptProject::complete(&self.context, state, (&tenant, &request), &mut project))
+            .transpose()?;
         let files = SentFiles::take(&mut project, &std::mem::take(&mut request.data), encrypted)?;
         let is_of_source = encrypted.is_some();
         let options = Choices::default().options(&request.name, &project);
@@ -211,6 +252,7 @@ impl ChangeApplier {
         stack::check_name(state, &tenant, &name).map_err(rejected)?;
         let translation = files.outcome(compose::translate(&loaded, &files, &options))?;
         files.check_links(&translation, &options)?;
+        files.check_edited(&sent.unwrap_or_default(), &translation)?;
         let after = kept.after((&project, &request.unset), &translation);
         let mut attachments = Attachments::default();
         attachments.answer.warnings.clone_from(&translation.warnings);
@@ -229,16 +271,15 @@ impl ChangeApplier {
         let draft = document.draft(self.schema()?, tenant.as_str());
         let mut draft = draft.map_err(|errors| manifest_errors::status(errors, None))?;
         stack::record_inputs(&translation.inputs, &mut draft);
-        let answer = &mut attachments.answer;
-        answer.paths = before.outcomes(&translation);
-        let variables = translation.secrets.iter();
-        answer.secret_variables =
-            variables.map(|secret| format!("{}.{}", secret.application, secret.variable)).collect();
-        answer.secret_variables.dedup();
-        answer.site_values = after.site_values(state).map_err(rejected)?;
-        for warning in &mut answer.warnings {
-            warning.resource = format!("tenants/{tenant}/deployments/{name}");
-        }
+        attachments.describe(
+            &translation,
+            &before,
+            &format!("tenants/{tenant}/deployments/{name}"),
+        );
+        attachments.answer.site_values = after.site_values(state).map_err(rejected)?;
+        // The choices keep the other values.
+        project.values.retain(|name, _| !attachments.answer.site_values.contains_key(name));
+        let seen = v1::ComposeProject { values: project.values, ..files.into_seen() };
         let (images, builds) = (ImageDefaults::new(), translation.builds);
         let tags = Tags::new(state, (&tenant, &name), translation.images, project.pull);
         let own = Stack {
@@ -253,119 +294,11 @@ impl ChangeApplier {
             tags,
             builds,
             secret,
+            kept: KeptProject::new(seen, &translation.inputs),
             inputs: translation.inputs,
+            edits: project.edits,
         };
         Ok((own, attachments))
-    }
-
-    /// Replaces the names of images by their digests. Returns their full names, or the errors of all services.
-    async fn find_images(
-        &self,
-        call: &DeployCall,
-        own: &mut Stack,
-        options: &mut Options,
-    ) -> Result<BTreeMap<String, String>, Status> {
-        let fields = manifest::image_fields(&mut own.draft);
-        let names: BTreeSet<String> = fields.iter().map(|field| field.text.clone()).collect();
-        let (tenant, builds, preview) = (&own.tenant, &own.builds, options.validate_only);
-        let tags = &own.tags;
-        let lookups = stream::iter(names).map(|name: String| async move {
-            let found = match builds.iter().find(|build| build.image == name) {
-                Some(build) => {
-                    self.built_image(call, tenant, build, (preview, tags.pulls(&name))).await
-                }
-                None => self.named_image(call, tenant, &name, preview).await,
-            };
-            (name, found)
-        });
-        let resolved: BTreeMap<_, _> = lookups.buffer_unordered(LOOKUPS_MAX).collect().await;
-        let (mut full_names, mut rejections) = (BTreeMap::new(), Vec::new());
-        for field in fields {
-            match resolved.get(field.text.as_str()).cloned() {
-                Some(Ok(found)) if found.application.driver() == v1::DriverKind::Container => {
-                    full_names.extend(found.full_name.map(|full| (field.text.clone(), full)));
-                    *field.text =
-                        found.application.artifacts.get("main").cloned().unwrap_or_default();
-                    own.images.insert(field.application as usize, found.application);
-                    options.warnings.extend(found.warning);
-                    options.registrations.extend(found.registration);
-                }
-                Some(Ok(_)) => {
-                    let message = format!("{} is not a container image", field.text);
-                    rejections.push(api::reason::bad_field(
-                        &field.path,
-                        message,
-                        "name the image of a container",
-                    ));
-                }
-                Some(Err(status)) => rejections.push(rejection_of(status)?.at(field.path)),
-                None => {}
-            }
-        }
-        // The caller repeats the request for an image that is being fetched, which is in vain while another is missing.
-        rejections.sort_by_key(|rejection| rejection.code == api::reason::IMAGE_FETCHING);
-        let errors: Vec<_> =
-            rejections.iter().map(|rejection| own.document.locate(rejection)).collect();
-        if errors.is_empty() {
-            Ok(full_names)
-        } else {
-            Err(manifest_errors::status(errors, rejections.first()))
-        }
-    }
-
-    /// The image of a service with `build`. A name such as `shop-web` means the tenant's own: Docker Hub may have
-    /// something else under it. A registry in the name is asked with `pull`, and for a tag that is not here.
-    async fn built_image(
-        &self,
-        call: &DeployCall,
-        tenant: &Name,
-        build: &Build,
-        (preview, pull): (bool, bool),
-    ) -> Result<ResolvedImage, Status> {
-        let pushed = format!("{tenant}/{}", build.image);
-        let repository = Reference::read(&pushed)
-            .ok()
-            .and_then(|reference| Repository::new(reference.repository.split_once('/')?.1).ok());
-        let is_pushed = repository.is_some_and(|repository| {
-            self.context
-                .ledger
-                .read(|state| state.tags_after(tenant, &repository, "").next().is_some())
-        });
-        let mut rejection =
-            Code::UnknownContent.reject(format!("there is no image {}", build.image));
-        // The copies of another registry's images are in the same repository as a push under their name.
-        let has_registry = Reference::read(&build.image).is_ok_and(|name| name.registry.is_some());
-        let has_tag =
-            self.images.as_ref().is_some_and(|all| all.known_tag(tenant, &pushed).is_some());
-        let asks_registry =
-            if is_pushed { has_registry && (pull || !has_tag) } else { build.image.contains('/') };
-        let mut warning = None;
-        if asks_registry {
-            match self.named_image(call, tenant, &build.image, preview).await {
-                Ok(found) => return Ok(found),
-                Err(status) => rejection = rejection_of(status)?,
-            }
-            warning = Some(v1::Warning {
-                resource: format!("tenants/{tenant}"),
-                code: "EARLIER_COPY".to_owned(),
-                message: format!("{}; {pushed} is used instead", rejection.message),
-            });
-        }
-        if is_pushed && (has_tag || !asks_registry) && rejection.class != Class::Aborted {
-            match self.named_image(call, tenant, &pushed, preview).await {
-                Ok(found) => return Ok(ResolvedImage { warning, ..found }),
-                Err(status) => rejection = rejection_of(status)?,
-            }
-        }
-        if rejection.class != Class::Aborted {
-            let public = self.context.config.web.public_registry();
-            let registry = public.unwrap_or_else(|| self.context.web_addr());
-            let [make, push] = build.commands(&format!("{registry}/{tenant}"));
-            rejection.remedy = format!(
-                "muster does not build images; in the project's folder, run `{make} && {push}`"
-            );
-        }
-        Err(rejected(rejection))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Deployments, their status by cluster, and rollback.
 
 use crate::{
-    changes::{ChangeApplier, required},
+    changes::{ChangeApplier, compose_files, required},
     service::{ResourceApi, Rows, WriteOptions, is_small, page_request, tenant_of},
 };
 use api::{
@@ -16,10 +16,11 @@ use api::{
 };
 use model::{Key, Rejection, State, Timestamp};
 use node_core::{
+    audit::Entry,
     consistency::ReadRequest,
     grpc_status,
     page::{Page, PageRequest},
-    rows::{deployment_named, first_name, of_tenant},
+    rows::{deployment_named, first_name, of_tenant, unknown},
 };
 use node_fleet::{FleetView, rollback};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -131,6 +132,28 @@ impl Service for Deployments {
     ) -> Result<Response<v1::ApplyResponse>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         Box::pin(self.1.deploy(call)).await.map(Response::new)
+    }
+
+    async fn get_compose_files(
+        &self,
+        request: Request<v1::GetComposeFilesRequest>,
+    ) -> Result<Response<v1::ComposeFiles>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        self.0.context.linearize(call.deadline).await?;
+        let (context, asked) = (self.0.context.clone(), call.request.clone());
+        let read = move || {
+            let (state, _) = context.fork();
+            let (tenant, name) = deployment_named(&state, &asked.resource)?;
+            let missing = || unknown(&Key::Deployment(tenant.clone(), name.clone()));
+            let row = state.deployment(&tenant, &name).ok_or_else(missing)?;
+            compose_files(&context, &state, (&tenant, row), asked.generation)
+        };
+        let files = self.0.context.plan(&call, read).await?.0.map_err(grpc_status::rejected)?;
+        if !files.files.is_empty() {
+            let entry = Entry::new("call.Deployments.GetComposeFiles", &call.request.resource);
+            node_core::audit::note(&self.0.context, &call.caller, entry);
+        }
+        Ok(Response::new(files))
     }
 
     async fn scale(

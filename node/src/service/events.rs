@@ -162,7 +162,10 @@ impl Reader<'_> {
             let changes = rows.map(|(before, after)| {
                 manifest::history::changes(self.schema, key, before, after, CHANGES_MAX)
             });
-            let resource = api::resource::format(events::source_of(key).as_ref().unwrap_or(key));
+            let resource = match key {
+                model::Key::Volume(key) => Some(format!("tenants/{}/volumes/{key}", key.tenant)),
+                _ => api::resource::format(events::source_of(key).as_ref().unwrap_or(key)),
+            };
             event(resource.unwrap_or_default(), text, changes.unwrap_or_default())
         };
         let mut all: Vec<_> = notable.by_ref().take(REVISION_EVENTS_MAX).map(described).collect();

@@ -245,7 +245,9 @@ fn curl_and_the_cli_get_equal_results() {
     assert!(plan.contains("start   job/ticker/north/ticker/0"), "{plan}");
     let plan = twins.cli("deploy web:1.1 --name shop --dry-run").ok();
     assert!(
-        plan.contains("spec.applications[0].image: ") && plan.contains("jobs: 2 restart"),
+        plan.contains(".image: ")
+            && !plan.contains("applications[")
+            && plan.contains("jobs: 2 restart"),
         "{plan}"
     );
     let plan = twins.cli("deploy web:1.1 --name shop --memory 900GiB --dry-run").ok();

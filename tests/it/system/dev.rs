@@ -93,17 +93,21 @@ fn demo_has_its_problems_and_keeps_changes_for_the_next_start() {
     let screen = said();
     assert!(screen.contains("11 of 12 hosts") && screen.contains("/ui/#code="), "{screen}");
 
+    let has_stack = screen.contains("the Compose stack orders runs");
+    assert!(has_stack || screen.contains("this machine cannot run containers"), "{screen}");
+    let muster = |line: &str| {
+        let mut command = Command::new(BINARY);
+        command.args(line.split(' '));
+        command.env("XDG_RUNTIME_DIR", text).env("XDG_CONFIG_HOME", folder.path().join("none"));
+        let output = CommandOutput::of(&command.output().unwrap());
+        assert_eq!(output.code, 0, "{line}: {output:?}");
+        output.stdout + &output.stderr
+    };
+    assert!(!has_stack || muster("logs orders/oslo/report/0").contains("oslo, ring early: "));
+    assert!(!has_stack || muster("rollout files orders").contains("# Counts them."));
+
     let suggested = screen.lines().filter_map(|line| line.strip_prefix("  muster "));
-    let outputs: Vec<_> = suggested
-        .map(|line| {
-            let mut command = Command::new(BINARY);
-            command.args(line.split("  ").next().unwrap().split(' '));
-            command.env("XDG_RUNTIME_DIR", text).env("XDG_CONFIG_HOME", folder.path().join("none"));
-            let output = CommandOutput::of(&command.output().unwrap());
-            assert_eq!(output.code, 0, "{line}: {output:?}");
-            output.stdout + &output.stderr
-        })
-        .collect();
+    let outputs = Vec::from_iter(suggested.map(|line| muster(line.split("  ").next().unwrap())));
     let [status, tree, logs, rollback] = &outputs[..] else { panic!("{screen}") };
     for problem in
         ["checkout 2.4 crashes on 3 clusters", "scanner=legacy", "palermo is out of contact"]
@@ -121,7 +125,10 @@ fn demo_has_its_problems_and_keeps_changes_for_the_next_start() {
     assert!(refused.code == 2 && refused.stderr.contains("add --demo"), "{refused:?}");
     let measured = CommandOutput::of(&check(folder.path()).arg("--demo").output().unwrap()).json();
     assert_eq!(measured["hosts_in_contact"], "11/12");
-    assert_ne!(measured["running"], "0/27", "the check waits for the jobs");
+    assert!(
+        !measured["running"].as_str().unwrap().starts_with("0/"),
+        "the check waits for the jobs"
+    );
     let problems = measured["problems"].to_string();
     assert!(problems.contains("palermo") && !problems.contains("is paused"), "{problems}");
     assert_eq!(left(), 0);

@@ -34,6 +34,9 @@ pub(in crate::command) struct ProjectFlags {
     /// Look up the tags of all images again [default: a service whose image is unchanged keeps its digest]
     #[arg(long)]
     pull: bool,
+    /// Show the differences of the Compose files, including any passwords in them
+    #[arg(long)]
+    diff: bool,
     /// Mounted relative path to ship with the package from now on; repeat for more
     #[arg(long, value_name = "PATH")]
     ship: Vec<String>,
@@ -200,6 +203,7 @@ impl Selection {
             project_directory: flags.project_directory.map(|_| ".".to_owned()).unwrap_or_default(),
             profiles: self.profiles.clone(),
             pull: flags.pull,
+            with_diff: flags.diff,
             ship: flags.ship,
             volume: self.volume.clone(),
             secret_variables: flags.secret_variable,

@@ -1,7 +1,7 @@
 //! `muster rollout history`: the generations of a deployment.
 
 use crate::{
-    command::{Session, fleet, get},
+    command::{Session, diff, fleet, get},
     failure::Failure,
     render::{Column, age, column, number, word},
     resource_kind::ResourceKind,
@@ -24,15 +24,17 @@ const HISTORY: &[Column] = &[
         let change = |change: &Value| {
             format!(
                 "{}: {} -> {}",
-                word(&change["field"]),
+                diff::field_name(change),
                 word(&change["before"]),
                 word(&change["after"])
             )
         };
         let reason =
             row["reason"].as_str().filter(|text| !text.is_empty()).map(|text| format!("{text:?}"));
-        reason
+        let summary = row["summary"].as_str().map(str::to_owned);
+        summary
             .into_iter()
+            .chain(reason)
             .chain(row["changes"].as_array().into_iter().flatten().map(change))
             .collect::<Vec<_>>()
             .join("; ")
@@ -60,6 +62,7 @@ pub(super) async fn run(session: &Session, name: &str) -> Result<(), Failure> {
             ("reason", &own["note"]["reason"]),
             ("result", &own["result"]),
             ("changes", &own["changes"]),
+            ("summary", &own["summary"]),
         ] {
             row[field] = value.clone();
         }

@@ -83,7 +83,8 @@ fn field_lines(plan: &v1::SourcePlan) -> Vec<String> {
     let mut lines = Vec::new();
     for outcome in changed(plan) {
         lines.push(format!("@@ {} @@", short(&outcome.resource)));
-        for v1::FieldChange { field, before, after } in &outcome.changes {
+        for v1::FieldChange { field, before, after, shown_field } in &outcome.changes {
+            let field = shown_field.as_ref().unwrap_or(field);
             lines.extend(before.iter().map(|value| format!("- {field}: {value}")));
             lines.extend(after.iter().map(|value| format!("+ {field}: {value}")));
         }
@@ -143,7 +144,12 @@ mod tests {
     /// A plan in which every list has `number` items with this text.
     fn plan(text: &str, number: usize) -> v1::SourcePlan {
         let text = || text.to_owned();
-        let field = v1::FieldChange { field: text(), before: Some(text()), after: Some(text()) };
+        let field = v1::FieldChange {
+            field: text(),
+            before: Some(text()),
+            after: Some(text()),
+            shown_field: None,
+        };
         let outcome = v1::Outcome {
             resource: text(),
             changed: true,

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 
 /// Whether a version is the translation of a Compose file. A deploy of one image makes a version that inherits the
 /// annotations, which then name another image than it has.
-pub(super) fn is_translated(package: &Package) -> bool {
+pub fn is_translated(package: &Package) -> bool {
     let hash = package.version.strip_prefix("compose-");
     hash.is_some_and(|hash| hash.len() == 12 && hex::decode(hash).is_ok())
 }
 
 /// The name of each application's image, as the Compose file has it.
-pub(crate) fn image_names(package: &Package) -> BTreeMap<String, String> {
+pub fn image_names(package: &Package) -> BTreeMap<String, String> {
     if !is_translated(package) {
         return BTreeMap::new();
     }

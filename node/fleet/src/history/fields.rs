@@ -130,7 +130,8 @@ fn fields(schema: &Schema, key: &Key, before: Option<&Row>, after: &Row) -> Vec<
 
 fn field<T: Into<Value>>(name: &str, before: Option<T>, after: Option<T>) -> v1::FieldChange {
     let json = |value: T| Into::<Value>::into(value).to_string();
-    v1::FieldChange { field: name.to_owned(), before: before.map(json), after: after.map(json) }
+    let (before, after) = (before.map(json), after.map(json));
+    v1::FieldChange { field: name.to_owned(), before, after, shown_field: None }
 }
 
 const DECLARED_LOST: &str = "declaredLost";

@@ -47,6 +47,8 @@ pub(super) struct SentFiles {
     needed: RefCell<BTreeSet<String>>,
     /// Those of a source. Other encrypted files are rejected.
     encrypted: EncryptedFiles,
+    /// The answers so far, as the request that would give them again.
+    seen: RefCell<v1::ComposeProject>,
 }
 
 fn unreadable(error: io::Error) -> Status {
@@ -103,7 +105,45 @@ impl SentFiles {
             has_more,
             needed: RefCell::default(),
             encrypted: encrypted.cloned().unwrap_or_default(),
+            seen: RefCell::new(v1::ComposeProject {
+                folder: project.folder.clone(),
+                project_directory: project.project_directory.clone(),
+                compose_files: project.compose_files.clone(),
+                env_files: project.env_files.clone(),
+                profiles: project.profiles.clone(),
+                ..Default::default()
+            }),
         })
+    }
+
+    /// A request that repeats the translation, without the content of shipped paths.
+    pub(super) fn into_seen(self) -> v1::ComposeProject {
+        self.seen.into_inner()
+    }
+
+    /// Rejects an edit with a file for a shipped folder that stays as it is. The file would be ignored.
+    pub(super) fn check_edited(
+        &self,
+        sent: &BTreeSet<String>,
+        translation: &Translation,
+    ) -> Result<(), Status> {
+        let seen = self.seen.borrow();
+        let unread = sent.iter().filter(|path| !seen.binary_files.contains_key(*path));
+        for path in unread.filter(|path| !seen.paths.contains_key(*path)) {
+            let has_it = |shipped: &&Shipped| {
+                let is_kept =
+                    self.paths.contains_key(&shipped.path) && !sent.contains(&shipped.path);
+                is_kept && (shipped.path == "." || path.starts_with(&format!("{}/", shipped.path)))
+            };
+            if let Some(Shipped { path: folder, .. }) = translation.shipped.iter().find(has_it) {
+                let message = format!(
+                    "{path:?} is in the shipped folder {folder:?}, which can only be replaced as a whole"
+                );
+                let rejection = bad_field("compose.files", message, "deploy the project's folder");
+                return Err(rejected(Rejection { code: INVALID_OPTION.to_owned(), ..rejection }));
+            }
+        }
+        Ok(())
     }
 
     /// The result of a step that has read files. The request for those that are missing comes before its errors.
@@ -161,6 +201,11 @@ impl SentFiles {
                         .registrations
                         .push(ImageDescription::of_volume_content(manifest)?.registration(tenant));
                     digests.insert(shipped.path.clone(), manifest.digest.to_string());
+                    self.inspect(&shipped.path);
+                    if let Some(facts) = self.seen.borrow_mut().paths.get_mut(&shipped.path) {
+                        facts.digest = manifest.digest.to_string();
+                        facts.archive_bytes = manifest.size_bytes;
+                    }
                 }
                 Err(error) => errors.push(shipped.place.error(
                     format!("{} cannot be shipped: {error}", shipped.path),
@@ -299,7 +344,9 @@ impl ProjectFiles for SentFiles {
         match self.folder.get(&real) {
             None => Ok(None),
             Some(ProjectEntry::Kept(ContentEntry::File { bytes, .. })) => {
-                Ok(Some(bytes[..bytes.len().min(FILE_MAX_BYTES + 1)].to_vec()))
+                let bytes = bytes[..bytes.len().min(FILE_MAX_BYTES + 1)].to_vec();
+                self.seen.borrow_mut().binary_files.insert(path.to_owned(), bytes.clone().into());
+                Ok(Some(bytes))
             }
             Some(ProjectEntry::Kept(_)) => Err("it is a folder".to_owned()),
             Some(ProjectEntry::Withheld(size)) => {
@@ -312,7 +359,9 @@ impl ProjectFiles for SentFiles {
     }
 
     fn variable(&self, name: &str) -> Option<String> {
-        self.variables.get(name).cloned()
+        let value = self.variables.get(name)?;
+        self.seen.borrow_mut().variables.insert(name.to_owned(), value.clone());
+        Some(value.clone())
     }
 
     fn decrypt(&self, path: &str, file: &EncryptedFile) -> Option<Vec<u8>> {
@@ -321,13 +370,17 @@ impl ProjectFiles for SentFiles {
     }
 
     fn inspect(&self, path: &str) -> PathKind {
-        if let Some(given) = self.paths.get(path) {
-            return given.into();
+        let of_files = || {
+            let Some(path) = self.folder.resolve(path) else { return PathKind::Missing };
+            match self.folder.get(&path) {
+                Some(entry) if !entry.is_folder() => PathKind::File { bytes: entry.size() },
+                _ => self.folder_at(&path),
+            }
+        };
+        let kind = self.paths.get(path).map_or_else(of_files, PathKind::from);
+        if let Some(facts) = kind.to_proto() {
+            self.seen.borrow_mut().paths.entry(path.to_owned()).or_insert(facts);
         }
-        let Some(path) = self.folder.resolve(path) else { return PathKind::Missing };
-        match self.folder.get(&path) {
-            Some(entry) if !entry.is_folder() => PathKind::File { bytes: entry.size() },
-            _ => self.folder_at(&path),
-        }
+        kind
     }
 }

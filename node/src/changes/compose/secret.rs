@@ -40,11 +40,15 @@ pub(super) struct ProjectSecret {
     stand_ins: BTreeMap<String, String>,
 }
 
-/// The name of the secret of a Compose deployment.
+/// The name of the secret with the passwords of a Compose deployment.
 fn secret_name(deployment: &Name) -> Result<Name, Status> {
+    owned_secret_name(deployment, "compose")
+}
+
+pub(super) fn owned_secret_name(deployment: &Name, purpose: &str) -> Result<Name, Status> {
     // The hash tells long names apart, and nobody chooses such a name by chance.
     let hash = hex::encode(Sha256::digest(deployment.as_str()));
-    name_in("name", &format!("{:.46}-compose-{hash:.8}", deployment.as_str()))
+    name_in("name", &format!("{:.46}-{purpose}-{hash:.8}", deployment.as_str()))
 }
 
 /// Whether a Compose deployment has stored secret values.
@@ -269,7 +273,7 @@ impl ProjectSecret {
 }
 
 /// The specs that a deployment runs, and those to which it can roll back.
-fn specs_of(row: &Deployment) -> impl Iterator<Item = &DeploymentSpec> {
+pub(super) fn specs_of(row: &Deployment) -> impl Iterator<Item = &DeploymentSpec> {
     row.specs().map(|(.., spec)| spec).chain(row.revisions.iter().map(|revision| &revision.spec))
 }
 

@@ -1,5 +1,6 @@
 //! Compose projects: versions, secrets, paths, names, tags, and their crossings with rollbacks, other people and other tenants.
 
+mod kept;
 mod overrides;
 mod reports;
 

@@ -115,6 +115,10 @@ impl Filter {
             || forwarded_job(change)
                 .is_some_and(|job| self.passes_as(&Key::Job(job.clone()), change, false))
             || source_of(&change.key).is_some_and(|source| self.passes_as(&source, change, false))
+            || matches!(&change.key, Key::Volume(key) if {
+                let (tenant, deployment) = (key.tenant.clone(), key.deployment.clone());
+                self.passes_as(&Key::DeploymentCluster(tenant, deployment, key.cluster.clone()), change, false)
+            })
     }
 
     fn passes_as(&self, key: &Key, change: &RowChange, sees_grants: bool) -> bool {
@@ -181,7 +185,7 @@ fn is_on_host(change: &RowChange, host: &Name) -> bool {
         Row::Job(job) => job.placements.iter().any(|placement| placement.host == *host),
         _ => false,
     };
-    matches!(&change.key, Key::Host(_, name) if name == host)
+    matches!(&change.key, Key::Host(_, name) | Key::Volume(model::VolumeKey { host: name, .. }) if name == host)
         || [&change.before, &change.after].into_iter().flatten().any(has_copy)
 }
 

@@ -126,6 +126,7 @@ async fn a_changed_secret_shows_only_its_keys() {
         field: "values.password".into(),
         before: Some("\"(hidden)\"".into()),
         after: Some("\"(new, hidden)\"".into()),
+        shown_field: None,
     };
     assert_eq!(changes.into_iter().map(|change| change.changes).collect::<Vec<_>>(), [[hidden]]);
 }

@@ -73,6 +73,11 @@ pub(super) async fn content(
             let asked = v1::DeployRequest { tenant, name, source, ..Default::default() };
             ask!(channel, deployments_client::DeploymentsClient.deploy(asked))
         }
+        "/muster.v1.Deployments/GetComposeFiles" => {
+            let resource = "tenants/acme/deployments/d1".to_owned();
+            let asked = v1::GetComposeFilesRequest { resource, generation: 0 };
+            ask!(channel, deployments_client::DeploymentsClient.get_compose_files(asked))
+        }
         "/muster.v1.Deployments/Scale" => {
             let mut stateless = package("acme", new, digest(1));
             if let model::Command::ApplyPackage { applications, .. } = &mut stateless {
