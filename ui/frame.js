@@ -55,7 +55,10 @@ let closedAt = "";
  * @param {string[][]} entries
  */
 function group(name, entries) {
-  const [current, address] = [PARENTS.get(app.path[0]) ?? app.path[0] ?? "", link(app.path.join("/"))];
+  const [current, address] = [
+    (app.path[0] === "compose" && app.path[1] ? "deployments" : PARENTS.get(app.path[0])) ?? app.path[0] ?? "",
+    link(app.path.join("/")),
+  ];
   const [key, paths] = [`menu/${app.tenant}/${name}`, entries.map(([path]) => path)];
   const isUsed = BASIC_GROUPS.includes(name) || !app.tenant || Boolean(app.summary?.kinds?.some((kind) => paths.includes(PAGES_OF_KINDS.get(kind) ?? kind)));
   const chosen = localStorage.getItem(key);

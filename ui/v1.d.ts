@@ -663,6 +663,7 @@ export type ComposeFiles = {
   shipped_paths: string[];
   variables: string[];
   diffs: FileDiff[];
+  is_outdated: boolean;
 };
 
 export type ComposeFilesChange = {
@@ -691,6 +692,7 @@ export type ComposeProject = {
   pull: boolean;
   edits: string;
   with_diff: boolean;
+  is_whole: boolean;
   values: { [key: string]: Value };
 };
 

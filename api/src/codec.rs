@@ -14,6 +14,16 @@ use tonic::{
 };
 use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 
+/// A message in the encoding of calls, which stays readable when the message gets new fields.
+pub fn to_bytes(message: &impl prost::Message) -> Vec<u8> {
+    message.encode_to_vec()
+}
+
+/// Reads the result of [`to_bytes`].
+pub fn from_bytes<M: prost::Message + Default>(bytes: &[u8]) -> Option<M> {
+    M::decode(bytes).ok()
+}
+
 /// A buffer grows with its messages.
 const FIRST_BYTES: usize = 512;
 /// Waiting messages are sent together up to this size, as by default.

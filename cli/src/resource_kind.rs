@@ -252,13 +252,10 @@ impl ResourceKind {
         let is_wanted = |row: &Value| row["meta"]["resource"].as_str() == Some(resource);
         all.into_iter().find(is_wanted).ok_or_else(|| {
             let message = format!("{} does not exist", crate::render::short(resource));
-            Failure::of(
-                crate::failure::exit::ERROR,
-                "NOT_FOUND",
-                message,
-                &format!("see `muster get {}s`", self.word()),
-            )
-            .at("resource")
+            let hosts =
+                if self == Self::Node { ", or `muster get hosts` for edge machines" } else { "" };
+            let remedy = format!("see `muster get {}s`{hosts}", self.word());
+            Failure::of(crate::failure::exit::ERROR, "NOT_FOUND", message, &remedy).at("resource")
         })
     }
 

@@ -163,16 +163,16 @@ def edit_project(tab):
     tab.sees("cache added")
     tab.check("stack")
     tab.press("File changes of generation 2")
-    expect(tab.scope().locator("ins")).to_contain_text("cache:")
+    expect(tab.page.locator("dialog[open] ins")).to_contain_text("cache:")
     tab.page.keyboard.press("Escape")
 
     tab.press("Values of one site")
+    tab.sees("Values of blog at one site")
     tab.fill("BACKEND", "http://south")
-    tab.sees("muster secret set blog-south")
+    tab.sees("secret set blog-south")
     tab.check("site-values")
     tab.confirm("Change")
     assert "url" in muster("-t", "acme", "get", "secret", "blog-south")
-    muster("-t", "acme", "delete", "secret", "blog-south", "--yes", "--force")
     view_project(tab)
 
 

@@ -65,7 +65,7 @@ def roll_back(tab: Tab) -> None:
 def drain(tab: Tab) -> None:
     tab.open("acme/hosts/h1")
     tab.press("Drain…")
-    tab.sees("muster drain h1")
+    tab.sees("drain h1")
     tab.check("drain")
     tab.confirm("Drain")
 
@@ -74,6 +74,7 @@ def replace(tab: Tab) -> None:
     """Prints the join token of the new machine."""
     tab.open("acme/hosts/h2")
     tab.press("Replace…")
+    tab.sees("The old machine is barred for good")
     expect(tab.scope().get_by_role("row").filter(has_text="shop/north/till/0")).to_contain_text("is restored")
     confirm(tab, "h2", "Replace")
     tab.sees("The new machine of h2")

@@ -34,6 +34,8 @@ export class Upload {
 
   /** @type {v1.ComposeFiles | undefined} The files of the deployment that it edits. */
   kept;
+  /** The id of the files that a chosen folder or archive replaces as a whole. */
+  replaces = "";
 
   /** @param {v1.ComposeFiles} kept */
   static editing(kept) {
@@ -51,7 +53,7 @@ export class Upload {
    * @returns {Promise<Upload>}
    */
   static async of(files, earlier) {
-    const own = new Upload();
+    const own = Object.assign(new Upload(), { replaces: earlier.kept?.id ?? earlier.replaces });
     if (files.length === 1 && /\.(tar|tar\.gz|tgz|zip)$/i.test(files[0].name)) return Object.assign(own, { archive: files[0] });
     for (const file of files) {
       const [folder, ...inner] = file.webkitRelativePath.split("/");
@@ -63,11 +65,11 @@ export class Upload {
     // Without a usual name, the node finds the Compose file among the others.
     await own.send(usual.length ? usual : yaml);
     // A folder is the whole project.
-    if (own.folder && earlier.kept) return Upload.of(files, new Upload());
+    if (own.folder && earlier.kept) return Upload.of(files, Object.assign(new Upload(), { replaces: own.replaces }));
     own.kept = earlier.kept;
     const isProject = own.folder || usual.length || yaml.some((path) => !path.includes(".override.") && /^services:/m.test(own.texts[path]));
     /** @param {string} path */
-    const stays = (path) => !own.files.has(path) && !(isProject && earlier.files.has(path)) && !(usual.length && isUsual(path));
+    const stays = (path) => !own.files.has(path) && !(isProject && !own.kept && earlier.files.has(path)) && !(usual.length && isUsual(path));
     for (const path of Object.keys(earlier.texts).filter(stays)) own.texts[path] = earlier.texts[path];
     own.files = new Map([...[...earlier.files].filter(([path]) => stays(path)), ...own.files]);
     if (!isProject) own.folder = earlier.folder;
@@ -79,7 +81,7 @@ export class Upload {
 
   /** Whether there is nothing to plan yet. */
   get isEmpty() {
-    return !this.archive && !this.files.size && !Object.entries(this.texts).some(([path, text]) => isYaml(path) && text.trim());
+    return !this.archive && !this.files.size && !Object.entries(this.texts).some(([path, text]) => (this.kept || isYaml(path)) && text.trim());
   }
 
   /** @param {string} path */
@@ -108,7 +110,8 @@ export class Upload {
   fields() {
     const files = Object.fromEntries(Object.entries(this.texts).filter(([path, text]) => text || this.files.has(path)));
     const withheld = [...this.files].filter(([path]) => !this.#isSent(path)).map(([path, file]) => [path, file.size]);
-    return { edits: this.kept?.id, folder: this.folder, files, binary_files: { ...this.binary }, withheld_files: Object.fromEntries(withheld) };
+    const edit = this.kept ? { edits: this.kept.id } : this.replaces && { edits: this.replaces, is_whole: true };
+    return { ...edit, folder: this.folder, files, binary_files: { ...this.binary }, withheld_files: Object.fromEntries(withheld) };
   }
 
   /**

@@ -186,7 +186,10 @@ function fields(values, plan, clusters) {
     plan.renew(0);
   };
   const { kept } = plan.upload;
-  const staying = kept && [...kept.hidden_files, ...kept.shipped_paths, ...kept.variables.map((variable) => `$${variable}`)];
+  const staying = kept && [
+    ...[...kept.hidden_files, ...kept.shipped_paths].filter((path) => !plan.upload.texts[path] && !plan.upload.files.has(path)),
+    ...kept.variables.map((variable) => `$${variable}`),
+  ];
   const chosen = plan.upload.archive?.name ?? (plan.upload.files.size > 0 && count(plan.upload.files.size, "file"));
   /** @param {string} by */
   const chooseTargets = (by) => {
@@ -325,6 +328,8 @@ export function compose(deployment) {
       if (answer && hasSiteValues && !reportsOf([answer]).length) [plan.answers, plan.note] = [null, "Values for each site need upgraded control nodes."];
       return [
         top,
+        kept?.is_outdated &&
+          h("p.alert", null, mark("warn"), "An image was replaced since this file was deployed. Put that image into the file, or the earlier one returns."),
         kept &&
           kept.origin !== "kept" &&
           h("p.alert", null, mark("warn"), `muster does not have the files of ${deployment}. Give them once, with its .env, and it keeps them.`),
@@ -340,7 +345,7 @@ export function compose(deployment) {
             replaced() && h("div.pad", null, h("p.alert", null, mark("warn"), `The deployment ${replaced()} exists. This replaces its services.`)),
             answer && "paths" in answer && choices(answer, changeChoice, removeValue),
             plan.view(),
-            plan.upload.kept &&
+            kept?.id &&
               plan.error?.reason === "CONFLICT" &&
               h("div.pad", null, action("Discard my edits and open the new files", "Deployments/GetComposeFiles", afterLoading(openFiles))),
             plan.footer({ label: "Deploy", method: "Deployments/Deploy", name: planned()?.split("/").at(-1) ?? app.tenant, destroys: Boolean(replaced()) }),

@@ -28,12 +28,13 @@ function labelsIn(variables) {
  * The secret of each variable on a cluster. Those whose names still have a placeholder are left out.
  * @param {Record<string, v1.Value>} variables
  * @param {v1.Cluster} cluster
+ * @param {Record<string, string>} labels Those that it will have.
  */
-function secretsIn(variables, { meta }) {
+function secretsIn(variables, { meta }, labels) {
   return Object.entries(variables).flatMap(([variable, value]) => {
     const reference = typeof value === "object" && value.secret_ref;
     if (!reference) return [];
-    const name = reference.name.replaceAll(`\${cluster.name}`, meta.name).replace(LABEL, (whole, key) => meta.labels[key] ?? whole);
+    const name = reference.name.replaceAll(`\${cluster.name}`, meta.name).replace(LABEL, (whole, key) => labels[key] || whole);
     return name.includes("$") ? [] : [{ variable, name, key: reference.key, isShared: !reference.name.includes(`\${cluster.name}`) }];
   });
 }
@@ -55,7 +56,7 @@ export async function siteValues(deployment, variables) {
     return [
       choice,
       labelsIn(variables).map(([key, users]) => field(`Label ${key}`, labels, key, { note: `For ${users.join(", ")}.` })),
-      secretsIn(variables, cluster).map(({ variable, name, key, isShared }) =>
+      secretsIn(variables, cluster, labels).map(({ variable, name, key, isShared }) =>
         field(variable, secrets, variable, {
           exact: true,
           type: "password",
@@ -77,7 +78,7 @@ export async function siteValues(deployment, variables) {
     const { cluster, labels, secrets } = site;
     const changed = Object.entries(labels).filter(([key, value]) => value !== (cluster.meta.labels[key] ?? ""));
     const words = changed.map(([key, value]) => (value ? pairs({ [key]: value })[0] : `${key}-`));
-    const entered = secretsIn(variables, cluster).filter(({ variable }) => secrets[variable]);
+    const entered = secretsIn(variables, cluster, labels).filter(({ variable }) => secrets[variable]);
     // One call for each secret, so that a user and its password change together.
     const sets = [...new Set(entered.map((entry) => entry.name))].map((secret) => {
       const all = entered.filter((entry) => entry.name === secret);

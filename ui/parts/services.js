@@ -25,13 +25,20 @@ function rowsOf(services) {
     }
     return levels.get(name) ?? 0;
   };
+  /** @type {(name: string, found?: Set<string>) => Set<string>} The services below one. */
+  const below = (name, found = new Set()) => {
+    for (const other of byName.get(name)?.depends_on ?? []) if (!found.has(other)) below(other, found.add(other));
+    return found;
+  };
   /** @type {Map<string, Group>} */
   const groups = new Map();
   for (const service of services) {
     const users = services.filter((other) => other.depends_on.includes(service.name)).map((other) => other.name);
     const key = `${service.depends_on} ${users}`;
     const level = key === " " ? -1 : levelOf(service.name);
-    if (!groups.has(key)) groups.set(key, { members: [], needs: service.depends_on, level });
+    // A line that other lines imply would only pass behind their services.
+    const implied = new Set(service.depends_on.flatMap((name) => [...below(name)]));
+    if (!groups.has(key)) groups.set(key, { members: [], needs: service.depends_on.filter((name) => !implied.has(name)), level });
     groups.get(key)?.members.push(service);
   }
   const all = [...groups.values()];

@@ -242,6 +242,12 @@ async fn resources(
         let tenant = session.client.tenant().await?;
         request.from_revision = Some(watch::present(session, &tenant).await?);
     }
+    // In Kubernetes, the nodes run the jobs.
+    if kind == ResourceKind::Node && name.is_none() && session.printer.is_for_people() {
+        session
+            .printer
+            .say("these are the control nodes; `muster get hosts` lists the edge machines");
+    }
     match &name {
         Some(name) => {
             let found = read_as(session, kind, name, consistency).await?;

@@ -31,7 +31,10 @@ const COMMANDS: [(Code, &str); 18] = [
     (Code::UnknownJob, "`muster get jobs` shows the jobs"),
     (Code::UnknownBinding, "`muster role list` shows the operators and their roles"),
     (Code::UnknownToken, "`muster token list` shows the ids of the tokens"),
-    (Code::UnknownNode, "`muster control members` shows the control nodes"),
+    (
+        Code::UnknownNode,
+        "`muster control members` shows the control nodes, and `muster get hosts` the edge machines",
+    ),
     (
         Code::UnknownContent,
         "`muster image list` shows the pushed images; push this one first, or correct its name",

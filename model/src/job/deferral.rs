@@ -61,7 +61,8 @@ impl Job {
 impl Deployment {
     /// Whether its present change asks no idle probe: one with `--now`, or an operator's rollback.
     pub(crate) fn is_urgent(&self) -> bool {
-        let was_urgent = *self.note.urgent_revision == self.workload_revision;
+        let was_urgent =
+            *self.note.urgent_revision == self.workload_revision && self.restart.is_none();
         self.rollout.as_ref().map_or(was_urgent, |rollout| *rollout.now)
             || self.restart.as_ref().is_some_and(|restart| restart.now)
     }

@@ -94,7 +94,8 @@ pub fn changes_endpoints(before: Option<&Job>, after: Option<&Job>) -> bool {
         let Some(job) = job else { return Vec::new() };
         let facts = job.placements.iter().filter_map(|copy| {
             let (ports, workload) = (copy.scheduled.ports.0.clone()?, &copy.scheduled.workload);
-            Some((copy.host.clone(), ports, is_ready(copy), workload.spec_revision))
+            let state = (is_ready(copy), copy.may_defer_stop());
+            Some((copy.host.clone(), ports, state, workload.spec_revision))
         });
         facts.collect()
     };

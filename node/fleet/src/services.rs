@@ -16,25 +16,28 @@ impl<'a> FleetView<'a> {
         let specs: BTreeMap<Revision, _> =
             row.specs().map(|(at, ..)| (at, workloads(at))).collect();
         let newest = workloads(row.workload_revision);
-        // The health on each cluster, by application and by the spec that the cluster should run.
-        let mut found = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+        let is_same = |(name, earlier): (&&Name, &&Workload)| {
+            newest.get(name).is_some_and(|new| new.runs_like(earlier))
+        };
+        let current = BTreeSet::from_iter(specs.iter().flat_map(|(revision, all)| {
+            all.iter().filter(|entry| is_same(*entry)).map(move |(name, _)| (*revision, *name))
+        }));
+        // For each application: its health on each cluster, and the number of those that run another form of it.
+        let mut found = BTreeMap::<_, (Vec<_>, usize)>::new();
         let parts = self.state.deployment_clusters_of(self.tenant, &row.meta.name);
         for ((.., cluster), part) in parts.filter(|(_, part)| part.targeted) {
             let revision = row.revision_on(part);
             let Some(workloads) = specs.get(&revision) else { continue };
-            for (name, health) in self.services_on(row, (cluster, part), workloads) {
-                found.entry(name).or_default().entry(revision).or_default().push(health);
+            for (name, health, lags) in self.services_on(row, (cluster, part), workloads) {
+                let (all, outdated) = found.entry(name).or_default();
+                all.push(health);
+                *outdated += usize::from(lags || !current.contains(&(revision, name)));
             }
         }
         let package = self.state.package_of(self.tenant, &row.spec);
         let names = package.map(manifest::deploy::compose::image_names).unwrap_or_default();
         let report = |(name, workload): (&&Name, &&Workload)| {
-            let by_spec = found.get(name).into_iter().flatten();
-            let is_outdated = |revision| {
-                let earlier = specs.get(revision).and_then(|all| all.get(name));
-                earlier.is_none_or(|earlier| !earlier.runs_like(workload))
-            };
-            let outdated = by_spec.clone().filter(|(revision, _)| is_outdated(*revision));
+            let (clusters, outdated) = found.get(name).cloned().unwrap_or_default();
             let stored = || manifest::history::stored_name(self.state, self.tenant, workload.image);
             let image = names.get(name.as_str()).cloned().or_else(stored);
             let before = workload.process.depends_on.keys().chain(&*workload.process.after);
@@ -44,20 +47,21 @@ impl<'a> FleetView<'a> {
                 ports: ports(workload),
                 volumes: workload.process.volumes.iter().map(volume).collect(),
                 depends_on: BTreeSet::from_iter(before).iter().map(ToString::to_string).collect(),
-                clusters: tally(by_spec.flat_map(|(_, all)| all.iter().copied())),
-                outdated_clusters: super::small(outdated.map(|(_, all)| all.len()).sum()),
+                clusters: tally(clusters),
+                outdated_clusters: super::small(outdated),
             }
         };
         newest.iter().map(report).collect()
     }
 
-    /// Reads the jobs only of a cluster that is not healthy as a whole.
+    /// The health of each application, and whether its host last reported another image than it should run. Reads the jobs
+    /// only of a cluster that is not healthy as a whole.
     fn services_on(
         self,
         row: &'a Deployment,
         (cluster, part): (&Name, &DeploymentCluster),
         workloads: &Workloads<'a>,
-    ) -> Vec<(&'a Name, Health)> {
+    ) -> Vec<(&'a Name, Health, bool)> {
         let name = &row.meta.name;
         let whole = self.of_part(name, cluster, part);
         let spec = row.spec_at(row.revision_on(part)).1;
@@ -66,17 +70,21 @@ impl<'a> FleetView<'a> {
             workload.num_partitions > 0
                 && place.is_some_and(|place| spec.runs_on(application, place))
         });
-        let mut worst = BTreeMap::new();
-        if !matches!(whole, Health::Healthy | Health::Lost | Health::Idle) {
+        let (mut worst, mut lagging) = (BTreeMap::new(), BTreeSet::new());
+        if !matches!(whole, Health::Healthy | Health::Idle) {
             let jobs = self.state.jobs_of_deployment_cluster(self.tenant, name, cluster);
             for (key, job) in jobs.filter(|(_, job)| job.active) {
                 let health = self.of_job(key, job);
                 let known = worst.entry(&key.application).or_insert(health);
                 *known = health.min(*known);
+                let image =
+                    job.placements.last().and_then(|copy| Some(copy.current.as_ref()?.image));
+                let wanted = workloads.get(&key.application).map(|workload| workload.image);
+                lagging.extend((image.is_some() && image != wanted).then_some(&key.application));
             }
         }
-        let of = |application| worst.get(application).copied().unwrap_or(whole);
-        wanted.map(|(application, _)| (*application, of(application))).collect()
+        let of = |name| (name, worst.get(name).copied().unwrap_or(whole), lagging.contains(name));
+        wanted.map(|(application, _)| of(*application)).collect()
     }
 }
 

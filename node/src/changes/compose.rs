@@ -2,9 +2,10 @@
 //! deployment as one change.
 //!
 //! `files` answers the questions of the translation from the request, `secret` keeps the values of all versions, and `tags`
-//! decides which images are looked up again. `kept` stores the files for later edits. `of_commit` offers the same steps to a
+//! decides which images are looked up again. `kept` stores the files for a later `edit`. `of_commit` offers the same steps to a
 //! Git source.
 
+mod edit;
 mod files;
 mod images;
 mod kept;
@@ -21,6 +22,7 @@ use super::{ChangeApplier, Options, Plan, dry_run::DryRun, folder::EncryptedFile
 use api::{json::Schema, status::manifest_errors, v1};
 use artifact::content::PackedContent;
 use consensus::Ledger;
+use edit::Edit;
 use files::SentFiles;
 use kept::KeptProject;
 use manifest::{
@@ -30,7 +32,11 @@ use manifest::{
 };
 use model::{Command, Name, Rejection, State, rejection::Code};
 use node_core::{
-    access::AuthorizedCall, grpc_status::rejected, limits::MEMORY_SHARE, rows::name_in,
+    access::AuthorizedCall,
+    audit::{self, Entry},
+    grpc_status::rejected,
+    limits::MEMORY_SHARE,
+    rows::name_in,
 };
 use secret::ProjectSecret;
 use std::sync::Arc;
@@ -131,7 +137,7 @@ impl Plan for Option<Arc<Stack>> {
     fn build(&self, schema: &Schema, trial: &mut DryRun) -> Result<(), Status> {
         let own = self.as_ref().ok_or_else(api::status::unknown_outcome)?;
         let at = (&own.tenant, &own.name);
-        kept::check_edit(trial.state(), at, &own.edits)?;
+        edit::check_current(trial.state(), at, &own.edits)?;
         let version = own.add_package(schema, trial)?;
         own.kept.add_to(trial, at, &version)?;
         let named = (&own.name, version.as_str());
@@ -167,6 +173,20 @@ impl ChangeApplier {
             let mut response = self.commit(call, options, None::<Arc<Stack>>).await?;
             kept::take_outcome(&mut response);
             return Ok(response);
+        }
+        if request.validate_only && (project.with_diff || !project.edits.is_empty()) {
+            // Such a plan shows parts of the kept files, and has no command that the audit log would get.
+            let resource = Name::new(&request.name).map(|name| format!("/deployments/{name}"));
+            let resource = format!(
+                "tenants/{}{}",
+                name_in("tenant", &request.tenant)?,
+                resource.unwrap_or_default()
+            );
+            audit::note(
+                &self.context,
+                &call.caller,
+                Entry::new("call.Deployments.Deploy", resource).with("validate_only", true),
+            );
         }
         // The size of an archive and of aliases is unknown until they are read.
         let party = call.party(&self.context);
@@ -236,9 +256,7 @@ impl ChangeApplier {
         hides_passwords: bool,
     ) -> Result<(Stack, Attachments), Status> {
         let tenant = name_in("tenant", &request.tenant)?;
-        let sent = (!project.edits.is_empty())
-            .then(|| KeptProject::complete(&self.context, state, (&tenant, &request), &mut project))
-            .transpose()?;
+        let edit = Edit::complete(&self.context, state, (&tenant, &request), &mut project)?;
         let files = SentFiles::take(&mut project, &std::mem::take(&mut request.data), encrypted)?;
         let is_of_source = encrypted.is_some();
         let options = Choices::default().options(&request.name, &project);
@@ -252,10 +270,12 @@ impl ChangeApplier {
         stack::check_name(state, &tenant, &name).map_err(rejected)?;
         let translation = files.outcome(compose::translate(&loaded, &files, &options))?;
         files.check_links(&translation, &options)?;
-        files.check_edited(&sent.unwrap_or_default(), &translation)?;
         let after = kept.after((&project, &request.unset), &translation);
         let mut attachments = Attachments::default();
         attachments.answer.warnings.clone_from(&translation.warnings);
+        if let Some(edit) = &edit {
+            attachments.answer.warnings.extend(edit.check(&translation, &options)?);
+        }
         let digests = files.ship(&tenant, &translation, &mut attachments)?;
         let secret = if hides_passwords {
             ProjectSecret::stand_in(state, (&tenant, &name), &translation.secrets)?
@@ -280,6 +300,7 @@ impl ChangeApplier {
         // The choices keep the other values.
         project.values.retain(|name, _| !attachments.answer.site_values.contains_key(name));
         let seen = v1::ComposeProject { values: project.values, ..files.into_seen() };
+        let carried = edit.map(|edit| edit.carried).unwrap_or_default();
         let (images, builds) = (ImageDefaults::new(), translation.builds);
         let tags = Tags::new(state, (&tenant, &name), translation.images, project.pull);
         let own = Stack {
@@ -294,7 +315,7 @@ impl ChangeApplier {
             tags,
             builds,
             secret,
-            kept: KeptProject::new(seen, &translation.inputs),
+            kept: KeptProject::new(seen, &translation.inputs, carried),
             inputs: translation.inputs,
             edits: project.edits,
         };

@@ -66,6 +66,7 @@ fn console_brings_back_the_data() {
     muster(&cluster, "cluster create north --members h1").ok();
     assert_eq!(deploy(&cluster, "1.0.0", TILL), 0);
     sell(&cluster, 0, "monday");
+    until("the volume is listed", 60, || muster(&cluster, "get volumes").stdout.contains("in use"));
     muster(&cluster, "secret set backups password=correct-horse-battery").ok();
     let spec = json!({ "deployments": ["shop"], "schedule": "30 2 29 2 *", "repository": repository, "password": "backups" });
     let policy = json!({ "apiVersion": "muster/v1", "kind": "BackupPolicy", "metadata": { "name": "nightly" }, "spec": spec });

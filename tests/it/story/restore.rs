@@ -1,5 +1,5 @@
 //! A real PostgreSQL on two sites is moved, gets new passwords and an update after a backup of the control plane. The
-//! restore of that backup loses no row. The commands are those of docs/databases.md.
+//! restore of that backup loses no row. The commands are those of docs/integrations.md.
 
 use super::{
     Steps,

@@ -1,4 +1,4 @@
-//! Runs every `$` line in the `console` blocks of docs/tour.md, against one cluster.
+//! Runs every `$` line in the `console` blocks of docs/tour.md against the demo, and looks for the output that they show.
 
 use crate::BINARY;
 use std::{
@@ -30,7 +30,7 @@ fn every_command_of_the_tour_works() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("dev.log");
     let dev = Command::new(BINARY)
-        .args(["dev", "--data"])
+        .args(["dev", "--demo", "--data"])
         .arg(folder.path().join("data"))
         .env("XDG_RUNTIME_DIR", folder.path())
         .stdout(Stdio::null())
@@ -38,43 +38,51 @@ fn every_command_of_the_tour_works() {
         .spawn()
         .unwrap();
     let _dev = Dev(dev);
-    until("everything runs", 120, || {
+    until("everything runs", 200, || {
         fs::read_to_string(&log).is_ok_and(|text| text.contains("Ctrl-C stops everything"))
     });
     let path = format!("{}:/usr/bin:/bin", Path::new(BINARY).parent().unwrap().display());
-    for command in commands {
-        let run = || {
-            let output = Command::new("/bin/sh")
-                .args(["-euc", &command])
-                .current_dir(root)
-                .env("PATH", &path)
-                .env("XDG_RUNTIME_DIR", folder.path())
-                .env("XDG_CONFIG_HOME", folder.path().join("none"))
-                .output()
-                .unwrap();
-            CommandOutput::of(&output)
-        };
-        let mut answer = run();
-        // On a busy machine an election may fail the command: then it is repeated, as its error says.
-        for _ in 0..5 {
-            if answer.code == 0 || !command.contains("transfer-leader") {
-                break;
-            }
-            answer = run();
+    let has_stack = fs::read_to_string(&log).unwrap().contains("the Compose stack orders runs");
+    for (command, shown) in commands {
+        if command.contains("orders") && !has_stack {
+            continue;
         }
-        assert_eq!(answer.code, 0, "{command}\n{}\n{}", answer.stdout, answer.stderr);
+        let output = Command::new("/bin/sh")
+            .args(["-euc", &command])
+            .current_dir(folder.path())
+            .env("PATH", &path)
+            .env("XDG_RUNTIME_DIR", folder.path())
+            .env("XDG_CONFIG_HOME", folder.path().join("none"))
+            .output()
+            .unwrap();
+        let answer = CommandOutput::of(&output);
+        let said = answer.stdout + &answer.stderr;
+        assert_eq!(answer.code, 0, "{command}\n{said}");
+        for line in shown {
+            assert!(letters(&said).contains(&letters(&line)), "{command} lacks {line:?}:\n{said}");
+        }
     }
 }
 
-/// Lines that begin with `$ muster` in blocks marked `console`.
-fn commands(page: &str) -> Vec<String> {
-    let mut found = Vec::new();
+/// A text without its numbers and spaces, which differ from run to run.
+fn letters(text: &str) -> String {
+    let words = text
+        .split_whitespace()
+        .filter(|word| !word.starts_with(|first: char| first.is_ascii_digit()));
+    words.collect()
+}
+
+/// The lines that begin with `$` in blocks marked `console`, each with the output below it.
+fn commands(page: &str) -> Vec<(String, Vec<String>)> {
+    let mut found: Vec<(String, Vec<String>)> = Vec::new();
     let mut inside = false;
-    for line in page.lines() {
+    for line in page.lines().filter(|line| *line != "...") {
         if line.starts_with("```") {
             inside = line == "```console";
         } else if inside && let Some(command) = line.strip_prefix("$ ") {
-            found.push(command.to_owned());
+            found.push((command.to_owned(), Vec::new()));
+        } else if inside {
+            found.last_mut().unwrap().1.push(line.to_owned());
         }
     }
     found

@@ -33,6 +33,7 @@ const ALLOWED: &[&str] = &[
     "var-secret",
     "project-directory",
     "pull",
+    "diff",
     "ship",
     "host-selector",
     "secret-variable",
@@ -117,6 +118,7 @@ mod tests {
             "--volume",
             "./data",
             "--pull",
+            "--diff",
         ];
         let found = named(&project).unwrap().unwrap();
         assert_eq!(

@@ -68,7 +68,7 @@ fn port(text: &str) -> Result<(String, u32), Failure> {
     };
     number.map(|number| (name, number)).ok_or_else(|| {
         let remedy = "write a number from 1 to 65535, NAME=NUMBER or NAME=auto; containers use the host's network, \
-                      so ports are not mapped";
+                      so to map one port to another, deploy a Compose file with `ports`";
         Failure::usage(format!("--port {text} is not a valid port"), remedy).at("port")
     })
 }

@@ -33,7 +33,7 @@ pub struct ArtifactsConfig {
     /// A transfer without progress for this long is aborted.
     pub stall_ms: u64,
     /// The node serves this many downloads to agents at once, and as many to operators and nodes. Further agents wait,
-    /// and others are rejected: docs/images.md#slow-and-shared-links.
+    /// and others are rejected: docs/network-access.md#use-a-slow-link.
     pub downloads_max: usize,
     /// Registered images are compared with the disk at this interval.
     pub sweep_ms: u64,

@@ -121,31 +121,6 @@ impl SentFiles {
         self.seen.into_inner()
     }
 
-    /// Rejects an edit with a file for a shipped folder that stays as it is. The file would be ignored.
-    pub(super) fn check_edited(
-        &self,
-        sent: &BTreeSet<String>,
-        translation: &Translation,
-    ) -> Result<(), Status> {
-        let seen = self.seen.borrow();
-        let unread = sent.iter().filter(|path| !seen.binary_files.contains_key(*path));
-        for path in unread.filter(|path| !seen.paths.contains_key(*path)) {
-            let has_it = |shipped: &&Shipped| {
-                let is_kept =
-                    self.paths.contains_key(&shipped.path) && !sent.contains(&shipped.path);
-                is_kept && (shipped.path == "." || path.starts_with(&format!("{}/", shipped.path)))
-            };
-            if let Some(Shipped { path: folder, .. }) = translation.shipped.iter().find(has_it) {
-                let message = format!(
-                    "{path:?} is in the shipped folder {folder:?}, which can only be replaced as a whole"
-                );
-                let rejection = bad_field("compose.files", message, "deploy the project's folder");
-                return Err(rejected(Rejection { code: INVALID_OPTION.to_owned(), ..rejection }));
-            }
-        }
-        Ok(())
-    }
-
     /// The result of a step that has read files. The request for those that are missing comes before its errors.
     pub(super) fn outcome<T>(&self, result: Result<T, Errors>) -> Result<T, Status> {
         let (needed, mut bytes) = (self.needed.take(), 0);

@@ -9,20 +9,19 @@ use crate::changes::{
     secrets::{command_on, set_value},
 };
 use api::{
-    reason::{INVALID_OPTION, bad_field},
+    reason::bad_field,
     v1::{self, FileRole, compose_files::Origin},
 };
 use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 use manifest::{
     deploy::compose::{ANNOTATION, is_translated},
-    import::compose::{Inputs, normalise},
+    import::compose::Inputs,
 };
 use model::{
     Command, Deployment, DeploymentSpec, ManagedKey, Name, ObjectKind, Rejection, SealedValue,
-    Secret, State, limits::SECRET_MAX_BYTES, rejection::Code,
+    Secret, State, limits::SECRET_MAX_BYTES,
 };
 use node_core::{NodeContext, grpc_status::rejected};
-use prost::Message;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{Read, Write},
@@ -39,7 +38,7 @@ const DIFF_TIME: Duration = Duration::from_millis(200);
 
 /// The files, variables and shipped paths of one version.
 #[derive(Default)]
-pub(super) struct KeptProject(v1::ComposeProject);
+pub(super) struct KeptProject(pub(super) v1::ComposeProject);
 
 fn secret_name(deployment: &Name) -> Result<Name, Status> {
     owned_secret_name(deployment, "files")
@@ -74,27 +73,37 @@ fn id_of(value: &SealedValue) -> String {
     hex::encode(&value.digest.0[..12])
 }
 
-/// Rejects an edit of files that are no longer those of the deployment.
-pub(super) fn check_edit(state: &State, at: (&Name, &Name), edits: &str) -> Result<(), Status> {
-    let present = present_version(state, at).and_then(|version| sealed(state, at, version));
-    if edits.is_empty() || present.is_some_and(|value| id_of(value) == edits) {
-        return Ok(());
-    }
-    let message = format!("the files of {} have changed since you opened them", at.1);
-    let remedy = "copy your changes, and open the files again".to_owned();
-    Err(rejected(Rejection { remedy, ..Code::Conflict.reject(message) }))
+/// The id of the files from which a deployment was last deployed.
+pub(super) fn present_id(state: &State, at: (&Name, &Name)) -> Option<String> {
+    sealed(state, at, present_version(state, at)?).map(id_of)
 }
 
 impl KeptProject {
-    /// `seen` has all that the translation has read, and the options of its request.
-    pub(super) fn new(mut seen: v1::ComposeProject, inputs: &Inputs) -> Self {
+    /// `seen` has all that the translation has read, and the options of its request. `carried` is what an edit has taken
+    /// over, which stays even if no service uses it now.
+    pub(super) fn new(
+        mut seen: v1::ComposeProject,
+        inputs: &Inputs,
+        carried: v1::ComposeProject,
+    ) -> Self {
         use FileRole::{Compose, EnvFile, Extends, Include, Override, Secret, Variables};
         let hidden = inputs.paths(&[Variables, EnvFile, Secret]);
         for path in &inputs.paths(&[Compose, Override, Include, Extends]) - &hidden {
-            let text = seen.binary_files.remove(&path);
-            let text = text.and_then(|bytes| manifest::text::decode(&bytes).ok());
-            seen.files.extend(text.map(|text| (path, text)));
+            if !carried.binary_files.contains_key(&path)
+                && let Some(bytes) = seen.binary_files.remove(&path)
+            {
+                seen.files.extend(manifest::text::decode(&bytes).ok().map(|text| (path, text)));
+            }
         }
+        // The search for passwords has read shipped files, which their archives have.
+        let is_shipped =
+            |path: &String| seen.paths.get(path).is_some_and(|facts| !facts.digest.is_empty());
+        seen.binary_files.retain(|path, _| {
+            !is_shipped(path) || inputs.files.iter().any(|file| file.path == *path)
+        });
+        seen.binary_files.extend(carried.binary_files);
+        seen.variables.extend(carried.variables);
+        seen.paths = carried.paths.into_iter().chain(seen.paths).collect();
         Self(seen)
     }
 
@@ -109,7 +118,7 @@ impl KeptProject {
         let mut plain = Vec::new();
         let mut reader = DeflateDecoder::new(&packed.expose()[..]).take(PLAIN_BYTES_MAX as u64);
         reader.read_to_end(&mut plain).ok()?;
-        v1::ComposeProject::decode(&plain[..]).ok().map(Self)
+        api::codec::from_bytes(&plain).map(Self)
     }
 
     /// The files from which a deployment was last deployed.
@@ -119,49 +128,6 @@ impl KeptProject {
         at: (&Name, &Name),
     ) -> Option<Self> {
         Self::open(context, state, at, present_version(state, at)?)
-    }
-
-    /// Adds to a request with `edits` all that it lacks. Returns the paths that it has sent itself.
-    pub(super) fn complete(
-        context: &NodeContext,
-        state: &State,
-        (tenant, request): (&Name, &v1::DeployRequest),
-        project: &mut v1::ComposeProject,
-    ) -> Result<BTreeSet<String>, Status> {
-        let name = Name::new(&request.name).ok().filter(|_| request.data.is_empty());
-        let Some(name) = name else {
-            let message = "an edit needs the name of its deployment, and takes no archive";
-            let rejection = bad_field(
-                "compose.edits",
-                message,
-                "set name, and send the files in compose.files",
-            );
-            return Err(rejected(Rejection { code: INVALID_OPTION.to_owned(), ..rejection }));
-        };
-        check_edit(state, (tenant, &name), &project.edits)?;
-        let Self(mut kept) =
-            Self::present(context, state, (tenant, &name)).ok_or_else(api::status::fault)?;
-        let paths = project.files.keys().chain(project.binary_files.keys());
-        let paths = paths.chain(project.withheld_files.keys()).chain(project.paths.keys());
-        let sent = BTreeSet::from_iter(paths.map(|path| normalise(path)));
-        let stays = |name: &String| {
-            !project.variables.contains_key(name)
-                && !project.values.contains_key(name)
-                && !request.unset.iter().any(|field| field.strip_prefix("var.") == Some(name))
-        };
-        kept.variables.retain(|name, _| stays(name));
-        kept.values.retain(|name, _| stays(name));
-        project.variables.extend(kept.variables);
-        project.values.extend(kept.values);
-        project
-            .binary_files
-            .extend(kept.binary_files.into_iter().filter(|(path, _)| !sent.contains(path)));
-        project.paths.extend(kept.paths.into_iter().filter(|(path, _)| !sent.contains(path)));
-        (project.folder, project.project_directory) = (kept.folder, kept.project_directory);
-        if project.env_files.is_empty() {
-            project.env_files = kept.env_files;
-        }
-        Ok(sent)
     }
 
     /// The differences of its Compose files from earlier ones. Line ends do not count, because browsers change them.
@@ -179,13 +145,17 @@ impl KeptProject {
     }
 
     pub(super) fn size(&self) -> usize {
-        self.0.encoded_len()
+        let texts = self.0.files.values().chain(self.0.variables.values()).map(String::len);
+        texts.chain(self.0.binary_files.values().map(bytes::Bytes::len)).sum()
     }
 
     fn packed(&self) -> Option<Vec<u8>> {
         let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
         encoder
-            .write_all(&(self.size() <= PLAIN_BYTES_MAX).then(|| self.0.encode_to_vec())?)
+            .write_all(
+                &Some(api::codec::to_bytes(&self.0))
+                    .filter(|plain| plain.len() <= PLAIN_BYTES_MAX)?,
+            )
             .ok()?;
         encoder.finish().ok().filter(|packed| packed.len() <= PACKED_BYTES_MAX)
     }
@@ -324,6 +294,7 @@ pub(crate) fn compose_files(
         shipped_paths: shipped.map(|(path, _)| path).collect(),
         variables: variables.into_iter().collect(),
         diffs,
+        is_outdated: history.last().is_some_and(|entry| entry.1.version != present),
         ..without(Origin::Kept)
     })
 }

@@ -135,6 +135,27 @@ async fn file_in_a_kept_folder_is_rejected() {
 }
 
 #[tokio::test]
+async fn mount_of_files_that_are_not_kept_is_rejected_or_named() {
+    let node = deployed().await;
+    let part = edit(&files(&node).await, ("./conf:", "./conf/nginx:"));
+    assert!(refusal(&node, part).await.message.contains("replaced as a whole"));
+    let other = send(&node, edit(&files(&node).await, ("./conf:", "./debug:"))).await.unwrap();
+    assert!(
+        other.warnings.iter().any(|warning| warning.message.contains("not among the kept files"))
+    );
+}
+
+#[tokio::test]
+async fn service_that_was_left_out_returns_with_its_values() {
+    let node = deployed().await;
+    let (first, db) = (files(&node).await, applications(&node).remove("db"));
+    let web = format!("services: {{web: {{image: '{}'}}}}", digest(2));
+    send(&node, edit(&first, (&first.files["compose.yaml"], &web))).await.unwrap();
+    send(&node, edit(&files(&node).await, (&web, &first.files["compose.yaml"]))).await.unwrap();
+    assert_eq!(applications(&node).remove("db"), db);
+}
+
+#[tokio::test]
 async fn only_those_who_deploy_read_the_file_and_nobody_reads_dot_env() {
     let node = deployed().await;
     node.bind("vic", Scope::Tenant(name("acme")), Role::Viewer).await;
@@ -144,10 +165,14 @@ async fn only_those_who_deploy_read_the_file_and_nobody_reads_dot_env() {
     }
     let has =
         |bytes: &[u8], text: &str| bytes.windows(text.len()).any(|part| part == text.as_bytes());
-    let answer = prost::Message::encode_to_vec(&files(&node).await);
+    let answer = api::codec::to_bytes(&files(&node).await);
     assert!(has(&answer, "comment-Pw") && !has(&answer, "dot-env-Pw") && !has(&answer, "LEVEL"));
     let stored = format!("{:?}", state(&node));
     assert!(stored.contains("LEVEL") && !stored.contains("comment-Pw"));
+    let mut plain = edit(&files(&node).await, ("", ""));
+    let Some(Source::Compose(project)) = &mut plain.source else { unreachable!() };
+    project.plain_variables.push("DB_PASSWORD".into());
+    refusal(&node, plain).await;
     let unasked = deploy(&node, shop("other-Pw")).await;
     assert!(
         unasked.compose_files.unwrap().diffs.is_empty(),
