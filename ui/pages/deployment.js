@@ -7,7 +7,7 @@ import { action, afterLoading, card, cells, diff, empty, facts, HEALTH, head, ic
 import { sections } from "../parts/events.js";
 import { LastLines } from "../parts/last-lines.js";
 import { listView, loadList, loadRow, openCluster, otherVersions, RESTARTS } from "../parts/list.js";
-import { authorLink } from "../parts/names.js";
+import { authorLink, resourceLink } from "../parts/names.js";
 import { servicesView } from "../parts/services.js";
 import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
 import { UsageHistory } from "../parts/usage/history.js";
@@ -320,7 +320,9 @@ function failure(found, problem, log) {
     `${number(problem.shared[0].healthy)} of the ${count(problem.compared, "healthy cluster")} with this version ${problem.shared[0].healthy === 1 ? "has" : "have"} it.`;
   /** @type {Column<v1.FleetRow>[]} */
   const columns = [
-    ["Job", (row) => h("a", { href: link(`jobs/${row.name}`) }, h("b", null, row.name.slice(found.meta.name.length + 1)))],
+    problem.examples.every((row) => row.resource.split("/")[2] === "jobs")
+      ? ["Job", (row) => h("a", { href: link(`jobs/${row.name}`) }, h("b", null, row.name.slice(found.meta.name.length + 1)))]
+      : ["Resource", (row) => resourceLink(row.resource.replace(/\/deployments\/[^/]+\/clusters\//, "/clusters/"))],
     ["Host", (row) => row.host, "dim roomy"],
     ...(problem.examples.some((row) => row.restarts) ? [RESTARTS] : []),
     ["Since", (row) => clock(row.since), "dim right"],

@@ -49,14 +49,17 @@ function rowsOf(services) {
 function drawLines(picture) {
   const frame = picture.getBoundingClientRect();
   /** @param {string | null} name */
-  const box = (name) => picture.querySelector(`[data-group="${name}"]`)?.getBoundingClientRect();
+  const group = (name) => picture.querySelector(`[data-group="${name}"]`);
   for (const line of picture.querySelectorAll("path[data-from]")) {
-    const [from, to] = [box(line.getAttribute("data-from")), box(line.getAttribute("data-to"))];
-    if (!from || !to) continue;
+    const user = group(line.getAttribute("data-from"));
+    const [from, row, to] = [user, user?.parentElement, group(line.getAttribute("data-to"))].map((element) => element?.getBoundingClientRect());
+    if (!from || !row || !to) continue;
     /** @type {(within: DOMRect, towards: DOMRect) => number} */
     const nearest = (within, towards) => Math.min(Math.max(towards.left + towards.width / 2, within.left + 40), within.right - 40) - frame.left;
     const [x1, y1, x2, y2] = [nearest(from, to), from.bottom - frame.top, nearest(to, from), to.top - frame.top];
-    line.setAttribute("d", `M${x1} ${y1}C${x1} ${y1 + 22} ${x2} ${y2 - 28} ${x2} ${y2 - 6}V${y2}m-4 -6l4 6l4 -6`);
+    // It bends only below its row, so that it does not pass behind a taller neighbour.
+    const bend = row.bottom - frame.top;
+    line.setAttribute("d", `M${x1} ${y1}V${bend}C${x1} ${bend + 22} ${x2} ${y2 - 28} ${x2} ${y2 - 6}V${y2}m-4 -6l4 6l4 -6`);
   }
 }
 
