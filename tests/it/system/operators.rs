@@ -41,7 +41,7 @@ fn control_nodes_are_accepted_by_every_name_that_is_shown() {
     assert_eq!(missing["reason"], "NOT_FOUND");
     assert_eq!(missing["remedy"], "did you mean node node-1?");
     let far = error(&cluster.cli(&["get", "node", "4711", "-o", "json"]));
-    assert_eq!(far["remedy"], "see `muster get nodes`");
+    assert_eq!(far["remedy"], "see `muster get nodes`, or `muster get hosts` for edge machines");
     let deleted = cluster.cli(&["delete", "node", "node-1", "-o", "json"]);
     assert_eq!(deleted.code, 2, "{deleted:?}");
     let deleted = error(&deleted);
