@@ -332,7 +332,7 @@ export function compose(deployment) {
           h("p.alert", null, mark("warn"), "An image was replaced since this file was deployed. Put that image into the file, or the earlier one returns."),
         kept &&
           kept.origin !== "kept" &&
-          h("p.alert", null, mark("warn"), `muster does not have the files of ${deployment}. Give them once, with its .env, and it keeps them.`),
+          h("p.alert", null, mark("warn"), `muster does not have the files of ${deployment}. Choose its folder once, and muster keeps them.`),
         h(
           "form.split.form",
           // A plan may ask the registries of all images, so it waits for a longer pause than others.

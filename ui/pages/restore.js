@@ -96,7 +96,7 @@ export function siteBackups(path) {
         loadList("volumes", { deployment, cluster }),
       ]);
       const known = backups.flatMap((entry) => entry.newest ?? []);
-      const newest = known.map((backup) => backup.id).join();
+      const newest = backups.map((entry) => `${entry.newest?.id} ${entry.connected}`).join();
       if (listing.newest !== newest && !obstacle("Backups/History")) list(newest);
       return { known, volumes };
     },
@@ -104,6 +104,10 @@ export function siteBackups(path) {
       const { newest, history, error } = listing;
       const rows = history?.backups.length ? history.backups : known;
       const why = newest === undefined ? "Your role shows only the newest backups." : !error && "A host is reading the repository…";
+      const isRead = history && !history.warning;
+      const none = isRead
+        ? empty("The repository has no backup of it.")
+        : empty("The list is unknown.", "The repository may have backups that no host can list now.");
       const again = action("Read again", "Backups/History", () => list(newest ?? ""), { class: "small end" });
       return [
         head(`Backups of ${deployment} on ${cluster}`, { text: h("a.link", { href: link(`deployments/${deployment}`) }, `Open ${deployment}`) }),
@@ -113,9 +117,7 @@ export function siteBackups(path) {
           again,
           error && h("div.pad", null, problem(error)),
           history?.warning && h("p.pad.warn", null, sentence(history.warning)),
-          rows.length
-            ? table(columns, rows, (row) => row.id)
-            : (history || !why) && empty("No backup is known.", "A backup policy has to name the deployment."),
+          rows.length ? table(columns, rows, (row) => row.id) : (history || !why) && none,
           !history && why && h("footer.note", null, why),
         ),
       ];

@@ -287,6 +287,38 @@ impl State {
             && there.is_some_and(|own| !own.deleting && own.doubt.is_none())
     }
 
+    /// The rejection for volumes whose data no known backup has. The repository still has the earlier backups of data that
+    /// was exchanged since, and only an operator can choose among those.
+    fn without_backup(&self, host: &Name, volumes: &[&VolumeKey]) -> Rejection {
+        let (names, flags) = (
+            listed(volumes.iter().copied(), "", ", "),
+            listed(volumes.iter().copied(), "--empty ", " "),
+        );
+        let has_earlier = |key: &&&VolumeKey| {
+            let record = self.backups.get(&BackupKey::of(key));
+            record.is_some_and(|record| record.newest.is_none() && record.password.is_some())
+        };
+        let (message, remedy) = match volumes.iter().find(has_earlier) {
+            Some(VolumeKey { deployment, cluster, .. })
+                if self.globals.feature_level >= LEVEL_V0_17 =>
+            {
+                (
+                    format!(
+                        "host {host} has made no backup of {names} since a restore, but the repository has earlier ones"
+                    ),
+                    format!(
+                        "add {flags}, and then restore one that `muster backup list {deployment}/{cluster}` shows"
+                    ),
+                )
+            }
+            _ => (
+                format!("host {host} has no backup of {names}"),
+                format!("to start without that data, add {flags}"),
+            ),
+        };
+        Rejection { remedy, ..Code::NoBackup.reject(message) }
+    }
+
     /// The fates of a host's volumes.
     ///
     /// # Errors
@@ -335,11 +367,7 @@ impl State {
             return Err(Code::UnknownVolume.reject(message).at("empty"));
         }
         if !unsaved.is_empty() {
-            let names = listed(unsaved.iter().copied(), "", ", ");
-            let remedy =
-                format!("to start without that data, add {}", listed(unsaved, "--empty ", " "));
-            let rejection = Code::NoBackup.reject(format!("host {host} has no backup of {names}"));
-            return Err(Rejection { remedy, ..rejection.at("empty") });
+            return Err(self.without_backup(host, &unsaved).at("empty"));
         }
         if let Some((_, other)) = written.first() {
             let keys = || written.iter().map(|(key, _)| *key);

@@ -28,10 +28,10 @@ impl<'a> FleetView<'a> {
         for ((.., cluster), part) in parts.filter(|(_, part)| part.targeted) {
             let revision = row.revision_on(part);
             let Some(workloads) = specs.get(&revision) else { continue };
-            for (name, health, lags) in self.services_on(row, (cluster, part), workloads) {
+            for (name, health, reported) in self.services_on(row, (cluster, part), workloads) {
                 let (all, outdated) = found.entry(name).or_default();
                 all.push(health);
-                *outdated += usize::from(lags || !current.contains(&(revision, name)));
+                *outdated += usize::from(!current.contains(&(reported.unwrap_or(revision), name)));
             }
         }
         let package = self.state.package_of(self.tenant, &row.spec);
@@ -54,14 +54,14 @@ impl<'a> FleetView<'a> {
         newest.iter().map(report).collect()
     }
 
-    /// The health of each application, and whether its host last reported another image than it should run. Reads the jobs
+    /// The health of each application, and the spec that its host last reported. Reads the jobs
     /// only of a cluster that is not healthy as a whole.
     fn services_on(
         self,
         row: &'a Deployment,
         (cluster, part): (&Name, &DeploymentCluster),
         workloads: &Workloads<'a>,
-    ) -> Vec<(&'a Name, Health, bool)> {
+    ) -> Vec<(&'a Name, Health, Option<Revision>)> {
         let name = &row.meta.name;
         let whole = self.of_part(name, cluster, part);
         let spec = row.spec_at(row.revision_on(part)).1;
@@ -70,20 +70,20 @@ impl<'a> FleetView<'a> {
             workload.num_partitions > 0
                 && place.is_some_and(|place| spec.runs_on(application, place))
         });
-        let (mut worst, mut lagging) = (BTreeMap::new(), BTreeSet::new());
+        let (mut worst, mut reported) = (BTreeMap::new(), BTreeMap::new());
         if !matches!(whole, Health::Healthy | Health::Idle) {
             let jobs = self.state.jobs_of_deployment_cluster(self.tenant, name, cluster);
             for (key, job) in jobs.filter(|(_, job)| job.active) {
-                let health = self.of_job(key, job);
+                // A job that has no host because all are away has not failed.
+                let health = if whole == Health::Lost { whole } else { self.of_job(key, job) };
                 let known = worst.entry(&key.application).or_insert(health);
                 *known = health.min(*known);
-                let image =
-                    job.placements.last().and_then(|copy| Some(copy.current.as_ref()?.image));
-                let wanted = workloads.get(&key.application).map(|workload| workload.image);
-                lagging.extend((image.is_some() && image != wanted).then_some(&key.application));
+                let report = job.placements.last().and_then(|copy| copy.current.as_ref());
+                reported.extend(report.map(|report| (&key.application, report.spec_revision)));
             }
         }
-        let of = |name| (name, worst.get(name).copied().unwrap_or(whole), lagging.contains(name));
+        let of =
+            |name| (name, worst.get(name).copied().unwrap_or(whole), reported.get(name).copied());
         wanted.map(|(application, _)| of(*application)).collect()
     }
 }

@@ -144,6 +144,18 @@ fn absent_canary_holds_the_update_and_only_force_promotes_it() {
 }
 
 #[test]
+fn service_counts_an_absent_host_as_not_updated() {
+    let mut sites = Sites::running();
+    sites.fleet.lose(&sites.host_on("c02"), 0);
+    sites.deploy("3");
+    sites.pass_a_day();
+    assert_eq!(running(&sites), ["3 0", "2 0", "3 0"]);
+    let view = crate::FleetView::new(&sites.fleet.state, &sites.fleet.tenant, sites.fleet.now);
+    let [service] = &view.services(sites.row())[..] else { panic!("one application") };
+    assert_eq!((service.outdated_clusters, service.clusters["healthy"]), (1, 2), "{service:?}");
+}
+
+#[test]
 fn unsuitable_canary_changes_nothing() {
     let mut sites = Sites::running();
     for (canary, words) in [("c07", "does not run on"), ("", "matches no cluster")] {

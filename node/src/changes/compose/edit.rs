@@ -119,6 +119,18 @@ impl Edit {
                 "{path:?} is not among the kept files, so it becomes an empty volume; to ship files, deploy the project's folder"
             ),
         };
-        Ok(empty.into_iter().map(warning).collect())
+        let mut warnings = Vec::from_iter(empty.into_iter().map(warning));
+        let names = Vec::from_iter(
+            self.carried.variables.keys().chain(self.carried.values.keys()).cloned(),
+        );
+        let files = translation.inputs.paths(&[v1::FileRole::Variables]);
+        if let Some(path) = files.intersection(&self.sent).next().filter(|_| !names.is_empty()) {
+            let message = format!(
+                "these kept variables win over {path:?} until you remove them: {}",
+                names.join(", ")
+            );
+            warnings.push(v1::Warning { message, ..warning(path) });
+        }
+        Ok(warnings)
     }
 }

@@ -112,6 +112,20 @@ async fn edit_changes_and_removes_variables() {
 }
 
 #[tokio::test]
+async fn new_dot_env_is_told_about_the_variables_that_win() {
+    let node = deployed().await;
+    let mut changed = edit(&files(&node).await, ("", ""));
+    let Some(Source::Compose(project)) = &mut changed.source else { unreachable!() };
+    project.files.insert(".env".into(), "PW=new-Pw\nOF_SHELL=9".into());
+    let warnings = send(&node, changed).await.unwrap().warnings;
+    assert!(
+        warnings.iter().any(|warning| warning.message.ends_with("OF_SHELL, OF_FLAG")),
+        "{warnings:?}"
+    );
+    assert_eq!(password(&node).1, "new-Pw");
+}
+
+#[tokio::test]
 async fn new_comment_is_kept_and_changes_no_deployment() {
     let node = deployed().await;
     let (before, first) = (deployment_of(&node, "acme", "shop"), files(&node).await);
