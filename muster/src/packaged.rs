@@ -1,6 +1,9 @@
 //! The places of the Debian package, and whether it is installed.
 
-use std::path::Path;
+use std::{
+    io::{self, Write},
+    path::Path,
+};
 
 /// The folder of the node that `muster-node.service` runs.
 pub(crate) const NODE_DATA: &str = "/var/lib/muster";
@@ -15,7 +18,10 @@ pub(crate) fn has_unit(name: &str) -> bool {
 
 /// The settings file of the node in `data`, if that is the unit's and the file exists.
 pub(crate) fn node_settings(data: &Path) -> Option<&'static Path> {
-    let file = Path::new(NODE_SETTINGS);
-    // A file that cannot be looked at must fail the start instead of being ignored.
-    (data == Path::new(NODE_DATA) && !matches!(file.try_exists(), Ok(false))).then_some(file)
+    let file = Some(Path::new(NODE_SETTINGS)).filter(|_| data == Path::new(NODE_DATA))?;
+    // An admin may have closed the folder, which only systemd had to read before 0.17.
+    let exists = file.try_exists().inspect_err(|error| {
+        let _ = writeln!(io::stderr(), "warning: {NODE_SETTINGS} is ignored: {error}");
+    });
+    exists.is_ok_and(|exists| exists).then_some(file)
 }

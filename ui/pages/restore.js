@@ -102,9 +102,9 @@ export function siteBackups(path) {
     },
     view({ known, volumes }) {
       const { newest, history, error } = listing;
-      const rows = history?.backups.length ? history.backups : known;
-      const why = newest === undefined ? "Your role shows only the newest backups." : !error && "A host is reading the repository…";
       const isRead = history && !history.warning;
+      const rows = isRead ? history.backups : [...(history?.backups ?? []), ...known];
+      const why = newest === undefined ? "Your role shows only the newest backups." : !error && "A host is reading the repository…";
       const none = isRead
         ? empty("The repository has no backup of it.")
         : empty("The list is unknown.", "The repository may have backups that no host can list now.");

@@ -88,7 +88,7 @@ function serviceView(deployment, { name, image, ports, volumes, depends_on: need
       h("span.note.end", null, words.join(", ") || "on no cluster"),
     ),
     h("code.cut", { title: image }, image.replace(/(sha256:\w{12})\w+/, "$1")),
-    outdated > 0 && h("p.note.warn", null, `Not updated on ${count(outdated, "cluster")}.`),
+    outdated > 0 && h("p.note.warn", null, `${count(outdated, "cluster")} ${outdated === 1 ? "lacks" : "lack"} the last update.`),
     ports.length + volumes.length > 0 &&
       h(
         "span.labels",

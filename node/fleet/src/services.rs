@@ -54,7 +54,7 @@ impl<'a> FleetView<'a> {
         newest.iter().map(report).collect()
     }
 
-    /// The health of each application, and the spec that its host last reported. Reads the jobs
+    /// The health of each application, and the oldest spec that its hosts have reported. Reads the jobs
     /// only of a cluster that is not healthy as a whole.
     fn services_on(
         self,
@@ -79,7 +79,10 @@ impl<'a> FleetView<'a> {
                 let known = worst.entry(&key.application).or_insert(health);
                 *known = health.min(*known);
                 let report = job.placements.last().and_then(|copy| copy.current.as_ref());
-                reported.extend(report.map(|report| (&key.application, report.spec_revision)));
+                if let Some(revision) = report.map(|report| report.spec_revision) {
+                    let oldest = reported.entry(&key.application).or_insert(revision);
+                    *oldest = revision.min(*oldest);
+                }
             }
         }
         let of =

@@ -69,7 +69,9 @@ impl Edit {
         };
         kept.variables.retain(|name, _| stays(name));
         kept.values.retain(|name, _| stays(name));
-        kept.binary_files.retain(|path, _| !sent.contains(path));
+        let replaced = BTreeSet::from_iter(
+            kept.binary_files.extract_if(.., |path, _| sent.contains(path)).map(|(path, _)| path),
+        );
         kept.paths.retain(|path, _| !sent.contains(path));
         project.variables.extend(kept.variables.clone());
         project.values.extend(kept.values.clone());
@@ -80,6 +82,12 @@ impl Edit {
         if project.env_files.is_empty() {
             project.env_files.clone_from(&kept.env_files);
         }
+        // The replacement of a kept file stays too, even if no service reads it now.
+        let texts = project.files.iter().map(|(path, text)| (path, text.clone().into()));
+        let files =
+            texts.chain(project.binary_files.iter().map(|(path, bytes)| (path, bytes.clone())));
+        let files = files.map(|(path, bytes)| (normalise(path), bytes));
+        kept.binary_files.extend(files.filter(|(path, _)| replaced.contains(path)));
         Ok(Some(Self { sent, carried: kept }))
     }
 
@@ -95,8 +103,20 @@ impl Edit {
         };
         let is_read =
             |path: &&String| translation.inputs.files.iter().any(|file| file.path == **path);
-        let is_mounted = |path: &&String| translation.choices.contains_key(*path);
-        let ignored = self.sent.iter().filter(|path| !is_read(path) && !is_mounted(path));
+        let is_shipped =
+            |path: &&String| translation.shipped.iter().any(|shipped| shipped.path == **path);
+        let new =
+            translation.shipped.iter().filter(|new| !self.carried.paths.contains_key(&new.path));
+        for folder in new.map(|shipped| &shipped.path) {
+            let mut kept = self.carried.paths.keys().chain(self.carried.binary_files.keys());
+            if kept.any(|path| is_in(path, folder)) {
+                let message = format!(
+                    "muster has kept only a part of the folder {folder:?}, so it cannot ship it"
+                );
+                return Err(invalid("compose.files", message, "deploy the project's folder"));
+            }
+        }
+        let ignored = self.sent.iter().filter(|path| !is_read(path) && !is_shipped(path));
         let empty = translation.choices.iter().filter(|(path, choice)| {
             let is_chosen = options.stored.contains_key(*path) || options.volume.contains(*path);
             **choice == Choice::Volume && !is_chosen && !self.carried.paths.contains_key(*path)

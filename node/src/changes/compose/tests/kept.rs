@@ -153,6 +153,8 @@ async fn mount_of_files_that_are_not_kept_is_rejected_or_named() {
     let node = deployed().await;
     let part = edit(&files(&node).await, ("./conf:", "./conf/nginx:"));
     assert!(refusal(&node, part).await.message.contains("replaced as a whole"));
+    let around = edit(&files(&node).await, ("./conf:", ".:"));
+    assert!(refusal(&node, around).await.message.contains("only a part of the folder"));
     let other = send(&node, edit(&files(&node).await, ("./conf:", "./debug:"))).await.unwrap();
     assert!(
         other.warnings.iter().any(|warning| warning.message.contains("not among the kept files"))
@@ -167,6 +169,17 @@ async fn service_that_was_left_out_returns_with_its_values() {
     send(&node, edit(&first, (&first.files["compose.yaml"], &web))).await.unwrap();
     send(&node, edit(&files(&node).await, (&web, &first.files["compose.yaml"]))).await.unwrap();
     assert_eq!(applications(&node).remove("db"), db);
+}
+
+#[tokio::test]
+async fn replacement_of_an_unused_file_is_kept() {
+    let node = deployed().await;
+    let mut without = edit(&files(&node).await, ("env_file:", "#env_file:"));
+    let Some(Source::Compose(project)) = &mut without.source else { unreachable!() };
+    project.files.insert("db.env".into(), "LEVEL=debug".into());
+    send(&node, without).await.unwrap();
+    send(&node, edit(&files(&node).await, ("#env_file:", "env_file:"))).await.unwrap();
+    assert_eq!(applications(&node)["db"].env["LEVEL"], Value::Literal("debug".into()));
 }
 
 #[tokio::test]
