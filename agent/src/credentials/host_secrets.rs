@@ -28,10 +28,13 @@ const ATTEMPT: &str = "attempt/";
 type Value = Secret<Vec<u8>>;
 
 /// A secret, as far as jobs here name its keys.
+#[derive(Default)]
 struct CachedSecret {
     /// By key. A previous value is under `KEY@UNTIL`: jobs get it if their spec is older than that revision. One
     /// that only this host has kept is under `KEY=SPEC`, for the jobs of that spec.
     values: BTreeMap<String, Value>,
+    /// The previous values in control's last message. A rollback may order their spec, and does not send them again.
+    offered: BTreeSet<String>,
     memory_only: bool,
 }
 
@@ -79,7 +82,7 @@ impl<D: Disk> HostSecrets<D> {
                     |(key, text)| Some((key, Secret::new(hex::decode::<String>(text).ok()?)));
                 CachedSecret {
                     values: values.into_iter().filter_map(value).collect(),
-                    memory_only: false,
+                    ..Default::default()
                 }
             };
             match saved {
@@ -156,13 +159,15 @@ impl<D: Disk> HostSecrets<D> {
     pub(crate) async fn receive(&self, sent: v1::HostSecrets) {
         let mut is_file_old = false;
         for v1::HostSecret { name, values, memory_only, previous } in sent.secrets {
-            let previous =
-                previous.into_iter().map(|old| (format!("{}@{}", old.key, old.until), old.value));
+            let previous = Vec::from_iter(
+                previous.into_iter().map(|old| (format!("{}@{}", old.key, old.until), old.value)),
+            );
             let mut all = self.lock();
-            let new = || CachedSecret { values: BTreeMap::new(), memory_only };
+            let new = || CachedSecret { memory_only, ..Default::default() };
             let known = all.entry(name).or_insert_with(new);
             is_file_old |= known.memory_only != memory_only;
             known.memory_only = memory_only;
+            known.offered = previous.iter().map(|(entry, _)| entry.clone()).collect();
             for (key, value) in values.into_iter().chain(previous) {
                 if known.values.get(&key).is_none_or(|before| *before.expose() != value) {
                     is_file_old |= !memory_only;
@@ -187,7 +192,10 @@ impl<D: Disk> HostSecrets<D> {
             // The current value stays too: control does not send it again when the rollout arrives.
             let needed =
                 own.flat_map(|(_, key, revision)| [known.entry(key, *revision), (*key).to_owned()]);
-            let needed: BTreeSet<String> = needed.collect();
+            let mut needed: BTreeSet<String> = needed.collect();
+            if !needed.is_empty() {
+                needed.extend(known.offered.iter().cloned());
+            }
             known.values.retain(|entry, _| needed.contains(entry));
             is_file_old |= !known.memory_only && known.values.len() != before;
             !known.values.is_empty()
@@ -214,7 +222,7 @@ impl<D: Disk> HostSecrets<D> {
             let values = values.into_iter().enumerate().map(|(at, value)| (at.to_string(), value));
             all.insert(
                 format!("{ATTEMPT}{job}"),
-                CachedSecret { values: values.collect(), memory_only },
+                CachedSecret { values: values.collect(), memory_only, ..Default::default() },
             );
             memory_only
         };
@@ -360,6 +368,21 @@ mod tests {
             Some(MARKER),
             "no job needs the other"
         );
+    }
+
+    #[tokio::test]
+    async fn previous_value_stays_for_a_rollback_while_control_has_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let secrets = open(folder.path(), b"machine").await;
+        for (is_kept, wanted) in [(true, &b"before"[..]), (false, MARKER)] {
+            let mut message = sent("db", false);
+            let old =
+                v1::PreviousSecretValue { key: "key".into(), until: 10, value: "before".into() };
+            message.secrets[0].previous.extend(is_kept.then_some(old));
+            secrets.receive(message).await;
+            secrets.retain(&[("db", "key", Revision(10))].into()).await;
+            assert_eq!(value(&secrets, "db", "key").await.as_deref(), Some(wanted));
+        }
     }
 
     #[tokio::test]
