@@ -4,7 +4,7 @@
 //! waves, soak times and windows.
 //!
 //! A renewal is such a restart for changed secrets, while the update waits for approval. It takes each cluster to a copy of
-//! the stable spec, which becomes the stable one at its end.
+//! the stable spec, which becomes the stable one at its end if it has run.
 
 use super::{
     queue::WindowQueue,
@@ -161,6 +161,19 @@ impl Restart {
                 }
                 _ => None,
             }
+        })
+    }
+
+    /// The revision of a renewal, if a cluster runs it. A return to the stable spec goes to all clusters without a trial.
+    pub(crate) fn proven_renewal(
+        &self,
+        state: &State,
+        tenant: &Name,
+        deployment: &Name,
+    ) -> Option<Revision> {
+        self.renews.filter(|renewed| {
+            let mut parts = state.deployment_clusters_of(tenant, deployment);
+            parts.any(|(at, part)| *part.runs == *renewed && self.proof(state, at) == Some(true))
         })
     }
 

@@ -9,9 +9,11 @@ use std::collections::BTreeMap;
 
 impl StateWriter<'_> {
     pub(super) fn restart_stepped(&mut self, tenant: &Name, deployment: &Name, step: &RestartStep) {
+        let row = self.state.deployment(tenant, deployment).filter(|_| step.restart.is_none());
+        let ended = row.and_then(|row| row.restart.as_deref());
+        let proven = ended.and_then(|own| own.proven_renewal(self.state, tenant, deployment));
         self.change_deployment(tenant, deployment, |row| {
-            let ended = row.restart.as_ref().filter(|_| step.restart.is_none());
-            if let Some(renewed) = ended.and_then(|restart| *restart.renews)
+            if let Some(renewed) = proven
                 && let Some(rollout) = row.rollout.as_deref_mut()
             {
                 rollout.stable = renewed;

@@ -116,6 +116,22 @@ fn changed_secret_restarts_each_site_at_its_version() {
 }
 
 #[test]
+fn rollback_proves_a_secret_that_the_stable_version_has_never_run_with() {
+    let (mut sites, _) = Sites::with_canary();
+    sites.busy = Some("c03");
+    sites.promote_newest();
+    sites.deploy("4");
+    sites.busy = None;
+    sites.set_password(1);
+    finish(&mut sites);
+    assert_eq!(running(&sites), ["3 0", "4 1", "3 0"]);
+    sites.roll_back(1, false).unwrap();
+    assert!(sites.row().rollout.is_some(), "a failure of the secret would go unnoticed");
+    finish(&mut sites);
+    assert_eq!(running(&sites), ["2 1"; 3]);
+}
+
+#[test]
 fn other_changes_do_not_pass_the_canary() {
     let (mut sites, _) = Sites::with_canary();
     sites.label(true);
@@ -153,6 +169,20 @@ fn service_counts_an_absent_host_as_not_updated() {
     let view = crate::FleetView::new(&sites.fleet.state, &sites.fleet.tenant, sites.fleet.now);
     let [service] = &view.services(sites.row())[..] else { panic!("one application") };
     assert_eq!((service.outdated_clusters, service.clusters["healthy"]), (1, 2), "{service:?}");
+}
+
+#[test]
+fn service_that_crashes_on_one_cluster_is_failing_there() {
+    let mut sites = Sites::running();
+    sites.change(|spec| {
+        (spec.version, spec.strategy.on_failure.0) = (BROKEN.to_owned(), model::OnFailure::Pause);
+    });
+    finish(&mut sites);
+    assert_eq!(running(&sites), ["2 0"; 2]);
+    let [service] = &sites.fleet.view().services(sites.row())[..] else {
+        panic!("one application")
+    };
+    assert_eq!((service.clusters["failing"], service.clusters["healthy"]), (1, 2), "{service:?}");
 }
 
 #[test]
