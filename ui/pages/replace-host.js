@@ -12,7 +12,12 @@ import { age, clock, muster } from "../text.js";
 /** @import {Column} from "../parts/basics.js" */
 
 /** @type {Record<string, string>} */
-const FATES = { restored: "is restored", empty: "is not restored", dropped: "is dropped: no job needs this copy" };
+const FATES = {
+  restored: "is restored",
+  empty: "is not restored",
+  dropped: "is dropped: no job needs this copy",
+  lost: "waits until you restore an earlier backup",
+};
 
 /** @type {Column<v1.ReplacedVolume>[]} */
 const VOLUMES = [

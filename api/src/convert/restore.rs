@@ -141,6 +141,7 @@ pub fn replaced_to_proto(volume: &ReplacedVolume) -> v1::ReplacedVolume {
             VolumeFate::Restored => Fate::Restored,
             VolumeFate::Empty => Fate::Empty,
             VolumeFate::Dropped => Fate::Dropped,
+            VolumeFate::Lost => Fate::Lost,
         }
         .into(),
         backup: source.map(|own| own.id.clone()).unwrap_or_default(),

@@ -61,6 +61,8 @@ pub enum VolumeFate {
     Empty,
     /// No job needs this copy.
     Dropped,
+    /// Its job waits until an operator has chosen a backup.
+    Lost,
 }
 
 /// A volume of a dead machine.
@@ -287,36 +289,13 @@ impl State {
             && there.is_some_and(|own| !own.deleting && own.doubt.is_none())
     }
 
-    /// The rejection for volumes whose data no known backup has. The repository still has the earlier backups of data that
-    /// was exchanged since, and only an operator can choose among those.
-    fn without_backup(&self, host: &Name, volumes: &[&VolumeKey]) -> Rejection {
-        let (names, flags) = (
-            listed(volumes.iter().copied(), "", ", "),
-            listed(volumes.iter().copied(), "--empty ", " "),
-        );
-        let has_earlier = |key: &&&VolumeKey| {
-            let record = self.backups.get(&BackupKey::of(key));
-            record.is_some_and(|record| record.newest.is_none() && record.password.is_some())
-        };
-        let (message, remedy) = match volumes.iter().find(has_earlier) {
-            Some(VolumeKey { deployment, cluster, .. })
-                if self.globals.feature_level >= LEVEL_V0_17 =>
-            {
-                (
-                    format!(
-                        "host {host} has made no backup of {names} since a restore, but the repository has earlier ones"
-                    ),
-                    format!(
-                        "add {flags}, and then restore one that `muster backup list {deployment}/{cluster}` shows"
-                    ),
-                )
-            }
-            _ => (
-                format!("host {host} has no backup of {names}"),
-                format!("to start without that data, add {flags}"),
-            ),
-        };
-        Rejection { remedy, ..Code::NoBackup.reject(message) }
+    /// Whether the repository has only backups from before the data of a copy was exchanged. An operator has to choose
+    /// among those, and only a live host can list them.
+    fn has_earlier_backups(&self, key: &VolumeKey, copy: &StoredVolume) -> bool {
+        let origin = key.moved_to(copy.loss.as_ref().map_or(&key.host, |loss| &loss.host));
+        let record = self.backups.get(&BackupKey::of(&origin));
+        self.globals.feature_level >= LEVEL_V0_17
+            && record.is_some_and(|record| record.newest.is_none() && record.password.is_some())
     }
 
     /// The fates of a host's volumes.
@@ -353,6 +332,11 @@ impl State {
                 }
                 written.extend(successor.filter(|_| !request.overwrite).map(|other| (key, other)));
                 VolumeFate::Restored
+            } else if cluster == Some(&key.cluster)
+                && successor.is_none()
+                && self.has_earlier_backups(key, copy)
+            {
+                VolumeFate::Lost
             } else {
                 unsaved.push(key);
                 VolumeFate::Empty
@@ -367,7 +351,11 @@ impl State {
             return Err(Code::UnknownVolume.reject(message).at("empty"));
         }
         if !unsaved.is_empty() {
-            return Err(self.without_backup(host, &unsaved).at("empty"));
+            let keys = || unsaved.iter().copied();
+            let message = format!("host {host} has no backup of {}", listed(keys(), "", ", "));
+            let remedy =
+                format!("to start without that data, add {}", listed(keys(), "--empty ", " "));
+            return Err(Rejection { remedy, ..Code::NoBackup.reject(message).at("empty") });
         }
         if let Some((_, other)) = written.first() {
             let keys = || written.iter().map(|(key, _)| *key);

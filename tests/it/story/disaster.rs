@@ -113,4 +113,30 @@ fn console_brings_back_the_data() {
     has_sales(&cluster, "thursday");
     assert!(data_folder(&cluster, 2).is_some());
     steps.done("a new machine replaces a dead one");
+
+    replace_after_undo(&mut cluster, &flags);
+    steps.done("a machine dies after an undone restore, and its job waits for an earlier backup");
+}
+
+fn replace_after_undo(cluster: &mut Cluster, flags: &[&str]) {
+    let backups = muster(cluster, "get backups -o json").json();
+    let own = backups["items"].as_array().unwrap().iter().find(|row| row["host"] == "h2");
+    let backup = own.and_then(|row| row["newest"]["id"].as_str()).expect("a backup of h2");
+    sell(cluster, 2, "friday");
+    muster(cluster, "volume restore shop/north --yes --wait=2m").ok();
+    let aside = until_some("the earlier data is listed", 60, || {
+        let listed = muster(cluster, "get volumes --host h2").stdout;
+        listed.split_whitespace().find(|name| name.contains("replaced-")).map(str::to_owned)
+    });
+    muster(cluster, &format!("volume use {aside} --host h2 --yes --wait=2m")).ok();
+    has_sales(cluster, "friday");
+    cluster.lose_host(2);
+    until("the host is lost", 120, || muster(cluster, "get host h2").stdout.contains("LOST"));
+    cluster.add_agent("acme", "h3", flags);
+    let replaced = muster(cluster, "host replace h2 --with h3 --yes --wait=2m");
+    assert_eq!(replaced.code, 3, "{replaced:?}");
+    assert!(muster(cluster, "backup list shop/north").ok().contains(backup));
+    assert!(data_folder(cluster, 3).is_none(), "the job has started without its data");
+    muster(cluster, &format!("volume restore shop/north --backup {backup} --yes --wait=2m")).ok();
+    has_sales(cluster, "thursday");
 }

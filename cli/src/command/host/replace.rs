@@ -4,7 +4,7 @@ use super::add;
 use crate::{
     client::request_id,
     command::{Session, token, volume},
-    failure::Failure,
+    failure::{Failure, exit},
     parse,
     render::{age, count, visible, word},
     resource_kind::ResourceKind,
@@ -100,7 +100,12 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     };
     let since = plan.outcome.as_ref().filter(|own| own.changed).map_or(0, |own| own.revision);
     volume::restore::wait(session, target, (restored(&plan).map(moved).collect(), since), span)
-        .await
+        .await?;
+    let is_lost = |own: &&v1::ReplacedVolume| own.fate() == v1::replaced_volume::Fate::Lost;
+    let Some(lost) = plan.volumes.iter().find(is_lost) else { return Ok(()) };
+    let message = format!("volume {} is not restored yet", visible(&lost.name));
+    let remedy = "choose a backup with `muster backup list` and `muster volume restore`";
+    Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy))
 }
 
 async fn install_line(
@@ -151,6 +156,7 @@ fn show(session: &Session, plan: &v1::HostReplacement) -> Result<(), Failure> {
         let fate = match volume.fate() {
             v1::replaced_volume::Fate::Restored => "restore",
             v1::replaced_volume::Fate::Empty => "do not restore",
+            v1::replaced_volume::Fate::Lost => "wait until you restore an earlier backup",
             _ => "drop: no job needs this copy",
         };
         rows.push(

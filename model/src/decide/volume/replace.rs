@@ -198,6 +198,10 @@ impl Decision<'_> {
                 self.await_restore(request, (key, &old), &new, source)?;
                 true
             }
+            (VolumeFate::Lost, _) => {
+                self.pass_loss((key, &old), &new, None);
+                true
+            }
             (VolumeFate::Empty, _) => self.give_up((key, &old), &new, cluster),
             _ => false,
         };
@@ -239,22 +243,8 @@ impl Decision<'_> {
         });
         // The spare's own copy is an older one, or the request has named it.
         restore.overwrite |= present.is_some();
-        let is_in_use =
-            present.is_some_and(|copy| copy.used > old.used || self.state.is_per_host(new));
-        let lost = DataLoss {
-            since: self.context.time,
-            host: key.host.clone(),
-            cause: LossCause::Missing,
-        };
         let restore = Arc::new(restore);
-        self.store_volume(new.clone(), |copy| {
-            copy.restore.0 = Some(restore.clone());
-            if !is_in_use {
-                (copy.used, copy.left_on, copy.exported.0) = (old.used, None, None);
-                copy.loss.0 = Some(Box::new(old.lack().cloned().unwrap_or(lost)));
-                copy.doubt.0 = Some(CopyConflict::Lost);
-            }
-        });
+        self.pass_loss((key, old), new, Some(restore.clone()));
         // All rows of a set agree on `overwrite`.
         let set = self.state.volumes_in(&new.tenant, &new.deployment, &new.cluster).filter(
             |(at, copy)| {
@@ -269,6 +259,33 @@ impl Decision<'_> {
             self.store_volume(at, |copy| copy.restore.0 = Some(restore.clone()));
         }
         Ok(())
+    }
+
+    /// Keeps the job of a dead copy from starting on `new` before its data is back.
+    fn pass_loss(
+        &mut self,
+        (key, old): (&VolumeKey, &StoredVolume),
+        new: &VolumeKey,
+        restore: Option<Arc<Restore>>,
+    ) {
+        let present = self.state.volumes.get(new).filter(|_| new != key);
+        let is_in_use =
+            present.is_some_and(|copy| copy.used > old.used || self.state.is_per_host(new));
+        let lost = DataLoss {
+            since: self.context.time,
+            host: key.host.clone(),
+            cause: LossCause::Missing,
+        };
+        self.store_volume(new.clone(), |copy| {
+            if restore.is_some() || new == key {
+                copy.restore.0 = restore;
+            }
+            if !is_in_use {
+                (copy.used, copy.left_on, copy.exported.0) = (old.used, None, None);
+                copy.loss.0 = Some(Box::new(old.lack().cloned().unwrap_or(lost)));
+                copy.doubt.0 = Some(CopyConflict::Lost);
+            }
+        });
     }
 
     /// Accepts the loss of a volume. Returns whether `new` has a row for it, which keeps its job from an older copy.
