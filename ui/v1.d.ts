@@ -298,6 +298,7 @@ export type ApplicationSettings = {
   tmpfs_options: { [key: string]: string };
   idle_probe?: Probe;
   max_defer_ms?: number;
+  publish: { [key: string]: PublishedPort };
 };
 
 export type ApplyClusterRequest = {
@@ -2976,7 +2977,7 @@ export type ReplacedVolume = {
   version: string;
 };
 
-export type ReplacedVolumeFate = "restored" | "empty" | "dropped";
+export type ReplacedVolumeFate = "restored" | "empty" | "dropped" | "lost";
 
 export type ReportNumber = {
   session: number;

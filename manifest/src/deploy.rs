@@ -9,6 +9,7 @@ mod no_effect;
 mod overrides;
 mod package;
 mod profile;
+mod publish;
 mod report;
 mod stopped;
 

@@ -210,6 +210,9 @@ impl Arguments {
                 Failure::usage(message, &remedy).at("on_disconnect")
             })?);
         }
+        let mut common = self.common_request();
+        // Control nodes before 0.17 reject this name. They would otherwise put the container into the host's network.
+        common.unset.extend((!settings.publish.is_empty()).then(|| "publish".to_owned()));
         Ok(v1::DeployRequest {
             source: self
                 .names_package()
@@ -228,7 +231,7 @@ impl Arguments {
             follows_certified: self.follow,
             profile: self.parameters.one_profile()?,
             parameters: self.parameters.values()?,
-            ..self.common_request()
+            ..common
         })
     }
 }

@@ -2,15 +2,16 @@
 
 use super::{
     chart::{self, GivenValues},
-    container,
+    container, publish,
 };
 use api::v1::{self, value::Value};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The names of settings for `unset`.
-pub(super) const SETTINGS: [&str; 11] = [
+pub(super) const SETTINGS: [&str; 12] = [
     "port",
+    publish::SETTING,
     "volume",
     "device",
     "command",
@@ -45,7 +46,7 @@ pub(super) struct Given {
     /// The manifest's own values that `set` hides.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     hidden: BTreeMap<String, Hidden>,
-    /// The names of the given ones among [`container::SETTINGS`].
+    /// The names of the given ones among [`container::SETTINGS`], and the notes of [`publish::replace`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     others: BTreeSet<String>,
     #[serde(skip_serializing_if = "GivenValues::is_empty")]
@@ -143,6 +144,9 @@ pub(super) fn unset(
     defaults: Option<&v1::Application>,
 ) {
     for field in unset {
+        if field == "port" || field == publish::SETTING {
+            publish::replace(application, &mut given.others, &BTreeMap::new());
+        }
         container::unset(application, field, defaults);
         given.others.remove(field);
         let process = application.process.get_or_insert_default();
@@ -180,6 +184,9 @@ pub(super) fn set(
     container::set(application, &mut given.others, settings);
     if settings.on_disconnect != 0 {
         (application.on_disconnect, given.on_disconnect) = (settings.on_disconnect, true);
+    }
+    if !settings.ports.is_empty() || !settings.publish.is_empty() {
+        publish::replace(application, &mut given.others, &settings.publish);
     }
     if !settings.ports.is_empty() {
         application.ports.clone_from(&settings.ports);

@@ -2,6 +2,7 @@
 
 mod no_effect;
 mod overrides;
+mod published;
 mod sidecars;
 mod stopped;
 

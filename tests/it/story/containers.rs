@@ -5,6 +5,7 @@ mod busybox;
 mod handover;
 mod kernels;
 mod modules;
+mod published;
 
 use super::{
     Steps, tenant,

@@ -2,13 +2,14 @@
 
 use crate::failure::Failure;
 use api::v1;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 /// Changes of an application's settings. Empty ones change nothing.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct SettingsFlags {
-    /// Port instead of those that the image exposes, such as 8080, http=8080 or http=auto; repeat for more
-    #[arg(short = 'p', long = "port", value_name = "[NAME=]PORT")]
+    /// Port instead of those that the image exposes, such as 8080, http=8080 or http=auto. With 8081:80 or
+    /// 127.0.0.1:53:53/udp, the container gets a private network. Repeat for more
+    #[arg(short = 'p', long = "port", visible_alias = "publish", value_name = "[NAME=]PORT")]
     ports: Vec<String>,
     /// Volume, with or without a name, or folder of the host, for a container. The options are ro, nocopy and
     /// subpath=PATH, separated by commas. For a Compose file: a mounted relative path that is a volume from now
@@ -34,9 +35,13 @@ pub(super) struct SettingsFlags {
 
 impl SettingsFlags {
     pub(super) fn to_proto(&self) -> Result<v1::ApplicationSettings, Failure> {
-        let mut ports = BTreeMap::new();
+        let (mut ports, mut publish) = (BTreeMap::new(), BTreeMap::new());
         for text in &self.ports {
-            let (name, number) = port(text)?;
+            let (name, number, published) = port(text).ok_or_else(|| {
+                let remedy = "write a number from 1 to 65535, NAME=NUMBER, NAME=auto, or [ADDRESS:]HOST_PORT:CONTAINER_PORT[/udp]";
+                Failure::usage(format!("--port {text} is not a valid port"), remedy).at("port")
+            })?;
+            publish.extend(published.map(|own| (name.clone(), own)));
             if ports.insert(name, number).is_some() {
                 let message = format!("--port {text}: another port has this name");
                 return Err(Failure::usage(message, "give each port its own name").at("port"));
@@ -45,6 +50,7 @@ impl SettingsFlags {
         Ok(v1::ApplicationSettings {
             on_disconnect: 0,
             ports,
+            publish,
             volumes: self.volumes.iter().map(|text| volume(text)).collect::<Result<_, _>>()?,
             devices: self.devices.clone(),
             command: self.command.clone(),
@@ -56,21 +62,29 @@ impl SettingsFlags {
     }
 }
 
-/// Reads `8080`, `http=8080` or `http=auto`.
-fn port(text: &str) -> Result<(String, u32), Failure> {
-    let (name, number) = match text.split_once('=') {
-        Some((name, number)) => (name.to_owned(), number),
-        None => (format!("tcp-{text}"), text),
-    };
-    let number = match number {
-        "auto" => Some(0),
-        number => number.parse::<u16>().ok().filter(|number| *number > 0).map(u32::from),
-    };
-    number.map(|number| (name, number)).ok_or_else(|| {
-        let remedy = "write a number from 1 to 65535, NAME=NUMBER or NAME=auto; containers use the host's network, \
-                      so to map one port to another, deploy a Compose file with `ports`";
-        Failure::usage(format!("--port {text} is not a valid port"), remedy).at("port")
-    })
+/// Reads `8080`, `http=8080`, `http=auto` or `[NAME=][ADDRESS:]HOST_PORT:CONTAINER_PORT[/PROTOCOL]`.
+fn port(text: &str) -> Option<(String, u32, Option<v1::PublishedPort>)> {
+    let number = |text: &str| text.parse::<u16>().ok().filter(|own| *own > 0).map(u32::from);
+    let (name, mut outside) = text.split_once('=').map_or((None, text), |(a, b)| (Some(a), b));
+    let (mut protocol, mut published) = ("tcp", None);
+    if let Some((before, inside)) = outside.rsplit_once(':') {
+        let (address, target);
+        (target, protocol) = inside.split_once('/').unwrap_or((inside, protocol));
+        (address, outside) = before.rsplit_once(':').unwrap_or(("", before));
+        let address = address.trim_matches(['[', ']']);
+        if !address.is_empty() && address.parse::<IpAddr>().is_err() {
+            return None;
+        }
+        let kind = match protocol {
+            "tcp" => v1::Protocol::Unspecified,
+            "udp" => v1::Protocol::Udp,
+            _ => return None,
+        };
+        let (target, address) = (number(target)?, address.to_owned());
+        published = Some(v1::PublishedPort { target, protocol: kind.into(), address });
+    }
+    let name = name.map_or_else(|| format!("{protocol}-{outside}"), str::to_owned);
+    Some((name, if outside == "auto" { 0 } else { number(outside)? }, published))
 }
 
 /// Reads `[NAME:|HOST_PATH:]PATH[:OPTIONS]`. The cluster checks the paths.
@@ -131,8 +145,22 @@ mod tests {
             settings.volumes,
             [volume("/data", "", false), volume("/media", "/srv/media", true)]
         );
-        for bad in ["http", "0", "http=70000"] {
-            assert!(port(bad).is_err(), "{bad}");
+        for bad in
+            ["http", "0", "http=70000", "80:", ":80", "web:80:80", "80:80/sctp", "80-81:80-81"]
+        {
+            assert!(port(bad).is_none(), "{bad}");
+        }
+        let to = |target, protocol: v1::Protocol, address: &str| {
+            Some(v1::PublishedPort { target, protocol: protocol.into(), address: address.into() })
+        };
+        let (tcp, udp) = (v1::Protocol::Unspecified, v1::Protocol::Udp);
+        for (text, name, number, published) in [
+            ("8081:80", "tcp-8081", 8_081, to(80, tcp, "")),
+            ("http=auto:80/tcp", "http", 0, to(80, tcp, "")),
+            ("127.0.0.1:54:53/udp", "udp-54", 54, to(53, udp, "127.0.0.1")),
+            ("[::1]:81:80", "tcp-81", 81, to(80, tcp, "::1")),
+        ] {
+            assert_eq!(port(text), Some((name.to_owned(), number, published)));
         }
         assert_eq!(super::volume("/srv:/data:Z").unwrap().path, "/data");
         assert_eq!(super::volume("pgdata:/data").unwrap().name, "pgdata");
