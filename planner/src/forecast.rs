@@ -286,8 +286,13 @@ fn trouble_of_restart(after: &State, key: &JobKey, host: &Name) -> Option<String
     }
     let usage =
         after.usage(&key.tenant, host).minus(job.placements.last()?.scheduled.workload.reserved());
-    let passing =
-        [Obstacle::Waits, Obstacle::Cordoned, Obstacle::NotConnected, Obstacle::PortTaken];
+    let passing = [
+        Obstacle::Waits,
+        Obstacle::Cordoned,
+        Obstacle::NotConnected,
+        Obstacle::PortTaken,
+        Obstacle::Restoring,
+    ];
     let obstacle = feasible(after, key, &workload, host, usage).err();
     let obstacle = obstacle.filter(|found| !passing.contains(found))?;
     let held = update_obstacle(after, key, job, &workload).map(|text| format!("is held: {text}"));

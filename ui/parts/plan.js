@@ -308,7 +308,7 @@ export class Plan {
     const troubles = forecasts.flatMap((forecast) => forecast.troubles);
     const waves = forecasts.flatMap((forecast) => forecast.waves);
     const [total, placed] = [this.total("clusters_total"), this.total("starts") + this.total("moves") + this.total("restarts")];
-    const order = waves.length > 1 ? `in waves of ${waves.map(number).join(", ")}` : total > 1 && "all at once";
+    const order = total > 1 && (waves.length > 1 ? `in waves of ${waves.map(number).join(", ")}` : "all at once");
     const versions = forecasts.flatMap((forecast) => forecast.versions ?? []).slice(0, ITEMS_OPEN);
     const absence = versions.length ? "A cluster is updated when one of its hosts reconnects." : "No job can start on a cluster without a host in contact.";
     const rollback = rollbackOf(answers);
