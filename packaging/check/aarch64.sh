@@ -1,7 +1,8 @@
 #!/bin/sh
 # Tries a mixed fleet with the release files in FOLDER, as root: packaging/check/aarch64.sh FOLDER [DEBIAN_SUITE]
 # An emulated aarch64 machine with Debian's kernel and systemd joins an x86-64 control node by the install line, runs a
-# container, and is upgraded. It needs qemu-system-aarch64, mmdebstrap, curl, e2fsprogs, kmod, busybox, cpio, umoci and skopeo.
+# container, and is upgraded. It also runs the unit of a control node of its own, on port 443.
+# It needs qemu-system-aarch64, mmdebstrap, curl, e2fsprogs, kmod, busybox-static, cpio, umoci and skopeo.
 set -eu
 files=$(realpath "$1") suite=${2:-bullseye} address=192.0.2.1
 
@@ -43,14 +44,24 @@ skopeo --insecure-policy copy --quiet --dest-tls-verify=false --dest-creds "admi
 # The packages are only unpacked, so the machine gets by hand what their scripts would write.
 kernel=$(basename root/lib/modules/*)
 depmod -b root "$kernel"
-echo 'root:x:0:0::/root:/bin/sh' >root/etc/passwd
-echo 'root:x:0:' >root/etc/group
+printf '%s\n' 'root:x:0:0::/root:/bin/sh' 'muster:x:900:900::/var/lib/muster:/bin/false' >root/etc/passwd
+printf '%s\n' 'root:x:0:' 'muster:x:900:' >root/etc/group
+cp muster-node.service root/etc/systemd/system
 echo pi >root/etc/hostname
 : >root/etc/machine-id
 ln -sf dash root/bin/sh
 mkdir -p root/etc/muster
 printf '[host]\nallow_upgrade = true\n' >root/etc/muster/agent.toml
+printf '[web]\naddr = "127.0.0.1:443"\n' >root/etc/muster/node.toml
 muster host add --cluster-per-host >root/line
+cat >root/node <<'END'
+export HOME=/root
+muster init 127.0.0.1
+systemctl start muster-node
+curl --fail --silent --show-error --retry 100 --retry-delay 2 --retry-connrefused --output /dev/null \
+    --cacert /root/.config/muster/ca.pem https://127.0.0.1/
+systemctl stop muster-node
+END
 cat >root/etc/systemd/system/check.service <<'END'
 [Service]
 Type=oneshot
@@ -60,6 +71,7 @@ ExecStart=/bin/busybox ip link set eth0 up
 ExecStart=/bin/busybox ip address add 10.0.2.15/24 dev eth0
 ExecStart=/bin/busybox ip route add default via 10.0.2.2
 ExecStart=/bin/sh -c 'sh /line; echo "the line ended with $$?"'
+ExecStart=/bin/sh -c 'sh -e /node; echo "the node ended with $$?"'
 END
 mke2fs -q -t ext4 -d root disk 3G >/dev/null
 
@@ -69,12 +81,13 @@ qemu-system-aarch64 -M virt -cpu cortex-a72 -m 1024 -display none -serial file:c
     -netdev user,id=net -device virtio-net-pci,netdev=net,romfile= -device virtio-rng-pci \
     -append 'console=ttyAMA0 quiet panic=-1 systemd.unit=check.service systemd.journald.forward_to_console=1' &
 
-wait_for 900 'grep -Eqs "the line ended with|Kernel panic|check.service: Failed" console.log'
+wait_for 900 'grep -Eqs "the node ended with|Kernel panic|check.service: Failed" console.log'
 grep -a 'the line ended with 0' console.log
+grep -a 'the node ended with 0' console.log
 muster deploy hello:1 --cluster pi --wait=10m
 wait_for 60 'muster logs hello | grep "aarch64 has"'
 muster logs hello | grep -q 'aarch64 has /old/new$'
 muster host upgrade pi --to "$(muster version | cut -d ' ' -f 2)" --soak 1s --wait=15m
 muster describe host pi
 muster status hello --wait=1m
-echo "ok: an aarch64 host with Linux $kernel has joined, runs a container and was upgraded"
+echo "ok: an aarch64 host with Linux $kernel has joined, runs a container, was upgraded, and has served port 443"

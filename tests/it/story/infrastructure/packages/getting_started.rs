@@ -113,4 +113,12 @@ fn every_command_works_as_written() {
         }
         printed += &done.stdout;
     }
+    the_unit_reads_its_settings_file(&machines["control-3"]);
+}
+
+fn the_unit_reads_its_settings_file(machine: &Machine) {
+    let settings = r#"printf '[web]\naddr = "10.0.0.3:8443"\n' >/etc/muster/node.toml"#;
+    machine.sh(&format!("{settings} && systemctl restart muster-node")).ok();
+    let fetch = "curl -fsk --noproxy '*' https://10.0.0.3:8443/";
+    until("the console has moved", 60, || machine.sh(fetch).code == 0);
 }
