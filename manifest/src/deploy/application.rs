@@ -144,14 +144,15 @@ pub(super) fn unset(
     defaults: Option<&v1::Application>,
 ) {
     for field in unset {
-        if field == "port" || field == publish::SETTING {
+        let field = if field == publish::SETTING { "port" } else { field };
+        if field == "port" {
             publish::replace(application, &mut given.others, &BTreeMap::new());
         }
         container::unset(application, field, defaults);
         given.others.remove(field);
         let process = application.process.get_or_insert_default();
         chart::unset(process, field);
-        match field.as_str() {
+        match field {
             "port" => {
                 application.ports = defaults.map(|image| image.ports.clone()).unwrap_or_default();
                 given.ports.clear();

@@ -11,7 +11,7 @@ fn name(text: &str) -> Name {
 impl Shop {
     /// Registers the application image `shop` with containers by module and digit. With the driver `container`, the first
     /// one is the application itself.
-    fn app_image(
+    pub(super) fn app_image(
         &mut self,
         digit: char,
         driver: &str,
