@@ -156,6 +156,7 @@ pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
         replaces_newer: _,
         promoted: _,
         is_unused: _,
+        unproven_renewal: _,
     } = rollout;
     let awaits_approval = rollout.awaits_approval();
     let (phase, soaks_until) = match *phase {

@@ -120,6 +120,8 @@ pub struct Rollout {
     pub promoted: crate::Added<1762, u32>,
     /// Whether no cluster has had its workload revision yet. Only set for an update that may need approval.
     pub is_unused: crate::Added<1763, bool>,
+    /// The copy of the stable spec with the present secrets, if no cluster ran it at the end of its renewal.
+    pub unproven_renewal: crate::Added<1775, Option<Revision>>,
 }
 
 /// The cause for which a rollout is paused or held.

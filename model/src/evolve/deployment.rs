@@ -281,8 +281,7 @@ impl StateWriter<'_> {
             deployment.filter(|_| appears && self.context.feature_level >= LEVEL_WAVES)
         {
             // It gets an update that is under way when its turn comes.
-            let stable = deployment.rollout.as_ref().map(|rollout| rollout.stable);
-            row.runs.0 = stable.unwrap_or(deployment.workload_revision);
+            row.runs.0 = deployment.revision_for_new_cluster();
             (row.awaited.0, row.slow.0) = (false, false);
             row.pinned.clear();
             row.kept_labels.pinned.clear();

@@ -12,11 +12,11 @@ impl StateWriter<'_> {
         let row = self.state.deployment(tenant, deployment).filter(|_| step.restart.is_none());
         let ended = row.and_then(|row| row.restart.as_deref());
         let proven = ended.and_then(|own| own.proven_renewal(self.state, tenant, deployment));
+        let renewed = ended.and_then(|own| *own.renews);
         self.change_deployment(tenant, deployment, |row| {
-            if let Some(renewed) = proven
-                && let Some(rollout) = row.rollout.as_deref_mut()
-            {
-                rollout.stable = renewed;
+            if let Some(rollout) = row.rollout.as_deref_mut().filter(|_| renewed.is_some()) {
+                rollout.stable = proven.unwrap_or(rollout.stable);
+                rollout.unproven_renewal.0 = renewed.filter(|_| proven.is_none());
             }
             row.restart.0 = step.restart.clone().map(Box::new);
         });

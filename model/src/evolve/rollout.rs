@@ -70,6 +70,7 @@ impl StateWriter<'_> {
                 waiting: Added::default(),
                 halt: Added::default(),
                 has_run: Added::default(),
+                unproven_renewal: Added::default(),
                 replaces_newer: before
                     .rollout
                     .as_ref()

@@ -3,7 +3,9 @@
 //! Only another version or other settings need approval. A rollback, a restart, a label and a secret do not.
 
 use super::{UpdateEvidence, Wave, WaveClusters, is_reachable};
-use crate::{Deployment, DeploymentCluster, Name, State, state::index::DeploymentClusterKey};
+use crate::{
+    Deployment, DeploymentCluster, Name, Revision, State, state::index::DeploymentClusterKey,
+};
 
 /// The annotation of a draft with the clusters of its canary, separated by commas. It is not stored.
 pub const CANARY_ANNOTATION: &str = "muster/canary";
@@ -35,6 +37,13 @@ impl Deployment {
             wave.approval.0 &= asks && number > promoted;
         }
         waves
+    }
+
+    /// The stable revision, or its copy with the present secrets after a renewal that no cluster could try.
+    pub(crate) fn revision_for_new_cluster(&self) -> Revision {
+        let Some(rollout) = self.rollout.as_deref() else { return self.workload_revision };
+        let renewed = rollout.unproven_renewal.filter(|_| !rollout.has_failed());
+        renewed.unwrap_or(rollout.stable)
     }
 
     /// Whether the wave with this number has to be promoted before the next one begins.

@@ -124,11 +124,13 @@ fn rollback_proves_a_secret_that_the_stable_version_has_never_run_with() {
     sites.busy = None;
     sites.set_password(1);
     finish(&mut sites);
-    assert_eq!(running(&sites), ["3 0", "4 1", "3 0"]);
+    sites.change(|spec| spec.targets = clusters(&[1, 2, 3, 4]));
+    finish(&mut sites);
+    assert_eq!(running(&sites), ["3 0", "4 1", "3 0", "2 1"]);
     sites.roll_back(1, false).unwrap();
     assert!(sites.row().rollout.is_some(), "a failure of the secret would go unnoticed");
     finish(&mut sites);
-    assert_eq!(running(&sites), ["2 1"; 3]);
+    assert_eq!(running(&sites), ["2 1"; 4]);
 }
 
 #[test]
