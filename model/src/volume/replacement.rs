@@ -298,6 +298,20 @@ impl State {
             && record.is_some_and(|record| record.newest.is_none() && record.password.is_some())
     }
 
+    /// Without a restore, a job would start on the spare's older copy, or empty once that is deleted.
+    fn check_spare_is_empty(&self, key: &VolumeKey, spare: &Name) -> Result<(), Rejection> {
+        let own = key.moved_to(spare);
+        if own == *key || !self.volumes.contains(&own) {
+            return Ok(());
+        }
+        let message =
+            format!("host {spare} has an older copy of {key}, and no backup has the last data");
+        let remedy = format!(
+            "choose another spare, or run `muster volume delete {own} --host {spare}` and wait for it"
+        );
+        Err(Rejection { remedy, ..Code::Replacement.reject(message).at("spare") })
+    }
+
     /// The fates of a host's volumes.
     ///
     /// # Errors
@@ -336,6 +350,7 @@ impl State {
                 && successor.is_none()
                 && self.has_earlier_backups(key, copy)
             {
+                self.check_spare_is_empty(key, target)?;
                 VolumeFate::Lost
             } else {
                 unsaved.push(key);

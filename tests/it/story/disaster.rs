@@ -133,8 +133,11 @@ fn replace_after_undo(cluster: &mut Cluster, flags: &[&str]) {
     cluster.lose_host(2);
     until("the host is lost", 120, || muster(cluster, "get host h2").stdout.contains("LOST"));
     cluster.add_agent("acme", "h3", flags);
-    let replaced = muster(cluster, "host replace h2 --with h3 --yes --wait=2m");
-    assert_eq!(replaced.code, 3, "{replaced:?}");
+    for _ in 0..2 {
+        let replaced = muster(cluster, "host replace h2 --with h3 --yes --wait=2m");
+        assert_eq!(replaced.code, 3, "{replaced:?}");
+    }
+    assert!(muster(cluster, "status").stdout.contains("muster backup list shop/north"));
     assert!(muster(cluster, "backup list shop/north").ok().contains(backup));
     assert!(data_folder(cluster, 3).is_none(), "the job has started without its data");
     muster(cluster, &format!("volume restore shop/north --backup {backup} --yes --wait=2m")).ok();

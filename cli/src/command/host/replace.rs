@@ -7,7 +7,7 @@ use crate::{
     failure::{Failure, exit},
     parse,
     render::{age, count, visible, word},
-    resource_kind::ResourceKind,
+    resource_kind::{ListFilter, ResourceKind},
 };
 use api::{rpc, v1};
 use serde_json::{Value, json};
@@ -101,9 +101,11 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     let since = plan.outcome.as_ref().filter(|own| own.changed).map_or(0, |own| own.revision);
     volume::restore::wait(session, target, (restored(&plan).map(moved).collect(), since), span)
         .await?;
-    let is_lost = |own: &&v1::ReplacedVolume| own.fate() == v1::replaced_volume::Fate::Lost;
-    let Some(lost) = plan.volumes.iter().find(is_lost) else { return Ok(()) };
-    let message = format!("volume {} is not restored yet", visible(&lost.name));
+    // The plan of a repeated command is empty.
+    let filter = ListFilter { host: Some(target.clone()), ..ListFilter::default() };
+    let rows = volume::list(session, &filter, false).await?;
+    let Some(lost) = rows.iter().find(|row| row["state"] == "lost") else { return Ok(()) };
+    let message = format!("volume {} is not restored yet", word(&lost["name"]));
     let remedy = "choose a backup with `muster backup list` and `muster volume restore`";
     Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy))
 }

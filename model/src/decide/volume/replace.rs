@@ -277,9 +277,7 @@ impl Decision<'_> {
             cause: LossCause::Missing,
         };
         self.store_volume(new.clone(), |copy| {
-            if restore.is_some() || new == key {
-                copy.restore.0 = restore;
-            }
+            copy.restore.0 = restore;
             if !is_in_use {
                 (copy.used, copy.left_on, copy.exported.0) = (old.used, None, None);
                 copy.loss.0 = Some(Box::new(old.lack().cloned().unwrap_or(lost)));

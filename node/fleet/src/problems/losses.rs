@@ -55,7 +55,7 @@ impl<'a> FleetView<'a> {
                 set.key.host
             );
         }
-        let mut records = self.state.backups_of(self.tenant, Some(deployment), Some(cluster));
+        let records = || self.state.backups_of(self.tenant, Some(deployment), Some(cluster));
         let origin = self.state.host(self.tenant, &loss.host);
         let is_left = self.state.data_left_on(key, copy) == Some(&loss.host)
             && origin.is_none_or(|row| {
@@ -63,13 +63,17 @@ impl<'a> FleetView<'a> {
             });
         let is_reachable =
             origin.is_some_and(|row| matches!(row.contact, Contact::Connected { .. }));
-        let has_backup = records.any(|(_, record)| record.newest.is_some());
+        let has_backup = records().any(|(_, record)| record.newest.is_some());
         // A copy that was left behind is newer than its backup.
         let way_back = if is_left && (is_reachable || !has_backup) {
             "Move it with `muster volume export` and `import`, return to it with `muster volume use`"
                 .to_owned()
         } else if has_backup {
             format!("Restore its backup with `muster volume restore {deployment}/{cluster}`")
+        } else if records().any(|(_, record)| record.password.is_some()) {
+            format!(
+                "Choose a backup with `muster backup list {deployment}/{cluster}` and `muster volume restore --backup`"
+            )
         } else {
             "Fill it with `muster volume import`".to_owned()
         };
