@@ -172,7 +172,7 @@ pub fn deploy(
     let update =
         overrides::Update { draft: &draft, request, source, package: &package, selected, serving };
     warnings.extend(update.apply(&mut spec, current.as_ref(), &parameters));
-    selected.map_or(Ok(()), |at| publish::check(request, (&package, at), &spec))?;
+    publish::check_replicas(&package, &spec)?;
     spec.follows_certified = request.follows_certified.unwrap_or(spec.follows_certified);
     spec.targets = request.targets.clone().or(spec.targets);
     if spec.targets.is_none() {
@@ -272,8 +272,7 @@ pub fn scale(
         (None, _) => {}
     }
     for (name, replicas) in wanted {
-        let application = &package.applications[position_of(&package, &name, "replicas")?];
-        if !application.stateless {
+        if !package.applications[position_of(&package, &name, "replicas")?].stateless {
             if package
                 .meta
                 .as_ref()
@@ -292,8 +291,8 @@ pub fn scale(
             return Err(invalid("replicas", message, remedy));
         }
         spec.overrides.entry(name).or_default().num_partitions = Some(replicas);
-        publish::check_replicas(&package, application, spec)?;
     }
+    publish::check_replicas(&package, spec)?;
     Ok(deployment_change(schema, state, draft))
 }
 

@@ -48,7 +48,7 @@ pub(super) struct Given {
     hidden: BTreeMap<String, Hidden>,
     /// The names of the given ones among [`container::SETTINGS`], and the notes of [`publish::replace`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    others: BTreeSet<String>,
+    pub(super) others: BTreeSet<String>,
     #[serde(skip_serializing_if = "GivenValues::is_empty")]
     typed: GivenValues,
 }

@@ -100,12 +100,7 @@ pub(super) fn with_image(
     let taken = containers::take(state, tenant, &mut package.applications);
     let position = select(state, tenant, &package, image, &request.app)?;
     let is_generated = is_generated(state, tenant, &package);
-    let key = match package.applications.as_slice() {
-        [_] => GIVEN.to_owned(),
-        several => {
-            format!("{GIVEN}.{:.50}", several[position].name).trim_end_matches('-').to_owned()
-        }
-    };
+    let key = key_of_given(&package, &package.applications[position].name);
     let earlier = given(&package, &key, is_generated);
     let mut given = earlier.clone();
     let application = &mut package.applications[position];
@@ -137,6 +132,7 @@ pub(super) fn with_image(
     }
     let name = application.name.clone();
     taken.restore(state, tenant, &mut package.applications)?;
+    super::publish::check_sidecars(&package, &name, &given.others)?;
     let position = position_of(&package, &name, "app")?;
     if current == Some(&package) && given == earlier {
         let dropped = Vec::new();
@@ -159,6 +155,19 @@ pub(super) fn with_image(
         hiding,
         ..with_free_version(state, tenant, package, position, is_plain, given.on_disconnect)
     })
+}
+
+/// The annotation with the settings that requests gave to an application.
+fn key_of_given(package: &v1::Package, application: &str) -> String {
+    match package.applications.as_slice() {
+        [_] => GIVEN.to_owned(),
+        _ => format!("{GIVEN}.{application:.50}").trim_end_matches('-').to_owned(),
+    }
+}
+
+/// The settings that requests gave to an application without sidecars.
+pub(super) fn given_to(package: &v1::Package, application: &str) -> Given {
+    given(package, &key_of_given(package, application), false)
 }
 
 fn check_partitions(image: &v1::Application, request: &v1::DeployRequest) -> Result<(), Rejection> {

@@ -37,52 +37,42 @@ pub(super) fn replace(
     }
 }
 
-/// Checks what a request changes about the application at this position.
-pub(super) fn check(
-    request: &v1::DeployRequest,
-    (package, position): (&v1::Package, usize),
-    spec: &v1::DeploymentSpec,
-) -> Result<(), Rejection> {
-    let application = &package.applications[position];
-    if request.settings.as_ref().is_some_and(|own| !own.publish.is_empty()) {
-        check_sidecars(package, &application.name)?;
-    } else if request.partitions.is_none() {
-        return Ok(());
-    }
-    check_replicas(package, application, spec)
-}
-
-/// Rejects a private network that would part an application from its sidecars.
-fn check_sidecars(package: &v1::Package, name: &str) -> Result<(), Rejection> {
+fn has_sidecars(package: &v1::Package, name: &str) -> bool {
     let mut processes = package.applications.iter().filter_map(|own| own.process.as_ref());
-    if !processes.any(|process| process.sidecar_of == name) {
-        return Ok(());
-    }
-    let message = format!("{name} would no longer reach its sidecars in a private network");
-    Err(invalid(
-        "settings.publish",
-        message,
-        "give the port that the program listens on, as in --port 8080",
-    ))
+    processes.any(|process| process.sidecar_of == name)
 }
 
-/// Rejects replicas that could never start: those in a private network share a host, and so cannot share a fixed port.
+/// Rejects a private network of a request that would part an application from its sidecars.
+pub(super) fn check_sidecars(
+    package: &v1::Package,
+    name: &str,
+    given: &BTreeSet<String>,
+) -> Result<(), Rejection> {
+    if !given.contains("network") || !has_sidecars(package, name) {
+        return Ok(());
+    }
+    let message = format!("{name} would not reach its sidecars from a private network");
+    let remedy = "give only the port that the program listens on, as in --port 8080";
+    Err(invalid("settings.publish", message, remedy))
+}
+
+/// Rejects replicas that could never start: those in the network of a request share a host, and so a fixed port.
 pub(super) fn check_replicas(
     package: &v1::Package,
-    application: &v1::Application,
     spec: &v1::DeploymentSpec,
 ) -> Result<(), Rejection> {
-    let name = &application.name;
-    let replicas = spec.overrides.get(name).and_then(|own| own.num_partitions);
-    let is_private = application.process.as_ref().is_some_and(|own| own.network.is_some());
-    let fixed = application.ports.values().find(|number| **number > 0);
-    match fixed.filter(|_| is_private && check_sidecars(package, name).is_ok()) {
-        Some(port) if replicas.unwrap_or(application.num_partitions) > 1 => {
+    for application in &package.applications {
+        let name = &application.name;
+        let replicas = spec.overrides.get(name).and_then(|own| own.num_partitions);
+        if let Some(port) = application.ports.values().find(|number| **number > 0)
+            && replicas.unwrap_or(application.num_partitions) > 1
+            && super::package::given_to(package, name).others.contains("network")
+        {
             let message =
                 format!("the replicas of {name} share one host, so only one can have port {port}");
             let remedy = "use --port NAME=auto:PORT, or spread the replicas in the host's network with --port PORT";
-            Err(invalid("replicas", message, remedy))
+            return Err(invalid("replicas", message, remedy));
         }
-        _ => Ok(()),
     }
+    Ok(())
 }

@@ -44,7 +44,6 @@ fn published_port_is_rejected_where_it_cannot_work() {
     let request = v1::ScaleRequest { resource, replicas: Some(2), ..Default::default() };
     assert!(scale(&SCHEMA, &shop.0, &request).is_err_and(|own| own.message.contains("port 8081")));
 
-    let mut shop = Shop::new();
-    let image = shop.app_image('a', "container", &[("main", '1'), ("cache", '2')]);
-    rejected(shop.deploy(&image, with(8_081, 1)), "its sidecars");
+    let image = shop.app_image('b', "container", &[("main", '1'), ("cache", '2')]);
+    rejected(shop.deploy(&image, json!({})), "its sidecars");
 }
