@@ -101,7 +101,11 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     let since = plan.outcome.as_ref().filter(|own| own.changed).map_or(0, |own| own.revision);
     volume::restore::wait(session, target, (restored(&plan).map(moved).collect(), since), span)
         .await?;
+    let is_lost = |own: &v1::ReplacedVolume| own.fate() == v1::replaced_volume::Fate::Lost;
     // The plan of a repeated command is empty.
+    if since > 0 && !plan.volumes.iter().any(is_lost) {
+        return Ok(());
+    }
     let filter = ListFilter { host: Some(target.clone()), ..ListFilter::default() };
     let rows = volume::list(session, &filter, false).await?;
     let Some(lost) = rows.iter().find(|row| row["state"] == "lost") else { return Ok(()) };

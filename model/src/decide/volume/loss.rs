@@ -104,6 +104,18 @@ impl Decision<'_> {
     pub(super) fn copy_reappeared(&mut self, key: &VolumeKey) -> bool {
         let copy = self.state.volumes.get(key).filter(|copy| copy.restore.is_none());
         let Some(copy) = copy else { return false };
+        // A spare's own folder is not the data that it waits for.
+        let is_of_dead_machine = |loss: &DataLoss| {
+            let origin = self.state.host(&key.tenant, &loss.host);
+            loss.cause == LossCause::Missing
+                && origin.and_then(|row| row.replaced.as_ref()?.by.as_ref()) == Some(&key.host)
+        };
+        if self.context.feature_level >= crate::LEVEL_V0_17
+            && copy.is_lost()
+            && copy.lack().is_some_and(is_of_dead_machine)
+        {
+            return false;
+        }
         let doubt = match *copy.doubt {
             Some(CopyConflict::Lost | CopyConflict::Unreadable)
                 if self.keeps_marks(&key.tenant, &key.host) =>

@@ -42,7 +42,8 @@ impl Deployment {
     /// The stable revision, or its copy with the present secrets after a renewal that no cluster could try.
     pub(crate) fn revision_for_new_cluster(&self) -> Revision {
         let Some(rollout) = self.rollout.as_deref() else { return self.workload_revision };
-        let renewed = rollout.unproven_renewal.filter(|_| !rollout.has_failed());
+        let renewed =
+            rollout.unproven_renewal.filter(|_| rollout.phase != super::RolloutPhase::Held);
         renewed.unwrap_or(rollout.stable)
     }
 
