@@ -179,8 +179,13 @@ fn add_host_facts(state: &State, tenant: Option<&Name>, job: &mut v1::Job) {
         }
         let address = host.agent.addresses.first().map(String::as_str).unwrap_or_default();
         let ports = placement.scheduled.iter().flat_map(|scheduled| &scheduled.ports);
-        let endpoint =
-            |(name, port): (&String, &u32)| (name.clone(), model::socket_address(address, port));
+        let own = stored.iter().rfind(|copy| copy.host == host.meta.name);
+        let endpoint = |(name, port): (&String, &u32)| {
+            let bound = own.zip(Name::new(name).ok()).and_then(|(copy, name)| {
+                Some(copy.scheduled.workload.process.bound_address(&name)?.to_string())
+            });
+            (name.clone(), model::socket_address(bound.as_deref().unwrap_or(address), port))
+        };
         // Nothing listens on the ordered ports then, and the host does not report the others.
         let has_other_ports = stored.iter().any(|copy| {
             copy.host == host.meta.name
