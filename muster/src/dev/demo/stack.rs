@@ -82,7 +82,7 @@ pub(super) async fn deploy(cluster: &DevCluster, folder: &Path) -> Result<()> {
         items(&hosts).iter().flat_map(|host| host["drivers"].as_array().into_iter().flatten());
     ensure!(
         drivers.any(|driver| driver == "container"),
-        "this machine cannot run containers, and `muster doctor` says why"
+        "this machine cannot run containers, and `muster describe host oslo-1` says why"
     );
     push_image(&cluster.registry()).await.context("its image could not be made")?;
     let file = folder.join("compose.yaml");
