@@ -179,7 +179,9 @@ fn add_host_facts(state: &State, tenant: Option<&Name>, job: &mut v1::Job) {
         }
         let address = host.agent.addresses.first().map(String::as_str).unwrap_or_default();
         let ports = placement.scheduled.iter().flat_map(|scheduled| &scheduled.ports);
-        let own = stored.iter().rfind(|copy| copy.host == host.meta.name);
+        let own = stored
+            .iter()
+            .find(|copy| copy.host == host.meta.name && copy.assignment.0 == placement.assignment);
         let endpoint = |(name, port): (&String, &u32)| {
             let bound = own.zip(Name::new(name).ok()).and_then(|(copy, name)| {
                 Some(copy.scheduled.workload.process.bound_address(&name)?.to_string())
