@@ -18,6 +18,11 @@ fn is_expected(copy: &StoredVolume) -> bool {
     !copy.deleting && !copy.is_lost() && copy.restore.as_ref().is_none_or(is_in_place)
 }
 
+/// A loss that is older than the row came with its job, and is not that of this copy.
+fn has_own_loss(key: &VolumeKey, copy: &StoredVolume) -> bool {
+    copy.lack().is_some_and(|loss| loss.host == key.host && loss.since >= copy.created_at)
+}
+
 impl Decision<'_> {
     /// Has a host confirm its copies before it gets orders, because its disk may be another one.
     pub(in crate::decide) fn question_copies(&mut self, tenant: &Name, host: &Name) -> bool {
@@ -83,12 +88,8 @@ impl Decision<'_> {
                 }
                 continue;
             };
-            // A loss that is older than the row came with its job, and is not that of this copy.
-            let was_lost = self.state.volumes.get(&key).is_some_and(|copy| {
-                let is_own =
-                    |loss: &DataLoss| loss.host == key.host && loss.since >= copy.created_at;
-                copy.lack().is_some_and(is_own)
-            });
+            let was_lost =
+                self.state.volumes.get(&key).is_some_and(|copy| has_own_loss(&key, copy));
             // A folder of the right name does not show that lost data is back. Its mark does.
             match found.get(&key).filter(|copy| !was_lost || copy.mark.revision > Revision(0)) {
                 Some(_) => self.store_volume(key, |copy| {
@@ -100,22 +101,20 @@ impl Decision<'_> {
         }
     }
 
+    /// Whether a copy waits for data that another machine had. A folder on this one, such as a spare's, is not that data.
+    pub(super) fn is_lost_elsewhere(&self, key: &VolumeKey, copy: &StoredVolume) -> bool {
+        // A job that has moved here without its data has written a copy of its own, which can return.
+        self.context.feature_level >= crate::LEVEL_V0_17
+            && copy.is_lost()
+            && copy.left_on.is_none()
+            && !has_own_loss(key, copy)
+    }
+
     /// Follows an agent's sight of a copy that was lost or could not be listed. Returns whether it was such a copy.
     pub(super) fn copy_reappeared(&mut self, key: &VolumeKey) -> bool {
-        let copy = self.state.volumes.get(key).filter(|copy| copy.restore.is_none());
+        let copy = self.state.volumes.get(key);
+        let copy = copy.filter(|copy| copy.restore.is_none() && !self.is_lost_elsewhere(key, copy));
         let Some(copy) = copy else { return false };
-        // A spare's own folder is not the data that it waits for.
-        let is_of_dead_machine = |loss: &DataLoss| {
-            let origin = self.state.host(&key.tenant, &loss.host);
-            loss.cause == LossCause::Missing
-                && origin.and_then(|row| row.replaced.as_ref()?.by.as_ref()) == Some(&key.host)
-        };
-        if self.context.feature_level >= crate::LEVEL_V0_17
-            && copy.is_lost()
-            && copy.lack().is_some_and(is_of_dead_machine)
-        {
-            return false;
-        }
         let doubt = match *copy.doubt {
             Some(CopyConflict::Lost | CopyConflict::Unreadable)
                 if self.keeps_marks(&key.tenant, &key.host) =>

@@ -122,6 +122,9 @@ impl Decision<'_> {
             return;
         }
         let known = before.map_or(Revision(0), |copy| copy.used);
+        if revision < known && before.is_some_and(|copy| self.is_lost_elsewhere(key, copy)) {
+            return;
+        }
         let own = self.state.deployment(&key.tenant, &key.deployment).map(|row| row.meta.uid);
         let is_taken = own.is_some_and(|own| owner > Some(own))
             && self.runs_on(key, running) != Some(true)
