@@ -11,7 +11,7 @@ if [ "${3:-}" != --inside ]; then
     work=$(mktemp -d)
     trap 'rm -rf "$work"' EXIT
     mmdebstrap --quiet --variant=extract --architectures=arm64 --skip=check/qemu \
-        --include=base-files,dash,coreutils,grep,sed,findutils,mount,util-linux,systemd,curl,busybox-static,linux-image-cloud-arm64 \
+        --include=base-files,dash,coreutils,grep,sed,gzip,findutils,mount,util-linux,systemd,curl,busybox-static,linux-image-cloud-arm64 \
         "$suite" "$work/root" "$("$(dirname "$0")/mirror.sh" "$suite")"
     unshare --net --pid --fork --kill-child --mount-proc "$0" "$files" "$suite" --inside "$work" || { tail -n 40 "$work/console.log"; exit 1; }
     exit
