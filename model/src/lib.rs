@@ -81,7 +81,7 @@ pub use command::{Command, Context, Draft, HostProfile, JobAssignment, Report, R
 pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
 pub use common::expression::{LabelExpression, LabelTerm};
-pub use common::feature_level::LEVEL_JOURNAL_STORE;
+pub use common::feature_level::{FEATURE_LEVEL_MIN, LEVEL_JOURNAL_STORE};
 pub use common::feature_level::{
     FEATURE_LEVEL_MAX, LEVEL_BOUNDS, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_DATA,
     LEVEL_EXEC, LEVEL_FLEET_LEASE, LEVEL_FORWARD_BATCHES, LEVEL_GATE, LEVEL_GIT, LEVEL_GROUPS,

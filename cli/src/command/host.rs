@@ -84,7 +84,7 @@ pub enum Verb {
     },
     /// Upgrade agents while their jobs keep running
     #[command(after_help = "Examples:\n  \
-        muster host upgrade -l ring=early --to 0.17.0 --wait")]
+        muster host upgrade -l ring=early --to 0.18.0 --wait")]
     Upgrade {
         #[command(flatten)]
         arguments: operation::Arguments,

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 /// Flags of `muster control set-programs`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    muster control set-programs muster_0.17.0_programs.zip\n  \
+    muster control set-programs muster_0.18.0_programs.zip\n  \
     muster control set-programs --none\n\
     \n\
     The install line and `muster host upgrade` then pick the program for each machine,\n\

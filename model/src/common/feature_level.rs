@@ -62,7 +62,24 @@ pub const LEVEL_REQUEST_HASH: u32 = 10;
 pub const LEVEL_CATALOG: u32 = 11;
 
 /// The highest feature level that this build supports.
-pub const FEATURE_LEVEL_MAX: u32 = 17;
+pub const FEATURE_LEVEL_MAX: u32 = 18;
+
+/// The level of the oldest control nodes and agents that this build works with. Data of every level opens.
+pub const FEATURE_LEVEL_MIN: u32 = 17;
+
+impl crate::State {
+    /// Whether the rules of a release before `level` are in force.
+    pub fn is_before(&self, level: u32) -> bool {
+        self.globals.feature_level < level
+    }
+}
+
+impl crate::Host {
+    /// Whether the host's agent is too old to get orders. It keeps its jobs and its lease, and can be upgraded.
+    pub fn has_outdated_agent(&self) -> bool {
+        self.contact != crate::Contact::Never && self.agent.feature_level < FEATURE_LEVEL_MIN
+    }
+}
 
 /// From this level on browsers sign in, generations have notes, and clusters know their wave.
 pub const LEVEL_CONSOLE: u32 = 11;
