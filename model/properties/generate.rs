@@ -361,15 +361,10 @@ fn access(state: &State, [_, a, b, c, d, _]: RandomInput) -> Command {
             machine: Default::default(),
         },
         5 => Command::RevokeToken { id: name("t1") },
-        6 => Command::ApplyNode {
-            id: NodeId(1 + u64::from(b % 3)),
-            peer_addr: "a:1".into(),
-            client_addr: "a:2".into(),
-            feature_level_max: 1 + c % 2,
-        },
+        6 => node(1 + b % 3, FEATURE_LEVEL_MAX - u32::from(c % 4 == 0)),
         7 => Command::MarkNode { id: NodeId(1 + u64::from(b % 3)), alive: c % 2 == 0 },
         8 => Command::RemoveNode { id: NodeId(1 + u64::from(b % 3)) },
-        9 => Command::RaiseFeatureLevel { level: 1 + d % 2 },
+        9 => Command::RaiseFeatureLevel { level: FEATURE_LEVEL_MAX - d % 2 },
         10 => Command::DeletePackage {
             tenant,
             package: name("pack"),
@@ -458,24 +453,47 @@ fn report(state: &State, a: u32, b: u32, c: u32) -> Command {
     Command::ReportJobs { tenant, host, first, items: vec![item] }
 }
 
-/// The stamp of muster itself. Machines speak for their hosts without having joined, as by feature level 3.
-pub(crate) fn system(time: u64, command: &Command) -> Stamp {
-    let feature_level =
-        if matches!(command, Command::ConnectHost { .. }) { 3 } else { FEATURE_LEVEL_MAX };
+/// The stamp of muster itself.
+pub(crate) fn system(time: u64) -> Stamp {
+    let feature_level = FEATURE_LEVEL_MAX;
     Stamp { time: Timestamp(time), feature_level, caller: Caller::System, request_id: None }
+}
+
+/// The machine with `key` joins as `host`, with a token of its own.
+pub(crate) fn join(tenant: &Name, host: &Name, key: Digest, now: Timestamp) -> Command {
+    let (id, secret_hash) = (name("join"), "b".repeat(64));
+    let create = Command::CreateToken {
+        id: id.clone(),
+        kind: TokenKind::Agent { rules: Default::default(), tenant: tenant.clone() },
+        secret_hash: secret_hash.clone(),
+        expires_at: now.plus_ms(60_000),
+        uses: 1,
+    };
+    let (host, machine) = (Some(host.clone()), Default::default());
+    let join = Command::UseToken { id: id.clone(), secret_hash, host, key, machine };
+    Command::Batch(vec![create, join, Command::RevokeToken { id }])
+}
+
+fn node(id: u32, feature_level_max: u32) -> Command {
+    let (peer_addr, client_addr) = ("a:1".into(), "a:2".into());
+    Command::ApplyNode { id: NodeId(id.into()), peer_addr, client_addr, feature_level_max }
 }
 
 /// The log that sets the stage.
 pub(crate) fn stage() -> Vec<(Stamp, Command)> {
-    let acme = name("acme");
-    let mut log =
-        vec![Command::ApplyTenant { draft: draft(acme.clone(), 0), display_name: "Acme".into() }];
+    let (acme, now) = (name("acme"), Timestamp(1_000_000_000));
+    let mut log = vec![
+        node(1, FEATURE_LEVEL_MAX),
+        Command::RaiseFeatureLevel { level: FEATURE_LEVEL_MAX },
+        Command::ApplyTenant { draft: draft(acme.clone(), 0), display_name: "Acme".into() },
+    ];
     for n in 0..4 {
         let tenant = acme.clone();
         let zone = (n % 2 == 0).then(|| name("a"));
         log.push(Command::ApplyHost { tenant, draft: draft(host(n), 0), site: None, zone });
         let (tenant, profile) = (acme.clone(), Box::new(profile(0xffff)));
         let (node, agent_key) = (NodeId(1), agent_key(0));
+        log.push(join(&acme, &host(n), agent_key, now));
         log.push(Command::ConnectHost { tenant, host: host(n), node, agent_key, profile });
     }
     let north = ClusterSpec::of([host(0), host(1), host(2)].into());
@@ -508,5 +526,5 @@ pub(crate) fn stage() -> Vec<(Stamp, Command)> {
         draft: draft(deployment(0), 0),
         spec: spec(0x1b),
     });
-    log.into_iter().map(|command| (system(1_000_000_000, &command), command)).collect()
+    log.into_iter().map(|command| (system(now.0), command)).collect()
 }

@@ -1,6 +1,6 @@
 //! The loop that heals a state when nobody disturbs it: what control and agents would do.
 
-use crate::generate::{host, profile, system};
+use crate::generate::{host, join, profile, system};
 use model::{
     Assignment, Command, Contact, Digest, HostState, JobAssignment, JobKey, Name, NodeId, Phase,
     Report, Stamp, State, Timestamp, expected_jobs, feasible, is_evictable, is_placeable,
@@ -16,7 +16,7 @@ pub(crate) fn heal(
 ) -> usize {
     let mut events = 0;
     let mut apply = |state: &mut State, command: Command| {
-        events += taken(state, system(time.0, &command), command);
+        events += taken(state, system(time.0), command);
     };
     let tenants: Vec<Name> = state.tenants.iter().map(|(name, _)| name.clone()).collect();
     for tenant in tenants {
@@ -42,6 +42,9 @@ pub(crate) fn heal(
             }
             let known = state.host(&tenant, &host).and_then(|row| row.agent_key);
             let (node, agent_key) = (NodeId(1), known.unwrap_or(Digest([1; 32])));
+            if known.is_none() {
+                apply(state, join(&tenant, &host, agent_key, state.time_at(time)));
+            }
             let (tenant, profile) = (tenant.clone(), Box::new(profile(0xffff)));
             apply(state, Command::ConnectHost { tenant, host, node, agent_key, profile });
         }

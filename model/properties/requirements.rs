@@ -132,7 +132,7 @@ proptest! {
         let (mut state, _) = stage();
         let (tenant, mut time) = (name("acme"), state.globals.time.0);
         for command in PACKAGES.map(package) {
-            prop_assert!(state.apply(&system(time, &command), &command).outcome.result.is_ok());
+            prop_assert!(state.apply(&system(time), &command).outcome.result.is_ok());
         }
         let of_users = |state: &State| -> Vec<Name> {
             state.deployments_of(&tenant).filter(|row| !row.links.automatic).map(|row| row.meta.name.clone()).collect()
@@ -142,7 +142,7 @@ proptest! {
             let kept = of_users(&state).into_iter().filter(|name| state.deployment(&tenant, name).unwrap().meta.deletion.is_none());
             let (kept, command): (Vec<_>, _) = (kept.collect(), command(dice));
             match command.clone() {
-                Some(command) => checked(&mut state, system(time, &command), command),
+                Some(command) => checked(&mut state, system(time), command),
                 None => heal(&mut state, Timestamp(time), &mut checked),
             };
             for name in kept {
@@ -153,7 +153,7 @@ proptest! {
         for _ in 0..12 {
             for deployment in of_users(&state) {
                 let command = Command::DeleteDeployment { tenant: tenant.clone(), deployment, force: false };
-                checked(&mut state, system(time, &command), command);
+                checked(&mut state, system(time), command);
             }
             heal(&mut state, Timestamp(time), &mut checked);
         }

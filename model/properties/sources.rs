@@ -109,7 +109,7 @@ fn take(state: &mut State, applied: &mut Applied, stamp: Stamp, command: Command
 fn tenant_at_its_limit_of_sources_can_only_change_them() {
     let (mut state, _) = stage();
     let mut apply = |command: Command| {
-        let stamp = system(state.globals.time.0, &command);
+        let stamp = system(state.globals.time.0);
         state.apply(&stamp, &command).outcome.result.map(drop).map_err(|rejection| rejection.code)
     };
     for number in 0..model::limits::SOURCES_MAX {
@@ -159,7 +159,7 @@ proptest! {
                     (ann.clone(), throw(&state, &mut time, input).command)
                 }
             };
-            take(&mut state, &mut applied, Stamp { caller, ..system(time.0, &command) }, command);
+            take(&mut state, &mut applied, Stamp { caller, ..system(time.0) }, command);
         }
     }
 }

@@ -8,8 +8,8 @@ use super::{
 };
 use model::{
     Application, CatalogEntry, ClusterOverride, ClusterSpec, Command, DeploymentSpec, Draft,
-    FEATURE_LEVEL_MAX, InfrastructureCommand, NodeId, ObjectSpec, Override, Profile, Region,
-    Requirement, Row, Site, State, Targets, Timestamp, Value,
+    InfrastructureCommand, ObjectSpec, Override, Profile, Region, Requirement, Row, Site, State,
+    Targets, Timestamp, Value,
 };
 use proptest::{prelude::*, test_runner::RngSeed};
 
@@ -116,11 +116,7 @@ fn change([what, a, b, c]: [u32; 4]) -> Command {
 /// Four blue clusters on which `till` runs.
 fn fleet() -> State {
     let (mut state, _) = stage();
-    let (peer_addr, client_addr) = ("a:1".to_owned(), "a:2".to_owned());
-    let level = FEATURE_LEVEL_MAX;
     let mut all = vec![
-        Command::ApplyNode { id: NodeId(1), peer_addr, client_addr, feature_level_max: level },
-        Command::RaiseFeatureLevel { level },
         region("world", 1),
         region(REGIONS[0], 0),
         region(REGIONS[1], 0),
@@ -137,7 +133,7 @@ fn fleet() -> State {
     all.push(deploy([0, 0, 1 << 21]));
     let time = state.globals.time;
     for command in all {
-        let outcome = state.apply(&system(time.0, &command), &command).outcome;
+        let outcome = state.apply(&system(time.0), &command).outcome;
         assert!(outcome.result.is_ok(), "{command:?}: {outcome:?}");
     }
     heal(&mut state, time, &mut apply);
@@ -146,7 +142,7 @@ fn fleet() -> State {
 
 /// Applies a command at the state's time, and returns the code of its rejection.
 fn decide(state: &mut State, command: &Command, is_checked: bool) -> Option<String> {
-    let (before, stamp) = (state.clone(), system(state.globals.time.0, command));
+    let (before, stamp) = (state.clone(), system(state.globals.time.0));
     let applied = state.apply(&stamp, command);
     if is_checked {
         check_step(&before, state, &stamp, command, &applied);

@@ -1,8 +1,9 @@
 //! Runs the golden scripts: every file in `scripts/<noun>/` tells a story about the domain, one
 //! command per line, and states what happened or why it was refused.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test -p muster-model --test scripts` writes the answers; read them
-//! before you commit them. After every command the invariants are checked.
+//! Scripts run at the newest feature level, with the newest agents (`setup`). After every command the invariants are checked.
+//!
+//! `UPDATE_GOLDENFILES=1 cargo test --test scripts` writes the answers; read them before you commit them.
 
 #![expect(clippy::unwrap_used, reason = "a script that cannot be read is a failed test")]
 
@@ -24,6 +25,7 @@ mod people;
 mod release;
 mod restores;
 mod rollout_steps;
+mod setup;
 mod show;
 mod source;
 mod task;
@@ -33,8 +35,8 @@ mod verbs;
 mod volume;
 
 use model::{
-    ApplyResult, Caller, Command, NodeId, Outcome, Reply, RequestId, Revision, Stamp, State,
-    Timestamp,
+    ApplyResult, Caller, Command, FEATURE_LEVEL_MAX, NodeId, Outcome, Reply, RequestId, Revision,
+    Stamp, State, Timestamp,
 };
 use std::{error::Error, fmt::Write as _};
 
@@ -66,6 +68,11 @@ impl ScriptRunner {
         }
     }
 
+    pub(crate) fn stamp(&self, caller: Caller, request_id: Option<RequestId>) -> Stamp {
+        let feature_level = self.state.globals.feature_level;
+        Stamp { time: self.time, feature_level, caller, request_id }
+    }
+
     /// Applies a command, and says what came of it.
     pub(crate) fn apply(
         &mut self,
@@ -84,7 +91,7 @@ impl ScriptRunner {
         let is_wrapped = self.step_rows > 0;
         let command =
             if is_wrapped { self.state.in_steps(command, self.step_rows) } else { command };
-        let stamp = Stamp { time: self.time, feature_level: 1, caller, request_id };
+        let stamp = self.stamp(caller, request_id);
         let ApplyResult { outcome, events, changes: _ } = self.state.apply(&stamp, &command);
         let mut out = String::new();
         let Outcome { revision, result } = &outcome;
@@ -155,12 +162,23 @@ impl goldenscript::Runner for ScriptRunner {
         _context: &goldenscript::Context,
     ) -> Result<String, Box<dyn Error>> {
         let mut words = parse::ScriptWords::new(command);
+        if self.state.globals.revision == Revision(0) {
+            if words.verb() == "stored-at" {
+                setup::raise(self, words.next()?.parse()?);
+                return Ok(String::new());
+            }
+            setup::raise(self, FEATURE_LEVEL_MAX);
+        }
         if let Some(text) = show::show(self, &mut words)? {
             return Ok(text);
         }
         match words.verb() {
             "tick" => {
                 self.time = self.time.plus_ms(parse::duration_ms(words.next()?)?);
+                Ok(String::new())
+            }
+            "upgrade" => {
+                setup::raise(self, FEATURE_LEVEL_MAX);
                 Ok(String::new())
             }
             "steps" => {

@@ -81,7 +81,6 @@ pub use command::{Command, Context, Draft, HostProfile, JobAssignment, Report, R
 pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
 pub use common::expression::{LabelExpression, LabelTerm};
-pub use common::feature_level::{FEATURE_LEVEL_MIN, LEVEL_JOURNAL_STORE};
 pub use common::feature_level::{
     FEATURE_LEVEL_MAX, LEVEL_BOUNDS, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_DATA,
     LEVEL_EXEC, LEVEL_FLEET_LEASE, LEVEL_FORWARD_BATCHES, LEVEL_GATE, LEVEL_GIT, LEVEL_GROUPS,
@@ -90,6 +89,7 @@ pub use common::feature_level::{
     LEVEL_SIDECARS, LEVEL_SIGN_ON, LEVEL_STOP_AFTER, LEVEL_TASKS, LEVEL_V0_16, LEVEL_V0_17,
     LEVEL_VALUES, LEVEL_VOLUMES,
 };
+pub use common::feature_level::{FEATURE_LEVEL_MIN, LEVEL_JOURNAL_STORE};
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::json::{JsonCount, JsonTooLarge, check_json_size};
 pub use common::meta::{
