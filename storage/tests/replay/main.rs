@@ -6,7 +6,7 @@
 //! | files | histories |
 //! |---|---|
 //! | `scripts-0.17` | the golden scripts of release 0.17, each at the level that it chose |
-//! | `scripts-at-LEVEL` | the golden scripts, begun at that level |
+//! | `scripts-at-17` | the golden scripts, all at level 17 |
 //! | `simulated-at-LEVEL` | seeds of the model simulation at that level |
 //! | `simulated-upgrades` | seeds that raise the level while they run |
 
@@ -92,5 +92,5 @@ fn recorded_logs_replay_to_the_same_answers_and_hashes() {
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
-    assert_eq!(entries, 72_500, "the corpus has lost or gained entries");
+    assert_eq!(entries, 83_597, "the corpus has lost or gained entries");
 }
