@@ -185,8 +185,6 @@ mkdir -p /etc/muster
 END
 # It only adds, so the permissions of an earlier installation stay.
 [ $# = 0 ] || "$program" agent allow -- "$@"
-# An agent before 0.16 has no tunnel, and ends at a URL.
-case $("$program" version | cut -d ' ' -f 2) in 0.[0-9].* | 0.1[0-5].*) servers=${servers%%,https://*} ;; esac
 # A variable that this shell lacks keeps its value from the last installation.
 replaced="MUSTER_SERVER|MUSTER_TOKEN${https_proxy:+|HTTPS_PROXY|https_proxy}${no_proxy:+|NO_PROXY|no_proxy}"
 rm -f /etc/muster/agent.env.new

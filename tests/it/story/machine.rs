@@ -1,4 +1,4 @@
-//! The stack of `examples/compose` takes writes on an emulated Debian, through an upgrade from 0.15.0, a reboot, a power
+//! The stack of `examples/compose` takes writes on an emulated Debian, through an upgrade from 0.17.0, a reboot, a power
 //! cut and a full disk.
 
 mod guest;
@@ -48,11 +48,9 @@ impl Site {
         assert_eq!(self.guest.sh("stat -fc %T /sys/fs/cgroup"), "cgroup2fs");
         self.story.steps.done("the machine has booted");
         self.guest.sh(&format!("mkdir /etc/muster && printf '{SETTINGS}' >/etc/muster/agent.toml"));
-        // On a busy processor, the download from 0.15.0 has broken off over HTTP/2.
-        self.guest.sh("echo http1.1 >/root/.curlrc");
         let line = self.muster(&["host", "add", "--cluster-per-host"]);
         self.guest.sh(&format!("export MUSTER_WAIT=300; {}", line.trim()));
-        self.story.steps.done("the install line of 0.15.0");
+        self.story.steps.done("the install line of 0.17.0");
     }
 
     /// Deploys the stack, and returns its writer.
@@ -63,7 +61,6 @@ impl Site {
             assert!(text.contains(old), "{file} has no {old:?}");
             fs::write(path, text.replace(old, new)).unwrap();
         }
-        // `Story::deploy` uses --var, which 0.15.0 lacks.
         let variables = format!("DB_PASSWORD={}\nHTTP_PORT=8080\n", PASSWORDS[0]);
         fs::write(self.story.project.join(".env"), variables).unwrap();
         let file = self.story.project.join("compose.yaml");
@@ -183,8 +180,8 @@ fn a_host_keeps_its_rows_without_a_repair() {
     {
         return;
     }
-    let Some(old) = prerequisites::old_program("157b343") else { return };
-    // The install script and the unit come from the control node, so that is of 0.15.0 too.
+    let Some(old) = prerequisites::old_program("b048f038") else { return };
+    // The install script and the unit come from the control node, so that is of 0.17.0 too.
     let Some(story) = Story::begin_with("machine", &old) else { return };
     let guest = Guest::start(&folder, &story.cluster, None);
     let mut site = Site { guest, story };
