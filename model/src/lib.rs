@@ -185,6 +185,7 @@ pub use source::{
     SourceCommand, SourceGuard, SourceProblem, SourceStep, SourceSync,
 };
 pub use state::hash::HASH_FORMAT;
+pub use state::index::in_contact;
 pub use state::loader::{JobsHash, StateLoader};
 pub use state::read::Order;
 #[cfg(feature = "planted-bugs")]

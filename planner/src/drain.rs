@@ -25,6 +25,8 @@ pub(crate) fn drain(
     let drained: Vec<&Name> = moves.hosts.iter().copied().filter(|host| is_drained(host)).collect();
     let (mut items, mut report) = (Vec::new(), PlanReport::default());
     for host in drained {
+        let is_outdated =
+            state.host(tenant, host).is_some_and(|row| row.is_connected() && *row.is_outdated);
         for (key, job) in state.jobs_on(tenant, host).filter(|(key, _)| !changed.contains(key)) {
             let mut copies = job.placements.iter();
             let copy = copies.find(|copy| copy.host == *host && copy.scheduled.active);
@@ -35,7 +37,7 @@ pub(crate) fn drain(
             if expected_workload(state, key).is_none() || moves.groups.contains_key(key) {
                 continue;
             }
-            if MovedGroup::of(state, key, host).is_some() {
+            if is_outdated || MovedGroup::of(state, key, host).is_some() {
                 report.held_back += 1;
                 continue;
             }

@@ -8,8 +8,8 @@ pub use data::{DataFate, DataLoss, LostData};
 
 use crate::drain::Moves;
 use model::{
-    Caller, Command, Contact, Context, Deployment, DeploymentSpec, Event, Job, JobKey, Key, Name,
-    Obstacle, RolloutPhase, RolloutStep, Row, RowChange, Slot, State, evolve, expected_jobs_on,
+    Caller, Command, Context, Deployment, DeploymentSpec, Event, Job, JobKey, Key, Name, Obstacle,
+    RolloutPhase, RolloutStep, Row, RowChange, Slot, State, evolve, expected_jobs_on,
     expected_workload, feasible, update_obstacle,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -185,7 +185,7 @@ impl Forecast {
             return;
         };
         let mut hosts = cluster.spec.members.iter().filter_map(|host| state.host(tenant, host));
-        if !hosts.any(|host| matches!(host.contact, Contact::Connected { .. })) {
+        if !hosts.any(model::in_contact) {
             self.unreachable.insert(name.clone());
         }
         if cluster.is_production() {

@@ -12,8 +12,7 @@
 use std::{collections::BTreeSet, mem::take};
 
 use model::{
-    Caller, Command, Contact, Globals, Job, JobKey, Name, Phase, Placement, Stamp, State,
-    rollout_allowance,
+    Caller, Command, Globals, Job, JobKey, Name, Phase, Placement, Stamp, State, rollout_allowance,
 };
 
 use crate::chunk::chunks;
@@ -118,8 +117,7 @@ pub(crate) fn next_step(projected: &mut ProjectedState<'_>, updates: Vec<JobKey>
 
 /// Returns whether the copy's host is in contact.
 fn in_contact(state: &State, tenant: &Name, placement: &Placement) -> bool {
-    let host = state.host(tenant, &placement.host);
-    host.is_some_and(|host| matches!(host.contact, Contact::Connected { .. }))
+    state.host(tenant, &placement.host).is_some_and(model::in_contact)
 }
 
 fn availability(state: &State, key: &JobKey, job: &Job) -> Availability {

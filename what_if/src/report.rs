@@ -346,8 +346,8 @@ fn reason(engine: &Engine, key: &model::JobKey) -> String {
     let Some(copy) = job.placements.last() else { return "no host yet".to_owned() };
     let host = &copy.host;
     let row = engine.state.host(&key.tenant, host);
-    if row.is_none_or(|row| !matches!(row.contact, model::Contact::Connected { .. })) {
-        return format!("host {host} is out of contact");
+    if !row.is_some_and(model::in_contact) {
+        return format!("host {host} is {}", row.map_or("out of contact", model::Host::absence));
     }
     match &copy.current {
         Some(current) => match &current.error {

@@ -79,6 +79,11 @@ impl crate::Host {
     pub fn has_outdated_agent(&self) -> bool {
         self.contact != crate::Contact::Never && self.agent.feature_level < FEATURE_LEVEL_MIN
     }
+
+    /// Whether the host's agent cannot do what came with `level`. An outdated one can do nothing.
+    pub(crate) fn agent_lacks(&self, level: u32) -> bool {
+        *self.is_outdated || self.agent.feature_level < level
+    }
 }
 
 /// From this level on browsers sign in, generations have notes, and clusters know their wave.

@@ -1,9 +1,7 @@
 //! Two-phase deletion: requested first, done when nothing blocks it.
 
 use super::Decision;
-use crate::{
-    Event, HostState, Key, Meta, Name, State, limits::WAITING_ON_MAX, state::index::in_contact,
-};
+use crate::{Event, HostState, Key, Meta, Name, State, limits::WAITING_ON_MAX};
 
 impl Decision<'_> {
     /// Requests a deletion, or adds `force` to a requested one. Returns whether anything changed.
@@ -52,7 +50,7 @@ pub(crate) fn waiting_on(state: &State, key: &Key) -> Vec<String> {
             let row = state.host(tenant, host);
             let is_given_up = row.is_none_or(|row| {
                 let is_forced = row.meta.deletion.as_ref().is_some_and(|deletion| deletion.force);
-                row.state == HostState::Untrusted || is_forced && !in_contact(row)
+                row.state == HostState::Untrusted || is_forced && !row.is_connected()
             });
             let volumes = state
                 .volumes_on(tenant, host)

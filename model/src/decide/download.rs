@@ -42,9 +42,16 @@ impl Decision<'_> {
     /// that it has had no time for, or has finished meanwhile. A job that was already failing gets no more time, or a
     /// link that breaks often would put off its deadline for ever.
     pub(super) fn excuse_absence(&mut self, tenant: &Name, host: &Name) {
-        let contact = self.state.host(tenant, host).map(|row| &row.contact);
-        let is_new = self.context.feature_level >= LEVEL_V0_16;
-        let Some(&Contact::Lost { since, .. }) = contact.filter(|_| is_new) else { return };
+        if self.context.feature_level < LEVEL_V0_16 {
+            return;
+        }
+        let Some(row) = self.state.host(tenant, host) else { return };
+        let since = match row.contact {
+            // An outdated agent has had none of its orders.
+            _ if *row.is_outdated => crate::Timestamp(0),
+            Contact::Lost { since, .. } => since,
+            Contact::Connected { .. } | Contact::Never => return,
+        };
         let is_here = |copy: &Placement| copy.host == *host && copy.scheduled.active;
         let is_unanswered = |copy: &Placement| {
             is_here(copy)

@@ -115,7 +115,10 @@ impl Decision<'_> {
             session,
             profile: (!same).then(|| Box::new(profile.clone())),
         });
-        if profile.agent.feature_level < crate::LEVEL_DATA && self.state.is_unreported(tenant, host)
+        // An agent before level 15 cannot report its data, so its connect had to do.
+        if self.state.is_before(18)
+            && profile.agent.feature_level < 15
+            && self.state.is_unreported(tenant, host)
         {
             self.emit(Event::HostDataReported { tenant: tenant.clone(), host: host.clone() });
         }

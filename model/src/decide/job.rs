@@ -8,7 +8,7 @@ use crate::{
     job::counts::{JobHealth, job_health},
     limits::TEXT_MAX_BYTES,
     rejection::Code,
-    state::index::{in_contact, is_replaceable},
+    state::index::is_replaceable,
     volume::binding::current_copies,
 };
 
@@ -138,6 +138,10 @@ impl Decision<'_> {
                 .reject(format!("host {} is not drained of job {key}", copy.host))
                 .at("assignment"));
         }
+        if host.is_some_and(|host| host.is_connected() && *host.is_outdated) {
+            let message = format!("the agent of host {} is too old to stop job {key}", copy.host);
+            return Err(Code::NotEvictable.reject(message).at("assignment"));
+        }
         if crate::MovedGroup::of(&self.state, key, &copy.host).is_some() {
             let message = format!("job {key} moves only together with its data");
             return Err(Code::NotEvictable.reject(message).at("assignment"));
@@ -224,7 +228,7 @@ pub fn is_placeable(state: &State, key: &JobKey) -> bool {
 /// passed: then the copy is dead by now.
 pub fn is_evictable(state: &State, tenant: &Name, placement: &Placement) -> bool {
     let Some(host) = state.host(tenant, &placement.host) else { return true };
-    if in_contact(host) && !PlantedBug::EvictInContact.is_planted() {
+    if host.is_connected() && !PlantedBug::EvictInContact.is_planted() {
         return false;
     }
     match placement.scheduled.workload.on_disconnect {

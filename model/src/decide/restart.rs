@@ -76,12 +76,14 @@ impl Decision<'_> {
         };
         let (host, deployment, cluster) = (&copy.host, &key.deployment, &key.cluster);
         // The order could arrive days later, when nobody expects a restart.
-        if !self.state.host(&key.tenant, host).is_some_and(in_contact) {
+        let row = self.state.host(&key.tenant, host);
+        if !row.is_some_and(in_contact) {
+            let absence = row.map_or("out of contact", crate::Host::absence);
             let remedy = format!(
                 "repeat the command when the host is back; `muster restart {deployment} --cluster {cluster}` waits for it"
             );
             let rejection = Code::Unfeasible
-                .reject(format!("host {host} of job {key} is out of contact"))
+                .reject(format!("host {host} of job {key} is {absence}"))
                 .at("key")
                 .with("obstacle", Obstacle::NotConnected);
             return Err(Rejection { remedy, ..rejection });

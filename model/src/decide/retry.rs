@@ -4,7 +4,6 @@
 use super::{Decided, Decision, check, done};
 use crate::{
     DriverKind, Event, JobKey, Name, Obstacle, Phase, Rejection,
-    common::feature_level::LEVEL_EXEC,
     deployment::rollup::troubled_or_retrying,
     job::counts::is_retryable,
     limits::{ITEMS_MAX, TEXT_MAX_BYTES},
@@ -69,7 +68,7 @@ impl Decision<'_> {
             return Err(check::unknown(Code::UnknownJob, &what, host, "host"));
         };
         let row = self.state.host(&key.tenant, host);
-        let old = row.is_none_or(|row| row.agent.feature_level < LEVEL_EXEC);
+        let old = row.is_none_or(|row| row.agent_lacks(8));
         let obstacle = match job.workload.driver {
             DriverKind::Wasm => Some("it is a wasm module".to_owned()),
             _ => old.then(|| Obstacle::AgentTooOld.to_string()),

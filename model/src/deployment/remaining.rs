@@ -68,9 +68,15 @@ impl State {
                 .collect()
         };
         let (lost, seen) = (named(true), named(false));
+        let is_outdated =
+            |host: &&Name| self.host(tenant, host).is_some_and(|row| *row.is_outdated);
+        let outdated: Vec<&Name> = seen.iter().copied().filter(is_outdated).collect();
         let jobs: u64 = hosts.values().map(|(_, jobs)| jobs).sum();
         let text = match (lost.is_empty(), seen.is_empty()) {
             (true, true) => return None,
+            (true, false) if !outdated.is_empty() => {
+                format!("waits for an upgrade of the agent on {}", listed(&outdated))
+            }
             (false, _) => format!("waits for {}, out of contact", listed(&lost)),
             (true, false) if jobs == 1 => format!("1 job stops on {}", listed(&seen)),
             (true, false) => format!("{jobs} jobs stop on {}", listed(&seen)),

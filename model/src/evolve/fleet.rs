@@ -55,6 +55,10 @@ impl StateWriter<'_> {
             row.agent.clone_from(&profile.agent);
             *row.facts = profile.facts.clone();
         }
+        // Not `FEATURE_LEVEL_MIN`, which a later release raises while this log must still replay.
+        row.is_outdated.0 = !self.state.is_before(18)
+            && row.contact != Contact::Never
+            && row.agent.feature_level < 17;
         row.meta.touch(self.context);
         say_host(&mut row, self.context.time);
         self.state.put_host(at, Some(row));
@@ -336,5 +340,6 @@ fn new_host(meta: Meta) -> Host {
         sends_data: Default::default(),
         moves: Default::default(),
         joined_with: Default::default(),
+        is_outdated: Default::default(),
     }
 }

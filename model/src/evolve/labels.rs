@@ -121,6 +121,15 @@ impl StateWriter<'_> {
             globals.typed_since = revision.into();
             self.keep_empty_values(None);
         }
+        if before < 18 && level >= 18 {
+            let hosts = self.state.hosts.iter();
+            let outdated = hosts.filter(|(_, row)| {
+                row.contact != crate::Contact::Never && row.agent.feature_level < 17
+            });
+            for (tenant, host) in outdated.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+                self.change_host(&tenant, &host, |_| {});
+            }
+        }
     }
 
     /// Lets the jobs and schedules that run with empty values go on with them, in one tenant or in all. This reads all

@@ -5,8 +5,7 @@
 
 use crate::{
     Caller, Contact, Job, JobKey, Name, Obstacle, Phase, Placement, Protocol, Rejection, Revision,
-    State, Timestamp, common::feature_level::LEVEL_FORWARD, limits::TEXT_MAX_BYTES,
-    rejection::Code, state::index::in_contact,
+    State, Timestamp, limits::TEXT_MAX_BYTES, rejection::Code, state::index::in_contact,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, net::Ipv6Addr};
@@ -134,7 +133,7 @@ impl State {
             Code::UnknownHost.reject(format!("there is no host {host}")).at("host")
         })?;
         // The level of a host that has never connected is unknown.
-        if row.contact != Contact::Never && row.agent.feature_level < LEVEL_FORWARD {
+        if row.contact != Contact::Never && row.agent_lacks(15) {
             return Err(agent_cannot_forward(host));
         }
         Ok(route)
@@ -194,8 +193,7 @@ impl State {
             let message = format!("no chart of {:?} has a pod {:?}", shown(jobs), shown(pod));
             return Err(Code::NotRunning.reject(message).at("pod"));
         };
-        let level = self.host(tenant, &copy.host).map_or(0, |row| row.agent.feature_level);
-        if level < crate::LEVEL_V0_17 {
+        if self.host(tenant, &copy.host).is_none_or(|row| row.agent_lacks(17)) {
             return Err(agent_cannot_forward(&copy.host));
         }
         Ok(ForwardRoute { pod: pod.to_owned(), ..ForwardRoute::to_job(key, copy, port) })

@@ -272,9 +272,22 @@ pub struct Host {
     pub moves: Added<1728, Vec<std::sync::Arc<crate::DataMove>>>,
     /// The id of the token with which its machine has joined, from feature level 17 on.
     pub joined_with: Added<1792, Option<Name>>,
+    /// Whether the rules treat its agent as [outdated](Self::has_outdated_agent). It is stored, so that indexes depend
+    /// on the row alone.
+    pub is_outdated: Added<1801, bool>,
 }
 
 impl Host {
+    /// Whether its agent has a session under a live lease. Its jobs then run, so none is taken from it.
+    pub fn is_connected(&self) -> bool {
+        matches!(self.contact, Contact::Connected { .. })
+    }
+
+    /// The reason why it is not [in contact](crate::in_contact), to follow "the host is".
+    pub fn absence(&self) -> &'static str {
+        if self.is_connected() { "waiting for an upgrade of its agent" } else { "out of contact" }
+    }
+
     /// Whether it was replaced without a spare, and its new machine has yet to connect.
     pub fn is_waiting_for_machine(&self) -> bool {
         self.replaced.as_ref().is_some_and(|replaced| replaced.by.is_none())

@@ -21,8 +21,15 @@ impl State {
         host: &Host,
         maintenance: &Maintenance<'_>,
     ) -> Option<String> {
-        if !in_contact(host) {
-            return Some("waiting for the host, which is out of contact".to_owned());
+        if !reaches(operation.action, host) {
+            return Some(
+                if host.is_connected() {
+                    "waiting for an upgrade of the host's agent"
+                } else {
+                    "waiting for the host, which is out of contact"
+                }
+                .to_owned(),
+            );
         }
         let wait = (!operation.now).then(|| maintenance.of_host(&host.meta.name, operation.repeat));
         match wait.flatten() {
@@ -69,8 +76,8 @@ impl State {
                 && other.contact != Contact::Never
                 && !other.declared_lost
         });
-        let first = others.next().filter(|first| !in_contact(first))?;
-        others.all(|other| !in_contact(other)).then(|| {
+        let first = others.next().filter(|first| !first.is_connected())?;
+        others.all(|other| !other.is_connected()).then(|| {
             format!(
                 "waiting for host {}, because this is the last living host of cluster {}",
                 first.meta.name, cluster.meta.name
@@ -112,13 +119,18 @@ fn may_be_down(host: &Host, now: Timestamp) -> bool {
     let begun = host.runs.iter().filter(|run| run.id.0 > 0).max_by_key(|run| run.id);
     begun.filter(|run| takes_jobs_down(run.action)).is_some_and(|run| match run.state {
         HostRunState::Running => true,
-        HostRunState::Failed => !in_contact(host) && !host.declared_lost,
+        HostRunState::Failed => !host.is_connected() && !host.declared_lost,
         HostRunState::Skipped => {
             run.is_orphaned.0.unwrap_or_else(|| crate::legacy_text::is_orphaned(&run.text))
                 && now < run.since.plus_ms(DELETED_PAUSE_MS)
         }
         HostRunState::Waiting | HostRunState::Succeeded => false,
     })
+}
+
+/// Whether a host would get the order for an action now. An outdated agent gets only that of its upgrade.
+pub(super) fn reaches(action: HostAction, host: &Host) -> bool {
+    in_contact(host) || host.is_connected() && matches!(action, HostAction::Upgrade(_))
 }
 
 pub(super) fn takes_jobs_down(action: HostAction) -> bool {

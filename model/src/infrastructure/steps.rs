@@ -3,11 +3,13 @@
 //! One host goes first. Once a host has succeeded, `parallel` hosts work at a time, but never two of one cluster. After a
 //! failure no further host begins.
 
-use super::{HostAction, HostRun, HostRunState, Maintenance, Operation, obstacle::takes_jobs_down};
+use super::{
+    HostAction, HostRun, HostRunState, Maintenance, Operation,
+    obstacle::{reaches, takes_jobs_down},
+};
 use crate::{
     Component, Host, HostState, LEVEL_INFRASTRUCTURE, LEVEL_ROLLOUTS, Name, Object, ObjectSpec,
     State, Timestamp, Uid, Work, common::feature_level::LEVEL_KUBERNETES, limits::HOST_RUNS_MAX,
-    state::index::in_contact,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -88,6 +90,7 @@ impl State {
         &'a self,
         tenant: &'a Name,
         uid: Uid,
+        action: HostAction,
         counts: impl Fn(&HostRun) -> bool,
     ) -> (Vec<&'a Host>, bool) {
         let runs = |state| self.runs_in(tenant, uid, state);
@@ -99,7 +102,7 @@ impl State {
         let is_retried = |host: &Host| {
             self.globals.feature_level >= LEVEL_ROLLOUTS && host.failed_try(uid).is_some()
         };
-        let is_first = |host: &&Host| in_contact(host) && is_retried(host);
+        let is_first = |host: &&Host| reaches(action, host) && is_retried(host);
         if waiting.iter().any(is_first) || runs(HostRunState::Running).any(|run| is_retried(run.0))
         {
             waiting.retain(is_first);
@@ -119,7 +122,7 @@ impl State {
 
     /// The reason why a waiting host will not carry out an operation.
     fn reason_to_skip(&self, tenant: &Name, operation: &Operation, host: &Host) -> Option<String> {
-        let is_below = |level: u32| in_contact(host) && host.agent.feature_level < level;
+        let is_below = |level: u32| host.is_connected() && host.agent.feature_level < level;
         let reason = if host.state == HostState::Untrusted
             || host.meta.deletion.is_some()
             || operation.repeat && !operation.includes(host)
@@ -181,7 +184,9 @@ impl State {
             );
         }
         let (waiting, is_proven) =
-            self.waiting_hosts(tenant, row.meta.uid, |run| !operation.repeat || is_recent(run));
+            self.waiting_hosts(tenant, row.meta.uid, operation.action, |run| {
+                !operation.repeat || is_recent(run)
+            });
         let limit = if is_proven { operation.parallel as usize } else { 1 };
         let (mut room, mut busy) =
             (limit.saturating_sub(runs(HostRunState::Running).count()), BTreeSet::new());

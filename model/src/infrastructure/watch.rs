@@ -8,7 +8,7 @@ use super::{HostAction, HostRun, HostRunState, Operation};
 use crate::{
     Contact, DriverKind, Host, Job, JobKey, Name, ObjectKind, ObjectSpec, Phase, Placement, State,
     Timestamp, Uid,
-    job::counts::{JobHealth, breakage, job_health},
+    job::counts::{JobHealth, breakage, job_health_where},
     limits::PROGRESS_DEADLINE_MS,
 };
 use serde::{Deserialize, Serialize};
@@ -61,7 +61,10 @@ impl State {
             let current = copy.current.as_ref().filter(|_| copy.scheduled.active);
             current.is_some_and(|current| current.phase == Phase::Running)
         };
-        let is_healthy = |(_, job): &(&JobKey, &Job)| match job_health(self, tenant, job) {
+        // The jobs of an outdated agent have to outlast its upgrade too.
+        let is_seen =
+            |copy: &Placement| self.host(tenant, &copy.host).is_some_and(Host::is_connected);
+        let is_healthy = |(_, job): &(&JobKey, &Job)| match job_health_where(job, is_seen) {
             JobHealth::Running(_) => true,
             JobHealth::Pending => job.placements.iter().any(has_started),
             _ => false,

@@ -187,6 +187,7 @@ pub(crate) fn is_open(
         return Err(Obstacle::Cordoned);
     }
     match row.contact {
+        Contact::Connected { .. } if *row.is_outdated => Err(Obstacle::AgentTooOld),
         Contact::Connected { .. } => Ok(()),
         Contact::Lost { .. } | Contact::Never => Err(Obstacle::NotConnected),
     }

@@ -15,7 +15,7 @@ mod workloads;
 pub(crate) use dirty::DirtyRows;
 
 use crate::{
-    Cluster, Contact, Deployment, Digest, DueItem, Host, Job, JobKey, Name, Placement, PlantedBug,
+    Cluster, Deployment, Digest, DueItem, Host, Job, JobKey, Name, Placement, PlantedBug,
     Resources, Revision, State, Timestamp, VolumeKey, Workload,
     catalog::content::BlobUse,
     job::counts::{JobCounts, JobHealth, job_health},
@@ -87,9 +87,9 @@ pub(crate) struct Index {
     pub(crate) objects: Arc<crate::object::references::ObjectIndex>,
 }
 
-/// Whether a host is in contact.
-pub(crate) fn in_contact(host: &Host) -> bool {
-    matches!(host.contact, Contact::Connected { .. })
+/// Whether orders reach a host: it is connected, and its agent is not outdated.
+pub fn in_contact(host: &Host) -> bool {
+    host.is_connected() && !*host.is_outdated
 }
 
 impl State {
@@ -382,5 +382,5 @@ fn retry_of(health: Option<JobHealth>) -> Option<(Revision, u32)> {
 
 /// Whether another copy of a `replace` job may start beside the one on this host.
 pub(crate) fn is_replaceable(host: Option<&Host>) -> bool {
-    host.is_none_or(|host| !in_contact(host) && (host.replaceable || host.declared_lost))
+    host.is_none_or(|host| !host.is_connected() && (host.replaceable || host.declared_lost))
 }

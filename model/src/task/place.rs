@@ -6,7 +6,6 @@ use crate::{
     VolumeKey, bound_hosts, data_doubt, expected_workload, is_placeable,
     job::feasible::{able, fits},
     limits::HOST_TASKS_MAX,
-    state::index::in_contact,
 };
 use std::collections::BTreeSet;
 
@@ -171,8 +170,11 @@ pub(crate) fn choose(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Na
     let group = application.as_ref().and_then(|own| Group::of(state, &work.job, own));
     let can_take = |host: &Name| {
         let row = state.host(tenant, host).ok_or(Obstacle::UnknownHost.as_str())?;
-        if !in_contact(row) {
+        if !row.is_connected() {
             return Err(Obstacle::NotConnected.as_str());
+        }
+        if *row.is_outdated {
+            return Err(Obstacle::AgentTooOld.as_str());
         }
         is_able(state, work, host).map_err(Obstacle::as_str)?;
         if restore_of(state, key, work, Some(host)).is_some() {

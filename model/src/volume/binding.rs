@@ -9,7 +9,7 @@ use crate::{
     Workload,
     deployment::workload::{copies, expected_workload},
     job::feasible::{able, belongs},
-    state::index::{in_contact, is_replaceable},
+    state::index::is_replaceable,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -39,7 +39,7 @@ pub(super) fn binds(state: &State, key: &JobKey, workload: &Workload, host: &Nam
     let Some(row) = state.host(&key.tenant, host) else { return false };
     let is_given_up = match workload.on_disconnect {
         OnDisconnect::KeepRunning => row.declared_lost,
-        OnDisconnect::Stop => !in_contact(row),
+        OnDisconnect::Stop => !row.is_connected(),
         OnDisconnect::Replace => is_replaceable(Some(row)),
     };
     // A job that shares the volume may still write to it.

@@ -190,9 +190,9 @@ impl State {
         }) || *source.options != RestoreOptions::default();
         let needed = if is_new { LEVEL_V0_17 } else { LEVEL_V0_16 };
         self.globals.feature_level >= LEVEL_V0_17
-            && self.host(&key.tenant, host).is_some_and(|row| {
-                row.contact != Contact::Never && row.agent.feature_level < needed
-            })
+            && self
+                .host(&key.tenant, host)
+                .is_some_and(|row| row.contact != Contact::Never && row.agent_lacks(needed))
     }
 
     /// Rejects a backup that the deployment's version may be unable to read.

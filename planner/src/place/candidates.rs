@@ -11,9 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{
-    Contact, DriverKind, Host, HostState, JobKey, Name, Obstacle, Privileges, Resources, State,
-};
+use model::{DriverKind, Host, HostState, JobKey, Name, Obstacle, Privileges, Resources, State};
 
 use crate::retry::stable_hash;
 
@@ -42,7 +40,7 @@ impl HostClass {
             HostState::Registered | HostState::Onboarded => true,
             HostState::Untrusted => false,
         };
-        let connected = matches!(host.contact, Contact::Connected { .. });
+        let connected = model::in_contact(host);
         let Privileges { capabilities, groups, privileged, .. } = host.agent.privileges.0.clone();
         Self {
             zone: host.zone.clone(),

@@ -272,7 +272,8 @@ impl Decision<'_> {
         let is_seen = host.is_some_and(in_contact);
         let is_given_up = host.is_none_or(|host| {
             let is_forced = host.meta.deletion.as_ref().is_some_and(|deletion| deletion.force);
-            host.state == HostState::Untrusted || !is_seen && (host.declared_lost || is_forced)
+            host.state == HostState::Untrusted
+                || !host.is_connected() && (host.declared_lost || is_forced)
         });
         let is_leaving = host.is_none_or(|host| host.meta.deletion.is_some());
         let work = wanted.and_then(|wanted| wanted.work.as_ref().ok());

@@ -130,7 +130,8 @@ pub(crate) fn superfluous(state: &State, key: &JobKey, job: &Job) -> Vec<(usize,
             && !keeps_place(state, key, &placement.host)
             && (is_passed_over || expected_workload(state, key).is_none());
         // Without its row nothing would keep another copy from starting.
-        let is_gone = !seen && !host.is_some_and(|host| host.may_still_run(placement));
+        let is_gone =
+            !host.is_some_and(|host| host.is_connected() || host.may_still_run(placement));
         if left || is_gone && (distrusted || forced(state, key, &placement.host, job.active)) {
             ends.push((position, ReplicaEnd::Drop));
         } else if placement.scheduled.active {

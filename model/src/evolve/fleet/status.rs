@@ -49,6 +49,9 @@ pub(super) fn say_host(row: &mut Host, now: Timestamp) {
             (Indicator::InProgress, "waits for `muster host approve`".into())
         }
         (None, Contact::Never) => (Indicator::InProgress, "registered, never seen".into()),
+        (None, Contact::Connected { .. }) if *row.is_outdated => {
+            (Indicator::Error, "its agent is too old for orders, and must be upgraded".into())
+        }
         (None, Contact::Connected { .. }) if *row.draining => {
             (Indicator::InProgress, "in contact, drained: its jobs move to other hosts".into())
         }

@@ -166,7 +166,8 @@ pub(super) fn rotation_obstacle(state: &State, key: &TaskKey, work: &TaskWork) -
     if let Some(host) =
         hosts.iter().filter(|_| state.globals.feature_level >= LEVEL_DATA).find(is_away)
     {
-        return Some(format!("the new passwords wait for host {host}, which is out of contact"));
+        let absence = state.host(&key.tenant, host)?.absence();
+        return Some(format!("the new passwords wait for host {host}, which is {absence}"));
     }
     // The server may not have the old ones either.
     if is_same

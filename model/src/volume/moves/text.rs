@@ -35,7 +35,7 @@ impl State {
                 Ok(_) if self.host(tenant, from).is_some_and(in_contact) => {
                     "its move begins".into()
                 }
-                Ok(_) => "that host is out of contact".to_owned(),
+                Ok(_) => format!("that host is {}", self.absence_of(tenant, from)),
                 Err(None) => "its cluster has no other host".to_owned(),
                 Err(Some((host, misfit))) => format!("no other host fits ({host}: {misfit})"),
             };
@@ -44,6 +44,10 @@ impl State {
             MoveStatus { job, to: None, text, progress, is_stuck }
         };
         MovedGroup::all_on(self, tenant, from).into_iter().map(of_group).collect()
+    }
+
+    fn absence_of(&self, tenant: &Name, host: &Name) -> &'static str {
+        self.host(tenant, host).map_or("out of contact", crate::Host::absence)
     }
 
     /// The state of a move.
@@ -58,7 +62,9 @@ impl State {
                 own.interruptions,
                 failure.as_deref().unwrap_or_default()
             ),
-            (Some(host), ..) => format!("waits, because {host} is out of contact"),
+            (Some(host), ..) => {
+                format!("waits, because {host} is {}", self.absence_of(tenant, host))
+            }
             (.., Some(failure)) => format!("has failed, and is tried again: {failure}"),
             (_, Some(MoveWait::Update), _) => {
                 "waits until its jobs have started or ended their update".to_owned()

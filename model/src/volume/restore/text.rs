@@ -1,7 +1,7 @@
 //! Describes a restore to people.
 
 use super::{RestoreSet, RestoreStep};
-use crate::{BackupKey, State, state::index::in_contact};
+use crate::{BackupKey, Host, State};
 
 impl State {
     /// The state of a restore in one line.
@@ -22,9 +22,9 @@ impl State {
             "waits for the new machine"
         } else if self.cluster_of(tenant, host) != Some(cluster) {
             "waits, because the host is not in the cluster"
-        } else if !row.is_some_and(in_contact) {
+        } else if !row.is_some_and(Host::is_connected) {
             "waits, because the host is out of contact"
-        } else if row.is_some_and(|row| row.agent.feature_level < crate::LEVEL_V0_16) {
+        } else if row.is_some_and(|row| row.agent_lacks(16)) {
             "waits for an upgrade of the agent"
         } else if set.restore.source.options.kept.is_none()
             && self.backup_target(tenant, set.key.clone()).is_none()
