@@ -205,7 +205,7 @@ pub struct DeliveryFailure {
 impl DeliveryFailure {
     /// Whether a check may end it. The failure of a real message ends only with a message.
     pub fn is_of_setup(&self) -> bool {
-        self.by_check.0.unwrap_or_else(|| crate::legacy_text::is_of_setup(&self.text))
+        self.by_check.0.unwrap_or_else(|| crate::replay::legacy_text::is_of_setup(&self.text))
     }
 }
 

@@ -5,7 +5,6 @@ mod work;
 use crate::{
     Caller, Command, Context, Event, Key, Outcome, PlantedBug, Rejection, RequestId, Row,
     RowChange, State, Table, Timestamp,
-    common::feature_level::{LEVEL_CLOCK_SET_BACK, LEVEL_IDS_AHEAD},
     decide::{Decision, Matcher, needs_no_fork},
     limits::{
         REMEMBERED_ITEMS_MAX, REQUEST_AHEAD_MS, REQUEST_WINDOW_MS, REQUESTS_AHEAD_MAX,
@@ -51,7 +50,7 @@ impl State {
 
     fn time_by(&self, clock: Timestamp, feature_level: u32) -> Timestamp {
         let time = self.globals.time;
-        let slow = feature_level >= LEVEL_CLOCK_SET_BACK && time.since_ms(clock) > STANDSTILL_MS;
+        let slow = feature_level >= 5 && time.since_ms(clock) > STANDSTILL_MS;
         // Halves of both clocks, not half of the difference: with an entry in each millisecond,
         // rounding would stop the time.
         let step = if slow { (clock.0 / 2).saturating_sub(self.clock().0 / 2) } else { 0 };
@@ -104,7 +103,7 @@ impl State {
         };
         self.globals.revision = context.revision;
         self.globals.time = context.time;
-        if feature_level >= LEVEL_CLOCK_SET_BACK {
+        if feature_level >= 5 {
             self.globals.clock_behind_ms = context.time.since_ms(stamp.time).into();
         }
         self.forget(feature_level);
@@ -167,11 +166,8 @@ impl State {
         let oldest = self.globals.requests_from.max(window_start(clock));
         let ahead = id.at.since_ms(clock);
         let crowded = self.requests.len() >= REQUESTS_AHEAD_MAX;
-        let ahead_max = if context.feature_level >= LEVEL_IDS_AHEAD && crowded {
-            REQUEST_AHEAD_MS
-        } else {
-            REQUEST_WINDOW_MS
-        };
+        let ahead_max =
+            if !context.is_before(3) && crowded { REQUEST_AHEAD_MS } else { REQUEST_WINDOW_MS };
         if id.at < oldest || ahead > ahead_max {
             let (ms, side) = match ahead {
                 0 => (clock.since_ms(id.at), "behind"),
@@ -202,7 +198,7 @@ impl State {
     /// Drops remembered answers beyond [`REQUEST_WINDOW_MS`] and [`REQUESTS_MAX`].
     fn forget(&mut self, feature_level: u32) {
         let clock = self.clock();
-        if feature_level >= LEVEL_CLOCK_SET_BACK {
+        if feature_level >= 5 {
             self.forget_ahead(clock);
         }
         let start = window_start(clock);
@@ -309,9 +305,10 @@ mod tests {
     use super::*;
     use crate::Name;
 
-    /// A client whose clock is 5 minutes ahead fills the table. Returns the answer to a client
-    /// whose clock is right.
-    fn beside_a_fast_clock(feature_level: u32) -> Result<(), String> {
+    /// A client whose clock is 5 minutes ahead fills the table.
+    #[test]
+    fn a_fast_clock_does_not_get_the_requests_of_others_refused() {
+        let feature_level = crate::FEATURE_LEVEL_MAX;
         let mut state = State::default();
         let mut ask = |time: Timestamp, ahead_ms: u64, unique: usize| {
             let id = RequestId::new(time.plus_ms(ahead_ms), unique as u128);
@@ -326,20 +323,10 @@ mod tests {
             (0..=REQUESTS_MAX).map(|number| ask(of(number), 300_000, number)).collect();
         let taken = fast.iter().filter(|code| *code == "UNKNOWN_TENANT").count();
         let now = of(REQUESTS_MAX);
-        match ask(now, 0, REQUESTS_MAX + 1).as_str() {
-            "UNKNOWN_TENANT" => assert_eq!(taken, REQUESTS_AHEAD_MAX),
-            code => return Err(code.to_owned()),
-        }
+        assert_eq!(ask(now, 0, REQUESTS_MAX + 1), "UNKNOWN_TENANT");
+        assert_eq!(taken, REQUESTS_AHEAD_MAX);
         assert_eq!(ask(now, REQUEST_AHEAD_MS, REQUESTS_MAX + 2), "UNKNOWN_TENANT");
         assert_eq!(ask(now, REQUEST_AHEAD_MS + 1, REQUESTS_MAX + 3), "REQUEST_EXPIRED");
-        Ok(())
-    }
-
-    #[test]
-    fn a_fast_clock_does_not_get_the_requests_of_others_refused() {
-        assert_eq!(beside_a_fast_clock(LEVEL_IDS_AHEAD), Ok(()));
-        let before = beside_a_fast_clock(LEVEL_IDS_AHEAD - 1);
-        assert_eq!(before, Err("REQUEST_EXPIRED".to_owned()), "an old log replays as it did");
     }
 
     #[test]
@@ -361,9 +348,9 @@ mod tests {
         let right = 100 * HOUR + HOUR / 2;
         let (code, time) = ask(right, 4);
         assert_eq!((code.as_str(), time), ("REQUEST_EXPIRED", 108 * HOUR + HOUR / 2));
-        assert_eq!(ask(right + 1, LEVEL_CLOCK_SET_BACK), unknown(time));
-        assert_eq!(ask(right + 1, LEVEL_CLOCK_SET_BACK), unknown(time), "a repeat");
-        assert_eq!(ask(right + HOUR + 1, LEVEL_CLOCK_SET_BACK), unknown(time + HOUR / 2));
-        assert_eq!(ask(right + 16 * HOUR, LEVEL_CLOCK_SET_BACK), unknown(right + 16 * HOUR));
+        assert_eq!(ask(right + 1, 5), unknown(time));
+        assert_eq!(ask(right + 1, 5), unknown(time), "a repeat");
+        assert_eq!(ask(right + HOUR + 1, 5), unknown(time + HOUR / 2));
+        assert_eq!(ask(right + 16 * HOUR, 5), unknown(right + 16 * HOUR));
     }
 }

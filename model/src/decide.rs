@@ -50,21 +50,15 @@ mod steps;
 mod strategy;
 mod sync;
 mod targets;
-mod task;
+pub(crate) mod task;
 mod tenant;
 mod theft;
 mod unchanged;
 mod volume;
 
 use crate::{
-    Command, Context, Event, Rejection, Reply, State, TokenKind, Uid, VolumeCommand,
-    common::feature_level::{
-        LEVEL_EXEC, LEVEL_RELEASES, LEVEL_REPOSITORIES, LEVEL_RETRY, LEVEL_STEPS,
-        LEVEL_USER_REVISION, LEVEL_WAVES,
-    },
-    evolve,
-    limits::ITEMS_MAX,
-    rejection::Code,
+    Command, Context, Event, FIRST_LEVEL, Rejection, Reply, State, Uid, VolumeCommand, evolve,
+    limits::ITEMS_MAX, rejection::Code,
 };
 use std::{cell::RefCell, collections::BTreeMap};
 
@@ -72,6 +66,8 @@ pub use catalog::parameters::{PARAMETER_DETAIL, ParameterProblem};
 pub use catalog::work::{Matcher, STEPS_DETAIL};
 pub(crate) use deletion::waiting_on;
 pub use job::{is_evictable, is_placeable};
+pub(crate) use secret::NewValues;
+pub(crate) use sync::allowance_without;
 pub use sync::rollout_allowance;
 pub(crate) use volume::DELETES_VOLUMES;
 
@@ -94,8 +90,8 @@ pub fn decide(
 /// A decision in progress.
 pub(crate) struct Decision<'a> {
     /// The state with all events so far: a fork, unless the command cannot fail after its first event.
-    state: State,
-    context: &'a Context,
+    pub(crate) state: State,
+    pub(crate) context: &'a Context,
     events: Vec<Event>,
     ordinal: u32,
     /// Length of the chain of required deployments that are being applied.
@@ -129,6 +125,11 @@ impl<'a> Decision<'a> {
             steps: steps::StepBudget::default(),
             earlier_values: labels::EarlierValues::default(),
         }
+    }
+
+    /// See [`Context::is_before`].
+    pub(crate) fn is_before(&self, level: u32) -> bool {
+        self.context.is_before(level)
     }
 
     /// Decides `command` and returns the fork, the events and the answer. After a rejection the events are void.
@@ -325,47 +326,15 @@ pub(crate) fn items_of(command: &Command) -> usize {
 }
 
 impl Command {
-    /// The lowest feature level at which this command may be proposed. Control nodes below that
-    /// level cannot decode it, so callers check this first.
+    /// The lowest feature level at which this command may be proposed. Control nodes below that level cannot decode it,
+    /// so callers check this first. A new variant names its level here; new fields do so by [`Added`](crate::Added).
     pub fn feature_level_min(&self) -> u32 {
         match self {
-            Self::RetryDeployment { .. } | Self::RetryJob { .. } => LEVEL_RETRY,
-            Self::ApplyObject { spec, .. } => spec.kind().level(),
-            Self::DeleteObject { kind, .. } => kind.level(),
-            Self::PutContent { .. } | Self::RemoveContent { .. } => LEVEL_REPOSITORIES,
-            Self::CreateToken { kind: TokenKind::Api { .. }, .. } => LEVEL_REPOSITORIES,
-            Self::CreateToken { kind: TokenKind::SignIn(_), .. } => crate::LEVEL_CONSOLE,
-            Self::CreateToken { kind: TokenKind::Person(_), .. }
-            | Self::ApplyProvider { .. }
-            | Self::SetProviderSecret { .. }
-            | Self::DeleteProvider { .. }
-            | Self::BindPeople(_)
-            | Self::RevokePerson { .. } => crate::LEVEL_SIGN_ON,
-            Self::Release(_) => LEVEL_RELEASES,
-            Self::Volume(command) => command.level(),
-            Self::Catalog(crate::CatalogCommand::Expire(..) | crate::CatalogCommand::Prune(_)) => {
-                crate::LEVEL_V0_17
+            Self::InSteps { command, .. } => command.feature_level_min(),
+            Self::Batch(commands) | Self::BatchSince { commands, .. } => {
+                commands.iter().map(Self::feature_level_min).fold(FIRST_LEVEL, u32::max)
             }
-            Self::Catalog(_) => crate::LEVEL_CATALOG,
-            Self::Task(command) => command.level(),
-            Self::Infrastructure(command) => command.level(),
-            Self::EndStopWait(_) => crate::LEVEL_STOP_AFTER,
-            Self::Alert(_) => crate::ObjectKind::Notifier.level(),
-            Self::Source(_) => crate::LEVEL_GIT,
-            Self::InSteps { command, .. } => command.feature_level_min().max(LEVEL_STEPS),
-            Self::ContinueWork { .. } => LEVEL_STEPS,
-            Self::ExecJob { .. } => LEVEL_EXEC,
-            Self::ForwardPort(_) => crate::common::feature_level::LEVEL_FORWARD,
-            Self::BatchSince { commands, .. } => {
-                commands.iter().map(Self::feature_level_min).fold(LEVEL_USER_REVISION, u32::max)
-            }
-            Self::AdvanceRollout { .. } | Self::PauseRollout { .. } | Self::MoveJobs { .. } => {
-                LEVEL_WAVES
-            }
-            Self::Batch(commands) => {
-                commands.iter().map(Self::feature_level_min).max().unwrap_or(1)
-            }
-            _ => 1,
+            _ => FIRST_LEVEL,
         }
     }
 }

@@ -18,10 +18,7 @@ mod restart;
 mod rollout;
 mod steps;
 
-use crate::{
-    Content, Context, Event, Image, Meta, Object, ObjectKind, State,
-    common::feature_level::LEVEL_REMOVED_NODES,
-};
+use crate::{Content, Context, Event, Image, Meta, Object, ObjectKind, State};
 use std::sync::Arc;
 
 pub(crate) use deployment::{runs_otherwise, workload_fields};
@@ -112,7 +109,7 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
             let new = || Meta::new(application.name.clone(), *uid, write.context);
             let is_rescanned =
                 known.is_some_and(|known| known.parts.placeholders != parts.placeholders);
-            let is_current = write.context.feature_level >= crate::LEVEL_V0_17;
+            let is_current = !write.is_before(17);
             let row = Image {
                 meta: known.map_or_else(new, |known| known.meta.clone()),
                 digest: *digest,
@@ -373,9 +370,7 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         }
         Event::NodeRemoved { id } => {
             write.state.nodes.remove(id);
-            if write.context.feature_level >= LEVEL_REMOVED_NODES {
-                write.remember_removed(*id);
-            }
+            write.remember_removed(*id);
         }
         Event::FeatureLevelRaised { level } => write.level_raised(*level),
         Event::DeletionRequested { key, force } => write.deletion_requested(key, *force),
@@ -384,7 +379,13 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
 }
 
 /// The state with the context of the command that changes it.
-struct StateWriter<'a> {
-    state: &'a mut State,
-    context: &'a Context,
+pub(crate) struct StateWriter<'a> {
+    pub(crate) state: &'a mut State,
+    pub(crate) context: &'a Context,
+}
+
+impl StateWriter<'_> {
+    fn is_before(&self, level: u32) -> bool {
+        self.context.is_before(level)
+    }
 }

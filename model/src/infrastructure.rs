@@ -9,7 +9,7 @@ mod onboarding;
 mod operation;
 mod place;
 mod programs;
-mod serial;
+pub(crate) mod serial;
 mod steps;
 mod watch;
 mod window;
@@ -72,27 +72,6 @@ pub enum InfrastructureCommand {
     RetireRepository { tenant: Name, cluster: Name },
     /// Approve the present wave of this generation's update. With `force` it need not be ready for that yet.
     Promote { tenant: Name, deployment: Name, generation: u64, force: bool },
-}
-
-impl InfrastructureCommand {
-    /// The feature level that brought it.
-    pub(crate) fn level(&self) -> u32 {
-        match self {
-            Self::Restart { .. }
-            | Self::ConfirmRoutes { .. }
-            | Self::SetPrograms(_)
-            | Self::RestartJob(_) => crate::LEVEL_ROLLOUTS,
-            Self::RequestReadmission { .. } | Self::ApproveReadmission { .. } => {
-                crate::common::feature_level::LEVEL_READMISSION
-            }
-            Self::AcceptBackup { .. } => crate::LEVEL_LOSSES,
-            Self::SetLease { .. } => crate::LEVEL_FLEET_LEASE,
-            Self::AcceptExposure { .. } | Self::RetireRepository { .. } | Self::Promote { .. } => {
-                crate::LEVEL_V0_17
-            }
-            _ => crate::LEVEL_INFRASTRUCTURE,
-        }
-    }
 }
 
 /// Indexes of the hosts.

@@ -24,7 +24,7 @@ mod fleet;
 mod infrastructure;
 pub mod invariants;
 mod job;
-mod legacy_text;
+
 pub mod limits;
 mod object;
 mod people;
@@ -32,6 +32,7 @@ mod placeholder;
 mod planted;
 pub mod rejection;
 mod release;
+mod replay;
 mod route;
 mod source;
 mod state;
@@ -81,15 +82,7 @@ pub use command::{Command, Context, Draft, HostProfile, JobAssignment, Report, R
 pub use common::added::{Added, FIRST_LEVEL, added_variant, at_level};
 pub use common::digest::{BadDigest, Digest};
 pub use common::expression::{LabelExpression, LabelTerm};
-pub use common::feature_level::{
-    FEATURE_LEVEL_MAX, LEVEL_BOUNDS, LEVEL_CATALOG, LEVEL_CHARTS, LEVEL_CONSOLE, LEVEL_DATA,
-    LEVEL_EXEC, LEVEL_FLEET_LEASE, LEVEL_FORWARD_BATCHES, LEVEL_GATE, LEVEL_GIT, LEVEL_GROUPS,
-    LEVEL_INFRASTRUCTURE, LEVEL_LOSSES, LEVEL_MAJORITY_TIME, LEVEL_NPM, LEVEL_OWN_UPLOADS,
-    LEVEL_REQUEST_HASH, LEVEL_RESERVATIONS, LEVEL_ROLLOUTS, LEVEL_ROUTES, LEVEL_SCALE,
-    LEVEL_SIDECARS, LEVEL_SIGN_ON, LEVEL_STOP_AFTER, LEVEL_TASKS, LEVEL_V0_16, LEVEL_V0_17,
-    LEVEL_VALUES, LEVEL_VOLUMES,
-};
-pub use common::feature_level::{FEATURE_LEVEL_MIN, LEVEL_JOURNAL_STORE};
+pub use common::feature_level::{FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN};
 pub use common::id::{Assignment, NodeId, Revision, Uid};
 pub use common::json::{JsonCount, JsonTooLarge, check_json_size};
 pub use common::meta::{

@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 
 // A last word in a line says that the rules of the kind depend on the feature level.
 macro_rules! kinds {
-    ($($(#[$doc:meta])* $kind:ident = $level:literal: $word:literal, $plural:literal $(, $checked_at:ident)?;)*) => {
+    ($($(#[$doc:meta])* $kind:ident: $word:literal, $plural:literal $(, $checked_at:ident)?;)*) => {
         /// A simple kind. Appended only.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum ObjectKind { $($(#[$doc])* $kind,)* }
@@ -44,11 +44,6 @@ macro_rules! kinds {
         impl ObjectKind {
             /// All simple kinds.
             pub const ALL: &'static [Self] = &[$(Self::$kind,)*];
-
-            /// The feature level that brought the kind.
-            pub(crate) fn level(self) -> u32 {
-                match self { $(Self::$kind => $level,)* }
-            }
 
             /// The word for one, such as `registry`.
             pub fn word(self) -> &'static str {
@@ -87,41 +82,41 @@ macro_rules! kinds {
 
 kinds! {
     /// The address of a registry of images or charts.
-    Registry = 5: "registry", "registries";
+    Registry: "registry", "registries";
     /// Values that only the hosts of their jobs read.
-    Secret = 6: "secret", "secrets";
+    Secret: "secret", "secrets";
     /// A product, whose versions are validated and certified.
-    Product = 9: "product", "products";
+    Product: "product", "products";
     /// A subscription to another tenant's product.
-    Subscription = 9: "subscription", "subscriptions";
+    Subscription: "subscription", "subscriptions";
     /// A CI that tests versions of products.
-    Validator = 9: "validator", "validators";
+    Validator: "validator", "validators";
     /// The rules for production clusters.
-    Policy = 9: "policy", "policies";
+    Policy: "policy", "policies";
     /// A program that runs to its end, once or by a schedule.
-    Task = 12: "task", "tasks", level;
+    Task: "task", "tasks", level;
     /// A schema with its roles in a PostgreSQL server.
-    Database = 12: "database", "databases";
+    Database: "database", "databases";
     /// A host name and path prefix that lead to a port of an application.
-    Route = 13: "route", "routes";
+    Route: "route", "routes";
     /// A group of sites and other regions.
-    Region = 13: "region", "regions";
+    Region: "region", "regions";
     /// A place with hosts.
-    Site = 13: "site", "sites";
+    Site: "site", "sites";
     /// Times in which updates may begin, or must not.
-    Window = 13: "window", "windows";
+    Window: "window", "windows";
     /// Work on the machines of hosts, such as a reboot.
-    Operation = 13: "operation", "operations";
+    Operation: "operation", "operations";
     /// A receiver of alerts.
-    Notifier = 15: "notifier", "notifiers";
+    Notifier: "notifier", "notifiers";
     /// Cases that notifiers do not announce for a time.
-    Silence = 15: "silence", "silences";
+    Silence: "silence", "silences";
     /// A server to which agents send the output of their jobs.
-    LogSink = 15: "logsink", "logsinks";
+    LogSink: "logsink", "logsinks";
     /// A folder of a Git repository that the tenant follows.
-    GitSource = 15: "gitsource", "gitsources", level;
+    GitSource: "gitsource", "gitsources", level;
     /// The deployments whose data is backed up, when, and where to.
-    BackupPolicy = 16: "backuppolicy", "backuppolicies";
+    BackupPolicy: "backuppolicy", "backuppolicies";
 }
 
 impl ObjectKind {

@@ -1,7 +1,7 @@
 //! Placeholders for labels, such as `${cluster.labels.KEY}` and `${host.labels.KEY:-DEFAULT}`, and their values.
 //!
 //! A placeholder without a default needs its label, and a job or task waits for it (`missing`). One that has run
-//! goes on without the label: it keeps the last value, which is empty if it began before [`LEVEL_VALUES`].
+//! goes on without the label: it keeps the last value, which is empty if it began before level 15.
 //! A changed label reaches jobs only with a rollout (`pinned`). The name of a secret may have placeholders too (`secrets`).
 
 mod missing;
@@ -14,8 +14,7 @@ pub(crate) use secrets::ROTATIONS;
 pub use secrets::{MissingSecret, is_name_pattern};
 
 use crate::{
-    Cluster, DriverKind, Host, JobKey, LEVEL_VALUES, Labels, Name, State, TaskKey, TaskOwner,
-    Value, Workload,
+    Cluster, DriverKind, Host, JobKey, Labels, Name, State, TaskKey, TaskOwner, Value, Workload,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -185,7 +184,7 @@ impl State {
         workload: &'a Workload,
     ) -> BTreeSet<Placeholder<'a>> {
         let (mut all, process) = (BTreeSet::new(), &workload.process);
-        if self.globals.feature_level < LEVEL_VALUES {
+        if self.is_before(15) {
             return all;
         }
         if workload.spec_revision >= *self.globals.filled_since {

@@ -103,7 +103,11 @@ impl Release {
         tenant: &'a Name,
     ) -> impl Iterator<Item = (&'a Name, &'a ReleaseNote)> {
         self.timeline.iter().filter_map(move |note| {
-            match note.kind.0.unwrap_or_else(|| crate::legacy_text::note_kind(note, &self.owner)) {
+            match note
+                .kind
+                .0
+                .unwrap_or_else(|| crate::replay::legacy_text::note_kind(note, &self.owner))
+            {
                 NoteKind::Override => Some((tenant, note)),
                 NoteKind::OwnerOverride => Some((&self.owner, note)),
                 NoteKind::Other => None,

@@ -55,7 +55,7 @@ impl ManagedKey {
     /// Whether a source deletes it when its manifest is gone. Other resources hold data or stand for machines.
     pub fn is_pruned(&self, feature_level: u32) -> bool {
         matches!(self, Self::Deployment(_) | Self::Object(ObjectKind::Route | ObjectKind::Task, _))
-            || self.is_rule() && feature_level >= crate::LEVEL_V0_16
+            || self.is_rule() && feature_level >= 16
     }
 
     /// Whether it has no jobs, but keeps acting on the fleet for as long as it exists.
@@ -81,7 +81,7 @@ impl ManagedKey {
 
     /// Whether several sources may have it. The content of a package version cannot change, so they cannot disagree.
     pub fn is_shared(&self, feature_level: u32) -> bool {
-        matches!(self, Self::Package(..)) && feature_level >= crate::LEVEL_V0_16
+        matches!(self, Self::Package(..)) && feature_level >= 16
     }
 
     /// The key of its row.

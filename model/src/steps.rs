@@ -22,7 +22,7 @@ pub use event::WorkEvent;
 
 use crate::{
     Caller, Command, Name, RestartPhase, Revision, Stamp, State, TaskOwner, TaskPass, Uid,
-    WindowWait, common::feature_level::LEVEL_STEPS,
+    WindowWait,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -264,7 +264,8 @@ impl State {
     fn finish_work_in(&mut self, tenants: BTreeSet<Name>) {
         for tenant in tenants {
             let (time, caller) = (self.globals.time, Caller::System);
-            let stamp = Stamp { time, feature_level: LEVEL_STEPS, caller, request_id: None };
+            let stamp =
+                Stamp { time, feature_level: crate::FEATURE_LEVEL_MAX, caller, request_id: None };
             while let Some(step) = self.next_step(&tenant, u32::MAX) {
                 self.apply(&stamp, &step);
             }

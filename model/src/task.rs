@@ -304,16 +304,6 @@ pub enum TaskCommand {
     },
 }
 
-impl TaskCommand {
-    /// The feature level that brought it.
-    pub(crate) fn level(&self) -> u32 {
-        match self {
-            Self::Repeat { .. } => crate::LEVEL_DATA,
-            _ => crate::LEVEL_TASKS,
-        }
-    }
-}
-
 impl TaskOwner {
     /// The owner that a resource of a simple kind is.
     pub fn of(kind: ObjectKind, name: &Name) -> Option<Self> {

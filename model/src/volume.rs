@@ -14,9 +14,8 @@ pub(crate) mod replacement;
 pub(crate) mod restore;
 
 use crate::{
-    Added, CopyConflict, DataReport, Digest, DriverKind, Job, JobKey, LEVEL_DATA, LEVEL_VOLUMES,
-    Name, Placement, Revision, Slot, State, Timestamp, Version, Workload,
-    deployment::workload::has_stopped,
+    Added, CopyConflict, DataReport, Digest, DriverKind, Job, JobKey, Name, Placement, Revision,
+    Slot, State, Timestamp, Version, Workload, deployment::workload::has_stopped,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, sync::Arc};
@@ -152,28 +151,6 @@ pub enum VolumeCommand {
     Restore(Box<crate::RestoreCommand>),
     /// A step of a move.
     Move(crate::MoveCommand),
-}
-
-impl VolumeCommand {
-    /// The feature level that brought it.
-    pub(crate) fn level(&self) -> u32 {
-        match self {
-            Self::Delete(_)
-            | Self::DeleteWithDeployment { .. }
-            | Self::Imported(_)
-            | Self::Report { .. } => LEVEL_VOLUMES,
-            Self::ReportData(_)
-            | Self::Choose(_)
-            | Self::Exported(..)
-            | Self::ImportedArchive(..) => LEVEL_DATA,
-            Self::Restore(_) => crate::LEVEL_LOSSES,
-            Self::Move(_) => crate::LEVEL_V0_17,
-            Self::Backup(..) => crate::ObjectKind::BackupPolicy.level(),
-            Self::ReportMissing { .. } | Self::Recheck { .. } | Self::AcceptLoss(_) => {
-                crate::LEVEL_LOSSES
-            }
-        }
-    }
 }
 
 impl fmt::Display for VolumeId {

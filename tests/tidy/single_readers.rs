@@ -70,7 +70,7 @@ fn the_model_decides_nothing_from_the_text_of_a_message() {
     let fields = ["reason", "message", "remedy", ".text"];
     let words = fields.map(|field| searches.map(|search| format!("{field}.{search}"))).concat();
     let words: Vec<&str> = words.iter().map(String::as_str).chain([".text == \""]).collect();
-    compare("store the fact", &users("model/src/", &words), &["model/src/legacy_text.rs"]);
+    compare("store the fact", &users("model/src/", &words), &["model/src/replay/legacy_text.rs"]);
 }
 
 /// The exceptions own a listening socket, or their tasks end with a call, a cache entry or other tasks.

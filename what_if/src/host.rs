@@ -303,7 +303,7 @@ impl Engine {
             let round = reconcile(&ReconcileInput {
                 idle: None,
                 downloads: &Default::default(),
-                control_level: model::LEVEL_V0_16,
+
                 pulled: None,
                 unusable_secrets: &Default::default(),
                 agent_state: &edge.memory,

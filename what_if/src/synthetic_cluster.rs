@@ -4,9 +4,9 @@
 use super::{Timings, engine::Engine};
 use crate::names::{draft, name};
 use model::{
-    Application, Caller, ClusterSpec, Command, DeploymentSpec, DeploymentState, Digest, DriverKind,
-    FEATURE_LEVEL_MAX, Facts, HostProfile, NodeId, OnDisconnect, Outcome, Rejection, Resources,
-    Stamp, State, Targets, Timestamp,
+    AgentCapabilities, Application, Caller, ClusterSpec, Command, DeploymentSpec, DeploymentState,
+    Digest, DriverKind, FEATURE_LEVEL_MAX, Facts, HostProfile, NodeId, OnDisconnect, Outcome,
+    Rejection, Resources, Stamp, State, Targets, Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -171,6 +171,6 @@ fn profile() -> HostProfile {
         capacity: Resources { cpu_millis: 4_000, memory_bytes: 8 << 30 },
         drivers: BTreeSet::from([DriverKind::Exec, DriverKind::Wasm]),
         fenced: true,
-        agent: Default::default(),
+        agent: AgentCapabilities { feature_level: FEATURE_LEVEL_MAX, ..Default::default() }.into(),
     }
 }

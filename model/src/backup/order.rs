@@ -2,8 +2,8 @@
 
 use super::{BackupKey, BackupMethod, BackupPolicy, DumpFiles, Retention, UpdateTerms};
 use crate::{
-    Added, BackupCause, Component, Facts, HostState, LEVEL_V0_17, Meta, Name, RepositoryAddress,
-    Revision, Schedule, Slot, State, StoredVolume, Timestamp, Version, VolumeId, VolumeKey,
+    Added, BackupCause, Component, Facts, HostState, Meta, Name, RepositoryAddress, Revision,
+    Schedule, Slot, State, StoredVolume, Timestamp, Version, VolumeId, VolumeKey,
     infrastructure::download_rate,
 };
 use serde::{Deserialize, Serialize};
@@ -258,8 +258,7 @@ impl State {
         let record = self.backups.get(key);
         let verifies = record.filter(|own| own.is_verifying());
         let repository = self.repository_of(&key.tenant, policy, &key.cluster);
-        let is_new = self.globals.feature_level >= LEVEL_V0_17;
-        let has_backups = is_new && self.has_backups_in(key, &repository);
+        let has_backups = self.has_backups_in(key, &repository);
         BackupOrder {
             deployment: key.deployment.clone(),
             cluster: key.cluster.clone(),
@@ -267,7 +266,7 @@ impl State {
             volumes: target.volumes.clone(),
             schedule: self.backup_schedule(target),
             repository,
-            format: if is_new { BackupPolicy::TAR.max(*policy.format) } else { 0 }.into(),
+            format: BackupPolicy::TAR.max(*policy.format).into(),
             has_backups: has_backups.into(),
             update: self.update_terms(key, policy).into(),
             retired: self.retired_repositories(key, policy).into(),

@@ -208,14 +208,13 @@ impl State {
         all
     }
 
-    /// The terms for a target; `None` below feature level 17.
+    /// The terms for a target; `None` if its deployment is gone.
     pub(super) fn update_terms(
         &self,
         key: &BackupKey,
         policy: &BackupPolicy,
     ) -> Option<UpdateTerms> {
-        let is_known = self.globals.feature_level >= crate::LEVEL_V0_17;
-        let row = self.deployment(&key.tenant, &key.deployment).filter(|_| is_known)?;
+        let row = self.deployment(&key.tenant, &key.deployment)?;
         let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
         let part = self.deployment_clusters.get(&at);
         let stable = row.rollout.as_ref().map_or(row.workload_revision, |rollout| rollout.stable);

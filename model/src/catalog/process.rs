@@ -96,7 +96,7 @@ pub struct FileOptions {
 }
 
 impl Process {
-    /// Whether an agent below [`LEVEL_GROUPS`](crate::LEVEL_GROUPS) would ignore one of its settings.
+    /// Whether an agent before level 15 would ignore one of its settings.
     pub(crate) fn needs_level_of_groups(&self) -> bool {
         self.network.is_some()
             || !self.depends_on.is_empty()

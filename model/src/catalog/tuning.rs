@@ -188,7 +188,7 @@ impl ContainerOptions {
         ]
     }
 
-    /// The first field that is set and came with [`LEVEL_GROUPS`](crate::LEVEL_GROUPS).
+    /// The first field that is set and came with level 15.
     pub(crate) fn first_tuning(&self) -> Option<&'static str> {
         let others = [("cap_drop", self.cap_drop.len()), ("hostname", self.hostname.len())];
         let mut all = self.list_lengths().into_iter().chain(others);

@@ -2,9 +2,7 @@
 
 use super::container::is_mount_point;
 use crate::{
-    Added, AgentCapabilities, Application, Digest, LEVEL_GROUPS, Name, Process, Rejection,
-    ReplicaMode,
-    common::feature_level::LEVEL_CDI,
+    Added, AgentCapabilities, Application, Digest, Name, Process, Rejection, ReplicaMode,
     decide::check::{self, CheckResult},
     limits::{APPLICATIONS_MAX, PATH_MAX_BYTES, VOLUMES_MAX},
     rejection::Code,
@@ -124,7 +122,7 @@ impl Process {
         }
         for (position, volume) in self.volumes.iter().enumerate() {
             let host_path = Some(&volume.host_path).filter(|path| !path.is_empty());
-            let is_root = |path: &&String| level >= LEVEL_GROUPS && *path == "/";
+            let is_root = |path: &&String| level >= 15 && *path == "/";
             for path in [&volume.path].into_iter().chain(host_path.filter(|path| !is_root(path))) {
                 if !is_plain(path) {
                     let message = format!("{path:?} is no path that begins with / and has no ..");
@@ -132,8 +130,7 @@ impl Process {
                 }
             }
             let first = volume.path.split('/').nth(1).unwrap_or_default();
-            let shows_host =
-                level >= LEVEL_GROUPS && host_path.is_some() && ["dev", "sys"].contains(&first);
+            let shows_host = level >= 15 && host_path.is_some() && ["dev", "sys"].contains(&first);
             if ["dev", "muster", "proc", "sys"].contains(&first) && !shows_host {
                 return Err(invalid("volumes", format!("/{first} is no place for a volume")));
             }
@@ -152,16 +149,13 @@ impl Process {
             }
         }
         let is_wrong = |path: &&str| !is_plain(path) || !path.starts_with("/dev/");
-        if level >= LEVEL_CDI {
+        let error = if level < 16 {
+            crate::replay::v15::device_error(self, is_wrong)
+        } else {
             let rule = "is neither a path below /dev nor a CDI name such as nvidia.com/gpu=all";
-            let wrong = self.device_files().find(is_wrong);
-            return wrong
-                .map_or(Ok(()), |path| Err(invalid("devices", format!("{path:?} {rule}"))));
-        }
-        match self.devices.iter().map(String::as_str).find(is_wrong) {
-            Some(path) => Err(invalid("devices", format!("{path:?} is no path below /dev"))),
-            None => Ok(()),
-        }
+            self.device_files().find(is_wrong).map(|path| format!("{path:?} {rule}"))
+        };
+        error.map_or(Ok(()), |message| Err(invalid("devices", message)))
     }
 }
 

@@ -116,27 +116,6 @@ pub struct HostProfile {
     pub agent: Added<611, AgentCapabilities>,
 }
 
-impl HostProfile {
-    /// Leaves out what the log cannot hold at this feature level. It would reject the whole profile.
-    #[must_use]
-    pub fn known_at(mut self, level: u32) -> Self {
-        self.drivers.retain(|driver| driver.feature_level() <= level);
-        if self.agent.level() > level {
-            self.agent = Added::default();
-        }
-        if self.agent.paths.level() > level {
-            self.agent.paths = Added::default();
-        }
-        if self.agent.privileges.cdi_devices.level() > level {
-            self.agent.privileges.cdi_devices = Added::default();
-        }
-        if self.agent.privileges.level() > level {
-            self.agent.privileges = Added::default();
-        }
-        self
-    }
-}
-
 impl Command {
     /// Gives an operator one role.
     pub fn bind_role(operator: Name, scope: Scope, role: Role) -> Self {

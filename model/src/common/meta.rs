@@ -1,9 +1,6 @@
 //! The envelope of every resource: identity, labels, versions and status.
 
-use crate::{
-    Added, Context, Name, Revision, Summary, Timestamp, Uid,
-    common::feature_level::LEVEL_USER_REVISION, event::WrittenMeta,
-};
+use crate::{Added, Context, Name, Revision, Summary, Timestamp, Uid, event::WrittenMeta};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -144,7 +141,7 @@ impl Meta {
     }
 
     /// The revision at which a user last changed spec, labels or annotations. Before
-    /// [`LEVEL_USER_REVISION`] only that of the spec was stored.
+    /// level 5 only that of the spec was stored.
     pub fn changed_by_user(&self) -> Revision {
         self.spec_revision.max(*self.user_revision)
     }
@@ -162,7 +159,7 @@ impl Meta {
             None => Self::new(written.name.clone(), written.created.unwrap_or_default(), context),
         };
         meta.touch(context);
-        if context.feature_level >= LEVEL_USER_REVISION {
+        if !context.is_before(5) {
             meta.user_revision = context.revision.into();
         }
         if before.is_some() && written.respecified {

@@ -169,7 +169,7 @@ impl Decision<'_> {
                     .state
                     .host(tenant, host)
                     .map_or(!rules.approval, |row| !row.awaits_approval());
-                if !is_approved && self.context.feature_level >= crate::LEVEL_INFRASTRUCTURE {
+                if !is_approved && !self.is_before(13) {
                     return refused(
                         Code::TokenKind,
                         "the token is for hosts that are registered and approved",
@@ -211,7 +211,7 @@ impl Decision<'_> {
             Some(named) if named != host || !is_waiting => {
                 Err(refused("the token is for a host that no longer waits for a new machine"))
             }
-            None if is_waiting && self.context.feature_level >= crate::LEVEL_V0_17 => {
+            None if is_waiting && !self.is_before(17) => {
                 let remedy = format!("use the line that `muster host replace {host}` prints");
                 let message = format!("host {host} was replaced, and does not accept this token");
                 Err(Rejection { remedy, ..refused(&message) })

@@ -69,7 +69,7 @@ impl Decision<'_> {
             }
             DeliveryStep::SucceedInPart { batch, text } if Some(*batch) == sending => {
                 self.note_success(owner, &mut delivery);
-                let by_check = (self.context.feature_level >= crate::LEVEL_V0_16).then_some(false);
+                let by_check = (!self.is_before(16)).then_some(false);
                 delivery.failure = Some(failed(before.failure.as_ref(), text, by_check, now));
             }
             DeliveryStep::Heartbeat(text) => {
@@ -134,7 +134,7 @@ impl Decision<'_> {
     fn take_notices(&mut self, owner: Owner<'_>) -> Option<AlertBatch> {
         let rows = self.state.alerts_of(owner.0, owner.1).filter(|row| !row.waiting.is_empty());
         let mut rows: Vec<Alert> = rows.cloned().collect();
-        let prefers_firing = self.context.feature_level >= crate::LEVEL_V0_16;
+        let prefers_firing = !self.is_before(16);
         rows.sort_by_key(|row| {
             let is_later = prefers_firing && !row.is_firing();
             row.waiting.first().map(|next| (is_later, next.sequence, next.content.health))

@@ -2,8 +2,8 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    CANARY_ANNOTATION, Deployment, DeploymentSpec, Draft, Event, LEVEL_V0_17, Name, Rejection,
-    RolloutPhase, RolloutStep, evolve::runs_otherwise, limits::CANARY_MAX, rejection::Code,
+    CANARY_ANNOTATION, Deployment, DeploymentSpec, Draft, Event, Name, Rejection, RolloutPhase,
+    RolloutStep, evolve::runs_otherwise, limits::CANARY_MAX, rejection::Code,
 };
 use std::collections::BTreeSet;
 
@@ -19,9 +19,10 @@ impl Decision<'_> {
         draft: &mut Draft,
         spec: &DeploymentSpec,
     ) -> Result<bool, Rejection> {
-        let is_known = self.context.feature_level >= LEVEL_V0_17;
-        let Some(text) = is_known.then(|| draft.annotations.remove(CANARY_ANNOTATION)).flatten()
-        else {
+        if self.is_before(17) {
+            return Ok(false);
+        }
+        let Some(text) = draft.annotations.remove(CANARY_ANNOTATION) else {
             return Ok(false);
         };
         let name = &draft.name;

@@ -3,8 +3,8 @@
 use super::{Decided, Decision, check, check::CheckResult, done};
 use crate::{
     Backup, BackupCause, BackupCommand, BackupFailure, BackupKey, BackupPolicy, BackupRecord,
-    BackupReport, CopyEventKind, Event, LEVEL_V0_17, Name, ObjectSpec, Rejection, Secret,
-    UpdateCopies, VolumeId,
+    BackupReport, CopyEventKind, Event, Name, ObjectSpec, Rejection, Secret, UpdateCopies,
+    VolumeId,
     limits::{BACKUP_POLICIES_MAX, HOST_VOLUMES_MAX, PATH_MAX_BYTES, TEXT_MAX_BYTES},
     rejection::Code,
 };
@@ -65,12 +65,15 @@ impl Decision<'_> {
         spec: &ObjectSpec,
         before: Option<&ObjectSpec>,
     ) -> Option<ObjectSpec> {
+        if self.is_before(17) {
+            return None;
+        }
         let ObjectSpec::BackupPolicy(policy) = spec else { return None };
         let format = match before {
             Some(ObjectSpec::BackupPolicy(before)) => before.format,
             _ => BackupPolicy::FOLDERS.into(),
         };
-        (*policy.format == 0 && self.context.feature_level >= LEVEL_V0_17)
+        (*policy.format == 0)
             .then(|| ObjectSpec::BackupPolicy(BackupPolicy { format, ..policy.clone() }))
     }
 
@@ -290,7 +293,7 @@ impl Decision<'_> {
         if let Some(backup) = new {
             let has_moved = known.is_some_and(|own| own.repository != address);
             // The new backup has been checked, so its repository is there again.
-            let is_checked = self.context.feature_level >= crate::LEVEL_V0_17;
+            let is_checked = !self.is_before(17);
             record.damage.take_if(|(failure, _)| {
                 has_moved || is_checked && failure.cause == crate::BackupCause::NoRepository
             });

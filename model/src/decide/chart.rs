@@ -2,7 +2,7 @@
 
 use super::{Decision, check::CheckResult};
 use crate::{
-    Deployment, DeploymentSpec, DriverKind, Job, JobKey, LEVEL_CHARTS, Name, Package, Rejection,
+    Deployment, DeploymentSpec, DriverKind, Job, JobKey, Name, Package, Rejection,
     deployment::workload, job::ending::is_always_uninstalled, rejection::Code,
 };
 
@@ -15,7 +15,10 @@ impl Decision<'_> {
         spec: &DeploymentSpec,
         package: &Package,
     ) -> CheckResult {
-        let Some(row) = before.filter(|_| self.context.feature_level >= LEVEL_CHARTS) else {
+        if self.is_before(10) {
+            return Ok(());
+        }
+        let Some(row) = before else {
             return Ok(());
         };
         let name = &row.meta.name;

@@ -4,13 +4,13 @@ use super::Decision;
 use crate::{
     Application, Context, Draft, DriverKind, Labels, Meta, Name, Rejection, Resources, Value,
     catalog::container::{MOUNT_POINT_RULE, is_mount_point},
-    common::feature_level::LEVEL_USER_REVISION,
     event::WrittenMeta,
     limits::{
         ANNOTATIONS_MAX_BYTES, CPU_MAX_MILLIS, ENV_MAX, ENV_MAX_BYTES, LABELS_MAX,
         MEMORY_MAX_BYTES, PARTITIONS_MAX, VERSION_MAX_BYTES,
     },
     rejection::Code,
+    replay,
 };
 use std::{collections::BTreeMap, fmt::Display};
 
@@ -78,7 +78,7 @@ pub(super) fn envelope(
     draft: &Draft,
     what: &str,
 ) -> CheckResult {
-    guard(context.feature_level, before, draft, what)?;
+    guard(context, before, draft, what)?;
     need_live(before, &format!("{what} {}", draft.name))
         .map_err(|rejection| rejection.at("metadata.name"))?;
     labels(&draft.labels, "metadata.labels", LABELS_MAX)?;
@@ -92,22 +92,16 @@ pub(super) fn envelope(
     Ok(())
 }
 
-fn guard(level: u32, before: Option<&Meta>, draft: &Draft, what: &str) -> CheckResult {
+fn guard(context: &Context, before: Option<&Meta>, draft: &Draft, what: &str) -> CheckResult {
     let Some(asked) = draft.if_revision else { return Ok(()) };
     let name = &draft.name;
     match before {
         Some(_) if asked.0 == 0 => {
             Err(Code::Exists.reject(format!("{what} {name} exists already")).at("metadata.name"))
         }
-        Some(meta) if level < LEVEL_USER_REVISION && meta.revision != asked => Err(Code::Conflict
-            .reject(format!("{what} {name} changed at revision {}", meta.revision))
-            .at("if_revision")
-            .with("current_revision", meta.revision)),
+        Some(meta) if context.is_before(5) => replay::v4::guard(meta, asked, what, name),
         // A later revision than that of the last write is one of another cluster.
-        Some(meta)
-            if level >= LEVEL_USER_REVISION
-                && !(meta.changed_by_user()..=meta.revision).contains(&asked) =>
-        {
+        Some(meta) if !(meta.changed_by_user()..=meta.revision).contains(&asked) => {
             Err(conflict(what, name, meta))
         }
         None if asked.0 != 0 => Err(Code::Conflict
@@ -204,7 +198,7 @@ pub(crate) fn env(env: &BTreeMap<String, Value>, field: &str, level: u32) -> Che
     }
     for (name, value) in env {
         let digit = name.bytes().next().is_none_or(|c| c.is_ascii_digit());
-        let marks: &[u8] = if level >= crate::LEVEL_GROUPS { b"_.-" } else { b"_" };
+        let marks: &[u8] = if level >= 15 { b"_.-" } else { b"_" };
         let inner = |c: u8| c.is_ascii_alphanumeric() || marks.contains(&c);
         let reserved = name.starts_with("MUSTER_");
         let literal = match value {

@@ -119,8 +119,7 @@ impl Decision<'_> {
         for (scope, count) in spec.restarts_of.iter() {
             let (cluster, application) = scope.split_once('/').unwrap_or((scope, ""));
             let is_name = |text: &str| text == "*" || Name::new(text).is_ok();
-            let is_reserved = scope == crate::placeholder::ROTATIONS
-                && self.context.feature_level < crate::LEVEL_V0_16;
+            let is_reserved = scope == crate::placeholder::ROTATIONS && self.is_before(16);
             if !is_name(cluster) || !is_name(application) || is_reserved {
                 let message = format!("{} is not CLUSTER/APPLICATION", check::shown(scope));
                 return Err(Code::Range.reject(message).at(field));

@@ -195,9 +195,7 @@ impl Decision<'_> {
         for (tenant, repository, name) in contents {
             self.emit(Event::ContentRemoved { tenant, repository, name });
         }
-        if self.context.feature_level >= crate::LEVEL_BOUNDS {
-            self.lock_out_validators(&tenant);
-        }
+        self.lock_out_validators(&tenant);
         let scope = Scope::Tenant(tenant.clone());
         let bindings = self.state.bindings.iter().filter(|(at, _)| at.1 == scope);
         let operators: Vec<Name> = bindings.map(|(at, _)| at.0.clone()).collect();

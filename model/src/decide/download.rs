@@ -2,7 +2,7 @@
 
 use super::Decision;
 use crate::{
-    Contact, Event, Job, JobKey, LEVEL_V0_16, Name, Placement, TaskKey, TaskOwner, TaskTarget,
+    Contact, Event, Job, JobKey, Name, Placement, TaskKey, TaskOwner, TaskTarget,
     job::counts::{is_stalled, worst_error},
     state::deadlines,
 };
@@ -42,7 +42,7 @@ impl Decision<'_> {
     /// that it has had no time for, or has finished meanwhile. A job that was already failing gets no more time, or a
     /// link that breaks often would put off its deadline for ever.
     pub(super) fn excuse_absence(&mut self, tenant: &Name, host: &Name) {
-        if self.context.feature_level < LEVEL_V0_16 {
+        if self.is_before(16) {
             return;
         }
         let Some(row) = self.state.host(tenant, host) else { return };
@@ -79,9 +79,7 @@ impl Decision<'_> {
     /// Renews the passed deadline of a job if a download or a slow Kubernetes cluster explains it. Returns whether it does.
     pub(super) fn excuse_job(&mut self, key: &JobKey) -> bool {
         let error = self.state.jobs.get(key).and_then(worst_error);
-        if self.context.feature_level >= crate::LEVEL_V0_17
-            && error.is_some_and(|error| error.reason == crate::NO_ANSWER)
-        {
+        if !self.is_before(17) && error.is_some_and(|error| error.reason == crate::NO_ANSWER) {
             self.emit(Event::JobDeadlineRenewed { key: key.clone() });
             return true;
         }

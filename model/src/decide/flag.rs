@@ -2,8 +2,8 @@
 
 use super::Decision;
 use crate::{
-    Cluster, Command, Deployment, DeploymentWork, Event, LEVEL_GATE, Name, ObjectKind, PolicyMode,
-    Work, common::feature_level::LEVEL_STEPS, state::index::ScopedName,
+    Cluster, Command, Deployment, DeploymentWork, Event, Name, ObjectKind, PolicyMode, Work,
+    replay, state::index::ScopedName,
 };
 use std::collections::BTreeSet;
 
@@ -31,11 +31,12 @@ pub(super) fn changes_clusters(command: &Command) -> bool {
 }
 
 impl Decision<'_> {
-    /// Renews the flags of the deployments that a changed cluster concerns, in one of its forms. Each flag reads all
-    /// clusters, so from [`LEVEL_STEPS`] on they wait for [`Self::renew_flags`]. Older logs need every intermediate flag,
-    /// because its change renews orders.
+    /// Notes the deployments that a changed cluster concerns, in one of its forms. Each flag reads all clusters, so they
+    /// wait for [`Self::renew_flags`].
     pub(super) fn flag_on(&mut self, tenant: &Name, forms: &[Option<Cluster>]) {
-        let waits = self.context.feature_level >= LEVEL_STEPS;
+        if self.is_before(15) {
+            return replay::v14::flag_on(self, tenant, forms);
+        }
         let is_concerned = |row: &&Deployment| {
             let is_provider = || self.state.users_of(tenant, &row.meta.name).next().is_some();
             let counts = |cluster: &Cluster| {
@@ -43,18 +44,12 @@ impl Decision<'_> {
                     && (row.spec.targets.includes(&cluster.meta.name, cluster) || is_provider())
             };
             match forms {
-                [Some(was), Some(is)] if waits && !is_provider() => counts(was) != counts(is),
+                [Some(was), Some(is)] if !is_provider() => counts(was) != counts(is),
                 _ => forms.iter().flatten().any(counts),
             }
         };
         let concerned = self.state.deployments_of(tenant).filter(is_concerned);
-        for deployment in concerned.map(|row| row.meta.name.clone()).collect::<Vec<_>>() {
-            if waits {
-                self.flags.due.insert((tenant.clone(), deployment));
-            } else {
-                self.flag(tenant, &deployment);
-            }
-        }
+        self.flags.due.extend(concerned.map(|row| (tenant.clone(), row.meta.name.clone())));
     }
 
     /// Renews the flags that changes of clusters have outdated, unless more such changes follow.
@@ -67,7 +62,7 @@ impl Decision<'_> {
     }
 
     /// Renews the flag of a deployment. If it is in steps, the last one does that.
-    pub(super) fn flag(&mut self, tenant: &Name, deployment: &Name) {
+    pub(crate) fn flag(&mut self, tenant: &Name, deployment: &Name) {
         let row = self.state.deployment(tenant, deployment);
         let Some(row) = row.filter(|_| !self.state.is_in_steps(tenant, deployment)) else { return };
         let text = self.flag_text(tenant, row);
@@ -80,13 +75,16 @@ impl Decision<'_> {
             deployment: deployment.clone(),
             text,
         });
-        if was_flagged && self.context.feature_level >= LEVEL_GATE {
+        if was_flagged {
             self.release_orders(tenant, deployment);
         }
     }
 
     /// Renews the orders that a revocation may have kept from hosts. A session looks only when a job changes.
     fn release_orders(&mut self, tenant: &Name, deployment: &Name) {
+        if self.is_before(10) {
+            return;
+        }
         if !self.fits(self.state.deployment_clusters_of(tenant, deployment)) {
             return self.defer(tenant, Work::of(deployment, DeploymentWork::Orders));
         }

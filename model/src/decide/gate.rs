@@ -2,8 +2,8 @@
 
 use super::Decision;
 use crate::{
-    Cluster, Deployment, DeploymentSpec, Digest, Event, LEVEL_GATE, Name, Rejection, RolloutPhase,
-    RolloutStep, Work, rejection::Code,
+    Cluster, Deployment, DeploymentSpec, Digest, Event, Name, Rejection, RolloutPhase, RolloutStep,
+    Work, rejection::Code,
 };
 use std::collections::BTreeSet;
 
@@ -229,7 +229,7 @@ impl Decision<'_> {
         let uses = |row: &&Deployment| {
             // A revocation also concerns other packages with the same images.
             let is_concerned = || {
-                self.context.feature_level >= LEVEL_GATE
+                !self.is_before(10)
                     && (row.flag().is_some()
                         || row.specs().any(|(.., spec)| {
                             self.state.uncertified_in(tenant, Some(row), spec).is_some()

@@ -4,7 +4,6 @@ use super::{Decided, Decision, check, done};
 use crate::{
     Contact, Digest, Draft, Event, Host, HostProfile, HostState, Key, Name, NodeId, OnDisconnect,
     PlantedBug, Rejection, Reply, Revision, State, StopWait,
-    common::feature_level::LEVEL_JOINED_HOSTS,
     limits::{COMPONENTS_MAX, FACT_MAX_BYTES, HOST_ADDRESSES_MAX, HOST_PATHS_MAX, TEXT_MAX_BYTES},
     rejection::Code,
 };
@@ -28,7 +27,7 @@ impl Decision<'_> {
         let Some(written) = self.written(meta, draft, respecified) else {
             return done(resource, false);
         };
-        if self.context.feature_level >= crate::LEVEL_INFRASTRUCTURE {
+        if !self.is_before(13) {
             self.state.check_machine(
                 tenant,
                 &draft.name,
@@ -115,11 +114,8 @@ impl Decision<'_> {
             session,
             profile: (!same).then(|| Box::new(profile.clone())),
         });
-        // An agent before level 15 cannot report its data, so its connect had to do.
-        if self.state.is_before(18)
-            && profile.agent.feature_level < 15
-            && self.state.is_unreported(tenant, host)
-        {
+        // An agent before level 15 cannot report its data, and must still get the order of its upgrade.
+        if profile.agent.feature_level < 15 && self.state.is_unreported(tenant, host) {
             self.emit(Event::HostDataReported { tenant: tenant.clone(), host: host.clone() });
         }
         self.ask_on_connect(tenant, host);
@@ -150,7 +146,7 @@ impl Decision<'_> {
                 .reject(format!("another machine has joined as host {host}"))
                 .at("host"));
         }
-        if known.is_none() && self.context.feature_level >= LEVEL_JOINED_HOSTS {
+        if known.is_none() && !self.is_before(4) {
             return Err(Code::NotJoined
                 .reject(format!("no machine has joined as host {host} since it was registered"))
                 .at("host"));
@@ -207,7 +203,7 @@ impl Decision<'_> {
     ) {
         let (tenant, host) = (tenant.clone(), host.clone());
         let (machine, issued_at) = (machine.into(), issued_at.into());
-        let is_kept = self.context.feature_level >= crate::LEVEL_V0_17;
+        let is_kept = !self.is_before(17);
         let token = token.filter(|_| is_kept).cloned().into();
         self.emit(Event::HostEnrolled { tenant, host, agent_key, machine, issued_at, token });
     }
@@ -376,12 +372,8 @@ fn check_profile(profile: &HostProfile) -> Result<(), Rejection> {
 }
 
 impl State {
-    /// Whether this key belongs to the machine that joined last as this host. Before feature level
-    /// 4 a host without a recorded key accepts any machine with a certificate.
+    /// Whether this key belongs to the machine that joined last as this host.
     pub fn is_enrolled_as(&self, tenant: &Name, host: &Name, key: Digest) -> bool {
-        self.host(tenant, host).is_some_and(|row| match row.agent_key {
-            Some(known) => known == key,
-            None => self.globals.feature_level < LEVEL_JOINED_HOSTS,
-        })
+        self.host(tenant, host).is_some_and(|row| row.agent_key == Some(key))
     }
 }

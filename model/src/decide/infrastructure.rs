@@ -9,8 +9,8 @@ mod readmission;
 
 use super::{Decided, Decision, check, check::CheckResult, done, package::in_use};
 use crate::{
-    Cluster, Event, InfrastructureCommand, LEVEL_INFRASTRUCTURE, Name, Object, ObjectKind,
-    ObjectSpec, RolloutStep, WindowScope,
+    Cluster, Event, InfrastructureCommand, Name, Object, ObjectKind, ObjectSpec, RolloutStep,
+    WindowScope,
     limits::{ITEMS_MAX, REGION_DEPTH_MAX},
     object::references::Reference,
     rejection::Code,
@@ -234,8 +234,11 @@ impl Decision<'_> {
 
     /// Gives hosts and their clusters the labels of their sites.
     pub(super) fn inherit(&mut self, tenant: &Name, hosts: &[Name]) -> CheckResult {
+        if self.is_before(13) {
+            return Ok(());
+        }
         let mut clusters = BTreeSet::new();
-        for host in hosts.iter().filter(|_| self.context.feature_level >= LEVEL_INFRASTRUCTURE) {
+        for host in hosts {
             self.inherit_from_site(tenant, host);
             clusters.extend(self.state.cluster_of(tenant, host).cloned());
         }

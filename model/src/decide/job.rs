@@ -40,9 +40,7 @@ impl Decision<'_> {
         })?;
         let workload = job.workload.clone();
         self.claim_for_group(key, &workload, host);
-        if self.context.feature_level >= crate::LEVEL_DATA
-            && !workload.process.migrations.is_empty()
-        {
+        if !self.is_before(15) && !workload.process.migrations.is_empty() {
             // On other data its migrations have to run first. The claim keeps the host for it.
             self.claim_volumes_on(key, &workload, host.clone());
             if self.state.start_obstacle(key, &workload).is_some() {

@@ -9,8 +9,8 @@ pub(super) use values::EarlierValues;
 
 use super::Decision;
 use crate::{
-    Cluster, Deployment, DeploymentSpec, Event, LEVEL_ROLLOUTS, Name, PlantedBug, Revision,
-    RolloutPhase, RolloutStep, Work,
+    Cluster, Deployment, DeploymentSpec, Event, Name, PlantedBug, Revision, RolloutPhase,
+    RolloutStep, Work,
 };
 
 impl Decision<'_> {
@@ -22,9 +22,11 @@ impl Decision<'_> {
 
     /// Keeps the running jobs of a cluster on their settings. Returns the deployments that would have changed.
     pub(super) fn pin_entries(&mut self, tenant: &Name, before: &Cluster) -> Vec<Name> {
+        if self.is_before(15) {
+            return Vec::new();
+        }
         let (state, cluster) = (&self.state, &before.meta.name);
-        let applies =
-            self.context.feature_level >= LEVEL_ROLLOUTS && !PlantedBug::RelabelAtOnce.is_planted();
+        let applies = !PlantedBug::RelabelAtOnce.is_planted();
         let Some(after) = state.cluster(tenant, cluster).filter(|_| applies) else {
             return Vec::new();
         };

@@ -2,10 +2,7 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    Caller, Contact, Event, Name, NodeId, Rejection,
-    common::feature_level::{LEVEL_REMOVED_NODES, LEVEL_TASK_BOUNDS},
-    limits::ADDRESS_MAX_BYTES,
-    rejection::Code,
+    Caller, Contact, Event, Name, NodeId, Rejection, limits::ADDRESS_MAX_BYTES, rejection::Code,
 };
 
 impl Decision<'_> {
@@ -92,7 +89,7 @@ impl Decision<'_> {
             | Caller::Person { .. }
             | Caller::Agent { .. }
             | Caller::Source { .. } => false,
-            Caller::Node(_) | Caller::System => self.context.feature_level >= LEVEL_REMOVED_NODES,
+            Caller::Node(_) | Caller::System => !self.is_before(2),
         };
         if !known && !bars {
             return Err(unknown(id));
@@ -121,12 +118,7 @@ impl Decision<'_> {
             None if self.state.nodes.is_empty() => "no control node is known".into(),
             None => {
                 self.emit(Event::FeatureLevelRaised { level });
-                if now < crate::LEVEL_V0_16 && level >= crate::LEVEL_V0_16 {
-                    self.note_setup_origins();
-                }
-                if now < LEVEL_TASK_BOUNDS && level >= LEVEL_TASK_BOUNDS {
-                    self.sync_resumed_tasks();
-                }
+                self.migrate(now, level);
                 return done("", true);
             }
         };
@@ -158,11 +150,16 @@ fn address(text: &str, field: &str) -> Result<(), Rejection> {
 mod tests {
     use crate::{
         Caller, Command, FEATURE_LEVEL_MAX, Name, NodeId, Outcome, Stamp, State, Timestamp,
-        common::feature_level::LEVEL_REMOVED_NODES, limits::REMOVED_NODES_MAX,
+        limits::REMOVED_NODES_MAX,
     };
 
-    fn ask(state: &mut State, feature_level: u32, caller: Caller, command: &Command) -> Outcome {
-        let stamp = Stamp { time: Timestamp(1), feature_level, caller, request_id: None };
+    fn ask(state: &mut State, caller: Caller, command: &Command) -> Outcome {
+        let stamp = Stamp {
+            time: Timestamp(1),
+            feature_level: FEATURE_LEVEL_MAX,
+            caller,
+            request_id: None,
+        };
         state.apply(&stamp, command).outcome
     }
 
@@ -185,8 +182,7 @@ mod tests {
         let mut state = State::default();
         let remove = Command::RemoveNode { id: NodeId(2) };
         let root = || Caller::Operator(Name::new("root").unwrap());
-        let mut ask =
-            |caller, command: &Command| ask(&mut state, LEVEL_REMOVED_NODES, caller, command);
+        let mut ask = |caller, command: &Command| ask(&mut state, caller, command);
         ask(Caller::System, &node(1)).result.unwrap();
         ask(Caller::System, &node(2)).result.unwrap();
         ask(root(), &remove).result.unwrap();
@@ -203,22 +199,9 @@ mod tests {
     }
 
     #[test]
-    fn removed_nodes_are_forgotten_below_their_feature_level() {
-        let mut state = State::default();
-        ask(&mut state, 1, Caller::System, &node(1)).result.unwrap();
-        let before = state.rows_hash();
-        ask(&mut state, 1, Caller::System, &node(2)).result.unwrap();
-        let remove = Command::RemoveNode { id: NodeId(2) };
-        ask(&mut state, 1, Caller::System, &remove).result.unwrap();
-        assert_eq!(state.rows_hash(), before, "nodes of the release before see the same");
-        assert!(!state.was_removed(NodeId(2)));
-    }
-
-    #[test]
     fn the_removed_are_bounded_and_the_oldest_stay_removed() {
         let mut state = State::default();
-        let mut ask =
-            |command: &Command| ask(&mut state, FEATURE_LEVEL_MAX, Caller::System, command);
+        let mut ask = |command: &Command| ask(&mut state, Caller::System, command);
         let newest = 10 + REMOVED_NODES_MAX as u64;
         ask(&node(3)).result.unwrap();
         ask(&node(newest + 1)).result.unwrap();

@@ -116,6 +116,9 @@ impl Decision<'_> {
         name: &Name,
         spec: &ObjectSpec,
     ) -> Result<(), Rejection> {
+        if self.is_before(16) {
+            return Ok(());
+        }
         let reports = |notifier: &Name| self.state.reports_control_plane(tenant, notifier);
         let is_reserved = || match spec {
             ObjectSpec::Notifier(notifier) => *notifier.control_plane || reports(name),
@@ -125,10 +128,7 @@ impl Decision<'_> {
             }),
             _ => false,
         };
-        if self.context.feature_level < crate::LEVEL_V0_16
-            || !is_reserved()
-            || self.is_called_by_admin()
-        {
+        if !is_reserved() || self.is_called_by_admin() {
             return Ok(());
         }
         if matches!(spec, ObjectSpec::Silence(_)) {

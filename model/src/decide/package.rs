@@ -4,7 +4,6 @@ use super::{Decided, Decision, check, done};
 use crate::{
     Added, Application, CatalogEntry, Deployment, Digest, Draft, Event, ImageParts, Name, Process,
     Rejection, ReleaseKey, Version,
-    common::feature_level::{LEVEL_SIDECARS, LEVEL_VOLUMES},
     limits::{APPLICATIONS_MAX, IMAGE_MAX_BYTES},
     rejection::Code,
 };
@@ -38,7 +37,7 @@ impl Decision<'_> {
                 .at("application.artifacts"));
         }
         // Packages that were generated from the image are compared with the defaults that it had then.
-        let kept = known.as_ref().filter(|_| self.context.feature_level >= LEVEL_VOLUMES);
+        let kept = known.as_ref().filter(|_| !self.is_before(10));
         let application = Box::new(kept.map_or(application, |known| &known.application).clone());
         let concerns_gate = known.as_ref().is_some_and(|known| {
             (&known.parts.names, &known.parts.signers) != (&parts.names, &parts.signers)
@@ -128,17 +127,17 @@ impl Decision<'_> {
         self.need_live_tenant(tenant)?;
         check::version(version, "version")?;
         let mut draft = draft.clone();
-        let is_generated = self.context.feature_level >= crate::LEVEL_V0_17
-            && draft.annotations.remove(crate::EXPIRES_ANNOTATION).is_some();
+        let is_generated =
+            !self.is_before(17) && draft.annotations.remove(crate::EXPIRES_ANNOTATION).is_some();
         let draft = &draft;
         let at = (tenant.clone(), draft.name.clone(), version.clone());
         let before = self.state.packages.get(&at).cloned();
         let meta = before.as_ref().map(|row| &row.meta);
         check::envelope(self.context, meta, draft, "package")?;
-        let complete = if self.context.feature_level >= LEVEL_SIDECARS {
-            self.state.with_containers(tenant, applications)?
-        } else {
+        let complete = if self.is_before(15) {
             applications.to_vec()
+        } else {
+            self.state.with_containers(tenant, applications)?
         };
         let applications = complete.as_slice();
         let has_others = before.as_ref().is_some_and(|row| row.applications != applications);

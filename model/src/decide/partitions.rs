@@ -1,7 +1,7 @@
 //! The numbers of partitions that a deployment cannot change.
 
 use super::{Decision, check::CheckResult, deployment::numbers};
-use crate::{Deployment, DeploymentSpec, LEVEL_RESERVATIONS, Name, ReplicaMode, rejection::Code};
+use crate::{Deployment, DeploymentSpec, Name, ReplicaMode, rejection::Code};
 
 impl Decision<'_> {
     /// The numbers of a new spec that have to be the frozen ones, each with the number that has taken their place, if any.
@@ -19,7 +19,7 @@ impl Decision<'_> {
             package.map(|package| numbers(spec, package)).unwrap_or_default()
         };
         // A project that was scaled and then converted to manifests keeps its present numbers.
-        let before = before.filter(|_| self.context.feature_level >= LEVEL_RESERVATIONS);
+        let before = before.filter(|_| !self.is_before(16));
         let present = before.map(|row| of(&row.spec)).unwrap_or_default();
         let was_fixed = before.is_some_and(|row| !self.state.is_scalable(tenant, &row.spec));
         let kept = |name: &Name| {

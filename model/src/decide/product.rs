@@ -162,6 +162,9 @@ impl Decision<'_> {
 
     /// Takes tokens and role from all validators of a tenant.
     pub(super) fn lock_out_validators(&mut self, tenant: &Name) {
+        if self.is_before(15) {
+            return;
+        }
         let all = self.state.validators(tenant).filter_map(|(meta, _)| operator_of(meta));
         for operator in all.collect::<Vec<_>>() {
             self.lock_out(tenant, operator);

@@ -2,9 +2,8 @@
 
 use super::{Decided, Decision, check, labels::Labelled};
 use crate::{
-    DeploymentSpec, Draft, Event, LEVEL_CONSOLE, LEVEL_ROLLOUTS, NOW_ANNOTATION, Name, ObjectSpec,
-    REASON_ANNOTATION, Rejection, deployment::queue::kept_back, limits::REASON_MAX_BYTES,
-    rejection::Code,
+    DeploymentSpec, Draft, Event, NOW_ANNOTATION, Name, ObjectSpec, REASON_ANNOTATION, Rejection,
+    deployment::queue::kept_back, limits::REASON_MAX_BYTES, rejection::Code,
 };
 
 impl Decision<'_> {
@@ -15,7 +14,7 @@ impl Decision<'_> {
         draft: &Draft,
         spec: &DeploymentSpec,
     ) -> Decided {
-        let reply = match self.without_now(draft, crate::LEVEL_INFRASTRUCTURE) {
+        let reply = match self.without_now(draft, 13) {
             None => self.apply_with_values((tenant, draft), spec, false)?,
             Some(draft) => {
                 let pins = self.values_of_rollback(tenant, &draft.name, spec);
@@ -61,7 +60,7 @@ impl Decision<'_> {
         labelled: Labelled,
         apply: impl FnOnce(&mut Self, &Draft) -> Decided,
     ) -> Decided {
-        let Some(draft) = self.without_now(draft, LEVEL_ROLLOUTS) else {
+        let Some(draft) = self.without_now(draft, 15) else {
             return apply(self, draft);
         };
         // A deployment in steps would begin its update later, without the urgency.
@@ -103,7 +102,7 @@ impl Decision<'_> {
             self.hurry_database_labels(tenant);
         }
         // Among other documents, an unchanged one is not the reason for the urgency.
-        if self.context.feature_level >= crate::LEVEL_V0_16
+        if !self.is_before(16)
             && !self.has_many_documents
             && let crate::Reply::Done { resource, changed: false, .. } = &reply
         {
@@ -143,33 +142,29 @@ impl Decision<'_> {
         draft: &Draft,
         spec: &ObjectSpec,
     ) -> Decided {
-        if matches!(spec, ObjectSpec::Secret(_))
-            && self.without_now(draft, LEVEL_ROLLOUTS).is_some()
-        {
+        if matches!(spec, ObjectSpec::Secret(_)) && self.without_now(draft, 15).is_some() {
             self.check_only_own_secret(tenant, &draft.name)?;
         }
         // Only the labels on all clusters tell which updates are urgent, and whether they may be.
         if matches!(spec, ObjectSpec::Region(_) | ObjectSpec::Site(_))
-            && self.without_now(draft, LEVEL_ROLLOUTS).is_some()
+            && self.without_now(draft, 15).is_some()
         {
             self.at_once(tenant);
         }
         let apply = |decision: &mut Self, draft: &Draft| decision.apply_object(tenant, draft, spec);
         let reply = self.with_urgency((tenant, draft), Labelled::Object(spec.kind()), apply)?;
         if matches!(spec, ObjectSpec::Task(_))
-            && self.without_now(draft, crate::LEVEL_V0_16).is_some()
+            && self.without_now(draft, 16).is_some()
             && self.hurry_schedule(tenant, &draft.name)
             && let crate::Reply::Done { resource, .. } = reply
         {
             return super::done(resource, true);
         }
-        if matches!(spec, ObjectSpec::Secret(_))
-            && self.without_now(draft, LEVEL_ROLLOUTS).is_some()
-        {
+        if matches!(spec, ObjectSpec::Secret(_)) && self.without_now(draft, 15).is_some() {
             let users = self.users_of_previous_values(tenant, &draft.name);
             self.hurry_restarts(tenant, &users)?;
         }
-        if self.without_now(draft, crate::LEVEL_V0_16).is_some()
+        if self.without_now(draft, 16).is_some()
             && self.hurry_databases(tenant, spec.kind(), &draft.name)?
             && let crate::Reply::Done { resource, .. } = reply
         {
@@ -180,8 +175,7 @@ impl Decision<'_> {
 
     /// The draft without the annotation for urgency, if it has one that counts.
     fn without_now(&self, draft: &Draft, level: u32) -> Option<Draft> {
-        let is_urgent =
-            self.context.feature_level >= level && draft.annotations.contains_key(NOW_ANNOTATION);
+        let is_urgent = !self.is_before(level) && draft.annotations.contains_key(NOW_ANNOTATION);
         let mut draft = is_urgent.then(|| draft.clone())?;
         draft.annotations.remove(NOW_ANNOTATION);
         Some(draft)
@@ -189,10 +183,10 @@ impl Decision<'_> {
 
     /// The deployments whose rollouts this command has begun.
     fn with_new_rollout(&self, tenant: &Name) -> Vec<Name> {
-        let new = self.state.deployments_of(tenant).filter(|row| {
-            self.context.feature_level >= LEVEL_ROLLOUTS
-                && row.workload_revision == self.context.revision
-        });
+        let new = self
+            .state
+            .deployments_of(tenant)
+            .filter(|row| !self.is_before(15) && row.workload_revision == self.context.revision);
         new.map(|row| row.meta.name.clone()).collect()
     }
 
@@ -200,9 +194,9 @@ impl Decision<'_> {
     fn apply_as_asked(&mut self, tenant: &Name, draft: &Draft, spec: &DeploymentSpec) -> Decided {
         let before = self.state.deployments.get_arc(&(tenant.clone(), draft.name.clone())).cloned();
         let mut draft = draft.clone();
-        let is_whole = self.context.feature_level >= crate::LEVEL_LOSSES
-            && draft.annotations.remove(crate::REDEPLOY_ANNOTATION).is_some();
-        let target = (self.context.feature_level >= crate::LEVEL_V0_17)
+        let is_whole =
+            !self.is_before(16) && draft.annotations.remove(crate::REDEPLOY_ANNOTATION).is_some();
+        let target = (!self.is_before(17))
             .then(|| draft.annotations.remove(crate::ROLLBACK_ANNOTATION)?.parse().ok());
         let has_canary = self.take_canary(tenant, &mut draft, spec)?;
         let mut reply = self.apply_with_reason(tenant, &draft, spec)?;
@@ -254,8 +248,7 @@ impl Decision<'_> {
         spec: &DeploymentSpec,
     ) -> Decided {
         let reason = draft.annotations.get(REASON_ANNOTATION);
-        let Some(reason) = reason.filter(|_| self.context.feature_level >= LEVEL_CONSOLE).cloned()
-        else {
+        let Some(reason) = reason.filter(|_| !self.is_before(11)).cloned() else {
             return self.apply_deployment(tenant, draft, spec);
         };
         if reason.len() > REASON_MAX_BYTES {

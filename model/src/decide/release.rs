@@ -2,8 +2,8 @@
 
 use super::{Decided, Decision, check, done, package::in_use};
 use crate::{
-    Caller, Certification, Draft, Event, LEVEL_GATE, Name, NoteKind, Rejection, Release,
-    ReleaseCommand, ReleaseKey, ReleaseNote, Revision, Version,
+    Caller, Certification, Draft, Event, Name, NoteKind, Rejection, Release, ReleaseCommand,
+    ReleaseKey, ReleaseNote, Revision, Version,
     limits::{COMMENT_MAX_BYTES, FROM_VERSIONS_MAX, RELEASE_NOTES_MAX},
     rejection::Code,
 };
@@ -43,7 +43,7 @@ impl Decision<'_> {
         by: Caller,
         text: String,
     ) {
-        let kind = (self.context.feature_level >= crate::LEVEL_V0_16).then_some(kind).into();
+        let kind = (!self.is_before(16)).then_some(kind).into();
         if release.timeline.len() >= RELEASE_NOTES_MAX
             && let Some(oldest) = release.timeline.iter().position(|note| note.by == Caller::System)
         {
@@ -147,7 +147,7 @@ impl Decision<'_> {
             statement: statement.to_owned(),
             ..release
         };
-        if self.context.feature_level >= LEVEL_GATE {
+        if !self.is_before(10) {
             release.certified_at.0 = self.context.revision;
         }
         self.publish(key, release, kind, verb, reason)
@@ -215,9 +215,10 @@ impl Decision<'_> {
     /// Flags a certified version that a validator has failed, or takes that back after its next verdict. A subscriber's
     /// verdict concerns itself and the owner, and the owner's concerns all.
     pub(super) fn note_verdict(&mut self, key: &ReleaseKey, validator: &Name, is_failure: bool) {
-        let Some(own) =
-            self.state.releases.get(key).filter(|_| self.context.feature_level >= LEVEL_GATE)
-        else {
+        if self.is_before(10) {
+            return;
+        }
+        let Some(own) = self.state.releases.get(key) else {
             return;
         };
         let (name, owner) = (format!("{}/{validator}", key.tenant), own.owner.clone());

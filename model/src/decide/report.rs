@@ -4,7 +4,6 @@ use super::{Decided, Decision, check};
 use crate::{
     Assignment, ChartCleanup, CurrentState, Event, Job, JobError, JobKey, Name, Phase, Placement,
     PlantedBug, Rejection, RemovalReason, Reply, Report, ReportNumber, State,
-    common::feature_level::LEVEL_WAVES,
     deployment::workload::keeps_place,
     job::{ending, ports},
     limits::TEXT_MAX_BYTES,
@@ -91,7 +90,7 @@ impl Decision<'_> {
             && !keeps_place(&self.state, key, host)
             && *placement.scheduled.ending != ChartCleanup::Suspend
             && ending::due(&self.state, key, placement).is_none();
-        let port_taken = self.context.feature_level >= LEVEL_WAVES
+        let port_taken = !self.is_before(6)
             && placement.scheduled.active
             && placement.scheduled.ports.is_some()
             && item.order == placement.scheduled.revision

@@ -80,8 +80,7 @@ impl Decision<'_> {
         let phase = copy.current.as_ref().map_or(Phase::Accepted, |current| current.phase);
         let error = copy.current.as_ref().and_then(|current| current.error.as_deref());
         let is_unready = error.is_some_and(|error| error.reason == "UNREADY");
-        let has_program = self.context.feature_level >= crate::LEVEL_V0_16
-            && (is_unready || copy.runs_earlier_version());
+        let has_program = !self.is_before(16) && (is_unready || copy.runs_earlier_version());
         if phase != Phase::Running && !has_program {
             let message = format!("job {key} is {} on host {host}", phase.as_str());
             return Err(Code::NotRunning.reject(message).at("job"));

@@ -2,9 +2,8 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    Deployment, DeploymentWork, Event, LEVEL_ROLLOUTS, Name, Rejection, Reply, RolloutPhase,
-    RolloutStep, TaskOwner, TaskPart, TaskState, Work, evolve::runs_otherwise, rejection::Code,
-    rollout_step,
+    Deployment, DeploymentWork, Event, Name, Rejection, Reply, RolloutPhase, RolloutStep,
+    TaskOwner, TaskPart, TaskState, Work, evolve::runs_otherwise, rejection::Code, rollout_step,
 };
 
 impl Decision<'_> {
@@ -28,7 +27,7 @@ impl Decision<'_> {
                 step,
             });
             pins.into_iter().flatten().for_each(|event| self.emit(event));
-            if fails && self.context.feature_level >= crate::LEVEL_V0_16 {
+            if fails {
                 self.note_failed_values(tenant, deployment);
             }
             if finishes {
@@ -46,10 +45,10 @@ impl Decision<'_> {
                 self.follow(tenant, deployment);
             }
             // A label may have been corrected before its failure showed.
-            if finishes || fails && self.context.feature_level >= crate::LEVEL_V0_16 {
+            if finishes || fails && !self.is_before(16) {
                 self.roll_out_labels(tenant, deployment, None);
             }
-            if fails && self.context.feature_level >= crate::LEVEL_V0_17 {
+            if fails {
                 self.continue_overtaken_change(tenant, deployment);
             }
         }
@@ -75,6 +74,9 @@ impl Decision<'_> {
     /// A held update would also hold the changed secret or the restart that it has overtaken. It is rolled back instead,
     /// and that change continues. A secret that came in one command with the update has failed with it.
     fn continue_overtaken_change(&mut self, tenant: &Name, deployment: &Name) {
+        if self.is_before(17) {
+            return;
+        }
         let state = &self.state;
         let Some(row) = state.deployment(tenant, deployment) else { return };
         let held = row.rollout.as_deref().filter(|rollout| {
@@ -106,7 +108,7 @@ impl Decision<'_> {
     ) -> Decided {
         self.need_tenant(tenant)?;
         let row = self.need_live_deployment(tenant, deployment)?;
-        let retries = !paused && self.context.feature_level >= LEVEL_ROLLOUTS;
+        let retries = !paused && !self.is_before(15);
         if retries {
             self.check_outcomes_known(tenant, row)?;
         }

@@ -6,8 +6,8 @@ mod restarts;
 use super::{Decision, package::in_use};
 use crate::{
     Deployment, DeploymentSpec, Event, Meta, Name, ObjectKind, PreviousValue, Rejection, Revision,
-    RolloutPhase, RolloutStep, Secret, TaskKey, TaskOwner, WrittenMeta,
-    common::feature_level::LEVEL_VOLUMES, named_secrets, task::desired::wanted,
+    RolloutPhase, RolloutStep, Secret, TaskKey, TaskOwner, WrittenMeta, named_secrets, replay,
+    task::desired::wanted,
 };
 use restarts::SecretRestart;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ type Values = BTreeSet<(Name, String)>;
 
 /// Values that a secret got.
 #[derive(Default)]
-pub(super) struct NewValues {
+pub(crate) struct NewValues {
     /// In the place of others.
     changed: Values,
     /// Under keys that had none.
@@ -68,8 +68,7 @@ impl Decision<'_> {
     /// Keeps the previous values of a secret that clusters still run with or may return to, and drops the others.
     pub(super) fn keep_previous_values(&mut self, tenant: &Name, name: &Name, new: &NewValues) {
         let kept = self.state.previous_values(tenant, name);
-        if self.context.feature_level < LEVEL_VOLUMES || kept.is_empty() && new.replaced.is_empty()
-        {
+        if self.is_before(10) || kept.is_empty() && new.replaced.is_empty() {
             return;
         }
         let all: Vec<&PreviousValue> = kept.iter().chain(&new.replaced).collect();
@@ -174,34 +173,24 @@ impl Decision<'_> {
     /// Restarts the jobs that have one of these values, like an operator's restart: by the rollout's rules. An
     /// update that an operator paused stays so.
     pub(super) fn restart_users(&mut self, tenant: &Name, new: &NewValues) {
-        let live = self.state.deployments_of(tenant).filter(|row| row.meta.deletion.is_none());
-        let due =
-            live.filter_map(|row| Some((row.clone(), self.spec_to_restart(tenant, row, new)?)));
-        for (row, (revision, mut spec)) in due.collect::<Vec<_>>() {
-            if self.context.feature_level >= crate::LEVEL_V0_16 {
-                let restart = SecretRestart { state: &self.state, tenant, row: &row, revision };
-                let of_sites = restart.count_rotation(&mut spec, &new.changed);
-                let is_counted = restart.count_in(&mut spec, &(&new.changed | &new.added));
-                let of_earlier = self.context.feature_level >= crate::LEVEL_V0_17
-                    && restart.count_earlier_users(&mut spec, &new.changed);
-                if !(is_counted || of_sites || of_earlier) {
-                    continue;
-                }
+        if self.is_before(16) {
+            return replay::v15::restart_users(self, tenant, new);
+        }
+        for (row, revision, mut spec) in self.specs_to_restart(tenant, new) {
+            let restart = SecretRestart { state: &self.state, tenant, row: &row, revision };
+            let of_sites = restart.count_rotation(&mut spec, &new.changed);
+            let is_counted = restart.count_in(&mut spec, &(&new.changed | &new.added));
+            let of_earlier = restart.count_earlier_users(&mut spec, &new.changed, self.context);
+            if is_counted || of_sites || of_earlier {
                 self.keep_out_failed_values((tenant, &row), revision, &new.changed);
-            } else {
-                let earlier = row.revisions.iter().map(|revision| *revision.spec.restarts);
-                let known = row.specs().map(|(.., spec)| *spec.restarts).chain(earlier);
-                spec.restarts.0 = known.max().unwrap_or_default().saturating_add(1);
+                self.apply_restart(tenant, row, spec);
             }
-            self.apply_restart(tenant, row, spec);
         }
-        if self.context.feature_level >= crate::LEVEL_V0_16 {
-            self.retry_migrations_with(tenant, &new.changed);
-        }
+        self.retry_migrations_with(tenant, &new.changed);
     }
 
     /// Applies a spec with other counts of restarts. It needs no checks, because its clusters have run it before.
-    pub(super) fn apply_restart(&mut self, tenant: &Name, row: Deployment, spec: DeploymentSpec) {
+    pub(crate) fn apply_restart(&mut self, tenant: &Name, row: Deployment, spec: DeploymentSpec) {
         let is_paused =
             row.rollout.as_ref().is_some_and(|rollout| rollout.phase == RolloutPhase::Paused);
         let (pins, has_approvals) =
@@ -256,56 +245,49 @@ impl Decision<'_> {
         }
     }
 
-    /// The spec whose jobs have to restart, with its revision. If an update is held, the spec before it serves, and comes first.
-    /// An update may have failed because a value was missing: then it is tried again.
-    fn spec_to_restart(
+    /// The deployments whose jobs have to restart, each with that spec and its revision. If an update is held, the spec
+    /// before it serves, and comes first. An update may have failed because a value was missing: then it is tried again.
+    pub(crate) fn specs_to_restart(
         &self,
         tenant: &Name,
-        row: &Deployment,
         new: &NewValues,
-    ) -> Option<(Revision, DeploymentSpec)> {
-        let has = |revision: Revision, values: &Values| {
-            let used = self.state.secrets_at(tenant, row, revision);
-            let mut used = used.intersection(values);
-            used.any(|value| self.state.needs_restart((tenant, row), revision, value))
-        };
-        // A site waits for a value of its own secret, so no update has failed for the lack of one.
-        let has_changed = |revision: Revision| {
-            let is_of_site = |value| self.state.has_site_secret((tenant, row), revision, value);
-            has(revision, &new.changed) || new.changed.iter().any(is_of_site)
-        };
-        let held = row.rollout.as_deref().filter(|rollout| rollout.phase == RolloutPhase::Held);
-        let Some(rollout) = held else {
-            let mut specs = row.specs();
-            return specs
-                .any(|(at, ..)| has_changed(at))
-                .then(|| (row.workload_revision, row.spec.clone()));
-        };
-        if has_changed(rollout.stable) && self.context.feature_level >= crate::LEVEL_V0_17 {
-            let serving = row.stable_spec();
-            let (restarts, restarts_of) = (serving.restarts, serving.restarts_of.clone());
-            let spec = self.state.rolled_back((tenant, row), serving);
-            return Some((rollout.stable, DeploymentSpec { restarts, restarts_of, ..spec }));
+    ) -> Vec<(Deployment, Revision, DeploymentSpec)> {
+        let live = self.state.deployments_of(tenant).filter(|row| row.meta.deletion.is_none());
+        let due = live.filter_map(|row| {
+            let has = |revision: Revision, values: &Values| {
+                let used = self.state.secrets_at(tenant, row, revision);
+                let mut used = used.intersection(values);
+                used.any(|value| self.state.needs_restart((tenant, row), revision, value))
+            };
+            // A site waits for a value of its own secret, so no update has failed for the lack of one.
+            let has_changed = |revision: Revision| {
+                let is_of_site = |value| self.state.has_site_secret((tenant, row), revision, value);
+                has(revision, &new.changed) || new.changed.iter().any(is_of_site)
+            };
+            let newest = row.workload_revision;
+            let is_due = match row
+                .rollout
+                .as_deref()
+                .filter(|rollout| rollout.phase == RolloutPhase::Held)
+            {
+                Some(held) if has_changed(held.stable) => {
+                    return Some((row.clone(), held.stable, self.serving_spec(tenant, row)));
+                }
+                Some(_) => has_changed(newest) || has(newest, &new.added),
+                None => row.specs().any(|(revision, ..)| has_changed(revision)),
+            };
+            is_due.then(|| (row.clone(), newest, row.spec.clone()))
+        });
+        due.collect()
+    }
+
+    /// The spec that serves while an update is held, with the settings that a rollback keeps.
+    fn serving_spec(&self, tenant: &Name, row: &Deployment) -> DeploymentSpec {
+        if self.is_before(17) {
+            return replay::v16::serving_spec(self.context, row);
         }
-        if has_changed(rollout.stable) {
-            let DeploymentSpec { targets, strategy, stopped, follows_certified, .. } =
-                row.spec.clone();
-            let serving = row.spec_at(rollout.stable).1.clone();
-            let is_new = self.context.feature_level >= crate::LEVEL_ROLLOUTS;
-            let stopped_on = if is_new { &row.spec } else { &serving }.stopped_on.clone();
-            return Some((
-                rollout.stable,
-                DeploymentSpec {
-                    stopped_on,
-                    targets,
-                    strategy,
-                    stopped,
-                    follows_certified,
-                    ..serving
-                },
-            ));
-        }
-        let newest = row.workload_revision;
-        (has_changed(newest) || has(newest, &new.added)).then(|| (newest, row.spec.clone()))
+        let serving = row.stable_spec();
+        let (restarts, restarts_of) = (serving.restarts, serving.restarts_of.clone());
+        DeploymentSpec { restarts, restarts_of, ..self.state.rolled_back((tenant, row), serving) }
     }
 }

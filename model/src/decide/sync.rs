@@ -4,13 +4,13 @@ use super::{Decided, Decision};
 use crate::{
     Event, HeldUpdate, Job, JobKey, OnDisconnect, PlantedBug, Rejection, RemovalReason, Reply,
     RetireReason, State,
-    common::feature_level::LEVEL_VISIBLE_DOWN,
     deployment::workload::{self, ReplicaEnd, SyncStep, step, superfluous},
     expected_workload,
     job::counts::{JobCounts, JobHealth, job_health},
     job::ending,
     job::update::{stays, update_obstacle},
     rejection::Code,
+    replay,
 };
 
 /// More steps than any job needs: a guard against an endless loop.
@@ -97,10 +97,10 @@ impl Decision<'_> {
     fn check_room(&self, key: &JobKey) -> Result<(), Rejection> {
         let Some(job) = self.state.jobs.get(key) else { return Ok(()) };
         let runs = matches!(job_health(&self.state, &key.tenant, job), JobHealth::Running(_));
-        let room = if self.context.feature_level >= LEVEL_VISIBLE_DOWN {
-            rollout_allowance(&self.state, key)
+        let room = if self.is_before(3) {
+            replay::v4::rollout_allowance(&self.state, key)
         } else {
-            allowance_without(&self.state, key, |jobs| jobs.unknown)
+            rollout_allowance(&self.state, key)
         };
         if runs && room == 0 {
             return Err(Code::RolloutLimit
@@ -151,7 +151,7 @@ pub fn rollout_allowance(state: &State, key: &JobKey) -> u64 {
 }
 
 /// [`rollout_allowance`], where `unseen` returns the partitions that do not count.
-fn allowance_without(state: &State, key: &JobKey, unseen: fn(&JobCounts) -> u64) -> u64 {
+pub(crate) fn allowance_without(state: &State, key: &JobKey, unseen: fn(&JobCounts) -> u64) -> u64 {
     if PlantedBug::IgnoreRolloutRoom.is_planted() {
         return u64::MAX;
     }

@@ -6,14 +6,12 @@ mod pass;
 mod repeat;
 mod report;
 mod step;
-mod sync;
+pub(crate) mod sync;
 
 use super::{Decided, Decision, check, check::CheckResult, done, package::in_use};
 use crate::{
-    Database, DatabaseServer, DriverKind, Event, LEVEL_DATA, Name, ObjectKind, ObjectSpec,
-    Rejection, Task, TaskCommand, TaskControl, TaskKey, TaskOwner, TaskPass, TaskState, TaskTarget,
-    Work,
-    common::feature_level::LEVEL_TASK_BOUNDS,
+    Database, DatabaseServer, DriverKind, Event, Name, ObjectKind, ObjectSpec, Rejection, Task,
+    TaskCommand, TaskControl, TaskKey, TaskOwner, TaskPass, TaskState, TaskTarget, Work,
     limits::TASKS_MAX,
     rejection::Code,
     task::{database::named_databases, desired::missing_secret},
@@ -155,6 +153,9 @@ impl Decision<'_> {
 
     /// Rejects an application that the server's deployment does not have. The deployment itself may come later.
     fn check_server(&self, tenant: &Name, database: &Database) -> CheckResult {
+        if self.is_before(15) {
+            return Ok(());
+        }
         let DatabaseServer::Application { deployment, application, .. } = &database.server else {
             return Ok(());
         };
@@ -164,7 +165,7 @@ impl Decision<'_> {
         };
         let names: Vec<&str> =
             package.applications.iter().map(|application| application.name.as_str()).collect();
-        if self.context.feature_level < LEVEL_DATA || names.contains(&application.as_str()) {
+        if names.contains(&application.as_str()) {
             return Ok(());
         }
         let message = format!("deployment {deployment} has no application {application}");
@@ -306,7 +307,7 @@ impl Decision<'_> {
         };
         if let Some(control) = control.filter(|_| changed) {
             let by = self.context.caller.to_string();
-            let resumes = control.cancelled && self.context.feature_level >= LEVEL_TASK_BOUNDS;
+            let resumes = control.cancelled && !self.is_before(15);
             self.control(tenant, owner, TaskControl { by, cancelled: false, ..control });
             if resumes {
                 // Clusters may have begun to match meanwhile.

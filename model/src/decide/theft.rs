@@ -1,16 +1,16 @@
 //! Records what a distrusted machine knew, and accepts the risk of it.
 
 use super::{Decided, Decision, check, done};
-use crate::{Event, Exposure, HostState, LEVEL_V0_17, Name, Theft, Thefts, rejection::Code};
+use crate::{Event, Exposure, HostState, Name, Theft, Thefts, rejection::Code};
 
 impl Decision<'_> {
     /// It comes before the host is distrusted, which ends its orders. Returns whether the feature level allows it.
     pub(super) fn record_theft(&mut self, tenant: &Name, host: &Name) -> bool {
-        let (state, now) = (&self.state, self.context.time);
-        let Some(row) = state.host(tenant, host) else { return false };
-        if self.context.feature_level < LEVEL_V0_17 {
+        if self.is_before(17) {
             return false;
         }
+        let (state, now) = (&self.state, self.context.time);
+        let Some(row) = state.host(tenant, host) else { return false };
         let spare = row.replaced.as_ref().and_then(|replaced| replaced.by.as_ref());
         let cluster = state.cluster_to_take_over(tenant, spare.unwrap_or(host));
         let mut exposures = state.exposures_of(tenant, row, cluster);

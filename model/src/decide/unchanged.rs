@@ -39,16 +39,18 @@ impl Decision<'_> {
 
     /// The resources that decide which jobs a command starts, stops or moves.
     fn jobs_unchanged(&self, since: Revision, command: &Command) -> Result<(), Rejection> {
+        if self.is_before(11) {
+            return Ok(());
+        }
         let state = &self.state;
         let (tenant, host, cluster, deployment) = match command {
-            _ if self.context.feature_level < crate::LEVEL_CONSOLE => return Ok(()),
             Command::CordonHost { tenant, host, .. } | Command::DeleteHost { tenant, host, .. } => {
                 (tenant, Some(host), state.cluster_of(tenant, host), None)
             }
             Command::DeclareHostLost { tenant, host, .. }
             | Command::DistrustHost { tenant, host, .. }
             | Command::ApplyHost { tenant, draft: crate::Draft { name: host, .. }, .. }
-                if self.context.feature_level >= crate::LEVEL_DATA =>
+                if !self.is_before(15) =>
             {
                 (tenant, Some(host), state.cluster_of(tenant, host), None)
             }
@@ -108,7 +110,7 @@ impl Decision<'_> {
     /// Whether a deployment is on a cluster, or may come to it: new labels may match any selector.
     fn may_run_on(&self, tenant: &Name, row: &Deployment, cluster: &Name) -> bool {
         let Targets::Clusters(names) = &row.spec.targets else { return true };
-        self.context.feature_level < crate::LEVEL_DATA
+        self.is_before(15)
             || names.contains(cluster)
             || self.state.deployments_on(tenant, cluster).any(|name| *name == row.meta.name)
     }
@@ -129,9 +131,7 @@ impl Decision<'_> {
                 let row = state.cluster(tenant, &draft.name);
                 seen("cluster", &draft.name, row.map(|row| &row.meta))
             }
-            Command::BindRole { operator, scope, .. }
-                if self.context.feature_level >= crate::LEVEL_GATE =>
-            {
+            Command::BindRole { operator, scope, .. } if !self.is_before(10) => {
                 let row = state.bindings.get(&(operator.clone(), scope.clone()));
                 seen("role binding", operator, row.map(|row| &row.meta))
             }
@@ -157,9 +157,7 @@ impl Decision<'_> {
                 let named = |name: &Name, cluster: &Cluster| match &spec.targets {
                     Targets::Clusters(names) => names.contains(name),
                     // In a large fleet some cluster always changes. One that has no jobs and gets none does not matter.
-                    Targets::Selector(_) | Targets::Expression(_)
-                        if self.context.feature_level >= crate::LEVEL_DATA =>
-                    {
+                    Targets::Selector(_) | Targets::Expression(_) if !self.is_before(15) => {
                         spec.targets.includes(name, cluster)
                             || state.deployments_on(tenant, name).any(|own| *own == draft.name)
                     }

@@ -15,7 +15,6 @@ use crate::{
     Added, CopyConflict, Digest, Event, JobKey, Key, Name, Rejection, Revision, Slot, StoredVolume,
     VolumeCommand, VolumeId, VolumeKey,
     catalog::volume::is_plain,
-    common::feature_level::LEVEL_VOLUMES,
     limits::{HOST_VOLUMES_MAX, PATH_MAX_BYTES},
     rejection::Code,
 };
@@ -83,7 +82,7 @@ impl Decision<'_> {
     ) {
         // An older agent would never confirm a deletion. It reports its volumes after its upgrade.
         let agent = self.state.host(&job.tenant, &host).map_or(0, |row| row.agent.feature_level);
-        if self.context.feature_level.min(agent) < LEVEL_VOLUMES {
+        if self.is_before(10) || agent < 10 {
             return;
         }
         for id in self.state.volumes_of_job(job, workload) {
@@ -251,7 +250,7 @@ impl Decision<'_> {
 
     fn choose_volume(&mut self, key: &VolumeKey) -> Decided {
         if let Some(revision) = key.id.replaced_at()
-            && self.context.feature_level >= crate::LEVEL_V0_17
+            && !self.is_before(17)
             && self.state.users_of_volume(key).next().is_none()
         {
             return self.return_to_kept(key, revision);

@@ -5,8 +5,8 @@ use super::{
     rollup::worst_error_text,
 };
 use crate::{
-    Added, Deployment, DeploymentCluster, DeploymentSpec, DeploymentState, LEVEL_ROLLOUTS,
-    LEVEL_V0_16, Name, Revision, State, Timestamp, limits::BROKEN_ATTEMPTS,
+    Added, Deployment, DeploymentCluster, DeploymentSpec, DeploymentState, Name, Revision, State,
+    Timestamp, limits::BROKEN_ATTEMPTS,
 };
 use serde::{Deserialize, Serialize};
 
@@ -171,7 +171,7 @@ impl State {
         next: &DeploymentSpec,
     ) -> GenerationEvidence {
         let runs_everywhere = row.note.ran_at.is_some() && row.state == DeploymentState::Running;
-        if self.globals.feature_level < LEVEL_V0_16 || runs_everywhere {
+        if self.is_before(16) || runs_everywhere {
             return GenerationEvidence::Unknown;
         }
         // The rollout of a restart, a secret or a label does not put the spec in doubt.
@@ -204,7 +204,7 @@ impl State {
     pub(crate) fn failure_when_replaced(&self, tenant: &Name, row: &Deployment) -> String {
         let note = &row.note;
         let is_open = note.failure.is_empty() && note.ran_at.is_none() && !note.by.is_empty();
-        if !is_open || self.globals.feature_level < LEVEL_ROLLOUTS {
+        if !is_open || self.is_before(15) {
             return note.failure.clone();
         }
         // One broken site of a running fleet says nothing about a spec.

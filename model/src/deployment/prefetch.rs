@@ -1,7 +1,7 @@
 //! The images that hosts download before their update, and the bytes that an update has cost.
 
 use crate::{
-    Component, Deployment, Digest, Host, LEVEL_V0_16, Name, RolloutPhase, State, Workload,
+    Component, Deployment, Digest, Host, Name, RolloutPhase, State, Workload,
     deployment::workload::on_one_cluster, state::index::DeploymentClusterKey,
 };
 use serde::{Deserialize, Serialize};
@@ -135,9 +135,7 @@ impl State {
     pub fn upcoming_images(&self, tenant: &Name, host: &Name) -> UpcomingImages {
         let mut images = UpcomingImages::default();
         let Some(cluster) = self.cluster_of(tenant, host) else { return images };
-        // An earlier agent does not look at its disk first.
-        let checks_room =
-            self.host(tenant, host).is_some_and(|row| row.agent.feature_level >= LEVEL_V0_16);
+
         let jobs = LazyCell::new(|| Vec::from_iter(self.jobs_on(tenant, host)));
         for deployment in self.deployments_on(tenant, cluster) {
             let Some(row) = self.deployment(tenant, deployment) else { continue };
@@ -145,7 +143,7 @@ impl State {
             let Some(part) = self.target(tenant, row, cluster) else { continue };
             let at = (tenant.clone(), deployment.clone(), cluster.clone());
             let is_queued = part.queued.is_some() && rollout.phase != RolloutPhase::Held;
-            let is_due = (is_queued || checks_room && row.fetches_ahead())
+            let is_due = (is_queued || row.fetches_ahead())
                 && !(self.updates_production(row, (&at, part))
                     && self.is_barred(tenant, Some(row), &row.spec));
             // A job with a migration gets its order only after its image has come.

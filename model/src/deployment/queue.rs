@@ -5,8 +5,8 @@ use super::{
     workload::on_one_cluster,
 };
 use crate::{
-    Deployment, DeploymentCluster, LEVEL_ROLLOUTS, Maintenance, Name, RolloutStep, State,
-    Timestamp, WindowWait, state::index::DeploymentClusterKey,
+    Deployment, DeploymentCluster, Maintenance, Name, RolloutStep, State, Timestamp, WindowWait,
+    state::index::DeploymentClusterKey,
 };
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ impl<'a> WindowQueue<'a> {
         let wait = self.closed(cluster)?;
         let at = (self.tenant.clone(), self.row.meta.name.clone(), cluster.clone());
         let part = self.state.deployment_clusters.get(&at);
-        let is_unchanged = self.state.globals.feature_level >= LEVEL_ROLLOUTS
+        let is_unchanged = !self.state.is_before(15)
             && part.is_some_and(|part| {
                 !is_affected(self.state, self.row, (&at, part))
                     && !self.state.has_unknown_values(self.row, (&at, part))

@@ -5,8 +5,8 @@
 
 use super::{settings::ProfileSelection, workload};
 use crate::{
-    Cluster, Deployment, DeploymentSpec, DeploymentState, Job, JobKey, LEVEL_DATA, Name,
-    Requirement, Revision, RolloutPhase, State, Workload, state::index::ScopedName,
+    Cluster, Deployment, DeploymentSpec, DeploymentState, Job, JobKey, Name, Requirement, Revision,
+    RolloutPhase, State, Workload, state::index::ScopedName,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -224,7 +224,7 @@ impl State {
         tenant: &Name,
         user: &Deployment,
     ) -> Option<(&Name, &str)> {
-        if self.globals.feature_level < LEVEL_DATA {
+        if self.is_before(15) {
             return None;
         }
         user.links.providers.values().find_map(|name| {

@@ -263,7 +263,7 @@ pub fn restart_step(
     };
     let (awaited, queued, rest) =
         (with(Some(RestartPhase::Awaited)), with(Some(RestartPhase::Queued)), with(None));
-    let is_timed = state.globals.feature_level >= crate::LEVEL_V0_17;
+    let is_timed = !state.is_before(17);
     let watched_since = crate::Added(if is_timed { now } else { Timestamp::default() });
     if let Some(failure) = restart.new_failure(state, &awaited) {
         return changed(Restart { failure, soaks_until: None, watched_since, ..restart.clone() });

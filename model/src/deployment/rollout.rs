@@ -135,7 +135,7 @@ pub enum HaltCause {
 
 impl Rollout {
     pub(crate) fn halt_cause(&self) -> HaltCause {
-        self.halt.0.clone().unwrap_or_else(|| crate::legacy_text::halt_cause(&self.reason))
+        self.halt.0.clone().unwrap_or_else(|| crate::replay::legacy_text::halt_cause(&self.reason))
     }
 
     /// Whether only a promotion keeps the next wave from beginning.

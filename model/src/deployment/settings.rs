@@ -2,8 +2,8 @@
 
 use crate::{
     Application, CHART_SECRET, CHART_SECRET_TYPE, ClusterOverride, DeploymentSpec, Digest,
-    DriverKind, LEVEL_VALUES, Name, Override, Package, Parameter, ParameterType, ParameterValues,
-    Process, Profile, State, Value, Workload, catalog::sidecar::override_of,
+    DriverKind, Name, Override, Package, Parameter, ParameterType, ParameterValues, Process,
+    Profile, State, Value, Workload, catalog::sidecar::override_of,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -169,15 +169,17 @@ impl State {
     }
 
     /// Tells the agent of a chart which secrets are the values of numbers and booleans. Specs from before
-    /// [`LEVEL_VALUES`] stay as they are, so that only a rollout changes a running chart.
+    /// level 15 stay as they are, so that only a rollout changes a running chart.
     pub(crate) fn add_secret_types(
         &self,
         (tenant, spec, entries): (&Name, &DeploymentSpec, &[&ClusterOverride]),
         application: &Name,
         workload: &mut Workload,
     ) {
+        if self.is_before(15) {
+            return;
+        }
         let applies = workload.driver == DriverKind::Helm
-            && self.globals.feature_level >= LEVEL_VALUES
             && workload.spec_revision > *self.globals.typed_since;
         let Some(package) = self.package_of(tenant, spec).filter(|_| applies) else { return };
         let profile = ProfileSelection::new(package, spec, entries.iter().copied()).profile;

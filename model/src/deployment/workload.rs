@@ -92,7 +92,7 @@ impl State {
     /// number, although each has data of its own.
     pub(crate) fn is_scalable(&self, tenant: &Name, spec: &DeploymentSpec) -> bool {
         let package = self.package_of(tenant, spec);
-        self.globals.feature_level >= crate::LEVEL_RESERVATIONS
+        !self.is_before(16)
             && package.is_some_and(|row| row.meta.annotations.contains_key(COMPOSE_ANNOTATION))
     }
 

@@ -3,12 +3,9 @@
 use super::StateWriter;
 use crate::{
     Added, Application, CatalogEntry, Condition, Counts, Deployment, DeploymentCluster,
-    DeploymentRevision, DeploymentSpec, DeploymentState, GenerationNote, Indicator, LEVEL_CONSOLE,
-    Meta, Name, Package, ReplicaMode, Revision, State, Status, Summary, Version,
-    common::feature_level::{LEVEL_FROZEN_PARTITIONS, LEVEL_SCALE, LEVEL_STEPS, LEVEL_WAVES},
-    event::WrittenMeta,
-    limits::REVISIONS_MAX,
-    release::CERTIFIED,
+    DeploymentRevision, DeploymentSpec, DeploymentState, GenerationNote, Indicator, Meta, Name,
+    Package, ReplicaMode, Revision, State, Status, Summary, Version, event::WrittenMeta,
+    limits::REVISIONS_MAX, release::CERTIFIED,
 };
 use std::collections::BTreeMap;
 
@@ -94,7 +91,7 @@ impl StateWriter<'_> {
             | crate::Caller::Source { tenant: own, .. } => own != tenant,
             crate::Caller::System | crate::Caller::Node(_) => false,
         };
-        if is_stranger && self.context.feature_level >= crate::LEVEL_BOUNDS {
+        if is_stranger && !self.is_before(15) {
             &crate::Caller::System
         } else {
             &self.context.caller
@@ -104,10 +101,10 @@ impl StateWriter<'_> {
     /// The note of a generation that the present command creates.
     fn new_note(&self, tenant: &Name) -> Box<GenerationNote> {
         let mut note = Box::<GenerationNote>::default();
-        if self.context.feature_level >= LEVEL_CONSOLE {
+        if !self.is_before(11) {
             (note.by, note.at) = (self.author_in(tenant).to_string(), self.context.time);
         }
-        if self.context.feature_level >= crate::LEVEL_V0_17 {
+        if !self.is_before(17) {
             note.revision.0 = self.context.revision;
         }
         note
@@ -188,7 +185,7 @@ impl StateWriter<'_> {
                 if runs_otherwise(self.state, (tenant, before, before.workload_revision), spec) {
                     row.workload_revision = self.context.revision;
                     row.restart.take_if(|restart| !restart.failure.is_empty());
-                    if self.context.feature_level >= LEVEL_WAVES {
+                    if !self.is_before(6) {
                         let before = before.clone();
                         self.begin_rollout((tenant, &before), &mut row, true);
                     }
@@ -277,9 +274,7 @@ impl StateWriter<'_> {
         row.targeted = targeted;
         row.queued.0 = row.queued.0.filter(|_| targeted);
         let deployment = self.state.deployment(&at.0, &at.1);
-        if let Some(deployment) =
-            deployment.filter(|_| appears && self.context.feature_level >= LEVEL_WAVES)
-        {
+        if let Some(deployment) = deployment.filter(|_| appears && !self.is_before(6)) {
             // It gets an update that is under way when its turn comes.
             row.runs.0 = deployment.revision_for_new_cluster();
             (row.awaited.0, row.slow.0) = (false, false);
@@ -287,8 +282,8 @@ impl StateWriter<'_> {
             row.kept_labels.pinned.clear();
             row.kept_labels.failed.clear();
         }
-        let is_noted = self.context.feature_level >= LEVEL_SCALE
-            && deployment.is_some_and(|deployment| deployment.in_progress);
+        let is_noted =
+            !self.is_before(14) && deployment.is_some_and(|deployment| deployment.in_progress);
         for (application, number) in num_partitions {
             row.num_partitions.get_or_insert(application.clone(), *number);
         }
@@ -309,10 +304,10 @@ impl StateWriter<'_> {
         }
         if appears && !is_noted {
             self.change_deployment(&tenant, &deployment, |row| row.in_progress = true);
-            if self.context.feature_level >= LEVEL_STEPS {
-                self.state.mark_down_parts(&tenant, &deployment);
-            } else {
+            if self.is_before(15) {
                 self.mark_deployment_clusters(&tenant, &deployment);
+            } else {
+                self.state.mark_down_parts(&tenant, &deployment);
             }
         }
     }
@@ -326,9 +321,7 @@ impl StateWriter<'_> {
             .get(&owner)
             .is_some_and(|deployment| deployment.meta.deletion.is_none());
         let part = self.state.deployment_clusters.get(&at);
-        if let Some(part) =
-            part.filter(|_| stays && self.context.feature_level >= LEVEL_FROZEN_PARTITIONS)
-        {
+        if let Some(part) = part.filter(|_| stays && !self.is_before(3)) {
             let mut row = self.state.frozen.get(&owner).cloned().unwrap_or_default();
             let numbers = part.num_partitions.iter();
             row.num_partitions.extend(numbers.map(|(name, number)| (name.clone(), *number)));

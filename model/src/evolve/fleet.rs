@@ -24,7 +24,7 @@ impl StateWriter<'_> {
     }
 
     /// Changes a host and updates its status.
-    pub(super) fn change_host(
+    pub(crate) fn change_host(
         &mut self,
         tenant: &Name,
         host: &Name,
@@ -183,7 +183,7 @@ impl StateWriter<'_> {
 
     pub(super) fn host_lost(&mut self, tenant: &Name, host: &Name) {
         let since = self.context.time;
-        let counts = self.context.feature_level >= crate::LEVEL_V0_16;
+        let counts = !self.is_before(16);
         self.change_host(tenant, host, |row| {
             row.contact = Contact::Lost { since, session: row.contact.session() };
             row.replaceable = false;

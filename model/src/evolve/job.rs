@@ -4,7 +4,6 @@ use super::StateWriter;
 use crate::{
     Added, Assignment, ChartCleanup, CurrentState, ExecRecord, Job, JobKey, JobProblem, Name,
     Phase, Placement, PortNumbers, State, Uid, Workload,
-    common::feature_level::LEVEL_WAVES,
     deployment::restart,
     expected_workload,
     job::counts,
@@ -76,9 +75,9 @@ impl StateWriter<'_> {
     pub(super) fn job_updated(&mut self, key: &JobKey, revived: Option<Assignment>) {
         let Some(workload) = expected_workload(self.state, key) else { return };
         let (revision, now) = (self.context.revision, self.context.time);
-        let waves = self.context.feature_level >= LEVEL_WAVES;
-        let may_be_revoked = self.context.feature_level >= crate::LEVEL_GATE
-            && self.state.releases_of(&key.tenant, None).next().is_some();
+        let waves = !self.is_before(6);
+        let may_be_revoked =
+            !self.is_before(10) && self.state.releases_of(&key.tenant, None).next().is_some();
         let restart = restart::asked(self.state, key);
         let copies = self.state.jobs.get(key).map_or(&[][..], |job| &job.placements);
         let changes: Vec<(PortNumbers, bool, bool)> = copies
@@ -151,8 +150,8 @@ impl StateWriter<'_> {
             // It may be the server of a database.
             self.state.dirty.task_clusters.insert((key.tenant.clone(), key.cluster.clone()));
         }
-        let (now, level) = (self.context.time, self.context.feature_level);
-        let remembers = level >= crate::LEVEL_V0_16;
+        let context = self.context;
+        let remembers = !self.is_before(16);
         self.change_job(key, |job| {
             let mut placements = job.placements.iter_mut();
             let Some(placement) = placements.find(|p| p.assignment == assignment) else { return };
@@ -167,7 +166,7 @@ impl StateWriter<'_> {
             }
             let before = placement.current.replace(current.clone());
             if let Some(before) = before.filter(|_| remembers && placement.scheduled.active) {
-                job.note_report(&before, current, now, level);
+                job.note_report(&before, current, context);
             }
         });
     }
@@ -357,7 +356,7 @@ impl StateWriter<'_> {
 
     pub(super) fn job_stalled(&mut self, key: &JobKey) {
         let now = self.context.time;
-        let says_why = self.context.feature_level >= LEVEL_WAVES;
+        let says_why = !self.is_before(6);
         self.change_job(key, |job| {
             let before = job.trouble.take();
             let mut text = "does not run as asked within the progress deadline".to_owned();

@@ -2,9 +2,8 @@
 
 use super::StateWriter;
 use crate::{
-    Cluster, Host, InheritedLabels, Job, JobKey, KeptLabels, LEVEL_VALUES, Labels, Name, State,
-    TaskKey, TaskOwner, Workload,
-    common::feature_level::LEVEL_WAVES,
+    Cluster, Host, InheritedLabels, Job, JobKey, KeptLabels, Labels, Name, State, TaskKey,
+    TaskOwner, Workload,
     limits::LABELS_MAX,
     placeholder::{LabelSources, OF_CLUSTER, OF_HOST},
     state::index::DeploymentClusterKey,
@@ -108,33 +107,9 @@ fn with_empty_values(
 }
 
 impl StateWriter<'_> {
-    pub(super) fn level_raised(&mut self, level: u32) {
-        let (globals, revision) = (&mut self.state.globals, self.context.revision);
-        let before = std::mem::replace(&mut globals.feature_level, level);
-        if before < LEVEL_WAVES && level >= LEVEL_WAVES {
-            globals.filled_since = revision.into();
-        }
-        if before < crate::LEVEL_V0_16 && level >= crate::LEVEL_V0_16 {
-            globals.pinned_since = revision.into();
-        }
-        if before < LEVEL_VALUES && level >= LEVEL_VALUES {
-            globals.typed_since = revision.into();
-            self.keep_empty_values(None);
-        }
-        if before < 18 && level >= 18 {
-            let hosts = self.state.hosts.iter();
-            let outdated = hosts.filter(|(_, row)| {
-                row.contact != crate::Contact::Never && row.agent.feature_level < 17
-            });
-            for (tenant, host) in outdated.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-                self.change_host(&tenant, &host, |_| {});
-            }
-        }
-    }
-
     /// Lets the jobs and schedules that run with empty values go on with them, in one tenant or in all. This reads all
     /// their rows, and happens only when the placeholders of an earlier release become known.
-    pub(super) fn keep_empty_values(&mut self, only: Option<&Name>) {
+    pub(crate) fn keep_empty_values(&mut self, only: Option<&Name>) {
         let is_meant = |tenant: &Name| only.is_none_or(|only| only == tenant);
         let parts = self.state.deployment_clusters.iter().map(|(at, _)| at);
         for at in parts.filter(|at| is_meant(&at.0)).cloned().collect::<Vec<_>>() {
@@ -211,7 +186,7 @@ impl StateWriter<'_> {
     }
 
     fn follow_labels(&mut self, (tenant, cluster): (&Name, &Name), change: &Relabelling<'_>) {
-        if self.state.globals.feature_level < LEVEL_VALUES {
+        if self.state.is_before(15) {
             return;
         }
         for deployment in self.state.deployments_on(tenant, cluster).cloned().collect::<Vec<_>>() {

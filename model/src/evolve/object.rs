@@ -34,7 +34,7 @@ impl StateWriter<'_> {
             control.by = self.context.caller.to_string();
         }
         if let Some(ObjectSpec::Task(task)) = before.map(|row| &row.spec).filter(|was| *was != spec)
-            && self.context.feature_level >= crate::LEVEL_V0_16
+            && !self.is_before(16)
         {
             control.change.number += 1;
             control.change.before = Some(Arc::new(task.clone()));

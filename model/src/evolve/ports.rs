@@ -1,7 +1,7 @@
 //! Notes the ports that jobs give up, and the routing tables that hosts confirm.
 
 use super::StateWriter;
-use crate::{FreedPort, Job, JobKey, LEVEL_ROLLOUTS, Name, Revision, job::ports::range};
+use crate::{FreedPort, Job, JobKey, Name, Revision, job::ports::range};
 
 /// The host, name and number of each port of a job's copies that a route can use.
 fn ports_of(job: &Job) -> impl Iterator<Item = (&Name, &Name, u16)> {
@@ -15,8 +15,10 @@ fn ports_of(job: &Job) -> impl Iterator<Item = (&Name, &Name, u16)> {
 impl StateWriter<'_> {
     /// Notes the ports that a job loses by a change. The proxy of a single host learns of it with the job's order.
     pub(super) fn note_freed_ports(&mut self, key: &JobKey, after: &Job) {
-        let before =
-            self.state.jobs.get(key).filter(|_| self.context.feature_level >= LEVEL_ROLLOUTS);
+        if self.is_before(15) {
+            return;
+        }
+        let before = self.state.jobs.get(key);
         let lost = before.into_iter().flat_map(ports_of);
         let lost = lost.filter(|port| ports_of(after).all(|kept| kept != *port));
         let lost: Vec<_> =

@@ -1,10 +1,11 @@
 //! Events about updates that go over the clusters of a deployment.
 
-use super::{StateWriter, runs_otherwise, workload_fields};
+use super::{StateWriter, runs_otherwise};
 use crate::{
-    Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, HaltCause, LEVEL_CONSOLE,
-    Name, OnFailure, PartChange, Revision, Rollout, RolloutPhase, RolloutStep, State,
+    Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, HaltCause, Name, OnFailure,
+    PartChange, Revision, Rollout, RolloutPhase, RolloutStep, State,
     deployment::rollout::{awaited, can_prove, crashing_jobs, flapping_jobs, is_proven},
+    replay,
     state::index::DeploymentClusterKey,
 };
 use std::collections::BTreeSet;
@@ -30,10 +31,10 @@ impl StateWriter<'_> {
         let parts = targeted(self.state, tenant, name);
         let stable =
             before.rollout.as_ref().map_or(before.workload_revision, |rollout| rollout.stable);
-        let is_stable = if self.context.feature_level >= crate::LEVEL_V0_17 {
-            !runs_otherwise(self.state, (tenant, before, stable), &row.spec)
+        let is_stable = if self.is_before(17) {
+            replay::v16::is_stable(before.spec_at(stable).1, &row.spec)
         } else {
-            workload_fields(before.spec_at(stable).1, &[]) == workload_fields(&row.spec, &[])
+            !runs_otherwise(self.state, (tenant, before, stable), &row.spec)
         };
         let is_back = may_return && before.rollout.is_some() && is_stable;
         // The new rollout begins its own renewal, if it needs one.
@@ -134,12 +135,11 @@ impl StateWriter<'_> {
         let mut changes = Changes::new();
         rollout.is_unused.0 &=
             !matches!(step, RolloutStep::Begin { .. } | RolloutStep::Queue { .. });
-        rollout.has_run.0 |=
-            self.context.feature_level >= crate::LEVEL_V0_16 && step.follows_proof(&rollout);
+        rollout.has_run.0 |= !self.is_before(16) && step.follows_proof(&rollout);
         match step {
             RolloutStep::Begin { wave, clusters } => {
                 (rollout.wave, rollout.phase) = (*wave, RolloutPhase::Updating);
-                let is_noted = self.context.feature_level >= LEVEL_CONSOLE;
+                let is_noted = !self.is_before(11);
                 if is_noted {
                     rollout.began.0.entry(*wave).or_insert(self.context.time);
                 }
@@ -173,7 +173,7 @@ impl StateWriter<'_> {
             }
             RolloutStep::Pause => {
                 (rollout.phase, rollout.reason) = (RolloutPhase::Paused, "by an operator".into());
-                let is_typed = self.context.feature_level >= crate::LEVEL_V0_16;
+                let is_typed = !self.is_before(16);
                 rollout.halt.0 = is_typed.then_some(HaltCause::Operator);
             }
             RolloutStep::Resume => changes = resume(self.state, (tenant, &row), &mut rollout),
@@ -193,9 +193,8 @@ impl StateWriter<'_> {
         let deployment = &row.meta.name;
         reason.clone_into(&mut rollout.reason);
         if !row.note.by.is_empty() {
-            let change = row
-                .failed_change(reason, self.context.time)
-                .filter(|_| self.context.feature_level >= crate::LEVEL_V0_16);
+            let change =
+                row.failed_change(reason, self.context.time).filter(|_| !self.is_before(16));
             self.change_deployment(tenant, deployment, |row| match change {
                 Some(change) => row.note.0.failed_change.0 = Some(change),
                 None => reason.clone_into(&mut row.note.0.failure),
@@ -240,7 +239,7 @@ impl StateWriter<'_> {
         let runs = rollout.stable;
         let parts = targeted(self.state, tenant, &row.meta.name).into_iter();
         let changes = parts.filter_map(|(at, part)| {
-            let clears_wave = self.context.feature_level >= crate::LEVEL_ROLLOUTS
+            let clears_wave = !self.is_before(15)
                 && row.revision_on(part) != row.workload_revision
                 && (1..=rollout.wave).contains(&*part.wave);
             (clears_wave || part.queued.is_some() || *part.runs != runs)

@@ -3,7 +3,7 @@
 //! A host cannot tell a slow control plane from a partition. So its lease has to outlast the time that the control plane
 //! needs to take all hosts back, and that time grows with their number.
 
-use crate::{LEVEL_FLEET_LEASE, Name, OnDisconnect, PlantedBug, Revision, State};
+use crate::{Name, OnDisconnect, PlantedBug, Revision, State};
 use serde::{Deserialize, Serialize};
 
 /// The lease in ms of a fleet with more than this many hosts, the largest first.
@@ -39,8 +39,7 @@ impl FleetLease {
 impl State {
     /// Whether a host may still have a lease from the history that a restore has lost.
     pub fn may_have_lost_leases(&self) -> bool {
-        self.globals.feature_level >= LEVEL_FLEET_LEASE
-            && self.globals.lease.ended_restore < *self.globals.restored_at
+        !self.is_before(16) && self.globals.lease.ended_restore < *self.globals.restored_at
     }
 
     /// Whether a host gets no orders yet, because another host may run one of its `stop` jobs under such a lease.

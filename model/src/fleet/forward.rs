@@ -277,7 +277,7 @@ pub fn agent_cannot_forward(host: &Name) -> Rejection {
 }
 
 fn runs(state: &State, copy: &Placement) -> bool {
-    state.globals.feature_level >= crate::LEVEL_V0_16 && copy.runs_earlier_version()
+    !state.is_before(16) && copy.runs_earlier_version()
         || copy.current.as_ref().is_some_and(|now| now.phase == Phase::Running && !*now.completed)
 }
 

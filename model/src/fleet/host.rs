@@ -2,7 +2,6 @@
 
 use crate::{
     Added, Digest, HostProfile, Meta, Name, NodeId, Privileges, Revision, Status, Timestamp,
-    common::feature_level::{LEVEL_EXEC, LEVEL_REPOSITORIES},
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt};
@@ -24,15 +23,6 @@ pub enum DriverKind {
 }
 
 impl DriverKind {
-    /// The feature level that brought it. Control nodes below that level do not know it.
-    pub fn feature_level(self) -> u32 {
-        match self {
-            Self::Exec | Self::Wasm => 1,
-            Self::Container => LEVEL_REPOSITORIES,
-            Self::Helm => LEVEL_EXEC,
-        }
-    }
-
     /// The driver's word in every interface: `exec`, `wasm`, `container`, `helm`.
     pub fn as_str(self) -> &'static str {
         match self {

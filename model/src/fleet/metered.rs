@@ -4,9 +4,7 @@
 //! host whose label is removed keeps its long time, and gets no `stop` job, until it has connected again. Safety does
 //! not depend on that: a grant never lets `stop` jobs run for longer than the ordinary lease.
 
-use crate::{
-    Host, JobKey, Name, OnDisconnect, Placement, State, common::feature_level::LEVEL_SCALE,
-};
+use crate::{Host, JobKey, Name, OnDisconnect, Placement, State};
 
 impl Host {
     /// The label, own or inherited, that asks for a metered session with the value `true`.
@@ -49,7 +47,7 @@ impl State {
     }
 
     fn asks_for_metered(&self, row: &Host) -> bool {
-        self.globals.feature_level >= LEVEL_SCALE && row.has_metered_label()
+        !self.is_before(14) && row.has_metered_label()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{HostAction, HostRunState, Maintenance, Operation};
 use crate::{
-    Cluster, Contact, Host, HostState, JobKey, LEVEL_ROLLOUTS, Name, State, Timestamp,
+    Cluster, Contact, Host, HostState, JobKey, Name, State, Timestamp,
     deployment::workload,
     job::counts::{JobHealth, job_health},
     state::index::in_contact,
@@ -62,9 +62,9 @@ impl State {
         if let Some(other) = cluster.spec.members.iter().find(is_down) {
             return Some(format!("waiting for host {other} of the same cluster"));
         }
-        (self.globals.feature_level >= LEVEL_ROLLOUTS && cluster.spec.members.len() > 1).then(
-            || self.last_living(tenant, cluster, host).or_else(|| self.unavailable(tenant, host)),
-        )?
+        (!self.is_before(15) && cluster.spec.members.len() > 1).then(|| {
+            self.last_living(tenant, cluster, host).or_else(|| self.unavailable(tenant, host))
+        })?
     }
 
     /// The wait of a host that carries its cluster alone. Hosts that never joined, or will not return, do not count.
@@ -121,7 +121,7 @@ fn may_be_down(host: &Host, now: Timestamp) -> bool {
         HostRunState::Running => true,
         HostRunState::Failed => !host.is_connected() && !host.declared_lost,
         HostRunState::Skipped => {
-            run.is_orphaned.0.unwrap_or_else(|| crate::legacy_text::is_orphaned(&run.text))
+            run.is_orphaned.0.unwrap_or_else(|| crate::replay::legacy_text::is_orphaned(&run.text))
                 && now < run.since.plus_ms(DELETED_PAUSE_MS)
         }
         HostRunState::Waiting | HostRunState::Succeeded => false,

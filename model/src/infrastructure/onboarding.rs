@@ -1,14 +1,7 @@
 //! Finds the host that a joining machine is, by the serial number or UUID with which it was registered.
 
 use super::serial::is_placeholder;
-use crate::{
-    Digest, Host, LEVEL_INFRASTRUCTURE, LEVEL_ROLLOUTS, Name, Rejection, State,
-    common::{
-        feature_level::{LEVEL_SERIALS, LEVEL_V0_16},
-        retry::stable_hash,
-    },
-    rejection::Code,
-};
+use crate::{Digest, Host, Name, Rejection, State, common::retry::stable_hash, rejection::Code};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -78,7 +71,7 @@ impl MachineId {
     /// A hash of its identifiers; 0 if it has none, or this feature level stores none.
     pub fn fingerprint(&self, level: u32) -> u64 {
         let keys = self.keys(level);
-        if keys.is_empty() || level < LEVEL_V0_16 {
+        if keys.is_empty() || level < 16 {
             return 0;
         }
         stable_hash(keys.iter().map(String::as_str))
@@ -86,7 +79,7 @@ impl MachineId {
 
     /// The keys of all feature levels, because the index outlasts a change of the level.
     pub(super) fn index_keys(&self) -> Vec<String> {
-        let mut keys = [self.keys(LEVEL_INFRASTRUCTURE), self.keys(LEVEL_SERIALS)].concat();
+        let mut keys = [self.keys(13), self.keys(15)].concat();
         keys.sort_unstable();
         keys.dedup();
         keys
@@ -183,7 +176,7 @@ impl State {
                 // A host that got it under an earlier rule can still be changed.
                 let stored =
                     self.host(tenant, host).and_then(|row| row.meta.annotations.get(annotation));
-                if level >= LEVEL_SERIALS && stored == Some(text) {
+                if level >= 15 && stored == Some(text) {
                     continue;
                 }
                 let message = format!(
@@ -252,7 +245,7 @@ impl State {
         }
         let named = self.host(tenant, asked);
         // Machines of one disk image share their name, and often a placeholder for the serial number.
-        let is_new = level >= LEVEL_ROLLOUTS;
+        let is_new = level >= 15;
         let may_be_clone =
             is_new && !machine.serial.is_empty() && machine.serial_key(level).is_none();
         if !rules.approval {

@@ -1,9 +1,7 @@
 //! Tells serial numbers from the texts that firmware and people write in place of one. All texts are in lower case.
 
-use crate::common::feature_level::LEVEL_SERIALS;
-
 /// Beginnings of the texts of firmware.
-const PHRASES: [&str; 8] = [
+pub(crate) const PHRASES: [&str; 8] = [
     "to be filled",
     "default string",
     "system serial",
@@ -14,9 +12,9 @@ const PHRASES: [&str; 8] = [
     "not available",
 ];
 /// First words of such texts.
-const WORDS: [&str; 4] = ["none", "n/a", "unknown", "invalid"];
-/// Below [`LEVEL_SERIALS`], every text with one of these beginnings is a placeholder.
-const DIGITS: [&str; 2] = ["0123456789", "123456789"];
+pub(crate) const WORDS: [&str; 4] = ["none", "n/a", "unknown", "invalid"];
+/// Beginnings of the texts that only count.
+pub(crate) const DIGITS: [&str; 2] = ["0123456789", "123456789"];
 /// The ways in which a placeholder counts on from there.
 const COUNTING: [&str; 3] =
     ["01234567890123456789012", "0123456789abcdefghijklmn", "01234567890abcdefghijklmn"];
@@ -33,10 +31,10 @@ pub fn is_blank_mark(text: &str) -> bool {
 }
 
 pub(super) fn is_placeholder(text: &str, level: u32) -> bool {
-    let begins_with = |all: &[&str]| all.iter().any(|start| text.starts_with(start));
-    if level < LEVEL_SERIALS {
-        return begins_with(&PHRASES) || begins_with(&WORDS) || begins_with(&DIGITS);
+    if level < 15 {
+        return crate::replay::v14::is_placeholder(text);
     }
+    let begins_with = |all: &[&str]| all.iter().any(|start| text.starts_with(start));
     let is_first_word = |word: &&str| {
         text.strip_prefix(*word).is_some_and(|rest| !rest.starts_with(char::is_alphanumeric))
     };

@@ -8,8 +8,8 @@ use super::{
     obstacle::{reaches, takes_jobs_down},
 };
 use crate::{
-    Component, Host, HostState, LEVEL_INFRASTRUCTURE, LEVEL_ROLLOUTS, Name, Object, ObjectSpec,
-    State, Timestamp, Uid, Work, common::feature_level::LEVEL_KUBERNETES, limits::HOST_RUNS_MAX,
+    Component, Host, HostState, Name, Object, ObjectSpec, State, Timestamp, Uid, Work,
+    limits::HOST_RUNS_MAX,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,9 +99,7 @@ impl State {
             return (waiting, false);
         }
         // The hosts that have failed go first and alone, so that a retry without a repair breaks no further one.
-        let is_retried = |host: &Host| {
-            self.globals.feature_level >= LEVEL_ROLLOUTS && host.failed_try(uid).is_some()
-        };
+        let is_retried = |host: &Host| !self.is_before(15) && host.failed_try(uid).is_some();
         let is_first = |host: &&Host| reaches(action, host) && is_retried(host);
         if waiting.iter().any(is_first) || runs(HostRunState::Running).any(|run| is_retried(run.0))
         {
@@ -111,7 +109,7 @@ impl State {
         let successes = || runs(HostRunState::Succeeded).filter(|(_, run)| counts(run));
         let mut is_proven =
             successes().any(|(_, run)| run.check.as_ref().is_none_or(|check| check.had_jobs));
-        if !is_proven && self.globals.feature_level >= LEVEL_ROLLOUTS {
+        if !is_proven && !self.is_before(15) {
             // A host without jobs proves little, so it neither goes first nor lets those with jobs go together.
             let is_idle = |host: &Host| !self.run_check(tenant, &host.meta.name).had_jobs;
             waiting.sort_by_cached_key(|host| is_idle(host));
@@ -122,15 +120,17 @@ impl State {
 
     /// The reason why a waiting host will not carry out an operation.
     fn reason_to_skip(&self, tenant: &Name, operation: &Operation, host: &Host) -> Option<String> {
-        let is_below = |level: u32| host.is_connected() && host.agent.feature_level < level;
         let reason = if host.state == HostState::Untrusted
             || host.meta.deletion.is_some()
             || operation.repeat && !operation.includes(host)
         {
             "the operation is no longer meant for this host"
-        } else if is_below(LEVEL_INFRASTRUCTURE) {
+        } else if host.is_connected() && host.agent.feature_level < 13 {
             "its agent is too old for operations"
-        } else if operation.action.is_of_kubernetes() && is_below(LEVEL_KUBERNETES) {
+        } else if operation.action.is_of_kubernetes()
+            && host.is_connected()
+            && self.serves_agent_before(host, 15)
+        {
             "its agent is too old to manage Kubernetes"
         } else if operation.action == HostAction::InstallKubernetes {
             return self.import_obstacle(tenant, host);

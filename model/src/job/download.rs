@@ -4,8 +4,8 @@
 //! download has stalled. The deadline begins anew with the first report without one.
 
 use crate::{
-    Contact, CurrentState, DeploymentCluster, DeploymentState, Job, JobKey, LEVEL_V0_16, Name,
-    Phase, State, TaskKey, TaskOwner, TaskState, TaskTarget, Timestamp,
+    Contact, CurrentState, DeploymentCluster, DeploymentState, Job, JobKey, Name, Phase, State,
+    TaskKey, TaskOwner, TaskState, TaskTarget, Timestamp,
     job::counts::worst_error,
     limits::{DOWNLOAD_ABSENCE_MS, DOWNLOAD_BREAK_MS, RETRY_ATTEMPTS},
     state::index::DeploymentClusterKey,
@@ -163,7 +163,7 @@ impl State {
 
     /// The time at which a job's host was lost during its download. The link may break before the first figures.
     pub(crate) fn download_broken_at(&self, tenant: &Name, job: &Job) -> Option<Timestamp> {
-        if self.globals.feature_level < LEVEL_V0_16 {
+        if self.is_before(16) {
             return None;
         }
         job.hopeful_reports()

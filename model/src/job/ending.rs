@@ -1,23 +1,21 @@
 //! Decides how the Helm release of an ending copy ends. Its agent confirms each change of that.
 
 use crate::{
-    Assignment, ChartCleanup, DriverKind, Job, JobKey, LEVEL_CHARTS, Meta, Name, Placement, State,
+    Assignment, ChartCleanup, DriverKind, Job, JobKey, Meta, Name, Placement, State,
     decide::DELETES_VOLUMES, deployment::workload::keeps_place,
 };
 
 /// Whether a copy is a chart whose agent knows only one end: to uninstall it with its volume claims.
 pub(crate) fn is_always_uninstalled(state: &State, tenant: &Name, copy: &Placement) -> bool {
     copy.scheduled.workload.driver == DriverKind::Helm
-        && state
-            .host(tenant, &copy.host)
-            .is_some_and(|host| host.agent.feature_level < LEVEL_CHARTS)
+        && state.host(tenant, &copy.host).is_some_and(|host| host.agent.feature_level < 10)
 }
 
 /// The ending that an inactive copy needs, if its order has another.
 pub(crate) fn due(state: &State, key: &JobKey, copy: &Placement) -> Option<ChartCleanup> {
     if copy.scheduled.active
         || copy.scheduled.workload.driver != DriverKind::Helm
-        || state.globals.feature_level < LEVEL_CHARTS
+        || state.is_before(10)
         || is_always_uninstalled(state, &key.tenant, copy)
     {
         return None;

@@ -3,7 +3,7 @@
 //! It follows from the sequence of reports alone. So it works with agents of any release, and with the reports that a host
 //! has kept while it was out of contact. Failed starts in a row count once: the job's error shows them.
 
-use crate::{Added, CurrentState, Job, JobError, Phase, Revision, Streak, Timestamp};
+use crate::{Added, Context, CurrentState, Job, JobError, Phase, Revision, Streak, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The reasons for which a program ends by its own fault.
@@ -128,9 +128,9 @@ impl Job {
         &mut self,
         before: &CurrentState,
         after: &CurrentState,
-        now: Timestamp,
-        feature_level: u32,
+        context: &Context,
     ) {
+        let now = context.time;
         // The version that a rollback replaces says nothing about the one before.
         if after.spec_revision > self.workload.spec_revision {
             return;
@@ -161,7 +161,7 @@ impl Job {
         let is_flap = error.reason == UNREADY
             && before.stable
             && before.number.session == after.number.session;
-        if is_flap && is_ordered && feature_level >= crate::LEVEL_V0_17 {
+        if is_flap && is_ordered && !context.is_before(17) {
             failures.flaps.0.push(now);
             if failures.flaps.len() > FLAPS_MAX {
                 failures.flaps.0.remove(0);

@@ -2,11 +2,8 @@
 //! what-if and the simulation all call it, so they cannot disagree.
 
 use crate::{
-    Added, Component, Contact, Group, HostState, JobKey, Name, OnDisconnect, PlantedBug,
-    PortNumbers, Process, Resources, ServiceSpec, Slot, State, Value, Workload,
-    common::feature_level::{LEVEL_CDI, LEVEL_EXEC, LEVEL_REPOSITORIES, LEVEL_SERVING},
-    job::ports,
-    volume::binding,
+    Component, Contact, Group, HostState, JobKey, Name, OnDisconnect, PlantedBug, PortNumbers,
+    Process, Resources, Slot, State, Workload, job::ports, replay, volume::binding,
 };
 use std::fmt;
 
@@ -186,6 +183,11 @@ pub(crate) fn is_open(
     if row.cordoned && !joins && !matches!(key.slot, Slot::Host(_)) {
         return Err(Obstacle::Cordoned);
     }
+    gets_orders(row)
+}
+
+/// Whether a host is [in contact](crate::in_contact).
+pub(crate) fn gets_orders(row: &crate::Host) -> Result<(), Obstacle> {
     match row.contact {
         Contact::Connected { .. } if *row.is_outdated => Err(Obstacle::AgentTooOld),
         Contact::Connected { .. } => Ok(()),
@@ -223,34 +225,7 @@ pub(crate) fn able(
     }) {
         return Err(Obstacle::NoInterpreter);
     }
-    let in_file = |value: &Value| matches!(value, Value::SecretRef { file: Added(true), .. });
-    let needs_new =
-        *workload.serving != ServiceSpec::default() || workload.env.values().any(in_file);
-    let reservations = workload.process.reservations;
-    let needs_process = *workload.process != Process { reservations, ..Process::default() };
-    let needs_volumes =
-        !workload.process.volumes.is_empty() || !workload.process.devices.is_empty();
-    let (known, chart) = (row.agent.feature_level, &workload.process.chart);
-    let needed = [
-        (needs_new, LEVEL_SERVING),
-        (needs_process, LEVEL_REPOSITORIES),
-        (needs_volumes, LEVEL_EXEC),
-        (workload.process.cdi_devices().next().is_some(), LEVEL_CDI),
-        (*workload.process.stop_after_ms > 0, crate::LEVEL_STOP_AFTER),
-        (workload.process.needs_level_of_groups(), crate::LEVEL_GROUPS),
-        (*chart.skip_crds || !chart.images.is_empty(), crate::LEVEL_V0_17),
-        (workload.serving.probes.idle.is_some(), crate::LEVEL_V0_17),
-        (workload.process.container.has_tty(), crate::LEVEL_V0_16),
-        (workload.process.container.has_open_stdin(), crate::LEVEL_V0_16),
-        (known < crate::LEVEL_VALUES && has_typed_secret(workload), crate::LEVEL_VALUES),
-        (
-            known < crate::LEVEL_V0_16 && workload.env.values().any(Value::joins_secrets),
-            crate::LEVEL_V0_16,
-        ),
-        (image.is_some_and(|image| image.parts.containers.is_some()), crate::LEVEL_SIDECARS),
-        (known < crate::LEVEL_VOLUMES && needs_level_of_volumes(workload), crate::LEVEL_VOLUMES),
-    ];
-    if needed.iter().any(|(needs, level)| *needs && known < *level) {
+    if row.agent.feature_level < agent_level_for(state, &key.tenant, workload) {
         return Err(Obstacle::AgentTooOld);
     }
     offers(state, key, &workload.process, row)?;
@@ -270,6 +245,15 @@ pub(crate) fn able(
     Ok(())
 }
 
+/// The lowest level of an agent that knows all settings of a workload. A setting that came after
+/// [`FEATURE_LEVEL_MIN`](crate::FEATURE_LEVEL_MIN) names its level here, and there is none yet.
+fn agent_level_for(state: &State, tenant: &Name, workload: &Workload) -> u32 {
+    if state.is_before(18) {
+        return replay::v17::agent_level_for(state, tenant, workload);
+    }
+    0
+}
+
 /// Whether a host allows what a container asks for, and has its CDI devices.
 fn offers(
     state: &State,
@@ -277,12 +261,11 @@ fn offers(
     process: &Process,
     row: &crate::Host,
 ) -> Result<(), Obstacle> {
-    let is_offered =
-        if row.agent.feature_level.min(state.globals.feature_level) >= crate::LEVEL_GROUPS {
-            process.guarded_host_paths().all(|path| row.agent.allows(path))
-        } else {
-            process.host_paths().all(|path| row.agent.allows(path))
-        };
+    let is_offered = if state.is_before(15) || row.agent.feature_level < 15 {
+        process.host_paths().all(|path| row.agent.allows(path))
+    } else {
+        process.guarded_host_paths().all(|path| row.agent.allows(path))
+    };
     if !is_offered {
         return Err(Obstacle::PathNotOffered);
     }
@@ -302,23 +285,6 @@ fn offers(
     };
     let has_all = process.cdi_devices().all(|name| row.has_cdi_device(name) || has_it_here(name));
     has_all.then_some(()).ok_or(Obstacle::NoDevice)
-}
-
-/// Whether an earlier agent would give a chart text in the place of a number or a boolean.
-fn has_typed_secret(workload: &Workload) -> bool {
-    workload.env.keys().any(|name| name.starts_with(crate::CHART_SECRET_TYPE))
-}
-
-/// Whether an agent below [`crate::LEVEL_VOLUMES`] would ignore a setting of the workload.
-fn needs_level_of_volumes(workload: &Workload) -> bool {
-    let has_path =
-        |value: &Value| matches!(value, Value::SecretRef { path, .. } if !path.is_empty());
-    let process = &workload.process;
-    process.container.needs_new_agent()
-        || *process.chart != crate::ChartSpec::default()
-        || process.volumes.iter().any(|volume| volume.name.is_some())
-        || process.file_options.values().any(|file| file.executable)
-        || workload.env.values().any(has_path)
 }
 
 /// The first of these applications that belongs on the job's cluster, and does not run there yet. Copies on hosts out
@@ -378,8 +344,7 @@ pub(crate) fn fits(
     }
     // An overcommitted host still has room for a job that reserves nothing.
     let is_short = |asked: u64, used: u64, capacity: u64| {
-        used.saturating_add(asked) > capacity
-            && (asked > 0 || state.globals.feature_level < crate::LEVEL_RESERVATIONS)
+        used.saturating_add(asked) > capacity && (asked > 0 || state.is_before(16))
     };
     if is_short(asked.cpu_millis, usage.cpu_millis, capacity.cpu_millis) {
         return Err(Obstacle::CpuShort);

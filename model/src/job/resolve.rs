@@ -1,10 +1,8 @@
 //! The workload as a host gets it: with the numbers of its ports, and with the values of its cluster and host.
 
 use crate::{
-    CHART_PLACEHOLDER, Cluster, DriverKind, Host, JobKey, KeptLabels, LEVEL_CHARTS, LEVEL_V0_16,
-    Labels, Name, ScheduledState, Slot, State, TaskKey, Value, ValuePart, Workload,
-    common::feature_level::LEVEL_WAVES,
-    expected_workload,
+    CHART_PLACEHOLDER, Cluster, DriverKind, Host, JobKey, KeptLabels, Labels, Name, ScheduledState,
+    Slot, State, TaskKey, Value, ValuePart, Workload, expected_workload,
     placeholder::{LabelSources, Placeholder},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -17,15 +15,13 @@ pub(crate) fn resolved(
     scheduled: &ScheduledState,
 ) -> ScheduledState {
     let globals = &state.globals;
-    let fills = globals.feature_level >= LEVEL_WAVES
-        && scheduled.workload.spec_revision >= *globals.filled_since;
+    let fills = !state.is_before(6) && scheduled.workload.spec_revision >= *globals.filled_since;
     let names =
         |value: &Value| !value.parts().is_empty() || value.texts().any(|text| text.contains("${"));
     let fills = fills && scheduled.workload.env.values().any(names);
     let ports = scheduled.ports.as_deref();
     let has_templates = scheduled.workload.process.file_options.values().any(|file| file.template);
-    let is_chart =
-        scheduled.workload.driver == DriverKind::Helm && globals.feature_level >= LEVEL_CHARTS;
+    let is_chart = scheduled.workload.driver == DriverKind::Helm && !state.is_before(10);
     let has_tasks = !(scheduled.workload.process.migrations.is_empty()
         && scheduled.workload.process.after_tasks.is_empty());
     let site =
@@ -80,13 +76,13 @@ pub(crate) fn resolved(
 
 /// Whether a chart gets labels that it is not known to use. Each of them can cause an upgrade of its release.
 fn gets_all_labels(state: &State, key: &JobKey, workload: &Workload) -> bool {
-    state.globals.feature_level < LEVEL_V0_16
+    state.is_before(16)
         || workload.spec_revision < *state.globals.pinned_since
         || state.may_use_any_label(&key.tenant, workload)
 }
 
 /// Fills the templates, and with the two flags the variables and the values of a chart. Below
-/// [`LEVEL_VALUES`](crate::LEVEL_VALUES) there are no `values`, and a missing label is empty.
+/// level 15 there are no `values`, and a missing label is empty.
 fn fill_texts(
     state: &State,
     (key, host): (&JobKey, &Name),

@@ -3,8 +3,8 @@
 //! They are derived when an order is read. They are no part of the workload, so a change of them restarts nothing.
 
 use crate::{
-    Digest, Job, JobKey, LEVEL_V0_16, Name, OnDisconnect, OnFailure, Placement, Revision, State,
-    Value, Workload, job::standby::neighbours, named_secrets, state::hash::portable_hash,
+    Digest, Job, JobKey, Name, OnDisconnect, OnFailure, Placement, Revision, State, Value,
+    Workload, job::standby::neighbours, named_secrets, state::hash::portable_hash,
     task::database::named_databases,
 };
 use serde::{Deserialize, Serialize};
@@ -92,8 +92,7 @@ impl RulesReader {
     ) -> UpdateRules {
         let may_run = copy.scheduled.active || *copy.standby;
         let row = state.deployment(&key.tenant, &key.deployment);
-        let Some(row) = row.filter(|_| may_run && state.globals.feature_level >= LEVEL_V0_16)
-        else {
+        let Some(row) = row.filter(|_| may_run) else {
             let stops_when_idle = state.stops_when_idle(key, job, copy).into();
             return UpdateRules { stops_when_idle, ..UpdateRules::default() };
         };

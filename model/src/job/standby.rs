@@ -6,7 +6,7 @@
 //! host before anything stops.
 
 use crate::{
-    Job, JobKey, LEVEL_V0_16, Placement, Slot, State, Workload, expected_workload,
+    Job, JobKey, Placement, Slot, State, Workload, expected_workload,
     job::feasible::belongs,
     job::update::{is_room_coming, stays},
 };
@@ -34,7 +34,8 @@ pub(crate) fn is_due(state: &State, key: &JobKey, copy: &Placement) -> bool {
     let Some(host) = own.group.as_ref().and_then(|_| state.host(&key.tenant, &copy.host)) else {
         return false;
     };
-    if host.agent.feature_level.min(state.globals.feature_level) < LEVEL_V0_16
+    if state.is_before(16)
+        || host.agent.feature_level < 16
         || belongs(state, key, &copy.host).is_err()
     {
         return false;

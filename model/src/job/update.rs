@@ -2,7 +2,6 @@
 
 use crate::{
     Group, Job, JobKey, Name, Obstacle, OnDisconnect, Placement, Resources, State, Workload,
-    common::feature_level::LEVEL_VOLUMES,
     deployment::surge,
     deployment::workload::{expected_workload, has_stopped},
     feasible,
@@ -83,9 +82,12 @@ fn displaced<'a>(
     job: &'a Job,
     workload: &Workload,
 ) -> Option<&'a Placement> {
+    if state.is_before(10) {
+        return None;
+    }
     let newest = job.placements.iter().rfind(|copy| copy.scheduled.active);
     let leaves = |copy: &&Placement| !stays(state, key, copy, workload);
-    newest.filter(|_| state.globals.feature_level >= LEVEL_VOLUMES).filter(leaves)
+    newest.filter(leaves)
 }
 
 /// Why the job has to keep its present workload; `None` if the new one has a place.

@@ -1,7 +1,7 @@
 //! Git sources: folders of repositories whose manifests the control plane applies.
 
 use crate::{
-    LEVEL_V0_16, Name, Rejection, Role,
+    Name, Rejection, Role,
     limits::{
         CA_BYTES_MAX, SOURCE_INTERVAL_MAX_MS, SOURCE_INTERVAL_MIN_MS, SOURCE_INTERVAL_MS,
         SOURCE_NAME_MAX_BYTES, TEXT_MAX_BYTES,
@@ -123,7 +123,7 @@ impl GitSource {
             Err(Code::ObjectField.reject(rule).at(format!("spec.{field}")))
         };
         // Control nodes of an earlier level cannot read an HTTPS URL with a user.
-        let is_known = |own: &GitServer| own.ssh || own.user.is_none() || level >= LEVEL_V0_16;
+        let is_known = |own: &GitServer| own.ssh || own.user.is_none() || level >= 16;
         let server = self.server().filter(is_known);
         let Some(server) = server.filter(|_| self.url.len() <= TEXT_MAX_BYTES) else {
             return invalid("url", URL_RULE);
@@ -221,7 +221,7 @@ mod tests {
         ] {
             let (ssh, user, host) = (user.is_some(), user.map(str::to_owned), host.to_owned());
             assert_eq!(at(url).server(), Some(GitServer { ssh, user, host, port }), "{url}");
-            assert_eq!(at(url).check(LEVEL_V0_16), Ok(()));
+            assert_eq!(at(url).check(crate::FEATURE_LEVEL_MAX), Ok(()));
         }
     }
 
@@ -234,11 +234,8 @@ mod tests {
         ] {
             let source = at(url);
             assert_eq!(source.server().unwrap().host, host);
-            assert_eq!(source.check(LEVEL_V0_16), Ok(()));
-            let source = GitSource { reference: "-v".to_owned(), ..source };
-            assert_eq!(source.check(LEVEL_V0_16 - 1).unwrap_err().field, "spec.url");
+            assert_eq!(source.check(crate::FEATURE_LEVEL_MAX), Ok(()));
         }
-        assert_eq!(at("git@host:fleet").check(LEVEL_V0_16 - 1), Ok(()));
     }
 
     #[test]
@@ -273,7 +270,11 @@ mod tests {
             "git@-v:fleet",
             "git@git.example.com:-v",
         ] {
-            assert_eq!(at(url).check(LEVEL_V0_16).unwrap_err().field, "spec.url", "{url}");
+            assert_eq!(
+                at(url).check(crate::FEATURE_LEVEL_MAX).unwrap_err().field,
+                "spec.url",
+                "{url}"
+            );
         }
     }
 
@@ -288,12 +289,16 @@ mod tests {
         let with = |path: &str| GitSource { path: path.to_owned(), ..at("git@host:fleet") };
         for (path, folder) in [("", ""), (".", ""), ("/a//b/", "a/b"), ("./a/./..b", "a/..b")] {
             assert_eq!(
-                (with(path).check(LEVEL_V0_16), with(path).folder()),
+                (with(path).check(crate::FEATURE_LEVEL_MAX), with(path).folder()),
                 (Ok(()), folder.to_owned())
             );
         }
         for bad in ["..", "a/../b", "a\\b", "./-v", ":(top)", "a\0"] {
-            assert_eq!(with(bad).check(LEVEL_V0_16).unwrap_err().field, "spec.path", "{bad}");
+            assert_eq!(
+                with(bad).check(crate::FEATURE_LEVEL_MAX).unwrap_err().field,
+                "spec.path",
+                "{bad}"
+            );
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Log sinks: servers to which agents send the output of their jobs.
 
 use crate::{
-    Added, Component, Contact, DriverKind, Facts, Host, HostState, LEVEL_V0_16, Labels, Meta, Name,
-    ObjectKind, ObjectSpec, Rejection, Secret, State,
+    Added, Component, Contact, DriverKind, Facts, Host, HostState, Labels, Meta, Name, ObjectKind,
+    ObjectSpec, Rejection, Secret, State,
     decide::check,
     limits::{ADDRESS_MAX_BYTES, LOG_SINK_CA_MAX_BYTES, LOG_SINK_DEPLOYMENTS_MAX, SELECTOR_MAX},
     rejection::Code,
@@ -152,7 +152,7 @@ impl LogSink {
     /// Whether the agent of a host can serve it. An older one would leave out the headers, which may choose the tenant.
     pub fn is_served_by(&self, host: &Host) -> bool {
         let has_headers = !(self.headers.is_empty() && self.secret_headers.is_empty());
-        host.facts.forwards_logs() && (!has_headers || host.agent.feature_level >= LEVEL_V0_16)
+        host.facts.forwards_logs() && (!has_headers || host.agent.feature_level >= 16)
     }
 
     /// The beginning of each problem that an agent reports about the sink of this name.

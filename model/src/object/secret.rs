@@ -144,13 +144,15 @@ impl State {
         revision: Revision,
         (secret, key): &(Name, String),
     ) -> bool {
+        if self.is_before(16) {
+            return false;
+        }
         let is_meant = |named: &(&Name, &str)| *named == (secret, key.as_str());
         let workloads = self.workloads_of(tenant, &row.meta.name, revision);
         let migrations = workloads.flat_map(|(_, workload)| workload.process.migrations.iter());
         let uses =
             named_secrets(migrations.flat_map(|own| own.env.values())).filter(is_meant).count();
-        self.globals.feature_level >= crate::LEVEL_V0_16
-            && uses > 0
+        uses > 0
             && uses
                 == named_secrets(self.variables_at(tenant, row, revision)).filter(is_meant).count()
     }

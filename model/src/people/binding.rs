@@ -2,7 +2,7 @@
 
 use super::Person;
 use crate::{
-    ExtraRoles, LEVEL_V0_16, Name, Rejection, Role, RoleBinding, Scope, State,
+    ExtraRoles, Name, Rejection, Role, RoleBinding, Scope, State,
     decide::check::{shown, too_many},
     limits::{BINDING_CLAIMS_MAX, PROVIDER_TEXT_MAX_BYTES},
     rejection::Code,
@@ -19,7 +19,7 @@ use std::{
 /// another owner.
 const OWNER_CLAIMS: [&str; 4] =
     ["repository_id", "repository_owner_id", "project_id", "namespace_id"];
-/// Those of Azure Pipelines, Bitbucket and CircleCI, from [`LEVEL_V0_16`] on.
+/// Those of Azure Pipelines, Bitbucket and CircleCI, from level 16 on.
 const LATER_OWNER_CLAIMS: [&str; 7] = [
     "rpo_id",
     "prj_id",
@@ -69,7 +69,7 @@ impl PeopleSelector {
 
     /// The claim that ties it to a repository, a project or an owner at this feature level.
     pub(crate) fn owner_claim(&self, level: u32) -> Option<(&String, &String)> {
-        let later = LATER_OWNER_CLAIMS.into_iter().filter(|_| level >= LEVEL_V0_16);
+        let later = LATER_OWNER_CLAIMS.into_iter().filter(|_| level >= 16);
         OWNER_CLAIMS.into_iter().chain(later).find_map(|claim| self.claims.get_key_value(claim))
     }
 
@@ -95,10 +95,10 @@ impl PeopleSelector {
         }
         if is_for_ci && self.owner_claim(level).is_none() {
             let message = "without the id of a repository, project or owner, jobs of strangers could get the role";
-            let remedy = if level >= LEVEL_V0_16 {
-                "add repository_id for GitHub, project_id for GitLab, prj_id for Azure Pipelines, repositoryUuid for Bitbucket, or oidc.circleci.com/project-id for CircleCI; docs/sign-on.md has the ids of owners"
+            let remedy = if level < 16 {
+                crate::replay::v15::OWNER_CLAIM_REMEDY
             } else {
-                "add repository_id or repository_owner_id for GitHub, or project_id or namespace_id for GitLab"
+                "add repository_id for GitHub, project_id for GitLab, prj_id for Azure Pipelines, repositoryUuid for Bitbucket, or oidc.circleci.com/project-id for CircleCI; docs/sign-on.md has the ids of owners"
             };
             let rejection = Code::Claims.reject(message).at("claims");
             return Err(Rejection { remedy: remedy.to_owned(), ..rejection });
@@ -114,8 +114,7 @@ fn claim_hash(claim: &str, value: &str) -> u128 {
 /// The entry of a binding in the index. Many bindings of CI share `ref`, so the id comes first.
 fn index_entry(row: &RoleBinding) -> Option<(Name, u128, Name, Scope)> {
     let people = row.selector()?;
-    let (claim, value) =
-        people.owner_claim(LEVEL_V0_16).or_else(|| people.claims.first_key_value())?;
+    let (claim, value) = people.owner_claim(16).or_else(|| people.claims.first_key_value())?;
     let hash = claim_hash(claim, value);
     Some((people.provider.clone(), hash, row.meta.name.clone(), row.scope.clone()))
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    Command, Draft, LEVEL_SIGN_ON, Revision, Scope, SignIn, Stamp, invariants,
+    Command, Draft, FEATURE_LEVEL_MAX, Revision, Scope, SignIn, Stamp, invariants,
     limits::{CI_SIGN_INS_MAX, SIGN_INS_MAX},
 };
 
@@ -15,7 +15,7 @@ fn name(text: &str) -> Name {
 
 /// The code of the rejection, if there is one.
 fn ask(state: &mut State, caller: Caller, command: &Command) -> Option<String> {
-    let stamp = Stamp { time: NOW, feature_level: LEVEL_SIGN_ON, caller, request_id: None };
+    let stamp = Stamp { time: NOW, feature_level: FEATURE_LEVEL_MAX, caller, request_id: None };
     state.apply(&stamp, command).outcome.result.err().map(|rejection| rejection.code)
 }
 
@@ -26,7 +26,7 @@ fn must(state: &mut State, command: &Command) {
 /// Providers `company` and `ci`, each with a binding of its own name.
 fn state() -> State {
     let mut state = State::default();
-    state.globals.feature_level = LEVEL_SIGN_ON;
+    state.globals.feature_level = FEATURE_LEVEL_MAX;
     let plain = ProviderSpec { issuer: ISSUER.to_owned(), ..Default::default() };
     let console_url = "https://muster.example.com".to_owned();
     let company = ProviderSpec { client_id: "muster".to_owned(), console_url, ..plain.clone() };
@@ -73,15 +73,15 @@ fn a_binding_of_people_gives_nothing_to_the_operator_of_its_name() {
 }
 
 #[test]
-fn the_ids_of_further_ci_systems_count_from_their_level_on() {
-    let accepts = |claim: &str, level: u32| {
+fn the_ids_of_further_ci_systems_name_an_owner() {
+    let accepts = |claim: &str| {
         let claims = [(claim.to_owned(), "7".to_owned())].into();
-        PeopleSelector { provider: name("ci"), claims }.check(true, level).is_ok()
+        PeopleSelector { provider: name("ci"), claims }.check(true, FEATURE_LEVEL_MAX).is_ok()
     };
     for claim in ["prj_id", "workspaceUuid", "oidc.circleci.com/project-id"] {
-        assert!(accepts(claim, crate::LEVEL_V0_16) && !accepts(claim, LEVEL_SIGN_ON), "{claim}");
+        assert!(accepts(claim), "{claim}");
     }
-    assert!(!accepts("branchName", crate::LEVEL_V0_16));
+    assert!(!accepts("branchName"));
 }
 
 #[test]

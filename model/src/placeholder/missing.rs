@@ -4,9 +4,8 @@ use super::{
     KeptLabels, LabelOrigin, LabelSources, MissingSecret, Placeholder, secrets::site_secrets,
 };
 use crate::{
-    Cluster, DatabaseServer, Deployment, DeploymentState, Host, Job, JobKey, LEVEL_VALUES, Name,
-    ReplicaMode, Revision, Slot, State, Summary, TaskKey, TaskOwner, TaskPart, TaskState,
-    TaskTarget, Workload,
+    Cluster, DatabaseServer, Deployment, DeploymentState, Host, Job, JobKey, Name, ReplicaMode,
+    Revision, Slot, State, Summary, TaskKey, TaskOwner, TaskPart, TaskState, TaskTarget, Workload,
     deployment::workload::overridden,
     state::index::{DeploymentClusterKey, in_contact},
     task::desired::wanted,
@@ -101,13 +100,13 @@ impl TaskTarget {
     }
 
     pub(crate) fn has_label_reason(&self) -> bool {
-        let legacy = || crate::legacy_text::lacks_label(self.state, &self.reason);
+        let legacy = || crate::replay::legacy_text::lacks_label(self.state, &self.reason);
         !self.reason.is_empty() && self.lacks_label.0.unwrap_or_else(legacy)
     }
 
     /// Records whether its new reason is a missing label.
     pub(crate) fn classify_reason(&mut self, level: u32, lacks_label: bool) {
-        self.lacks_label.0 = (level >= crate::LEVEL_V0_16).then_some(lacks_label);
+        self.lacks_label.0 = (level >= 16).then_some(lacks_label);
     }
 }
 
@@ -284,8 +283,11 @@ impl State {
         cluster: &Name,
         revision: Revision,
     ) -> Vec<(Name, MissingLabels)> {
+        if self.is_before(15) {
+            return Vec::new();
+        }
         let (name, mut all) = (&row.meta.name, Vec::new());
-        let applies = self.globals.feature_level >= LEVEL_VALUES && row.meta.deletion.is_none();
+        let applies = row.meta.deletion.is_none();
         let Some(part) = self.target(tenant, row, cluster).filter(|_| applies) else { return all };
         let at = (tenant.clone(), name.clone(), cluster.clone());
         for (application, workload) in self.workloads_on(&at, row, revision) {
@@ -311,7 +313,7 @@ impl State {
 
     /// The labels that a target of a task or database misses.
     pub fn labels_missing_for(&self, key: &TaskKey, row: &TaskTarget) -> Option<MissingLabels> {
-        if self.globals.feature_level < LEVEL_VALUES || row.state.is_final() {
+        if self.is_before(15) || row.state.is_final() {
             return None;
         }
         if let TaskOwner::Database(_) = key.owner {

@@ -5,8 +5,8 @@
 
 use super::{KeptLabels, LabelSources, OF_CLUSTER, OF_HOST, Placeholder, secrets::site_secrets};
 use crate::{
-    Cluster, Deployment, DeploymentCluster, Host, JobKey, LEVEL_V0_16, Name, Revision,
-    RolloutPhase, State, Workload, state::index::DeploymentClusterKey,
+    Cluster, Deployment, DeploymentCluster, Host, JobKey, Name, Revision, RolloutPhase, State,
+    Workload, state::index::DeploymentClusterKey,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,7 +127,7 @@ impl State {
     }
 
     fn may_pin(&self, tenant: &Name, workload: &Workload) -> bool {
-        self.globals.feature_level >= LEVEL_V0_16
+        !self.is_before(16)
             && (!self.placeholders(tenant, workload).is_empty()
                 || self.may_use_any_label(tenant, workload))
     }

@@ -105,7 +105,7 @@ impl<'a> LabelSources<'a> {
             } else if let [ValuePart::Secret { name, key }] = &parts[..] {
                 let (file, path) = Default::default();
                 *value = Value::SecretRef { name: name.clone(), key: key.clone(), file, path };
-            } else if self.host.is_some_and(|host| host.agent.feature_level < crate::LEVEL_V0_16) {
+            } else if self.host.is_some_and(|host| state.serves_agent_before(host, 16)) {
                 // It has returned to an earlier release, and has to be able to read its other orders.
                 let ((file, path), key) = (Default::default(), OLD_AGENT.to_owned());
                 *value = Value::SecretRef { name: job.cluster.clone(), key, file, path };

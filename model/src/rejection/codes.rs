@@ -199,7 +199,10 @@ impl Code {
 impl Rejection {
     /// The resource that is in the way, such as `clusters/north`.
     pub fn holder(&self) -> Option<String> {
-        self.details.get("by").cloned().or_else(|| crate::legacy_text::route_holder(&self.message))
+        self.details
+            .get("by")
+            .cloned()
+            .or_else(|| crate::replay::legacy_text::route_holder(&self.message))
     }
 
     /// Sets the path of the rejected field.

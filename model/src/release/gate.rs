@@ -5,8 +5,8 @@
 
 use super::{Certification, Release, ReleaseKey};
 use crate::{
-    Certifiers, Cluster, Deployment, DeploymentCluster, DeploymentSpec, LEVEL_GATE, Name,
-    ObjectKind, ObjectSpec, PRODUCTION, PlantedBug, Policy, PolicyMode, State,
+    Certifiers, Cluster, Deployment, DeploymentCluster, DeploymentSpec, Name, ObjectKind,
+    ObjectSpec, PRODUCTION, PlantedBug, Policy, PolicyMode, State,
     state::index::DeploymentClusterKey,
 };
 
@@ -126,7 +126,7 @@ impl State {
     ) -> Option<String> {
         let key = spec.release(tenant);
         let own = self.uncertified(&key);
-        if own.is_some() || self.globals.feature_level < LEVEL_GATE || self.releases.is_empty() {
+        if own.is_some() || self.is_before(10) || self.releases.is_empty() {
             return own;
         }
         let product = row.and_then(|row| self.product_of(tenant, row));

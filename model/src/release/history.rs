@@ -1,9 +1,6 @@
 //! The product that a deployment belongs to, and the versions of it that the deployment ran.
 
-use crate::{
-    Deployment, DeploymentSpec, LEVEL_GATE, Name, Revision, State, Version,
-    limits::RAN_VERSIONS_MAX,
-};
+use crate::{Deployment, DeploymentSpec, Name, Revision, State, Version, limits::RAN_VERSIONS_MAX};
 use serde::{Deserialize, Serialize};
 
 /// The past of a deployment that has run a version of a product.
@@ -20,7 +17,7 @@ pub struct ProductHistory {
 impl State {
     /// The product of a deployment. Rows of earlier releases have only their recent specs to tell it.
     pub(crate) fn product_of<'a>(&self, tenant: &Name, row: &'a Deployment) -> Option<&'a Name> {
-        if self.globals.feature_level < LEVEL_GATE || self.releases.is_empty() {
+        if self.is_before(10) || self.releases.is_empty() {
             return None;
         }
         let is_release = |spec: &&DeploymentSpec| self.releases.contains(&spec.release(tenant));
@@ -58,7 +55,7 @@ impl State {
     ) -> Option<Box<ProductHistory>> {
         let earlier = before.and_then(|row| self.history_of(tenant, row));
         let release = self.releases.get(&spec.release(tenant));
-        let Some(release) = release.filter(|_| self.globals.feature_level >= LEVEL_GATE) else {
+        let Some(release) = release.filter(|_| !self.is_before(10)) else {
             return earlier.map(Box::new);
         };
         let mut history =

@@ -2,8 +2,8 @@
 
 use super::{Certification, Release, ReleaseKey};
 use crate::{
-    Cluster, Digest, JobKey, LEVEL_GATE, Name, Placement, PolicyMode, RolloutPhase, ScheduledState,
-    State, Workload,
+    Cluster, Digest, JobKey, Name, Placement, PolicyMode, RolloutPhase, ScheduledState, State,
+    Workload,
 };
 
 impl Release {
@@ -55,9 +55,11 @@ impl State {
     }
 
     fn is_withheld(&self, key: &JobKey, copy: &Placement, workload: &Workload) -> bool {
+        if self.is_before(10) {
+            return false;
+        }
         let tenant = &key.tenant;
         let is_gated = !self.releases.is_empty()
-            && self.globals.feature_level >= LEVEL_GATE
             && self.cluster(tenant, &key.cluster).is_some_and(Cluster::is_production)
             && self.policy(tenant).mode == PolicyMode::Enforce;
         let Some(row) = self.deployment(tenant, &key.deployment).filter(|_| is_gated) else {

@@ -2,7 +2,7 @@
 
 use super::{Certification, ReleaseKey, Run, RunKey, RunPhase, operator_of};
 use crate::{
-    Caller, Gate, LEVEL_GATE, Name, Rejection, Stage, State, Timestamp, Validator, ValidatorState,
+    Caller, Gate, Name, Rejection, Stage, State, Timestamp, Validator, ValidatorState,
     limits::{RUN_ATTEMPTS_MAX, RUN_ERROR_PAUSE_MS},
     rejection::Code,
 };
@@ -135,8 +135,7 @@ impl State {
         key: &ReleaseKey,
         tenant: &Name,
     ) -> impl DoubleEndedIterator<Item = (&RunKey, &Run)> + use<'_> {
-        let counts =
-            self.globals.feature_level >= LEVEL_GATE && self.same_release(key, tenant).is_some();
+        let counts = !self.is_before(10) && self.same_release(key, tenant).is_some();
         self.runs_of(&key.within(tenant)).filter(move |(_, run)| counts && run.phase().is_verdict())
     }
 

@@ -1,9 +1,6 @@
 //! The certificates of routes, which proxies get without a restart.
 
-use crate::{
-    Deployment, DriverKind, LEVEL_ROLLOUTS, Name, Revision, State, Value,
-    object::references::Reference,
-};
+use crate::{Deployment, DriverKind, Name, Revision, State, Value, object::references::Reference};
 
 impl Value {
     /// Whether a variable is the file from which a proxy reads the certificate or the key of a route.
@@ -21,8 +18,11 @@ impl State {
         revision: Revision,
         (secret, key): &(Name, String),
     ) -> bool {
-        let is_routed = self.globals.feature_level >= LEVEL_ROLLOUTS
-            && self.referrers(tenant, Reference::Certificate(secret.clone())).next().is_some();
+        if self.is_before(15) {
+            return false;
+        }
+        let is_routed =
+            self.referrers(tenant, Reference::Certificate(secret.clone())).next().is_some();
         if !is_routed {
             return false;
         }
@@ -42,7 +42,7 @@ impl State {
         files.count() == uses.count()
             && copies.all(|copy| {
                 self.host(tenant, &copy.host)
-                    .is_some_and(|host| host.agent.feature_level >= LEVEL_ROLLOUTS)
+                    .is_some_and(|host| !self.serves_agent_before(host, 15))
             })
     }
 }

@@ -3,7 +3,7 @@
 //! The port stays in the row of its host. Each host of the cluster then confirms that it has written a newer routing
 //! table, and the first host releases the port with a confirmation of its own.
 
-use crate::{Contact, Host, HostState, JobKey, LEVEL_ROUTES, Name, Revision, State};
+use crate::{Contact, Host, HostState, JobKey, Name, Revision, State};
 use serde::{Deserialize, Serialize};
 
 /// A port that a job has given up.
@@ -24,7 +24,7 @@ fn has_files(host: &Host) -> bool {
     host.state == HostState::Onboarded
         && host.contact != Contact::Never
         && !host.declared_lost
-        && host.agent.feature_level >= LEVEL_ROUTES
+        && host.agent.feature_level >= 13
 }
 
 impl State {

@@ -82,7 +82,7 @@ impl State {
             let message = format!("route {other} already has {}{}", route.host, route.path);
             let remedy = "choose another host or path, or delete that route".to_owned();
             let taken = Rejection { remedy, ..Code::Exists.reject(message).at("spec.path") };
-            let is_typed = self.globals.feature_level >= crate::LEVEL_V0_16;
+            let is_typed = !self.is_before(16);
             return Err(if is_typed { taken.with("by", format!("routes/{other}")) } else { taken });
         }
         let mut index = self.index.objects.routes.clone();

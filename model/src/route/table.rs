@@ -2,8 +2,8 @@
 
 use super::{Route, is_host_name};
 use crate::{
-    Contact, Host, HostState, Job, JobKey, LEVEL_ROUTES, Name, OnDisconnect, Phase, Placement,
-    ReplicaMode, State, limits::ROUTED_PORTS_MAX,
+    Contact, Host, HostState, Job, JobKey, Name, OnDisconnect, Phase, Placement, ReplicaMode,
+    State, limits::ROUTED_PORTS_MAX,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr};
@@ -118,12 +118,11 @@ impl Endpoint {
 }
 
 impl State {
-    /// The cluster whose table a host gets; `None` if the host is not trusted, or its agent cannot keep a table.
+    /// The cluster whose table a host gets; `None` if the host is not trusted, or its agent is outdated.
     pub fn routed_cluster(&self, tenant: &Name, host: &Name) -> Option<&Name> {
-        let row = self.host(tenant, host).filter(|row| {
-            row.state != HostState::Untrusted
-                && row.agent.feature_level.min(self.globals.feature_level) >= LEVEL_ROUTES
-        });
+        let row = self
+            .host(tenant, host)
+            .filter(|row| row.state != HostState::Untrusted && !row.has_outdated_agent());
         row.and(self.cluster_of(tenant, host))
     }
 

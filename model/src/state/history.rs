@@ -1,6 +1,6 @@
 //! Begins a new history of a state, after the loss of a majority or from a backup.
 
-use crate::{Host, LEVEL_DATA, OnDisconnect, Revision, State};
+use crate::{Host, OnDisconnect, Revision, State};
 use std::{mem::replace, sync::Arc};
 
 /// A host may have been away during several restores. Control knows what this many have lost.
@@ -19,7 +19,7 @@ impl State {
     pub fn begin_history(&mut self, revision: Revision) {
         let revision = revision.max(self.globals.revision);
         let after = replace(&mut self.globals.revision, revision);
-        if self.globals.feature_level >= crate::LEVEL_LOSSES {
+        if !self.is_before(16) {
             let lost = &mut self.globals.lost.0;
             lost.drain(..lost.len().saturating_sub(RESTORES_MAX - 1));
             lost.push(crate::LostRevisions { after, before: revision });
@@ -46,10 +46,9 @@ impl State {
         for (key, row) in hosts.iter().filter(|(_, row)| *row.waited_ms > 0) {
             self.put_host(key.clone(), Some(Host { waited_ms: Default::default(), ..row.clone() }));
         }
-        if self.globals.feature_level >= LEVEL_DATA {
+        if !self.is_before(15) {
             self.globals.restored_at.0 = revision;
-            self.globals.restored_from.0 =
-                (self.globals.feature_level >= crate::LEVEL_LOSSES).then_some(self.globals.time);
+            self.globals.restored_from.0 = (!self.is_before(16)).then_some(self.globals.time);
             // The lost history may have changed the passwords.
             let tasks = self.tasks.clone();
             for (key, row) in tasks.iter() {
@@ -57,8 +56,6 @@ impl State {
                     self.put_task(key, Some(Arc::new(row)));
                 }
             }
-        }
-        if self.globals.feature_level >= crate::LEVEL_SIGN_ON {
             self.end_sign_ins();
         }
         // The changes belong to no command.

@@ -277,7 +277,7 @@ impl State {
             }
         }
         let zone = |row: Option<&Host>| row.and_then(|row| row.zone.clone());
-        let relabelled = self.globals.feature_level >= crate::LEVEL_GROUPS
+        let relabelled = !self.is_before(15)
             && before
                 .as_deref()
                 .zip(self.hosts.get(&key))

@@ -1,6 +1,6 @@
 //! Rebuilds an earlier state from the present one and the rows that have changed since.
 
-use crate::{Globals, Key, LEVEL_VALUES, Revision, Row, State, StateLoader, Timestamp};
+use crate::{Globals, Key, Revision, Row, State, StateLoader, Timestamp};
 use std::collections::BTreeMap;
 
 impl State {
@@ -45,7 +45,7 @@ impl State {
         loader.finish()
     }
 
-    /// The state records when [`LEVEL_VALUES`] came into force. On either side of that, the level is taken to be
+    /// The state records when level 15 came into force. On either side of that, the level is taken to be
     /// the highest one that all control nodes knew, to which a leader raises it by default.
     fn feature_level_at(&self, revision: Revision, earlier: &BTreeMap<Key, Option<Row>>) -> u32 {
         let kept = self.nodes.iter().filter(|(id, _)| !earlier.contains_key(&Key::Node(**id)));
@@ -56,9 +56,9 @@ impl State {
         let levels = kept.map(|(_, node)| node.feature_level_max).chain(replaced);
         let known = levels.fold(present, u32::min);
         if revision < *self.globals.typed_since {
-            known.min(LEVEL_VALUES - 1)
+            known.min(14)
         } else {
-            known.max(present.min(LEVEL_VALUES))
+            known.max(present.min(15))
         }
     }
 }
@@ -70,13 +70,13 @@ mod tests {
     #[test]
     fn state_before_an_upgrade_has_the_rules_of_its_time() {
         let mut state = State::default();
-        (state.globals.revision, state.globals.feature_level) = (Revision(9), LEVEL_VALUES);
+        (state.globals.revision, state.globals.feature_level) = (Revision(9), 15);
         state.globals.typed_since = Revision(5).into();
         let at = |revision| {
             let past = state.rewound((Revision(revision), Timestamp(7)), BTreeMap::new(), |_| true);
             (past.globals.feature_level, *past.globals.typed_since, past.globals.time)
         };
-        assert_eq!(at(4), (LEVEL_VALUES - 1, Revision(0), Timestamp(7)));
-        assert_eq!(at(5), (LEVEL_VALUES, Revision(5), Timestamp(7)));
+        assert_eq!(at(4), (14, Revision(0), Timestamp(7)));
+        assert_eq!(at(5), (15, Revision(5), Timestamp(7)));
     }
 }

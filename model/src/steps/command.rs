@@ -2,7 +2,7 @@
 
 use crate::{
     Command, InfrastructureCommand, Name, ObjectKind, Outcome, Revision, State, TaskCommand,
-    VolumeCommand, common::feature_level::LEVEL_STEPS, rejection::Code,
+    VolumeCommand, rejection::Code,
 };
 
 /// The detail of `WORK_PENDING` with `PendingWork::since`. It names no tenant, because the work may be that of another.
@@ -92,11 +92,10 @@ impl Outcome {
 }
 
 impl State {
-    /// Whether a command may write more than `rows` rows, and all control nodes can divide it into steps.
+    /// Whether a command may write more than `rows`  rows, and so is divided into steps.
     pub fn needs_steps(&self, command: &Command, rows: u32) -> bool {
         let sizes = [self.hosts.len(), self.clusters.len(), self.deployment_clusters.len()];
-        self.globals.feature_level >= LEVEL_STEPS
-            && sizes.iter().any(|size| *size > rows as usize)
+        sizes.iter().any(|size| *size > rows as usize)
             && !matches!(command, Command::InSteps { .. })
             && command.members().iter().any(Command::may_reach_fleet)
     }

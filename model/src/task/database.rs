@@ -23,7 +23,7 @@ pub const EXIT_UNREACHABLE: i32 = 75;
 const EXTENSIONS_MAX: usize = 64;
 
 /// The variable with the extensions of a setup. Agents of earlier releases would ignore it.
-pub(super) const EXTENSIONS: &str = "DATABASE_EXTENSIONS";
+pub(crate) const EXTENSIONS: &str = "DATABASE_EXTENSIONS";
 
 /// The end of the name of a secret with generated passwords.
 const GENERATED: &str = "-passwords";

@@ -326,7 +326,7 @@ fn migration(state: &State, key: &TaskKey) -> Option<DesiredTask> {
 
 /// The servers of the databases that the migrations of a job use, or the database that they wait for.
 fn servers(state: &State, job: &JobKey) -> Result<Vec<(String, u16)>, String> {
-    if state.globals.feature_level < crate::LEVEL_DATA {
+    if state.is_before(15) {
         return Ok(Vec::new());
     }
     let (at, mut all) =

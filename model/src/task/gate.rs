@@ -107,9 +107,7 @@ impl State {
             let came_later =
                 || first_use(other).zip(first_use(version)).is_some_and(|(other, own)| other > own);
             has_run && by_number == Some(true)
-                || self.globals.feature_level >= crate::LEVEL_DATA
-                    && by_number.unwrap_or(!has_begun)
-                    && came_later()
+                || !self.is_before(15) && by_number.unwrap_or(!has_begun) && came_later()
         };
         let mut all = self.targets_of(&key.tenant, &key.owner, Some(&key.cluster));
         all.find_map(|(other, row)| match &other.part {

@@ -1,11 +1,12 @@
 //! Chooses the host of a task.
 
-use super::{TaskKey, TaskOwner, TaskPart, database::EXTENSIONS, desired::TaskWork};
+use super::{TaskKey, TaskOwner, TaskPart, desired::TaskWork};
 use crate::{
-    Group, Hold, LEVEL_DATA, LEVEL_TASKS, Name, Obstacle, Resources, State, Value, VolumeId,
-    VolumeKey, bound_hosts, data_doubt, expected_workload, is_placeable,
-    job::feasible::{able, fits},
+    Group, Hold, Name, Obstacle, Resources, State, VolumeId, VolumeKey, bound_hosts, data_doubt,
+    expected_workload, is_placeable,
+    job::feasible::{able, fits, gets_orders},
     limits::HOST_TASKS_MAX,
+    replay,
 };
 use std::collections::BTreeSet;
 
@@ -65,7 +66,7 @@ fn pinned(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Option<Name>,
                 .map(|(volume, _)| volume.host.clone())
                 .collect(),
         };
-        if found.is_empty() && state.globals.feature_level >= LEVEL_DATA {
+        if found.is_empty() && !state.is_before(15) {
             // They may be those of a schedule that has not run yet.
             let schedule =
                 TaskKey { owner: TaskOwner::Task(job.deployment.clone()), ..key.clone() };
@@ -80,7 +81,7 @@ fn pinned(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Option<Name>,
             bound_hosts(state, job, &work.workload),
             state.jobs.get(job).and_then(|row| row.placements.last()),
         );
-        if state.globals.feature_level >= LEVEL_DATA {
+        if !state.is_before(15) {
             // The job's data may have left the host of its last copy.
             copy.take_if(|copy| {
                 is_placeable(state, job) || !(bound.is_empty() || bound.contains(&copy.host))
@@ -100,10 +101,7 @@ fn pinned(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Option<Name>,
 fn is_able(state: &State, work: &TaskWork, host: &Name) -> Result<(), Obstacle> {
     able(state, &work.job, &work.workload, host)?;
     let row = state.host(&work.job.tenant, host).ok_or(Obstacle::UnknownHost)?;
-    let has_extensions = work.provision.is_some()
-        && matches!(work.workload.env.get(EXTENSIONS), Some(Value::Literal(all)) if !all.is_empty());
-    let needed = if has_extensions || work.has_input { LEVEL_DATA } else { LEVEL_TASKS };
-    if row.agent.feature_level < needed {
+    if state.serves_agent_before(row, replay::v17::agent_level_for_task(work)) {
         return Err(Obstacle::AgentTooOld);
     }
     let is_deleted = |id| {
@@ -170,12 +168,7 @@ pub(crate) fn choose(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Na
     let group = application.as_ref().and_then(|own| Group::of(state, &work.job, own));
     let can_take = |host: &Name| {
         let row = state.host(tenant, host).ok_or(Obstacle::UnknownHost.as_str())?;
-        if !row.is_connected() {
-            return Err(Obstacle::NotConnected.as_str());
-        }
-        if *row.is_outdated {
-            return Err(Obstacle::AgentTooOld.as_str());
-        }
+        gets_orders(row).map_err(Obstacle::as_str)?;
         is_able(state, work, host).map_err(Obstacle::as_str)?;
         if restore_of(state, key, work, Some(host)).is_some() {
             return Err(Obstacle::Restoring.as_str());

@@ -133,7 +133,8 @@ impl State {
         };
         let mut placements = self.jobs_on(tenant, host).flat_map(|(_, job)| &job.placements);
         let mut copies = self.volumes_on(tenant, host);
-        self.globals.feature_level >= crate::LEVEL_LOSSES
+        // An outdated agent could not answer, and so would never get its upgrade.
+        !self.host(tenant, host).is_some_and(crate::Host::has_outdated_agent)
             && copies.any(|(key, copy)| {
                 copy.doubt.is_none() && copy.restore.is_none() && !self.is_unwritten(key, copy)
             })

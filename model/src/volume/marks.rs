@@ -8,8 +8,8 @@
 
 use super::{StoredVolume, VolumeId, VolumeKey, binding};
 use crate::{
-    Assignment, Contact, Digest, HostState, JobKey, LEVEL_LOSSES, Name, PlantedBug, ReplicaMode,
-    Revision, Slot, State, Uid, Workload, state::index::in_contact,
+    Assignment, Contact, Digest, HostState, JobKey, Name, PlantedBug, ReplicaMode, Revision, Slot,
+    State, Uid, Workload, replay, state::index::in_contact,
 };
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -122,7 +122,7 @@ impl DataConflict {
     fn new(state: &State, volume: VolumeKey, cause: Cause) -> Self {
         let all = state.copies_of(volume.clone());
         let is_stolen = |key: &VolumeKey| {
-            state.globals.feature_level >= crate::LEVEL_V0_17
+            !state.is_before(17)
                 && state
                     .host(&key.tenant, &key.host)
                     .is_some_and(|row| row.state == HostState::Untrusted)
@@ -219,13 +219,11 @@ pub fn data_doubt(state: &State, key: &JobKey, workload: &Workload) -> Option<Da
                     .any(|placement| placement.host == volume.host && placement.scheduled.active)
             })
     };
-    if state.globals.feature_level >= LEVEL_LOSSES {
-        return doubt_of_disk(state, key, workload)
-            .or_else(|| doubt_since_restore(state, key, workload, is_in_use));
+    if state.is_before(16) {
+        return replay::v15::data_doubt(state, key, workload, is_in_use);
     }
-    let doubt = doubt_about(state, key, workload)?;
-    let copies = binding::current_copies(state, key, workload);
-    (!copies.into_iter().any(|(volume, _)| is_in_use(volume))).then_some(doubt)
+    doubt_of_disk(state, key, workload)
+        .or_else(|| doubt_since_restore(state, key, workload, is_in_use))
 }
 
 /// Like [`data_doubt`], whether or not the data is in use.
@@ -240,7 +238,7 @@ pub(crate) fn doubt_about(
 
 /// The copy that the job's host lacks, or may lack.
 fn doubt_of_disk(state: &State, key: &JobKey, workload: &Workload) -> Option<DataConflict> {
-    if state.volumes.is_empty() || state.globals.feature_level < LEVEL_LOSSES {
+    if state.volumes.is_empty() || state.is_before(16) {
         return None;
     }
     let conflict = |volume: &VolumeKey, copy: &StoredVolume| {
@@ -290,8 +288,7 @@ fn doubt_since_restore(
     };
     let (open, unknown) =
         (copies.iter().find(|copy| !is_settled(copy)), declared.iter().find(is_unknown));
-    if copies.iter().any(is_settled)
-        && (state.globals.feature_level < LEVEL_LOSSES || open.is_none() && unknown.is_none())
+    if copies.iter().any(is_settled) && (state.is_before(16) || open.is_none() && unknown.is_none())
     {
         return None;
     }

@@ -2,9 +2,8 @@
 
 use super::restore::{RestoreOptions, RestoreSource};
 use crate::{
-    BackupKey, Contact, HostState, LEVEL_V0_16, LEVEL_V0_17, Name, Rejection, Revision, Slot,
-    State, StoredVolume, Timestamp, VolumeId, VolumeKey, deployment::versions::is_lower,
-    rejection::Code,
+    BackupKey, Contact, HostState, Name, Rejection, Revision, Slot, State, StoredVolume, Timestamp,
+    VolumeId, VolumeKey, deployment::versions::is_lower, rejection::Code, replay,
 };
 use serde::{Deserialize, Serialize};
 
@@ -172,29 +171,6 @@ impl State {
         Err(Rejection { remedy, ..Code::NoBackup.reject(message) })
     }
 
-    /// Whether a host is known to have an agent that cannot restore this backup of a deployment.
-    pub(crate) fn is_too_old_for(
-        &self,
-        host: &Name,
-        key: &BackupKey,
-        source: &RestoreSource,
-    ) -> bool {
-        let of_source = source.host.clone().map(|host| BackupKey { host, ..key.clone() });
-        let newest = of_source.and_then(|key| self.backups.get(&key)?.newest.as_ref());
-        let policy = self.backup_policy_of(&key.tenant, &key.deployment);
-        let retired = policy.map(|(_, policy)| self.retired_repositories(key, policy));
-        let is_retired =
-            |backup: &crate::Backup| retired.iter().flatten().any(|old| *old == backup.repository);
-        let is_new = newest.is_some_and(|backup| {
-            (*backup.has_folders || is_retired(backup)) && backup.id == source.id
-        }) || *source.options != RestoreOptions::default();
-        let needed = if is_new { LEVEL_V0_17 } else { LEVEL_V0_16 };
-        self.globals.feature_level >= LEVEL_V0_17
-            && self
-                .host(&key.tenant, host)
-                .is_some_and(|row| row.contact != Contact::Never && row.agent_lacks(needed))
-    }
-
     /// Rejects a backup that the deployment's version may be unable to read.
     pub(crate) fn check_backup_version(
         &self,
@@ -289,13 +265,28 @@ impl State {
             && there.is_some_and(|own| !own.deleting && own.doubt.is_none())
     }
 
+    /// Whether a host is known to have an agent that cannot restore this backup of a deployment.
+    pub(crate) fn is_too_old_for(
+        &self,
+        host: &Name,
+        key: &BackupKey,
+        source: &RestoreSource,
+    ) -> bool {
+        if self.is_before(18) {
+            return replay::v17::is_too_old_for(self, host, key, source);
+        }
+        self.host(&key.tenant, host).is_some_and(|row| *row.is_outdated)
+    }
+
     /// Whether the repository has only backups from before the data of a copy was exchanged. An operator has to choose
     /// among those, and only a live host can list them.
     fn has_earlier_backups(&self, key: &VolumeKey, copy: &StoredVolume) -> bool {
+        if self.is_before(17) {
+            return false;
+        }
         let origin = key.moved_to(copy.loss.as_ref().map_or(&key.host, |loss| &loss.host));
         let record = self.backups.get(&BackupKey::of(&origin));
-        self.globals.feature_level >= LEVEL_V0_17
-            && record.is_some_and(|record| record.newest.is_none() && record.password.is_some())
+        record.is_some_and(|record| record.newest.is_none() && record.password.is_some())
     }
 
     /// Without a restore, a job would start on the spare's older copy, or empty once that is deleted.

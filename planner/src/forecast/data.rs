@@ -4,8 +4,8 @@
 //! removed, and when the volume is deleted. A job that an operator stops keeps its data.
 
 use model::{
-    JobKey, Key, LEVEL_VOLUMES, Name, Placement, ReplicaMode, RowChange, Slot, State, VolumeId,
-    VolumeKey, Workload, bound_hosts, expected_workload,
+    JobKey, Key, Name, Placement, ReplicaMode, RowChange, Slot, State, VolumeId, VolumeKey,
+    Workload, bound_hosts, expected_workload,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -156,7 +156,7 @@ impl<'a> Losses<'a> {
     }
 
     /// The volumes that a job has on its host. An agent reports a data folder only some time after its first file, and
-    /// an agent of an earlier release reports nothing.
+    /// an outdated agent may report nothing.
     fn data_of(
         &self,
         key: &JobKey,
@@ -165,8 +165,8 @@ impl<'a> Losses<'a> {
         moves: bool,
     ) -> Vec<VolumeKey> {
         let state = self.before;
-        let agent = state.host(&key.tenant, &copy.host).map_or(0, |row| row.agent.feature_level);
-        let is_unreported = agent.min(state.globals.feature_level) < LEVEL_VOLUMES;
+        let is_unreported =
+            state.host(&key.tenant, &copy.host).is_none_or(model::Host::has_outdated_agent);
         let has_data = |volume: &VolumeKey| match state.volumes.get(volume) {
             Some(row) => !row.deleting,
             None if volume.id.is_data_folder() => {

@@ -4,8 +4,8 @@ mod naming;
 
 use super::{cycle, path};
 use crate::{
-    Dependencies, Deployment, DeploymentSpec, Draft, Event, Key, LEVEL_DATA, Name, Rejection,
-    Requirement, State, Targets,
+    Dependencies, Deployment, DeploymentSpec, Draft, Event, Key, Name, Rejection, Requirement,
+    State, Targets,
     decide::{
         Decision,
         check::{self, CheckResult},
@@ -184,16 +184,17 @@ impl Decision<'_> {
     /// Whether a provider meets a requirement, or does so since its update has failed.
     fn serves(&self, tenant: &Name, row: &Deployment, requirement: &Requirement) -> bool {
         self.state.meets(tenant, &row.spec, requirement)
-            || self.context.feature_level >= LEVEL_DATA
-                && self.state.meets(tenant, row.effective_spec(), requirement)
+            || !self.is_before(15) && self.state.meets(tenant, row.effective_spec(), requirement)
     }
 
     /// Whether a requirement names a lower version than its provider has, which may not read the provider's data.
     fn would_downgrade(&self, row: &Deployment, requirement: &Requirement) -> bool {
+        if self.is_before(15) {
+            return false;
+        }
         let history = row.revisions.iter().map(|revision| &revision.spec).chain([&row.spec]);
         let history = history.map(|spec| spec.version.as_str());
-        self.context.feature_level >= LEVEL_DATA
-            && is_lower(&requirement.version, &row.effective_spec().version, history)
+        is_lower(&requirement.version, &row.effective_spec().version, history)
     }
 
     /// The users of a provider beside one, without those that are being deleted.

@@ -2,8 +2,8 @@
 
 use super::{invalid, work::CheckBudget};
 use crate::{
-    Application, Caller, ClusterOverride, Deployment, DeploymentSpec, LEVEL_BOUNDS, Name, Override,
-    Package, Rejection, Role, Targets,
+    Application, Caller, ClusterOverride, Deployment, DeploymentSpec, Name, Override, Package,
+    Rejection, Role, Targets,
     decide::{
         Decision,
         check::{self, CheckResult},
@@ -56,7 +56,7 @@ impl Decision<'_> {
                     == (&spec.profile, &spec.overrides, &spec.targets)
                 && (&old.on_clusters, &old.parameters) == (&spec.on_clusters, &spec.parameters)
         });
-        if is_same && self.context.feature_level >= LEVEL_BOUNDS {
+        if is_same && !self.is_before(15) {
             return Ok(None);
         }
         self.check_settings(tenant, spec, package)?;

@@ -8,7 +8,7 @@
 //! to be quick.
 
 use crate::{
-    Application, Command, LEVEL_BOUNDS, Name, Package, Parameter, Rejection, State, Value,
+    Application, Command, Name, Package, Parameter, Rejection, State, Value,
     decide::{Decision, check::CheckResult},
     limits::{CHECK_STEPS_MAX, MATCH_STEPS_MAX},
     rejection::Code,
@@ -56,7 +56,7 @@ impl Decision<'_> {
         tenant: &Name,
         check: impl FnOnce(&mut CheckBudget) -> T,
     ) -> T {
-        let left = (self.context.feature_level >= LEVEL_BOUNDS).then_some(CHECK_STEPS_MAX);
+        let left = (!self.is_before(15)).then_some(CHECK_STEPS_MAX);
         let mut all = self.work.borrow_mut();
         check(all.entry(tenant.clone()).or_insert_with(|| CheckBudget {
             left,
@@ -137,7 +137,7 @@ impl CheckBudget<'_> {
         text: &str,
         field: &str,
     ) -> Result<Option<String>, Rejection> {
-        let text = if self.level >= crate::LEVEL_VALUES { parameter.canonical(text) } else { text };
+        let text = if self.level >= 15 { parameter.canonical(text) } else { text };
         if self.left.is_none() {
             return Ok(parameter.objection(text));
         }

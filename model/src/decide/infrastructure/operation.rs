@@ -1,9 +1,8 @@
 //! Operations on hosts: their creation, their steps, and the reports of agents.
 
 use crate::{
-    Event, HostAction, HostRun, HostRunState, HostState, LEVEL_ROLLOUTS, Maintenance, Name, Object,
-    ObjectKind, ObjectSpec, Operation, PlantedBug, Rejection, Revision, Work,
-    common::feature_level::LEVEL_STEPS,
+    Event, HostAction, HostRun, HostRunState, HostState, Maintenance, Name, Object, ObjectKind,
+    ObjectSpec, Operation, PlantedBug, Rejection, Revision, Work,
     decide::{Decided, Decision, check, check::CheckResult, done},
     limits::{HOST_RUNS_MAX, OPERATION_STEPS_MAX, TEXT_MAX_BYTES},
     rejection::Code,
@@ -173,12 +172,12 @@ impl Decision<'_> {
             return false;
         };
         let advances = (run.state, state) == (HostRunState::Running, HostRunState::Running)
-            && self.context.feature_level >= crate::LEVEL_V0_16;
+            && !self.is_before(16);
         run.advanced_at.0 = advances.then_some(self.context.time);
         if run.state != state {
             (run.state, run.since) = (state, self.context.time);
             run.id = if state == HostRunState::Running { self.context.revision } else { run.id };
-            if state == HostRunState::Running && self.context.feature_level >= LEVEL_ROLLOUTS {
+            if state == HostRunState::Running && !self.is_before(15) {
                 let mut check = self.state.run_check(tenant, host);
                 // The jobs that a failed try has broken have to run again.
                 let failed = self.state.host(tenant, host).and_then(|row| row.failed_try(run.uid));
@@ -192,7 +191,7 @@ impl Decision<'_> {
                 check.unhealthy.clear();
             }
         }
-        if state == HostRunState::Skipped && self.context.feature_level >= crate::LEVEL_V0_16 {
+        if state == HostRunState::Skipped && !self.is_before(16) {
             run.is_orphaned.0 = Some(is_orphaned);
         }
         text.clone_into(&mut run.text);
@@ -214,7 +213,7 @@ impl Decision<'_> {
             &Maintenance::new(&self.state, tenant, now),
             now,
         );
-        if self.context.feature_level >= LEVEL_STEPS {
+        if !self.is_before(15) {
             // The rest is due at the next look.
             steps.truncate(OPERATION_STEPS_MAX);
         }

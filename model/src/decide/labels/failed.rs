@@ -1,7 +1,7 @@
 //! Keeps the values of labels whose rollout has failed out of later generations, until an operator asks for them.
 
 use crate::{
-    DeploymentCluster, Event, FailedValues, LEVEL_V0_16, Name, RolloutPhase,
+    DeploymentCluster, Event, FailedValues, Name, RolloutPhase,
     decide::{Decided, Decision},
     state::index::DeploymentClusterKey,
 };
@@ -10,6 +10,9 @@ use std::collections::BTreeSet;
 impl Decision<'_> {
     /// Blames the values that were new on the cluster where an update of the same spec has failed, on all clusters that have them.
     pub(in crate::decide) fn note_failed_values(&mut self, tenant: &Name, name: &Name) {
+        if self.is_before(16) {
+            return;
+        }
         let state = &self.state;
         let Some(row) = state.deployment(tenant, name) else { return };
         let held = row.rollout.as_deref().filter(|rollout| {
@@ -73,9 +76,11 @@ impl Decision<'_> {
 
     /// The events that give this command's revision the working values in the place of failed ones.
     pub(super) fn working_values(&self, tenant: &Name, name: &Name) -> Vec<Event> {
+        if self.is_before(16) {
+            return Vec::new();
+        }
         let row = self.state.deployment(tenant, name).filter(|row| {
-            self.context.feature_level >= LEVEL_V0_16
-                && row.workload_revision != self.context.revision
+            row.workload_revision != self.context.revision
                 && (!row.spec.on_clusters.is_empty()
                     || row.rollout.is_some()
                     || self.state.uses_labels(tenant, row))

@@ -4,8 +4,8 @@
 //! once afterwards.
 
 use crate::{
-    Deployment, DeploymentSpec, Event, Job, KeptLabels, LEVEL_V0_16, Name, PinnedValues,
-    PlantedBug, Revision, State, TaskKey, Workload,
+    Deployment, DeploymentSpec, Event, Job, KeptLabels, Name, PinnedValues, PlantedBug, Revision,
+    State, TaskKey, Workload,
     decide::Decision,
     evolve::{started, started_task},
     placeholder::LabelSources,
@@ -118,7 +118,7 @@ fn pins_after(
 impl Decision<'_> {
     /// Notes the values that an event is about to change.
     pub(in crate::decide) fn note_values(&mut self, event: &Event) {
-        if self.context.feature_level < LEVEL_V0_16 {
+        if self.is_before(16) {
             return;
         }
         let Some(place) = Relabelled::by(&self.state, event) else { return };

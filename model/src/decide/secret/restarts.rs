@@ -2,8 +2,8 @@
 
 use super::Values;
 use crate::{
-    ClusterOverride, Deployment, DeploymentSpec, Name, Revision, RolloutPhase, State, Value,
-    Workload, deployment::workload::overridden, named_secrets, placeholder::ROTATIONS,
+    ClusterOverride, Context, Deployment, DeploymentSpec, Name, Revision, RolloutPhase, State,
+    Value, Workload, deployment::workload::overridden, named_secrets, placeholder::ROTATIONS,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,7 +99,15 @@ impl<'a> SecretRestart<'a> {
 
     /// Counts the restart also for the versions that an unfinished update replaces. It may have renamed a user of the
     /// `changed` values, which keeps running if the update is taken back. Returns whether there is such a user.
-    pub(super) fn count_earlier_users(&self, spec: &mut DeploymentSpec, changed: &Values) -> bool {
+    pub(super) fn count_earlier_users(
+        &self,
+        spec: &mut DeploymentSpec,
+        changed: &Values,
+        context: &Context,
+    ) -> bool {
+        if context.is_before(17) {
+            return false;
+        }
         let Self { state, tenant, row, revision } = *self;
         let mut has_user = false;
         for (at, _, earlier) in row.specs().filter(|_| revision == row.workload_revision) {

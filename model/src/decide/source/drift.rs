@@ -143,8 +143,8 @@ impl Decision<'_> {
         room: &mut u64,
     ) -> bool {
         let (was, now) = (live(written.before.as_ref()), live(row));
-        let is_other_secret = self.context.feature_level >= crate::LEVEL_V0_16
-            && is_other_secret([written.before.as_ref(), row]);
+        let is_other_secret =
+            !self.is_before(16) && is_other_secret([written.before.as_ref(), row]);
         if was == now && !written.changes_later && !is_other_secret {
             return false;
         }

@@ -3,8 +3,8 @@
 //! The node checks the roles of a source as those of any caller. These rules hold whatever its roles are.
 
 use crate::{
-    COMPOSE_ANNOTATION, Caller, Command, GitSource, HostAction, LEVEL_V0_16, ManagedKey, Name,
-    ObjectKind, ObjectSpec, Rejection, Role,
+    COMPOSE_ANNOTATION, Caller, Command, GitSource, HostAction, ManagedKey, Name, ObjectKind,
+    ObjectSpec, Rejection, Role,
     decide::{Decision, check::CheckResult},
     limits::SOURCES_MAX,
     rejection::Code,
@@ -74,11 +74,10 @@ impl Decision<'_> {
         let Caller::Source { tenant, source, .. } = &self.context.caller else { return Ok(()) };
         self.check_active(tenant, source, true)?;
         let Some((of, effect)) = effect(command, source, self.context.feature_level) else {
-            // The text is stored, so all control nodes of a level must give the same one.
-            let deletes = if self.context.feature_level >= LEVEL_V0_16 {
-                "no resource that has data or machines"
+            let deletes = if self.is_before(16) {
+                crate::replay::v15::SOURCE_DELETES
             } else {
-                "only deployments, routes and tasks"
+                "no resource that has data or machines"
             };
             let message = format!(
                 "a source changes no tenant, role binding, identity provider or token, and deletes {deletes}"

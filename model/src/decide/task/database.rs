@@ -4,11 +4,11 @@ mod cluster;
 mod users;
 
 use crate::{
-    ChangePhase, ChangeProof, DatabaseChange, DatabaseRollout, DatabaseServer, Event, LEVEL_V0_16,
-    Name, ObjectKind, ObjectSpec, Rejection, SetupOrigin, TaskKey, TaskOwner, TaskState,
+    ChangePhase, ChangeProof, DatabaseChange, DatabaseRollout, DatabaseServer, Event, Name,
+    ObjectKind, ObjectSpec, Rejection, TaskKey, TaskOwner, TaskState,
     decide::{Decision, check::CheckResult},
     rejection::Code,
-    task::{database::change::ChangeTurn, desired::database::server_job},
+    task::database::change::ChangeTurn,
 };
 use users::DatabaseUsers;
 
@@ -167,40 +167,17 @@ impl Decision<'_> {
 
     /// Lets the addresses that the labels of this command change ignore windows.
     pub(in crate::decide) fn hurry_database_labels(&mut self, tenant: &Name) {
+        if self.is_before(16) {
+            return;
+        }
         let all = self.state.task_owners(tenant).filter(|(_, row)| {
             let ObjectSpec::Database(database) = &row.spec else { return false };
-            self.context.feature_level >= LEVEL_V0_16
-                && matches!(&database.server, DatabaseServer::Address { host, .. } if host.contains("${cluster.labels."))
+            matches!(&database.server, DatabaseServer::Address { host, .. } if host.contains("${cluster.labels."))
         });
         for owner in all.map(|(owner, _)| owner).collect::<Vec<_>>() {
             let (urgent_labels, before) =
                 (self.context.revision, self.database_rollout(tenant, &owner));
             self.step_database(tenant, &owner, DatabaseRollout { urgent_labels, ..before });
-        }
-    }
-
-    /// Notes the present spec as the origin of the setups that ran below [`LEVEL_V0_16`].
-    pub(in crate::decide) fn note_setup_origins(&mut self) {
-        let targets = self.state.tasks.clone();
-        for (key, row) in targets.iter().filter(|(_, row)| row.provision.is_some()) {
-            let Some(spec) = self.state.database(&key.tenant, key.owner.name()) else { continue };
-            let job = server_job(&self.state, key, &spec.server).map(|job| job.uid);
-            let mut row = row.clone();
-            let Some(setup) = row.provision.as_deref_mut() else { continue };
-            for connection in setup.ready.iter_mut().chain([&mut setup.asked]) {
-                let mut server = spec.server.clone();
-                if let DatabaseServer::Address { host, port } = &mut server {
-                    (*host, *port) = (connection.host.clone(), connection.port);
-                }
-                let extensions = spec.extensions.0.clone();
-                connection.origin.0 = Some(Box::new(SetupOrigin {
-                    server,
-                    job,
-                    admin: spec.admin.clone(),
-                    extensions,
-                }));
-            }
-            self.store_target(key, row);
         }
     }
 }

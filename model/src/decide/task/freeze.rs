@@ -1,8 +1,8 @@
 //! Keeps the targets of a changed schedule as they are until their freeze ends.
 
 use crate::{
-    FrozenSchedule, LEVEL_V0_16, Maintenance, Name, ScheduleChange, Task, TaskKey, TaskOwner,
-    TaskState, TaskTarget, WindowWait, decide::Decision,
+    FrozenSchedule, Maintenance, Name, ScheduleChange, Task, TaskKey, TaskOwner, TaskState,
+    TaskTarget, WindowWait, decide::Decision,
 };
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl Decision<'_> {
 
     /// Holds or releases the change of a target. Returns whether its work has to be derived again.
     pub(super) fn follow_freeze(&self, key: &TaskKey, row: &mut TaskTarget) -> bool {
-        if self.context.feature_level < LEVEL_V0_16 || !matches!(key.owner, TaskOwner::Task(_)) {
+        if self.is_before(16) || !matches!(key.owner, TaskOwner::Task(_)) {
             return false;
         }
         let owner = self.state.task_owner(&key.tenant, &key.owner);

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 impl Decision<'_> {
     /// Updates all targets of an owner. A one-time task gets its targets only when it `is_new`.
-    pub(super) fn sync_owner(&mut self, tenant: &Name, owner: &TaskOwner, is_new: bool) {
+    pub(crate) fn sync_owner(&mut self, tenant: &Name, owner: &TaskOwner, is_new: bool) {
         if !self.fits(self.due_keys(tenant, owner, is_new)) {
             let pass = if is_new { TaskPass::Create } else { TaskPass::Update };
             return self.defer(tenant, Work::Task(owner.clone(), pass));

@@ -1,8 +1,8 @@
 //! Runs migrations and the setup of databases again: their results belong to the data that they ran on.
 
 use crate::{
-    DatabaseServer, Event, JobKey, LEVEL_DATA, Name, Slot, TaskKey, TaskOwner, TaskPart,
-    TaskTarget, VolumeId, VolumeKey, Work,
+    DatabaseServer, Event, JobKey, Name, Slot, TaskKey, TaskOwner, TaskPart, TaskTarget, VolumeId,
+    VolumeKey, Work,
     decide::{Decided, Decision, check, done},
     rejection::Code,
     task::desired::wanted,
@@ -11,7 +11,7 @@ use crate::{
 impl Decision<'_> {
     /// Follows the end of a volume's present data: it is deleted, or another copy or archive takes its place.
     pub(in crate::decide) fn data_replaced(&mut self, volume: &VolumeKey) {
-        if self.context.feature_level < LEVEL_DATA || self.state.tasks.is_empty() {
+        if self.is_before(15) || self.state.tasks.is_empty() {
             return;
         }
         let VolumeKey { tenant, deployment, cluster, .. } = volume;

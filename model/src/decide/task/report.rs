@@ -3,7 +3,6 @@
 use crate::{
     Event, Name, Task, TaskKey, TaskOwner, TaskPart, TaskProgress, TaskReport, TaskRun, TaskState,
     TaskTarget,
-    common::feature_level::LEVEL_TASK_BOUNDS,
     decide::{Decided, Decision, check, done},
     limits::{
         TASK_OUTPUT_MAX_BYTES, TASK_RUNS_KEPT, TENANT_OUTPUT_MAX_BYTES, TENANT_RUNS_KEPT,
@@ -100,14 +99,14 @@ impl Decision<'_> {
         let has_succeeded = row.state == TaskState::Succeeded;
         self.store_target(&key, row);
         self.sync_target(&key);
-        if has_succeeded && self.context.feature_level >= crate::LEVEL_V0_16 {
+        if has_succeeded {
             self.repair_schedules(&key, host);
         }
         if downloaded != downloads {
             self.download_changed((tenant, &key.cluster), None, downloaded);
         }
         let changed = self.events.len() > events;
-        if changed && self.context.feature_level >= LEVEL_TASK_BOUNDS {
+        if changed {
             self.prune_spare_runs(tenant);
         }
         done(format!("tenants/{tenant}/{}", key.owner), changed)
@@ -115,6 +114,9 @@ impl Decision<'_> {
 
     /// Lets a successful one-time run stand in for the failed run of each schedule with the same program and volumes.
     fn repair_schedules(&mut self, run: &TaskKey, host: &Name) {
+        if self.is_before(16) {
+            return;
+        }
         let (state, tenant) = (&self.state, &run.tenant);
         let Some(task) = self.task_of(run) else { return };
         let volumes = |task: &Task, name: &Name| {
@@ -145,6 +147,9 @@ impl Decision<'_> {
 
     /// Keeps the history of a tenant within its bound. The oldest runs go first.
     fn prune_spare_runs(&mut self, tenant: &Name) {
+        if self.is_before(15) {
+            return;
+        }
         let Some(spare) = self.state.index.tasks.spare_runs.get(tenant) else { return };
         let excess = spare.len().saturating_sub(TENANT_RUNS_KEPT).min(PRUNED_MAX);
         let oldest: Vec<_> = spare.iter().take(excess).cloned().collect();

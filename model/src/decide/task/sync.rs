@@ -1,9 +1,8 @@
 //! Finds the targets that a change concerns, and keeps the queue and the history of each owner.
 
 use crate::{
-    Event, LEVEL_TASKS, ManagedKey, Name, Object, ObjectKind, ObjectSpec, Task, TaskKey, TaskOwner,
-    TaskPass, TaskState, TaskTarget, Work,
-    common::feature_level::LEVEL_TASK_BOUNDS,
+    Event, ManagedKey, Name, Object, ObjectKind, ObjectSpec, Task, TaskKey, TaskOwner, TaskPass,
+    TaskState, TaskTarget, Work,
     decide::Decision,
     limits::{MIGRATIONS_KEPT, TEMPORARY_TARGETS_KEPT, TEMPORARY_TASKS_KEPT},
     state::index::{DeploymentClusterKey, ScopedName},
@@ -12,7 +11,7 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether an owner gets targets on clusters that begin to match.
-pub(super) fn is_open(row: &Object) -> bool {
+pub(crate) fn is_open(row: &Object) -> bool {
     !row.control.cancelled && !matches!(&row.spec, ObjectSpec::Task(task) if !task.is_open())
 }
 
@@ -24,7 +23,7 @@ impl Decision<'_> {
         clusters: &BTreeSet<ScopedName>,
         written: &BTreeSet<ScopedName>,
     ) {
-        let matches_all = self.context.feature_level < LEVEL_TASK_BOUNDS;
+        let matches_all = self.is_before(15);
         let mut open: BTreeMap<&Name, Vec<(TaskOwner, Object)>> = BTreeMap::new();
         for at @ (tenant, cluster) in clusters {
             let live = self.state.index.tasks.live.get(at);
@@ -41,18 +40,6 @@ impl Decision<'_> {
                 keys.extend(targets.filter(|key| !self.state.tasks.contains(key)));
             }
             keys.iter().for_each(|key| self.sync_target(key));
-        }
-    }
-
-    /// Gives resumed tasks the targets that appeared while they were cancelled. Below [`LEVEL_TASK_BOUNDS`] these come
-    /// with the next report from their clusters, which may not have arrived when that level begins.
-    pub(in crate::decide) fn sync_resumed_tasks(&mut self) {
-        let all = self.state.objects.iter().filter(|(_, row)| {
-            is_open(row) && matches!(&row.spec, ObjectSpec::Task(task) if task.include_new)
-        });
-        let all: Vec<_> = all.map(|(at, _)| at.clone()).collect();
-        for (tenant, _, name) in all {
-            self.sync_owner(&tenant, &TaskOwner::Task(name), false);
         }
     }
 
@@ -95,7 +82,7 @@ impl Decision<'_> {
         &mut self,
         (tenant, deployment, cluster): &DeploymentClusterKey,
     ) {
-        if self.context.feature_level < LEVEL_TASKS {
+        if self.is_before(12) {
             return;
         }
         let owner = TaskOwner::Deployment(deployment.clone());
@@ -197,7 +184,7 @@ impl Decision<'_> {
         });
         let mut others: Vec<_> = finished.collect();
         others.sort_unstable();
-        let is_bounded = self.context.feature_level >= LEVEL_TASK_BOUNDS;
+        let is_bounded = !self.is_before(15);
         for (position, (_, old, own)) in others.into_iter().rev().enumerate() {
             targets += own;
             if position + 1 >= TEMPORARY_TASKS_KEPT
@@ -238,7 +225,7 @@ impl Decision<'_> {
             .then(|| next.clone())
     }
 
-    pub(in crate::decide) fn store_target(&mut self, key: &TaskKey, row: TaskTarget) -> bool {
+    pub(crate) fn store_target(&mut self, key: &TaskKey, row: TaskTarget) -> bool {
         let is_new = self.state.tasks.get(key) != Some(&row);
         if is_new {
             self.emit(Event::TaskStored { key: key.clone(), target: Box::new(row) });

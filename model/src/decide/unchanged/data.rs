@@ -3,8 +3,8 @@
 //! Reports of agents and steps of control move data too, so these checks read more than the changes of users.
 
 use crate::{
-    Command, Context, LEVEL_DATA, Meta, Name, ObjectKind, ObjectSpec, Rejection, Revision, State,
-    TaskCommand, VolumeCommand, VolumeKey,
+    Command, Context, Meta, Name, ObjectKind, ObjectSpec, Rejection, Revision, State, TaskCommand,
+    VolumeCommand, VolumeKey,
     decide::check::{CheckResult, conflict},
     rejection::Code,
 };
@@ -22,7 +22,7 @@ pub(super) fn check(
     since: Revision,
     command: &Command,
 ) -> CheckResult {
-    if context.feature_level < LEVEL_DATA {
+    if context.is_before(15) {
         return Ok(());
     }
     let plan = Plan { state, since };

@@ -2,8 +2,8 @@
 
 use super::resource;
 use crate::{
-    CopyConflict, DataLoss, Event, FoundCopy, Key, LEVEL_DATA, LEVEL_LOSSES, LossCause, Name,
-    Placement, RetireReason, Revision, RunningCopy, StoredVolume, VolumeKey,
+    CopyConflict, DataLoss, Event, FoundCopy, Key, LossCause, Name, Placement, RetireReason,
+    Revision, RunningCopy, StoredVolume, VolumeKey,
     decide::{Decided, Decision, deletion, done},
     rejection::Code,
 };
@@ -26,13 +26,16 @@ fn has_own_loss(key: &VolumeKey, copy: &StoredVolume) -> bool {
 impl Decision<'_> {
     /// Has a host confirm its copies before it gets orders, because its disk may be another one.
     pub(in crate::decide) fn question_copies(&mut self, tenant: &Name, host: &Name) -> bool {
+        if self.is_before(16) {
+            return false;
+        }
         let all = self.state.volumes_on(tenant, host).filter(|(key, copy)| {
             matches!(*copy.doubt, None | Some(CopyConflict::Unreadable))
                 && is_expected(copy)
                 && !self.state.is_unwritten(key, copy)
         });
         let keys: Vec<VolumeKey> = all.map(|(key, _)| key.clone()).collect();
-        let changed = self.context.feature_level >= LEVEL_LOSSES && !keys.is_empty();
+        let changed = !keys.is_empty();
         if changed {
             keys.into_iter().for_each(|key| self.set_doubt(key, Some(CopyConflict::Unconfirmed)));
         }
@@ -57,7 +60,7 @@ impl Decision<'_> {
     }
 
     fn keeps_marks(&self, tenant: &Name, host: &Name) -> bool {
-        self.state.host(tenant, host).is_some_and(|row| row.agent.feature_level >= LEVEL_DATA)
+        self.state.host(tenant, host).is_some_and(|row| row.agent.feature_level >= 15)
     }
 
     fn copies_in_doubt(&self, (tenant, host): (&Name, &Name), of: CopyConflict) -> Vec<VolumeKey> {
@@ -104,10 +107,7 @@ impl Decision<'_> {
     /// Whether a copy waits for data that another machine had. A folder on this one, such as a spare's, is not that data.
     pub(super) fn is_lost_elsewhere(&self, key: &VolumeKey, copy: &StoredVolume) -> bool {
         // A job that has moved here without its data has written a copy of its own, which can return.
-        self.context.feature_level >= crate::LEVEL_V0_17
-            && copy.is_lost()
-            && copy.left_on.is_none()
-            && !has_own_loss(key, copy)
+        !self.is_before(17) && copy.is_lost() && copy.left_on.is_none() && !has_own_loss(key, copy)
     }
 
     /// Follows an agent's sight of a copy that was lost or could not be listed. Returns whether it was such a copy.
@@ -183,7 +183,7 @@ impl Decision<'_> {
     /// a host, although it may have been a member since the backup. `is_news`: the mark of `key` was not known.
     pub(super) fn note_missed_copy(&mut self, key: &VolumeKey, is_news: bool) {
         let (state, restored_at) = (&self.state, *self.state.globals.restored_at);
-        if self.context.feature_level < LEVEL_LOSSES || state.is_per_host(key) {
+        if self.is_before(16) || state.is_per_host(key) {
             return;
         }
         let all = state.copies_of(key.clone()).filter(|(_, own)| is_expected(own));
@@ -231,7 +231,7 @@ impl Decision<'_> {
     /// The loss of a job that leaves its data on the host `from` for the copy `to`. An open loss moves along, because the
     /// data that counts is older than the copy on `from`.
     pub(super) fn leave_copy(&mut self, from: &Name, to: &VolumeKey) -> Option<Box<DataLoss>> {
-        if self.context.feature_level < LEVEL_LOSSES {
+        if self.is_before(16) {
             return None;
         }
         let left = VolumeKey { host: from.clone(), ..to.clone() };
@@ -272,7 +272,7 @@ impl Decision<'_> {
 
     /// Keeps the rows of a deleted host whose jobs would otherwise start empty without a trace.
     pub(super) fn keep_losses_of(&mut self, tenant: &Name, host: &Name) {
-        if self.context.feature_level < LEVEL_LOSSES {
+        if self.is_before(16) {
             return;
         }
         let is_deleted = deletion::meta(&self.state, &Key::Tenant(tenant.clone()))

@@ -1,8 +1,8 @@
 //! Drains hosts, and carries out the changes of moves. `volume::moves` has the rules.
 
 use crate::{
-    CopyProgress, DataMove, Event, JobKey, LEVEL_V0_17, MoveCommand, MoveProgress, MoveStep,
-    MovedGroup, Name, PlantedBug, RemovalReason, Revision, VolumeKey,
+    CopyProgress, DataMove, Event, JobKey, MoveCommand, MoveProgress, MoveStep, MovedGroup, Name,
+    PlantedBug, RemovalReason, Revision, VolumeKey,
     decide::{Decided, Decision, check, done},
     limits::TEXT_MAX_BYTES,
     state::index::in_contact,
@@ -28,7 +28,7 @@ impl crate::State {
             |name: &Name| self.host(tenant, name).is_some_and(crate::Host::can_move_data);
         // The next host may be added after the drain.
         let has_receiver = others.peek().is_none() || others.any(can_receive);
-        self.globals.feature_level >= LEVEL_V0_17
+        !self.is_before(17)
             && self.host(tenant, host).is_some_and(|row| {
                 row.drains_with_data() || in_contact(row) && row.can_move_data() && has_receiver
             })

@@ -102,7 +102,7 @@ impl Decision<'_> {
             let message = format!("host {host} has never been in contact");
             return Err(refusal(Code::Replacement, "host", message, "use `muster host add`"));
         }
-        let needs_spare = self.context.feature_level < crate::LEVEL_V0_17;
+        let needs_spare = self.is_before(17);
         if row.state == HostState::Untrusted && spare.is_none() && needs_spare {
             let message =
                 format!("host {host} is not trusted, so no machine can join under its name");

@@ -2,8 +2,8 @@
 
 use super::restore_source::{no_backup, source_with_id};
 use crate::{
-    BackupKey, EarlierVolume, Event, LEVEL_V0_17, Name, Restore, RestoreProgress, RestoreStep,
-    Revision, VolumeId, VolumeKey,
+    BackupKey, EarlierVolume, Event, Name, Restore, RestoreProgress, RestoreStep, Revision,
+    VolumeId, VolumeKey,
     decide::{Decided, Decision, check, done},
     limits::TEXT_MAX_BYTES,
     rejection::Code,
@@ -24,15 +24,13 @@ impl Decision<'_> {
             let (id, loss) = (key.id.clone(), copy.loss.0.clone());
             Some(EarlierVolume { id, used: copy.used, loss, doubt: *copy.doubt })
         });
-        (level.min(self.context.feature_level) >= LEVEL_V0_17 && self.have_data(volumes))
-            .then(|| earlier.collect())
+        (!self.is_before(17) && level >= 17 && self.have_data(volumes)).then(|| earlier.collect())
     }
 
     /// Follows an operator's cancellation. A second one ends the wait for a host that cannot undo the restore now.
     pub(super) fn cancel_with_undo(&mut self, key: &BackupKey) -> bool {
         let host = self.state.host(&key.tenant, &key.host);
-        let is_able = host
-            .is_some_and(|row| in_contact(row) && row.agent.feature_level >= LEVEL_V0_17)
+        let is_able = host.is_some_and(|row| in_contact(row) && row.agent.feature_level >= 17)
             && self.state.cluster_of(&key.tenant, &key.host) == Some(&key.cluster);
         let pending = self.restore_with_volumes(key).filter(|(restore, _)| {
             restore.earlier.is_some() && (is_able || restore.step != RestoreStep::Undo)

@@ -3,9 +3,8 @@
 use super::has_valid_path;
 use crate::{
     Assignment, CopyConflict, DataMark, DataReport, Event, FoundCopy, Group, Hold, JobKey, Key,
-    LEVEL_DATA, Name, NewerJob, OnDisconnect, Phase, Placement, PlantedBug, PortNumbers,
-    RemovalReason, RetireReason, Revision, RunningCopy, Slot, StoredVolume, VolumeKey, Workload,
-    bound_hosts,
+    Name, NewerJob, OnDisconnect, Phase, Placement, PlantedBug, PortNumbers, RemovalReason,
+    RetireReason, Revision, RunningCopy, Slot, StoredVolume, VolumeKey, Workload, bound_hosts,
     decide::{Decided, Decision, deletion, done},
     expected_workload,
     job::{feasible, ports},
@@ -167,8 +166,7 @@ impl Decision<'_> {
         let is_older = |copy: &Placement| copy.host != *host && copy.assignment < *assignment;
         let bound = bound_hosts(state, key, &workload);
         // A `stop` job would otherwise start on the backup's host while it ends here.
-        let is_single = workload.on_disconnect == OnDisconnect::Stop
-            && self.context.feature_level >= crate::LEVEL_FLEET_LEASE;
+        let is_single = workload.on_disconnect == OnDisconnect::Stop && !self.is_before(16);
         let belongs_here = job.active
             && assignment.0 < state.globals.restored_at.0.0
             && job.placements.iter().all(is_older)
@@ -310,13 +308,15 @@ impl Decision<'_> {
     /// Whether another host has got a copy of a job's data since its placement. A start under that old assignment would
     /// leave the mark of the other copy the newest.
     pub(in crate::decide) fn has_later_copy(&self, key: &JobKey, placement: &Placement) -> bool {
+        if self.is_before(15) {
+            return false;
+        }
         let Placement { host, assignment, scheduled, .. } = placement;
         let is_later = |id| {
             let mut all = self.state.copies_of(VolumeKey::of(key, id, host));
             all.any(|(at, copy)| at.host != *host && copy.used.0 > assignment.0)
         };
-        self.context.feature_level >= LEVEL_DATA
-            && !matches!(key.slot, Slot::Host(_))
+        !matches!(key.slot, Slot::Host(_))
             && self.state.volumes_of_job(key, &scheduled.workload).into_iter().any(is_later)
     }
 

@@ -1,8 +1,7 @@
 //! The evidence that a cluster gives about an update.
 
 use crate::{
-    Deployment, DeploymentCluster, JobFailures, JobKey, LEVEL_V0_16, Name, State, Timestamp,
-    common::feature_level::LEVEL_STEPS,
+    Deployment, DeploymentCluster, JobFailures, JobKey, Name, State, Timestamp,
     deployment::workload,
     state::index::{DeploymentClusterKey, in_contact},
 };
@@ -58,7 +57,7 @@ impl UpdateEvidence {
         (at, part): (&DeploymentClusterKey, &DeploymentCluster),
     ) -> Option<Self> {
         let (total, running) = (part.counts.total, part.counts.running);
-        let is_current = state.globals.feature_level >= LEVEL_STEPS
+        let is_current = !state.is_before(15)
             && state.dirty.all_clusters_of.is_empty()
             && !state.dirty.deployment_clusters.contains(at);
         (is_current && total > 0 && part.counts.unknown == 0).then_some(Self {
@@ -104,9 +103,7 @@ pub(crate) fn is_affected(
 /// Whether a cluster has the programs and settings of the newest spec, so that the update may be for the labels of others.
 fn has_same_spec(state: &State, row: &Deployment, part: &DeploymentCluster) -> bool {
     let spec = row.spec_at(row.revision_on(part)).1;
-    state.globals.feature_level >= LEVEL_V0_16
-        && spec.version == row.spec.version
-        && spec.runs_like(&row.spec)
+    !state.is_before(16) && spec.version == row.spec.version && spec.runs_like(&row.spec)
 }
 
 /// Whether a cluster can prove the newest spec: it changes there, and the spec before runs.
@@ -201,7 +198,7 @@ pub(crate) fn awaited(
 
 /// Whether only clusters whose labels or secrets have changed should prove an update, even if they do not run now.
 pub(super) fn is_for_labels(state: &State, row: &Deployment) -> bool {
-    state.globals.feature_level >= LEVEL_V0_16 && row.brings_only_values()
+    !state.is_before(16) && row.brings_only_values()
 }
 
 /// Whether a cluster is out of contact, and such an update has new values for its jobs.

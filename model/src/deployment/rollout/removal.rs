@@ -4,7 +4,7 @@
 //! wave therefore waits until the removed jobs have stopped, and then soaks.
 
 use crate::{
-    Deployment, Job, LEVEL_V0_16, Name, ReplicaMode, RolloutPhase, State, Timestamp, Workload,
+    Deployment, Job, Name, ReplicaMode, RolloutPhase, State, Timestamp, Workload,
     deployment::workload::{has_stopped, on_one_cluster, runs_on},
     expected_workload,
     job::counts::breakage,
@@ -24,7 +24,7 @@ pub(super) struct Removals<'a> {
 impl<'a> Removals<'a> {
     pub(super) fn of(state: &'a State, tenant: &'a Name, row: &'a Deployment) -> Self {
         let (name, mut candidates) = (&row.meta.name, Vec::new());
-        let rollout = row.rollout.iter().filter(|_| state.globals.feature_level >= LEVEL_V0_16);
+        let rollout = row.rollout.iter().filter(|_| !state.is_before(16));
         for earlier in rollout.flat_map(|rollout| &rollout.earlier) {
             for ((.., application), before) in state.workloads_of(tenant, name, earlier.revision) {
                 let at = (tenant.clone(), name.clone(), row.workload_revision, application.clone());

@@ -10,8 +10,8 @@ use super::{
     removal::Removals,
 };
 use crate::{
-    Deployment, DeploymentCluster, DeploymentState, HaltCause, JobKey, LEVEL_ROLLOUTS, LOOPBACK,
-    Name, PlantedBug, State, Timestamp,
+    Deployment, DeploymentCluster, DeploymentState, HaltCause, JobKey, LOOPBACK, Name, PlantedBug,
+    State, Timestamp,
     deployment::{queue::WindowQueue, surge, workload::on_one_cluster},
     job::counts::worst_error,
     limits::ANTI_FLAP_MS,
@@ -70,7 +70,7 @@ pub fn rollout_step(
         // A cluster that was away in its wave may return while that wave is still being proven.
         let is_earlier = |part: &&Part<'_>| *part.1.wave < rollout.wave;
         let is_verified = LazyCell::new(|| is_proven(state, tenant, row));
-        let is_early = state.globals.feature_level >= LEVEL_ROLLOUTS
+        let is_early = !state.is_before(15)
             && matches!(step, RolloutStep::Begin { .. })
             && awaited.iter().filter(is_earlier).any(|part| {
                 let is_passed = UpdateEvidence::of(state, row, *part).is_settled()
@@ -192,8 +192,7 @@ fn adoption(
     rest: &[Part<'_>],
 ) -> Option<RolloutStep> {
     let has_newer = state.has_newer_jobs(tenant, &row.meta.name, None);
-    let takes_back =
-        state.globals.feature_level >= crate::LEVEL_V0_17 && row.spec.runs_like(row.stable_spec());
+    let takes_back = !state.is_before(17) && row.spec.runs_like(row.stable_spec());
     let undone = row.specs().filter(|(.., spec)| takes_back && !spec.runs_like(&row.spec));
     let undone = Vec::from_iter(undone.map(|(revision, ..)| revision));
     let rest = (has_newer || !undone.is_empty()).then_some(rest)?;
@@ -258,7 +257,7 @@ impl WaveOutcome {
 }
 
 fn fail(state: &State, cluster: Option<Name>, reason: String) -> RolloutStep {
-    let is_typed = state.globals.feature_level >= crate::LEVEL_V0_16;
+    let is_typed = !state.is_before(16);
     RolloutStep::Fail { reason, halt: is_typed.then_some(HaltCause::Failure(cluster)).into() }
 }
 
@@ -270,7 +269,7 @@ fn failure(
     awaited: &[Part<'_>],
 ) -> Option<(Name, String)> {
     let tenant = &awaited.first()?.0.0;
-    let is_new = state.globals.feature_level >= LEVEL_ROLLOUTS;
+    let is_new = !state.is_before(15);
     // A restart must not fail for the way in which its copies have always listened.
     let checks_ports = is_new
         && state.routes_to(tenant, &row.meta.name).next().is_some()
@@ -336,7 +335,7 @@ fn next_wave(
     let is_last = proven && begun as usize >= waves.len();
     let mut ranked = if is_last { Vec::new() } else { rest.to_vec() };
     // A cluster that is healthy with an earlier update has something to lose, so it takes its turn.
-    let is_new = state.globals.feature_level >= LEVEL_ROLLOUTS;
+    let is_new = !state.is_before(15);
     let needs_repair = |part: Part<'_>| {
         is_touched(row, part.1) && !(is_new && UpdateEvidence::of(state, row, part).holds())
     };

@@ -3,7 +3,6 @@
 use super::expected_workload;
 use crate::{
     Job, JobKey, Name, Placement, State,
-    common::feature_level::LEVEL_VOLUMES,
     deployment::restart,
     job::{ending, feasible, group::is_stray, hold, standby, update},
     state::index::in_contact,
@@ -125,7 +124,7 @@ pub(crate) fn superfluous(state: &State, key: &JobKey, job: &Job) -> Vec<(usize,
         let seen = host.is_some_and(in_contact);
         let distrusted = host.is_none_or(|host| host.state == crate::HostState::Untrusted);
         // A job that was started again has no use for a stopped copy that could not be revived.
-        let is_passed_over = job.active && state.globals.feature_level >= LEVEL_VOLUMES;
+        let is_passed_over = job.active && !state.is_before(10);
         let left = has_stopped(placement)
             && !keeps_place(state, key, &placement.host)
             && (is_passed_over || expected_workload(state, key).is_none());
@@ -161,7 +160,7 @@ pub(crate) fn keeps_place(state: &State, key: &JobKey, host: &Name) -> bool {
     let part = state.deployment_clusters.get(&at);
     // A drain would uninstall the release.
     let is_chart = || {
-        state.globals.feature_level >= crate::LEVEL_CHARTS
+        !state.is_before(10)
             && state.jobs.get(key).is_some_and(|job| job.workload.driver == crate::DriverKind::Helm)
     };
     row.is_some_and(|row| row.spec.is_stopped_on(&key.cluster) && row.meta.deletion.is_none())

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     AgentCapabilities, Caller, ClusterSpec, Command, DeploymentSpec, Digest, Draft, DriverKind,
-    HostProfile, JobAssignment, JobKey, LEVEL_STOP_AFTER, NodeId, Phase, Rejection, Report,
+    FEATURE_LEVEL_MAX, HostProfile, JobAssignment, JobKey, NodeId, Phase, Rejection, Report,
     Resources, Revision, Slot, Stamp, Targets, Timestamp, TokenKind, invariants, is_evictable,
 };
 use std::collections::BTreeMap;
@@ -54,12 +54,12 @@ struct Site(State);
 impl Site {
     fn new(stop_after_ms: u64) -> Self {
         let mut site = Self(State::default());
-        site.0.globals.feature_level = LEVEL_STOP_AFTER;
+        site.0.globals.feature_level = FEATURE_LEVEL_MAX;
         site.must(Command::ApplyNode {
             id: NodeId(1),
             peer_addr: "127.0.0.1:7401".to_owned(),
             client_addr: "127.0.0.1:7400".to_owned(),
-            feature_level_max: LEVEL_STOP_AFTER,
+            feature_level_max: FEATURE_LEVEL_MAX,
         });
         site.must(Command::ApplyTenant { draft: draft("acme"), display_name: "Acme".to_owned() });
         site.must(Command::CreateToken {
@@ -92,7 +92,7 @@ impl Site {
     fn apply(&mut self, command: Command) -> Result<(), Rejection> {
         let stamp = Stamp {
             time: Timestamp(HOUR_MS),
-            feature_level: LEVEL_STOP_AFTER,
+            feature_level: FEATURE_LEVEL_MAX,
             caller: Caller::System,
             request_id: None,
         };
@@ -120,7 +120,7 @@ impl Site {
             capacity: Resources { cpu_millis: 4_000, memory_bytes: 8 << 30 },
             drivers: [DriverKind::Exec].into(),
             fenced: true,
-            agent: AgentCapabilities { feature_level: LEVEL_STOP_AFTER, ..Default::default() }
+            agent: AgentCapabilities { feature_level: FEATURE_LEVEL_MAX, ..Default::default() }
                 .into(),
             ..HostProfile::default()
         };

@@ -162,7 +162,7 @@ impl ClusterSettings {
 }
 
 impl DatabaseConnection {
-    /// The settings that it was made from; `None` below [`LEVEL_V0_16`](crate::LEVEL_V0_16).
+    /// The settings that it was made from; `None` below level 16.
     pub(crate) fn settings(&self) -> Option<ClusterSettings> {
         let SetupOrigin { server, admin, extensions, .. } = self.origin.as_deref()?.clone();
         let (secret, logins) = (self.secret.clone(), self.logins.clone());

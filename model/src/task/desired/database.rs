@@ -2,8 +2,7 @@
 
 use super::{TaskWork, plain_workload};
 use crate::{
-    Cluster, DriverKind, Job, LEVEL_DATA, LEVEL_V0_16, LEVEL_VALUES, Name, Phase, State, Uid,
-    Value, expected_workload, interpolate,
+    Cluster, DriverKind, Job, Name, Phase, State, Uid, Value, expected_workload, interpolate,
     job::hold::waits_for_task,
     placeholder::Placeholder,
     retry::stable_hash,
@@ -90,7 +89,7 @@ fn server(
 fn on(state: &State, cluster: &Cluster, text: &str) -> Result<String, WaitReason> {
     let made = interpolate(text, |name| match name.strip_prefix("cluster.")? {
         "name" => Some(cluster.meta.name.as_str()),
-        _ if state.globals.feature_level >= LEVEL_VALUES => {
+        _ if !state.is_before(15) => {
             let placeholder = Placeholder::all_in(text).find(|own| own.name == name)?;
             placeholder.with(cluster.label(placeholder.key))
         }
@@ -163,9 +162,7 @@ pub(super) fn rotation_obstacle(state: &State, key: &TaskKey, work: &TaskWork) -
                 .is_some_and(|row| !in_contact(row) && !row.declared_lost)
             && users.any(|workload| workload.env.values().any(is_password))
     };
-    if let Some(host) =
-        hosts.iter().filter(|_| state.globals.feature_level >= LEVEL_DATA).find(is_away)
-    {
+    if let Some(host) = hosts.iter().filter(|_| !state.is_before(15)).find(is_away) {
         let absence = state.host(&key.tenant, host)?.absence();
         return Some(format!("the new passwords wait for host {host}, which is {absence}"));
     }
@@ -280,7 +277,7 @@ fn work(
         admin: admin.clone(),
         extensions: extensions.clone(),
     };
-    let origin = (state.globals.feature_level >= LEVEL_V0_16).then(|| Box::new(origin)).into();
+    let origin = (!state.is_before(16)).then(|| Box::new(origin)).into();
     let asked = DatabaseConnection { host, port, tls, database, schema, secret, logins, origin };
 
     use DatabaseField::{Host, Owner, OwnerPassword, Password, Port, User};
@@ -311,11 +308,11 @@ fn work(
         .chain([("ADMIN_PASSWORD", password)]);
     let mut env: BTreeMap<String, Value> =
         env.map(|(word, value)| (format!("DATABASE_{word}"), value)).collect();
-    let level_of = |host| Some(state.host(tenant, host)?.agent.feature_level);
-    let is_current = |host| level_of(host).is_none_or(|level| !(1..LEVEL_DATA).contains(&level));
+    let is_old =
+        |row: &crate::Host| row.agent.feature_level > 0 && state.serves_agent_before(row, 15);
+    let is_current = |host| !state.host(tenant, host).is_some_and(is_old);
     // Also without extensions: the setup runs again once all agents give the owner its further rights.
-    if !extensions.is_empty()
-        || state.globals.feature_level >= LEVEL_DATA && cluster.spec.members.iter().all(is_current)
+    if !extensions.is_empty() || !state.is_before(15) && cluster.spec.members.iter().all(is_current)
     {
         env.insert(EXTENSIONS.to_owned(), Value::Literal(extensions.join(",")));
     }

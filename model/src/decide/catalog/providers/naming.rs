@@ -2,7 +2,7 @@
 
 use super::deploy_line;
 use crate::{
-    DataOwner, Deployment, LEVEL_DATA, Name, Rejection, Requirement, Revision, VolumeKey,
+    DataOwner, Deployment, Name, Rejection, Requirement, Revision, VolumeKey,
     decide::{Decision, check},
     deployment::versions::is_lower,
     rejection::Code,
@@ -70,7 +70,7 @@ impl Decision<'_> {
                     && self.state.users_of(tenant, name).next().is_none()
             })
         };
-        if self.context.feature_level < LEVEL_DATA {
+        if self.is_before(15) {
             return Ok(free().next().unwrap_or_else(|| package.clone()));
         }
         let reject = |fact: String, name: &Name| {
@@ -117,13 +117,14 @@ impl Decision<'_> {
     }
 
     pub(super) fn note_former_user(&mut self, tenant: &Name, provider: &Name, user: &Name) {
-        if self.context.feature_level >= LEVEL_DATA {
-            self.change_links(tenant, provider, |links| {
-                if links.former_users.len() < USERS_MAX {
-                    links.former_users.insert(user.clone());
-                }
-            });
+        if self.is_before(15) {
+            return;
         }
+        self.change_links(tenant, provider, |links| {
+            if links.former_users.len() < USERS_MAX {
+                links.former_users.insert(user.clone());
+            }
+        });
     }
 
     /// Notes in the volumes of a removed deployment whose data they have.
@@ -134,8 +135,7 @@ impl Decision<'_> {
             row.links.former_users.iter().chain(before.into_iter().flat_map(|owner| &owner.users));
         let users: std::collections::BTreeSet<Name> = users.take(USERS_MAX).cloned().collect();
         let (package, version) = (spec.package.clone(), spec.version.clone());
-        let owner = (self.context.feature_level >= LEVEL_DATA)
-            .then(|| Arc::new(DataOwner { package, version, users }));
+        let owner = (!self.is_before(15)).then(|| Arc::new(DataOwner { package, version, users }));
         let outdated = self.state.volumes_of(tenant, Some(name));
         let outdated = outdated.filter(|(_, copy)| !copy.deleting && *copy.owner != owner);
         for key in outdated.map(|(key, _)| key.clone()).collect::<Vec<VolumeKey>>() {

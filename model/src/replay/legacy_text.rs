@@ -82,7 +82,7 @@ mod tests {
         let reason = "database db is not ready: it lacks the label".to_owned();
         let mut row = crate::TaskTarget { state: TaskState::Waiting, reason, ..Default::default() };
         assert!(row.waits_for_label());
-        row.classify_reason(crate::LEVEL_V0_16, false);
+        row.classify_reason(16, false);
         assert!(!row.waits_for_label());
     }
 }
