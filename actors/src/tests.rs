@@ -11,8 +11,9 @@ use crate::{
 };
 use consensus::{Ledger, MemoryLedger, Proposal};
 use model::{
-    Application, Caller, Clock, ClusterSpec, Command, DeploymentSpec, Digest, Draft, DriverKind,
-    HostProfile, Name, NodeId, OnDisconnect, Reply, Resources, Targets, Timestamp,
+    AgentCapabilities, Application, Caller, Clock, ClusterSpec, Command, DeploymentSpec, Digest,
+    Draft, DriverKind, FEATURE_LEVEL_MAX, HostProfile, Name, NodeId, OnDisconnect, Reply,
+    Resources, Targets, Timestamp, TokenKind,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -72,7 +73,7 @@ impl ActorFixture {
             id: NodeId(id),
             peer_addr: format!("127.0.0.1:{}", 7000 + id),
             client_addr: format!("127.0.0.1:{}", 8000 + id),
-            feature_level_max: 1,
+            feature_level_max: FEATURE_LEVEL_MAX,
         };
         self.propose_as(Caller::Node(NodeId(id)), command).await;
         self.propose_as(Caller::System, Command::MarkNode { id: NodeId(id), alive }).await;
@@ -83,8 +84,18 @@ impl ActorFixture {
     async fn acme(&self) {
         let tenant = name("acme");
         self.node(1, true).await;
+        self.propose_as(Caller::System, Command::RaiseFeatureLevel { level: FEATURE_LEVEL_MAX })
+            .await;
         self.propose(Command::ApplyTenant { draft: draft("acme"), display_name: "Acme".into() })
             .await;
+        self.propose(Command::CreateToken {
+            id: name("join"),
+            kind: TokenKind::Agent { rules: Default::default(), tenant: tenant.clone() },
+            secret_hash: "ab".repeat(32),
+            expires_at: self.clock.now().plus_ms(3_600_000),
+            uses: 100,
+        })
+        .await;
         for host in ["h1", "h2"] {
             let (site, zone) = (None, None);
             let tenant = tenant.clone();
@@ -116,17 +127,26 @@ impl ActorFixture {
     }
 
     async fn connect(&self, host: &str) {
+        let key = Digest([1; 32]);
+        if !self.ledger.read(|state| state.is_enrolled_as(&name("acme"), &name(host), key)) {
+            let (id, secret_hash, host) = (name("join"), "ab".repeat(32), Some(name(host)));
+            let join =
+                Command::UseToken { id, secret_hash, host, key, machine: Default::default() };
+            self.propose_as(Caller::Node(NodeId(1)), join).await;
+        }
         let profile = HostProfile {
             capacity: Resources { cpu_millis: 4_000, memory_bytes: 8 << 30 },
             drivers: BTreeSet::from([DriverKind::Wasm]),
             fenced: true,
+            agent: AgentCapabilities { feature_level: FEATURE_LEVEL_MAX, ..Default::default() }
+                .into(),
             ..HostProfile::default()
         };
         let command = Command::ConnectHost {
             tenant: name("acme"),
             host: name(host),
             node: NodeId(1),
-            agent_key: Digest([1; 32]),
+            agent_key: key,
             profile: Box::new(profile),
         };
         self.propose_as(Caller::Node(NodeId(1)), command).await;

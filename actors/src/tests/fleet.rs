@@ -72,12 +72,7 @@ async fn clusters_without_a_resident_actor_miss_no_change_and_no_deadline() {
 #[tokio::test(start_paused = true)]
 async fn actor_takes_the_steps_of_a_change_before_it_creates_jobs() {
     let fixture = ActorFixture::new();
-    let (id, level) = (NodeId(1), model::FEATURE_LEVEL_MAX);
-    let (peer_addr, client_addr) = ("127.0.0.1:7001".to_owned(), "127.0.0.1:8001".to_owned());
-    let node = Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: level };
     fixture.acme().await;
-    fixture.propose_as(Caller::Node(id), node).await;
-    fixture.propose_as(Caller::Node(id), Command::RaiseFeatureLevel { level }).await;
     for number in 0..5 {
         let draft = Draft { labels: shops(), ..draft(&format!("c{number}")) };
         let spec = ClusterSpec::of(BTreeSet::new());

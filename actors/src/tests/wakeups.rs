@@ -3,18 +3,13 @@
 use super::*;
 use crate::route::{TenantWakeTargets, WakeTargets, route};
 use model::{
-    FEATURE_LEVEL_MAX, HostAction, ObjectKind, ObjectSpec, Operation, Site, Window, WindowScope,
-    WindowTimes,
+    HostAction, ObjectKind, ObjectSpec, Operation, Site, Window, WindowScope, WindowTimes,
 };
 
-async fn at_highest_level() -> ActorFixture {
+async fn with_two_clusters() -> ActorFixture {
     let fixture = ActorFixture::new();
     fixture.acme().await;
-    let (id, level) = (NodeId(1), FEATURE_LEVEL_MAX);
-    let (peer_addr, client_addr) = ("127.0.0.1:7001".to_owned(), "127.0.0.1:8001".to_owned());
-    let node = Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: level };
-    fixture.propose_as(Caller::Node(id), node).await;
-    fixture.propose_as(Caller::System, Command::RaiseFeatureLevel { level }).await;
+
     let spec = ClusterSpec::of(BTreeSet::new());
     fixture
         .propose(Command::ApplyCluster { tenant: name("acme"), draft: draft("south"), spec })
@@ -45,7 +40,7 @@ async fn woken_by(fixture: &ActorFixture, command: Command) -> TenantWakeTargets
 
 #[tokio::test(start_paused = true)]
 async fn site_window_and_operation_plan_only_the_clusters_of_their_hosts() {
-    let fixture = at_highest_level().await;
+    let fixture = with_two_clusters().await;
     let (tenant, site) = (name("acme"), Some(name("depot")));
     fixture.propose(Command::ApplyHost { tenant, draft: draft("h1"), site, zone: None }).await;
     let operation = Operation {
@@ -80,7 +75,7 @@ async fn site_window_and_operation_plan_only_the_clusters_of_their_hosts() {
 
 #[tokio::test(start_paused = true)]
 async fn first_window_gets_its_times_without_a_sweep() {
-    let fixture = at_highest_level().await;
+    let fixture = with_two_clusters().await;
     let actors = fixture.actors().await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     fixture.propose(window()).await;

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{
     Application, ApplyResult, Caller, ClusterSpec, Command, Contact, DeploymentSpec, Digest, Draft,
     DriverKind, FEATURE_LEVEL_MAX, Facts, HostProfile, Name, NodeId, OnDisconnect, Phase, Report,
-    Resources, Stamp, State, Strategy, Targets, Timestamp,
+    Resources, Stamp, State, Strategy, Targets, Timestamp, TokenKind,
 };
 use proptest::prelude::{Just, Strategy as Generate, any, prop_oneof};
 
@@ -47,6 +47,10 @@ pub enum TestEvent {
         force: bool,
     },
     Connect {
+        host: u8,
+    },
+    /// A host connects with an outdated agent.
+    Outdate {
         host: u8,
     },
     Lose {
@@ -89,6 +93,7 @@ pub fn event() -> impl Generate<Value = TestEvent> {
         1 => (deployment, any::<bool>())
             .prop_map(|(deployment, force)| TestEvent::Delete { deployment, force }),
         3 => host.clone().prop_map(|host| TestEvent::Connect { host }),
+        1 => host.clone().prop_map(|host| TestEvent::Outdate { host }),
         2 => host.clone().prop_map(|host| TestEvent::Lose { host }),
         1 => (host.clone(), any::<bool>())
             .prop_map(|(host, cordoned)| TestEvent::Cordon { host, cordoned }),
@@ -105,14 +110,13 @@ pub fn event() -> impl Generate<Value = TestEvent> {
 pub struct TestState {
     pub state: State,
     pub time: u64,
-    pub feature_level: u32,
 }
 
 impl TestState {
     /// Two clusters with three different hosts each, and three packages with three versions each.
     pub fn new() -> Self {
-        let mut test =
-            Self { state: State::default(), time: 1_000_000, feature_level: FEATURE_LEVEL_MAX };
+        let mut test = Self { state: State::default(), time: 1_000_000 };
+        test.state.globals.feature_level = FEATURE_LEVEL_MAX;
         test.must(Command::ApplyTenant { draft: draft("acme"), display_name: "Acme".to_owned() });
         for host in 0..HOSTS {
             let (cluster, zone) = if host < 3 { ("north", "z1") } else { ("south", "z2") };
@@ -134,15 +138,10 @@ impl TestState {
 
     pub fn apply(&mut self, command: Command) -> ApplyResult {
         self.time += 1;
-        // Up to feature level 3, machines may connect hosts without having joined.
-        let feature_level =
-            if matches!(command, Command::ConnectHost { .. }) { 3 } else { self.feature_level };
+        let feature_level = FEATURE_LEVEL_MAX;
         let stamp =
             Stamp { time: self.now(), feature_level, caller: Caller::System, request_id: None };
-        self.state.globals.feature_level = feature_level;
-        let applied = self.state.apply(&stamp, &command);
-        self.state.globals.feature_level = self.feature_level;
-        applied
+        self.state.apply(&stamp, &command)
     }
 
     pub fn must(&mut self, command: Command) {
@@ -187,12 +186,34 @@ impl TestState {
             fenced: !exec_only,
             agent: Default::default(),
         };
+        self.connect_with(host, profile);
+    }
+
+    /// Connects a host with the newest agent, after its machine has joined.
+    pub fn connect_with(&mut self, host: &Name, mut profile: HostProfile) {
+        let (id, key, secret_hash) = (name("join"), Digest([1; 32]), "ab".repeat(32));
+        if self.state.host(&tenant(), host).is_some_and(|row| row.agent_key.is_none()) {
+            let kind = TokenKind::Agent { rules: Default::default(), tenant: tenant() };
+            let expires_at = self.now().plus_ms(60_000);
+            self.must(Command::CreateToken {
+                id: id.clone(),
+                kind,
+                secret_hash: secret_hash.clone(),
+                expires_at,
+                uses: 2,
+            });
+            let (host, machine) = (Some(host.clone()), Default::default());
+            self.must(Command::UseToken { id: id.clone(), secret_hash, host, key, machine });
+            self.must(Command::RevokeToken { id });
+        }
+        profile.agent.feature_level = FEATURE_LEVEL_MAX;
+        let (host, profile) = (host.clone(), Box::new(profile));
         self.must(Command::ConnectHost {
             tenant: tenant(),
-            host: host.clone(),
+            host,
             node: NodeId(1),
-            agent_key: Digest([1; 32]),
-            profile: Box::new(profile),
+            agent_key: key,
+            profile,
         });
     }
 
@@ -290,6 +311,18 @@ impl TestState {
                 let cpu = if host % 3 == 1 { 500 } else { 1_500 };
                 self.connect(&host_name(host), cpu);
             }
+            TestEvent::Outdate { host } => {
+                let (host, agent_key) = (host_name(host), Digest([1; 32]));
+                let mut profile = Box::new(self.state.host(&tenant(), &host).unwrap().profile());
+                profile.agent.feature_level = model::FEATURE_LEVEL_MIN - 1;
+                self.must(Command::ConnectHost {
+                    tenant: tenant(),
+                    host,
+                    node: NodeId(1),
+                    agent_key,
+                    profile,
+                });
+            }
             TestEvent::Lose { host } => self.lose(&host_name(host)),
             TestEvent::Cordon { host, cordoned } => {
                 let host = host_name(host);
@@ -340,7 +373,7 @@ impl TestState {
     /// If the host is in contact, its agent carries out all orders and reports.
     pub fn obey(&mut self, host: &Name, failing: bool) {
         let Some(row) = self.state.host(&tenant(), host) else { return };
-        if !matches!(row.contact, Contact::Connected { .. }) {
+        if !model::in_contact(row) {
             return;
         }
         let report = |order: model::Order| Report {

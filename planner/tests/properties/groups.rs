@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    AgentCapabilities, Application, Command, Contact, Digest, DriverKind, HostProfile, Name,
-    NodeId, OnDisconnect, Process, ReplicaMode, Resources, ServiceSpec, State, Targets,
+    Application, Command, Contact, Digest, DriverKind, HostProfile, Name, OnDisconnect, Process,
+    ReplicaMode, Resources, ServiceSpec, State, Targets,
 };
 use planner::{place, plan_cluster, plan_tenant, sync_jobs};
 use proptest::{prelude::*, test_runner::RngSeed};
@@ -75,17 +75,9 @@ fn connect(test: &mut TestState, number: u8) {
         },
         drivers: [DriverKind::Exec].into(),
         fenced: true,
-        agent: AgentCapabilities { feature_level: model::LEVEL_GROUPS, ..Default::default() }
-            .into(),
+        agent: Default::default(),
     };
-    let (node, agent_key, profile) = (NodeId(1), Digest([1; 32]), Box::new(profile));
-    test.must(Command::ConnectHost {
-        tenant: tenant(),
-        host: host(number),
-        node,
-        agent_key,
-        profile,
-    });
+    test.connect_with(&host(number), profile);
 }
 
 fn label(test: &mut TestState, number: u8, has_camera: bool) {

@@ -12,8 +12,7 @@ use std::collections::BTreeMap;
 
 use fixture::{TestEvent, TestState, event, name, tenant};
 use model::{
-    Command, Contact, Job, JobKey, Name, OnDisconnect, Reply, State, feasible, invariants,
-    is_update,
+    Command, Job, JobKey, Name, OnDisconnect, Reply, State, feasible, invariants, is_update,
 };
 use planner::{Plan, evict, place, plan_cluster, plan_tenant, sync_jobs};
 use proptest::prelude::*;
@@ -91,8 +90,7 @@ fn suits(state: &State, plan: &Plan) -> Result<(), TestCaseError> {
             let job = state.jobs.get(&item.key).unwrap();
             let host = state.host(&item.key.tenant, &item.host).unwrap();
             let workload = &job.workload;
-            let connected = matches!(host.contact, Contact::Connected { .. });
-            prop_assert!(connected);
+            prop_assert!(host.is_connected() && !host.has_outdated_agent());
             prop_assert!(!host.cordoned && host.drivers.contains(&workload.driver));
             prop_assert!(workload.on_disconnect != OnDisconnect::Stop || host.fenced);
             let in_zone = host.zone.as_ref().is_some_and(|zone| workload.zones.contains(zone));
@@ -108,7 +106,7 @@ fn suits(state: &State, plan: &Plan) -> Result<(), TestCaseError> {
 fn is_up(state: &State, key: &JobKey, job: &Job) -> bool {
     job.placements.iter().any(|copy| {
         let host = state.host(&key.tenant, &copy.host).unwrap();
-        matches!(host.contact, Contact::Connected { .. })
+        model::in_contact(host)
             && copy.scheduled.active
             && copy.current.as_ref().is_some_and(|current| {
                 current.stable
@@ -125,7 +123,7 @@ fn down(state: &State) -> BTreeMap<(Name, Name, Name), u32> {
         let group = (key.deployment.clone(), key.cluster.clone(), key.application.clone());
         let away = job.placements.iter().any(|copy| {
             let host = state.host(&key.tenant, &copy.host).unwrap();
-            copy.scheduled.active && !matches!(host.contact, Contact::Connected { .. })
+            copy.scheduled.active && !model::in_contact(host)
         });
         *counts.entry(group).or_default() += u32::from(!is_up(state, key, job) && !away);
     }
@@ -249,9 +247,7 @@ proptest! {
             let other = key.deployment != name("app-1");
             let copies = job.into_iter().flat_map(|job| &job.placements);
             let kept = copies.filter(|copy| copy.assignment.0 == assignment).any(|copy| copy.host == host);
-            let lost = test.state.host(&tenant(), &host).is_none_or(|row| {
-                !matches!(row.contact, Contact::Connected { .. })
-            });
+            let lost = test.state.host(&tenant(), &host).is_none_or(|row| !row.is_connected());
             prop_assert!(kept || lost || !other, "{key} left {host}");
         }
     }

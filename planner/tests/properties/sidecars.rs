@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    AgentCapabilities, Application, Command, Digest, DriverKind, HostProfile, JobKey, Name, NodeId,
-    Override, Phase, Report, Resources, Slot, Targets, Value,
+    Application, Command, DriverKind, HostProfile, JobKey, Name, Override, Phase, Report,
+    Resources, Slot, Targets, Value,
 };
 use planner::{plan_cluster, plan_tenant};
 
@@ -19,17 +19,15 @@ fn site(with_containers: &[u8]) -> TestState {
     let mut test = TestState::new();
     for number in 0..3 {
         let container = with_containers.contains(&number).then_some(DriverKind::Container);
-        let feature_level = model::LEVEL_SIDECARS;
+
         let profile = HostProfile {
             facts: Default::default(),
             capacity: Resources { cpu_millis: 8_000, memory_bytes: 8 << 30 },
             drivers: container.into_iter().chain([DriverKind::Exec]).collect(),
             fenced: true,
-            agent: AgentCapabilities { feature_level, ..Default::default() }.into(),
+            agent: Default::default(),
         };
-        let (node, agent_key, profile) = (NodeId(1), Digest([1; 32]), Box::new(profile));
-        let host = name(&format!("edge-{number}"));
-        test.must(Command::ConnectHost { tenant: tenant(), host, node, agent_key, profile });
+        test.connect_with(&name(&format!("edge-{number}")), profile);
     }
     let lead =
         test.state.package(&tenant(), &name("package-0"), "1.0.0").unwrap().applications[0].clone();
@@ -136,6 +134,17 @@ fn drain_moves_one_pair_at_a_time() {
     assert_eq!(items.len(), 1);
     settle(&mut test);
     assert_eq!(hosts(&test), vec![name("edge-2"); 4]);
+}
+
+#[test]
+fn drain_waits_for_the_upgrade_of_an_outdated_agent() {
+    let mut test = site(&[0, 2]);
+    deploy(&mut test, 2);
+    test.apply_event(&crate::fixture::TestEvent::Outdate { host: 0 });
+    let (host, drain, without_data) = (name("edge-0"), true.into(), false.into());
+    test.must(Command::CordonHost { tenant: tenant(), host, cordoned: true, drain, without_data });
+    let plan = plan_cluster(&test.state, &tenant(), &name("north"));
+    assert!(plan.commands.is_empty() && plan.report.held_back > 0, "{plan:?}");
 }
 
 #[test]

@@ -34,12 +34,14 @@ fn two_tenants() -> State {
         machine: Default::default(),
     };
     put(&mut state, join);
+    let agent =
+        model::AgentCapabilities { feature_level: model::FEATURE_LEVEL_MAX, ..Default::default() };
     let connect = Command::ConnectHost {
         tenant: tenant.clone(),
         host: host.clone(),
         node: NodeId(1),
         agent_key,
-        profile: Box::new(HostProfile::default()),
+        profile: Box::new(HostProfile { agent: agent.into(), ..HostProfile::default() }),
     };
     put(&mut state, connect);
     let spec = ClusterSpec::of(BTreeSet::from([host]));
