@@ -221,15 +221,19 @@ impl State {
     /// The token with which a machine has joined. Without that record it is any that existed at its last contact.
     fn tokens_known_to(&self, tenant: &Name, row: &Host) -> impl Iterator<Item = Exposure> {
         let has_machine = row.contact != Contact::Never || row.awaits_approval();
-        let may_know = move |token: &&Token| match (&token.kind, &*row.joined_with, row.contact) {
-            (_, Some(id), _) => token.meta.name == *id,
-            (_, _, Contact::Lost { since, .. }) if token.meta.created_at > since => false,
-            (TokenKind::Agent { tenant: owner, rules }, ..) => {
+        let may_know = move |token: &&Token| match (&token.kind, row.contact) {
+            (_, Contact::Lost { since, .. }) if token.meta.created_at > since => false,
+            (TokenKind::Agent { tenant: owner, rules }, _) => {
                 has_machine && owner == tenant && rules.host.is_none()
             }
             _ => false,
         };
-        let known = self.tokens.iter().map(|(_, token)| token).filter(may_know);
-        known.map(|token| Exposure::Token { id: token.meta.name.clone(), uid: token.meta.uid })
+        let known: Vec<&Token> = match &*row.joined_with {
+            Some(id) => self.tokens.get(id).into_iter().collect(),
+            None => self.tokens.iter().map(|(_, token)| token).filter(may_know).collect(),
+        };
+        known
+            .into_iter()
+            .map(|token| Exposure::Token { id: token.meta.name.clone(), uid: token.meta.uid })
     }
 }
