@@ -34,7 +34,7 @@ pub use lease::LeaseConfig;
 pub use mail::{MailConfig, MailTls};
 pub use pages::PagesConfig;
 pub use sessions::SessionsConfig;
-pub use source::{load, to_toml};
+pub use source::{load, removed_settings, to_toml};
 pub use watch::WatchConfig;
 pub use web::{ConsoleFiles, WebConfig};
 

@@ -1,16 +1,33 @@
 //! Reads settings from a TOML file, the environment and flags; later sources win. Any type that
 //! deserializes from TOML can hold settings, and rejects keys that it does not know.
 
-use super::ConfigError;
+use super::{AGENT_ENV_PREFIX, ConfigError};
 use serde::{Serialize, de::DeserializeOwned};
-use std::{io, path::Path};
+use std::{
+    collections::BTreeSet,
+    io::{self, Write},
+    path::Path,
+};
 
 /// Largest file read, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
+/// A comment, and a paragraph each for control nodes and agents.
+const REMOVED: &str = include_str!("removed.txt");
+
+/// The full names of the removed settings of the program whose variables have this prefix.
+pub fn removed_settings(env_prefix: &str) -> BTreeSet<String> {
+    let paragraph = REMOVED.split("\n\n").nth(if env_prefix == AGENT_ENV_PREFIX { 2 } else { 1 });
+    let sections = paragraph.unwrap_or_default().lines().filter_map(|line| line.split_once(": "));
+    sections
+        .flat_map(|(section, keys)| keys.split(' ').map(move |key| format!("{section}.{key}")))
+        .collect()
+}
+
 /// Reads the file, if given, the environment (`<prefix><SECTION>__<KEY>`; other variables are
 /// ignored) and the flags `(section.key, value)`; later sources win. A value in a table inside a
-/// section is named `section.table.key`.
+/// section is named `section.table.key`. Removed settings are ignored, with a warning on standard
+/// error, because logging has not begun yet.
 ///
 /// # Errors
 /// [`ConfigError::Read`] and [`ConfigError::Malformed`].
@@ -20,21 +37,44 @@ pub fn load<C: DeserializeOwned>(
     env: impl IntoIterator<Item = (String, String)>,
     flags: impl IntoIterator<Item = (String, String)>,
 ) -> Result<C, ConfigError> {
-    let mut table = toml::Table::new();
+    let (mut table, mut ignored) = (toml::Table::new(), BTreeSet::new());
+    let removed = removed_settings(env_prefix);
     if let Some(path) = file {
         table = read(path)?;
+        ignored.extend(removed.iter().filter(|name| remove(&mut table, name)).cloned());
         check::<C>(&table, &path.display().to_string())?;
     }
-    for (name, value) in env {
-        let Some(key) = name.strip_prefix(env_prefix) else { continue };
-        let Some((section, key)) = key.split_once("__") else { continue };
-        let key = format!("{}.{}", section.to_lowercase(), key.to_lowercase().replace("__", "."));
-        set::<C>(&mut table, &key, &value, &name)?;
+    let variables = env.into_iter().filter_map(|(name, value)| {
+        let key = name.strip_prefix(env_prefix).filter(|key| key.contains("__"))?;
+        Some((key.to_lowercase().replace("__", "."), value, name))
+    });
+    let flags = flags.into_iter().map(|(key, value)| (key.clone(), value, format!("flag {key}")));
+    for (key, value, place) in variables.chain(flags) {
+        if removed.contains(&key) {
+            ignored.insert(key);
+        } else {
+            set::<C>(&mut table, &key, &value, &place)?;
+        }
     }
-    for (key, value) in flags {
-        set::<C>(&mut table, &key, &value, &format!("flag {key}"))?;
+    if !ignored.is_empty() {
+        let names = Vec::from_iter(ignored).join(", ");
+        _ = writeln!(
+            io::stderr(),
+            "warning: these settings no longer exist, and are ignored: {names}"
+        );
     }
     check(&table, "the configuration")
+}
+
+/// Removes a setting, and its sections if they are then empty. Returns whether it was set.
+fn remove(table: &mut toml::Table, name: &str) -> bool {
+    let Some((section, rest)) = name.split_once('.') else { return table.remove(name).is_some() };
+    let Some(toml::Value::Table(inner)) = table.get_mut(section) else { return false };
+    let was_set = remove(inner, rest);
+    if inner.is_empty() {
+        table.remove(section);
+    }
+    was_set
 }
 
 /// Settings as a TOML file for [`load`].
