@@ -424,6 +424,7 @@ export type AuditRecord = {
 export type Authority = {
   ca_pem: string;
   cluster_id: string;
+  version: string;
 };
 
 export type AwaitedChange = {

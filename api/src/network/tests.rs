@@ -24,7 +24,7 @@ impl enrol_server::Enrol for Mirror {
         let caller = request.extensions().get::<Caller>().map(|caller| caller.0.clone());
         let cluster_id = caller.unwrap_or_default();
         let ca_pem = if cluster_id == "slow" { "x".repeat(1 << 20) } else { String::new() };
-        Ok(Response::new(v1::Authority { ca_pem, cluster_id }))
+        Ok(Response::new(v1::Authority { ca_pem, cluster_id, ..Default::default() }))
     }
 
     async fn enrol(

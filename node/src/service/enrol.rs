@@ -43,7 +43,9 @@ impl Service for Enrol {
         } else {
             authority.certificate_pem()
         };
-        Ok(Response::new(v1::Authority { ca_pem, cluster_id: self.0.cluster_id.to_string() }))
+        let version = if call.key.is_some() { env!("CARGO_PKG_VERSION") } else { "" }.to_owned();
+        let cluster_id = self.0.cluster_id.to_string();
+        Ok(Response::new(v1::Authority { ca_pem, cluster_id, version }))
     }
 
     async fn enrol(
