@@ -8,9 +8,6 @@ use model::{
 use std::collections::BTreeSet;
 
 /// The key under which the selector of targets has its text, if pairs cannot express it. No label can have this key.
-///
-/// Earlier clients drop a field that they do not know, so their export would move an application with targets of its own
-/// to all clusters. They keep an entry of the map.
 pub const MATCH_KEY: &str = "$match";
 
 /// Requirements that a resource's labels must all meet.
@@ -255,12 +252,6 @@ mod tests {
             assert_eq!(targets(written(text)).unwrap_err().field, "selector", "{text}");
         }
         assert!(targets(plain.into_iter().chain(written("b")).collect()).is_err());
-    }
-
-    #[test]
-    fn expressions_need_feature_level_15() {
-        let terms = Targets::Expression(satisfiable("a!=1").unwrap());
-        assert_eq!(model::at_level(1, || serde_json::to_string(&terms)).1, 15);
     }
 
     #[test]

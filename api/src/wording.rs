@@ -1,7 +1,7 @@
 //! Words stored statuses for people. The stored texts are part of the state's hash, and programs read them, so they stay.
 //!
 //! A node sends its wording beside the stored text, in a field whose name begins with `shown_`. The CLI calls this
-//! module itself for its errors, for texts without such a field, and for nodes before release 0.17.
+//! module itself for its errors, and for texts without such a field.
 
 use crate::v1;
 

@@ -12,7 +12,7 @@ use api::{
     schedule::line::has_same_days,
     v1::{self, document::Draft},
 };
-use model::{Key, LEVEL_VOLUMES, Name, State, is_template};
+use model::{Key, Name, State, is_template};
 use std::collections::BTreeMap;
 
 /// The applications that the images of a package describe, by the position of the application that runs each.
@@ -37,10 +37,7 @@ pub(crate) fn fill(
     images: &ImageDefaults,
     draft: &mut v1::Document,
 ) -> Vec<v1::Warning> {
-    let (Some(spec), true) = (tree.get("spec"), state.globals.feature_level >= LEVEL_VOLUMES)
-    else {
-        return Vec::new();
-    };
+    let Some(spec) = tree.get("spec") else { return Vec::new() };
     match &mut draft.draft {
         Some(Draft::Package(package)) => return fill_package(state, spec, images, package),
         Some(Draft::Deployment(deployment)) => {

@@ -186,8 +186,7 @@ pub(crate) fn variable(schema: &Schema) -> Type {
     Type::StringOr(Builder { schema }.named("Value"))
 }
 
-/// Exports have always had these fields, even if they are empty, and scripts read them. An empty later field is left out,
-/// because control nodes of earlier releases would reject it.
+/// Exports have always had these fields, even if they are empty, and scripts read them. An empty later field is left out.
 fn is_always_exported(field: &FieldDescriptor) -> bool {
     let last = match field.parent_message().name() {
         "SubscriptionSpec" => 2,

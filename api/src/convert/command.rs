@@ -85,48 +85,43 @@ pub fn at_revision(command: Command, revision: u64) -> Command {
 }
 
 /// Gives a command that applies a deployment its reason.
-pub fn add_reason(command: &mut Command, reason: &str, state: &model::State) {
+pub fn add_reason(command: &mut Command, reason: &str) {
     if let Command::ApplyDeployment { draft, .. } = command
         && !reason.is_empty()
-        && state.globals.feature_level >= model::LEVEL_CONSOLE
     {
         draft.annotations.insert(model::REASON_ANNOTATION.to_owned(), reason.to_owned());
     }
 }
 
 /// Lets the updates and restarts that a command causes ignore windows and freezes.
-pub fn add_now(command: &mut Command, state: &model::State) {
-    let (draft, level) = match command {
-        Command::ApplyDeployment { draft, .. } => (draft, model::LEVEL_INFRASTRUCTURE),
-        Command::ApplyCluster { draft, .. }
+pub fn add_now(command: &mut Command) {
+    match command {
+        Command::ApplyDeployment { draft, .. }
+        | Command::ApplyCluster { draft, .. }
         | Command::ApplyHost { draft, .. }
-        | Command::ApplyObject { draft, .. } => (draft, model::LEVEL_ROLLOUTS),
+        | Command::ApplyObject { draft, .. } => {
+            draft.annotations.insert(model::NOW_ANNOTATION.to_owned(), String::new());
+        }
         Command::Infrastructure(command) => {
             if let model::InfrastructureCommand::Restart { now, .. } = &mut **command {
                 *now = true;
             }
-            return;
         }
-        _ => return,
-    };
-    if state.globals.feature_level >= level {
-        draft.annotations.insert(model::NOW_ANNOTATION.to_owned(), String::new());
+        _ => {}
     }
 }
 
 /// Gives a command that applies a deployment its canary. Returns the names of the clusters.
 ///
 /// # Errors
-/// The control plane is not ready for a canary, and would update all clusters.
+/// `FIELD` for any other command.
 pub fn add_canary(
     command: &mut Command,
     wanted: &model::Targets,
     state: &model::State,
 ) -> FieldResult<Vec<String>> {
-    let is_known = state.globals.feature_level >= model::LEVEL_V0_17;
-    let (Command::ApplyDeployment { tenant, draft, spec }, true) = (command, is_known) else {
-        let message = "a canary needs control nodes of release 0.17";
-        return Err(crate::reason::bad_field("canary", message, "upgrade all control nodes first"));
+    let Command::ApplyDeployment { tenant, draft, spec } = command else {
+        return Err(bad_field("canary", "only a deployment has a canary", "omit canary"));
     };
     let names: Vec<String> = if let model::Targets::Clusters(names) = wanted {
         names.iter().map(ToString::to_string).collect()

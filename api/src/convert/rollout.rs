@@ -160,7 +160,7 @@ pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
     } = rollout;
     let awaits_approval = rollout.awaits_approval();
     let (phase, soaks_until) = match *phase {
-        // Clients of 0.16 know no other phase that needs a person.
+        // The API has one phase for all that needs a person.
         RolloutPhase::Approval if awaits_approval => (v1::RolloutPhase::Paused, None),
         RolloutPhase::Updating | RolloutPhase::Approval => (v1::RolloutPhase::Updating, None),
         RolloutPhase::Soaking(until) => (v1::RolloutPhase::Soaking, Some(until)),

@@ -25,7 +25,7 @@ pub(super) const SETTINGS: [&str; 12] = [
 ];
 
 /// The settings that earlier requests gave, which are stored as an annotation of the package. They do not follow
-/// the image, and a new `values` or `set` replaces them. Earlier releases of the CLI read this format too.
+/// the image, and a new `values` or `set` replaces them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Given {

@@ -3,7 +3,7 @@
 use super::{deployment_draft, invalid, name_in, package, stored};
 use crate::chart;
 use api::v1;
-use model::{DriverKind, LEVEL_CHARTS, Name, PathStep, Rejection, State, value_path, without_tag};
+use model::{PathStep, Rejection, State, value_path, without_tag};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -108,23 +108,13 @@ pub(super) fn check(settings: &v1::ApplicationSettings) -> Result<(), Rejection>
     }
 }
 
-/// Moves `values` and `set` of a request into its typed settings. While an agent of the tenant knows only files and
-/// variables, those that can be such stay.
+/// Moves `values` and `set` of a request into its typed settings.
 ///
 /// # Errors
 /// `INVALID_OPTION` for a values file that is not valid.
-pub fn make_typed(
-    state: &State,
-    tenant: &Name,
-    settings: &mut v1::ApplicationSettings,
-) -> Result<(), Rejection> {
-    let is_old = |host: &model::Host| {
-        host.agent.feature_level < LEVEL_CHARTS && host.drivers.contains(&DriverKind::Helm)
-    };
-    let has_old = || state.hosts.iter().any(|((of, _), host)| of == tenant && is_old(host));
-    let is_typed = state.globals.feature_level >= LEVEL_CHARTS && !has_old();
+pub fn make_typed(settings: &mut v1::ApplicationSettings) -> Result<(), Rejection> {
     let typed = settings.chart.get_or_insert_default();
-    if is_typed && !settings.values.is_empty() {
+    if !settings.values.is_empty() {
         let mut documents = Vec::new();
         for text in std::mem::take(&mut settings.values) {
             let read = chart::values(&text)
@@ -137,13 +127,10 @@ pub fn make_typed(
             .splice(..0, if documents.is_empty() { vec!["{}".to_owned()] } else { documents });
     }
     settings.set.retain(|path, text| {
-        let value = chart::scalar(text);
-        let is_same = value.is_string() || value.to_string().as_str() == text.as_str();
         // A variable gets its type after `${...}` is filled in.
-        let stays = variable(path).is_some()
-            && (text.contains("${") || path.contains("__") || !is_typed && is_same);
+        let stays = variable(path).is_some() && (text.contains("${") || path.contains("__"));
         if !stays {
-            typed.set.entry(path.clone()).or_insert_with(|| value.to_string());
+            typed.set.entry(path.clone()).or_insert_with(|| chart::scalar(text).to_string());
         }
         stays
     });

@@ -289,17 +289,6 @@ pub fn package(
         return Err(Code::Empty.reject("the project has no package"));
     };
     for application in &mut draft.applications {
-        // The file has to stay valid until all control nodes are upgraded.
-        if state.globals.feature_level < model::LEVEL_V0_16
-            && let Some(probe) = &mut application.readiness_probe
-        {
-            probe.start_period_seconds = 0;
-        }
-        if state.globals.feature_level < model::LEVEL_RESERVATIONS
-            && let Some(process) = &mut application.process
-        {
-            process.reservations = None;
-        }
         // In the form of a stored one, with which it is compared. The log reports what is invalid.
         if let Ok(read) = convert::package::application_from_proto(application.clone()) {
             *application = convert::package::application_to_proto(&read);
@@ -307,10 +296,7 @@ pub fn package(
     }
     let current = state.deployment(tenant, name).map(|row| row.spec.version.clone());
     let deployed = current.as_ref().and_then(|own| stored(state, tenant, name.as_str(), own));
-    let warnings =
-        deferred::defer(&mut draft, deployed.as_ref(), state.globals.feature_level, || {
-            deferred::has_old_agent(state, tenant, name)
-        });
+    let warnings = deferred::defer(&mut draft, deployed.as_ref());
     // Fields that a later release adds are left out of these bytes while they are unset, so the version stays.
     let mut content: Vec<u8> = draft.applications.iter().flat_map(encoded).collect();
     // Another tag of the same image is another version, so that the stored names are those of the last deploy.

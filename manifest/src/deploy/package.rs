@@ -14,7 +14,7 @@ use api::{
     json::Schema,
     v1::{self, document::Draft},
 };
-use model::{LEVEL_VOLUMES, Name, Rejection, State, limits::VERSION_MAX_BYTES};
+use model::{Name, Rejection, State, limits::VERSION_MAX_BYTES};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
@@ -111,8 +111,7 @@ pub(super) fn with_image(
         application::follow_defaults(application, &old, image, &given);
     }
     application::replace_image(application, image);
-    let has_level = state.globals.feature_level >= LEVEL_VOLUMES;
-    let loses_init = follows && has_level && application::default_to_no_init(application, &given);
+    let loses_init = follows && application::default_to_no_init(application, &given);
     let loses_init = loses_init
         && current.is_some()
         && request.settings.as_ref().is_none_or(|settings| settings.init.is_none());
@@ -304,7 +303,7 @@ fn with_free_version(
     let content = content.replace(", start_period_seconds: 0", "").replace(", pids_limit: 0", "");
     let content = content.replace(", tty: false", "").replace(", stdin_open: false", "");
     let content = content.replace(", reservations: None", "");
-    // Earlier releases of the CLI keep a given policy only if the version ends with it.
+    // Stored versions with a given policy end with it, and equal content must find them.
     let policy = if has_policy { policy_suffix(&application) } else { "" };
     let is_generated = meta.annotations.contains_key(GENERATED);
     let mut attempt = u64::from(!is_plain);

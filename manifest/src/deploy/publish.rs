@@ -5,7 +5,7 @@ use api::v1;
 use model::Rejection;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Another name of `port` for `unset`, which only control nodes with this module accept.
+/// Another name of `port` for `unset`, which the CLI of release 0.17 sends.
 pub(super) const SETTING: &str = "publish";
 
 /// Replaces the published ports of earlier requests. `given` notes what came with them, so that a manifest's own network

@@ -17,6 +17,7 @@ struct Shop(State);
 impl Shop {
     fn new() -> Self {
         let mut shop = Self(State::default());
+        shop.0.globals.feature_level = FEATURE_LEVEL_MAX;
         shop.apply("{apiVersion: muster/v1, kind: Tenant, metadata: {name: acme}}");
         shop.apply("{apiVersion: muster/v1, kind: Cluster, metadata: {name: north}}");
         shop
@@ -297,7 +298,6 @@ fn package_text(version: &str, more: &str) -> String {
 impl Shop {
     /// Applies one manifest with the defaults of images. Returns its draft and its warnings.
     fn apply_filled(&mut self, text: &str) -> (v1::Document, Vec<v1::Warning>) {
-        self.0.globals.feature_level = FEATURE_LEVEL_MAX;
         let files = [v1::ManifestFile { name: String::new(), text: text.to_owned() }];
         let document = crate::documents(&files).unwrap().remove(0);
         let mut draft = document.draft(&SCHEMA, "acme").unwrap();
@@ -403,7 +403,6 @@ fn generated_package_gets_process_1_with_its_next_image() {
         shop.applications().remove(0).process.is_some_and(|process| process.without_init)
     };
     shop.deploy(&images[0], json!({})).unwrap();
-    shop.0.globals.feature_level = FEATURE_LEVEL_MAX;
     assert_eq!((shop.deploy(&images[0], json!({})), is_first(&shop)), (Ok(0), false));
     shop.deploy(&images[1], json!({})).unwrap();
     assert!(is_first(&shop));
@@ -427,7 +426,6 @@ fn same_probe_and_privileges_change_nothing() {
 #[test]
 fn flags_replace_their_own_values_of_a_chart_and_keep_the_manifests() {
     let mut shop = Shop::new();
-    shop.0.globals.feature_level = FEATURE_LEVEL_MAX;
     let image = shop.image('a', "web", &json!({ "driver": "helm", "stateless": false }));
     shop.apply(&format!(
         "{{apiVersion: muster/v1, kind: Package, metadata: {{name: shop}}, spec: {{version: '1', applications: [\
@@ -437,7 +435,7 @@ fn flags_replace_their_own_values_of_a_chart_and_keep_the_manifests() {
     ));
     let mut deploy = |settings: Value, unset: Value| {
         let mut settings = SCHEMA.read(&settings).unwrap();
-        make_typed(&shop.0, &Name::new("acme").unwrap(), &mut settings).unwrap();
+        make_typed(&mut settings).unwrap();
         shop.deploy(
             &image,
             json!({ "settings": SCHEMA.write(&settings).unwrap(), "unset": unset }),

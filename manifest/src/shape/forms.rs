@@ -254,7 +254,7 @@ fn chart(message: &mut Message) -> Option<()> {
     set_stored(message)
 }
 
-/// Manifests may use the manual's word. Exports keep `numPartitions`, which earlier releases and users' programs read.
+/// Manifests may use the manual's word. Exports keep `numPartitions`, which users' programs read.
 fn add_replicas(message: &mut Message) -> Option<()> {
     let index = message.properties.iter().position(|property| property.key == "num_partitions")?;
     let description = "Another name for `numPartitions`. Exports do not use it.";

@@ -55,9 +55,9 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
         if_revision: asked.if_revision.map(Revision).or(has_guard.then_some(found.meta.revision)),
     };
     let mut command = Command::ApplyDeployment { tenant, draft, spec };
-    convert::command::add_reason(&mut command, &asked.reason, state);
+    convert::command::add_reason(&mut command, &asked.reason);
     if !continues {
-        convert::command::add_now(&mut command, state);
+        convert::command::add_now(&mut command);
     }
     Ok(match (restore, asked.at_revision) {
         (None, since) => convert::command::at_revision(command, since),

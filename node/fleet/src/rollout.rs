@@ -96,7 +96,7 @@ impl<'a> FleetView<'a> {
             rollback_to: super::rollback::suggestion(self.state, self.tenant, row),
             services: self.services(row),
             site_values: Choices::of(self.state, self.tenant, &row.meta.name)
-                .site_values(self.state)
+                .site_values()
                 .unwrap_or_default(),
         }
     }

@@ -296,7 +296,7 @@ impl ChangeApplier {
             &before,
             &format!("tenants/{tenant}/deployments/{name}"),
         );
-        attachments.answer.site_values = after.site_values(state).map_err(rejected)?;
+        attachments.answer.site_values = after.site_values().map_err(rejected)?;
         // The choices keep the other values.
         project.values.retain(|name, _| !attachments.answer.site_values.contains_key(name));
         let seen = v1::ComposeProject { values: project.values, ..files.into_seen() };

@@ -8,7 +8,7 @@ use api::{
 };
 use consensus::Ledger;
 use manifest::deploy::{self, Source};
-use model::{Rejection, State};
+use model::Rejection;
 use node_core::{access::AuthorizedCall, grpc_status::rejected, rows::name_in};
 use tonic::Status;
 
@@ -132,7 +132,7 @@ impl ChangeApplier {
             Some(Wanted::Compose(_) | Wanted::KeepVersion(false)) | None => return Err(no_source()),
         };
         if found.application.driver() == v1::DriverKind::Helm {
-            request.settings = self.typed(&call, &tenant, request.settings.take()).await?;
+            request.settings = self.typed(&call, request.settings.take()).await?;
         }
         if request.chart_only && preview {
             return Box::pin(self.describe_chart(&call, &tenant, (request, found.application)))
@@ -157,13 +157,11 @@ impl ChangeApplier {
     async fn typed(
         &self,
         call: &AuthorizedCall<v1::DeployRequest>,
-        tenant: &model::Name,
         settings: Option<v1::ApplicationSettings>,
     ) -> Result<Option<v1::ApplicationSettings>, Status> {
         let Some(mut settings) = settings else { return Ok(None) };
-        let (state, tenant) = (self.context.ledger.read(State::clone), tenant.clone());
         let typed = move |_: &Self| {
-            deploy::make_typed(&state, &tenant, &mut settings).map_err(rejected)?;
+            deploy::make_typed(&mut settings).map_err(rejected)?;
             Ok(Some(settings))
         };
         self.compute(call, typed).await

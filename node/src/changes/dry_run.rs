@@ -315,9 +315,9 @@ impl DryRun {
 
     fn annotate(&mut self, (reason, now): (&str, bool)) {
         for command in &mut self.commands {
-            api::convert::command::add_reason(command, reason, &self.before);
+            api::convert::command::add_reason(command, reason);
             if now {
-                api::convert::command::add_now(command, &self.before);
+                api::convert::command::add_now(command);
             }
         }
     }
@@ -327,7 +327,7 @@ impl DryRun {
     pub(super) fn rehearse(mut self, reason: impl Fn(&Name) -> String, last: Command) -> Rehearsal {
         for command in &mut self.commands {
             if let Some(reason) = deployment_of(command).map(|(_, name)| reason(name)) {
-                api::convert::command::add_reason(command, &reason, &self.before);
+                api::convert::command::add_reason(command, &reason);
             }
         }
         let (mut details, mut after) = (self.details(), self.before.clone());

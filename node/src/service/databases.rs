@@ -65,7 +65,7 @@ impl Service for Databases {
         let mut command =
             new_seed(context, &state, &tenant, &database.secret(&name).ok_or_else(missing)?)?;
         if call.request.now {
-            api::convert::command::add_now(&mut command, &state);
+            api::convert::command::add_now(&mut command);
         }
         self.0
             .changed(&call, Ok(command), WriteOptions { validate_only: *validate_only, request_id })

@@ -60,7 +60,7 @@ impl Secrets {
         let state = context.ledger.read(State::clone);
         let mut command = command_on(&state, at, change)?;
         if now {
-            convert::command::add_now(&mut command, &state);
+            convert::command::add_now(&mut command);
         }
         Ok(command)
     }

@@ -1,9 +1,7 @@
 //! Keys that release 0.15 ignored: `tty`, `stdin_open` and `pids_limit`. They restart a service, so one that runs without
-//! them gets them with its next other change, and an unchanged file restarts nothing. They also wait for the upgrade of
-//! its agents, which would reject the update.
+//! them gets them with its next other change, and an unchanged file restarts nothing.
 
 use api::v1;
-use model::{Name, State};
 use std::{collections::BTreeSet, mem::take};
 
 /// The annotation of a package with the applications whose keys are deferred, as a JSON list. Release 0.15 wrote none.
@@ -14,8 +12,6 @@ const ANNOTATION: &str = "muster/compose-deferred";
 pub(super) fn defer(
     draft: &mut v1::PackageDraft,
     current: Option<&v1::Package>,
-    feature_level: u32,
-    has_old_agent: impl Fn() -> bool,
 ) -> Vec<v1::Warning> {
     let noted = current.and_then(|package| package.meta.as_ref()?.annotations.get(ANNOTATION));
     let noted: Option<BTreeSet<String>> = noted.and_then(|text| serde_json::from_str(text).ok());
@@ -30,12 +26,8 @@ pub(super) fn defer(
         let before = current.iter().flat_map(|package| &package.applications);
         let mut before = before.filter(|own| !own.process.as_ref().is_some_and(has_keys));
         let runs_without = noted.as_ref().is_none_or(|names| names.contains(&name))
-            && before.any(|own| {
-                own.name == name && (plain(own) == plain(application) || has_old_agent())
-            });
-        // The file has to stay valid until all control nodes are upgraded.
-        let waits = runs_without || feature_level < model::LEVEL_V0_16;
-        let Some(process) = application.process.as_mut().filter(|_| waits) else { continue };
+            && before.any(|own| own.name == name && plain(own) == plain(application));
+        let Some(process) = application.process.as_mut().filter(|_| runs_without) else { continue };
         let keys = [
             ("tty", take(&mut process.tty)),
             ("stdin_open", take(&mut process.stdin_open)),
@@ -43,7 +35,7 @@ pub(super) fn defer(
         ];
         let keys: Vec<_> = keys.into_iter().filter(|key| key.1).map(|key| key.0).collect();
         let message = format!(
-            "service {name} runs without {}, as under the earlier release; upgrade the control nodes and agents, and then change one of its settings, such as a variable",
+            "service {name} runs without {}, as under the earlier release; to apply them, change one of its settings, such as a variable",
             keys.join(", ")
         );
         let code = "COMPOSE_DIFFERS".to_owned();
@@ -52,13 +44,6 @@ pub(super) fn defer(
     }
     draft.annotations.insert(ANNOTATION.to_owned(), serde_json::json!(deferred).to_string());
     warnings
-}
-
-/// Whether a job of a deployment is on a host whose agent does not know the keys.
-pub(super) fn has_old_agent(state: &State, tenant: &Name, deployment: &Name) -> bool {
-    let placements = state.jobs_of(tenant, deployment).flat_map(|(_, job)| &job.placements);
-    let mut hosts = placements.filter_map(|own| state.host(tenant, &own.host));
-    hosts.any(|host| host.agent.feature_level < model::LEVEL_V0_16)
 }
 
 /// An application without the keys, and without the settings that change without a restart.
@@ -82,13 +67,9 @@ mod tests {
     }
 
     /// Replaces the package. Returns whether the service has a terminal, and the number of warnings.
-    fn deploy(
-        package: &mut v1::Package,
-        service: v1::Application,
-        (nodes, agents): (u32, u32),
-    ) -> (bool, usize) {
+    fn deploy(package: &mut v1::Package, service: v1::Application) -> (bool, usize) {
         let mut draft = v1::PackageDraft { applications: vec![service], ..Default::default() };
-        let warnings = defer(&mut draft, Some(package), nodes, || agents < 16);
+        let warnings = defer(&mut draft, Some(package));
         package.meta.get_or_insert_default().annotations = draft.annotations;
         package.applications = draft.applications;
         (package.applications[0].process.as_ref().unwrap().tty, warnings.len())
@@ -98,18 +79,12 @@ mod tests {
     fn service_of_the_earlier_release_gets_its_terminal_with_its_next_change() {
         let package =
             &mut v1::Package { applications: vec![shell("a", false)], ..Default::default() };
-        assert_eq!(deploy(package, shell("a", true), (16, 16)), (false, 1));
-        assert_eq!(deploy(package, shell("a", true), (16, 16)), (false, 1));
-        assert_eq!(deploy(package, shell("b", true), (15, 16)), (false, 1));
-        assert_eq!(deploy(package, shell("a", true), (16, 15)), (false, 1));
-        assert_eq!(deploy(package, shell("c", true), (16, 16)), (true, 0));
-        assert_eq!(deploy(package, shell("c", false), (16, 16)), (false, 0));
-        assert_eq!(
-            deploy(package, shell("c", true), (16, 16)),
-            (true, 0),
-            "the key alone is a change"
-        );
+        assert_eq!(deploy(package, shell("a", true)), (false, 1));
+        assert_eq!(deploy(package, shell("a", true)), (false, 1));
+        assert_eq!(deploy(package, shell("c", true)), (true, 0));
+        assert_eq!(deploy(package, shell("c", false)), (false, 0));
+        assert_eq!(deploy(package, shell("c", true)), (true, 0), "the key alone is a change");
         package.meta = None;
-        assert_eq!(deploy(package, shell("c", true), (16, 15)), (true, 0), "it runs with the key");
+        assert_eq!(deploy(package, shell("c", true)), (true, 0), "it runs with the key");
     }
 }

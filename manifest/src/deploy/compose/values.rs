@@ -9,7 +9,7 @@ use crate::{
     import::compose::Variable,
 };
 use api::v1;
-use model::{LEVEL_V0_16, Name, Rejection, State};
+use model::{Name, Rejection, State};
 use std::collections::BTreeMap;
 
 /// Begins the name for `unset` of a kept variable.
@@ -74,12 +74,8 @@ impl Choices {
     /// The values for each site, as the answer to a deploy has them.
     ///
     /// # Errors
-    /// `INVALID_OPTION` if they are too many, or while a control node of an earlier release could forget them.
-    pub fn site_values(&self, state: &State) -> Result<BTreeMap<String, v1::Value>, Rejection> {
-        if !self.values.is_empty() && state.globals.feature_level < LEVEL_V0_16 {
-            let message = format!("values for each site need feature level {LEVEL_V0_16}");
-            return Err(invalid("compose.values", message, "upgrade all control nodes first"));
-        }
+    /// `INVALID_OPTION` if they are too many.
+    pub fn site_values(&self) -> Result<BTreeMap<String, v1::Value>, Rejection> {
         if self.values.len() > VALUES_MAX {
             let message = format!("a deployment keeps at most {VALUES_MAX} values for each site");
             return Err(invalid("compose.values", message, "remove some with --unset var.NAME"));

@@ -45,11 +45,10 @@ fn application_json_wins_where_it_changes_unless_the_request_has_the_flag() {
 #[test]
 fn values_file_wins_over_earlier_single_values_where_it_changes() {
     let mut shop = Shop::new();
-    shop.0.globals.feature_level = FEATURE_LEVEL_MAX;
     let image = shop.image('a', "web", &json!({ "driver": "helm", "stateless": false }));
     let mut deploy = |settings: Value| {
         let mut settings = SCHEMA.read(&settings).unwrap();
-        make_typed(&shop.0, &Name::new("acme").unwrap(), &mut settings).unwrap();
+        make_typed(&mut settings).unwrap();
         let request = json!({ "settings": SCHEMA.write(&settings).unwrap() });
         let warnings = hiding(&mut shop, &image, request);
         let chart = shop.applications().remove(0).process.unwrap().chart.unwrap();
@@ -79,7 +78,6 @@ fn values_file_wins_also_for_agents_without_typed_values() {
 #[test]
 fn limit_of_an_unfinished_update_outlasts_the_next_deploy() {
     let mut shop = Shop::new();
-    shop.0.globals.feature_level = FEATURE_LEVEL_MAX;
     let (first, second) = (program(&mut shop, 'a', 1, 100), program(&mut shop, 'b', 1, 200));
     hiding(&mut shop, &first, json!({ "memory_bytes": 128 << 20 }));
     hiding(&mut shop, &second, json!({ "memory_bytes": 256 << 20 }));

@@ -167,7 +167,7 @@ fn a_label_that_waits_names_the_freeze() {
     let warnings = labels::waits([&fleet.state; 2], &commands);
     assert!(warnings[0].message.contains("sale"), "{warnings:?}");
     let mut urgent = commands[0].clone();
-    api::convert::command::add_now(&mut urgent, &fleet.state);
+    api::convert::command::add_now(&mut urgent);
     fleet.user(urgent);
     assert!(labels::waits([&fleet.state; 2], &commands).is_empty());
 }
