@@ -9,6 +9,7 @@ use crate::{
     dial::{dial, within},
     failure::{Failure, exit},
     global::GlobalFlags,
+    node_channel::NodeChannel,
     profile::ClientProfile,
     renewal::OperatorIdentity,
     retry::{CallKind, TryResult, next_pause},
@@ -26,8 +27,9 @@ use outbound::{ControlNetwork, DialError, find_cause};
 use serde_json::Value;
 use std::{
     cell::Cell,
+    mem::take,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -59,6 +61,8 @@ pub struct Client {
     network: ControlNetwork,
     servers: Vec<(String, Mutex<Channel>)>,
     current: AtomicUsize,
+    /// Whether changes may go through nodes of an older release.
+    pub(crate) accepts_older: bool,
     /// Deadline of one call, including its retries.
     pub(crate) timeout: Duration,
     tenant: Option<String>,
@@ -90,6 +94,7 @@ impl Client {
             network,
             servers: servers?,
             current: AtomicUsize::new(0),
+            accepts_older: false,
             timeout: Duration::from_secs(global.timeout),
             tenant,
             schema: load_schema()?,
@@ -105,7 +110,7 @@ impl Client {
         method: M,
         request: M::Request,
     ) -> Result<M::Response, Failure> {
-        let send = |channel, limit| method.send(channel, request.clone(), Some(limit));
+        let send = |node: NodeChannel, limit| node.send(method, request.clone(), Some(limit));
         self.retry(CallKind::Read, Some(TRY_TIMEOUT), self.timeout, send).await
     }
 
@@ -119,7 +124,7 @@ impl Client {
         method: M,
         request: M::Request,
     ) -> Result<M::Response, Failure> {
-        let send = |channel, limit| method.send(channel, request.clone(), Some(limit));
+        let send = |node: NodeChannel, limit| node.send(method, request.clone(), Some(limit));
         self.retry(CallKind::Idempotent, Some(TRY_TIMEOUT), self.timeout, send).await
     }
 
@@ -129,7 +134,7 @@ impl Client {
         method: M,
         request: M::Request,
     ) -> Result<M::Response, Failure> {
-        let send = |channel, limit| method.send(channel, request.clone(), Some(limit));
+        let send = |node: NodeChannel, limit| node.send(method, request.clone(), Some(limit));
         self.retry(CallKind::Idempotent, Some(COMPUTED_TRY_TIMEOUT), self.timeout, send).await
     }
 
@@ -141,7 +146,7 @@ impl Client {
         method: M,
         request: M::Request,
     ) -> Result<M::Response, Failure> {
-        let send = |channel, limit| method.send(channel, request.clone(), Some(limit));
+        let send = |node: NodeChannel, limit| node.send(method, request.clone(), Some(limit));
         self.retry(effect, None, self.timeout, send).await
     }
 
@@ -153,7 +158,7 @@ impl Client {
         request: M::Request,
     ) -> Result<M::Response, Failure> {
         let timeout = self.timeout + Duration::from_secs(bytes / READ_RATE_MIN);
-        let send = |channel, limit| method.send(channel, request.clone(), Some(limit));
+        let send = |node: NodeChannel, limit| node.send(method, request.clone(), Some(limit));
         self.retry(CallKind::Idempotent, None, timeout, send).await
     }
 
@@ -164,7 +169,7 @@ impl Client {
         effect: CallKind,
         try_timeout: Option<Duration>,
         timeout: Duration,
-        send: impl Fn(Channel, Duration) -> Try,
+        send: impl Fn(NodeChannel, Duration) -> Try,
     ) -> Result<T, Failure> {
         // The response goes past the loop, so that the loop is compiled once and not for each method.
         let response = Cell::new(None);
@@ -182,13 +187,16 @@ impl Client {
         effect: CallKind,
         try_timeout: Option<Duration>,
         timeout: Duration,
-        send: &dyn Fn(Channel, Duration) -> LocalBoxFuture<'a, Result<(), Status>>,
+        send: &dyn Fn(NodeChannel, Duration) -> LocalBoxFuture<'a, Result<(), Status>>,
     ) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
         let mut pauses = 0;
         let (mut tries, mut unknown) = (0, false);
         // An answer with a reason says more than a connection error of another node.
         let (mut last_reason, mut last_dial) = (None, None);
+        let mut last_unsupported = None;
+        // Whether a node that knows the call has answered in this round.
+        let mut has_hope = false;
         loop {
             tries += 1;
             let round_over = tries % self.servers.len() == 0;
@@ -209,8 +217,10 @@ impl Client {
             let try_result =
                 if is_unsent { TryResult::NotExecuted } else { TryResult::of(&status) };
             unknown |= try_result == TryResult::Unknown;
-            if !ClientError::from(status.clone()).reason.is_empty() {
-                last_reason = Some(status.clone());
+            if try_result == TryResult::Unsupported {
+                last_unsupported = Some(status.clone());
+            } else if !ClientError::from(status.clone()).reason.is_empty() {
+                (last_reason, has_hope) = (Some(status.clone()), true);
             } else if find_cause::<DialError>(&status).is_some()
                 && (last_dial.is_none() || addr == self.servers[0].0)
             {
@@ -222,7 +232,8 @@ impl Client {
             } else {
                 Duration::ZERO
             };
-            let all_unsupported = round_over && try_result == TryResult::Unsupported;
+            let all_unsupported =
+                round_over && !take(&mut has_hope) && !unknown && last_unsupported.is_some();
             let needed =
                 if pause.is_zero() { pause } else { pause + LAST_TRY_MIN.min(timeout / 3) };
             if !try_result.may_repeat(effect)
@@ -231,8 +242,8 @@ impl Client {
             {
                 let rejected = try_result == TryResult::Rejected;
                 let answered = rejected && ClientError::from(status.clone()).answers_all_tries;
-                let status =
-                    if rejected { status } else { last_reason.or(last_dial).unwrap_or(status) };
+                let telling = last_reason.or(last_unsupported).or(last_dial);
+                let status = telling.filter(|_| !rejected).unwrap_or(status);
                 return Err(if unknown && effect != CallKind::Read && !answered {
                     self.unknown(&status, tries)
                 } else {
@@ -261,10 +272,10 @@ impl Client {
     }
 
     /// Returns the current server and its channel, for streams. Their readers resume them.
-    pub(crate) fn server(&self) -> (&str, Channel) {
+    pub(crate) fn server(&self) -> (&str, NodeChannel) {
         let index = self.current.load(Ordering::Relaxed) % self.servers.len();
         let (addr, channel) = &self.servers[index];
-        (addr, channel.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        (addr, NodeChannel::new(storage::lock(channel).clone(), self.accepts_older))
     }
 
     /// Makes later calls use new connections, which present the current certificate. Running calls go on.
@@ -274,7 +285,7 @@ impl Client {
             if let Ok((_, new)) =
                 dial(&self.network, addr.clone(), tls.clone(), GrpcConfig::default())
             {
-                *channel.lock().unwrap_or_else(PoisonError::into_inner) = new;
+                *storage::lock(channel) = new;
             }
         }
     }
@@ -286,7 +297,7 @@ impl Client {
     }
 
     /// Returns a channel to the current server with a connection of its own, which survives a stall; `None` without a certificate.
-    pub(crate) fn own_channel(&self) -> Option<Channel> {
+    pub(crate) fn own_channel(&self) -> Option<NodeChannel> {
         let config = self.tls()?;
         dial(
             &self.network.patient(),
@@ -295,7 +306,7 @@ impl Client {
             GrpcConfig::default().for_agents(),
         )
         .ok()
-        .map(|(_, channel)| channel)
+        .map(|(_, channel)| NodeChannel::new(channel, self.accepts_older))
     }
 
     /// Returns the addresses of all known servers.

@@ -27,6 +27,8 @@ pub mod exit {
     pub const FAILED: u8 = 4;
 }
 
+const UPGRADE_REMEDY: &str = "upgrade the control nodes first, or use the CLI of their release";
+
 /// The error of a verb.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Failure {
@@ -71,6 +73,9 @@ impl Failure {
 
     /// Converts the error of a control node.
     pub fn from_status(status: &tonic::Status) -> Self {
+        if let Some(older) = outbound::find_cause::<crate::node_channel::OlderNode>(status) {
+            return Self::of(exit::ERROR, "NODE_TOO_OLD", older.to_string(), UPGRADE_REMEDY);
+        }
         let error = api::status::ClientError::from(status.clone());
         // gRPC itself rejects these, so they have no reason.
         let own = |reason, message: &str, remedy| Self {
@@ -83,8 +88,7 @@ impl Failure {
                 return own(COMMAND_TOO_LARGE, &error.message, remedy).at("request");
             }
             (tonic::Code::Unimplemented, "") => {
-                let remedy = "upgrade the control nodes, or use the CLI of their release";
-                return own("", "the control nodes do not support this command", remedy);
+                return own("", "the control nodes do not support this command", UPGRADE_REMEDY);
             }
             _ => {}
         }

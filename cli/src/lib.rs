@@ -22,6 +22,7 @@ mod global;
 mod link;
 mod manifest_files;
 mod moment;
+mod node_channel;
 mod oci;
 mod pages;
 pub mod parse;

@@ -1,9 +1,11 @@
 //! Finds the registry of the control nodes, and signs in to it.
 
 use crate::{
-    client::{Client, now_ms},
+    client::{Client, TRY_TIMEOUT, now_ms},
     failure::{Failure, exit},
+    node_channel::NodeChannel,
     oci::{RemoteRepository, TIMEOUT},
+    retry::CallKind,
 };
 use api::{rpc, v1};
 use artifact::chart::ImagePart;
@@ -44,8 +46,13 @@ impl RegistryClient {
     /// Finds the registry at the control node that answers, or else at its public address.
     pub(crate) async fn open(client: &Client, tenant: &str) -> Result<Self, Failure> {
         let tenant = tenant.to_owned();
+        // Pushes and deletions go past the channel, and change the node too.
+        let list = async |node: NodeChannel, limit| {
+            node.check_release(Some(limit)).await?;
+            node.send(rpc::nodes::List, v1::ListRequest::default(), Some(limit)).await
+        };
         let v1::ListNodesResponse { web: address, public_registry, .. } =
-            client.call(rpc::nodes::List, v1::ListRequest::default()).await?;
+            client.retry(CallKind::Read, Some(TRY_TIMEOUT), client.timeout, list).await?;
         if address.is_empty() {
             let message = "the registry of the control node is disabled".to_owned();
             let remedy = "open its web port: docs/registry.md";

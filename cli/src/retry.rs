@@ -5,6 +5,7 @@
 //! | a result | success | - | - |
 //! | a rejection with a code | final | no retry | no retry |
 //! | `NO_LEADER`, `NOT_LEADER`, `STOPPED`, `REVISION_NOT_REACHED`, no connection | no effect | next node | next node |
+//! | `UNIMPLEMENTED`, a change for an older node | no effect | next node, for one round | next node, for one round |
 //! | `OVERLOADED` | no effect | next node, after a pause | next node, after a pause |
 //! | `UNKNOWN_OUTCOME`, a broken connection, no answer in time | unknown | next node, same id | no retry |
 //!

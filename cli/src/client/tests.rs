@@ -9,11 +9,12 @@ use api::{
     rpc,
     v1::{
         self,
+        enrol_server::{Enrol, EnrolServer},
         tenants_server::{Tenants, TenantsServer},
         watch_server::{Watch, WatchServer},
     },
 };
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::PoisonError};
 use tonic::{Request, Response};
 
 /// The next answer of a server.
@@ -29,12 +30,14 @@ pub(crate) enum ScriptedAnswer {
 pub(crate) struct ScriptedServer {
     answers: Arc<Mutex<VecDeque<ScriptedAnswer>>>,
     asked: Arc<Mutex<Vec<(String, bool)>>>,
+    /// The version that it states; this release if `None`.
+    version: Option<&'static str>,
 }
 
 impl ScriptedServer {
     pub(crate) fn new(answers: impl IntoIterator<Item = ScriptedAnswer>) -> Self {
         let answers = Arc::new(Mutex::new(answers.into_iter().collect()));
-        Self { answers, asked: Arc::default() }
+        Self { answers, ..Self::default() }
     }
 
     /// Returns the request ids in the order of the requests.
@@ -54,6 +57,7 @@ impl ScriptedServer {
         let incoming = accept(incoming, accept_anyone, AcceptConfig::default());
         let serving = server(GrpcConfig::default())
             .add_service(TenantsServer::new(self.clone()))
+            .add_service(EnrolServer::new(self.clone()))
             .add_service(v1::history_server::HistoryServer::new(self.clone()))
             .add_service(WatchServer::new(self.clone()));
         tokio::spawn(serving.serve_with_incoming(incoming));
@@ -101,6 +105,38 @@ impl Tenants for ScriptedServer {
 }
 
 #[tonic::async_trait]
+impl Enrol for ScriptedServer {
+    async fn get_authority(
+        &self,
+        _: Request<v1::GetAuthorityRequest>,
+    ) -> Result<Response<v1::Authority>, Status> {
+        let version = self.version.unwrap_or(env!("CARGO_PKG_VERSION")).to_owned();
+        Ok(Response::new(v1::Authority { version, ..Default::default() }))
+    }
+
+    async fn enrol(
+        &self,
+        _: Request<v1::EnrolRequest>,
+    ) -> Result<Response<v1::EnrolResponse>, Status> {
+        self.answer(v1::EnrolResponse::default()).await
+    }
+
+    async fn renew(
+        &self,
+        _: Request<v1::RenewRequest>,
+    ) -> Result<Response<v1::EnrolResponse>, Status> {
+        self.answer(v1::EnrolResponse::default()).await
+    }
+
+    async fn readmit(
+        &self,
+        _: Request<v1::ReadmitRequest>,
+    ) -> Result<Response<v1::EnrolResponse>, Status> {
+        self.answer(v1::EnrolResponse::default()).await
+    }
+}
+
+#[tonic::async_trait]
 impl v1::history_server::History for ScriptedServer {
     async fn get_revision(
         &self,
@@ -141,6 +177,7 @@ pub(crate) fn client(addrs: &[String], timeout_ms: u64) -> Client {
         network: ControlNetwork::for_command(),
         servers: addrs.iter().map(dial).collect(),
         current: AtomicUsize::new(0),
+        accepts_older: false,
         timeout: Duration::from_millis(timeout_ms),
         tenant: None,
         schema: Schema::load().unwrap(),
@@ -218,7 +255,9 @@ async fn calls_after_a_reconnect_present_the_renewed_certificate() {
         })
     };
     let answers = ScriptedServer::new([ScriptedAnswer::Done, ScriptedAnswer::Done]);
-    let serving = server(GrpcConfig::default()).add_service(TenantsServer::new(answers));
+    let serving = server(GrpcConfig::default())
+        .add_service(EnrolServer::new(answers.clone()))
+        .add_service(TenantsServer::new(answers));
     tokio::spawn(serving.serve_with_incoming(accept(incoming, handshake, AcceptConfig::default())));
     let [first, renewed] =
         [2, 3].map(|serial| issue(Principal::Operator { name: name.clone() }, serial));
@@ -372,4 +411,35 @@ async fn read_is_retried_after_a_broken_connection() {
     let client = self::client(&[node.serve().await], 300);
     let read = client.call(rpc::tenants::Get, v1::GetRequest::default());
     assert_ne!(read.await.unwrap_err().reason, UNKNOWN_OUTCOME, "a read has no outcome");
+}
+
+fn of_version(version: &'static str, answers: Vec<ScriptedAnswer>) -> ScriptedServer {
+    ScriptedServer { version: Some(version), ..ScriptedServer::new(answers) }
+}
+
+#[tokio::test]
+async fn older_node_gets_reads_and_no_change() {
+    for (version, shown) in [("", "0.17 or earlier"), ("0.9.30", "0.9.30"), ("odd", "odd")] {
+        let node = of_version(version, vec![ScriptedAnswer::Done]);
+        let client = client(&[node.serve().await, closed_address().await], 60_000);
+        for effect in [CallKind::Idempotent, CallKind::NotIdempotent, CallKind::Read] {
+            let failure = apply(&client, effect).await.unwrap_err();
+            assert_eq!((&*failure.reason, &*failure.metadata["tries"]), ("NODE_TOO_OLD", "2"));
+            assert!(failure.message.contains(env!("CARGO_PKG_VERSION")), "{failure:?}");
+            assert!(failure.message.ends_with(shown), "{failure:?}");
+        }
+        assert!(node.ids().is_empty());
+        assert!(client.call(rpc::tenants::Get, v1::GetRequest::default()).await.is_ok());
+    }
+}
+
+#[tokio::test]
+async fn change_waits_for_a_node_that_is_not_older() {
+    let older = of_version("", Vec::new());
+    let [lost, unknown] =
+        [ScriptedAnswer::Say(no_leader), ScriptedAnswer::Say(api::status::unknown_outcome)];
+    let newer = of_version("1.0.0", vec![lost, unknown, ScriptedAnswer::Done]);
+    let addrs = [older.serve().await, newer.serve().await, older.serve().await];
+    assert_eq!(apply(&client(&addrs, 60_000), CallKind::Idempotent).await, Ok(7));
+    assert!(older.ids().is_empty());
 }

@@ -11,10 +11,7 @@ use crate::{
     render::Printer,
     retry::CallKind,
 };
-use api::{
-    rpc::{self, Method},
-    v1,
-};
+use api::{rpc, v1};
 use futures::{Stream, StreamExt as _};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use std::{
@@ -128,7 +125,7 @@ async fn connect(
         // Cannot fail: the queue is new.
         drop(input.try_send(first.clone()));
         let messages = Box::pin(ReceiverStream::new(messages));
-        Ok((input, rpc::exec::Run.send(channel, messages, Some(timeout)).await?))
+        Ok((input, channel.send(rpc::exec::Run, messages, Some(timeout)).await?))
     };
     // A command may have begun although no node answered, so it is not sent again.
     session.client.retry(CallKind::NotIdempotent, None, session.client.timeout, send).await

@@ -232,12 +232,15 @@ impl ControlNodes {
         Client::open(global).map(Self)
     }
 
-    /// Returns the id of the cluster, and all of its control nodes, including dead ones.
+    /// Returns the id of the cluster, and all of its control nodes, including dead ones. If this release can run beside
+    /// them, later changes may go through any of them.
     ///
     /// # Errors
     /// If no control node answers.
-    pub async fn list(&self) -> Result<(String, Vec<ControlNode>), Failure> {
-        let v1::ControlPlaneStatus { cluster_id, members, .. } = status(&self.0).await?;
+    pub async fn list(&mut self) -> Result<(String, Vec<ControlNode>), Failure> {
+        let v1::ControlPlaneStatus { cluster_id, members, rules, .. } = status(&self.0).await?;
+        // The only upgraded node may be the one that needs the repair.
+        self.0.accepts_older = rules >= model::FEATURE_LEVEL_MIN;
         let of = |member: v1::Member| {
             let v1::Member { id, client_addr, peer_addr, answers, .. } = member;
             ControlNode { id, client_addr, peer_addr, answers }

@@ -21,13 +21,14 @@ use crate::{
         wait::{Poll, WaitFlag},
     },
     failure::{Failure, exit},
+    node_channel::NodeChannel,
     parse,
     render::count,
     resource_kind::ResourceKind,
     retry::CallKind,
 };
 use api::{
-    rpc::{Method, git_sources},
+    rpc::git_sources,
     v1::{self, CommitState},
 };
 use std::time::Duration;
@@ -226,7 +227,9 @@ async fn show_plan(
     session: &Session,
     request: v1::SourcePlanRequest,
 ) -> Result<v1::SourcePlan, Failure> {
-    let send = |channel, limit| git_sources::GetPlan.send(channel, request.clone(), Some(limit));
+    let send = |channel: NodeChannel, limit| {
+        channel.send(git_sources::GetPlan, request.clone(), Some(limit))
+    };
     let found = session.client.retry(CallKind::Read, None, patience(session), send).await?;
     if session.dry_run || !session.printer.is_structured() {
         plan::print(session, &found)?;

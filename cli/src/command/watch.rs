@@ -6,14 +6,14 @@ use crate::{
     client::TRY_TIMEOUT,
     command::Session,
     failure::Failure,
+    node_channel::NodeChannel,
     render::{self, short},
     resource_kind::ResourceKind,
     retry::{CallKind, TryResult, broke, next_pause},
 };
 use api::{
     reason::{COMPACTED, LAGGED},
-    rpc::{self, Method},
-    v1,
+    rpc, v1,
 };
 
 /// Flags of `muster watch`.
@@ -76,8 +76,8 @@ pub(super) async fn first_event(
     session: &Session,
     request: v1::WatchRequest,
 ) -> Result<v1::WatchEvent, Failure> {
-    let send = async |channel, timeout| {
-        let mut events = rpc::watch::Watch.send(channel, request.clone(), Some(timeout)).await?;
+    let send = async |channel: NodeChannel, timeout| {
+        let mut events = channel.send(rpc::watch::Watch, request.clone(), Some(timeout)).await?;
         let ended = || tonic::Status::unavailable("the node ended the watch");
         events.message().await?.ok_or_else(ended)
     };
@@ -102,7 +102,7 @@ pub(super) async fn stream(
             v1::WatchRequest { from_revision: position.resume, bookmarks: true, ..request.clone() };
         request.kinds.extend(kinds.iter().map(|kind| i32::from(kind.api_kind())));
         let (addr, channel) = session.client.server();
-        let ended = match rpc::watch::Watch.send(channel, request, None).await {
+        let ended = match channel.send(rpc::watch::Watch, request, None).await {
             Ok(events) => {
                 let before = position.resume;
                 let ended = follow_one(session, (kinds, show), events, &mut position).await?;

@@ -41,7 +41,7 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
 
 async fn rejoin(arguments: &Arguments, global: &GlobalFlags) -> Result<Value> {
     let data = &arguments.data;
-    let cluster = ControlNodes::open(global)?;
+    let mut cluster = ControlNodes::open(global)?;
     let (cluster_id, members) = cluster.list().await?;
     let scratch = tempfile::TempDir::with_prefix("muster-storage-")
         .context("create a folder for the copy of the store")?;

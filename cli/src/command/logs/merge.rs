@@ -14,13 +14,10 @@ use super::{
     source::{LastLine, LogSource},
 };
 use crate::{
-    client::TRY_TIMEOUT, command::Session, failure::Failure, render::say, retry::CallKind,
+    client::TRY_TIMEOUT, command::Session, failure::Failure, node_channel::NodeChannel,
+    render::say, retry::CallKind,
 };
-use api::{
-    log_search::ChunkFilter,
-    rpc::{self, Method},
-    v1,
-};
+use api::{log_search::ChunkFilter, rpc, v1};
 use futures::future::join_all;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +27,6 @@ use std::{
     time::Duration,
 };
 use tokio::time::{Instant, timeout_at};
-use tonic::transport::Channel;
 
 /// Most copies that are read at once. A control node and an agent send 64 logs each.
 const COPIES_MAX: usize = 32;
@@ -59,7 +55,7 @@ pub(super) struct LogMerger<'a> {
     output: LogOutput,
     sources: Vec<LogSource>,
     /// By the address of their node.
-    channels: Mutex<BTreeMap<String, Option<Channel>>>,
+    channels: Mutex<BTreeMap<String, Option<NodeChannel>>>,
     began: Instant,
     /// Whether the first copies have been opened.
     has_begun: bool,
@@ -189,7 +185,7 @@ impl<'a> LogMerger<'a> {
         let client = &self.session.client;
         let send = |shared, limit| {
             let channel = self.patient_channel().unwrap_or(shared);
-            rpc::logs::Read.send(channel, request.clone(), Some(limit))
+            channel.send(rpc::logs::Read, request.clone(), Some(limit))
         };
         let chunks = client.retry(CallKind::Read, Some(TRY_TIMEOUT), client.timeout, send).await?;
         let filter = self.search.as_ref().map(|search| ChunkFilter::new(&search.filter));
@@ -197,7 +193,7 @@ impl<'a> LogMerger<'a> {
     }
 
     /// A connection to the current node that survives a stall. A follower turns to another node instead.
-    fn patient_channel(&self) -> Option<Channel> {
+    fn patient_channel(&self) -> Option<NodeChannel> {
         if self.arguments.follow {
             return None;
         }

@@ -1,11 +1,10 @@
 //! One forwarded connection.
 
-use crate::{command::Session, failure::Failure, retry::CallKind};
+use crate::{command::Session, failure::Failure, node_channel::NodeChannel, retry::CallKind};
 use api::{
     forward::{PART_BYTES, close_in_order, failed},
     limits::HOST_WAIT_MAX,
-    rpc::{self, Method},
-    v1,
+    rpc, v1,
 };
 use std::{cell::Cell, io::ErrorKind, time::Duration};
 use tokio::{
@@ -15,7 +14,7 @@ use tokio::{
     time::timeout,
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Streaming, transport::Channel};
+use tonic::Streaming;
 
 /// Messages that wait for the control node.
 const PARTS_AHEAD: usize = 4;
@@ -41,7 +40,7 @@ impl Connection {
         first: &v1::PortForwardInput,
     ) -> Result<Self, Failure> {
         let client = &session.client;
-        let send = |shared: Channel, limit: Duration| {
+        let send = |shared: NodeChannel, limit: Duration| {
             // On a shared connection, a few clients that stop reading would stall all others.
             let channel = client.own_channel().unwrap_or(shared);
             async move {
@@ -51,9 +50,9 @@ impl Connection {
                 let messages: api::BoxStream<'static, v1::PortForwardInput> =
                     Box::pin(ReceiverStream::new(messages));
                 let output = if first.address.is_empty() {
-                    rpc::exec::Forward.send(channel, messages, Some(limit)).await?
+                    channel.send(rpc::exec::Forward, messages, Some(limit)).await?
                 } else {
-                    rpc::exec::Tunnel.send(channel, messages, Some(limit)).await?
+                    channel.send(rpc::exec::Tunnel, messages, Some(limit)).await?
                 };
                 Ok::<_, tonic::Status>((input, output))
             }

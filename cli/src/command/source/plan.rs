@@ -15,15 +15,11 @@ use crate::{
     },
     failure::{Failure, exit},
     global::Output,
+    node_channel::NodeChannel,
     render::{count, short},
     retry::CallKind,
 };
-use api::{
-    BoxStream,
-    limits::CHUNK_BYTES_MAX,
-    rpc::{Method, git_sources},
-    v1,
-};
+use api::{BoxStream, limits::CHUNK_BYTES_MAX, rpc::git_sources, v1};
 use std::{collections::BTreeSet, path::Path};
 
 /// Most requests for one plan. Each answer may name further paths, such as the targets of links.
@@ -71,10 +67,10 @@ async fn of_checkout(
             break;
         }
         let parts = messages(&resource, &files, &complete);
-        let send = |channel, limit| {
+        let send = |channel: NodeChannel, limit| {
             let parts: BoxStream<'static, v1::PlanFilesRequest> =
                 Box::pin(futures::stream::iter(parts.clone()));
-            git_sources::PlanFiles.send(channel, parts, Some(limit))
+            channel.send(git_sources::PlanFiles, parts, Some(limit))
         };
         let plan = client.retry(CallKind::Read, None, patience(session), send).await?;
         if plan.missing.is_empty() {

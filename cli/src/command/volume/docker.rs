@@ -9,7 +9,7 @@ use crate::{
     retry::CallKind,
 };
 use api::{
-    rpc::{self, Method},
+    rpc,
     v1::{self, docker_mount::Fate},
 };
 use std::{collections::BTreeSet, time::Duration};
@@ -66,7 +66,7 @@ pub(super) async fn import(session: &Session, arguments: Arguments) -> Result<()
         // Cannot fail: the queue is new.
         drop(requests.try_send(request.clone()));
         let to_send = Box::pin(ReceiverStream::new(to_send));
-        Ok((requests, rpc::volumes::ImportDocker.send(channel, to_send, Some(limit)).await?))
+        Ok((requests, channel.send(rpc::volumes::ImportDocker, to_send, Some(limit)).await?))
     };
     let (requests, mut states) = client.retry(CallKind::Read, None, client.timeout, send).await?;
     let bar = progress("copying");

@@ -9,10 +9,7 @@ use crate::{
     resource_kind::ListFilter,
     retry::CallKind,
 };
-use api::{
-    rpc::{self, Method},
-    v1,
-};
+use api::{rpc, v1};
 use std::{
     fs::File,
     io::{self, IsTerminal, Read},
@@ -81,7 +78,7 @@ pub(super) async fn export(session: &Session, arguments: &ExportArguments) -> Re
     // Over a connection of its own, which survives a stall.
     let send = |shared, limit| {
         let channel = client.own_channel().unwrap_or(shared);
-        rpc::volumes::Download.send(channel, request.clone(), Some(limit))
+        channel.send(rpc::volumes::Download, request.clone(), Some(limit))
     };
     let mut chunks = client.retry(CallKind::Read, None, client.timeout, send).await?;
     let copy = rows.iter().find(|row| request.host.is_empty() || row["host"] == request.host);
@@ -135,7 +132,7 @@ pub(super) async fn import(session: &Session, arguments: &ImportArguments) -> Re
     let parts = Box::pin(ReceiverStream::new(to_send));
     // Without a deadline, because it takes as long as the archive needs. The node has just answered.
     let channel = session.client.own_channel().unwrap_or_else(|| session.client.server().1);
-    let answer = rpc::volumes::Upload.send(channel, parts, None).await;
+    let answer = channel.send(rpc::volumes::Upload, parts, None).await;
     bar.finish_and_clear();
     match (answer, read_error.try_recv()) {
         (Ok(outcome), _) => {

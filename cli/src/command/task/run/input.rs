@@ -7,10 +7,7 @@ use crate::{
     failure::{Failure, exit},
     render::{number, word},
 };
-use api::{
-    rpc::{self, Method},
-    v1,
-};
+use api::{rpc, v1};
 use std::{
     io::{self, IsTerminal},
     path::Path,
@@ -70,7 +67,7 @@ async fn send_when_placed(session: &Session, resource: &str, waits: bool) -> Res
     let mut read_error = read_parts(Box::new(io::stdin()), (parts, part), bar.clone());
     let parts = Box::pin(ReceiverStream::new(to_send));
     // Without a deadline, because it takes as long as the input needs. The node has just answered.
-    let answer = rpc::tasks::SendInput.send(session.client.server().1, parts, None).await;
+    let answer = session.client.server().1.send(rpc::tasks::SendInput, parts, None).await;
     bar.finish_and_clear();
     match (answer, read_error.try_recv()) {
         (Ok(_), _) => Ok(()),
