@@ -314,7 +314,7 @@ fn can_be_tried(verb: &Verb) -> bool {
         | Verb::Volume(volume::Verb::Export(_) | volume::Verb::Import(_))
         | Verb::Validator(validator::Verb::Run(_) | validator::Verb::Token { .. })
         | Verb::Image(image::Verb::Push(_) | image::Verb::Build(_)) => false,
-        Verb::Control(verb) | Verb::Cluster(cluster::Verb::Nodes(verb)) => !matches!(
+        Verb::Control(verb) => !matches!(
             verb,
             Control::Add { .. }
                 | Control::Promote { .. }

@@ -14,28 +14,9 @@ use clap::{
 };
 use std::{ffi::OsString, process::ExitCode};
 
-/// The verbs of `muster control`. They were verbs of `muster cluster` before, and still work there.
-const MOVED: [&str; 11] = [
-    "add",
-    "promote",
-    "remove",
-    "transfer-leader",
-    "members",
-    "status",
-    "info",
-    "backup",
-    "programs",
-    "set-programs",
-    "raise-feature-level",
-];
-
 /// The definition of the command line.
 pub(crate) fn command() -> Command {
-    let hide = |cluster: Command, name| cluster.mut_subcommand(name, |verb| verb.hide(true));
-    let muster = Muster::command()
-        .override_help(help::TEXT)
-        .mut_subcommand("cluster", |cluster| MOVED.into_iter().fold(cluster, hide));
-    forms::with_list_verbs(muster)
+    forms::with_list_verbs(Muster::command().override_help(help::TEXT))
 }
 
 /// Reads the command line of this process. If it names nothing to run, prints the help or the error.

@@ -213,8 +213,7 @@ async fn deploy_examples(cli: &VerbRunner, folder: &Path) -> Result<()> {
         let image = cli.json(&["-t", cluster::TENANT, "image", "push", source]).await?;
         let Some(digest) = image["digest"].as_str() else { bail!("the image has no digest") };
         let partitions = example.partitions.to_string();
-        let flags =
-            ["--name", example.name, "--cluster", cluster::NAME, "--partitions", &partitions];
+        let flags = ["--name", example.name, "--cluster", cluster::NAME, "--replicas", &partitions];
         let mut words = vec!["-t", cluster::TENANT, "deploy", digest];
         words.extend(flags);
         cli.run(&words).await?;

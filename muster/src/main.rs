@@ -50,7 +50,6 @@ enum Verb {
     /// Inspect and repair the data folder of a stopped control node
     Storage(storage_verb::Arguments),
     /// Simulate outages and changes on a copy of the control plane's state
-    #[command(alias = "sim")]
     WhatIf(what_if_verb::Arguments),
     /// Run the agent of an edge host, or manage its jobs offline
     Agent(agent_verb::Arguments),

@@ -107,7 +107,7 @@ impl Cluster {
         cluster
     }
 
-    /// Adds a node by `cluster add` and returns its index. With `--learner` it does not vote.
+    /// Adds a node by `control add` and returns its index. With `--learner` it does not vote.
     ///
     /// # Panics
     /// The node is no member in time.
@@ -138,7 +138,7 @@ impl Cluster {
 
     /// The flags that a node joins with.
     fn ticket(&self, flags: &[&str]) -> Vec<String> {
-        let made = self.cli(&[&["cluster", "add", "-o", "json"], flags].concat()).json();
+        let made = self.cli(&[&["control", "add", "-o", "json"], flags].concat()).json();
         let token = made["token"].as_str().expect("a token").to_owned();
         let servers = made["servers"].as_array().expect("servers");
         let servers: Vec<_> = servers.iter().filter_map(|server| server.as_str()).collect();
@@ -161,12 +161,12 @@ impl Cluster {
         papers["node_id"].as_u64().expect("they name it")
     }
 
-    /// The output of `cluster status`.
+    /// The output of `control status`.
     pub fn status(&self) -> serde_json::Value {
-        self.cli(&["cluster", "status", "-o", "json"]).json()
+        self.cli(&["control", "status", "-o", "json"]).json()
     }
 
-    /// The role of a node in `cluster status`; empty if it is not listed.
+    /// The role of a node in `control status`; empty if it is not listed.
     pub fn role(&self, index: usize) -> String {
         let id = self.node_id(index);
         let status = self.status();
@@ -349,7 +349,7 @@ impl Cluster {
     pub fn leader(&self) -> usize {
         let all: Vec<_> = (0..self.nodes.len()).collect();
         until_some("there is a leader", 30, || {
-            let status = self.ask(&all, &["cluster", "status"])?;
+            let status = self.ask(&all, &["control", "status"])?;
             let id = number(&status["leader"])?;
             let members = status["members"].as_array()?;
             let leader = members.iter().find(|member| number(&member["id"]) == Some(id))?;

@@ -29,7 +29,7 @@ pub enum Verb {
         /// Name of the cluster
         name: String,
         /// Names of all its hosts; `add-host` and `remove-host` change individual members
-        #[arg(long, aliases = ["host", "hosts"], value_delimiter = ',', value_name = "HOST,..")]
+        #[arg(long, value_delimiter = ',', value_name = "HOST,..")]
         members: Vec<String>,
         /// Environment, such as production
         #[arg(long)]
@@ -109,9 +109,10 @@ pub enum Verb {
         #[arg(long, conflicts_with = "force")]
         keep_releases: bool,
     },
-    /// The verbs of `muster control`, under their earlier name.
-    #[command(flatten)]
-    Nodes(members::Verb),
+    /// Print a CA certificate without a practical end, for programs such as curl, Docker and containerd
+    #[command(after_help = "Examples:\n  \
+        muster control ca > muster-ca.pem")]
+    Ca,
 }
 
 /// Arguments of `muster cluster label` and `muster host label`.
@@ -189,6 +190,6 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Delete { name, force, .. } => {
             remove(session, ResourceKind::Cluster, &name, force).await
         }
-        Verb::Nodes(verb) => members::run(session, verb).await,
+        Verb::Ca => members::run(session, members::Verb::Ca).await,
     }
 }

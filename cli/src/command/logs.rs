@@ -49,7 +49,7 @@ pub struct Arguments {
     #[arg(long, value_name = "LINES")]
     tail: Option<u32>,
     /// Show only lines after this time, such as 10m, 03:12 or 2026-12-27T03:12
-    #[arg(long, alias = "since-time", value_name = "TIME", value_parser = crate::moment::past)]
+    #[arg(long, value_name = "TIME", value_parser = crate::moment::past)]
     since: Option<Past>,
     /// Show only lines before this time
     #[arg(long, value_name = "TIME", value_parser = crate::moment::past, conflicts_with = "follow")]

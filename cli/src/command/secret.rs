@@ -23,17 +23,14 @@ pub(super) const SECRET: ResourceKind = ResourceKind::Simple("secret");
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
     /// Set values of a secret; other keys are left unchanged
-    #[command(
-        alias = "create",
-        after_help = "Examples:\n  \
+    #[command(after_help = "Examples:\n  \
         muster secret set db user=shop password < password.txt\n  \
         muster secret set db --from-env-file db.env\n  \
         muster secret set tls --from-file tls.key --from-file tls.crt=server.pem\n  \
         muster secret set db password=s3cret\n\
         \n\
         A value on the command line is visible to other users of this machine, and stays in\n\
-        the shell's history. A changed value restarts the jobs that use it, like an update."
-    )]
+        the shell's history. A changed value restarts the jobs that use it, like an update.")]
     Set(SetSecretArguments),
     /// List the secrets with their keys and users, without values
     #[command(after_help = "Examples:\n  \

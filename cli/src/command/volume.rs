@@ -35,12 +35,9 @@ const COLUMNS: [Column; 7] = [
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
     /// List volumes, with their sizes
-    #[command(
-        alias = "ls",
-        after_help = "Examples:\n  \
+    #[command(after_help = "Examples:\n  \
         muster volume list\n  \
-        muster get volumes --deployment shop"
-    )]
+        muster get volumes --deployment shop")]
     List,
     /// Write the files of a volume as a tar archive
     Export(transfer::ExportArguments),
@@ -55,11 +52,8 @@ pub enum Verb {
     /// Go on without the data that a volume has lost
     AcceptLoss(loss::Arguments),
     /// Delete a volume that no job uses
-    #[command(
-        alias = "rm",
-        after_help = "Examples:\n  \
-        muster volume delete shop/north/data --host edge-1 --yes"
-    )]
+    #[command(after_help = "Examples:\n  \
+        muster volume delete shop/north/data --host edge-1 --yes")]
     Delete {
         /// Name of the volume, or DEPLOYMENT[/CLUSTER] if that has only one
         name: String,
@@ -99,7 +93,7 @@ fn state(row: &Value) -> String {
     }
 }
 
-/// Reads the volumes that pass a filter. A control plane of an earlier release has none.
+/// Reads the volumes that pass a filter.
 pub(super) async fn list(
     session: &Session,
     filter: &ListFilter,

@@ -59,12 +59,9 @@ const HISTORY: [Column; 8] = [
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
     /// List the backups of a deployment in its repository, or without a name the newest of all
-    #[command(
-        alias = "ls",
-        after_help = "Examples:\n  \
+    #[command(after_help = "Examples:\n  \
         muster backup list\n  \
-        muster backup list shop/north"
-    )]
+        muster backup list shop/north")]
     List {
         /// DEPLOYMENT/CLUSTER, or DEPLOYMENT if that has volumes on only one cluster
         name: Option<String>,

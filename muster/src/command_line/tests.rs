@@ -193,7 +193,6 @@ fn usual_forms_mean_what_they_say() {
         ("retry deployment/shop", "retry deployment shop"),
         ("exec -it shop ls -i", "exec shop -- ls -i"),
         ("exec shop -it -- sh", "exec shop -- sh"),
-        ("cluster create north --host h1 --host h2", "cluster create north --members h1,h2"),
         ("label cluster north a=b", "cluster label north a=b"),
         ("label host/h1 a-", "host label h1 a-"),
         ("top host/h1", "top host h1"),
@@ -203,8 +202,6 @@ fn usual_forms_mean_what_they_say() {
         ("describe release/shop@1.0", "release show shop@1.0"),
         ("site describe oslo", "describe site oslo"),
         ("control list", "control members"),
-        ("deploy web:1 --partitions 3", "deploy web:1 --replicas 3"),
-        ("sim --hosts 3", "what-if --hosts 3"),
         ("scale shop 3 --wait 60", "scale shop 3 --wait=1m"),
         ("secret set db a=b --wait 60", "secret set db a=b --wait=1m"),
     ] {

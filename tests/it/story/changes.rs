@@ -24,7 +24,7 @@ fn changes_touch_what_they_name() {
     let cluster = acme(1, 2);
     let image = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/ticker-wasm/image");
     let deploy = ["deploy", image.to_str().unwrap(), "--name", "shop"];
-    let first = ["--cluster", "north", "--partitions", "2", "--env", "LEVEL=info", "--wait=5m"];
+    let first = ["--cluster", "north", "--replicas", "2", "--env", "LEVEL=info", "--wait=5m"];
     run(&cluster, &[&deploy[..], &first[..], &["--env", "REGION=north"]].concat()).ok();
     let before = cluster.all_guard_pids();
     assert_eq!(before.iter().map(|jobs| jobs.len()).sum::<usize>(), 2, "{before:?}");

@@ -50,7 +50,7 @@ fn viewer_token(cluster: &Cluster) -> String {
 /// Deploys a shell script to every cluster with the label `kind=shop`.
 fn deploy(cluster: &Cluster, name: &str, version: &str, script: &str) {
     let image = crate::images::image(cluster.root(), name, version, script);
-    let flags = ["--selector", "kind=shop", "--partitions", "1", "--on-disconnect", "keep_running"];
+    let flags = ["--selector", "kind=shop", "--replicas", "1", "--on-disconnect", "keep_running"];
     let words = ["deploy", image.to_str().unwrap(), "--name", name, "--cpu", "250m"];
     run(cluster, &[&words[..], &flags[..]].concat()).ok();
 }

@@ -153,6 +153,6 @@ fn a_new_administrator_gets_in(cluster: &Cluster) {
     let out = made.display().to_string();
     cluster.cli(&["storage", "admin", &data, "--out", &out]).ok();
     // The identity has the addresses of the cluster.
-    let status = cluster.run(&made, "", &["cluster", "status"]).ok();
+    let status = cluster.run(&made, "", &["control", "status"]).ok();
     assert!(status.contains("3 of 3 voters up"), "{status}");
 }

@@ -69,7 +69,7 @@ fn a_development_cluster_outlives_kills_and_counts_its_own() {
         running()
     });
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/ticker-exec/image");
-    let flags = ["--name", "mine", "--cluster", "edge", "--partitions", "1", "--wait=5m"];
+    let flags = ["--name", "mine", "--cluster", "edge", "--replicas", "1", "--wait=5m"];
     cli(&[&["deploy", example][..], &flags[..]].concat()).ok();
     dev.signal(Signal::SIGTERM);
     until("it has ended", 60, || !dev.is_running());

@@ -203,7 +203,7 @@ fn bundle_has_no_secret_and_replaces_no_file() {
     // The job crashes, so that it is among the findings.
     let script = "#!/bin/sh\necho planted-output $PLAIN $HIDDEN >&2\nexit 3\n";
     let image = images::image(cluster.root(), "leaky", "1.0.0", script);
-    let deploy = ["deploy", image.to_str().unwrap(), "--cluster", "north", "--partitions", "1"];
+    let deploy = ["deploy", image.to_str().unwrap(), "--cluster", "north", "--replicas", "1"];
     let variables = ["--env", "PLAIN=planted-variable", "--env-secret", "HIDDEN=db/password"];
     run(&[&deploy[..], &variables].concat()).ok();
     until("the job has written its secrets", 60, || {

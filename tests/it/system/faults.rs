@@ -19,7 +19,7 @@ fn faulty(lease_ttl_ms: u64) -> Option<(Cluster, Arc<Faults>)> {
 
 /// The leader's id, by the answer of some nodes.
 pub(crate) fn leader_id(cluster: &Cluster, nodes: &[usize]) -> Option<u64> {
-    number(&cluster.ask(nodes, &["cluster", "status"])?["leader"])
+    number(&cluster.ask(nodes, &["control", "status"])?["leader"])
 }
 
 #[test]

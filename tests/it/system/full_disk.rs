@@ -56,7 +56,7 @@ fn update_that_fills_the_disk_falls_back() {
         let image = images::image(cluster.root(), "till", version, script);
         let env = format!("--env=NOTES={}", notes.display());
         let flags =
-            ["--cluster=north", "--partitions=1", "--on-disconnect=keep_running", "--wait=5m"];
+            ["--cluster=north", "--replicas=1", "--on-disconnect=keep_running", "--wait=5m"];
         run(&[&["deploy", image.to_str().unwrap(), &env], &flags[..]].concat())
     };
     deploy("1.0.0", GOOD).ok();

@@ -11,7 +11,7 @@ fn an_exec_job_over_its_memory_dies_with_reason_oom() {
     let cluster = acme(1, 1);
     let image = images::hog(cluster.root());
     let words = ["-t", "acme", "deploy", image.to_str().unwrap(), "--name", "hog"];
-    let flags = ["--cluster", "north", "--partitions", "1", "--memory", "32MiB"];
+    let flags = ["--cluster", "north", "--replicas", "1", "--memory", "32MiB"];
     cluster.cli(&[&words[..], &flags[..]].concat()).ok();
     until("the job is reported as out of memory", 60, || {
         let list = cluster.cli(&["-t", "acme", "get", "jobs", "-o", "json"]).json();

@@ -15,7 +15,7 @@ fn logs_of_all_copies_are_merged_and_followed_until_the_deployment_is_deleted() 
     let mut cluster = acme(1, 2);
     cluster.add_agent("acme", "h3", &[]);
     let run = |words: &[&str]| cluster.cli(&[&["-t", "acme"], words].concat());
-    let deploy = ["deploy", IMAGE, "--name", "talk", "--partitions", "2", "--wait=5m"];
+    let deploy = ["deploy", IMAGE, "--name", "talk", "--replicas", "2", "--wait=5m"];
     run(&[&deploy[..], &["--cluster", "north"]].concat()).ok();
     let logs = |flags: &[&str]| -> Vec<String> {
         let text = run(&[&["logs"], flags].concat()).ok();

@@ -35,8 +35,8 @@ fn agree(cluster: &Cluster, nodes: &[usize], spare: u64) {
     let quorum = format!("{0} of {0} voters up, may lose {spare}\n", nodes.len());
     // The contacted node may learn of the last change a little later.
     until(&format!("nodes {expected:?} are all there are"), 20, || {
-        let rows = cluster.cli(&["cluster", "members", "-o", "json"]).json();
-        let shown = cluster.cli(&["cluster", "status"]).ok();
+        let rows = cluster.cli(&["control", "members", "-o", "json"]).json();
+        let shown = cluster.cli(&["control", "status"]).ok();
         let named = |id: &u64| shown.contains(&format!("node-{id} "));
         ids(&cluster.status()["members"]) == expected
             && ids(&rows["items"]) == expected
@@ -48,14 +48,14 @@ fn agree(cluster: &Cluster, nodes: &[usize], spare: u64) {
 /// Removes a running node. Its process stops and says why.
 fn remove(cluster: &mut Cluster, index: usize) {
     let id = cluster.node_id(index).to_string();
-    let said = cluster.cli(&["cluster", "remove", &id]).ok();
+    let said = cluster.cli(&["control", "remove", &id]).ok();
     assert_eq!(said, format!("node/{id} removed\n"));
     assert_eq!(cluster.ended(index), 4, "{}", cluster.node_log(index));
     let log = cluster.node_log(index);
     assert!(log.contains("NODE_REMOVED") && log.contains("muster storage rejoin"), "{log}");
     // The leader may still be finishing the removal: repeating the command helps with it.
     until("the removal is complete", 20, || {
-        cluster.cli(&["cluster", "remove", &id]).ok() == format!("node/{id} unchanged\n")
+        cluster.cli(&["control", "remove", &id]).ok() == format!("node/{id} unchanged\n")
     });
 }
 
@@ -71,8 +71,8 @@ fn a_cluster_grows_and_shrinks_under_load() {
     let runtime = runtime();
     let mut cluster = Cluster::start(BINARY, ClusterSettings::new(1).patient());
     let load = load(&runtime, &cluster, "grow", &[0]);
-    refused(&cluster, &["cluster", "remove", "1"], "LAST_NODE");
-    refused(&cluster, &["cluster", "transfer-leader"], "NO_SUCCESSOR");
+    refused(&cluster, &["control", "remove", "1"], "LAST_NODE");
+    refused(&cluster, &["control", "transfer-leader"], "NO_SUCCESSOR");
     for _ in 1..4 {
         let index = cluster.grow(&[]);
         load.call(&(0..=index).collect::<Vec<_>>());
@@ -82,8 +82,8 @@ fn a_cluster_grows_and_shrinks_under_load() {
     // The fifth node joins as a learner, and cannot lead before it votes.
     let fifth = cluster.grow(&["--learner"]);
     let id = cluster.node_id(fifth).to_string();
-    refused(&cluster, &["cluster", "transfer-leader", &id], "LEARNER");
-    until("it is promoted", 30, || cluster.cli(&["cluster", "promote", &id]).code == 0);
+    refused(&cluster, &["control", "transfer-leader", &id], "LEARNER");
+    until("it is promoted", 30, || cluster.cli(&["control", "promote", &id]).code == 0);
     agree(&cluster, &[0, 1, 2, 3, 4], 2);
     load.call(&[0, 1, 2, 3, 4]);
     load.write_more();
@@ -117,12 +117,12 @@ fn dead_node_is_replaced_and_cannot_return() {
     cluster.kill_node(2);
     load.throttle();
     until("the leader misses it", 30, || {
-        let to = cluster.cli(&["cluster", "transfer-leader", &old.to_string()]);
+        let to = cluster.cli(&["control", "transfer-leader", &old.to_string()]);
         assert_ne!(to.code, 0);
         to.stderr.contains("NODE_SILENT")
     });
     let live = cluster.node_id(1).to_string();
-    refused(&cluster, &["cluster", "remove", &live], "QUORUM_AT_RISK");
+    refused(&cluster, &["control", "remove", &live], "QUORUM_AT_RISK");
     // The cluster loses its disk, which returns later.
     let folder = cluster.nodes[2].folder.clone();
     let kept = folder.with_extension("kept");
@@ -131,11 +131,11 @@ fn dead_node_is_replaced_and_cannot_return() {
     let new = cluster.node_id(index);
     assert!(new > old, "{new} after {old}");
     until("three of four are up", 20, || {
-        cluster.cli(&["cluster", "status"]).ok().contains("3 of 4 voters up, may lose 0\n")
+        cluster.cli(&["control", "status"]).ok().contains("3 of 4 voters up, may lose 0\n")
     });
-    refused(&cluster, &["cluster", "promote", "99999"], "UNKNOWN_NODE");
+    refused(&cluster, &["control", "promote", "99999"], "UNKNOWN_NODE");
     load.write_more();
-    cluster.cli(&["cluster", "remove", &format!("node-{old}")]).ok();
+    cluster.cli(&["control", "remove", &format!("node-{old}")]).ok();
     load.throttle();
     agree(&cluster, &[0, 1, index], 1);
     load.call(&[0, 1, index]);
@@ -154,7 +154,7 @@ fn dead_node_is_replaced_and_cannot_return() {
     cluster.kill_node(1);
     cluster.kill_node(index);
     until("the node reports that there is no leader", 30, || {
-        let shown = cluster.cli(&["cluster", "status"]).ok();
+        let shown = cluster.cli(&["control", "status"]).ok();
         assert!(!shown.contains("no quorum") || shown.contains("no leader: "), "{shown}");
         shown.contains("no leader: ")
             && shown.contains("1 of 3 voters up, no quorum, 1 more needed")
@@ -196,7 +196,7 @@ fn leader_transfer_under_load_fails_no_write() {
         let from = cluster.leader();
         let to = (from + 1 + round % 2) % 3;
         let id = cluster.node_id(to).to_string();
-        let asked = cluster.cli(&["cluster", "transfer-leader", &id]);
+        let asked = cluster.cli(&["control", "transfer-leader", &id]);
         assert_eq!(asked.ok(), format!("node/{id} leads\n"));
         assert_eq!(cluster.leader(), to);
     }
@@ -222,7 +222,7 @@ fn leader_transfer_under_load_fails_no_write() {
         assert!(refused.iter().all(|(node, _)| *node == leader), "{refused:?}");
         cluster.restart_node(leader);
         until("all three are up", 30, || {
-            cluster.cli(&["cluster", "status"]).stdout.contains("3 of 3 voters up")
+            cluster.cli(&["control", "status"]).stdout.contains("3 of 3 voters up")
         });
     }
 }
@@ -237,7 +237,7 @@ fn node_answers_a_request_to_remove_itself_before_it_stops() {
     for index in [follower, leader] {
         let id = cluster.node_id(index).to_string();
         let addr = cluster.client_addr(index);
-        let said = cluster.run(&operator, &addr, &["cluster", "remove", &id]);
+        let said = cluster.run(&operator, &addr, &["control", "remove", &id]);
         assert_eq!(
             (said.code, said.stdout),
             (0, format!("node/{id} removed\n")),
@@ -254,7 +254,7 @@ fn node_answers_a_request_to_remove_itself_before_it_stops() {
 fn unfinished_removal_is_reported_and_completes_later() {
     let mut cluster = Cluster::start(BINARY, ClusterSettings::new(3));
     let transfer = |cluster: &Cluster, to: u64| {
-        cluster.cli(&["cluster", "transfer-leader", &to.to_string()]).stderr
+        cluster.cli(&["control", "transfer-leader", &to.to_string()]).stderr
     };
     let leader = cluster.leader();
     let others: Vec<_> = (0..3).filter(|index| *index != leader).collect();
@@ -263,16 +263,16 @@ fn unfinished_removal_is_reported_and_completes_later() {
     let id = cluster.node_id(live).to_string();
     let missing = cluster.node_id(dead);
     until("the leader misses it", 30, || transfer(&cluster, missing).contains("NODE_SILENT"));
-    refused(&cluster, &["cluster", "remove", &id], "QUORUM_AT_RISK");
-    refused(&cluster, &["cluster", "remove", &id, "--force"], "REMOVAL_BEGUN");
-    let shown = cluster.cli(&["cluster", "status"]).ok();
+    refused(&cluster, &["control", "remove", &id], "QUORUM_AT_RISK");
+    refused(&cluster, &["control", "remove", &id, "--force"], "REMOVAL_BEGUN");
+    let shown = cluster.cli(&["control", "status"]).ok();
     assert!(shown.contains("1 of 2 voters up, no quorum, 1 more needed\n"), "{shown}");
     assert!(shown.contains(&format!("removing node {id} has started but not finished")), "{shown}");
     assert!(!shown.contains("may lose"), "{shown}");
     cluster.restart_node(dead);
     until("it is ended", 30, || {
-        !cluster.cli(&["cluster", "status"]).stdout.contains("has started but not finished")
-            && cluster.cli(&["cluster", "remove", &id]).code == 0
+        !cluster.cli(&["control", "status"]).stdout.contains("has started but not finished")
+            && cluster.cli(&["control", "remove", &id]).code == 0
     });
     assert_eq!(cluster.ended(live), 4, "{}", cluster.node_log(live));
     agree(&cluster, &[leader, dead], 0);
@@ -333,7 +333,7 @@ fn wiped_node_receives_a_snapshot_under_load() {
         "{}",
         cluster.node_log(index)
     );
-    cluster.cli(&["cluster", "remove", &old.to_string()]).ok();
+    cluster.cli(&["control", "remove", &old.to_string()]).ok();
     load.throttle();
     agree(&cluster, &[0, 1, index], 1);
     load.call(&[0, 1, index]);

@@ -14,12 +14,12 @@ fn wait_until_rejoined(cluster: &Cluster, node: usize) {
         number(&row["id"]) == Some(id) && row["client_addr"] == client && row["peer_addr"] == peer
     };
     until(&format!("node-{} has rejoined", node + 1), 60, || {
-        let status = cluster.ask(&[node], &["cluster", "status"]).unwrap_or_default();
+        let status = cluster.ask(&[node], &["control", "status"]).unwrap_or_default();
         let recorded = status["members"].as_array().into_iter().flatten().any(has_addresses);
         let rows = cluster.ask(&[node], &["get", "nodes"]).unwrap_or_default();
         let has_row = rows["items"].as_array().into_iter().flatten().any(has_addresses);
         let all_up = |from: usize| {
-            let status = cluster.ask(&[from], &["cluster", "status"]).unwrap_or_default();
+            let status = cluster.ask(&[from], &["control", "status"]).unwrap_or_default();
             number(&status["quorum"]["up"]) == Some(cluster.nodes.len() as u64)
         };
         recorded && has_row && (0..cluster.nodes.len()).all(all_up)

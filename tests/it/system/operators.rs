@@ -30,8 +30,8 @@ fn control_nodes_are_accepted_by_every_name_that_is_shown() {
         (vec!["get", "node", "1", "-o", "name"], "nodes/1\n"),
         (vec!["get", "nodes", "-o", "name"], "nodes/1\n"),
         (vec!["describe", "node", "node-1", "-o", "name"], "nodes/1\n"),
-        (vec!["cluster", "status", "-o", "name"], "nodes/1\n"),
-        (vec!["cluster", "members", "-o", "name"], "nodes/1\n"),
+        (vec!["control", "status", "-o", "name"], "nodes/1\n"),
+        (vec!["control", "members", "-o", "name"], "nodes/1\n"),
     ] {
         assert_eq!(cluster.cli(&words).ok(), name, "{words:?}");
     }

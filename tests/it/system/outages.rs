@@ -154,7 +154,7 @@ fn a_deployment_survives_the_death_of_each_kind_of_process() {
 /// Whether the leader counts a node as alive.
 fn alive(cluster: &Cluster, index: usize) -> bool {
     let addr = cluster.client_addr(index);
-    let Some(status) = cluster.ask(&[0, 1, 2], &["cluster", "status"]) else { return true };
+    let Some(status) = cluster.ask(&[0, 1, 2], &["control", "status"]) else { return true };
     let members = status["members"].as_array().cloned().unwrap_or_default();
     let member = members.iter().find(|member| member["client_addr"] == addr.as_str());
     member.is_none_or(|member| member["alive"].as_bool() == Some(true))

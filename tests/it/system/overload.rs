@@ -232,7 +232,7 @@ fn spread(took: &mut [Duration]) -> String {
 }
 
 fn term(cluster: &Cluster) -> (usize, serde_json::Value) {
-    let status = cluster.cli(&["cluster", "status", "-o", "json"]).json();
+    let status = cluster.cli(&["control", "status", "-o", "json"]).json();
     (cluster.leader(), status["term"].clone())
 }
 

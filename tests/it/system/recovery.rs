@@ -114,7 +114,7 @@ fn last_node_recovers_the_cluster_after_majority_loss() {
 
     cluster.restart_node(LEFT);
     until("it leads alone", 30, || {
-        cluster.cli(&["cluster", "status"]).stdout.contains("1 of 1 voters up, may lose 0\n")
+        cluster.cli(&["control", "status"]).stdout.contains("1 of 1 voters up, may lose 0\n")
     });
     let now = tenants(&cluster);
     assert!(before.iter().all(|name| now.contains(name)), "acknowledged writes are gone: {now:?}");
@@ -129,7 +129,7 @@ fn last_node_recovers_the_cluster_after_majority_loss() {
 
     let grown = [cluster.grow(&[]), cluster.grow(&[])];
     until("three may lose one again", 60, || {
-        cluster.cli(&["cluster", "status"]).stdout.contains("3 of 3 voters up, may lose 1\n")
+        cluster.cli(&["control", "status"]).stdout.contains("3 of 3 voters up, may lose 1\n")
     });
     turn_up(&mut cluster, GONE, &kept);
     let leader =
@@ -164,7 +164,7 @@ fn node_with_a_damaged_log_rejoins_with_one_command() {
     assert!(Path::new(told["aside"].as_str().unwrap()).join("log").is_dir(), "{told:#}");
     cluster.restart_node(HURT);
     until("three may lose one again", 60, || {
-        cluster.cli(&["cluster", "status"]).stdout.contains("3 of 3 voters up, may lose 1\n")
+        cluster.cli(&["control", "status"]).stdout.contains("3 of 3 voters up, may lose 1\n")
     });
     let new = cluster.node_id(HURT);
     assert!(told["node_id"] == new && new != old, "{told:#}");
@@ -181,7 +181,7 @@ fn node_with_a_damaged_log_rejoins_with_one_command() {
     rejoin(&cluster, HURT, &["--node", &new.to_string()]).ok();
     cluster.restart_node(HURT);
     until("three may lose one once more", 60, || {
-        cluster.cli(&["cluster", "status"]).stdout.contains("3 of 3 voters up, may lose 1\n")
+        cluster.cli(&["control", "status"]).stdout.contains("3 of 3 voters up, may lose 1\n")
     });
 }
 
@@ -222,7 +222,7 @@ fn rejoin_rejects_the_wrong_node_and_can_be_repeated_after_an_interruption() {
     assert_eq!((&again["node_id"], &again["replaced"]), (&told["node_id"], &told["replaced"]));
     cluster.restart_node(LOST);
     until("three may lose one again", 60, || {
-        cluster.cli(&["cluster", "status"]).stdout.contains("3 of 3 voters up, may lose 1\n")
+        cluster.cli(&["control", "status"]).stdout.contains("3 of 3 voters up, may lose 1\n")
     });
     assert_eq!(told["node_id"], cluster.node_id(LOST), "{told:#}");
 }

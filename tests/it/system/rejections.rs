@@ -293,7 +293,7 @@ fn running_watch_ends_when_its_role_is_revoked() {
     let cluster = acme(1, 1);
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/ticker-exec/image");
     let words = ["-t", "acme", "deploy", example, "--name", "talk", "--cluster", "north"];
-    cluster.cli(&[&words[..], &["--partitions", "1", "--wait=5m"]].concat()).ok();
+    cluster.cli(&[&words[..], &["--replicas", "1", "--wait=5m"]].concat()).ok();
     let token = cluster.token(&["--kind", "operator", "--name", "ann"]);
     let ann = cluster.root().join("ann");
     let addr = cluster.client_addr(0);

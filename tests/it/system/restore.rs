@@ -49,7 +49,7 @@ fn cluster_is_restored_from_a_backup_and_its_authority() {
     let set = ["-t", "acme", "secret", "set", "db", "password=s3cret"];
     cluster.cli(&set).ok();
     let backup = cluster.root().join("state.backup");
-    cluster.cli(&["cluster", "backup", backup.to_str().unwrap()]).ok();
+    cluster.cli(&["control", "backup", backup.to_str().unwrap()]).ok();
     // Changes after the backup: one more deployment, and another one with a used name.
     loss::deploy(&cluster, "late", "keep_running");
     cluster.cli(&["-t", "acme", "delete", "deployment", "again"]).ok();
@@ -78,7 +78,7 @@ fn cluster_is_restored_from_a_backup_and_its_authority() {
     assert!(!cluster.nodes[0].folder.join("log").exists(), "a refusal leaves nothing");
     cluster.launch_node(0, &flags(&backup, &authority));
     until("it leads alone", 30, || {
-        cluster.cli(&["cluster", "status"]).stdout.contains("1 of 1 voters up, may lose 0\n")
+        cluster.cli(&["control", "status"]).stdout.contains("1 of 1 voters up, may lose 0\n")
     });
     assert!(cluster.node_id(0) > old + 1_000_000, "no id is used twice");
     let again = cluster.cli(&set).ok();
@@ -111,7 +111,7 @@ fn cluster_is_restored_from_a_backup_and_its_authority() {
     assert!(cluster.node_log(0).contains("start it without --restore"), "{}", cluster.node_log(0));
     cluster.launch_node(0, &[]);
     until("both vote", 60, || {
-        cluster.cli(&["cluster", "status"]).stdout.contains("2 of 2 voters up")
+        cluster.cli(&["control", "status"]).stdout.contains("2 of 2 voters up")
     });
     until("all runs on", 60, || state(&cluster, "more") == "\"RUNNING\"");
 }

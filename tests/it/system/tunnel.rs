@@ -38,7 +38,7 @@ fn tunnels_serve_hosts_and_operators_and_hold_no_slot_of_the_web_port() {
     );
 
     run(&["cluster", "create", "far", "--members", "by-url"]).ok();
-    run(&["deploy", IMAGE, "--name", "tick", "--cluster", "far", "--partitions", "1", "--wait=2m"])
+    run(&["deploy", IMAGE, "--name", "tick", "--cluster", "far", "--replicas", "1", "--wait=2m"])
         .ok();
     assert_eq!(run(&["exec", "tick", "--", "echo", "here"]).ok().trim(), "here");
     run(&["delete", "deployment", "tick", "--yes"]).ok();

@@ -33,7 +33,7 @@ fn job_data_survives_an_update_and_a_new_deployment() {
     let cluster = acme(1, 1);
     let image = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/ticker-wasm/image");
     let words = ["-t", "acme", "deploy", image.to_str().unwrap(), "--name", "count"];
-    let flags = ["--cluster", "north", "--partitions", "2", "--wait=5m"];
+    let flags = ["--cluster", "north", "--replicas", "2", "--wait=5m"];
     cluster.cli(&[&words[..], &flags[..]].concat()).ok();
     until("both have counted for a while", 30, || {
         let counts = counts(&cluster);

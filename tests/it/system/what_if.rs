@@ -10,7 +10,7 @@ const LEASE: &str = "6s";
 
 fn backup(cluster: &Cluster) -> String {
     let file = cluster.root().join("state.backup").display().to_string();
-    cluster.cli(&["cluster", "backup", &file]).ok();
+    cluster.cli(&["control", "backup", &file]).ok();
     file
 }
 
@@ -78,16 +78,16 @@ fn change_is_rejected_as_by_the_cluster(cluster: &Cluster, file: &str) {
 fn script_and_backup_errors_have_a_remedy(cluster: &Cluster, file: &str) {
     let host = cluster.agents[0].host.clone();
     let slip = format!("host={host}x down 1h");
-    let refused = cluster.cli(&["sim", "--from", file, "--script", &slip]);
+    let refused = cluster.cli(&["what-if", "--from", file, "--script", &slip]);
     assert_eq!(refused.code, 2, "{refused:?}");
     assert!(refused.stderr.contains(&format!("did you mean host={host}?")), "{refused:?}");
-    let refused = cluster.cli(&["sim", "--from", file, "--script", "8% hosts clock off 1m"]);
+    let refused = cluster.cli(&["what-if", "--from", file, "--script", "8% hosts clock off 1m"]);
     assert_eq!(refused.code, 2, "{refused:?}");
     assert!(refused.stderr.contains("clock of a control node"), "{refused:?}");
 
     let bytes = fs::read(file).unwrap();
     fs::write(file, &bytes[..bytes.len() - 5]).unwrap();
-    let refused = cluster.cli(&["sim", "--from", file]);
+    let refused = cluster.cli(&["what-if", "--from", file]);
     assert_eq!(refused.code, 1, "{refused:?}");
     assert!(refused.stderr.contains("BACKUP"), "{refused:?}");
 }

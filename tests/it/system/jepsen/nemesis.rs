@@ -164,7 +164,7 @@ impl Nemesis {
             }
             FaultKind::PowerCut => self.power_cut(runtime, pause),
             // If no node can take over, the command fails and nothing else happens.
-            FaultKind::Transfer => drop(self.cluster.cli(&["cluster", "transfer-leader"])),
+            FaultKind::Transfer => drop(self.cluster.cli(&["control", "transfer-leader"])),
             FaultKind::Join => self.join(),
             FaultKind::Remove | FaultKind::RemoveLeader => self.remove(trouble, runtime, pause),
             FaultKind::Isolate
@@ -335,7 +335,7 @@ impl Nemesis {
         let id = self.cluster.node_id(node).to_string();
         // After other faults this may be too early: a majority must have answered first.
         until("a member is removed", 60, || {
-            self.cluster.cli(&["cluster", "remove", &id]).code == 0
+            self.cluster.cli(&["control", "remove", &id]).code == 0
         });
         self.is_refused(node);
         wait(runtime, pause);
