@@ -1,11 +1,11 @@
-//! Programs written against the first release keep working: its protocol is a part of today's.
+//! Programs written against release 0.17 keep working: its protocol is a part of today's.
 
 use crate::json::DESCRIPTORS;
 use prost_reflect::{DescriptorPool, FieldDescriptor, Kind};
 use std::collections::BTreeSet;
 
-/// The compiled protos of commit 7a9f804.
-const RELEASED: &[u8] = include_bytes!("../../tests/fixtures/7a9f804/descriptors.bin");
+/// The compiled protos of commit b048f038.
+const RELEASED: &[u8] = include_bytes!("../../tests/fixtures/b048f038/descriptors.bin");
 
 fn field(field: &FieldDescriptor) -> String {
     let kind = match field.kind() {
