@@ -227,7 +227,7 @@ export async function stream(method, request, signal, take) {
       take(message);
     }
   }
-  // A proxy may pass a broken stream on as a complete one, also between two lines. Nodes of earlier releases add no mark.
+  // A proxy may pass a broken stream on as a complete one, also between two lines.
   const mark = response.headers.get(END_MARK);
   if (mark ? rest.trimStart() !== mark : rest) throw new TypeError("the stream broke off");
 }
@@ -240,7 +240,7 @@ export async function stream(method, request, signal, take) {
  */
 export async function download(method, request) {
   const type = "application/octet-stream";
-  // A proxy may pass a broken download on as a complete one. Nodes of earlier releases add no mark.
+  // A proxy may pass a broken download on as a complete one.
   const more = { [END_MARK]: requestId() };
   const response = await send(`../v1/${method}`, request, { accept: type, signal: new AbortController().signal, more });
   const [bytes, mark] = [await response.blob(), response.headers.get(END_MARK) ?? ""];

@@ -34,7 +34,6 @@ async function loadProviders() {
   try {
     const response = await fetch("../auth/providers", { signal: AbortSignal.timeout(PROVIDERS_MS) });
     if (response.status >= 500) throw new Error("unavailable");
-    // A control node of an earlier release has no such list.
     providers = response.ok ? (await response.json()).providers : [];
     app.draw();
   } catch {

@@ -1,6 +1,6 @@
 //! Chooses lines of a log by their text and time.
 //!
-//! The agent applies a search, so that other lines stay on its host. Agents and nodes of earlier releases ignore it,
+//! The agent applies a search, so that other lines stay on its host. An outdated agent may ignore it,
 //! so each receiver applies it again with a [`ChunkFilter`]. The result does not depend on where pieces end.
 
 mod mark;

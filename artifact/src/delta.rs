@@ -35,7 +35,7 @@ pub fn time_limit(layer_bytes: u64) -> Duration {
 /// A format of deltas. Hosts name those that they read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// The only one of 0.16.
+    /// The first one.
     First,
     /// It has larger segments, and patches of bsdiff.
     Second,

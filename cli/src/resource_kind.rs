@@ -192,7 +192,7 @@ impl ResourceKind {
             Self::RoleBinding => format!("bindings/{name}"),
             Self::Provider => format!("providers/{name}"),
             Self::Token => format!("tokens/{name}"),
-            // Users write `node-57`, as `cluster status` shows it, or `57`.
+            // Users write `node-57`, as `control status` shows it, or `57`.
             Self::Node => format!("nodes/{}", name.strip_prefix("node-").unwrap_or(name)),
             Self::Simple(_) => format!("tenants/{tenant}/{}/{name}", self.plural()),
         })

@@ -323,9 +323,6 @@ export function compose(deployment) {
       if (kept?.origin === "git") return [top, elsewhere(kept)];
       const answer = plan.answers?.[0];
       const status = answer ? "Nothing is applied yet." : plan.error ? "Correct the project or the form." : "Waiting for a Compose file.";
-      // A control node of an earlier release sends no report, and would ignore the values of sites.
-      const hasSiteValues = values.secrets.length > 0 || values.variables.some(({ value }) => /\$\{(cluster|host)\./.test(value ?? ""));
-      if (answer && hasSiteValues && !reportsOf([answer]).length) [plan.answers, plan.note] = [null, "Values for each site need upgraded control nodes."];
       return [
         top,
         kept?.is_outdated &&

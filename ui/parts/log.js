@@ -30,13 +30,13 @@ const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
  * A sentence for each part of the selection that an answer lacks. A node that is not upgraded yet sends fewer fields.
  * @param {v1.LogLines} status
  */
-function gaps({ copies, copies_total, left_out = [], unread, incomplete = {} }) {
+function gaps({ copies, copies_total, left_out = [], unread }) {
   const others = copies_total - copies - left_out.length;
   const names = left_out.join(", ") + (others > 0 ? ` and ${number(others)} more` : "");
   const limit = `Showing ${copies} of ${number(copies_total)} replicas, failing ones first. Choose a cluster or host to see others.`;
   return [
     ...(copies < copies_total ? [limit] : []),
-    ...[unread, incomplete].flatMap(Object.entries).map(([copy, reason]) => `${copy}: ${reason}.`),
+    ...Object.entries(unread).map(([copy, reason]) => `${copy}: ${reason}.`),
     ...(left_out.length ? [`Not read: ${names}.`] : []),
   ];
 }

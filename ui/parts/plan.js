@@ -216,11 +216,6 @@ export class Plan {
     return (this.answers ?? []).flatMap((answer) => answer.forecast?.losses ?? []);
   }
 
-  /** During an upgrade, a proxy may send the call to a node of the release before. */
-  get #isBlind() {
-    return (this.answers ?? []).some(({ forecast }) => forecast && !forecast.names_losses);
-  }
-
   /** Returns whether it was applied. */
   async apply() {
     const { change, answers } = this;
@@ -313,7 +308,6 @@ export class Plan {
     const absence = versions.length ? "A cluster is updated when one of its hosts reconnects." : "No job can start on a cluster without a host in contact.";
     const rollback = rollbackOf(answers);
     const all = [
-      this.#isBlind && ["warn", "Jobs may lose their data", "The control node is of an earlier release, and does not name them."],
       rollback && [rollback.only_cancels ? "warn" : "busy", sentence(rollback.text)],
       ...versions.map((version) => ["busy", sentence(version.text)]),
       this.total("versions_total") > versions.length && ["busy", `and ${count(this.total("versions_total") - versions.length, "more deployment")}`],
@@ -343,7 +337,7 @@ export class Plan {
    */
   footer({ label, method, name, destroys }) {
     const removes = reportsOf(this.answers ?? []).some((report) => report.losses.length > 0);
-    const isGrave = destroys || removes || this.change?.preview?.isGrave || this.#losses.length > 0 || this.#isBlind;
+    const isGrave = destroys || removes || this.change?.preview?.isGrave || this.#losses.length > 0;
     const asks = this.answers && (isGrave || (this.total("stops") > 0 && this.total("production") > 0));
     const clusters = this.total("clusters_total");
     const disabled = !this.answers || this.isBusy || this.#isNew || Boolean(obstacle(method)) || Boolean(asks && this.confirmation.name !== name);

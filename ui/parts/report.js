@@ -5,10 +5,7 @@ import { mark } from "./basics.js";
 
 /** @import * as v1 from "../v1.js" */
 
-/**
- * A control node of an earlier release sends none.
- * @param {(v1.Outcome | v1.ApplyResponse)[]} answers
- */
+/** @param {(v1.Outcome | v1.ApplyResponse)[]} answers */
 export const reportsOf = (answers) => answers.flatMap((answer) => ("reports" in answer ? answer.reports : []));
 
 /** @param {v1.DeployReport} report */

@@ -3,7 +3,7 @@
 //! In Debian's cron a day has to match both day fields if one of them begins with `*`, and otherwise either. The parser,
 //! and so every earlier release, asks for both only if one is a lone `*`, or if the day of week begins with `+`. Stored
 //! lines and orders keep that reading, and the API adds the `+` where the two differ. So a line of an earlier release
-//! keeps its days, and an agent or control node of an earlier release reads a new line correctly.
+//! keeps its days.
 
 use crate::reason::bad_field;
 use model::Rejection;

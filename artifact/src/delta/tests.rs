@@ -146,7 +146,7 @@ fn program_whose_addresses_have_shifted_is_patched_in_the_second_format() {
     let [first, mut second] =
         Format::ALL.map(|format| delta_in((format, true), &old, &new).unwrap());
     assert!(second.len() < first.len() / 3, "{} and {}", first.len(), second.len());
-    assert!(first.starts_with(b"muster delta 1"), "agents of 0.16 read it");
+    assert!(first.starts_with(b"muster delta 1"), "the first format");
     assert!(applied(&old, &second).unwrap() == layer(&new));
     let hurried = delta_in((Format::Second, false), &old, &new).unwrap();
     assert!(hurried.len() > second.len() && applied(&old, &hurried).unwrap() == layer(&new));

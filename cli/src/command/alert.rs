@@ -182,13 +182,8 @@ pub(super) async fn list(session: &Session, key: Option<&str>) -> Result<(), Fai
         key: key.unwrap_or_default().to_owned(),
         ..Default::default()
     };
-    let mut found = client.call(rpc::alerts::List, request).await?;
+    let found = client.call(rpc::alerts::List, request).await?;
     let (listed, total) = (found.alerts.len(), found.total as usize);
-    // A node of an earlier release ignores the key.
-    if let Some(key) = key {
-        let below = format!("{key}/");
-        found.alerts.retain(|alert| alert.key == key || alert.key.starts_with(&below));
-    }
     let document = client.json(&found)?;
     if printer.is_structured() {
         return printer.document(&document);

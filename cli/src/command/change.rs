@@ -18,7 +18,6 @@ use std::{
 const JOBS_SHOWN: usize = 20;
 /// Most plans of a deploy that other changes may overtake.
 const PLANS_MAX: usize = 4;
-const LOSSES_UNKNOWN: &str = "the control node is of an earlier release, and does not name the data that jobs lose; a job that leaves its host starts elsewhere without its data";
 
 /// The answer to a change.
 pub(super) trait ChangeResponse {
@@ -239,11 +238,8 @@ fn say_reports(reports: &[v1::DeployReport], done: &str) {
     }
 }
 
-/// The lines about data that is out of sight after a change. Silence would mean that none is.
+/// The lines about data that is out of sight after a change.
 pub(super) fn data_lines(forecast: &v1::Forecast) -> Vec<String> {
-    if !forecast.names_losses {
-        return vec![format!("warning: {LOSSES_UNKNOWN}")];
-    }
     forecast.losses.iter().flat_map(loss_lines).collect()
 }
 
@@ -279,9 +275,6 @@ fn question(forecast: &v1::Forecast) -> Option<String> {
     let stops = || format!("stops {}", count(forecast.stops, "running job"));
     let moves = || format!("moves {} to other hosts", count(forecast.moves, "running job"));
     match (forecast.stops, forecast.moves) {
-        (0, 0) if !forecast.names_losses && forecast.stays > 0 => {
-            Some(format!("this moves {} once there is room", count(forecast.stays, "running job")))
-        }
         (0, 0) => forecast.losses.first().map(|loss| loss.summary.clone()),
         (_, 0) => Some(format!("this {}", stops())),
         (0, _) => Some(format!("this {}", moves())),
@@ -398,15 +391,6 @@ mod tests {
         assert_eq!(question(&forecast), None);
         forecast.losses.push(loss.clone());
         assert_eq!(question(&forecast), Some(loss.summary));
-    }
-
-    #[test]
-    fn plan_of_an_earlier_release_does_not_look_safe() {
-        let earlier = v1::Forecast { stays: 1, ..Default::default() };
-        assert_eq!(data_lines(&earlier), [format!("warning: {LOSSES_UNKNOWN}")]);
-        assert_eq!(question(&earlier).unwrap(), "this moves 1 running job once there is room");
-        let present = v1::Forecast { names_losses: true, ..earlier };
-        assert_eq!((data_lines(&present).len(), question(&present)), (0, None));
     }
 
     #[test]

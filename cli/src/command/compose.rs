@@ -59,17 +59,9 @@ pub(super) async fn deploy(
     let contents = RefCell::new(contents);
     let sent = session.guarded_change(async |validate_only, confirmed| {
         let request = super::deploy::guarded(&request, confirmed);
-        let flags = [
-            ("var", !options.values.is_empty()),
-            ("stopped", request.stopped),
-            ("canary", request.canary.is_some()),
-        ];
-        let new_flag = flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag));
-        if !validate_only && (!contents.borrow().is_empty() || new_flag.is_some()) {
+        if !validate_only && !contents.borrow().is_empty() {
             // A project that is rejected uploads nothing.
-            let plan = send(session, &request, true).await?;
-            super::deploy::canary::check_known(&request, &plan)?;
-            new_flag.map_or(Ok(()), |flag| check_knows(&plan, flag))?;
+            send(session, &request, true).await?;
             for content in contents.take() {
                 image::push_content(session, &request.tenant, content).await?;
             }
@@ -79,16 +71,6 @@ pub(super) async fn deploy(
         Ok(response)
     });
     Box::pin(sent).await
-}
-
-/// Fails if a plan is from an earlier release, which would ignore a flag. Its answer has no report.
-pub(super) fn check_knows(plan: &v1::ApplyResponse, flag: &str) -> Result<(), Failure> {
-    if !plan.reports.is_empty() {
-        return Ok(());
-    }
-    let message =
-        format!("the control node is of an earlier release, which does not know --{flag}");
-    Err(Failure::usage(message, "upgrade the control nodes first").at(flag))
 }
 
 async fn stored_choices(session: &Session, tenant: &str, name: &str) -> Result<Choices, Failure> {

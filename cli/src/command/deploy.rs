@@ -1,6 +1,6 @@
 //! `muster deploy`: deploys an image, a package version or a Compose project to clusters in one step.
 
-pub(super) mod canary;
+mod canary;
 mod chart;
 mod container;
 mod errors;
@@ -87,7 +87,7 @@ pub struct Arguments {
     #[arg(long, conflicts_with_all = ["where_required", "wait"])]
     stopped: bool,
     /// Number of replicas per cluster; only stateless applications can change it later
-    #[arg(long = "replicas", alias = "partitions", value_name = "NUMBER", value_parser = parse::whole)]
+    #[arg(long = "replicas", value_name = "NUMBER", value_parser = parse::whole)]
     partitions: Option<u32>,
     /// Environment variable of every replica; repeat for more
     #[arg(short = 'e', long = "env", value_name = "K=V", value_parser = parse::pair)]
@@ -210,9 +210,6 @@ impl Arguments {
                 Failure::usage(message, &remedy).at("on_disconnect")
             })?);
         }
-        let mut common = self.common_request();
-        // Control nodes before 0.17 reject this name. They would otherwise put the container into the host's network.
-        common.unset.extend((!settings.publish.is_empty()).then(|| "publish".to_owned()));
         Ok(v1::DeployRequest {
             source: self
                 .names_package()
@@ -231,7 +228,7 @@ impl Arguments {
             follows_certified: self.follow,
             profile: self.parameters.one_profile()?,
             parameters: self.parameters.values()?,
-            ..common
+            ..self.common_request()
         })
     }
 }
@@ -281,11 +278,6 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
     let sent = async {
         parameters::ask_for_missing(session, &mut request).await?;
         Box::pin(images::add(session, &mut request, &arguments)).await?;
-        if request.stopped || request.canary.is_some() {
-            let plan = send(session, &request, true).await?;
-            canary::check_known(&request, &plan)?;
-            compose::check_knows(&plan, "stopped")?;
-        }
         let sent = session.guarded_change(async |validate_only, confirmed| {
             send(session, &guarded(&request, confirmed), validate_only).await
         });

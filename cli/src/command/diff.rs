@@ -240,9 +240,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn node_without_history_leaves_the_problems_as_they_are() {
-        let old: MakeStatus = || tonic::Status::unimplemented("");
-        let session = session_with_rejecting_nodes([old]).await;
+    async fn unreadable_history_leaves_the_problems_as_they_are() {
+        let denied: MakeStatus = || tonic::Status::permission_denied("");
+        let session = session_with_rejecting_nodes([denied]).await;
         let problem = json!({ "id": "held/shop", "since": "2026-12-27T03:12:00Z" });
         let before = json!({ "problems": [problem, problem] });
         let mut summary = before.clone();

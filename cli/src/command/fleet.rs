@@ -126,16 +126,13 @@ pub(super) async fn find(session: &Session, arguments: Arguments) -> Result<(), 
     Ok(())
 }
 
-/// The summary of the tenant; `None` from a control node of a release without it.
-pub(super) async fn summary(session: &Session) -> Result<Option<Value>, Failure> {
+/// The summary of the tenant.
+pub(super) async fn summary(session: &Session) -> Result<Value, Failure> {
     let request = v1::FleetSummaryRequest {
         tenant: session.client.tenant().await?,
         group_by: Some(String::new()),
     };
-    match session.client.call(rpc::fleet::GetSummary, request).await {
-        Err(failure) if failure.code == "UNIMPLEMENTED" => Ok(None),
-        other => session.client.json(&other?).map(Some),
-    }
+    session.client.json(&session.client.call(rpc::fleet::GetSummary, request).await?)
 }
 
 /// The problems of a summary for a person; empty if there are none.
@@ -170,8 +167,6 @@ pub(super) fn problems(summary: &Value) -> String {
 /// The generations of a deployment with their results and differences, the newest first.
 pub(super) async fn generations(session: &Session, resource: &str) -> Result<Value, Failure> {
     let request = v1::FleetResourceRequest { resource: resource.to_owned() };
-    match session.client.call(rpc::fleet::GetRollout, request).await {
-        Err(failure) if failure.code == "UNIMPLEMENTED" => Ok(Value::Null),
-        other => Ok(session.client.json(&other?)?["generations"].take()),
-    }
+    let rollout = session.client.call(rpc::fleet::GetRollout, request).await?;
+    Ok(session.client.json(&rollout)?["generations"].take())
 }

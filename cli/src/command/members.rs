@@ -113,7 +113,6 @@ pub enum Verb {
     /// Give the control plane the programs of a release, for hosts of every architecture
     SetPrograms(programs::Arguments),
     /// Raise the feature level, if the leader does not raise it itself
-    #[command(alias = "raise-rules")]
     RaiseFeatureLevel(feature_level::Arguments),
 }
 
@@ -186,21 +185,6 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             }
             session.printer.text(&format!("{}\n", summary(&document).join("\n")))?;
             session.printer.table(member_columns(), &members)?;
-            // Nodes of earlier releases report no problems.
-            let is_listed = |member: &Value| {
-                let id = format!("control/node-{}/backups", number(&member["id"]));
-                document["problems"].as_array().into_iter().flatten().any(|own| own["id"] == id)
-            };
-            for member in members.iter().filter(|member| !is_listed(member)) {
-                if let Some(problem) =
-                    member["backup_problem"].as_str().filter(|problem| !problem.is_empty())
-                {
-                    say(&format!(
-                        "warning: node {} has skipped its backup: {problem}",
-                        number(&member["id"])
-                    ));
-                }
-            }
             session.printer.text(&super::fleet::problems(&document))
         }
     }
@@ -377,12 +361,9 @@ fn summary(status: &Value) -> Vec<String> {
     lines.extend(leaving);
     let [lease, lost_after] =
         ["lease_ms", "lost_after_ms"].map(|name| number(&status[name]).div_ceil(1_000));
-    // A node of an earlier release does not tell them.
-    if lease > 0 {
-        lines.push(format!(
-            "leases last {lease} s; a silent host counts as lost after {lost_after} s, and its stop jobs then fail over"
-        ));
-    }
+    lines.push(format!(
+        "leases last {lease} s; a silent host counts as lost after {lost_after} s, and its stop jobs then fail over"
+    ));
     let members = status["members"].as_array().into_iter().flatten();
     let uploads = members.map(|member| &member["last_upload_at"]).filter(|at| at.is_string());
     if let Some(newest) = uploads.max_by_key(|at| at.as_str()) {

@@ -1,6 +1,5 @@
 //! `muster rollout` and `muster rollback`: updates that go over the clusters of a deployment.
 
-mod data_plan;
 mod files;
 mod history;
 mod images;
@@ -335,7 +334,8 @@ pub(super) async fn rollback(
         };
         let outcome = session.client.change(rpc::deployments::Rollback, request).await?;
         if with_data && validate_only {
-            data_plan::show(session, &outcome)?;
+            // Says from when each copy is, before anything changes.
+            session.warn(&outcome.warnings);
         }
         Ok(outcome)
     };

@@ -151,7 +151,6 @@ pub(super) async fn stop(
         (cluster, false) => {
             let spec = get::read(session, ResourceKind::Deployment, name).await?["spec"].take();
             let on = spec["stopped_on"].as_object().filter(|all| !all.is_empty());
-            let has_some = on.is_some();
             // They may still wait for their data from Docker.
             if let Some(on) =
                 on.filter(|_| cluster.is_none() && session.may_ask() && !session.dry_run)
@@ -172,10 +171,7 @@ pub(super) async fn stop(
                     .at("cluster"));
                 }
                 Some(cluster) => patch.set("stoppedOn", Some(json!({ cluster: null }))),
-                // Control nodes of earlier releases do not know the field.
-                None => patch
-                    .set("stopped", Some(false))
-                    .set("stoppedOn", has_some.then_some(json!(null))),
+                None => patch.set("stopped", Some(false)).set("stoppedOn", Some(json!(null))),
             }
         }
     };

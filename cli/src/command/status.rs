@@ -42,7 +42,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<Exit
         }
         if matches!(session.printer.output, Output::Table | Output::Wide) && session.printer.headers
         {
-            let mut summary = fleet::summary(session).await?.unwrap_or_default();
+            let mut summary = fleet::summary(session).await?;
             Box::pin(super::diff::add_causes(session, &filter.tenant, &mut summary)).await;
             session.printer.text(&fleet::problems(&summary))?;
         }

@@ -46,7 +46,7 @@ pub enum Verb {
 #[derive(Debug, clap::Args)]
 pub struct ListArguments {
     /// Order of the rows, the highest value first; a leading - reverses it
-    #[arg(long, alias = "sort-by", value_name = "ORDER", default_value = "cpu", allow_hyphen_values = true,
+    #[arg(long, value_name = "ORDER", default_value = "cpu", allow_hyphen_values = true,
         value_parser = PossibleValuesParser::new(["cpu", "memory", "disk", "name", "-cpu", "-memory", "-disk", "-name"]))]
     sort: String,
     /// Only these labels: K=V, K!=V, K in (V,..), K notin (V,..), K or !K
@@ -94,9 +94,4 @@ const UNKNOWN: &str = "-";
 
 fn millicores(value: u64) -> String {
     format!("{value}m")
-}
-
-/// The error that any other command gives when all control nodes are too old for it.
-fn unsupported() -> Failure {
-    Failure::from_status(&tonic::Status::unimplemented("")).with_context("cannot show usage")
 }

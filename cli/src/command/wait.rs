@@ -2,7 +2,6 @@
 
 mod bar;
 mod deployment;
-mod older_nodes;
 mod overwritten;
 mod poll;
 
@@ -15,11 +14,11 @@ use crate::{
     command::Session,
     failure::{Failure, exit},
     parse,
-    render::{job_name, words},
+    render::{job_name, word, words},
     resource_kind::{ListFilter, ResourceKind},
 };
 use api::v1::{self, WaitGoal};
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 /// The flag `--wait`.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
@@ -63,7 +62,7 @@ impl WaitFlag {
             answer.outcomes.iter().partition(|own| own.resource.contains("/deployments/"));
         let affected = match &answer.affected {
             Some(affected) => affected.deployments.clone(),
-            None => older_nodes::affected(session, &others).await?,
+            None => in_progress(session, &others).await?,
         };
         let own = named.iter().map(|own| Awaited::applied(own));
         let affected =
@@ -77,6 +76,19 @@ impl WaitFlag {
         };
         warn_of_left_data(session, others.into_iter().filter(sets_members)).await
     }
+}
+
+/// The deployments that these changes may affect. The answer to a repeated request does not name them.
+async fn in_progress(session: &Session, changes: &[&v1::Outcome]) -> Result<Vec<String>, Failure> {
+    let tenants = changes.iter().filter_map(|change| api::resource::tenant(&change.resource));
+    let mut all = Vec::new();
+    for tenant in tenants.collect::<BTreeSet<_>>() {
+        let filter = ListFilter { tenant: tenant.to_string(), ..ListFilter::default() };
+        let rows = ResourceKind::Deployment.list(&session.client, &filter).await?;
+        let busy = rows.iter().filter(|row| row["in_progress"] == true);
+        all.extend(busy.map(|row| word(&row["meta"]["resource"])));
+    }
+    Ok(all)
 }
 
 /// Waits for several deployments, and lists those that run.

@@ -166,9 +166,9 @@ const JOB_WIDE: &[Column] = &[
     }),
 ];
 
-/// An amount that a job reserves. Under earlier control nodes that is its limit.
+/// An amount that a job reserves.
 fn reserved(job: &Value, field: &str) -> u64 {
-    number(job["reserved"].get(field).unwrap_or(&job["workload"]["limits"][field]))
+    number(&job["reserved"][field])
 }
 
 /// Columns for the jobs of one host.
@@ -339,7 +339,7 @@ fn own_detail(job: &Value, current: &Value) -> String {
                 None => format!("{reason}: {text}"),
             }
         }
-        // An agent of an earlier release reports no volumes.
+        // The data may be in no volume that the old host has reported.
         None if current["data_left_behind"] == true
             && job["workload"]["stateless"] != true
             && job["volumes_left_on"][0].is_null() =>

@@ -37,7 +37,7 @@ pub(crate) fn word(value: &Value) -> String {
     }
 }
 
-/// The status of a resource in the words of the node. One before release 0.17 sends only the stored text.
+/// The status of a resource in the words of the node. Only some kinds have words beside the stored text.
 pub(crate) fn status(resource: &Value) -> String {
     word(resource["status"].get("shown_text").unwrap_or(&resource["status"]["text"]))
 }

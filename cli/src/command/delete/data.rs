@@ -2,7 +2,7 @@
 
 use crate::{
     client::request_id,
-    command::{Session, change::confirm, volume},
+    command::{Session, change::confirm, session::print_outcome, volume},
     failure::Failure,
     render::count,
     resource_kind::{ListFilter, ResourceKind},
@@ -32,7 +32,7 @@ pub(super) async fn before(
         Err(failure) if kind == ResourceKind::Tenant && failure.reason == "UNREACHABLE" => {
             return Err(failure);
         }
-        // The deletion itself reports what else is wrong, and control nodes of earlier releases have no such list.
+        // The deletion itself reports what else is wrong.
         rows => rows.unwrap_or_default(),
     };
     rows.retain(|row| row["state"] != "deleting");
@@ -89,7 +89,6 @@ pub(super) async fn with_volumes(
         };
         session.client.change(rpc::deployments::Delete, request).await
     };
-    // First, because a control node of an earlier release fails here, and would ignore `volumes`.
     let filter =
         ListFilter { deployment: Some(last_part(&resource).to_owned()), ..ListFilter::default() };
     let rows = volume::list(session, &filter, true).await?;
@@ -119,31 +118,13 @@ pub(in crate::command) async fn keeping_releases(
 ) -> Result<(), Failure> {
     let kind = ResourceKind::Cluster;
     let resource = kind.resource(&session.client.tenant().await?, name)?;
-    let send = async |validate_only| {
-        let (resource, request_id) = (resource.clone(), request_id()?);
-        let request = v1::DeleteRequest {
-            at_revision: 0,
-            resource,
-            validate_only,
-            request_id,
-            keep_releases: true,
-            ..Default::default()
-        };
-        session.client.change(rpc::clusters::Delete, request).await
+    let request = v1::DeleteRequest {
+        resource,
+        validate_only: session.dry_run,
+        request_id: request_id()?,
+        keep_releases: true,
+        ..Default::default()
     };
-    let mut outcome = match send(true).await {
-        Ok(outcome) => outcome,
-        Err(failure) => return Err(kind.with_suggestion(&session.client, name, failure).await),
-    };
-    // A control node of an earlier release ignores the option.
-    if outcome.warnings.iter().all(|warning| warning.code != "KEEPS_RELEASES") {
-        let message = "the control nodes would uninstall the releases".to_owned();
-        return Err(
-            Failure::usage(message, "upgrade them first: docs/upgrades.md").at("keep_releases")
-        );
-    }
-    if !session.dry_run {
-        outcome = send(false).await?;
-    }
-    session.print_changed(&outcome, "deletion requested")
+    let outcome = session.client.change(rpc::clusters::Delete, request).await;
+    print_outcome(session, kind, name, outcome, "deletion requested").await
 }

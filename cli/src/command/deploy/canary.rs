@@ -1,6 +1,6 @@
 //! The flag `--canary` of `muster deploy`.
 
-use crate::{failure::Failure, parse};
+use crate::parse;
 use api::v1::{self, targets::Targets};
 
 /// Reads names of clusters with commas between them, or else a selector.
@@ -14,18 +14,6 @@ pub(super) fn parse(text: &str) -> Result<v1::Targets, String> {
         return Err("write clusters such as north,south, or a selector such as ring=canary".into());
     };
     Ok(v1::Targets { targets: Some(targets) })
-}
-
-/// Fails if a plan is from an earlier release, which would ignore the flag and update all clusters.
-pub(in crate::command) fn check_known(
-    request: &v1::DeployRequest,
-    plan: &v1::ApplyResponse,
-) -> Result<(), Failure> {
-    if request.canary.is_none() || plan.canary.is_some() {
-        return Ok(());
-    }
-    let message = "the control node is of an earlier release, which does not know --canary";
-    Err(Failure::usage(message.into(), "upgrade the control nodes first").at("canary"))
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ pub(super) struct ChartFlags {
 }
 
 impl ChartFlags {
-    /// Adds the settings. Those that control nodes of earlier releases know stay in the fields that they read.
+    /// Adds the settings. A plain `--set` goes into `set`, where it may become a variable.
     pub(super) fn add_to(
         &self,
         mut settings: v1::ApplicationSettings,
@@ -151,7 +151,7 @@ impl ChartFlags {
         Ok(all)
     }
 
-    /// Says where `--set` is read otherwise than by earlier releases.
+    /// Says where a comma or braces in `--set` are not taken literally.
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for all in self.set.iter().filter_map(|text| assignments(SetFlag::Typed, text).ok()) {

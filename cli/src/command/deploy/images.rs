@@ -94,10 +94,8 @@ async fn planned(
                 .chart;
     }
     if is_asked && planned.is_none() {
-        let message = "--with-images needs a chart or Kubernetes resources, and control nodes of release 0.17";
-        return Err(
-            Failure::usage(message.to_owned(), "omit it, or upgrade the nodes").at("with_images")
-        );
+        let message = "--with-images needs a chart or Kubernetes resources";
+        return Err(Failure::usage(message.to_owned(), "omit it").at("with_images"));
     }
     Ok(planned)
 }

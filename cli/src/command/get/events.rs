@@ -59,11 +59,7 @@ pub(super) async fn newest(
     filter: v1::ListEventsRequest,
     most: usize,
 ) -> Result<Vec<String>, Failure> {
-    let events = match page(session, &filter).await {
-        // A node of an earlier release still describes the rest.
-        Err(failure) if failure.code == "UNIMPLEMENTED" => Vec::new(),
-        other => other?.events,
-    };
+    let events = page(session, &filter).await?.events;
     events.iter().take(most).rev().map(|event| Ok(line(&session.client.json(event)?))).collect()
 }
 

@@ -10,8 +10,6 @@ use crate::{
 use api::{reason::COMPACTED, rpc, v1};
 
 /// Prepares the reads of a command. Returns the revision that they show, if it is an earlier one.
-///
-/// Every command with `--at` calls this first: a node of an earlier release ignores `at`, and would answer with the present.
 pub(super) async fn enter(
     session: &Session,
     consistency: ReadConsistency,
@@ -50,15 +48,6 @@ async fn resolve(session: &Session, moment: Moment) -> Result<v1::PastRevision, 
 mod tests {
     use super::*;
     use crate::client::tests::{MakeStatus, rejected, session_with_rejecting_nodes};
-
-    #[tokio::test]
-    async fn node_without_history_fails_the_command() {
-        let old: MakeStatus = || tonic::Status::unimplemented("");
-        let session = session_with_rejecting_nodes([old, old, old]).await;
-        let past = ReadConsistency { at: Some(Moment::Revision(7)), ..Default::default() };
-        assert_eq!(enter(&session, past).await.unwrap_err().code, "UNIMPLEMENTED");
-        assert_eq!(enter(&session, ReadConsistency::default()).await, Ok(None));
-    }
 
     #[tokio::test]
     async fn longer_journal_of_another_node_is_tried() {

@@ -42,23 +42,11 @@ pub(super) async fn install_line(
     let request = v1::InstallLineRequest { tenant: tenant.to_owned(), allow: allow.to_vec() };
     // The node hashes its programs for the first line, which takes longer than the usual try.
     let asked = session.client.call_as(CallKind::Read, rpc::programs::GetInstallLine, request);
-    let v1::InstallLine { line, settings } = match asked.await {
-        Err(failure) if failure.code == "UNIMPLEMENTED" => {
-            let cause = "no install line, because the control nodes are of an earlier release";
-            let remedy =
-                "upgrade one control node, or run `muster host add` with the CLI of their release";
-            return Err(failure.with_context(cause).with_remedy(remedy));
-        }
-        answer => answer?,
-    };
+    let line = asked.await?.line;
     if line.is_empty() {
         let message = "the control node serves no install script".to_owned();
         let remedy = "open its web port: docs/registry.md";
         return Err(Failure::of(exit::ERROR, "NO_REGISTRY", message, remedy));
-    }
-    if settings.is_empty() && !allow.is_empty() {
-        let message = "the control node is of an earlier release, which has no --allow".to_owned();
-        return Err(Failure::usage(message, "upgrade the control nodes first").at("allow"));
     }
     Ok(line)
 }

@@ -35,7 +35,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     let (mut all, mut seen) = (v1::ApplyResponse::default(), BTreeSet::new());
     for sheet_part in 0.. {
         let part = v1::ApplyManifestsRequest { sheet_part, ..request.clone() };
-        let mut response = apply::send_manifests(session, part).await.map_err(explained)?;
+        let mut response = apply::send_manifests(session, part).await?;
         // Parts repeat the places that they share, and only a cluster gets more from each.
         response.outcomes.retain(|outcome| {
             seen.insert(outcome.resource.clone())
@@ -62,35 +62,4 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         session.printer.document(&session.client.json(&all)?)?;
     }
     wait.for_change(session, &all).await
-}
-
-/// A control node of an earlier release ignores `sheet`, and rejects the data as manifests in the file `body`.
-fn explained(failure: Failure) -> Failure {
-    let is_of_body = failure.metadata.get("document").is_some_and(|name| name.starts_with("body#"));
-    if is_of_body || failure.field == "data" {
-        Failure::from_status(&tonic::Status::unimplemented(""))
-    } else {
-        failure
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn older_control_node_is_named_as_the_cause() {
-        let message = |file: &str, document| {
-            let error = v1::ManifestError {
-                file: file.to_owned(),
-                document,
-                reason: api::reason::INVALID_MANIFEST.to_owned(),
-                ..Default::default()
-            };
-            let status = api::status::manifest_errors::status(vec![error], None);
-            explained(Failure::from_status(&status)).message
-        };
-        assert_eq!(message("body", 1), "the control nodes do not support this command");
-        assert!(message("hosts.csv", 0).starts_with("hosts.csv: "));
-    }
 }

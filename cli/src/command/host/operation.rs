@@ -45,11 +45,8 @@ pub struct Arguments {
 
 /// The digest of the image that `--to` names.
 pub(super) async fn program(session: &Session, to: &str) -> Result<String, Failure> {
-    // The programs that an admin has set win over an image that anybody has pushed. Earlier releases have none.
-    let set = match programs::get(session).await {
-        Err(failure) if failure.code == "UNIMPLEMENTED" => Vec::new(),
-        found => found?.programs,
-    };
+    // The programs that an admin has set win over an image that anybody has pushed.
+    let set = programs::get(session).await?.programs;
     let mut set = set.into_iter().filter(|program| !program.image.is_empty());
     let is_named = |program: &v1::HostProgram| {
         program.version == to || to.starts_with("sha256:") && program.image.starts_with(to)

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 pub(crate) async fn print_list(session: &Session, rows: &[Value]) -> Result<(), Failure> {
     let is_for_people = matches!(session.printer.output, Output::Table | Output::Wide);
-    // Control nodes of earlier releases do not list them.
+    // The images are worth listing without them.
     let pushed =
         if is_for_people { pushed(session).await.unwrap_or_default() } else { Default::default() };
     if !rows.is_empty() || pushed.names.is_empty() {

@@ -17,7 +17,7 @@ use crate::{
     client::TRY_TIMEOUT, command::Session, failure::Failure, node_channel::NodeChannel,
     render::say, retry::CallKind,
 };
-use api::{log_search::ChunkFilter, rpc, v1};
+use api::{rpc, v1};
 use futures::future::join_all;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,8 +31,7 @@ use tokio::time::{Instant, timeout_at};
 /// Most copies that are read at once. A control node and an agent send 64 logs each.
 const COPIES_MAX: usize = 32;
 
-/// A followed log without stored lines is silent this long at most. Only agents of older releases
-/// need it: others say when all stored lines have been sent.
+/// The stored lines of a followed log hold back those of other copies this long at most.
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// New lines of several copies are gathered for this time. Agents send them every 300 ms.
@@ -188,8 +187,7 @@ impl<'a> LogMerger<'a> {
             channel.send(rpc::logs::Read, request.clone(), Some(limit))
         };
         let chunks = client.retry(CallKind::Read, Some(TRY_TIMEOUT), client.timeout, send).await?;
-        let filter = self.search.as_ref().map(|search| ChunkFilter::new(&search.filter));
-        Ok(LogSource::new(copy, chunks, last, filter))
+        Ok(LogSource::new(copy, chunks, last))
     }
 
     /// A connection to the current node that survives a stall. A follower turns to another node instead.

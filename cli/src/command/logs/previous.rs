@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// Most copies whose failures are shown.
 const COPIES_MAX: u32 = 32;
-/// Time for the lines of a host that is away. Control nodes of earlier releases are asked in vain.
+/// Time for the lines of a host that is away.
 const FALLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// `muster logs --previous`.
@@ -42,9 +42,7 @@ pub(super) async fn run(
                 Failure::of(exit::ERROR, "UNREACHABLE", format!("{message}; {silent}"), remedy)
             }
             None => {
-                let remedy = format!(
-                    "agents of earlier releases send none; `muster logs {name}` reads the whole log from the hosts"
-                );
+                let remedy = format!("`muster logs {name}` reads the whole log from the hosts");
                 Failure::of(exit::ERROR, "NOT_FOUND", message, &remedy)
             }
         });

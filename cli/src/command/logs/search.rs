@@ -7,7 +7,7 @@ use api::{
     v1,
 };
 
-/// A search for the hosts. A control node of an earlier release drops it, so the command applies it too.
+/// A search for the hosts. The command itself filters the last lines of failures.
 pub(super) struct Search {
     asked: v1::LogSearch,
     pub(super) filter: LineFilter,
@@ -68,7 +68,7 @@ mod tests {
             ("--since 10m", "no search"),
             ("--since 10m --grep -x", "[None, None]"),
             ("--since 10m --until 5m", "[None, Some(700)]"),
-            ("--since-time 1970-01-01T01:01:00+01:00", "[Some(60), None]"),
+            ("--since 1970-01-01T01:01:00+01:00", "[Some(60), None]"),
             ("--since 5m --until 10m", "until"),
             ("--grep two\nlines", "grep"),
             ("--since 1970-02-30T00:01:00", "usage"),

@@ -2,7 +2,7 @@
 
 use super::selection::JobCopy;
 use crate::failure::{Failure, exit};
-use api::{limits::HOST_WAIT_MAX, log_search::ChunkFilter, v1};
+use api::{limits::HOST_WAIT_MAX, v1};
 use std::{
     collections::VecDeque,
     future::Future,
@@ -138,7 +138,6 @@ impl LineSplitter {
 pub(super) struct LogSource {
     pub(super) copy: JobCopy,
     chunks: Streaming<v1::LogsChunk>,
-    filter: Option<ChunkFilter>,
     pub(super) lines: LineSplitter,
     /// Whether all stored lines have arrived, so that the next one may take any time.
     pub(super) is_live: bool,
@@ -151,10 +150,9 @@ impl LogSource {
         copy: JobCopy,
         chunks: Streaming<v1::LogsChunk>,
         last: Option<LastLine>,
-        filter: Option<ChunkFilter>,
     ) -> Self {
         let lines = LineSplitter::new(last);
-        Self { copy, chunks, filter, lines, is_live: false, has_answered: false, end: None }
+        Self { copy, chunks, lines, is_live: false, has_answered: false, end: None }
     }
 
     /// The last line, if there was any.
@@ -191,15 +189,7 @@ impl LogSource {
         match ready!(pin!(self.chunks.message()).poll(cx)) {
             // An agent sends an empty chunk after the stored output.
             Ok(Some(chunk)) if chunk.data.is_empty() => self.is_live = true,
-            Ok(Some(chunk)) => {
-                let matching = match &mut self.filter {
-                    Some(filter) => filter.pass(chunk),
-                    None => Some(chunk),
-                };
-                if let Some(chunk) = matching {
-                    self.lines.take(&chunk);
-                }
-            }
+            Ok(Some(chunk)) => self.lines.take(&chunk),
             Ok(None) => self.end = Some(Ok(())),
             Err(status) => self.end = Some(Err(Failure::from_stream(&status))),
         }

@@ -3,7 +3,6 @@
 use super::{
     HistoryArguments, UNKNOWN, millicores,
     sparkline::{mean, sparkline},
-    unsupported,
 };
 use crate::{
     command::Session,
@@ -41,7 +40,6 @@ pub(super) async fn run(
     // A host on a slow link needs longer than one ordinary try.
     let history = match client.call_as(CallKind::Read, rpc::usage::GetHistory, request).await {
         Ok(history) => history,
-        Err(failure) if failure.code == "UNIMPLEMENTED" => return Err(unsupported()),
         Err(failure) => return Err(kind.with_suggestion(client, &arguments.name, failure).await),
     };
     match printer.output {

@@ -3,7 +3,6 @@
 use super::{
     ListArguments, UNKNOWN, millicores,
     sparkline::{mean, sparkline},
-    unsupported,
 };
 use crate::{
     client::{Client, now_ms},
@@ -80,7 +79,7 @@ pub(super) async fn run(
     }
     for node in silent {
         printer.say(&format!(
-            "warning: control node {node} did not answer or runs an earlier release, so the figures of its hosts are missing"
+            "warning: control node {node} did not answer, so the figures of its hosts are missing"
         ));
     }
     Ok(())
@@ -93,7 +92,12 @@ async fn all_pages(
 ) -> Result<(Vec<v1::FleetRow>, BTreeSet<u64>), Failure> {
     let (mut rows, mut seen, mut silent) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     loop {
-        let page = page(client, &request).await?;
+        let page = if request.ask_host {
+            // A host on a slow link needs longer than one ordinary try.
+            client.call_as(CallKind::Read, rpc::fleet::List, request.clone()).await?
+        } else {
+            client.call(rpc::fleet::List, request.clone()).await?
+        };
         let is_empty = page.rows.is_empty();
         silent.extend(page.silent_nodes);
         // A resource that is created meanwhile shifts the later pages.
@@ -103,26 +107,6 @@ async fn all_pages(
             return Ok((rows, silent));
         }
     }
-}
-
-/// One page, from a control node that knows usage.
-async fn page(
-    client: &Client,
-    request: &v1::ListFleetRequest,
-) -> Result<v1::ListFleetResponse, Failure> {
-    for _ in 0..client.servers_count() {
-        let page = if request.ask_host {
-            // A host on a slow link needs longer than one ordinary try.
-            client.call_as(CallKind::Read, rpc::fleet::List, request.clone()).await?
-        } else {
-            client.call(rpc::fleet::List, request.clone()).await?
-        };
-        if page.with_usage {
-            return Ok(page);
-        }
-        client.next_server();
-    }
-    Err(unsupported())
 }
 
 fn columns(kind: &str, wide: bool) -> Vec<&'static str> {

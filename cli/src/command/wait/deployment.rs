@@ -1,6 +1,6 @@
 //! Reads a deployment until the control plane's verdict on a change ends the wait.
 
-use super::{Poll, ProgressBar, older_nodes};
+use super::{Poll, ProgressBar};
 use crate::{
     command::{Session, status},
     failure::{Failure, exit},
@@ -134,7 +134,7 @@ impl Awaited {
         session: &Session,
         poll: &mut Poll<'_>,
     ) -> Result<(Value, v1::Verdict), Failure> {
-        let (mut bar, mut was_restarting) = (ProgressBar::new(self.name()), false);
+        let mut bar = ProgressBar::new(self.name());
         loop {
             let (resource, change) = (self.resource.clone(), Some(self.change.clone()));
             let request = v1::GetRequest { resource, change, ..Default::default() };
@@ -147,13 +147,13 @@ impl Awaited {
             if self.change.revision == 0 && self.change.goal() == WaitGoal::Update {
                 self.change.revision = found.meta.as_ref().map_or(0, |meta| meta.revision);
             }
-            let progress = found.progress.as_ref();
-            let verdict = match progress.and_then(|progress| progress.verdict.clone()) {
-                Some(verdict) => verdict,
-                None => older_nodes::verdict(session, &found, &self.change, was_restarting).await?,
+            let verdict = match &found.progress {
+                Some(progress) => progress.verdict.clone().ok_or_else(|| {
+                    Failure::from_status(&tonic::Status::unimplemented("no verdict"))
+                })?,
+                // It was deleted during the read, as the next one shows.
+                None => v1::Verdict::default(),
             };
-            was_restarting |= self.change.goal() == WaitGoal::Restart
-                && progress.is_some_and(|progress| progress.restarting);
             let found = session.client.json(&found)?;
             let has_ended = matches!(verdict.state(), VerdictState::Done | VerdictState::Failed)
                 || is_halted(&verdict)

@@ -22,7 +22,7 @@ pub(super) const ROLE: &[Column] = &[
 pub(super) const TOKEN: &[Column] = &[
     NAME,
     column("KIND", token_kind),
-    column("OWNER", owner),
+    column("OWNER", |token| word(&token["owner"])),
     column("PROVIDER", |token| word(&token["kind"]["person"]["provider"])),
     column("USES LEFT", |token| match token_kind(token).as_str() {
         "node" | "agent" | "operator" => number(&token["uses_left"]).to_string(),
@@ -65,14 +65,6 @@ fn token_kind(token: &Value) -> String {
     }
 }
 
-/// Nodes of earlier releases name the owner only in the fields of the kind.
-fn owner(token: &Value) -> String {
-    let fields = token["kind"].as_object().and_then(|kinds| kinds.values().next());
-    let fields = fields.unwrap_or(&Value::Null);
-    let mut names = [&token["owner"], &fields["name"], &fields["tenant"]].into_iter().map(word);
-    names.find(|name| name != "-").unwrap_or_else(|| "-".to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -80,17 +72,17 @@ mod tests {
 
     #[test]
     fn every_token_shows_its_kind_and_owner() {
-        let person = json!({ "provider": "company", "name": "ann@example.com", "use": "cli" });
+        let person = json!({ "provider": "company", "use": "cli" });
         for (kind, row) in [
-            (json!({ "sign_in": { "link": false, "name": "ann" } }), "sign-in ann - no limit"),
-            (json!({ "sign_in": { "link": true, "name": "ann" } }), "link ann - 1"),
-            (json!({ "agent": { "approval": false, "tenant": "acme" } }), "agent acme - 3"),
-            (json!({ "api": { "name": "ci" } }), "api ci - no limit"),
-            (json!({ "node": {} }), "node - - 3"),
-            (json!({ "person": { "name": "bob", "use": "browser" } }), "sign-in bob - no limit"),
-            (json!({ "person": person }), "cli ann@example.com company no limit"),
+            (json!({ "sign_in": { "link": false } }), "sign-in ann - no limit"),
+            (json!({ "sign_in": { "link": true } }), "link ann - 1"),
+            (json!({ "agent": { "approval": false } }), "agent ann - 3"),
+            (json!({ "api": {} }), "api ann - no limit"),
+            (json!({ "node": {} }), "node ann - 3"),
+            (json!({ "person": { "use": "browser" } }), "sign-in ann - no limit"),
+            (json!({ "person": person }), "cli ann company no limit"),
         ] {
-            let token = json!({ "kind": kind, "uses_left": 3 });
+            let token = json!({ "kind": kind, "uses_left": 3, "owner": "ann" });
             let cells: Vec<_> = TOKEN[1..5].iter().map(|column| (column.cell)(&token)).collect();
             assert_eq!(cells.join(" "), row);
         }

@@ -52,12 +52,7 @@ pub(super) async fn print(session: &Session, one: Value, is_present: bool) -> Re
         ("Devices", words(&process["devices"])),
         ("Namespace", word(&process["namespace"])),
         ("Limits", resources(&workload["limits"])),
-        (
-            "Reserved",
-            resources(
-                one.get("reserved").filter(|own| own.is_object()).unwrap_or(&workload["limits"]),
-            ),
-        ),
+        ("Reserved", resources(&one["reserved"])),
         ("Policy", policy(workload)),
         ("Environment", pairs(&workload["env"])),
         ("Zones", words(&workload["zones"])),
