@@ -402,7 +402,14 @@ fn generated_package_gets_process_1_with_its_next_image() {
     let is_first = |shop: &Shop| {
         shop.applications().remove(0).process.is_some_and(|process| process.without_init)
     };
-    shop.deploy(&images[0], json!({})).unwrap();
+    // An earlier release has stored the package with an init process.
+    let request = json!({ "tenant": "acme", "name": "shop", "targets": { "clusters": ["north"] } });
+    let source = Source::Image(Box::new(images[0].clone()));
+    let changes = deploy(&SCHEMA, &shop.0, &SCHEMA.read(&request).unwrap(), &source).unwrap();
+    let mut documents: Vec<_> = changes.into_iter().map(|change| change.document).collect();
+    let Some(v1::document::Draft::Package(package)) = &mut documents[0].draft else { panic!() };
+    package.applications[0].process = None;
+    shop.decide(&convert::draft::batch(documents).unwrap());
     assert_eq!((shop.deploy(&images[0], json!({})), is_first(&shop)), (Ok(0), false));
     shop.deploy(&images[1], json!({})).unwrap();
     assert!(is_first(&shop));

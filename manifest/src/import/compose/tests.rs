@@ -128,6 +128,7 @@ fn warnings(translation: &Translation) -> String {
 /// Applies the two manifests to a state, as a node does.
 fn apply(translation: &Translation) -> Result<(), Errors> {
     let mut state = State::default();
+    state.globals.feature_level = FEATURE_LEVEL_MAX;
     let decide = |state: &mut State, command: &Command| -> Result<(), Rejection> {
         let (time, caller) = (Timestamp(1), Caller::System);
         let stamp = Stamp { time, feature_level: FEATURE_LEVEL_MAX, caller, request_id: None };
