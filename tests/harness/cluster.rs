@@ -250,10 +250,8 @@ impl Cluster {
             .args(["--client-addr", &self.port(index, "client")]);
         command.args(["--peer-addr", &self.port(index, "peer")]).args(join);
         command.env("MUSTER_LEASE__TTL_MS", self.settings.lease_ttl_ms.to_string());
-        // A free port: the usual one may be another node's. The first release has no web port.
-        if !self.binary.ends_with("muster-7a9f804") {
-            command.env("MUSTER_WEB__ADDR", self.port(index, "web"));
-        }
+        // A free port: the usual one may be another node's.
+        command.env("MUSTER_WEB__ADDR", self.port(index, "web"));
         command.envs(&self.settings.env);
         let preloaded = self.settings.env.get("LD_PRELOAD");
         command.envs(self.settings.faults.iter().flat_map(|faults| faults.env(index, preloaded)));

@@ -121,7 +121,7 @@ mod tests {
     fn flags_override_variables_and_variables_override_the_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("agent.toml");
-        let text = "[work]\nsteps_max = 3\nstops_max = 5\n[guards]\ncompile_ms_max = 9000\n";
+        let text = "[work]\nsteps_max = 3\nfetches_max = 5\n[guards]\ncompile_ms_max = 9000\n";
         std::fs::write(&file, text).unwrap();
         let env = pairs(&[
             ("MUSTER_AGENT_WORK__STEPS_MAX", "4"),
@@ -129,7 +129,7 @@ mod tests {
             ("MUSTER_LEASE__TTL_MS", "of a control node on the same machine"),
         ]);
         let flags = pairs(&[
-            ("work.stops_max", "6"),
+            ("work.fetches_max", "6"),
             ("wire.keepalive_every_ms", "1500"),
             ("memory.bounds.tombstones_max", "88"),
             ("capacity.cpu_millis", "250"),
@@ -137,13 +137,13 @@ mod tests {
         let settings = AgentSettings::load(Some(&file), env, flags).unwrap();
         let printed = node::config::to_toml(&settings);
         let config = settings.into_config(PathBuf::from("/data"), Vec::new());
-        assert_eq!((config.work.steps_max, config.work.stops_max), (4, 6));
+        assert_eq!((config.work.steps_max, config.work.fetches_max), (4, 6));
         assert_eq!(config.guards.compile_ms_max, 9_000);
         assert_eq!(config.wire.keepalive_every_ms, 1_500);
         assert_eq!(config.agent_state.bounds.unsent_max, 77);
         assert_eq!(config.agent_state.bounds.tombstones_max, 88);
         assert_eq!(config.capacity.cpu_millis, Some(250));
-        assert_eq!(config.work.kill_margin_ms, WorkConfig::default().kill_margin_ms);
+        assert_eq!(config.work.images_kept, WorkConfig::default().images_kept);
 
         assert!(printed.contains("[memory.bounds]") && printed.contains("unsent_max = 77"));
         std::fs::write(&file, &printed).unwrap();
@@ -184,8 +184,6 @@ mod tests {
             ("usage.sample_every_ms", "0", "usage.sample_every_ms"),
             ("usage.history_bytes", "16", "usage.history_bytes"),
             ("problems.disk_full_percent", "101", "problems.disk_full_percent"),
-            ("problems.clock_wrong_ms", "5000", "problems.clock_right_ms"),
-            ("session.reports_max", "5000", "session.reports_max"),
             ("host.kubernetes.install_command", "install", "host.kubernetes.version_command"),
             ("host.kubernetes.kubeconfig", "k3s.yaml", "host.kubernetes.kubeconfig"),
             ("forward.allow", r#"["camera:80"]"#, "not a name"),
