@@ -1,7 +1,6 @@
 //! Chooses lines of a log by their text and time.
 //!
-//! The agent applies a search, so that other lines stay on its host. An outdated agent may ignore it,
-//! so each receiver applies it again with a [`ChunkFilter`]. The result does not depend on where pieces end.
+//! The agent applies a search, so that other lines stay on its host. The result does not depend on where pieces end.
 
 mod mark;
 #[cfg(test)]
@@ -20,9 +19,6 @@ pub const NEWEST_MAX: u32 = 10_000;
 
 /// Bytes that are searched in one line. They wait in memory until the line matches.
 const LINE_BYTES_MAX: usize = 1 << 20;
-
-/// Longest time and mark before the text of a line.
-const HEAD_BYTES_MAX: usize = 128;
 
 const ESCAPE: u8 = 0x1b;
 
@@ -116,11 +112,7 @@ impl LineFilter {
 
     /// Whether every line matches.
     pub fn takes_all(&self) -> bool {
-        self.text.is_empty() && !self.has_range()
-    }
-
-    fn has_range(&self) -> bool {
-        self.since_ms.is_some() || self.until_ms.is_some()
+        self.text.is_empty() && self.since_ms.is_none() && self.until_ms.is_none()
     }
 
     /// Begins a line. A line without a time is in every range.
@@ -184,78 +176,4 @@ pub fn time_at(ms: u64) -> Option<prost_types::Timestamp> {
 fn ms_of(time: prost_types::Timestamp) -> u64 {
     let ms = time.seconds.saturating_mul(1_000).saturating_add(i64::from(time.nanos / 1_000_000));
     u64::try_from(ms).unwrap_or_default()
-}
-
-/// Applies a search to the chunks of one log, in which each line begins with its time.
-#[derive(Debug)]
-pub struct ChunkFilter {
-    streams: [StreamFilter; 2],
-}
-
-impl ChunkFilter {
-    /// Filters standard output and standard error alike.
-    pub fn new(filter: &LineFilter) -> Self {
-        let stream = || StreamFilter { line: filter.clone(), ..StreamFilter::default() };
-        Self { streams: [stream(), stream()] }
-    }
-
-    /// The matching part of a chunk, if there is one. The empty chunk after the stored output passes.
-    pub fn pass(&mut self, chunk: v1::LogsChunk) -> Option<v1::LogsChunk> {
-        if chunk.data.is_empty() {
-            return Some(chunk);
-        }
-        let stream = &mut self.streams[usize::from(chunk.stream() == v1::LogStream::Stderr)];
-        let mut data = Vec::new();
-        for piece in chunk.data.split_inclusive(|byte| *byte == b'\n') {
-            stream.take(piece, &mut data);
-        }
-        if data.is_empty() { None } else { Some(v1::LogsChunk { data: data.into(), ..chunk }) }
-    }
-
-    /// Number of lines that have begun, matching or not.
-    pub fn lines(&self) -> u64 {
-        self.streams.iter().map(|stream| stream.lines).sum()
-    }
-}
-
-#[derive(Debug, Default)]
-struct StreamFilter {
-    line: LineFilter,
-    /// The present line, while its verdict is open.
-    held: Vec<u8>,
-    /// Whether the time of the present line is complete.
-    in_text: bool,
-    lines: u64,
-}
-
-impl StreamFilter {
-    fn take(&mut self, piece: &[u8], out: &mut Vec<u8>) {
-        let (mut text, is_end) = (piece, piece.ends_with(b"\n"));
-        if !self.in_text {
-            let space = piece.iter().position(|byte| *byte == b' ');
-            let (head, rest) = piece.split_at(space.map_or(piece.len(), |at| at + 1));
-            self.held.extend_from_slice(head);
-            if space.is_none() && !is_end && self.held.len() < HEAD_BYTES_MAX {
-                return;
-            }
-            let time = if self.line.has_range() { time_of(&self.held) } else { None };
-            self.line.begin(time);
-            self.lines += 1;
-            text = rest;
-        }
-        self.in_text = !is_end;
-        match self.line.push(text) {
-            Verdict::Matches => {
-                out.append(&mut self.held);
-                out.extend_from_slice(text);
-            }
-            Verdict::Open if !is_end => self.held.extend_from_slice(text),
-            Verdict::Open | Verdict::Fails => self.held.clear(),
-        }
-    }
-}
-
-fn time_of(head: &[u8]) -> Option<u64> {
-    let time = std::str::from_utf8(head).ok()?.split([',', ' ']).next()?;
-    u64::try_from(time.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok()
 }

@@ -1,4 +1,4 @@
-//! Tests of searches in chunks.
+//! Tests of searches.
 
 use super::*;
 
@@ -6,53 +6,43 @@ fn search(text: &str) -> v1::LogSearch {
     v1::LogSearch { text: text.to_owned(), ..Default::default() }
 }
 
-fn once(search: &v1::LogSearch, log: &[u8], size: usize) -> Vec<u8> {
-    let mut filter = ChunkFilter::new(&LineFilter::of(search).unwrap());
-    let chunk = |part: &[u8]| v1::LogsChunk { data: part.to_vec().into(), ..Default::default() };
-    log.chunks(size).filter_map(|part| filter.pass(chunk(part))).flat_map(|own| own.data).collect()
-}
-
-/// The matching lines, which are the same for each size of chunks, and for a second filter.
-fn found(search: &v1::LogSearch, log: &str) -> String {
-    let whole = once(search, log.as_bytes(), log.len());
-    for size in 1..9 {
-        assert_eq!(once(search, log.as_bytes(), size), whole, "{size} bytes at a time");
-        assert_eq!(once(search, &whole, size), whole, "filtered again");
-    }
-    String::from_utf8(whole).unwrap()
+fn matches(search: &v1::LogSearch, line: &str, written_at_ms: Option<u64>, size: usize) -> bool {
+    let mut filter = LineFilter::of(search).unwrap();
+    filter.begin(written_at_ms);
+    line.as_bytes().chunks(size).any(|piece| filter.push(piece) == Verdict::Matches)
 }
 
 #[test]
-fn text_is_found_in_any_case_and_through_colours() {
+fn text_is_found_in_any_case_and_through_colours_wherever_pieces_end() {
     let lines = [
-        "- \x1b[1;31mERROR\x1b[0m order 4711\n",
-        "-,0.31.0.0 \x1b]0;title\x07ZWÖLF\x1b(B ΟΔΟΣ\n",
-        "- a.*b\n",
-        "- no end",
+        "\x1b[1;31mERROR\x1b[0m order 4711\n",
+        "\x1b]0;title\x07ZWÖLF\x1b(B ΟΔΟΣ\n",
+        "a.*b\n",
+        "no end",
     ];
-    for (text, line) in [("error Order", 0), ("zwölf οδος", 1), (".*", 2), ("END", 3)] {
-        assert_eq!(found(&search(text), &lines.concat()), lines[line], "{text}");
-    }
-    for hidden in ["31", "title", "-", "4711zwölf"] {
-        assert_eq!(found(&search(hidden), &lines.concat()), "", "{hidden}");
+    for size in [1, 2, 3, 5, 8, 100] {
+        let found = |text| {
+            Vec::from_iter((0..4).filter(|at| matches(&search(text), lines[*at], None, size)))
+        };
+        for (text, line) in [("error Order", 0), ("zwölf οδος", 1), (".*", 2), ("END", 3)] {
+            assert_eq!(found(text), [line], "{text}, {size} bytes at a time");
+        }
+        assert!(found("31").is_empty() && found("title").is_empty(), "{size} bytes at a time");
     }
 }
 
 #[test]
 fn range_has_its_beginning_but_not_its_end() {
-    let line = |ms: u32| format!("1970-01-01T00:00:00.00{ms}Z,0.0.0.0 text\n");
-    let (since, until) = (time_at(2), time_at(4));
-    let log = [1, 2, 4, 3].map(line).concat() + "- unknown\n";
-    let expected = [2, 3].map(line).concat() + "- unknown\n";
-    assert_eq!(found(&v1::LogSearch { since, until, ..search("") }, &log), expected);
+    let range = v1::LogSearch { since: time_at(2), until: time_at(4), ..search("") };
+    let found = [Some(1), Some(2), Some(3), Some(4), None].map(|ms| matches(&range, "a\n", ms, 9));
+    assert_eq!(found, [false, true, true, false, true]);
 }
 
 #[test]
-fn long_line_is_searched_up_to_the_limit_and_sent_whole() {
+fn long_line_is_searched_up_to_the_limit() {
     for (before, is_found) in [(LINE_BYTES_MAX - 3, true), (LINE_BYTES_MAX - 2, false)] {
-        let long = format!("- {}hit and more\n", "x".repeat(before));
-        let passed = once(&search("hit"), format!("{long}- hit\n").as_bytes(), 60_000);
-        assert_eq!(passed.len(), if is_found { long.len() + 6 } else { 6 });
+        let long = format!("{}hit and more\n", "x".repeat(before));
+        assert_eq!(matches(&search("hit"), &long, None, 60_000), is_found);
     }
 }
 
