@@ -361,9 +361,11 @@ fn summary(status: &Value) -> Vec<String> {
     lines.extend(leaving);
     let [lease, lost_after] =
         ["lease_ms", "lost_after_ms"].map(|name| number(&status[name]).div_ceil(1_000));
-    lines.push(format!(
-        "leases last {lease} s; a silent host counts as lost after {lost_after} s, and its stop jobs then fail over"
-    ));
+    if lease > 0 {
+        lines.push(format!(
+            "leases last {lease} s; a silent host counts as lost after {lost_after} s, and its stop jobs then fail over"
+        ));
+    }
     let members = status["members"].as_array().into_iter().flatten();
     let uploads = members.map(|member| &member["last_upload_at"]).filter(|at| at.is_string());
     if let Some(newest) = uploads.max_by_key(|at| at.as_str()) {
