@@ -36,7 +36,7 @@ impl Artifacts {
     async fn complete(&self, tenant: &Name, reference: &str) {
         let caller = Caller::Node(self.inner.context.node_id);
         loop {
-            let deadline = Instant::now() + Duration::from_millis(self.inner.config.finish_ms);
+            let deadline = Instant::now() + crate::FINISH_TIME;
             match self.resolve((tenant, &caller), reference, deadline).await {
                 Ok(resolved) if resolved.image.is_none() => {}
                 Ok(_) => return,

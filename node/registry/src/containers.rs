@@ -140,7 +140,7 @@ impl Artifacts {
         let Blob { digest, size_bytes } = described.blob;
         let item = Item::copy(tenant, Digest::from_bytes(digest.0), size_bytes);
         let item = item.ok_or_else(errors::unknown_upload)?;
-        let deadline = Instant::now() + Duration::from_millis(self.inner.config.finish_ms);
+        let deadline = Instant::now() + crate::FINISH_TIME;
         self.register(&item, None, described.registration(tenant), deadline).await.map(drop)
     }
 

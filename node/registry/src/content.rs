@@ -67,7 +67,7 @@ impl Artifacts {
 
     /// The time for another node to finish an item.
     pub(crate) fn finish_limit(&self, item: &Item) -> Duration {
-        Duration::from_millis(self.inner.config.finish_ms + item.size_bytes / BYTES_PER_MS)
+        crate::FINISH_TIME + Duration::from_millis(item.size_bytes / BYTES_PER_MS)
     }
 
     /// Reads a part of content that a tenant has; fetches the content first if this node lacks it.

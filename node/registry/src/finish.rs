@@ -12,7 +12,7 @@ use artifact::{
 use consensus::Ledger;
 use futures::{StreamExt, stream::FuturesUnordered};
 use model::{Caller, NodeId, RequestId};
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -41,11 +41,14 @@ impl Artifacts {
             }
             return Ok(v1::FinishUploadResponse { image: Some(image), warnings: Vec::new() });
         }
-        let limit = Duration::from_millis(self.inner.config.finish_ms);
         let all = self.clone();
         let work = self.spawn(async move {
-            let work = all.finish(item, (request_id, operator), (deadline, Instant::now() + limit));
-            tokio::time::timeout(limit, work).await
+            let work = all.finish(
+                item,
+                (request_id, operator),
+                (deadline, Instant::now() + crate::FINISH_TIME),
+            );
+            tokio::time::timeout(crate::FINISH_TIME, work).await
         });
         match work.await {
             Ok(Some(Ok(finished))) => finished,
@@ -192,13 +195,12 @@ impl Artifacts {
     /// Asks all other nodes to remove their uploads of an item.
     async fn reject_on_others(&self, item: &Item) {
         let voters = self.voters();
-        let limit = Duration::from_millis(self.inner.config.ask_ms);
         let rejected = Item { size_bytes: 0, ..item.clone() };
         let mut telling: FuturesUnordered<_> =
             voters.others.iter().map(|id| self.finish_at(*id, &rejected, None)).collect();
         let told = async { while telling.next().await.is_some() {} };
         // On an unreachable node the upload expires.
-        if tokio::time::timeout(limit, told).await.is_err() {
+        if tokio::time::timeout(crate::ASK_TIME, told).await.is_err() {
             tracing::warn!(
                 digest = %item.digest,
                 "a rejected upload stays on some nodes until it expires"

@@ -86,6 +86,17 @@ use tokio_util::task::TaskTracker;
 use tonic::Status;
 use tracing::Instrument;
 
+/// Another node has this long to report which images it has.
+const ASK_TIME: Duration = Duration::from_secs(2);
+/// Another node has this long to store a chunk.
+const PUSH_TIME: Duration = Duration::from_secs(60);
+/// Validating and registering an upload may take this long.
+const FINISH_TIME: Duration = Duration::from_secs(120);
+/// This many chunks may be in transit to other nodes.
+const PUSHES_MAX: usize = 256;
+/// This many damaged images are kept for inspection.
+const ASIDE_MAX: usize = 4;
+
 /// The images of one node. Clones share all data.
 pub struct Artifacts {
     inner: Arc<Inner>,
@@ -151,7 +162,7 @@ impl Artifacts {
         let inner = Inner {
             local,
             inspector: Inspector::new(limits),
-            pushes: slots(config.pushes_max),
+            pushes: slots(PUSHES_MAX),
             downloads: FairPool::new(config.downloads_max),
             agent_downloads: agent_downloads::AgentDownloads::new(config.downloads_max),
             file_lists: derived::Derived::default(),

@@ -308,7 +308,7 @@ impl LocalStore {
         let (blobs, aside) = (self.root.join("blobs/sha256"), self.root.join("aside"));
         self.disk.create_dir(&aside).await?;
         let kept = self.disk.list(&aside).await?;
-        let surplus = (kept.len() + 1).saturating_sub(self.config.aside_max.max(1));
+        let surplus = (kept.len() + 1).saturating_sub(crate::ASIDE_MAX);
         for name in kept.iter().take(surplus) {
             self.disk.remove(&aside.join(name)).await?;
         }

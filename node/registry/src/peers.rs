@@ -92,14 +92,13 @@ impl Artifacts {
         ids: &BTreeSet<NodeId>,
         enough: usize,
     ) -> BTreeMap<NodeId, StoredPart> {
-        let limit = Duration::from_millis(self.inner.config.ask_ms);
         let mut asking: FuturesUnordered<_> = ids
             .iter()
             .map(|id| async move {
                 let upload_only = wanted == Wanted::Upload;
                 let asked = v1::PeerArtifactRequest { upload_only, ..asked(item) };
                 let has = async { self.client(*id)?.has(asked).await };
-                (*id, timeout(limit, has).await)
+                (*id, timeout(crate::ASK_TIME, has).await)
             })
             .collect();
         let mut answers = BTreeMap::new();
@@ -219,8 +218,7 @@ impl Artifacts {
             let begin = known.get(&id).copied().unwrap_or(from);
             let (all, item) = (self.clone(), item.clone());
             pushing.push(self.spawn(async move {
-                let limit = Duration::from_millis(all.inner.config.push_ms);
-                let pushed = timeout(limit, all.push(id, &item, (begin, target))).await;
+                let pushed = timeout(crate::PUSH_TIME, all.push(id, &item, (begin, target))).await;
                 drop(slot);
                 match pushed {
                     Ok(Ok(())) => true,

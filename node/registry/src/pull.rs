@@ -227,7 +227,7 @@ impl Artifacts {
     ) -> Result<(), Status> {
         let command =
             Command::PutContent { tenant: tenant.clone(), repository: repository.clone(), items };
-        let deadline = Instant::now() + Duration::from_millis(self.inner.config.finish_ms);
+        let deadline = Instant::now() + crate::FINISH_TIME;
         let context = &self.inner.context;
         let decided = context.decided(operator.clone(), None, command, deadline).await?;
         let applied = context.ledger.wait_for(decided.0, deadline).await;

@@ -9,10 +9,7 @@ use node_core::{
     blocking::aside,
     limits::{QuotaOwner, WorkPermit},
 };
-use std::{
-    io::{self, Read, Seek, Write},
-    time::Duration,
-};
+use std::io::{self, Read, Seek, Write};
 use tokio::{runtime::Handle, time::Instant};
 use tonic::Status;
 
@@ -109,7 +106,7 @@ impl Artifacts {
 
     /// Waits until a tenant may take this much memory for a parsed file.
     pub async fn file_turn(&self, tenant: &Name, bytes: usize) -> Result<WorkPermit, Status> {
-        let deadline = Instant::now() + Duration::from_millis(self.inner.config.finish_ms);
+        let deadline = Instant::now() + crate::FINISH_TIME;
         self.context().turns.files.wait(&QuotaOwner::Tenant(tenant.clone()), bytes, deadline).await
     }
 

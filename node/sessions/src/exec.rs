@@ -9,7 +9,7 @@ use consensus::Ledger;
 use futures::{StreamExt, TryStreamExt, future, stream};
 use model::{HostState, State};
 use node_core::{limits::PoolShare, rows::HostKey};
-use std::{collections::BTreeMap, convert::Infallible, sync::Mutex, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, sync::Mutex};
 use storage::lock;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -123,7 +123,7 @@ impl Sessions {
             if commands.send(SessionCommand::Exec(id)).await.is_ok() {
                 commands.closed().await;
             }
-            sleep(Duration::from_millis(self.config().sweep_ms.max(1))).await;
+            sleep(crate::SWEEP).await;
             commands = self.commands_of(host).unwrap_or(commands);
         }
     }

@@ -38,7 +38,7 @@ impl LeaseKeeper {
     /// Proposes the change of the lease that is due, if any.
     pub(crate) async fn step(&mut self, context: &NodeContext) {
         let Some(command) = context.ledger.read(|state| self.due(context, state)) else { return };
-        let deadline = Instant::now() + Duration::from_millis(context.config.sessions.propose_ms);
+        let deadline = Instant::now() + crate::PROPOSE_TIME;
         let command = Command::Infrastructure(Box::new(command));
         // The next step retries after an error.
         drop(

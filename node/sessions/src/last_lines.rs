@@ -9,6 +9,9 @@ use model::{Cluster, Deployment, JobKey, Name, Revision, Slot, State, Timestamp}
 use node_core::{NodeContext, last_seen::Kind, rows::HostKey};
 use std::{cmp::Reverse, collections::BTreeSet};
 
+/// The last lines of this many failures are kept for each host.
+pub const FAILURES_PER_HOST_MAX: usize = 128;
+
 /// Longest reason, version and time of a line, in bytes.
 const WORD_BYTES_MAX: usize = 64;
 /// Longest error, in bytes.
@@ -89,7 +92,7 @@ pub async fn keep(context: &NodeContext, host: &HostKey, report: v1::LastLinesRe
     let mut others = store.list(tenant, Kind::Logs, &format!("{} ", host.1)).await;
     others.retain(|(other, _)| *other != key);
     others.sort_by_key(|(_, stored_at)| Reverse(*stored_at));
-    for (oldest, _) in others.iter().skip(config.failures_per_host_max.saturating_sub(1)) {
+    for (oldest, _) in others.iter().skip(FAILURES_PER_HOST_MAX - 1) {
         store.remove(tenant, Kind::Logs, oldest);
     }
     store.put_durably(tenant, Kind::Logs, &key, &failure).await.is_ok()

@@ -53,6 +53,17 @@ pub(crate) use logs::LogStream;
 use logs::SessionCommand;
 pub use quorum::recent_outage_end;
 
+/// At this interval the node looks for hosts whose session no node holds, and repeats failed writes.
+pub const SWEEP: Duration = Duration::from_millis(500);
+/// A write on an agent's behalf may take this long.
+const PROPOSE_TIME: Duration = Duration::from_secs(10);
+/// An agent that reads nothing for this long is disconnected.
+const SEND_TIME: Duration = Duration::from_secs(10);
+/// This many messages may wait for an agent.
+const QUEUE_MESSAGES_MAX: usize = 64;
+/// An agent pauses when this many parts of a log wait for their reader.
+const LOG_PARTS_MAX: usize = 64;
+
 /// Messages to an agent.
 type AgentSender = mpsc::Sender<ToAgent>;
 
@@ -230,7 +241,7 @@ impl Sessions {
     ) -> Result<mpsc::Receiver<ToAgent>, Status> {
         let slot = self.inner.slots.clone().try_acquire_owned();
         let slot = slot.map_err(|_full| grpc_status::of_ledger(&consensus::Error::Overloaded))?;
-        let (out, receiver) = mpsc::channel(self.config().queue_messages_max.max(2));
+        let (out, receiver) = mpsc::channel(QUEUE_MESSAGES_MAX);
         let session = session::Session::new(self.clone(), (host, agent_key), inbound, out);
         let running = async move {
             session.run().await;
@@ -287,7 +298,7 @@ impl Sessions {
             job.is_some_and(|job| job.placements.iter().all(|copy| copy.host != host.1))
         };
         let former = self.context().ledger.read(has_moved);
-        LogStream::begin(id, (asked, former), commands, (slot, self.config().log_parts_max)).await
+        LogStream::begin(id, (asked, former), commands, (slot, LOG_PARTS_MAX)).await
     }
 
     /// The session of a host, a slot for an operator's request to it, and the request's id.

@@ -9,7 +9,6 @@ use node_core::rows::HostKey;
 use std::{
     collections::{BTreeMap, BTreeSet},
     iter::{from_fn, once},
-    time::Duration,
 };
 use tokio::time::sleep;
 
@@ -19,7 +18,6 @@ const EVENTS_MAX: usize = 64;
 /// Wakes the sessions affected by each revision, until the node stops.
 pub(crate) async fn run(sessions: Sessions) {
     let ledger = sessions.context().ledger.clone();
-    let pause = Duration::from_millis(sessions.config().sweep_ms);
     loop {
         let after = ledger.read(|state| state.globals.revision);
         if let Ok(mut events) = ledger.watch(after) {
@@ -33,7 +31,7 @@ pub(crate) async fn run(sessions: Sessions) {
                 sessions.notify(&batch);
             }
         }
-        sleep(pause).await;
+        sleep(crate::SWEEP).await;
     }
 }
 

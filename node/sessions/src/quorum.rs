@@ -11,20 +11,19 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// and so from the time that a host has to find another node.
 pub(crate) async fn run(sessions: Sessions) {
     let context = sessions.context();
-    let pause = Duration::from_millis(sessions.config().sweep_ms.max(1));
     let old = Duration::from_millis(context.config.lease.renew_every_ms() / 5);
     let confirm = async {
         loop {
             let ttl_ms = context.ledger.read(|state| context.config.lease.ttl_ms_in(state));
             // A job begins to stop well before the end of its lease. Confirmations come once in each pause.
-            let longest_break = Duration::from_millis(ttl_ms / 4).max(pause * 4);
+            let longest_break = Duration::from_millis(ttl_ms / 4).max(crate::SWEEP * 4);
             context.ledger.leases().set_longest_break(longest_break);
-            sleep(pause).await;
+            sleep(crate::SWEEP).await;
             // Also without sessions: the hosts of a failed node need a lease at once.
             let has_hosts = context.ledger.read(|state| !state.hosts.is_empty());
             if has_hosts && sessions.unconfirmed_for() >= old {
                 // A node that is seconds behind the log has to get its confirmation all the same: it grants shorter leases.
-                let deadline = Instant::now() + pause.max(Duration::from_millis(ttl_ms / 2));
+                let deadline = Instant::now() + crate::SWEEP.max(Duration::from_millis(ttl_ms / 2));
                 // Without a majority this node grants no lease, and agents connect to another node.
                 drop(timeout_at(deadline, context.ledger.linearize(deadline)).await);
             }
@@ -32,7 +31,7 @@ pub(crate) async fn run(sessions: Sessions) {
     };
     let send_away = async {
         loop {
-            sleep(pause).await;
+            sleep(crate::SWEEP).await;
             if sessions.unconfirmed_for() >= sessions.majority_lost_after() {
                 let entries = sessions.entries();
                 let staying = entries.values().filter(|entry| !entry.watches_lease);

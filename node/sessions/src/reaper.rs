@@ -28,14 +28,13 @@ const LOSSES_MAX: usize = 64;
 
 /// Ends contacts without a session, until the node stops.
 pub(crate) async fn run(sessions: Sessions) {
-    let pause = Duration::from_millis(sessions.config().sweep_ms.max(1));
     let mut seen: BTreeMap<(HostKey, u64), Instant> = BTreeMap::new();
     let mut ages = ContactAges::default();
     let mut pass_at = Instant::now();
     // The inputs of the last pass, if it found nothing. The same inputs need no further pass.
     let mut found_nothing_in = None;
     loop {
-        sleep(pause).await;
+        sleep(crate::SWEEP).await;
         if Instant::now() < pass_at {
             continue;
         }
@@ -169,8 +168,8 @@ impl Sessions {
             session,
             lease_ms: waited.lease_ms.into(),
         };
-        let time = self.config().propose_ms.min(context.config.raft.node_lost_ms);
-        let deadline = Instant::now() + Duration::from_millis(time);
+        let node_lost = Duration::from_millis(context.config.raft.node_lost_ms);
+        let deadline = Instant::now() + node_lost.min(crate::PROPOSE_TIME);
         let caller = Caller::Node(context.node_id);
         let outcome = context.propose(caller, None, command, deadline).await?;
         match outcome.result {

@@ -32,7 +32,6 @@ use node_core::{context::peers_of, rows::HostKey};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
-    time::Duration,
 };
 use tokio::{
     sync::{Notify, mpsc, watch},
@@ -369,9 +368,8 @@ impl Session {
     }
 
     async fn send(&self, message: control_message::Message) -> Result<(), AgentGone> {
-        let limit = Duration::from_millis(self.sessions.config().send_ms);
         let message = v1::ControlMessage { message: Some(message) };
-        match timeout(limit, self.out.send(Ok(Box::new(message)))).await {
+        match timeout(crate::SEND_TIME, self.out.send(Ok(Box::new(message)))).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(AgentGone),
         }
@@ -384,7 +382,7 @@ impl Session {
     }
 
     fn deadline(&self) -> Instant {
-        Instant::now() + Duration::from_millis(self.sessions.config().propose_ms)
+        Instant::now() + crate::PROPOSE_TIME
     }
 }
 

@@ -20,8 +20,7 @@ type Loss = (HostKey, Uid, u64);
 /// Proposes the waits that are due, on the leader.
 pub(crate) async fn run(sessions: Sessions) {
     let context = sessions.context();
-    let shortest = Duration::from_millis(sessions.config().sweep_ms.max(1));
-    let mut pause = shortest;
+    let mut pause = crate::SWEEP;
     let mut seen: BTreeMap<Loss, Instant> = BTreeMap::new();
     let mut found_nothing_at = None;
     let mut lease = LeaseKeeper::default();
@@ -45,7 +44,7 @@ pub(crate) async fn run(sessions: Sessions) {
             }
         }
         let paced = PAUSE_PER_HOST * u32::try_from(hosts).unwrap_or(u32::MAX);
-        pause = if due.len() > PROPOSALS_MAX { shortest } else { shortest.max(paced) };
+        pause = if due.len() > PROPOSALS_MAX { crate::SWEEP } else { crate::SWEEP.max(paced) };
         due.truncate(PROPOSALS_MAX);
         let mut proposals = Vec::new();
         for wait in due {
@@ -63,7 +62,7 @@ fn waits_in(state: &State) -> Vec<StopWait> {
 async fn propose(sessions: &Sessions, wait: StopWait) {
     let context = sessions.context();
     tracing::info!(tenant = %wait.tenant, host = %wait.host, "the stopAfter of a job on a lost host has expired");
-    let deadline = Instant::now() + Duration::from_millis(sessions.config().propose_ms);
+    let deadline = Instant::now() + crate::PROPOSE_TIME;
     let command = Command::EndStopWait(Box::new(wait));
     // The next pass retries after an error.
     drop(context.propose(Caller::Node(context.node_id), None, command, deadline).await);

@@ -22,11 +22,10 @@ type SavedTimes = BTreeMap<HostKey, u64>;
 
 /// Runs until the node stops.
 pub async fn run(context: NodeContext) {
-    let pause = Duration::from_millis(context.config.sessions.sweep_ms.max(1));
     let (mut saved, mut done_at, mut rest) = (SavedTimes::new(), None, Duration::ZERO);
     let mut applied = context.ledger.applied();
     loop {
-        sleep(pause + std::mem::take(&mut rest)).await;
+        sleep(crate::SWEEP + std::mem::take(&mut rest)).await;
         // Losses and deletions are changes of the state.
         if applied.wait_for(|revision| Some(*revision) > done_at).await.is_err() {
             return;

@@ -57,7 +57,7 @@ impl Session {
         };
         self.number = session;
         let (end, ended) = watch::channel(None);
-        let (commands, asked) = mpsc::channel(self.sessions.config().queue_messages_max.max(1));
+        let (commands, asked) = mpsc::channel(crate::QUEUE_MESSAGES_MAX);
         let wake = Arc::new(Notify::new());
         let (reroute, rerouted) = watch::channel(revision);
         let entry = SessionEntry {
@@ -209,14 +209,13 @@ impl Session {
         command: Command,
     ) -> Result<Outcome, Status> {
         let (context, deadline) = (self.sessions.context(), self.deadline());
-        let pause = Duration::from_millis(self.sessions.config().sweep_ms.max(1));
         loop {
             match context.propose(caller.clone(), None, command.clone(), deadline).await {
                 Err(full)
                     if full.code() == Code::ResourceExhausted
-                        && Instant::now() + pause < deadline =>
+                        && Instant::now() + crate::SWEEP < deadline =>
                 {
-                    sleep(pause).await;
+                    sleep(crate::SWEEP).await;
                 }
                 answer => return answer,
             }

@@ -6,6 +6,9 @@ use model::retry::Backoff;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
+/// Storing the last lines of a failure may take this long. It is also the first pause before the agent is asked again.
+const RETRY: Duration = Duration::from_secs(30);
+
 impl Session {
     /// Asks for the first failure, if the agent knows the request.
     pub(super) async fn request_last_lines(&mut self) -> Result<(), AgentGone> {
@@ -23,20 +26,19 @@ impl Session {
         // A strong sender would keep the stream of an ended session open.
         let out = self.out.downgrade();
         tokio::spawn(async move {
-            let limit = Duration::from_millis(context.config.last_seen.retry_ms);
             let keep = Box::pin(crate::last_lines::keep(&context, &host, report));
-            let taken = timeout(limit, keep).await.unwrap_or(false);
+            let taken = timeout(RETRY, keep).await.unwrap_or(false);
             let failed = if taken { 0 } else { turn.saturating_add(1) };
             *turn = failed;
             if !taken {
                 // The pause grows, because each attempt costs a metered host 4 KiB.
-                sleep(Backoff::new(limit, limit.saturating_mul(128)).pause(failed - 1)).await;
+                sleep(Backoff::new(RETRY, RETRY.saturating_mul(128)).pause(failed - 1)).await;
             }
             drop(turn);
             if let Some(out) = out.upgrade() {
                 let message = v1::ControlMessage { message: Some(request(taken)) };
                 // It fails with the session, and the next one asks again.
-                drop(timeout(limit, out.send(Ok(Box::new(message)))).await);
+                drop(timeout(RETRY, out.send(Ok(Box::new(message)))).await);
             }
         });
     }

@@ -5,7 +5,6 @@ use crate::renewal::Grant;
 use api::v1::{self, control_message};
 use consensus::Ledger;
 use model::{PlantedBug, State};
-use std::time::Duration;
 use storage::Failpoint;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -100,7 +99,6 @@ impl Session {
         // This ends the stream for the agent.
         drop((inbound, out));
         let stop = sessions.context().stop.clone();
-        let pause = Duration::from_millis(sessions.config().sweep_ms.max(1));
         let lost = async {
             sleep_until(silent_at).await;
             let admission = &sessions.inner.admission;
@@ -116,7 +114,7 @@ impl Session {
                     return;
                 }
                 drop(turn);
-                sleep(pause).await;
+                sleep(crate::SWEEP).await;
             }
         };
         tokio::select! {

@@ -9,19 +9,21 @@ use model::{
     Revision, State, TaskCommand,
 };
 use node_core::rows::HostKey;
-use std::time::Duration;
 use storage::Failpoint;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
 };
 
+/// This many messages with reports may wait for the log. An agent that sends more is disconnected.
+const REPORTS_WAITING_MAX: usize = 4;
+
 /// Most reports in one proposal, which keeps the command below 1 MiB.
 const REPORTS_AT_ONCE: usize = 256;
 
 impl Session {
     pub(super) fn accept_reports(&mut self, reports: v1::Reports) -> Result<(), AgentGone> {
-        if self.waiting.len() >= self.sessions.config().reports_waiting_max {
+        if self.waiting.len() >= REPORTS_WAITING_MAX {
             return Err(AgentGone);
         }
         let sequence = reports.sequence;
@@ -148,17 +150,18 @@ pub(super) async fn persist(sessions: &Sessions, caller: Caller, command: Comman
 
 /// Proposes until there is an outcome. Reports are safe to repeat.
 async fn persist_now(sessions: &Sessions, caller: Caller, command: Command) -> Outcome {
-    let (config, ledger) = (sessions.config(), &sessions.context().ledger);
-    let timeout = Duration::from_millis(config.propose_ms);
+    let ledger = &sessions.context().ledger;
     loop {
         let turn = (sessions.inner.admission.report().await, ledger.throttle().turn().await);
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + crate::PROPOSE_TIME;
         let (caller, command) = (caller.clone(), command.clone());
         let result = ledger.propose(Proposal { command, caller, request_id: None, deadline }).await;
         // A node that is behind must not add work, nor repeat a command that waits in the log.
         match &result {
             Ok(outcome) => drop(ledger.wait_for(outcome.revision, deadline).await),
-            Err(Error::Unknown) => drop(ledger.linearize(Instant::now() + timeout).await),
+            Err(Error::Unknown) => {
+                drop(ledger.linearize(Instant::now() + crate::PROPOSE_TIME).await)
+            }
             Err(_) => {}
         }
         drop(turn);
@@ -170,7 +173,7 @@ async fn persist_now(sessions: &Sessions, caller: Caller, command: Command) -> O
             }
             Err(error) => {
                 tracing::debug!(%error, "could not propose an agent's report, retrying");
-                sleep(Duration::from_millis(config.sweep_ms.max(1) / 2)).await;
+                sleep(crate::SWEEP / 2).await;
             }
         }
     }
