@@ -2,7 +2,7 @@
 
 use super::Sessions;
 use consensus::Ledger;
-use model::{Caller, Command, InfrastructureCommand, LEVEL_FLEET_LEASE, Revision, State};
+use model::{Caller, Command, InfrastructureCommand, Revision, State};
 use node_core::NodeContext;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -58,8 +58,7 @@ impl LeaseKeeper {
         }
         let ended = self.wait.filter(|(_, end)| *end <= Instant::now()).map(|(began, _)| began);
         let ttl_ms = if config.follows_fleet() { lease.wanted_ms(state.hosts.len()) } else { 0 };
-        (state.globals.feature_level >= LEVEL_FLEET_LEASE
-            && (ttl_ms != lease.ttl_ms || ended.is_some()))
-        .then_some(InfrastructureCommand::SetLease { ttl_ms, ended })
+        (ttl_ms != lease.ttl_ms || ended.is_some())
+            .then_some(InfrastructureCommand::SetLease { ttl_ms, ended })
     }
 }

@@ -108,8 +108,6 @@ struct SessionEntry {
     /// Whether the agent answers requests for its usage.
     keeps_usage: bool,
     renewals: renewal::OutsideRenewals,
-    /// Whether the agent leaves a node without a majority by itself.
-    watches_lease: bool,
 }
 
 struct Inner {

@@ -1,8 +1,8 @@
 //! Transfers job output from a session to its reader.
 //!
 //! They share a bounded queue. The agent sends only as many parts as the queue can take, and gets
-//! permission for more as the reader empties it. So a reader may be slow. An agent of an older
-//! release sends without permission; its log ends when the queue is full, because the session must
+//! permission for more as the reader empties it. So a reader may be slow. If an agent sends without
+//! permission, its log ends when the queue is full, because the session must
 //! not wait: leases use the same stream. When a reader disconnects, the agent is asked to stop.
 
 use api::v1;

@@ -12,34 +12,21 @@ use tokio::time::{Instant, sleep, timeout_at};
 pub(crate) async fn run(sessions: Sessions) {
     let context = sessions.context();
     let old = Duration::from_millis(context.config.lease.renew_every_ms() / 5);
-    let confirm = async {
-        loop {
-            let ttl_ms = context.ledger.read(|state| context.config.lease.ttl_ms_in(state));
-            // A job begins to stop well before the end of its lease. Confirmations come once in each pause.
-            let longest_break = Duration::from_millis(ttl_ms / 4).max(crate::SWEEP * 4);
-            context.ledger.leases().set_longest_break(longest_break);
-            sleep(crate::SWEEP).await;
-            // Also without sessions: the hosts of a failed node need a lease at once.
-            let has_hosts = context.ledger.read(|state| !state.hosts.is_empty());
-            if has_hosts && sessions.unconfirmed_for() >= old {
-                // A node that is seconds behind the log has to get its confirmation all the same: it grants shorter leases.
-                let deadline = Instant::now() + crate::SWEEP.max(Duration::from_millis(ttl_ms / 2));
-                // Without a majority this node grants no lease, and agents connect to another node.
-                drop(timeout_at(deadline, context.ledger.linearize(deadline)).await);
-            }
+    loop {
+        let ttl_ms = context.ledger.read(|state| context.config.lease.ttl_ms_in(state));
+        // A job begins to stop well before the end of its lease. Confirmations come once in each pause.
+        let longest_break = Duration::from_millis(ttl_ms / 4).max(crate::SWEEP * 4);
+        context.ledger.leases().set_longest_break(longest_break);
+        sleep(crate::SWEEP).await;
+        // Also without sessions: the hosts of a failed node need a lease at once.
+        let has_hosts = context.ledger.read(|state| !state.hosts.is_empty());
+        if has_hosts && sessions.unconfirmed_for() >= old {
+            // A node that is seconds behind the log has to get its confirmation all the same: it grants shorter leases.
+            let deadline = Instant::now() + crate::SWEEP.max(Duration::from_millis(ttl_ms / 2));
+            // Without a majority this node grants no lease, and agents connect to another node.
+            drop(timeout_at(deadline, context.ledger.linearize(deadline)).await);
         }
-    };
-    let send_away = async {
-        loop {
-            sleep(crate::SWEEP).await;
-            if sessions.unconfirmed_for() >= sessions.majority_lost_after() {
-                let entries = sessions.entries();
-                let staying = entries.values().filter(|entry| !entry.watches_lease);
-                staying.for_each(|entry| entry.wake.notify_one());
-            }
-        }
-    };
-    futures::future::join(confirm, send_away).await;
+    }
 }
 
 /// The end of the last time without a majority, until every host has either connected or been declared lost. `now` is on
@@ -59,16 +46,9 @@ pub fn recent_outage_end(
 
 impl Sessions {
     /// The age of the last confirmation by a majority.
-    pub(crate) fn unconfirmed_for(&self) -> Duration {
+    fn unconfirmed_for(&self) -> Duration {
         let context = self.context();
         let support = context.ledger.leases().confirmation();
         support.map_or(Duration::MAX, |support| support.age(context.clock.now()))
-    }
-
-    /// The time without a confirmation after which this node sends hosts with `stop` jobs away, if their agents would
-    /// stay. An election takes less.
-    pub(crate) fn majority_lost_after(&self) -> Duration {
-        let every = Duration::from_millis(self.context().config.lease.renew_every_ms());
-        (every * 3 / 5).max(Duration::from_secs(3))
     }
 }

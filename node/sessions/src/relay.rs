@@ -96,12 +96,7 @@ impl Sessions {
         let mut peer = PeerRelayClient::new(context.peers.channel(node)?);
         match timeout(RENEWAL, Box::pin(peer.renew_lease(relayed))).await {
             Ok(Ok(answer)) => Ok(answer.into_inner().ttl_ms),
-            // A node of an earlier release does not know the call. The agent then turns to that node's own address.
-            Ok(Err(status))
-                if matches!(status.code(), Code::FailedPrecondition | Code::Unimplemented) =>
-            {
-                Err(status)
-            }
+            Ok(Err(status)) if status.code() == Code::FailedPrecondition => Err(status),
             Ok(Err(_)) | Err(_) => Err(no_answer(node)),
         }
     }

@@ -13,6 +13,7 @@ mod lease;
 mod log_sinks;
 mod moves;
 mod orders;
+mod outdated;
 mod propose;
 mod restores;
 mod routing;
@@ -54,8 +55,6 @@ enum Disconnect {
     Silent,
     /// The session has to begin anew, with another pace of renewals.
     Repaced,
-    /// This node has lost its majority, and the agent would not leave it in time.
-    Stranded,
     /// See [`EndReason`].
     Ended(EndReason),
     /// The node stops.
@@ -80,8 +79,8 @@ pub(crate) struct Session {
     /// Whether the agent answers requests for its usage.
     keeps_usage: bool,
     began_at: Instant,
-    /// Whether the agent leaves a node without a majority by itself.
-    watches_lease: bool,
+    /// Set if the agent is too old for orders.
+    outdated: Option<Box<outdated::OutdatedAgent>>,
     /// Whether the log began it as a metered session.
     metered: bool,
     /// Control nodes and feature level, as last sent to the agent.
@@ -116,8 +115,8 @@ pub(crate) struct Session {
     sinks_sent: Vec<log_sinks::SinkMark>,
     /// The report on an operation that is not proposed yet.
     run_report: Option<v1::HostRunReport>,
-    /// Held while the last lines of a failure are stored, with the failed attempts; `None` if the agent sends none.
-    last_lines_turn: Option<Arc<tokio::sync::Mutex<u32>>>,
+    /// Held while the last lines of a failure are stored, with the failed attempts.
+    last_lines_turn: Arc<tokio::sync::Mutex<u32>>,
     readers: LogReaders,
     /// Reports not proposed yet, by message.
     waiting: VecDeque<(u64, Vec<Report>)>,
@@ -156,7 +155,7 @@ impl Session {
             unanswered: None,
             keeps_usage: false,
             began_at: Instant::now(),
-            watches_lease: false,
+            outdated: None,
             metered: false,
             told: v1::Peers::default(),
             sent: BTreeMap::new(),
@@ -178,7 +177,7 @@ impl Session {
             machine_sent: v1::MachineOrders::default(),
             sinks_sent: Vec::new(),
             run_report: None,
-            last_lines_turn: None,
+            last_lines_turn: Arc::default(),
             readers: LogReaders::default(),
             waiting: VecDeque::new(),
             next: ReportNumber::default(),
@@ -218,7 +217,8 @@ impl Session {
                 self.send_goodbye("SUPERSEDED", "a newer session of this host is open").await;
             }
             Disconnect::Ended(EndReason::Distrusted) => {
-                // An error means that the agent has disconnected.
+                // An outdated agent stops its jobs too. An error means that the agent has disconnected.
+                self.outdated = None;
                 drop(self.send_orders(true).await);
                 self.send_goodbye("REFUSED", "this host is distrusted, or is another machine now")
                     .await;
@@ -226,13 +226,9 @@ impl Session {
             Disconnect::Stopped => {
                 self.send_goodbye("SHUTDOWN", "this control node is stopping").await
             }
-            // After this reason agents of all releases return at once.
+            // After this reason the agent returns at once.
             Disconnect::Repaced => {
                 self.send_goodbye("SHUTDOWN", "the lease renewal interval has changed").await
-            }
-            Disconnect::Stranded => {
-                self.send_goodbye("SHUTDOWN", "this control node has no contact with a majority")
-                    .await
             }
             Disconnect::Gone | Disconnect::Silent | Disconnect::Ended(EndReason::Lost) => {}
         }
@@ -243,7 +239,6 @@ impl Session {
             Disconnect::Gone
                 | Disconnect::Silent
                 | Disconnect::Repaced
-                | Disconnect::Stranded
                 | Disconnect::Ended(EndReason::Distrusted)
         ) {
             Box::pin(self.wait_for_lease_end(&mut channels)).await;
@@ -259,6 +254,7 @@ impl Session {
         channels.wake.notify_one();
         loop {
             let silent_at = self.silent_at();
+            let gets_routes = !self.awaits_data && self.outdated.is_none();
             let going_on = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Disconnect::Stopped,
@@ -276,9 +272,6 @@ impl Session {
                     if channels.end.borrow().is_some() {
                         continue;
                     }
-                    if self.is_stranded() {
-                        return Disconnect::Stranded;
-                    }
                     if self.has_wrong_pace() {
                         return Disconnect::Repaced;
                     }
@@ -288,7 +281,7 @@ impl Session {
                     self.routing.mark_outdated(*channels.reroute.borrow_and_update());
                     Ok(())
                 }
-                () = self.routing.due(), if !self.awaits_data => self.send_orders(false).await,
+                () = self.routing.due(), if gets_routes => self.send_orders(false).await,
                 () = sleep(orders::RECHECK), if self.awaits_data => self.send_orders(false).await,
                 Some(ask) = channels.commands.recv() => self.handle_command(ask).await,
                 () = sleep_until(silent_at) => return Disconnect::Silent,
@@ -306,7 +299,7 @@ impl Session {
             agent_message::Message::Profile(profile) => {
                 let profile =
                     api::convert::host::profile_from_proto(profile).map_err(|_| AgentGone)?;
-                self.report_host(self.storable(profile));
+                self.report_host(profile);
             }
             agent_message::Message::LogPart(part) => return self.pass_log(part).await,
             agent_message::Message::LogEnd(end) => {

@@ -66,7 +66,7 @@ impl Drop for PendingCall<'_> {
 }
 
 impl Sessions {
-    /// The checked history of a host with a session on this node. An agent of an earlier release is not asked.
+    /// The checked history of a host with a session on this node. An agent that keeps none is not asked.
     ///
     /// # Errors
     /// UNAVAILABLE `HOST_NOT_CONNECTED`, `OVERLOADED`, or DEADLINE_EXCEEDED if the agent does not answer.

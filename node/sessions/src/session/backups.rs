@@ -6,7 +6,6 @@ use api::{
     convert::backup::{order_to_proto, report_from_proto},
     v1,
 };
-use consensus::Ledger;
 use model::{
     BackupCommand, BackupKey, BackupOrder, BackupReport, Caller, Command, Name, Reply,
     VolumeCommand, limits::HOST_VOLUMES_MAX,
@@ -53,14 +52,7 @@ impl SessionBackups {
 }
 
 /// Proposes a report if it changes the record. Agents repeat their reports in each session and after each failed attempt.
-pub(super) async fn propose(sessions: &Sessions, (tenant, host): HostKey, mut command: Command) {
-    // An agent may be upgraded before the last control node, and its newest backup still has to be recorded.
-    if sessions.context().ledger.read(|state| state.globals.feature_level) < model::LEVEL_V0_17
-        && let Command::Volume(own) = &mut command
-        && let VolumeCommand::Backup(_, BackupCommand::Report(report)) = &mut **own
-    {
-        (report.versions, report.damage) = Default::default();
-    }
+pub(super) async fn propose(sessions: &Sessions, (tenant, host): HostKey, command: Command) {
     let caller = Caller::Agent { tenant, host };
     let tried = sessions.context().dry_run(caller.clone(), &command).result;
     if matches!(tried, Ok(Reply::Done { changed: true, .. })) {

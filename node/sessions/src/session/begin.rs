@@ -1,12 +1,12 @@
 //! Begins a session: Hello, the entry in the log, Welcome and all orders; or a rejection.
 
-use super::{PROTOCOL, Session, SessionChannels, volumes};
+use super::{PROTOCOL, Session, SessionChannels, outdated::OutdatedAgent, volumes};
 use crate::{SessionEntry, duplicate_agents, renewal::OutsideRenewals};
 use api::v1::{self, agent_message, control_message};
 use consensus::Ledger;
 use model::{
-    Caller, Class, Command, Facts, Host, HostProfile, OnDisconnect, Outcome, PlantedBug, Rejection,
-    Reply, Revision, State,
+    Caller, Class, Command, FEATURE_LEVEL_MIN, Facts, Host, HostProfile, OnDisconnect, Outcome,
+    PlantedBug, Rejection, Reply, Revision, State,
 };
 use node_core::{
     context::{NodeContext, peers_of},
@@ -25,8 +25,6 @@ use tonic::{Code, Status};
 const HOST_COPIED: &str = "HOST_COPIED";
 /// The incarnation stays in memory with the session.
 const INCARNATION_BYTES_MAX: usize = 256;
-/// Time for a majority to answer a node that has not heard from one for a while.
-const MAJORITY_CHECK: Duration = Duration::from_secs(1);
 /// About the time that control needs to begin one session.
 const CROWD_MS_PER_HOST: u64 = 2;
 
@@ -69,7 +67,6 @@ impl Session {
             commands: Some(commands),
             keeps_usage: self.keeps_usage,
             renewals: OutsideRenewals::new(self.agent_key, incarnation),
-            watches_lease: self.watches_lease,
         };
         if !self.sessions.register(&self.host, entry) {
             self.send_goodbye("SUPERSEDED", "a newer session of this host is open").await;
@@ -146,60 +143,42 @@ impl Session {
             let text = format!("incarnation: at most {INCARNATION_BYTES_MAX} bytes are allowed");
             return Err(Status::invalid_argument(text));
         }
-        self.last_lines_turn = hello.sends_last_lines.then(Arc::default);
-        self.watches_lease = hello.watches_lease;
-        (self.unanswered, self.known_orders) = (hello.is_renewal.then_some(0), hello.known_orders);
-        self.routing.takes_changes = hello.applies_routing_changes;
-        Ok((profile, Revision(hello.newest_revision), hello.incarnation))
-    }
-
-    /// Leaves out what the log cannot hold at the level in force. The agent sends it again once it hears of a
-    /// higher level.
-    pub(super) fn storable(&self, profile: HostProfile) -> HostProfile {
-        profile.known_at(level_of(self.sessions.context()))
+        let newest = Revision(hello.newest_revision);
+        if profile.agent.feature_level < FEATURE_LEVEL_MIN {
+            self.outdated = Some(Box::new(OutdatedAgent::new(newest)));
+        } else {
+            // Hello counts as the first renewal.
+            (self.unanswered, self.known_orders) = (Some(0), hello.known_orders);
+        }
+        Ok((profile, newest, hello.incarnation))
     }
 
     async fn connect(&self, profile: HostProfile, newest: Revision) -> Result<Outcome, Status> {
         let context = self.sessions.context();
-        self.check_majority().await?;
         self.sessions.inner.admission.note_agent();
         // The lease of a `stop` job may have little time left.
         if !context.ledger.read(|state| has_stop_jobs(state, &self.host)) {
             self.sessions.next_round().await;
         }
         let (node, agent_key) = (context.node_id, self.agent_key);
-        // A node that has just joined learns the level in force only in the checks below.
-        let command = || {
-            let (tenant, host) = self.host.clone();
-            let profile = Box::new(self.storable(profile.clone()));
-            Command::ConnectHost { tenant, host, node, agent_key, profile }
-        };
+        let ((tenant, host), profile) = (self.host.clone(), Box::new(profile));
+        let facts = profile.facts.clone();
+        let command = Command::ConnectHost { tenant, host, node, agent_key, profile };
         let caller = Caller::Node(node);
-        if let Some(refused) = self.expected_rejection(&caller, &command()).await? {
+        if let Some(refused) = self.expected_rejection(&caller, &command).await? {
             return Ok(refused);
         }
         self.check_revision(newest).await?;
-        match self.reject_copy(&profile.facts).await? {
+        match self.reject_copy(&facts).await? {
             Some(refused) => Ok(refused),
             None => {
-                let outcome = self.propose_connection(caller, command()).await?;
+                let outcome = self.propose_connection(caller, command).await?;
                 if outcome.result.is_ok() {
                     self.sessions.inner.copies.forget(&self.host);
                 }
                 Ok(outcome)
             }
         }
-    }
-
-    /// Turns an agent down at once if this node has lost its majority, and the agent would wait for it.
-    async fn check_majority(&self) -> Result<(), Status> {
-        let context = self.sessions.context();
-        let was_confirmed = context.ledger.leases().confirmation().is_some();
-        let is_stale = self.sessions.unconfirmed_for() >= self.sessions.majority_lost_after();
-        if !self.watches_lease && was_confirmed && is_stale {
-            context.linearize(Instant::now() + MAJORITY_CHECK).await?;
-        }
-        Ok(())
     }
 
     /// Waits out a full queue: the agent would come back with another handshake.
@@ -344,7 +323,7 @@ impl Session {
     }
 }
 
-pub(super) fn has_stop_jobs(state: &State, (tenant, host): &HostKey) -> bool {
+fn has_stop_jobs(state: &State, (tenant, host): &HostKey) -> bool {
     state.jobs_on(tenant, host).any(|(_, job)| job.workload.on_disconnect == OnDisconnect::Stop)
 }
 

@@ -3,7 +3,7 @@
 
 use super::{Session, propose::persist};
 use consensus::Ledger;
-use model::{Caller, Command, HostRunState, InfrastructureCommand, LEVEL_ROLLOUTS, State};
+use model::{Caller, Command, HostRunState, InfrastructureCommand, State};
 
 impl Session {
     /// Runs after each renewal. Without a watched run or a freed port it reads a few rows.
@@ -36,7 +36,6 @@ impl Session {
     fn routes_to_confirm(&mut self, state: &State) -> Option<InfrastructureCommand> {
         let (tenant, host) = &self.host;
         let row = state.host(tenant, host)?;
-        let answers = row.agent.feature_level >= LEVEL_ROLLOUTS;
         let owed = state.routes_owed(tenant, host);
         let cluster = state.cluster_of(tenant, host).and_then(|name| state.cluster(tenant, name));
         if owed.is_none() && row.freed_ports.is_empty()
@@ -44,7 +43,7 @@ impl Session {
         {
             return None;
         }
-        let written = owed.and_then(|at| self.routing.written_since(at, answers));
+        let written = owed.and_then(|at| self.routing.written_since(at));
         let revision = written.or_else(|| {
             (!state.ports_to_release(tenant, host).is_empty()).then_some(*row.routes_at)
         })?;

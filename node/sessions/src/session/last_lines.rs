@@ -10,18 +10,14 @@ use tokio::time::{sleep, timeout};
 const RETRY: Duration = Duration::from_secs(30);
 
 impl Session {
-    /// Asks for the first failure, if the agent knows the request.
+    /// Asks for the first failure.
     pub(super) async fn request_last_lines(&mut self) -> Result<(), AgentGone> {
-        if self.last_lines_turn.is_none() {
-            return Ok(());
-        }
         self.send(request(false)).await
     }
 
     /// Stores a failure, and then asks for the next one. Failures that were not asked for are dropped.
     pub(super) fn accept_last_lines(&self, report: v1::LastLinesReport) {
-        let turn = self.last_lines_turn.clone().and_then(|turn| turn.try_lock_owned().ok());
-        let Some(mut turn) = turn else { return };
+        let Ok(mut turn) = self.last_lines_turn.clone().try_lock_owned() else { return };
         let (context, host) = (self.sessions.context().clone(), self.host.clone());
         // A strong sender would keep the stream of an ended session open.
         let out = self.out.downgrade();

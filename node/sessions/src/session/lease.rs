@@ -1,10 +1,10 @@
 //! The lease of a session: its renewals, its pace and its end.
 
-use super::{AgentGone, EndReason, Session, SessionChannels, begin::has_stop_jobs};
+use super::{AgentGone, EndReason, Session, SessionChannels};
 use crate::renewal::Grant;
 use api::v1::{self, control_message};
 use consensus::Ledger;
-use model::{PlantedBug, State};
+use model::State;
 use storage::Failpoint;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -63,20 +63,6 @@ impl Session {
         context
             .ledger
             .read(|state| context.usage.add(state, (&self.host, self.number), summary, now));
-    }
-
-    /// Whether the agent has to be sent away, because this node has lost its majority and the agent would stay.
-    pub(super) fn is_stranded(&self) -> bool {
-        if self.watches_lease || PlantedBug::StayWithFailedNode.is_planted() {
-            return false;
-        }
-        let ledger = &self.sessions.context().ledger;
-        let limit = if ledger.read(|state| has_stop_jobs(state, &self.host)) {
-            self.sessions.majority_lost_after()
-        } else {
-            self.sessions.majority_lost_after().max(self.sessions.times().ttl / 2)
-        };
-        self.sessions.unconfirmed_for().min(self.began_at.elapsed()) >= limit
     }
 
     /// The time at which the host is lost without another renewal.

@@ -1,7 +1,7 @@
 //! Tells the agent the log sinks of its host.
 
 use api::v1;
-use model::{LEVEL_V0_16, LogSink, LogSinkStreams, Meta, Revision, State, Timestamp, Uid};
+use model::{LogSink, LogSinkStreams, Meta, Name, Revision, State, Timestamp, Uid};
 use node_core::rows::HostKey;
 
 /// Differs when a sink, or the set of its secret keys, has changed.
@@ -21,21 +21,40 @@ pub(super) fn since(
         .collect();
     let has_news = if full { !marks.is_empty() } else { marks != sent };
     let order = |(meta, sink): (&Meta, &LogSink)| v1::LogSinkOrder {
-        name: meta.name.to_string(),
-        uid: meta.uid.to_string(),
-        spec: Some(api::convert::log_sink::to_proto(&ordered(state, meta.uid, sink))),
-        keys: state.login_keys_of(tenant, sink),
         age_ms: state.time_at(now).since_ms(meta.created_at),
+        ..order_of(state, tenant, meta, sink)
     };
     let orders =
         has_news.then(|| v1::LogSinkOrders { sinks: sinks.into_iter().map(order).collect() });
     (marks, orders)
 }
 
+/// The sinks that an agent with the orders of this revision already has. It knows their age.
+pub(super) fn unchanged_since(
+    state: &State,
+    (tenant, host): &HostKey,
+    revision: Revision,
+) -> v1::LogSinkOrders {
+    let sinks = state.log_sinks_of_host(tenant, host).into_iter();
+    let known = sinks.filter(|(meta, _)| meta.revision <= revision);
+    v1::LogSinkOrders {
+        sinks: known.map(|(meta, sink)| order_of(state, tenant, meta, sink)).collect(),
+    }
+}
+
+fn order_of(state: &State, tenant: &Name, meta: &Meta, sink: &LogSink) -> v1::LogSinkOrder {
+    v1::LogSinkOrder {
+        name: meta.name.to_string(),
+        uid: meta.uid.to_string(),
+        spec: Some(api::convert::log_sink::to_proto(&ordered(state, meta.uid, sink))),
+        keys: state.login_keys_of(tenant, sink),
+        age_ms: 0,
+    }
+}
+
 /// A sink as agents get it. One from before feature level 16 keeps a stream for each job, because queries depend on its labels.
 fn ordered(state: &State, uid: Uid, sink: &LogSink) -> LogSink {
-    let globals = &state.globals;
-    let is_earlier = globals.feature_level < LEVEL_V0_16 || uid.revision < *globals.pinned_since;
+    let is_earlier = uid.revision < *state.globals.pinned_since;
     let default = if is_earlier { LogSinkStreams::Job } else { sink.chosen_streams() };
     LogSink { streams: sink.streams.0.or(Some(default)).into(), ..sink.clone() }
 }
@@ -68,8 +87,7 @@ mod tests {
                 .unwrap()
         };
         let mut state = State::default();
-        assert_eq!(created_at(&state, 5), LogSinkStreams::Job);
-        (state.globals.feature_level, state.globals.pinned_since.0) = (LEVEL_V0_16, Revision(9));
+        state.globals.pinned_since.0 = Revision(9);
         assert_eq!(created_at(&state, 5), LogSinkStreams::Job);
         assert_eq!(created_at(&state, 10), LogSinkStreams::Host);
     }

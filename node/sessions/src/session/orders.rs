@@ -65,6 +65,7 @@ impl Session {
                 self.send(control_message::Message::DataRequest(request)).await
             }
             _ if self.awaits_data => Ok(()),
+            _ if self.outdated.is_some() => Box::pin(self.send_standstill()).await,
             _ => self.send_present_orders(full || has_waited).await,
         }
     }
@@ -88,7 +89,7 @@ impl Session {
         let (orders, tasks) = (state.orders(tenant, host), state.task_orders(tenant, host));
         let backups = state.backup_orders(tenant, host);
         let mut secrets = secrets::named_by(state, &self.host, &orders, &tasks);
-        secrets::add_of_backups(state, &self.host, &backups, &mut secrets);
+        secrets::add_of_backups(state, tenant, &backups, &mut secrets);
         self.objects.set(secrets::used_by(state, &self.host, (&orders, &tasks), &backups));
         let unreported = state.awaited_on(tenant, state.cluster_of(tenant, host));
         let kept = Kept {
@@ -242,7 +243,7 @@ fn peer(row: &model::Host) -> Option<v1::HostPeer> {
     })
 }
 
-fn machine_orders(
+pub(super) fn machine_orders(
     state: &State,
     (tenant, host): (&Name, &Name),
     now: Timestamp,

@@ -27,16 +27,7 @@ impl Session {
             return Err(AgentGone);
         }
         let sequence = reports.sequence;
-        let mut items =
-            api::convert::session::reports_from_proto(reports).map_err(|_| AgentGone)?;
-        // The log would reject all of these reports for a field that its level lacks.
-        let level = super::begin::level_of(self.sessions.context());
-        for item in &mut items {
-            *item.still_ready &= level >= model::LEVEL_ROUTES;
-            *item.ready_on_other_ports &= level >= model::LEVEL_V0_17;
-            *item.completed &= level >= model::LEVEL_GROUPS;
-            item.download.take_if(|_| level < model::LEVEL_V0_16);
-        }
+        let items = api::convert::session::reports_from_proto(reports).map_err(|_| AgentGone)?;
         self.waiting.push_back((sequence, items));
         self.propose_next();
         Ok(())
@@ -118,7 +109,8 @@ impl Session {
             // With its earlier orders the agent would start the jobs on empty volumes.
             self.send_orders(false).await?;
             let ledger = &self.sessions.context().ledger;
-            if self.awaits_data || ledger.read(|state| self.is_superseded(state)) {
+            let has_orders = !self.awaits_data && self.outdated.is_none();
+            if !has_orders || ledger.read(|state| self.is_superseded(state)) {
                 return Ok(());
             }
         }

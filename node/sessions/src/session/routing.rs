@@ -17,8 +17,6 @@ const PAUSE_PER_COPY: Duration = Duration::from_millis(2);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Well below the time for which a copy outlives its routes.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// An agent of an earlier release confirms no table. It has written one if it renews its lease this much later.
-const WRITTEN_AFTER: Duration = Duration::from_secs(3);
 /// Each host of a cluster delays the next confirmation this long, so that a cluster makes at most 50 in a second.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(20);
 
@@ -28,8 +26,6 @@ type RoutingUpdate = (Option<v1::RoutingTable>, Option<Box<v1::RoutingChanges>>)
 /// The table last sent.
 #[derive(Default)]
 pub(super) struct SentTable {
-    /// Whether the agent can apply changes.
-    pub(super) takes_changes: bool,
     /// The newest version that is known to equal the agent's table.
     version: Arc<TableVersion>,
     /// The revision in the last message.
@@ -40,8 +36,8 @@ pub(super) struct SentTable {
     /// The next table has to be at least this new.
     needed: Revision,
     pause_until: Option<Instant>,
-    /// The revision in its message and the time of that, until the agent has confirmed it.
-    unconfirmed: Option<(Revision, Instant)>,
+    /// The revision in its message, until the agent has confirmed it.
+    unconfirmed: Option<Revision>,
     confirmed_at: Option<Instant>,
 }
 
@@ -70,18 +66,16 @@ impl SentTable {
     }
 
     pub(super) fn mark_written(&mut self, revision: Revision) {
-        self.unconfirmed.take_if(|(sent, _)| *sent == revision);
+        self.unconfirmed.take_if(|sent| *sent == revision);
     }
 
-    /// The revision of the agent's files, if they are certain to be as new as `wanted`. `answers`: it confirms tables.
-    pub(super) fn written_since(&mut self, wanted: Revision, answers: bool) -> Option<Revision> {
+    /// The revision of the agent's files, if they are certain to be as new as `wanted`.
+    pub(super) fn written_since(&mut self, wanted: Revision) -> Option<Revision> {
         let revision = self.version.revision;
         if revision < wanted {
             self.mark_outdated(wanted);
         }
-        let is_written =
-            self.unconfirmed.is_none_or(|(_, at)| !answers && at.elapsed() >= WRITTEN_AFTER);
-        (is_written && revision >= wanted).then_some(revision)
+        (self.unconfirmed.is_none() && revision >= wanted).then_some(revision)
     }
 
     /// Whether it is time for a confirmation, which may read the rows of all hosts of the cluster.
@@ -116,16 +110,15 @@ impl SentTable {
             ((!self.version.is_empty()).then(whole), None)
         } else {
             match self.version.changes_since(&base) {
-                Some(mut changes) if self.takes_changes => {
+                Some(mut changes) => {
                     (changes.base_revision, changes.revision) = (self.sent_at.0, revision.0);
                     (None, Some(Box::new(changes)))
                 }
-                Some(_) => (Some(whole()), None),
                 None => (None, None),
             }
         };
         if update.0.is_some() || update.1.is_some() {
-            (self.sent_at, self.unconfirmed) = (revision, Some((revision, Instant::now())));
+            (self.sent_at, self.unconfirmed) = (revision, Some(revision));
         } else if full {
             self.unconfirmed = None;
         }

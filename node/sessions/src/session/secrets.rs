@@ -4,8 +4,8 @@ use super::{AgentGone, Session};
 use crate::object_use::UsedObjects;
 use api::v1::{self, control_message};
 use model::{
-    BackupOrder, BackupPolicy, DatabaseConnection, DatabaseField, Digest, LEVEL_VOLUMES, Name,
-    ObjectKind, Order, Revision, SealedValue, State, TaskOrder, named_secrets,
+    BackupOrder, BackupPolicy, DatabaseConnection, DatabaseField, Digest, Name, ObjectKind, Order,
+    Revision, SealedValue, State, TaskOrder, named_secrets,
 };
 use node_core::rows::HostKey;
 use std::{collections::BTreeMap, sync::Arc};
@@ -25,22 +25,17 @@ pub(super) enum SecretSource {
 }
 
 impl SecretSource {
-    fn digest(&self) -> ValueDigest {
+    /// The digest of the stored value from which it derives.
+    fn digest(&self) -> Digest {
         match self {
-            Self::Stored(value) => (value.digest, String::new()),
-            // An agent of 0.16 gets the password of a new repository under the same key.
-            Self::Backup(salt, value) => (value.digest, salt.clone()),
-            Self::Database(_, connection, field) => {
-                (connection.login(*field).2.digest, String::new())
-            }
+            Self::Stored(value) | Self::Backup(_, value) => value.digest,
+            Self::Database(_, connection, field) => connection.login(*field).2.digest,
         }
     }
 }
 
-/// The digest of a stored value, and the text with which another one derives from it.
-type ValueDigest = (Digest, String);
 /// Digests of the values. They differ when a secret changed.
-pub(super) type SecretDigests = (BTreeMap<Entry, ValueDigest>, bool);
+pub(super) type SecretDigests = (BTreeMap<Entry, Digest>, bool);
 
 /// The secrets that the orders name, as far as they exist.
 pub(super) fn named_by(
@@ -49,16 +44,11 @@ pub(super) fn named_by(
     orders: &[Order],
     tasks: &[Arc<TaskOrder>],
 ) -> BTreeMap<Name, Named> {
-    let knows_previous =
-        state.host(tenant, host).is_some_and(|row| row.agent.feature_level >= LEVEL_VOLUMES);
     let jobs = orders
         .iter()
         .filter(|order| order.scheduled.active || order.rules.standby)
         .map(|order| (&order.key.cluster, &order.scheduled.workload));
-    let mut active: Vec<_> =
-        jobs.chain(tasks.iter().map(|task| (&task.job.cluster, &task.workload))).collect();
-    // An older agent has one value for each key. It gets that of the newest spec among its jobs.
-    active.sort_by_key(|(_, workload)| workload.spec_revision);
+    let active = jobs.chain(tasks.iter().map(|task| (&task.job.cluster, &task.workload)));
     let mut found: BTreeMap<Name, Named> = BTreeMap::new();
     for (cluster, workload) in active {
         for (name, key) in named_secrets(workload.env.values()) {
@@ -71,18 +61,12 @@ pub(super) fn named_by(
                     SecretSource::Database(cluster.clone(), Box::new(connection), field),
                 );
             }
-            let current = if knows_previous {
-                secret.values.get(key)
-            } else {
-                state.secret_value(tenant, (name, key), workload.spec_revision)
-            };
+            let current = secret.values.get(key);
             values.extend(
                 current.map(|value| ((key.to_owned(), None), SecretSource::Stored(value.clone()))),
             );
-            let previous = state
-                .previous_values(tenant, name)
-                .iter()
-                .filter(|previous| knows_previous && previous.key == key);
+            let previous =
+                state.previous_values(tenant, name).iter().filter(|previous| previous.key == key);
             values.extend(previous.map(|previous| {
                 (
                     (key.to_owned(), Some(previous.until)),
@@ -114,12 +98,10 @@ pub(super) fn named_by(
 /// Adds the logins of backups, and the cluster's own password in place of the policy's.
 pub(super) fn add_of_backups(
     state: &State,
-    (tenant, host): &HostKey,
+    tenant: &Name,
     backups: &[BackupOrder],
     found: &mut BTreeMap<Name, Named>,
 ) {
-    let knows_retired =
-        state.host(tenant, host).is_some_and(|row| row.agent.feature_level >= model::LEVEL_V0_17);
     let mut add =
         |name: &Name, stored: &str, key: String, source: &dyn Fn(SealedValue) -> SecretSource| {
             let Some(secret) = state.secret(tenant, name) else { return };
@@ -129,11 +111,9 @@ pub(super) fn add_of_backups(
             values.insert((key, None), source(value.clone()));
         };
     for order in backups {
-        for one in order.for_each_repository().take(if knows_retired { usize::MAX } else { 1 }) {
-            let key =
-                if knows_retired { one.password_key() } else { format!("backup/{}", one.cluster) };
+        for one in order.for_each_repository() {
             let derived = |value| SecretSource::Backup(one.password_salt(), value);
-            add(&order.password, BackupPolicy::PASSWORD_KEY, key, &derived);
+            add(&order.password, BackupPolicy::PASSWORD_KEY, one.password_key(), &derived);
         }
         let Some(name) = &order.credentials else { continue };
         order.login_keys.iter().for_each(|key| add(name, key, key.clone(), &SecretSource::Stored));

@@ -5,8 +5,8 @@ use crate::Sessions;
 use api::v1;
 use consensus::Ledger;
 use model::{
-    Caller, Command, CopyConflict, DataReport, LEVEL_LOSSES, LEVEL_VOLUMES, Revision, State,
-    VolumeCommand, VolumeKey, limits::HOST_VOLUMES_MAX,
+    Caller, Command, CopyConflict, DataReport, Revision, State, VolumeCommand, VolumeKey,
+    limits::HOST_VOLUMES_MAX,
 };
 use node_core::rows::HostKey;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,14 +72,12 @@ impl ReportedVolumes {
         if let Some(report) = self.all.take() {
             propose_data(sessions, report).await;
         }
-        let known: Option<BTreeSet<String>> = sessions.context().ledger.read(|state| {
+        let known: BTreeSet<String> = sessions.context().ledger.read(|state| {
             let kept = state.volumes_on(tenant, host).filter(|(_, copy)| {
                 !copy.deleting && !copy.is_lost() && *copy.doubt != Some(CopyConflict::Unreadable)
             });
-            (state.globals.feature_level >= LEVEL_VOLUMES)
-                .then(|| kept.map(|(key, _)| folder(key)).collect())
+            kept.map(|(key, _)| folder(key)).collect()
         });
-        let Some(known) = known else { return };
         self.found.retain(|key| !known.contains(&folder(key)));
         // Deletions come first: a volume may have been created again since.
         while !self.is_empty() {
@@ -116,8 +114,7 @@ pub(super) fn deletions(state: &State, (tenant, host): &HostKey) -> Vec<v1::Volu
 async fn propose_missing(sessions: &Sessions, (tenant, host): &HostKey, all: &BTreeSet<VolumeKey>) {
     let folders: BTreeSet<String> = all.iter().map(folder).collect();
     let missing: Vec<VolumeKey> = sessions.context().ledger.read(|state| {
-        let is_due = !folders.is_empty() && state.globals.feature_level >= LEVEL_LOSSES;
-        let rows = state.volumes_on(tenant, host).take_while(|_| is_due);
+        let rows = state.volumes_on(tenant, host).take_while(|_| !folders.is_empty());
         let rows = rows.filter(|(key, copy)| !copy.is_lost() && folders.contains(&folder(key)));
         rows.map(|(key, _)| key.clone()).collect()
     });
