@@ -269,11 +269,10 @@ impl Artifacts {
         let blob = self.keep_bytes(tenant, bytes).await?;
         let item = super::Item::copy(tenant, Digest::from_bytes(blob.digest.0), blob.size_bytes);
         let item = item.ok_or_else(errors::unknown_upload)?;
-        let level = self.inner.context.ledger.read(|state| state.globals.feature_level);
         self.register(
             &item,
             None,
-            ImageDescription::of_file(name, bytes, level)?.registration(tenant),
+            ImageDescription::of_file(name, bytes)?.registration(tenant),
             deadline,
         )
         .await
@@ -283,12 +282,12 @@ impl Artifacts {
 
 impl ImageDescription {
     /// The stored values of a chart, or an icon. Lists of images show it as `name`.
-    pub fn of_file(name: &str, bytes: &[u8], level: u32) -> Result<Self, Status> {
+    pub fn of_file(name: &str, bytes: &[u8]) -> Result<Self, Status> {
         let reference = read_reference(&format!("{name}:0"))?;
         let application = artifact::defaults::of_chart(name, &reference, Digest::of(bytes));
         let application = application.map_err(|bad| Status::internal(bad.to_string()))?;
         let mut parts = ImageParts::default();
-        if let Some(text) = str::from_utf8(bytes).ok().filter(|_| level >= model::LEVEL_VALUES) {
+        if let Ok(text) = str::from_utf8(bytes) {
             // The log never reads the file, and has to know the labels that a chart waits for.
             parts.placeholders.extend(model::label_placeholders(text).map(str::to_owned));
         }

@@ -17,9 +17,7 @@ use artifact::{
     defaults,
 };
 use consensus::Ledger;
-use model::{
-    Added, Blob, Caller, Class, ImageParts, LEVEL_SIDECARS, Name, Rejection, rejection::Code,
-};
+use model::{Added, Blob, Caller, Class, ImageParts, Name, Rejection, rejection::Code};
 use node_core::grpc_status::{ROLE, of_rejection, rejection};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -40,15 +38,6 @@ fn blob_of(digest: Digest, size_bytes: u64) -> Blob {
 }
 
 impl Artifacts {
-    /// Rejects containers while a control node may be of a release that does not know them.
-    pub(crate) fn check_level_of_containers(&self) -> Result<(), Status> {
-        if self.inner.context.ledger.read(|state| state.globals.feature_level) >= LEVEL_SIDECARS {
-            return Ok(());
-        }
-        let message = format!("package.container needs feature level {LEVEL_SIDECARS}");
-        Err(errors::field("image", &message, "upgrade all control nodes first"))
-    }
-
     /// Registers a valid application image that this node has, with its containers. Returns the progress if that has not
     /// ended by `deadline`. Only an `operator` may fetch images from other registries.
     pub(crate) async fn register_with_containers(
@@ -57,7 +46,6 @@ impl Artifacts {
         (manifest, operator): (Option<Manifest>, Option<&Caller>),
         deadline: Instant,
     ) -> Result<Option<(u64, u64)>, Status> {
-        self.check_level_of_containers()?;
         let key = format!("{}/containers/{}/{}", item.tenant, item.digest, operator.is_some());
         while !self.has_containers(item).await {
             let (all, own, manifest, operator) =

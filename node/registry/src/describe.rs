@@ -15,7 +15,7 @@ use artifact::{
 };
 use bytes::Bytes;
 use consensus::Ledger;
-use model::{Added, Application, Blob, Command, ImageParts, LEVEL_VOLUMES, Name};
+use model::{Added, Application, Blob, Command, ImageParts, Name};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 
@@ -147,8 +147,7 @@ impl Artifacts {
         // Packages are compared with the defaults of their images, so an image of an earlier release gains none.
         let has_start_period = self.inner.context.ledger.read(|state| {
             let known = state.images.get(&(tenant.clone(), blob.digest));
-            state.globals.feature_level >= model::LEVEL_V0_16
-                && known.is_none_or(|row| row.application.serving.without_start_period().is_some())
+            known.is_none_or(|row| row.application.serving.without_start_period().is_some())
         });
         if !has_start_period && let Some(plain) = application.serving.without_start_period() {
             application.serving.0 = plain;
@@ -156,10 +155,8 @@ impl Artifacts {
         // In order, as the log compares them with those of an earlier registration.
         let (blobs, architectures) =
             (blobs.into_iter().collect(), architectures.into_iter().collect());
-        let mut parts = ImageParts { blobs, architectures, ..ImageParts::default() };
-        if self.inner.context.ledger.read(|state| state.globals.feature_level) >= LEVEL_VOLUMES {
-            parts.volumes = Added(Some(volumes));
-        }
+        let volumes = Added(Some(volumes));
+        let parts = ImageParts { blobs, architectures, volumes, ..ImageParts::default() };
         Ok(ImageDescription { blob, application, parts })
     }
 

@@ -55,7 +55,7 @@ pub(crate) fn warning(warning: &app_image::Warning) -> v1::ImageWarning {
     }
 }
 
-pub(crate) fn other_bytes() -> Status {
+fn other_bytes() -> Status {
     let message = "the uploaded bytes do not match the digest";
     let remedy = "compute the digest of the file again, and begin a new upload";
     rejected(grpc_status::rejection(Class::InvalidArgument, IMAGE_DIGEST, message, remedy))

@@ -78,7 +78,6 @@ impl Artifacts {
             self.keep_at_majority(&item, (true, None)).await?;
             self.register(&item, request_id, command, deadline).await?
         } else {
-            self.check_level_of_containers()?;
             self.keep_at_majority(&item, (true, None)).await?;
             let known = (Some(valid.manifest), operator.as_ref());
             self.with_containers(&item, known, answer_by.min(deadline)).await?

@@ -17,7 +17,7 @@ use super::{
 };
 use artifact::npm::{NpmDocument, NpmError, Packument, Publication};
 use consensus::Ledger;
-use model::{Blob, Caller, ContentValue, LEVEL_NPM, NPM_METADATA, Name, Repository, State};
+use model::{Blob, Caller, ContentValue, NPM_METADATA, Name, Repository, State};
 use node_core::{
     audit_log::commands::COPIED,
     blocking::aside,
@@ -262,16 +262,10 @@ impl NpmStore {
         turn: Option<WorkPermit>,
         (revision, kept): (String, NpmDocument),
     ) -> Result<(), Status> {
-        let level = self.artifacts.context().ledger.read(|state| state.globals.feature_level);
-        let refusal = (level < LEVEL_NPM).then(|| {
-            Status::failed_precondition(format!(
-                "unpublishing a copy needs feature level {LEVEL_NPM}: upgrade all control nodes"
-            ))
-        });
         let edit = move |package: &mut Packument| {
             package.check_revision(&revision).and_then(|()| package.unpublish(&kept))
         };
-        self.edit_existing((at, turn), refusal, edit).await
+        self.edit_existing((at, turn), None, edit).await
     }
 
     /// Changes a package with versions. With a `refusal`, that is the answer for a copy.

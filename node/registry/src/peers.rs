@@ -189,10 +189,7 @@ impl Artifacts {
             let Some(chunk) = chunk else {
                 return Err(Status::unavailable("the other node has no more bytes of the image"));
             };
-            // A node of release 0.15 sends all its content, and the rest would count as the tenant's.
-            let mut data = chunk.data;
-            data.truncate(usize::try_from(goal.saturating_sub(chunk.offset)).unwrap_or(usize::MAX));
-            offset = local.take(item, chunk.offset, data).await.map_err(errors::of_store)?;
+            offset = local.take(item, chunk.offset, chunk.data).await.map_err(errors::of_store)?;
         }
         Ok(())
     }

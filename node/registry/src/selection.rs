@@ -1,7 +1,7 @@
 //! Sends the list of an image's files, or the files that a host has chosen from it, as one stream.
 
 use super::{Artifacts, Item, errors, read_ahead::ReadAhead};
-use api::{BoxStream, v1};
+use api::v1;
 use artifact::app_image::files::{ListedImage, selection};
 use bytes::Bytes;
 use node_core::blocking::aside;
@@ -10,11 +10,7 @@ use std::{
     time::Duration,
 };
 use storage::lock;
-use tokio::{
-    sync::mpsc,
-    time::{Instant, timeout},
-};
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::time::Instant;
 use tonic::Status;
 
 /// Bytes that a node compresses in a second. It sends the rest as it is, so that a fleet with fast links neither takes
@@ -86,32 +82,6 @@ impl Artifacts {
         let offset = if asked.offset < size_bytes { asked.offset } else { 0 };
         let (item, next, ahead) = (item.clone(), (0, offset), ReadAhead::default());
         Ok(Some(Selection { item, image, files, size_bytes, offset, next, ahead }))
-    }
-
-    /// Sends a selection in chunks of at most `chunk_bytes_max`. A reader that takes nothing for `stall_ms` is
-    /// disconnected.
-    pub(crate) fn send_selection(
-        &self,
-        mut chosen: Selection,
-        chunk_bytes_max: u64,
-        slot: impl Send + 'static,
-    ) -> BoxStream<'static, Result<v1::DownloadChunk, Status>> {
-        let (sender, receiver) = mpsc::channel(2);
-        let all = self.clone();
-        let sending = self.spawn(async move {
-            let stall = Duration::from_millis(all.inner.config.stall_ms);
-            let bytes_max = chunk_bytes_max.min(u64::from(all.inner.config.chunk_bytes()));
-            loop {
-                let chunk = all.next_chunk(&mut chosen, bytes_max).await;
-                let is_last = chunk.is_err() || chosen.left_bytes() == 0;
-                if !matches!(timeout(stall, sender.send(chunk)).await, Ok(Ok(()))) || is_last {
-                    break;
-                }
-            }
-            drop(slot);
-        });
-        drop(sending);
-        Box::pin(ReceiverStream::new(receiver))
     }
 
     pub(crate) async fn next_chunk(

@@ -175,32 +175,26 @@ impl Service for Artifacts {
         let (tenant, digest) = named(&call.request.tenant, &call.request.digest)?;
         let is_agent = matches!(call.caller, model::Caller::Agent { .. });
         let slot = if is_agent { None } else { Some(self.0.download_slot(&tenant)?) };
-        let (item, selection) = self.find((&tenant, digest), &call.request, call.deadline).await?;
-        let size_bytes = selection.as_ref().map_or(item.size_bytes, |found| found.size_bytes);
-        let is_selection = selection.is_some();
+        let whole = v1::DownloadRequest { selection: None, ..call.request.clone() };
+        let (item, _) = self.find((&tenant, digest), &whole, call.deadline).await?;
+        let size_bytes = item.size_bytes;
         let wrap = move |offset, data| v1::DownloadChunk {
             offset,
             data,
             size_bytes,
-            is_selection,
             ..Default::default()
         };
-        let turns = self.0.agent_downloads();
-        let slot = match (slot, call.request.size_bytes_max) {
-            (Some(slot), _) => Either::Left(slot),
-            (None, 0) => Either::Right(turns.large().await?),
-            (None, max) if size_bytes <= max => Either::Right(turns.small().await?),
-            (None, _) => {
-                turns.invite().await?;
-                let only_size = wrap(offset, Default::default());
-                return Ok(Response::new(Box::pin(futures::stream::iter([Ok(only_size)]))));
-            }
+        // An outdated agent fetches its upgrade here. It opens another connection for a size that would delay its lease.
+        if (1..size_bytes).contains(&call.request.size_bytes_max) {
+            let only_size = wrap(offset, Default::default());
+            return Ok(Response::new(Box::pin(futures::stream::iter([Ok(only_size)]))));
+        }
+        let slot = match slot {
+            Some(slot) => Either::Left(slot),
+            None => Either::Right(self.0.agent_downloads().turn(size_bytes).await?),
         };
         let part = SentPart { offset, end: size_bytes, chunk_bytes_max: DOWNLOAD_BYTES };
-        let chunks = match selection {
-            Some(selection) => self.0.send_selection(selection, DOWNLOAD_BYTES, slot),
-            None => self.0.send(item, part, slot, wrap),
-        };
+        let chunks = self.0.send(item, part, slot, wrap);
         Ok(Response::new(self.0.context().while_granted(&call, chunks)))
     }
 
@@ -226,7 +220,7 @@ impl Service for Artifacts {
             }
             (Err(no_delta), _) => Wanted::Whole { item, offset: asked.offset, no_delta },
         };
-        let turn = self.0.agent_downloads().paced(wanted.left_bytes()).await?;
+        let turn = self.0.agent_downloads().turn(wanted.left_bytes()).await?;
         let chunks = self.0.send_paced(wanted, (call.request.clone(), credits), turn);
         Ok(Response::new(self.0.context().while_granted_to_end(&call, chunks)))
     }

@@ -108,8 +108,7 @@ impl Artifacts {
         (reference, own): (&Reference, Option<&Repository>),
     ) -> Option<String> {
         let context = &self.inner.context;
-        let level = context.ledger.read(|state| state.globals.feature_level);
-        if level < model::LEVEL_V0_17 || described.application.driver != DriverKind::Container {
+        if described.application.driver != DriverKind::Container {
             return None;
         }
         let names = &mut described.parts.names;

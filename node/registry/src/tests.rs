@@ -305,10 +305,6 @@ async fn other_tenant_must_upload_the_whole_image_itself() {
     assert_eq!((upload.offset, upload.finished), (0, false));
     let refused = finish(&mut client, &upload).await.unwrap_err();
     assert_eq!(reason(&refused), "UPLOAD_OFFSET");
-    // At this level, an older node could take a wrong chunk as the tenant's proof.
-    let guess = vec![0; bytes.len()];
-    let refused = write(&mut client, &upload, &guess, 0).await.unwrap_err();
-    assert_eq!(reason(&refused), errors::IMAGE_DIGEST);
     send(&mut client, &upload, &bytes).await;
     finish(&mut client, &upload).await.unwrap();
     assert!(download(&mut foreign, "other", digest, 0).await.unwrap() == bytes);

@@ -5,7 +5,7 @@ use api::v1;
 use artifact::Digest;
 use bytes::Bytes;
 use consensus::Ledger;
-use model::{Key, LEVEL_OWN_UPLOADS, Name};
+use model::{Key, Name};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tonic::Status;
@@ -100,30 +100,12 @@ impl Artifacts {
             item.size_bytes = self.resume(&item, deadline).await?.size_bytes;
         }
         self.check_chunk(&item, offset, data.len())?;
-        self.protect_older_nodes(&item, offset, &data).await?;
         let taken = self.inner.local.take(&item, offset, data).await;
         let sent = taken.map_err(errors::of_store)?;
         // The bytes stored before this call may be unacknowledged, so the other nodes are asked in
         // any case.
         self.replicate(&item, (offset, sent), &BTreeMap::new(), deadline).await?;
         Ok(sent)
-    }
-
-    /// Nodes of release 0.15 take any bytes from another node as the tenant's proof. As long as there may be one, a chunk
-    /// has to match stored content, although the answer tells about that content.
-    async fn protect_older_nodes(
-        &self,
-        item: &Item,
-        offset: u64,
-        data: &Bytes,
-    ) -> Result<(), Status> {
-        let level = self.inner.context.ledger.read(|state| state.globals.feature_level);
-        if level >= LEVEL_OWN_UPLOADS || self.stored_size(item).await?.is_none() {
-            return Ok(());
-        }
-        let bytes = u32::try_from(data.len()).unwrap_or(u32::MAX);
-        let stored = self.inner.local.store.read(&item.digest, offset, bytes).await;
-        if stored.map_err(errors::of_store)? == *data { Ok(()) } else { Err(errors::other_bytes()) }
     }
 
     fn check_chunk(&self, item: &Item, offset: u64, bytes: usize) -> Result<(), Status> {

@@ -122,14 +122,14 @@ pub(super) async fn until<T, Fut: Future<Output = Option<T>>>(
 
 impl ThreeNodeCluster {
     pub(super) async fn start(artifacts: ArtifactsConfig) -> Self {
-        Box::pin(Self::start_at(artifacts, 1)).await
+        Box::pin(Self::begin(artifacts)).await
     }
 
-    pub(super) async fn start_at(artifacts: ArtifactsConfig, feature_level: u32) -> Self {
+    async fn begin(artifacts: ArtifactsConfig) -> Self {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let config = Config { artifacts, ..Config::default() };
         let mut state = model::State::default();
-        state.globals.feature_level = feature_level;
+        state.globals.feature_level = model::FEATURE_LEVEL_MAX;
         let first = context(config.clone(), state, clock.clone(), "/node".as_ref());
         let NodeContext { ledger, authority, .. } = first.clone();
         let mut addresses = BTreeMap::new();

@@ -2,7 +2,7 @@
 
 use super::*;
 use artifact::archive;
-use model::{LEVEL_SIDECARS, Role, Scope};
+use model::{Role, Scope};
 use node_core::testing::packed;
 use serde_json::json;
 use std::fs;
@@ -47,7 +47,7 @@ async fn refusal(client: &mut Client, tenant: &str, bytes: &[u8]) -> String {
 
 #[tokio::test]
 async fn archive_becomes_an_image_of_its_tenant_until_nothing_needs_it() {
-    let three = ThreeNodeCluster::start_at(config(), LEVEL_SIDECARS).await;
+    let three = ThreeNodeCluster::start(config()).await;
     let mut client = three.client(1, operator("root"));
     let embedding = push(&mut client, "acme", &with_payload(&saved())).await;
     let main = embedding.containers.unwrap().modules.remove(0);
@@ -77,7 +77,7 @@ async fn archive_becomes_an_image_of_its_tenant_until_nothing_needs_it() {
 
 #[tokio::test]
 async fn publisher_cannot_make_a_node_fetch_an_image() {
-    let three = ThreeNodeCluster::start_at(config(), LEVEL_SIDECARS).await;
+    let three = ThreeNodeCluster::start(config()).await;
     three
         .decide(Command::bind_role(name("ci"), Scope::Tenant(name("acme")), Role::Publisher))
         .await;
@@ -86,12 +86,4 @@ async fn publisher_cannot_make_a_node_fetch_an_image() {
     let named = with_payload(format!("{registry}/cache@{}", Digest::of(b"")).as_bytes());
     assert_eq!(refusal(&mut client, "acme", &named).await, "ROLE");
     push(&mut client, "acme", &with_payload(&saved())).await;
-}
-
-#[tokio::test]
-async fn containers_wait_until_all_nodes_know_them() {
-    let three = ThreeNodeCluster::start_at(config(), LEVEL_SIDECARS - 1).await;
-    let mut client = three.client(1, operator("root"));
-    assert_eq!(refusal(&mut client, "acme", &with_payload(&saved())).await, "FIELD");
-    assert_eq!(three.ledger.read(|state| state.images.len()), 0);
 }

@@ -77,17 +77,14 @@ async fn update_sends_only_the_change_and_never_a_layer_that_the_host_has() {
 }
 
 #[tokio::test]
-async fn damaged_base_and_earlier_node_cost_only_the_whole_layer() {
+async fn damaged_base_costs_only_the_whole_layer() {
     let (site, _, mut program) = running().await;
     fs::write(&copies(&site, "app")[0], vec![0; FILE_BYTES]).unwrap();
-    for is_earlier in [false, true] {
-        site.link.is_earlier.store(is_earlier, Relaxed);
-        program[2_000] = program[2_000].wrapping_add(1);
-        let next = store(&site, "acme", &[&layer(&[("app", &program)])]).await;
-        let (_, bytes) = site.fetch(next).await;
-        assert!((FILE_BYTES..FILE_BYTES + 3 * OVERHEAD_BYTES).contains(&bytes), "{bytes}");
-        assert!(has(&site, "app", &program));
-    }
+    program[2_000] = program[2_000].wrapping_add(1);
+    let next = store(&site, "acme", &[&layer(&[("app", &program)])]).await;
+    let (_, bytes) = site.fetch(next).await;
+    assert!((FILE_BYTES..FILE_BYTES + 3 * OVERHEAD_BYTES).contains(&bytes), "{bytes}");
+    assert!(has(&site, "app", &program));
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use api::network::{RpcChannel, rpc_channel};
 use artifact::{ImageLimits, app_image::pack_files};
 use futures::StreamExt;
 use http_body_util::{BodyStream, StreamBody};
-use hyper::{Request, Response, body::Frame};
+use hyper::{Response, body::Frame};
 use node_core::config::ArtifactsConfig;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicUsize, Ordering::Relaxed},
     },
 };
 use storage::disk::real::{RealDisk, RealDiskConfig};
@@ -65,18 +65,10 @@ pub(super) struct Link {
     breaks_at: AtomicUsize,
     /// The connection of each call is reset after this many bytes; 0: never.
     pub(super) resets_after: AtomicUsize,
-    /// Whether the nodes know only the calls of an earlier release.
-    pub(super) is_earlier: AtomicBool,
 }
 
 fn counted(channel: Channel, link: Arc<Link>) -> RpcChannel {
-    let shared = link.clone();
-    let channel = rpc_channel(channel).map_request(move |mut request: Request<Body>| {
-        if shared.is_earlier.load(Relaxed) && request.uri().path().ends_with("/DownloadPaced") {
-            *request.uri_mut() = "/muster.v1.Artifacts/Unknown".parse().unwrap();
-        }
-        request
-    });
+    let channel = rpc_channel(channel);
     RpcChannel::new(channel.map_response(move |response: Response<Body>| {
         link.calls.fetch_add(1, Relaxed);
         let (link, before) = (link.clone(), link.bytes.load(Relaxed));
@@ -128,7 +120,7 @@ impl Site {
         model::Digest(*Digest::of(zip).as_bytes())
     }
 
-    /// Lets the nodes answer as those of an earlier release do.
+    /// Lets the nodes send the image only as a whole.
     fn forget_list(&self, image: model::Digest) {
         for node in &self.three.nodes {
             node.images.inner.file_lists.insert(Digest::from_bytes(image.0), None);
@@ -333,15 +325,6 @@ async fn limited_download_shows_its_progress_outlasts_pruning_and_continues_when
     site.images.limit_rate(None);
     let (_, bytes) = site.fetch(image).await;
     assert!(bytes < PROGRAM_BYTES + 100_000, "both attempts together took {bytes}");
-}
-
-#[tokio::test]
-async fn nodes_of_an_earlier_release_send_without_credit() {
-    let site = Site::start().await;
-    site.link.is_earlier.store(true, Relaxed);
-    let image = site.push(&shop(&[("web/page", b"text")])).await;
-    assert_eq!(site.fetch(image).await.0, 4);
-    assert_eq!(fs::read(site.paths(image).await.1.join("page")).unwrap(), b"text");
 }
 
 #[tokio::test]

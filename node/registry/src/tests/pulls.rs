@@ -110,7 +110,7 @@ impl Setup {
             credential_helpers: vec![helper],
             ..ArtifactsConfig::default()
         };
-        let three = ThreeNodeCluster::start_at(config, model::LEVEL_V0_16).await;
+        let three = ThreeNodeCluster::start(config).await;
         let setup = Self { three, remote, address, folder };
         setup.apply("own", json!({ "address": format!("http://{}", setup.address) })).await;
         setup

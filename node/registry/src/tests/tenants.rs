@@ -2,13 +2,9 @@
 
 use super::*;
 
-async fn upgraded() -> ThreeNodeCluster {
-    Box::pin(ThreeNodeCluster::start_at(config(), model::LEVEL_OWN_UPLOADS)).await
-}
-
 /// Nodes 1 and 3 are alive. Only the first has the image of `acme`, as before a repair.
 async fn one_node_lacks(bytes: &[u8]) -> ThreeNodeCluster {
-    let three = upgraded().await;
+    let three = ThreeNodeCluster::start(config()).await;
     three.kill(2).await;
     push(&mut three.client(1, operator("root")), "acme", bytes).await;
     three.nodes[2].images.inner.local.remove(&item("acme", bytes), false).await.unwrap();
@@ -42,7 +38,7 @@ async fn answers_to_a_guess_do_not_depend_on_the_image_of_another_tenant() {
     let bytes = image();
     let mut nearly_right = bytes.clone();
     *nearly_right.last_mut().unwrap() ^= 1;
-    let empty = upgraded().await;
+    let empty = ThreeNodeCluster::start(config()).await;
     empty.kill(2).await;
     let expected = answers_to(&empty, &bytes, &nearly_right).await;
     assert!(expected.iter().any(|answer| answer == errors::IMAGE_DIGEST), "{expected:?}");
@@ -55,7 +51,7 @@ async fn answers_to_a_guess_do_not_depend_on_the_image_of_another_tenant() {
 
 #[tokio::test]
 async fn wrong_bytes_do_not_remove_an_image_that_waits_for_its_registration() {
-    let (three, bytes) = (upgraded().await, image());
+    let (three, bytes) = (ThreeNodeCluster::start(config()).await, image());
     let (mut client, local) =
         (three.client(1, operator("root")), &three.nodes[0].images.inner.local);
     let upload = begin(&mut client, "acme", &bytes).await.unwrap();
@@ -69,7 +65,7 @@ async fn wrong_bytes_do_not_remove_an_image_that_waits_for_its_registration() {
 
 #[tokio::test]
 async fn overlapping_pushes_of_one_image_all_succeed() {
-    let (three, bytes) = (upgraded().await, image());
+    let (three, bytes) = (ThreeNodeCluster::start(config()).await, image());
     let pushes = [("acme", 1), ("acme", 1), ("acme", 2), ("other", 1), ("other", 3)];
     let pushes = pushes.map(async |(tenant, node)| {
         push(&mut three.client(node, operator("root")), tenant, &bytes).await
@@ -94,7 +90,7 @@ async fn node_that_catches_up_counts_only_the_bytes_that_the_tenant_has_sent() {
 
 #[tokio::test]
 async fn upload_that_another_tenant_overtakes_can_be_finished() {
-    let (three, bytes) = (upgraded().await, image());
+    let (three, bytes) = (ThreeNodeCluster::start(config()).await, image());
     let mut client = three.client(1, operator("root"));
     let upload = begin(&mut client, "other", &bytes).await.unwrap();
     write(&mut client, &upload, &bytes, 0).await.unwrap();
@@ -104,7 +100,7 @@ async fn upload_that_another_tenant_overtakes_can_be_finished() {
 
 #[tokio::test]
 async fn late_chunk_begins_no_upload_on_a_node_that_had_the_content() {
-    let (three, bytes) = (upgraded().await, image());
+    let (three, bytes) = (ThreeNodeCluster::start(config()).await, image());
     let (node, late) = (&three.nodes[0].images, item("other", &bytes));
     push(&mut three.client(1, operator("root")), "acme", &bytes).await;
     assert!(node.finish_for_node(&late).await.unwrap());
