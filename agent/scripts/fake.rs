@@ -29,7 +29,6 @@ pub struct ScriptedHost {
     pub log: Vec<StateRecord>,
     pub agent_state: AgentState,
     pub orders_received: bool,
-    pub control_level: u32,
     pub found: BTreeMap<JobKey, ObservedJob>,
     pub busy: BTreeMap<JobKey, ActiveStep>,
     pub begun: Vec<Step>,
@@ -56,7 +55,6 @@ impl ScriptedHost {
             log: Vec::new(),
             agent_state: AgentState::new(StateBounds::default()),
             orders_received: false,
-            control_level: model::LEVEL_V0_16,
             found: BTreeMap::new(),
             busy: BTreeMap::new(),
             begun: Vec::new(),
@@ -99,7 +97,6 @@ impl ScriptedHost {
 
     pub fn plan(&self) -> ReconcilePlan {
         reconcile(&ReconcileInput {
-            control_level: self.control_level,
             pulled: self.pulled.as_ref(),
             unusable_secrets: &self.unusable_secrets,
             agent_state: &self.agent_state,

@@ -125,7 +125,6 @@ impl Runner for HostScript {
             // suspend [PARTITION...]: exactly these jobs have to stay down.
             "suspend" => self.suspend(std::iter::from_fn(|| args.next_pos()).collect())?,
             "disconnect" => self.host.orders_received = false,
-            "level" => self.host.control_level = args.next_pos().ok_or("no level")?.parse()?,
             "restart" => self.host.restart(),
             "reboot" => self.host.reboot(),
             "blame-driver" => self.host.blame_driver(),

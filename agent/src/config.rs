@@ -375,11 +375,6 @@ impl AgentConfig {
         self.data.join("leftovers.json")
     }
 
-    /// File with the feature level that control last named.
-    pub fn feature_level_path(&self) -> PathBuf {
-        self.data.join("feature-level")
-    }
-
     /// File with the known control nodes.
     pub fn servers_path(&self) -> PathBuf {
         self.data.join("servers.json")

@@ -40,10 +40,10 @@ pub enum DownloadState {
 }
 
 impl DownloadState {
-    /// The figures for a report, unless the feature level of control lacks them.
-    pub(crate) fn figures(self, control_level: u32) -> Option<Box<Download>> {
+    /// The figures for a report.
+    pub(crate) fn figures(self) -> Option<Box<Download>> {
         let Self::Advancing(download) = self else { return None };
-        (control_level >= model::LEVEL_V0_16).then(|| Box::new(download))
+        Some(Box::new(download))
     }
 
     /// One line for a person.

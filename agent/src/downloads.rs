@@ -15,7 +15,7 @@ mod tests;
 mod window;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use model::{Digest, retry::Backoff};
@@ -71,8 +71,6 @@ impl ImageError {
 pub enum NodeError {
     /// It has too many downloads.
     Busy,
-    /// It is of an earlier release, and sends an image of this size only over a connection of its own.
-    TooLarge,
     /// The link broke, or the node is gone.
     Broken(String),
     /// The node has rejected the request, or this host cannot store the answer.
@@ -115,14 +113,13 @@ pub struct Downloader {
     idle: Duration,
     /// Whether a session has offered its connection. From then on a download without one waits for the next.
     uses_sessions: AtomicBool,
-    unpaced_session: Arc<AtomicU64>,
 }
 
 impl Downloader {
     /// Downloads from these nodes. A call counts as broken when its node is silent for `idle`.
     pub fn new(nodes: Arc<ControlNodePool>, idle: Duration) -> Self {
         let (pacer, uses_sessions) = Default::default();
-        Self { nodes, pacer, idle, uses_sessions, unpaced_session: Arc::new(u64::MAX.into()) }
+        Self { nodes, pacer, idle, uses_sessions }
     }
 
     /// Limits all downloads together.
@@ -171,7 +168,7 @@ impl Downloader {
                     }
                     FAILED_PAUSE_MS
                 }
-                Err(NodeError::Busy | NodeError::TooLarge) => {
+                Err(NodeError::Busy) => {
                     if asks_all {
                         tracing::info!(
                             "download delayed: the control nodes are making a delta, or have reached artifacts.downloads_max"
@@ -222,13 +219,11 @@ impl Downloader {
             let sessions = round.sessions.clone();
             let source = DownloadSource {
                 calls,
-                unpaced_session: is_session.then(|| self.unpaced_session.clone()),
                 patience: CallPatience { session: number, sessions, idle: self.idle },
                 pacer: self.pacer.clone(),
                 progress: round.progress.clone(),
             };
             match attempt(source).await {
-                Err(NodeError::TooLarge) => {}
                 Err(NodeError::Busy) if round.asks_all => is_busy = true,
                 Err(NodeError::Failed(error)) if !error.permanent && !error.is_disk_full => {
                     failed = Some(error)

@@ -278,7 +278,7 @@ fn profile_reader(
 ) -> impl Fn() -> HostProfile + use<> {
     let (capacity, has_volumes) = (config.capacity, config.kubernetes.is_none());
     let (serial, uuid) = (config.machine.serial.clone(), config.machine.uuid.clone());
-    let fingerprint = model::MachineId { serial, uuid }.fingerprint(model::LEVEL_V0_16);
+    let fingerprint = model::MachineId { serial, uuid }.fingerprint(FEATURE_LEVEL_MAX);
     let folder = folder_id(&config.data, Path::new("/sys/class/net"));
     let (network, containers) = (config.network.clone(), config.containers.clone());
     move || {

@@ -84,8 +84,6 @@ pub struct ReconcileInput<'a> {
     pub lease: LeaseState,
     /// `CLOCK_BOOTTIME` in milliseconds.
     pub now_boot_ms: u64,
-    /// The cluster's feature level. Nothing newer is stored, so that the previous release can read the state.
-    pub control_level: u32,
     /// Times and limits.
     pub tuning: &'a Tuning,
 }

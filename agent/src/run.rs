@@ -107,8 +107,7 @@ pub(crate) async fn run_with<D: Disk>(
     .await?;
     log.reserve = deps.driver.reserve().inspect(|reserve| reserve.refill());
     deps.disk.failpoints().pass(Failpoint::AgentBeforeRecover).await;
-    let control_level = session_events::control_level(&deps.disk, &config).await;
-    let profile = (deps.profile)().known_at(control_level);
+    let profile = (deps.profile)();
     let has_stop_jobs = session_events::has_stop_jobs(log.state());
     let hello_info = HelloInfo { profile, newest: log.state().orders_revision(), has_stop_jobs };
     let (hello, hello_info) = watch::channel(hello_info);
@@ -134,8 +133,7 @@ pub(crate) async fn run_with<D: Disk>(
     let data_gc = DataGc::open(&deps.disk, config.data_gc_path(), config.data_gc).await;
     let (disk, data) = (deps.disk.clone(), config.data.clone());
     let secrets = HostSecrets::open(disk, data, deps.secrets.clone()).await;
-    let mut agent =
-        AgentLoop::new(config, deps, (log, data_gc, secrets), (hello, control_level)).await?;
+    let mut agent = AgentLoop::new(config, deps, (log, data_gc, secrets), hello).await?;
     (agent.machine.link, agent.usage.handle) = (link, usage);
     (agent.tasks.volumes, session.commands.volumes) = (volumes.clone(), volumes);
     (session.commands.backups, session.commands.moves) =
@@ -166,8 +164,6 @@ struct AgentLoop<D: Disk> {
     executor: Arc<Executor<D>>,
     hello: watch::Sender<HelloInfo>,
     out: Option<OutboundQueues>,
-    /// The feature level that control last named.
-    control_level: u32,
     /// Control node addresses as this run last wrote them to disk.
     saved_addresses: Vec<String>,
     orders_received: bool,
@@ -213,7 +209,7 @@ impl<D: Disk> AgentLoop<D> {
         config: AgentConfig,
         deps: AgentDependencies<D>,
         (log, data_gc, secrets): (AgentStateLog<D>, DataGc, HostSecrets<D>),
-        (hello, control_level): (watch::Sender<HelloInfo>, u32),
+        hello: watch::Sender<HelloInfo>,
     ) -> Result<Self, RunError> {
         let work = (deps.driver.clone(), deps.images.clone());
         let (files, data) = ((deps.disk.clone(), secrets), config.data.clone());
@@ -235,7 +231,6 @@ impl<D: Disk> AgentLoop<D> {
             log,
             data_gc,
             hello,
-            control_level,
             out: None,
             saved_addresses: Vec::new(),
             orders_received: false,

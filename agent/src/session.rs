@@ -65,7 +65,7 @@ pub(crate) struct HelloInfo {
 #[expect(clippy::large_enum_variant, reason = "nearly all events are messages")]
 pub(crate) enum SessionEvent {
     /// A session started.
-    Opened(OutboundQueues, v1::Peers),
+    Opened(OutboundQueues, Vec<v1::Peer>),
     /// The fleet of this session has many hosts.
     ManyHosts,
     /// This session is metered.
@@ -262,9 +262,9 @@ impl Connections<'_> {
             usage.begin_session(welcome, client.driver.boottime_ms());
         }
         self.crowd = ReconnectPacing::of(welcome);
-        let (mut peers, feature_level) = (welcome.peers.clone(), welcome.feature_level);
+        let mut peers = welcome.peers.clone();
         peers.push(v1::Peer { client_addr: welcome.web_url.clone(), ..v1::Peer::default() });
-        let opened = SessionEvent::Opened(admitted.out.clone(), v1::Peers { peers, feature_level });
+        let opened = SessionEvent::Opened(admitted.out.clone(), peers);
         client.events.send(opened).await.ok()?;
         if self.crowd.has_many_hosts() {
             client.events.send(SessionEvent::ManyHosts).await.ok()?;
@@ -275,13 +275,9 @@ impl Connections<'_> {
         let own = welcome.peers.iter().find(|peer| peer.id == welcome.node_id);
         let addr = own.map_or(&dialled, |peer| &peer.client_addr).clone();
         self.search.note_session(&dialled, &addr, welcome.peers.len());
-        // Older nodes do not pass on a second connection to the node of the session.
-        let second = if feature_level >= model::LEVEL_V0_16 { &dialled } else { &addr };
-        // An older node would send an image of any size over this connection.
-        let shared = (feature_level >= model::LEVEL_SCALE)
-            .then(|| (second.as_str(), admitted.calls.clone()));
-        client.control_nodes.note_session(shared, client.spread_seed);
-        let serving = client.serve(admitted, second.clone()).boxed();
+        let shared = (dialled.as_str(), admitted.calls.clone());
+        client.control_nodes.note_session(Some(shared), client.spread_seed);
+        let serving = client.serve(admitted, dialled.clone()).boxed();
         self.session = Some(OpenSession { number, dialled, addr, serving });
         Some(())
     }

@@ -349,14 +349,14 @@ impl<D: Disk> TaskRunner<D> {
     }
 
     /// Sends the next report, if the journal on the disk has it.
-    pub(crate) fn report(&mut self, out: &OutboundQueues, control_level: u32) {
+    pub(crate) fn report(&mut self, out: &OutboundQueues) {
         if !self.is_current || self.in_flight.is_some() {
             return;
         }
         let is_new = |report: &TaskReport| {
             self.told.get(&(report.uid, report.assignment, report.run)) != Some(&report.progress)
         };
-        let Some(report) = self.reports(control_level).find(is_new) else { return };
+        let Some(report) = self.reports().find(is_new) else { return };
         if out
             .urgent
             .try_send(message(Message::TaskReport(api::convert::task::report_to_proto(&report))))

@@ -56,7 +56,7 @@ use crate::config::{AgentConfig, UsageConfig};
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Commands that wait for the sampler.
 const COMMANDS_MAX: usize = 32;
-/// The interval of a metered host's renewals by default. Older nodes do not say whether a session is metered.
+/// A host that renews its lease this rarely sends its summaries like a metered one.
 const RARE_RENEWAL_MS: u64 = 30_000;
 
 /// The state that the sampler shares with the rest of the agent. Its lock is never held during I/O.

@@ -44,7 +44,7 @@ impl BackupHost {
         access: &RepositoryAccess,
         upload: &mut Upload,
     ) -> Result<Option<Uploaded>, BackupError> {
-        // Below feature level 17, control could not show the result of a check.
+        // A stored order of an earlier release asks for no check.
         let saved = match *upload.order.format {
             0 => self.save(access, upload).await?,
             _ => self.save_and_check(access, upload).await?,

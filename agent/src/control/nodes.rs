@@ -119,9 +119,9 @@ impl ControlNodePool {
         self.sessions.subscribe()
     }
 
-    /// Notes the time that a node has told; 0 comes from older nodes.
+    /// Notes the time that a node has told.
     pub(crate) fn note_time(&self, time_ms: u64) {
-        self.own().time = (time_ms > 0).then(|| (time_ms, Instant::now()));
+        self.own().time = Some((time_ms, Instant::now()));
     }
 
     /// The present time by the clock of the last session's node, in ms since 1970.

@@ -231,9 +231,6 @@ pub async fn enrol<F: Network>(
                         return Err(identity::Error::ForeignAuthority.into());
                     }
                     tracing::info!(addr, identity = %bundle.identity(), "joined a control plane");
-                    // Without the level, the first session would offer only what the first release did.
-                    let level = answer.feature_level.to_string();
-                    drop(std::fs::write(config.feature_level_path(), level));
                     config.contact.note(Contact::Connecting);
                     return Ok(bundle);
                 }

@@ -62,7 +62,7 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
                 self.replace_expired(&bundle, std::mem::take(&mut has_token)).await
             } else if doubts > if had_session { DOUBT_PAUSES } else { 1 } {
                 match self.replace_expired(&bundle, false).await {
-                    // Older nodes do not know the call.
+                    // The clock stays in doubt, and a renewal may be due all the same.
                     Err(Setback::Failed(_)) => {
                         self.renew_if_due(&bundle).await.map_err(Setback::Failed)
                     }

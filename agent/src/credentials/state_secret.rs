@@ -115,7 +115,7 @@ fn read(data: &Path) -> Files {
         let entries = fs::read_dir(data.join(folder)).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect::<Vec<_>>()
     };
-    ["servers.json", "feature-level"].into_iter().for_each(|name| add(name.to_owned()));
+    add("servers.json".to_owned());
     for name in names("identity").into_iter().filter(|name| !name.starts_with('.')) {
         add(format!("identity/{name}"));
     }

@@ -156,12 +156,6 @@ impl Share {
             self.credits.pop_front();
         }
     }
-
-    /// Notes a message of a node that takes no credits. The rate limit holds if the next one is not read before
-    /// [`Share::due`].
-    pub(super) fn note_unpaced(&mut self, bytes: u64, now: Instant) {
-        self.due = self.due.max(now) + time_for(bytes, lock(&self.pacer.0).rate_max());
-    }
 }
 
 impl Drop for Share {

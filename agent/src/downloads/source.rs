@@ -1,7 +1,6 @@
 //! Asks one control node for a download, and gives it credit for as long as the messages are taken.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::limits::CHUNK_MESSAGE_BYTES_MAX;
@@ -12,14 +11,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use super::pacer::{Pacer, Share};
 use super::{DownloadStream, NodeError, PartProgress};
 
-/// A node of 0.15 or before takes no credits. It may send this much over the connection of the session, which delays
-/// the lease by 2 s at 1 Mbit/s.
-const UNPACED_BYTES_MAX: u64 = 256 << 10;
 /// Messages that wait while the disk is busy, and credits that wait for the connection.
 const QUEUED_MAX: usize = 16;
 
@@ -29,8 +25,6 @@ pub(super) type Received = Result<v1::DownloadChunk, NodeError>;
 /// The connection to one control node, for one attempt.
 pub struct DownloadSource {
     pub(super) calls: RpcChannel,
-    /// For the connection of the session: the number of the last session whose node took no credits.
-    pub(super) unpaced_session: Option<Arc<AtomicU64>>,
     pub(super) patience: CallPatience,
     pub(super) pacer: Arc<Pacer>,
     pub(super) progress: Arc<PartProgress>,
@@ -71,38 +65,22 @@ impl DownloadSource {
     pub async fn open(
         mut self,
         image: Digest,
-        mut asked: v1::DownloadRequest,
+        asked: v1::DownloadRequest,
     ) -> Result<DownloadStream, NodeError> {
         let mut client =
             ArtifactsClient::new(self.calls).max_decoding_message_size(CHUNK_MESSAGE_BYTES_MAX);
         let (session, asked_at) = (self.patience.session, Instant::now());
-        let unpaced = self.unpaced_session.as_deref();
-        let (mut answer, mut credits) = (None, None);
-        if unpaced.is_none_or(|unpaced| unpaced.load(Ordering::Relaxed) != session) {
-            let (sender, receiver) = mpsc::channel(QUEUED_MAX);
-            drop(sender.try_send(Pacer::first_credit(asked.clone())));
-            let call = Box::pin(client.download_paced(ReceiverStream::new(receiver)));
-            match self.patience.wait(asked_at, call).await? {
-                Err(status) if status.code() == Code::Unimplemented => {
-                    unpaced.inspect(|unpaced| unpaced.store(session, Ordering::Relaxed));
-                }
-                paced => (answer, credits) = (Some(paced), Some(sender)),
-            }
-        }
-        let size_bytes_max =
-            if unpaced.is_some() && credits.is_none() { UNPACED_BYTES_MAX } else { 0 };
-        asked.size_bytes_max = size_bytes_max;
-        let answer = match answer {
-            Some(paced) => paced,
-            None => self.patience.wait(Instant::now(), Box::pin(client.download(asked))).await?,
-        };
+        let (credits, receiver) = mpsc::channel(QUEUED_MAX);
+        drop(credits.try_send(Pacer::first_credit(asked)));
+        let call = Box::pin(client.download_paced(ReceiverStream::new(receiver)));
+        let answer = self.patience.wait(asked_at, call).await?;
         let chunks = answer.map_err(|status| NodeError::of_answer(image, &status))?.into_inner();
         let share = self.pacer.join(session, asked_at, Instant::now());
         let call = Call { image, chunks, credits, share, patience: self.patience };
         // A task of its own sees each message when it arrives, also while the disk is busy.
         let (mut task, (sender, messages)) = (JoinSet::new(), mpsc::channel(QUEUED_MAX));
         task.spawn(Box::pin(call.pass_on(sender)));
-        DownloadStream::begin(image, (messages, task), self.progress, size_bytes_max).await
+        DownloadStream::begin(image, (messages, task), self.progress).await
     }
 }
 
@@ -110,8 +88,7 @@ impl DownloadSource {
 struct Call {
     image: Digest,
     chunks: Streaming<v1::DownloadChunk>,
-    /// `None` if the node takes none.
-    credits: Option<mpsc::Sender<v1::PacedDownloadRequest>>,
+    credits: mpsc::Sender<v1::PacedDownloadRequest>,
     share: Share,
     patience: CallPatience,
 }
@@ -134,20 +111,10 @@ impl Call {
 
     /// Waits for the next message. `left_bytes` is the most that may still come.
     async fn receive(&mut self, left_bytes: u64) -> Result<Option<v1::DownloadChunk>, NodeError> {
-        let received = if self.credits.is_some() {
-            self.give_credit_until_message(left_bytes).await?
-        } else {
-            if self.share.due() > Instant::now() {
-                sleep_until(self.share.due()).await;
-            }
-            self.patience.wait(Instant::now(), self.chunks.message()).await?
-        };
+        let received = self.give_credit_until_message(left_bytes).await?;
         let chunk = received.map_err(|status| NodeError::of_answer(self.image, &status))?;
         let bytes = chunk.as_ref().map_or(0, |chunk| chunk.data.len() as u64);
-        match self.credits {
-            Some(_) => self.share.note(bytes, Instant::now()),
-            None => self.share.note_unpaced(bytes, Instant::now()),
-        }
+        self.share.note(bytes, Instant::now());
         Ok(chunk)
     }
 
@@ -163,7 +130,7 @@ impl Call {
                 silent_since = now.max(self.share.due());
             }
             while self.share.awaited_bytes() < left_bytes
-                && let Some(Ok(place)) = self.credits.as_ref().map(mpsc::Sender::try_reserve)
+                && let Ok(place) = self.credits.try_reserve()
                 && let Some(credit) = self.share.credit(now)
             {
                 place.send(credit);

@@ -27,17 +27,13 @@ pub struct DownloadStream {
 }
 
 impl DownloadStream {
-    /// Waits for the first message. It may announce up to `size_bytes_max`, unless that is 0.
+    /// Waits for the first message.
     pub(super) async fn begin(
         image: Digest,
         (mut messages, call): (mpsc::Receiver<Received>, JoinSet<()>),
         progress: Arc<PartProgress>,
-        size_bytes_max: u64,
     ) -> Result<Self, NodeError> {
         let first = messages.recv().await.ok_or_else(ended)??;
-        if (1..first.size_bytes).contains(&size_bytes_max) {
-            return Err(NodeError::TooLarge);
-        }
         Ok(Self {
             messages,
             _call: call,

@@ -1,6 +1,6 @@
 //! The choice of a node, and the pauses between attempts.
 
-use std::sync::Mutex;
+use std::sync::{Mutex, atomic::AtomicU64};
 
 use tokio::time::{Instant, sleep};
 
@@ -43,14 +43,13 @@ impl Host {
         self.downloader.nodes.note_session(session, 7);
     }
 
-    /// Runs a download whose attempts end as `answer` says. It learns whether an attempt uses the session.
+    /// Runs a download whose attempts end as `answer` says.
     async fn download(
         &self,
         without_link: WithoutLink,
-        answer: impl Fn(bool) -> Result<(), NodeError>,
+        answer: impl Fn() -> Result<(), NodeError>,
     ) -> Result<(), ImageError> {
-        let attempt =
-            |source: DownloadSource| std::future::ready(answer(source.unpaced_session.is_some()));
+        let attempt = |_| std::future::ready(answer());
         self.downloader.download(&self.progress, without_link, attempt).await
     }
 
@@ -63,7 +62,7 @@ impl Host {
 async fn download_continues_with_each_new_session_however_often_the_link_breaks() {
     let host = Host::in_contact();
     let attempts = AtomicU64::new(0);
-    let answer = |_| {
+    let answer = || {
         host.set_session(false);
         if attempts.fetch_add(1, Ordering::Relaxed) < 20 { broken() } else { Ok(()) }
     };
@@ -85,39 +84,34 @@ async fn download_continues_with_each_new_session_however_often_the_link_breaks(
 #[tokio::test(start_paused = true)]
 async fn download_that_holds_up_other_work_outlasts_only_a_short_break() {
     let (host, began) = (Host::in_contact(), Instant::now());
-    host.download(WithoutLink::Fail, |_| broken()).await.unwrap_err();
+    host.download(WithoutLink::Fail, broken).await.unwrap_err();
     assert_eq!(began.elapsed(), Duration::ZERO);
     host.progress.note_life();
-    host.download(WithoutLink::Fail, |_| broken()).await.unwrap_err();
+    host.download(WithoutLink::Fail, broken).await.unwrap_err();
     assert!((30..90).contains(&began.elapsed().as_secs()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn node_that_keeps_its_session_but_sends_nothing_is_passed_over() {
     let host = Host::in_contact();
-    let answer = |_| if host.dialled().len() == 2 { Ok(()) } else { broken() };
+    let answer = || if host.dialled().len() == 2 { Ok(()) } else { broken() };
     assert_eq!(host.download(WithoutLink::Wait, answer).await, Ok(()));
     assert_eq!(host.dialled(), ["b:1", "a:1"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn busy_earlier_node_is_waited_for_without_a_connection_until_it_invites() {
+async fn busy_node_is_waited_for_without_another_connection() {
     let host = Host::in_contact();
     let free_at = Instant::now() + Duration::from_secs(30);
-    let answer = |is_session| {
-        if Instant::now() < free_at {
-            return Err(NodeError::Busy);
-        }
-        if is_session { Err(NodeError::TooLarge) } else { Ok(()) }
-    };
+    let answer = || if Instant::now() < free_at { Err(NodeError::Busy) } else { Ok(()) };
     assert_eq!(host.download(WithoutLink::Wait, answer).await, Ok(()));
-    assert_eq!(host.dialled(), ["b:1"]);
+    assert!(host.dialled().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn other_nodes_are_asked_while_one_stays_busy() {
     let host = Host::in_contact();
-    let answer = |_| if host.dialled().len() == 3 { Ok(()) } else { Err(NodeError::Busy) };
+    let answer = || if host.dialled().len() == 3 { Ok(()) } else { Err(NodeError::Busy) };
     assert_eq!(host.download(WithoutLink::Wait, answer).await, Ok(()));
 }
 
@@ -125,7 +119,12 @@ async fn other_nodes_are_asked_while_one_stays_busy() {
 async fn rejection_ends_the_download_although_other_nodes_are_out_of_reach() {
     let host = Host::in_contact();
     let unknown = ImageError::transient("unknown image");
-    let answer = |is_session| if is_session { Err(unknown.clone().into()) } else { broken() };
+    // Each round asks over the session, and then dials the three nodes.
+    let attempts = AtomicU64::new(0);
+    let answer = || match attempts.fetch_add(1, Ordering::Relaxed) % 4 {
+        0 => Err(unknown.clone().into()),
+        _ => broken(),
+    };
     assert_eq!(host.download(WithoutLink::Wait, answer).await, Err(unknown));
     assert_eq!(host.dialled().len(), 6);
 }
@@ -134,7 +133,7 @@ async fn rejection_ends_the_download_although_other_nodes_are_out_of_reach() {
 async fn full_disk_ends_the_download_at_once() {
     let (host, attempts) = (Host::in_contact(), AtomicU64::new(0));
     let full = ImageError { is_disk_full: true, ..ImageError::transient("no space") };
-    let answer = |_| {
+    let answer = || {
         attempts.fetch_add(1, Ordering::Relaxed);
         Err(full.clone().into())
     };

@@ -1,7 +1,7 @@
 //! Takes the parts of one log to the node, in as many sessions as that needs.
 //!
 //! A part is kept until the node confirms it. When the session ends, the log waits for a request that continues it.
-//! Nodes of earlier releases do neither, so their logs end with the session.
+//! A log that was requested without a `transfer` ends with the session.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -253,7 +253,7 @@ mod tests {
         let request = |taken| v1::LastLinesRequest { taken };
         let mut outbox = LastLinesOutbox::open(&disk, data).await;
         outbox.add(vec![failure(1), failure(2)], &now()).await;
-        assert_eq!(sent(&mut outbox, &host), None, "an older node never asks");
+        assert_eq!(sent(&mut outbox, &host), None, "the node has not asked");
 
         tokio::time::advance(Duration::from_secs(5)).await;
         for _session in 0..2 {

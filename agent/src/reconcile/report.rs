@@ -34,7 +34,7 @@ pub(super) fn report(
         data_left_behind: launch.is_some_and(|last| last.data_left_behind),
         error: (download.and_then(stall).or_else(|| error(reconciler, order)))
             .or_else(|| pull(reconciler, order, download?)),
-        download: download.and_then(|own| own.figures(reconciler.input.control_level)).into(),
+        download: download.and_then(DownloadState::figures).into(),
         completed: (phase == Phase::Running
             && reconciler.has_completed(order, &order.scheduled.workload))
         .into(),
@@ -46,17 +46,14 @@ pub(super) fn report(
     }
 }
 
-/// Whether the copy that is ready has the order's ports; `None` if there is none, or control is too old to be told.
+/// Whether the copy that is ready has the order's ports; `None` if there is none.
 fn ready_copy(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<bool> {
-    let (ports, level) = (&order.scheduled.workload.serving.ports, reconciler.input.control_level);
+    let ports = &order.scheduled.workload.serving.ports;
     if !reconciler.defers_stop() {
         reconciler.part(order)?;
     }
     let found = reconciler.found.filter(|found| found.is_ready(reconciler.busy))?;
-    let has_ports =
-        reconciler.launch_of(found).is_none_or(|launch| launch.workload.serving.ports == *ports);
-    let is_for_routes = has_ports && !ports.is_empty() && level >= model::LEVEL_ROUTES;
-    (is_for_routes || level >= model::LEVEL_V0_17).then_some(has_ports)
+    Some(reconciler.launch_of(found).is_none_or(|launch| launch.workload.serving.ports == *ports))
 }
 
 /// The job's phase, from the driver's answer and the step in progress.

@@ -13,7 +13,7 @@ mod verdict;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{Digest, GroupVersion, JobKey, LEVEL_V0_16, Revision, UpdateRules, Workload};
+use model::{Digest, GroupVersion, JobKey, Revision, UpdateRules, Workload};
 
 pub use self::copy::{CopyRule, CopyRules, DataUsers, DueCopy, GoodVersions, Programs};
 use self::member::Member;
@@ -254,9 +254,7 @@ impl<'a> Unit<'a> {
     ) {
         for member in &self.members {
             let is_removed = match stage {
-                Some(Stage::Switched { .. }) => {
-                    member.is_standby() && self.input.control_level >= model::LEVEL_V0_17
-                }
+                Some(Stage::Switched { .. }) => member.is_standby(),
                 Some(Stage::Overtaken { .. }) => member.is_removed(),
                 _ => false,
             };
@@ -304,8 +302,7 @@ impl<'a> Unit<'a> {
 
     /// Whether the orders differ from a good version to which this host can return.
     fn is_on_trial(&self) -> bool {
-        self.input.control_level >= LEVEL_V0_16
-            && !self.rules.pauses
+        !self.rules.pauses
             && self.members.iter().filter(|member| member.takes_part()).any(|member| {
                 member.is_changed() && member.fallback().is_some() || self.is_addition(member)
             })

@@ -244,7 +244,7 @@ impl<D: Disk> AgentLoop<D> {
 
     /// Reads the hardware again.
     pub(super) fn refresh_profile(&self) {
-        let mut profile = (self.deps.profile)().known_at(self.control_level);
+        let mut profile = (self.deps.profile)();
         self.add_disk_problem(&mut profile.facts);
         self.add_link_problem(&mut profile.facts);
         for (name, detail) in self.usage.problem_texts(&self.config.data) {

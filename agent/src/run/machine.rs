@@ -255,17 +255,14 @@ impl<D: Disk> AgentLoop<D> {
             all.flat_map(|workload| needed_by(workload).chain(workload.process.further_images()));
         let all = all.chain(self.machine.upcoming.iter().copied());
         let is_counted = |image: &Digest| self.deps.images.transfer(*image).is_some();
-        let is_known = self.control_level >= model::LEVEL_V0_16;
-        all.filter(|image| is_known && self.images.contains(image) && is_counted(image)).collect()
+        all.filter(|image| self.images.contains(image) && is_counted(image)).collect()
     }
 
     /// Tells control which images are here, and what they have cost.
     pub(super) fn add_images(&self, facts: &mut Facts) {
         let room = model::limits::COMPONENTS_MAX.saturating_sub(facts.components.len());
         let described = |image| Some(self.deps.images.transfer(image)?.component(image));
-        let whole = self.machine.whole.iter().filter(|(image, _)| {
-            self.control_level >= model::LEVEL_V0_17 && !self.images.contains(image)
-        });
+        let whole = self.machine.whole.iter().filter(|(image, _)| !self.images.contains(image));
         let whole = whole.map(|(image, why)| why.component(*image));
         let all = self.named_images().into_iter().filter_map(described).chain(whole);
         facts.components.extend(all.take(room));

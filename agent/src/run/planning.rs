@@ -17,7 +17,6 @@ impl<D: Disk> AgentLoop<D> {
         let mut suspended = runner.map(BackupRunner::suspended).unwrap_or_default();
         suspended.extend(self.moves.iter().flat_map(MoveRunner::suspended));
         let mut plan = reconcile(&ReconcileInput {
-            control_level: self.control_level,
             agent_state: self.log.state(),
             orders_received: self.orders_received,
             found: &self.found,

@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use super::{AgentLoop, RunError, SLEEP_MS_MAX};
 use crate::agent_state::{OrderSet, StaleOrders, StateRecord};
 use crate::backups::BackupRunner;
-use crate::config::AgentConfig;
 use crate::host::naming::DataFolder;
 use crate::moves::MoveRunner;
 use crate::session::SessionEvent;
@@ -26,7 +25,7 @@ impl<D: Disk> AgentLoop<D> {
                 self.forget_session();
                 self.last_lines.reset();
                 self.lease.begin_session();
-                self.learn(peers).await;
+                self.learn_control_nodes(peers).await;
                 self.refresh_profile();
             }
             SessionEvent::Closed => {
@@ -75,7 +74,9 @@ impl<D: Disk> AgentLoop<D> {
             SessionEvent::Received(Message::TaskReportTaken(_)) => self.tasks.taken(),
             SessionEvent::Received(Message::LogMore(more)) => self.logs.more(&more),
             SessionEvent::Received(Message::LogReceipt(receipt)) => self.logs.confirm(&receipt),
-            SessionEvent::Received(Message::Peers(now)) => self.learn(now).await,
+            SessionEvent::Received(Message::Peers(now)) => {
+                self.learn_control_nodes(now.peers).await
+            }
             SessionEvent::Received(Message::LogCancel(asked)) => self.logs.cancel(asked.id),
             // `SessionClient` handles these.
             SessionEvent::Received(
@@ -136,7 +137,7 @@ impl<D: Disk> AgentLoop<D> {
         let Some(out) = &self.out else { return far };
         self.last_lines.send(out, &*self.deps.driver, &*self.deps.clock);
         self.backups.iter_mut().for_each(|backups| backups.report(out));
-        let has_volumes = self.orders_received && self.control_level >= model::LEVEL_VOLUMES;
+        let has_volumes = self.orders_received;
         let is_behind = has_volumes && !self.volumes.advance(self.log.state(), out);
         let scan_at = self.volumes.due().filter(|_| has_volumes).unwrap_or(far);
         self.moves.iter_mut().filter(|_| !is_behind).for_each(|moves| moves.report(out));
@@ -145,7 +146,7 @@ impl<D: Disk> AgentLoop<D> {
         }
         self.deps.disk.failpoints().reach(Failpoint::AgentBeforeReport);
         self.reporter.send(self.log.state(), out);
-        self.tasks.report(out, self.control_level);
+        self.tasks.report(out);
         self.reporter.due(self.log.state()).map_or(scan_at, |due| due.min(scan_at))
     }
 
@@ -232,22 +233,6 @@ impl<D: Disk> AgentLoop<D> {
         }
     }
 
-    /// Learns what a control node says about the control plane.
-    async fn learn(&mut self, now: v1::Peers) {
-        let v1::Peers { peers, feature_level } = now;
-        self.learn_control_nodes(peers).await;
-        // 0 comes from older nodes, which know only what level 1 has.
-        if feature_level.max(1) == self.control_level {
-            return;
-        }
-        self.control_level = feature_level.max(1);
-        self.refresh_profile();
-        let (path, text) = (self.config.feature_level_path(), self.control_level.to_string());
-        if let Err(error) = self.deps.disk.replace_file(&path, text.into()).await {
-            tracing::warn!(%error, "could not save the feature level");
-        }
-    }
-
     /// Saves the control nodes' addresses, and keeps those from the command line: one may be a DNS
     /// name that resolves to new nodes.
     async fn learn_control_nodes(&mut self, peers: Vec<v1::Peer>) {
@@ -279,12 +264,6 @@ fn order_set_of(orders: v1::Orders) -> Result<OrderSet, Box<model::Rejection>> {
         kept_jobs.into_iter().map(|key| api::convert::job::key_from_proto("kept_jobs", Some(key)));
     let kept = kept.collect::<Result<_, _>>()?;
     Ok(OrderSet { full, revision: Revision(revision), orders, gone, kept })
-}
-
-/// The feature level that control named in the last session; 1 if none did.
-pub(super) async fn control_level<D: Disk>(disk: &D, config: &AgentConfig) -> u32 {
-    let text = disk.read_file(&config.feature_level_path(), 16).await.ok();
-    text.and_then(|text| std::str::from_utf8(&text).ok()?.parse().ok()).unwrap_or(1).max(1)
 }
 
 /// Whether any ordered job ends with the lease.

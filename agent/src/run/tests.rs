@@ -87,7 +87,7 @@ impl Bench {
 
     async fn opens(&mut self) {
         let out = OutboundQueues { urgent: self.out.clone(), bulk: self.out.clone() };
-        self.core.on_session_event(SessionEvent::Opened(out, v1::Peers::default())).await.unwrap();
+        self.core.on_session_event(SessionEvent::Opened(out, Vec::new())).await.unwrap();
         self.renewals = 0;
     }
 
@@ -213,7 +213,7 @@ async fn new_control_nodes_are_saved() {
     let kept = std::fs::read_to_string(bench.core.config.servers_path()).unwrap();
     assert!(kept.contains(&first), "a later start may not be told again: {kept}");
     let peer = v1::Peer { client_addr: "node-4:7400".to_owned(), ..v1::Peer::default() };
-    let now = v1::Peers { peers: vec![peer], feature_level: 1 };
+    let now = v1::Peers { peers: vec![peer], feature_level: model::FEATURE_LEVEL_MAX };
     bench.core.on_session_event(SessionEvent::Received(Message::Peers(now))).await.unwrap();
     assert_eq!(bench.core.deps.control_nodes.known(), ["node-4:7400", &first]);
     let kept = std::fs::read_to_string(bench.core.config.servers_path()).unwrap();

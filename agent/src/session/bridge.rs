@@ -40,7 +40,7 @@ impl SessionClient {
     }
 }
 
-/// Whether the node will never renew this lease. Nodes of earlier releases do not know the call.
+/// Whether the node will never renew this lease.
 fn is_final(code: Code) -> bool {
-    matches!(code, Code::FailedPrecondition | Code::Unimplemented | Code::PermissionDenied)
+    matches!(code, Code::FailedPrecondition | Code::PermissionDenied)
 }

@@ -11,7 +11,7 @@ use api::v1::{self, agent_message, agents_client::AgentsClient, control_message}
 use futures::StreamExt as _;
 use futures::future::maybe_done;
 use futures::stream::{PollNext, poll_fn, select_with_strategy};
-use model::PlantedBug;
+use model::FEATURE_LEVEL_MIN;
 use outbound::DialError;
 use storage::with_causes;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -157,13 +157,14 @@ impl SessionClient {
             newest_revision: hello_info.newest.0,
             boottime_ms: self.driver.boottime_ms(),
             incarnation: self.incarnation.clone(),
+            known_orders: known.digests(),
+            protocol: PROTOCOL,
+            keeps_usage: self.usage.is_some(),
+            // Nodes of release 0.17 read these.
             sends_last_lines: true,
             applies_routing_changes: true,
             is_renewal: true,
-            known_orders: known.digests(),
-            protocol: PROTOCOL,
-            watches_lease: !PlantedBug::StayWithFailedNode.is_planted(),
-            keeps_usage: self.usage.is_some(),
+            watches_lease: true,
         }
     }
 
@@ -251,6 +252,16 @@ impl SessionClient {
                 return None;
             }
             control_message::Message::LogCancel(asked) => self.commands.cancel(asked.id),
+            control_message::Message::Orders(_) if is_too_old(welcome) => {
+                self.note_old_control(welcome.feature_level);
+                return None;
+            }
+            // A new session brings all orders.
+            control_message::Message::Peers(now)
+                if is_too_old(welcome) && now.feature_level >= FEATURE_LEVEL_MIN =>
+            {
+                return Some(SessionEnd::SentAway);
+            }
             control_message::Message::Orders(orders) => {
                 if self.are_outdated(orders) {
                     return Some(SessionEnd::Behind);
@@ -314,6 +325,19 @@ impl SessionClient {
         true
     }
 
+    fn note_old_control(&self, level: u32) {
+        let reason = format!(
+            "the control plane has feature level {level}, and this agent needs {FEATURE_LEVEL_MIN}"
+        );
+        tracing::warn!(
+            reason,
+            remedy =
+                "upgrade the control nodes to release 0.17, or install the agent of their release",
+            "ignoring orders: jobs keep running"
+        );
+        self.contact.note(Contact::Rejected { reason });
+    }
+
     fn note_connected(&self) {
         let (tenant, host) = (self.host.0.to_string(), self.host.1.to_string());
         self.contact.note(Contact::Connected { tenant, host });
@@ -339,6 +363,12 @@ impl SessionClient {
             _ => SessionEnd::Rejected,
         }
     }
+}
+
+/// Whether the orders of a session follow rules that this agent no longer has. It still renews its lease, so that its
+/// `stop` jobs go on. A rejection, which has the number 0, holds at any level.
+fn is_too_old(welcome: &v1::Welcome) -> bool {
+    welcome.session != 0 && welcome.feature_level < FEATURE_LEVEL_MIN
 }
 
 /// A gRPC status with its causes, as one line.

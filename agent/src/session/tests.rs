@@ -17,7 +17,10 @@ use crate::drivers::fake::FakeHost;
 
 /// Control nodes that accept every agent, and send all orders. Each session has the next of these revisions. It
 /// ends after its orders, unless that is the last.
-struct Node(Mutex<&'static [u64]>);
+struct Node {
+    revisions: Mutex<&'static [u64]>,
+    feature_level: u32,
+}
 
 #[tonic::async_trait]
 impl Agents for Node {
@@ -31,9 +34,10 @@ impl Agents for Node {
             session: 1,
             lease_ttl_ms: 120_000,
             renew_every_ms: 30_000,
+            feature_level: self.feature_level,
             ..v1::Welcome::default()
         };
-        let mut left = storage::lock(&self.0);
+        let mut left = storage::lock(&self.revisions);
         let (revision, is_last) = (left[0], left.len() == 1);
         *left = &left[usize::from(!is_last)..];
         let orders = v1::Orders { full: true, revision, ..v1::Orders::default() };
@@ -47,7 +51,7 @@ impl Agents for Node {
         &self,
         _: Request<v1::RenewLeaseRequest>,
     ) -> Result<Response<v1::RenewLeaseResponse>, Status> {
-        Err(Status::unimplemented("this node is of an earlier release"))
+        Err(Status::failed_precondition("this node no longer holds the session"))
     }
 
     type ExecStream = BoxStream<'static, Result<v1::ExecInput, Status>>;
@@ -83,7 +87,12 @@ impl Service<http::Request<Body>> for Delayed {
 /// 7. Its connections take these seconds, and further ones as long as the last.
 /// Returns the number of sessions opened, of order sets received and of acceptance notices.
 async fn met(revisions: &'static [u64], delays: &'static [u64]) -> (usize, usize, usize) {
-    let node = AgentsServer::new(Node(revisions.into()));
+    let node = Node { revisions: revisions.into(), feature_level: model::FEATURE_LEVEL_MAX };
+    met_node(node, delays).await
+}
+
+async fn met_node(node: Node, delays: &'static [u64]) -> (usize, usize, usize) {
+    let node = AgentsServer::new(node);
     let dials = Mutex::new(0..);
     let dial = move |_: &str| {
         let at = storage::lock(&dials).next().unwrap_or(0).min(delays.len() - 1);
@@ -153,4 +162,10 @@ async fn slow_connections_run_beside_each_other_and_open_one_session() {
     for delays in [&[7][..], &[25, 1_000], &[1_000, 0]] {
         assert_eq!(met(&[7], delays).await, (1, 1, 1), "{delays:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn session_below_the_oldest_level_stays_open_and_its_orders_are_ignored() {
+    let node = Node { revisions: Mutex::new(&[8]), feature_level: model::FEATURE_LEVEL_MIN - 1 };
+    assert_eq!(met_node(node, &[0]).await, (1, 0, 0));
 }

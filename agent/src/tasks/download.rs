@@ -22,7 +22,7 @@ impl<D: Disk> TaskRunner<D> {
     }
 
     /// All that control should know. The download of a one-time run is not in the journal, because it ends with this process.
-    pub(super) fn reports(&self, control_level: u32) -> impl Iterator<Item = TaskReport> {
+    pub(super) fn reports(&self) -> impl Iterator<Item = TaskReport> {
         let downloads = self.saved.runs.iter().filter_map(move |run| {
             let download = self.download_of(run.claim);
             // The journal has no news about a pending run, but control has to learn that its download has ended.
@@ -40,7 +40,7 @@ impl<D: Disk> TaskRunner<D> {
                 progress: TaskProgress {
                     message: download
                         .map_or_else(|| run.progress.message.clone(), DownloadState::text),
-                    download: download.and_then(|own| own.figures(control_level)).into(),
+                    download: download.and_then(DownloadState::figures).into(),
                     ..run.progress.clone()
                 },
             })

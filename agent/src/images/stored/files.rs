@@ -1,8 +1,8 @@
 //! Fetches the files of an application image that this host needs and lacks: one call for the list, and one for the
 //! files.
 //!
-//! The first call is the one that fetches the whole image from a node without a list, so small images, container images
-//! and earlier releases cost no further call. The unpacked image looks like one from a zip, so an earlier agent can use
+//! The first call is the one that fetches the whole image from a node without a list, so small images and container
+//! images cost no further call. The unpacked image looks like one from a zip, so an earlier agent can use
 //! it.
 
 use std::sync::Arc;

@@ -123,7 +123,7 @@ impl<D: Disk> StoredImages<D> {
         else {
             return Ok(false);
         };
-        // A node of an earlier release sends the last byte.
+        // A node without the delta sends only the last byte.
         let mut asked = missing.request(&fetch.tenant, &missing.numbers, bytes - 1);
         asked.delta = Some(request_for(vec![base.to_string()]));
         let (cache, list, numbers) =

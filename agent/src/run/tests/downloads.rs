@@ -86,7 +86,6 @@ async fn slow_downloads_are_reported_hold_up_nothing_and_end_with_their_orders()
     let orders = [("a", Digest([1; 32])), ("b", Digest([2; 32])), ("c", SMALL)];
     let [first, second, small] = orders.map(|(name, image)| order_of(name, image));
     bench.opens().await;
-    bench.core.control_level = model::LEVEL_V0_16;
     bench.hears(7, &[&first, &second, &small]).await;
     bench.core.reconcile(&mut Instant::now()).await.unwrap();
     let fetched = tokio::time::timeout(Duration::from_secs(60), bench.core.steps.join_next()).await;
@@ -168,7 +167,7 @@ async fn end_of_a_tasks_download_during_a_break_is_reported() {
         bench.core.follow_downloads();
         let (mut reports, out) = (Vec::new(), bench.core.out.clone().unwrap());
         for _ in 0..3 {
-            bench.core.tasks.report(&out, model::LEVEL_V0_16);
+            bench.core.tasks.report(&out);
             bench.core.tasks.taken();
         }
         while let Ok(said) = bench.said.try_recv() {
