@@ -208,7 +208,7 @@ pub enum StateRecord {
         /// The job.
         key: JobKey,
     },
-    /// The job ran for `tuning.forgive_ms`, which clears its earlier failures.
+    /// The job ran for a minute, which clears its earlier failures.
     RetriesReset {
         /// The job.
         key: JobKey,

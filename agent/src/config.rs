@@ -114,37 +114,15 @@ pub struct NetworkConfig {
 pub struct SessionConfig {
     /// A control node has this long to answer the first message.
     pub welcome_ms: u64,
-    /// The agent pauses this long before it tries the next control node. The pause doubles after each round.
-    pub retry_first_ms: u64,
-    /// The pause grows to this time, which must be at least `retry_first_ms`.
-    pub retry_max_ms: u64,
-    /// A single call, such as a join, may take this long.
-    pub call_ms: u64,
     /// An agent with a join token of another control plane leaves its own after this time without an answer.
     pub abandoned_ms: u64,
-    /// This many messages may wait to be sent or handled.
-    pub queue_messages_max: usize,
-    /// Reports are gathered into one message for this time. Intermediate phases, such as `STARTING`, are held longer.
-    pub gather_ms: u64,
-    /// One message has at most this many reports. The limit is 4,096.
-    pub reports_max: usize,
     /// The agent remembers this many control nodes.
     pub servers_max: usize,
 }
 
 impl Default for SessionConfig {
     fn default() -> Self {
-        Self {
-            welcome_ms: 15_000,
-            retry_first_ms: 200,
-            retry_max_ms: 5_000,
-            call_ms: 10_000,
-            abandoned_ms: 300_000,
-            queue_messages_max: 64,
-            gather_ms: 20,
-            reports_max: 1_024,
-            servers_max: 32,
-        }
+        Self { welcome_ms: 15_000, abandoned_ms: 300_000, servers_max: 32 }
     }
 }
 
@@ -154,28 +132,16 @@ impl Default for SessionConfig {
 pub struct WorkConfig {
     /// The agent starts this many jobs at once.
     pub steps_max: usize,
-    /// The agent stops this many jobs at once.
-    pub stops_max: usize,
-    /// The agent kills or removes this many jobs at once.
-    pub kills_max: usize,
-    /// This time is reserved for killing a job before the lease ends.
-    pub kill_margin_ms: u64,
     /// A job's log file for stdout or stderr grows to this size. Timestamps add up to 25 %.
     pub log_file_bytes_max: u64,
     /// This many log files are kept for each of stdout and stderr. The oldest is deleted first.
     pub log_files_max: u32,
     /// The agent downloads this many images at once. One that has taken 10 s no longer counts.
     pub fetches_max: usize,
-    /// The agent polls this many guards at once.
-    pub probes_max: usize,
     /// Charts, and jobs whose guards the agent does not watch, are checked at this interval.
     pub probe_every_ms: u64,
     /// The machine, its images, unused data and all guards are checked at this interval.
     pub discover_every_ms: u64,
-    /// The agent pauses this long after a failed stop or a failed check of all jobs.
-    pub retry_ms: u64,
-    /// A download is requested again when its node has sent nothing for this long.
-    pub download_idle_ms: u64,
     /// This many images of an application are kept besides those in use.
     pub images_kept: usize,
     /// A replica stops this long after it has left its routes.
@@ -186,17 +152,11 @@ impl Default for WorkConfig {
     fn default() -> Self {
         Self {
             steps_max: 8,
-            stops_max: 256,
-            kills_max: 16,
-            kill_margin_ms: 500,
             log_file_bytes_max: 4 << 20,
             log_files_max: 4,
             fetches_max: 2,
-            probes_max: 8,
             probe_every_ms: 1_000,
             discover_every_ms: 60_000,
-            retry_ms: 1_000,
-            download_idle_ms: 30_000,
             images_kept: 1,
             route_drain_ms: 5_000,
         }
@@ -207,27 +167,13 @@ impl Default for WorkConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogSendConfig {
-    /// The agent sends this many logs at once, and rejects further readers.
-    pub logs_max: usize,
     /// A log is sent in parts of at most this size.
     pub part_bytes: usize,
-    /// `muster logs --tail` searches this much from the end of each stream.
-    pub tail_bytes_max: usize,
-    /// The agent pauses this long between parts, so that a log does not crowd out the session.
-    pub pause_ms: u64,
-    /// A followed log is read at this interval.
-    pub follow_every_ms: u64,
 }
 
 impl Default for LogSendConfig {
     fn default() -> Self {
-        Self {
-            logs_max: 64,
-            part_bytes: 64 << 10,
-            tail_bytes_max: 32 << 20,
-            pause_ms: 5,
-            follow_every_ms: 300,
-        }
+        Self { part_bytes: 64 << 10 }
     }
 }
 
@@ -288,41 +234,25 @@ impl AgentConfig {
             ("host.check_every_ms", self.machine.check_every_ms),
             ("host.handover_ms", self.machine.handover_ms),
             ("session.welcome_ms", self.session.welcome_ms),
-            ("session.retry_first_ms", self.session.retry_first_ms),
-            ("session.retry_max_ms", self.session.retry_max_ms),
-            ("session.call_ms", self.session.call_ms),
             ("session.abandoned_ms", self.session.abandoned_ms),
-            ("session.queue_messages_max", self.session.queue_messages_max as u64),
-            ("session.reports_max", self.session.reports_max as u64),
             ("session.servers_max", self.session.servers_max as u64),
             ("work.steps_max", self.work.steps_max as u64),
-            ("work.stops_max", self.work.stops_max as u64),
-            ("work.kills_max", self.work.kills_max as u64),
             ("work.fetches_max", self.work.fetches_max as u64),
-            ("work.probes_max", self.work.probes_max as u64),
             ("work.probe_every_ms", self.work.probe_every_ms),
             ("work.discover_every_ms", self.work.discover_every_ms),
-            ("work.download_idle_ms", self.work.download_idle_ms),
-            ("work.kill_margin_ms", self.work.kill_margin_ms),
             ("work.log_file_bytes_max", self.work.log_file_bytes_max),
             ("work.log_files_max", u64::from(self.work.log_files_max)),
-            ("logs.logs_max", self.logs.logs_max as u64),
             ("logs.part_bytes", self.logs.part_bytes as u64),
             ("guards.start_ms_max", self.guards.start_ms_max),
             ("guards.answer_ms_max", self.guards.answer_ms_max),
             ("guards.compile_ms_max", self.guards.compile_ms_max),
-            ("guards.log_bytes_max", self.guards.log_bytes_max as u64),
             ("leftovers.removed_max", self.data_gc.removed_max as u64),
             ("leftovers.tracked_max", self.data_gc.tracked_max as u64),
             ("memory.rewrite_at_bytes", self.agent_state.rewrite_at_bytes),
-            ("memory.file_bytes_max", self.agent_state.file_bytes_max),
             ("memory.bounds.unsent_max", self.agent_state.bounds.unsent_max as u64),
         ];
         if let Some((setting, _)) = positive.iter().find(|(_, value)| *value == 0) {
             return Err((*setting, "it must be above 0"));
-        }
-        if self.session.reports_max > api::convert::session::REPORTS_MAX {
-            return Err(("session.reports_max", "a message holds at most 4096 reports"));
         }
         self.log_forwarding.validate()?;
         let NetworkConfig { port_from, port_to, .. } = self.network;
@@ -331,9 +261,6 @@ impl AgentConfig {
                 "network.port_from",
                 "set it together with network.port_to, which must not be lower",
             ));
-        }
-        if self.session.retry_first_ms > self.session.retry_max_ms {
-            return Err(("session.retry_first_ms", "it must not exceed retry_max_ms"));
         }
         self.usage.validate().and_then(|()| self.forward.validate())?;
         self.problems.validate()?;

@@ -35,6 +35,17 @@ pub(crate) mod tests;
 pub(crate) use failures::failure_of_driver;
 use failures::{StartError, failure_of_image, failure_of_stale_start};
 
+/// Jobs that are stopped at once.
+const STOPS_MAX: usize = 256;
+/// Jobs that are killed or removed at once.
+const KILLS_MAX: usize = 16;
+/// Guards that are polled at once.
+const PROBES_MAX: usize = 8;
+/// The time that is reserved for killing a job before the lease ends.
+pub(crate) const KILL_MARGIN_MS: u64 = 500;
+/// The pause after a failed stop or a failed check of all jobs.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
 /// The driver's answer about a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ProbeResult {
@@ -102,11 +113,11 @@ impl<D: Disk> Executor<D> {
             start_validity: StartValidity::default(),
             labels_logs: false.into(),
             starts: permits(config.steps_max),
-            stops: permits(config.stops_max),
-            kills: permits(config.kills_max),
+            stops: permits(STOPS_MAX),
+            kills: permits(KILLS_MAX),
             fetches: permits(config.fetches_max),
-            probes: permits(config.probes_max),
-            chart_probes: permits(config.probes_max),
+            probes: permits(PROBES_MAX),
+            chart_probes: permits(PROBES_MAX),
             config,
         }
     }
@@ -180,7 +191,7 @@ impl<D: Disk> Executor<D> {
             tracing::warn!(job = %key, ?busy, error = failure.text, "a reconciliation step failed");
             if busy == ActiveStep::Stopping {
                 // The next plan repeats the stop. Wait before that.
-                tokio::time::sleep(Duration::from_millis(self.config.retry_ms)).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
         let probe = match busy {
@@ -226,7 +237,7 @@ impl<D: Disk> Executor<D> {
         let _turn = self.starts.acquire().await;
         let started = async {
             self.check_start(key, workload)?;
-            let fits = self.start_validity.fits(workload, self.config.kill_margin_ms);
+            let fits = self.start_validity.fits(workload, KILL_MARGIN_MS);
             fits.map_err(|why| DriverError::transient(Cause::Lease, format!("{key} {why}")))?;
             let mut spec = self.spec(folder, assignment, workload).await?;
             (spec.times, spec.chart_step) = (times, chart);

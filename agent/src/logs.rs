@@ -44,6 +44,15 @@ use rejections::rejection;
 pub(crate) use rejections::{rejection_of, rejection_of_pod, unknown_job};
 pub(crate) use tail::last_output;
 
+/// Logs that are sent at once. Further readers are rejected.
+const LOGS_MAX: usize = 64;
+/// `muster logs --tail` searches this much from the end of each stream.
+const TAIL_BYTES_MAX: u64 = 32 << 20;
+/// The pause between parts, so that a log does not crowd out the session.
+const PART_PAUSE: Duration = Duration::from_millis(5);
+/// A followed log is read at this interval.
+const FOLLOW_EVERY: Duration = Duration::from_millis(300);
+
 type AgentMessages = mpsc::Sender<v1::AgentMessage>;
 
 /// Replaces an unknown time.
@@ -106,7 +115,7 @@ impl LogSenders {
                 return self.resume(log, transfer.parts, (id, &out), route);
             }
         }
-        let rejection = if self.active.len() >= self.config.logs_max {
+        let rejection = if self.active.len() >= LOGS_MAX {
             Some(rejection(Class::ResourceExhausted, "OVERLOADED", "too many log streams are open"))
         } else {
             None
@@ -196,7 +205,7 @@ impl LogSenders {
         let may_continue = |log: &ActiveLog| log.transfer.is_some() && log.route.send(None).is_ok();
         self.interrupted.extend(logs.filter(may_continue));
         self.interrupted.retain(|log| !log.task.is_finished());
-        let excess = self.interrupted.len().saturating_sub(self.config.logs_max);
+        let excess = self.interrupted.len().saturating_sub(LOGS_MAX);
         self.interrupted.drain(..excess);
     }
 }
@@ -278,7 +287,7 @@ impl LogSender {
                         lines.stop_following(&log).await.map_err(|error| rejection_of(&error))?;
                         continue;
                     }
-                    sleep(Duration::from_millis(self.config.follow_every_ms)).await;
+                    sleep(FOLLOW_EVERY).await;
                 }
                 // The reader would take a log with a gap for a complete one.
                 Ok(None) if (is_whole || !self.asked.follow) && lines.has_lost() => {
@@ -340,7 +349,7 @@ impl LogSender {
         LogSelection {
             streams,
             tail: tail.map(u64::from),
-            tail_bytes_max: self.config.tail_bytes_max as u64,
+            tail_bytes_max: TAIL_BYTES_MAX,
             since_ms: self.asked.since_ms.map(|ms| now_ms.saturating_sub(ms)),
             follow: self.asked.follow,
         }
@@ -358,7 +367,7 @@ impl LogSender {
         }
         if part.sent_bytes >= self.config.part_bytes {
             part.sent_bytes = 0;
-            sleep(Duration::from_millis(self.config.pause_ms)).await;
+            sleep(PART_PAUSE).await;
         }
         Ok(())
     }
@@ -456,7 +465,7 @@ mod tests {
         let (driver, job) = (Arc::new(host.driver()), naming::job_id(&key).unwrap());
         driver.prepare(&job, spec("web", 1)).await.unwrap();
         driver.start(&job, &[]).await.unwrap();
-        let config = LogSendConfig { part_bytes: 1, ..LogSendConfig::default() };
+        let config = LogSendConfig { part_bytes: 1 };
         let mut logs = LogSenders::new(config, driver, Arc::new(FixedClock));
         let (out, mut sent) = mpsc::channel(64);
         let key = Some(api::convert::job::key_to_proto(&key));

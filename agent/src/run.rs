@@ -111,7 +111,7 @@ pub(crate) async fn run_with<D: Disk>(
     let has_stop_jobs = session_events::has_stop_jobs(log.state());
     let hello_info = HelloInfo { profile, newest: log.state().orders_revision(), has_stop_jobs };
     let (hello, hello_info) = watch::channel(hello_info);
-    let (events, received) = mpsc::channel(config.session.queue_messages_max.max(1));
+    let (events, received) = mpsc::channel(crate::control::QUEUE_MESSAGES_MAX);
     let mut session = SessionClient {
         control_nodes: deps.control_nodes.clone(),
         driver: deps.driver.clone(),
@@ -236,7 +236,7 @@ impl<D: Disk> AgentLoop<D> {
             orders_received: false,
             lease: LeaseTracker::new(),
             last_lines: LastLinesOutbox::open(&deps.disk, &config.data).await,
-            reporter: Reporter::new(config.session),
+            reporter: Reporter::default(),
             logs,
             log_sinks: Default::default(),
             found: BTreeMap::new(),

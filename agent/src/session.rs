@@ -39,7 +39,7 @@ use self::search::{NodeSearch, SearchInput};
 use self::stream::AdmittedSession;
 use crate::config::SessionConfig;
 use crate::contact::{Contact::Unreachable, ContactFile};
-use crate::control::{OutboundQueues, nodes::ControlNodePool};
+use crate::control::{OutboundQueues, RETRY_FIRST_MS, RETRY_MAX_MS, nodes::ControlNodePool};
 use crate::credentials::rejoin::AcceptanceNotice;
 use crate::driver::Driver;
 
@@ -146,7 +146,7 @@ impl SessionClient {
             bridge: None,
             attempts: Attempts::default(),
             is_patient: false,
-            search: NodeSearch::new(self.config, self.spread_seed, self.incarnation.clone()),
+            search: NodeSearch::new(self.spread_seed, self.incarnation.clone()),
             crowd: ReconnectPacing::default(),
             unreachable_since: Some(Instant::now()),
         };
@@ -317,7 +317,7 @@ impl Connections<'_> {
         let (client, known) = (self.client, self.client.control_nodes.known());
         let later = if served {
             self.search.note_success();
-            client.config.retry_first_ms
+            RETRY_FIRST_MS
         } else {
             self.search.note_failure(known.len())
         };
@@ -332,8 +332,8 @@ impl Connections<'_> {
         }
         let pause = match end {
             SessionEnd::Stopped => return None,
-            SessionEnd::Rejected | SessionEnd::Superseded => client.config.retry_max_ms,
-            SessionEnd::SentAway | SessionEnd::Needless => client.config.retry_first_ms,
+            SessionEnd::Rejected | SessionEnd::Superseded => RETRY_MAX_MS,
+            SessionEnd::SentAway | SessionEnd::Needless => RETRY_FIRST_MS,
             SessionEnd::Silent => {
                 tracing::info!(
                     addr,

@@ -49,7 +49,7 @@ impl<D: Disk> AgentStateLog<D> {
     /// # Errors
     /// A [`Fault`] when the disk fails or an acknowledged record is damaged.
     pub async fn open(disk: D, path: &Path, config: AgentStateConfig) -> Result<Self, Fault> {
-        let bounds = RecordFileConfig { bytes_max: config.file_bytes_max };
+        let bounds = RecordFileConfig::default();
         let (file, values) = RecordFile::open(disk.clone(), path, bounds).await?;
         let mut state = AgentState::new(config.bounds);
         for value in &values {

@@ -10,22 +10,12 @@ pub struct GuardsConfig {
     pub start_ms_max: u64,
     /// A guard has this long to answer.
     pub answer_ms_max: u64,
-    /// A guard is killed if a stop takes this much longer than the job's grace period.
-    pub stop_extra_ms_max: u64,
     /// Compiling one WebAssembly module may take this long.
     pub compile_ms_max: u64,
-    /// One read of a log returns at most this much.
-    pub log_bytes_max: usize,
 }
 
 impl Default for GuardsConfig {
     fn default() -> Self {
-        Self {
-            start_ms_max: 20_000,
-            answer_ms_max: 3_000,
-            stop_extra_ms_max: 5_000,
-            compile_ms_max: 120_000,
-            log_bytes_max: 1 << 20,
-        }
+        Self { start_ms_max: 20_000, answer_ms_max: 3_000, compile_ms_max: 120_000 }
     }
 }

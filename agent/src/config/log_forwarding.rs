@@ -16,8 +16,6 @@ pub struct LogForwardingConfig {
     pub timeout_ms: u64,
     /// A sink that has failed for this long is a problem of the host.
     pub problem_after_ms: u64,
-    /// The positions in the logs are saved at this interval. After a power cut, the lines since then are sent again.
-    pub sync_every_ms: u64,
 }
 
 impl Default for LogForwardingConfig {
@@ -28,7 +26,6 @@ impl Default for LogForwardingConfig {
             bytes_per_second: 256 << 10,
             timeout_ms: 30_000,
             problem_after_ms: 300_000,
-            sync_every_ms: 60_000,
         }
     }
 }

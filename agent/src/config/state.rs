@@ -1,7 +1,6 @@
 //! Settings of reconciling, and of the agent's state.
 
 use serde::{Deserialize, Serialize};
-use storage::record_file::RecordFileConfig;
 
 /// Times and limits of reconciling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -9,8 +8,6 @@ use storage::record_file::RecordFileConfig;
 pub struct Tuning {
     /// A version that has run this long counts as good, and a failed update falls back to it.
     pub settle_ms: u64,
-    /// After a job has run this long, earlier failures no longer delay its restart.
-    pub forgive_ms: u64,
     /// The last good version is started again after this many failed starts of an update.
     pub fallback_after: u32,
     /// A job whose own grace period is unknown has this long to stop.
@@ -19,7 +16,7 @@ pub struct Tuning {
 
 impl Default for Tuning {
     fn default() -> Self {
-        Self { settle_ms: 10_000, forgive_ms: 60_000, fallback_after: 3, stop_grace_ms: 10_000 }
+        Self { settle_ms: 10_000, fallback_after: 3, stop_grace_ms: 10_000 }
     }
 }
 
@@ -31,17 +28,11 @@ pub struct AgentStateConfig {
     pub bounds: StateBounds,
     /// The file is rewritten when it is larger than this, and than twice its size after the last rewrite.
     pub rewrite_at_bytes: u64,
-    /// The file may be this large.
-    pub file_bytes_max: u64,
 }
 
 impl Default for AgentStateConfig {
     fn default() -> Self {
-        Self {
-            bounds: StateBounds::default(),
-            rewrite_at_bytes: 1 << 20,
-            file_bytes_max: RecordFileConfig::default().bytes_max,
-        }
+        Self { bounds: StateBounds::default(), rewrite_at_bytes: 1 << 20 }
     }
 }
 

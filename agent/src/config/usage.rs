@@ -68,14 +68,8 @@ pub struct ProblemsConfig {
     pub disk_full_margin_percent: u32,
     /// Memory is short when less than this share is available, or after an OOM kill of the host. 0 turns the check off.
     pub memory_short_percent: u32,
-    /// Memory has to be short for this time to be a problem, and to suffice for as long to end it.
-    pub memory_short_for_ms: u64,
-    /// The problem ends this many percentage points higher.
-    pub memory_short_margin_percent: u32,
     /// The clock is wrong when it differs by more than this from that of the control nodes. 0 turns the check off.
     pub clock_wrong_ms: u64,
-    /// The problem ends at this difference.
-    pub clock_right_ms: u64,
 }
 
 impl Default for ProblemsConfig {
@@ -85,15 +79,15 @@ impl Default for ProblemsConfig {
             disk_full_for_ms: 300_000,
             disk_full_margin_percent: 5,
             memory_short_percent: 5,
-            memory_short_for_ms: 600_000,
-            memory_short_margin_percent: 5,
             clock_wrong_ms: 60_000,
-            clock_right_ms: 10_000,
         }
     }
 }
 
 impl ProblemsConfig {
+    /// A shortage of memory ends this many percentage points above `memory_short_percent`.
+    pub(crate) const MEMORY_MARGIN_PERCENT: u32 = 5;
+
     /// Returns the first invalid setting and the reason.
     pub(super) fn validate(&self) -> Result<(), (&'static str, &'static str)> {
         if self.disk_full_percent > 100 {
@@ -103,12 +97,8 @@ impl ProblemsConfig {
             let rule = "it must be below problems.disk_full_percent";
             return Err(("problems.disk_full_margin_percent", rule));
         }
-        if self.memory_short_percent.saturating_add(self.memory_short_margin_percent) > 100 {
-            let rule = "its sum with problems.memory_short_margin_percent must not exceed 100";
-            return Err(("problems.memory_short_percent", rule));
-        }
-        if (1..self.clock_right_ms).contains(&self.clock_wrong_ms) {
-            return Err(("problems.clock_right_ms", "it must not exceed problems.clock_wrong_ms"));
+        if self.memory_short_percent > 100 - Self::MEMORY_MARGIN_PERCENT {
+            return Err(("problems.memory_short_percent", "it must not exceed 95"));
         }
         Ok(())
     }

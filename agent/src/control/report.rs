@@ -10,9 +10,12 @@ use model::{Phase, Report};
 use tokio::time::Instant;
 
 use crate::agent_state::AgentState;
-use crate::config::SessionConfig;
 use crate::control::{OutboundQueues, message};
 
+/// Reports are gathered into one message for this time.
+const GATHER: Duration = Duration::from_millis(20);
+/// Reports in one message.
+const REPORTS_MAX: usize = 1_024;
 /// Reports of steps on the way wait this long for the result. A quick start then costs control one command. It
 /// is well below the time for which a copy outlives its routes.
 const ON_THE_WAY: Duration = Duration::from_millis(300);
@@ -20,9 +23,8 @@ const ON_THE_WAY: Duration = Duration::from_millis(300);
 const FIRST_START: Duration = Duration::from_secs(5);
 
 /// The message in flight and the next due time.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Reporter {
-    config: SessionConfig,
     sequence: u64,
     /// Sequence number of the message in flight, and number of its last report.
     in_flight: Option<(u64, u64)>,
@@ -31,10 +33,6 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    pub(crate) fn new(config: SessionConfig) -> Self {
-        Self { config, sequence: 0, in_flight: None, due: None, has_many_hosts: false }
-    }
-
     /// Forgets the message in flight, because the session started or ended.
     pub(crate) fn reset(&mut self) {
         self.in_flight = None;
@@ -57,8 +55,7 @@ impl Reporter {
         if self.in_flight.is_some() || memory.unsent().next().is_none() {
             return None;
         }
-        let gather = Duration::from_millis(self.config.gather_ms);
-        let due = *self.due.get_or_insert_with(|| Instant::now() + gather);
+        let due = *self.due.get_or_insert_with(|| Instant::now() + GATHER);
         let waits = memory.unsent().map(|(_, report)| wait_for_result(report, self.has_many_hosts));
         Some(due + waits.min().unwrap_or_default())
     }
@@ -69,8 +66,7 @@ impl Reporter {
             return;
         }
         self.due = None;
-        let reports_max = self.config.reports_max.clamp(1, api::convert::session::REPORTS_MAX);
-        let batch: Vec<_> = memory.unsent().take(reports_max).collect();
+        let batch: Vec<_> = memory.unsent().take(REPORTS_MAX).collect();
         let Some((through, _)) = batch.last() else { return };
         let (sequence, through) = (self.sequence + 1, *through);
         let report =

@@ -23,6 +23,7 @@ use tonic::{Request, Status};
 use crate::config::AgentConfig;
 use crate::contact::Contact;
 use crate::control::nodes::spread;
+use crate::control::{CALL_TIME, RETRY_FIRST_MS, RETRY_MAX_MS};
 
 /// Options for joining a cluster.
 #[derive(Clone, Debug)]
@@ -219,7 +220,7 @@ pub async fn enrol<F: Network>(
         ..v1::EnrolRequest::default()
     };
     let sha256 = join.token.authority_sha256();
-    let backoff = Backoff::from_millis(config.session.retry_first_ms, config.session.retry_max_ms);
+    let backoff = Backoff::from_millis(RETRY_FIRST_MS, RETRY_MAX_MS);
     let mut rounds = 0;
     loop {
         let mut answers = ask_all(network, config, sha256, (clock, &asked));
@@ -312,7 +313,7 @@ async fn ask<F: Network>(
     let channel = anonymous_channel(network, config, (addr, sha256), clock)
         .map_err(|source| EnrolError::Address { addr: addr.to_owned(), source })?;
     let mut request = Request::new(asked.clone());
-    request.set_timeout(Duration::from_millis(config.session.call_ms));
+    request.set_timeout(CALL_TIME);
     Ok(EnrolClient::new(channel).enrol(request).await.map(tonic::Response::into_inner))
 }
 

@@ -15,6 +15,7 @@ use model::rejection::Code;
 use storage::{Disk, with_causes};
 use tonic::Request;
 
+use crate::control::CALL_TIME;
 use crate::credentials::enrol::anonymous_channel;
 use crate::credentials::renewal::CertificateRenewal;
 
@@ -71,7 +72,7 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
                 anonymous_channel(&self.network, &self.config, (&addr, sha256), &self.clock);
             let Ok(channel) = channel else { continue };
             let mut call = Request::new(asked.clone());
-            call.set_timeout(Duration::from_millis(self.config.session.call_ms));
+            call.set_timeout(CALL_TIME);
             attempts
                 .push(async move { (addr, EnrolClient::new(channel).readmit(call).await) }.boxed());
         }

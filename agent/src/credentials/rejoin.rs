@@ -24,6 +24,7 @@ use tokio::time::timeout;
 
 use crate::config::AgentConfig;
 use crate::contact::Contact;
+use crate::control::CALL_TIME;
 use crate::credentials::enrol::{enrol, tenant_and_host};
 use crate::credentials::renewal::CertificateRenewal;
 use crate::host_files::load_or_default;
@@ -51,16 +52,12 @@ pub(crate) struct AcceptanceNotice {
 
 /// Sends a notice. After a rejection it waits up to `wait_ms` for the decision to rejoin, because a
 /// machine that rejoins keeps its jobs and any other must stop them.
-pub(crate) async fn notify(
-    notices: Option<&mpsc::Sender<AcceptanceNotice>>,
-    accepted: bool,
-    wait_ms: u64,
-) {
+pub(crate) async fn notify(notices: Option<&mpsc::Sender<AcceptanceNotice>>, accepted: bool) {
     let Some(notices) = notices else { return };
     let (decided, settled) = oneshot::channel();
     // A closed or full channel means that the task has given up or is about to join.
     if notices.try_send(AcceptanceNotice { accepted, decided }).is_ok() && !accepted {
-        let _ = timeout(Duration::from_millis(wait_ms), settled).await;
+        let _ = timeout(CALL_TIME, settled).await;
     }
 }
 

@@ -20,6 +20,7 @@ use tonic::Request;
 use crate::config::AgentConfig;
 use crate::contact::Contact;
 use crate::control::nodes::{ControlNodePool, spread};
+use crate::control::{CALL_TIME, RETRY_FIRST_MS};
 use crate::credentials::enrol::{JoinOptions, clock_remedy, enrol, tenant_and_host};
 use crate::credentials::readmission::Setback;
 use crate::credentials::rejoin::{advice, join_remedy};
@@ -86,8 +87,7 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
             let mut pause_ms = bundle.renewal_check_ms().min(own_ms);
             if let Some(setback) = &setback {
                 failures += 1;
-                pause_ms = Backoff::from_millis(self.config.session.retry_first_ms, pause_ms)
-                    .pause_ms(failures);
+                pause_ms = Backoff::from_millis(RETRY_FIRST_MS, pause_ms).pause_ms(failures);
                 if logged.as_ref() != Some(setback) {
                     self.report(setback);
                 }
@@ -206,7 +206,7 @@ impl<F: Network, D: Disk> CertificateRenewal<F, D> {
             };
             let csr_pem = request.request_pem().to_owned();
             let mut asked = Request::new(v1::RenewRequest { csr_pem });
-            asked.set_timeout(Duration::from_millis(self.config.session.call_ms));
+            asked.set_timeout(CALL_TIME);
             match EnrolClient::new(calls).renew(asked).await {
                 Ok(answer) => {
                     let answer = answer.into_inner();

@@ -33,6 +33,9 @@ use crate::volumes::VolumeStore;
 pub use self::config::GuardedConfig;
 use self::detect::Detected;
 
+/// One read of a log returns at most this much.
+const LOG_BYTES_MAX: usize = 1 << 20;
+
 pub(crate) mod command;
 mod config;
 mod connect;
@@ -224,8 +227,7 @@ impl Driver for GuardedDriver {
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<LogChunk, DriverError>> {
         async move {
-            let (dir, bytes_max) =
-                (self.log_dir(job).await?, bytes_max.min(self.config.limits.log_bytes_max));
+            let (dir, bytes_max) = (self.log_dir(job).await?, bytes_max.min(LOG_BYTES_MAX));
             blocking(format!("read the log of {job}"), move || {
                 logs::read(&dir, stream, from, bytes_max)
             })

@@ -71,7 +71,7 @@ impl<D: Disk> Executor<D> {
             limits: JobLimits::of(workload.limits),
             on_disconnect: workload.on_disconnect,
             stop_grace_ms: workload.stop_grace_ms,
-            kill_margin_ms: self.config.kill_margin_ms,
+            kill_margin_ms: super::KILL_MARGIN_MS,
             times: Default::default(),
             chart_step: None,
             pod_images: self.pod_images(workload).await,

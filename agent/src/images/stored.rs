@@ -42,6 +42,8 @@ mod values;
 
 pub(super) use download::Ask;
 
+/// A download is requested again when its node has sent nothing for this long.
+const DOWNLOAD_IDLE: Duration = Duration::from_secs(30);
 /// Maximum size of an image's description, in bytes.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 /// The time in which a fetch notices an import.
@@ -103,7 +105,7 @@ impl<D: Disk> StoredImages<D> {
         let layers = config.data.join(LAYERS);
         disk.create_dir(&unpacked).await?;
         disk.create_dir(&layers).await?;
-        let idle = Duration::from_millis(config.work.download_idle_ms);
+        let idle = DOWNLOAD_IDLE;
         let artifact::StoreConfig { chunk_bytes_min, chunk_bytes_max, .. } = config.store;
         let uses = accounts::read_uses(&disk, &root).await;
         Ok(Self {

@@ -16,6 +16,9 @@ use super::update::{Part, Parts, Role};
 use super::{ActiveStep, LeaseState, ObservedJob, ReconcileInput, ReconcilePlan, Step};
 use crate::agent_state::{AcceptedOrder, JobUpdate, Launch, RetryState, SavedJob, StateRecord};
 
+/// After a job has run this long, earlier failures no longer delay its restart.
+const FORGIVE_MS: u64 = 60_000;
+
 /// Adds the records and steps of one job to `plan`.
 pub(super) fn reconcile(
     input: &ReconcileInput<'_>,
@@ -258,8 +261,7 @@ impl<'a> JobReconciler<'a> {
 
     fn back_off_earlier(&mut self, found: &ObservedJob) {
         let now = self.input.now_boot_ms;
-        let was_stable =
-            now.saturating_sub(found.started_at_boot_ms) >= self.input.tuning.forgive_ms;
+        let was_stable = now.saturating_sub(found.started_at_boot_ms) >= FORGIVE_MS;
         self.note(earlier_failed(self.key, &self.job, was_stable, now));
     }
 
@@ -286,7 +288,7 @@ impl<'a> JobReconciler<'a> {
         let Some(launch) = self.launch_of(found) else { return };
         let trusted = self.job.last_good.as_ref().is_some_and(|good| *good == launch.workload);
         let settled_at = found.started_at_boot_ms.saturating_add(self.input.tuning.settle_ms);
-        let forgiven_at = found.started_at_boot_ms.saturating_add(self.input.tuning.forgive_ms);
+        let forgiven_at = found.started_at_boot_ms.saturating_add(FORGIVE_MS);
         // A copy under an earlier assignment may belong to another deployment. It is replaced
         // anyway. A job on trial becomes good together with its group.
         let is_alone =

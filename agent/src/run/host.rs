@@ -78,7 +78,7 @@ impl<D: Disk> AgentLoop<D> {
                     if attempts >= RECOVERIES_MAX {
                         break;
                     }
-                    sleep(Duration::from_millis(self.config.work.retry_ms)).await;
+                    sleep(crate::executor::RETRY_PAUSE).await;
                 }
             }
         }

@@ -216,7 +216,7 @@ impl<D: Disk> AgentLoop<D> {
             {
                 // Its guard begins the stop early, so that it has ended when the lease does.
                 let workload = &order.scheduled.workload;
-                let early = workload.stop_grace_ms + self.config.work.kill_margin_ms;
+                let early = workload.stop_grace_ms + crate::executor::KILL_MARGIN_MS;
                 // An earlier version with a shorter `stopAfter` may still be running.
                 let stopping =
                     job.workloads().filter(|own| own.on_disconnect == OnDisconnect::Stop);

@@ -15,8 +15,8 @@ use planner::retry;
 use tokio::time::Instant;
 
 use super::progress::{ANSWER, LeaseProgress};
-use crate::config::SessionConfig;
 use crate::control::nodes::spread;
+use crate::control::{RETRY_FIRST_MS, RETRY_MAX_MS};
 
 /// Nodes that are asked at a time.
 const ATTEMPTS_MAX: usize = 3;
@@ -30,7 +30,6 @@ const WEB_EVERY: Duration = Duration::from_secs(45);
 
 /// The position in the rounds over all nodes.
 pub(super) struct NodeSearch {
-    config: SessionConfig,
     seed: u64,
     incarnation: String,
     /// Counts the nodes that were chosen.
@@ -72,10 +71,9 @@ pub(super) struct SearchInput {
 }
 
 impl NodeSearch {
-    pub(super) fn new(config: SessionConfig, seed: u64, incarnation: String) -> Self {
+    pub(super) fn new(seed: u64, incarnation: String) -> Self {
         let now = Instant::now();
         Self {
-            config,
             seed,
             incarnation,
             turn: 0,
@@ -196,7 +194,7 @@ impl NodeSearch {
     /// Notes a failed attempt, and returns the usual pause after it, in ms.
     pub(super) fn note_failure(&mut self, nodes: usize) -> u64 {
         self.failures += 1;
-        retry::Backoff::from_millis(self.config.retry_first_ms, self.config.retry_max_ms)
+        retry::Backoff::from_millis(RETRY_FIRST_MS, RETRY_MAX_MS)
             .pause_ms(self.round(nodes).min(16) as u32)
     }
 
@@ -232,7 +230,7 @@ mod tests {
     async fn agent_that_starts_asks_at_most_one_former_address_first() {
         let known = ["a", "b", "c", "old-a", "old-b", "old-c"].map(str::to_owned);
         for seed in 0..6 {
-            let mut search = NodeSearch::new(SessionConfig::default(), seed, String::new());
+            let mut search = NodeSearch::new(seed, String::new());
             let asked: Vec<_> = (0..4).filter_map(|_| search.choose(&known, &[])).collect();
             assert_eq!(asked[0], known[seed as usize], "agents spread over the nodes");
             assert!(known[..3].iter().all(|member| asked.contains(member)), "{asked:?}");
@@ -243,7 +241,7 @@ mod tests {
     async fn other_members_are_asked_before_former_addresses_and_the_failed_node() {
         let known = ["a", "b", "c", "old-a", "old-b", "old-c"].map(str::to_owned);
         for seed in 0..6 {
-            let mut search = NodeSearch::new(SessionConfig::default(), seed, String::new());
+            let mut search = NodeSearch::new(seed, String::new());
             search.note_session("a", "a", 3);
             let mut asked: Vec<_> = (0..8).filter_map(|_| search.choose(&known, &[])).collect();
             asked[..2].sort();
@@ -256,7 +254,7 @@ mod tests {
     #[tokio::test]
     async fn address_that_worked_is_asked_beside_each_node() {
         let known = ["a", "b", "c", "balancer"].map(str::to_owned);
-        let mut search = NodeSearch::new(SessionConfig::default(), 0, String::new());
+        let mut search = NodeSearch::new(0, String::new());
         search.note_session("balancer", "a", 3);
         let asked: Vec<_> =
             (0..5).filter_map(|_| search.choose(&known, &["balancer", "a"])).collect();
@@ -266,7 +264,7 @@ mod tests {
     #[tokio::test]
     async fn web_port_does_not_wait_for_more_than_three_nodes() {
         let known = ["a", "b", "c", "d", "e", "https://w"].map(str::to_owned);
-        let mut search = NodeSearch::new(SessionConfig::default(), 0, String::new());
+        let mut search = NodeSearch::new(0, String::new());
         search.note_session("a", "a", 5);
         let asked: Vec<_> = (0..5).filter_map(|_| search.choose(&known, &[])).collect();
         assert_eq!(asked, ["b", "c", "https://w", "d", "e"]);
@@ -276,7 +274,7 @@ mod tests {
     async fn web_port_is_asked_only_after_all_nodes() {
         let known = ["a", "b", "https://w"].map(str::to_owned);
         for seed in 0..3 {
-            let mut search = NodeSearch::new(SessionConfig::default(), seed, String::new());
+            let mut search = NodeSearch::new(seed, String::new());
             let is_web = |_| search.choose(&known, &[]).unwrap() == "https://w";
             assert_eq!((0..5).map(is_web).collect::<Vec<_>>(), [false, false, true, false, false]);
         }

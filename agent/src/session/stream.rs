@@ -25,7 +25,7 @@ use super::progress::SLACK;
 use super::routes::ReceivedTable;
 use super::{HelloInfo, KnownOrders, SessionClient, SessionEnd, SessionEvent};
 use crate::contact::Contact;
-use crate::control::{OutboundQueues, message};
+use crate::control::{OutboundQueues, QUEUE_MESSAGES_MAX, message};
 use crate::credentials::rejoin;
 use crate::host::add_component;
 
@@ -108,7 +108,7 @@ impl SessionClient {
             Err(_elapsed) => return Err(broken("no welcome within session.welcome_ms")),
         };
         if rejoin::acceptance(&first) == Some(false) {
-            rejoin::notify(self.notices.as_ref(), false, self.config.call_ms).await;
+            rejoin::notify(self.notices.as_ref(), false).await;
         }
         match first {
             control_message::Message::Welcome(welcome) => Ok(Box::new(AdmittedSession {
@@ -128,8 +128,8 @@ impl SessionClient {
 
     /// The call of a session with its queues. The receiver hears when there is a connection.
     fn call(&self, calls: RpcChannel) -> (OutboundQueues, oneshot::Receiver<()>, SessionCall) {
-        let (urgent, urgent_out) = mpsc::channel(self.config.queue_messages_max.max(2));
-        let (bulk, bulk_out) = mpsc::channel(self.config.queue_messages_max.max(2));
+        let (urgent, urgent_out) = mpsc::channel(QUEUE_MESSAGES_MAX);
+        let (bulk, bulk_out) = mpsc::channel(QUEUE_MESSAGES_MAX);
         let first = |(): &mut ()| PollNext::Left;
         let queues = select_with_strategy(
             ReceiverStream::new(urgent_out),
@@ -268,7 +268,7 @@ impl SessionClient {
                 }
                 if orders.full && welcome.session != 0 {
                     self.note_connected();
-                    rejoin::notify(self.notices.as_ref(), true, self.config.call_ms).await;
+                    rejoin::notify(self.notices.as_ref(), true).await;
                 }
             }
             _ => {}

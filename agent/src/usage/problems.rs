@@ -12,6 +12,10 @@ use super::record::Moment;
 use super::sample::Sample;
 use crate::config::ProblemsConfig;
 
+/// Memory has to be short for this time to be a problem, and to suffice for as long to end it.
+const MEMORY_SHORT_FOR_MS: u64 = 600_000;
+/// A wrong clock is right again at this difference.
+const CLOCK_RIGHT_MS: u64 = 10_000;
 pub(crate) const NEARLY_FULL: &str = "the disk is nearly full";
 
 /// The cause of a problem. Its number is that of its bit in stored records.
@@ -123,7 +127,7 @@ impl Detector {
             |disk: Disk| [full(disk.percent()), disk.inodes_percent.map_or(Verdict::GOOD, full)];
         let [data_space, data_inodes] = disks.data.map(of_disk).unwrap_or_default();
         let [root_space, root_inodes] = disks.root.map_or([Verdict::GOOD; 2], of_disk);
-        let (filling, memory_ms) = ((config.disk_full_for_ms, 0), config.memory_short_for_ms);
+        let (filling, memory_ms) = ((config.disk_full_for_ms, 0), MEMORY_SHORT_FOR_MS);
         self.judge(Cause::DataSpace, data_space, filling, at_ms);
         self.judge(Cause::DataInodes, data_inodes, filling, at_ms);
         self.judge(Cause::RootSpace, root_space, filling, at_ms);
@@ -148,12 +152,13 @@ impl Detector {
             u128::from(all.saturating_sub(used)) * 100 < u128::from(all) * u128::from(percent)
         };
         let percent = self.config.memory_short_percent;
-        let is_good = !is_below(percent + self.config.memory_short_margin_percent);
+        let is_good = !is_below(percent + ProblemsConfig::MEMORY_MARGIN_PERCENT);
         Verdict { is_bad: is_below(percent), is_good }
     }
 
     fn of_clock(&self, now: Moment) -> Verdict {
-        let ProblemsConfig { clock_wrong_ms, clock_right_ms, .. } = self.config;
+        let clock_wrong_ms = self.config.clock_wrong_ms;
+        let clock_right_ms = CLOCK_RIGHT_MS.min(clock_wrong_ms);
         match now.control_ms.map(|control_ms| control_ms.abs_diff(now.wall_ms)) {
             _ if clock_wrong_ms == 0 => Verdict::GOOD,
             Some(off_ms) => {

@@ -14,6 +14,9 @@ use tokio::time::Instant;
 use super::{GuardedDriver, blocking, former, running};
 use crate::driver::{Cause, DriverError, GuardPhase, JobId, JobState};
 
+/// A guard is killed if a stop takes this much longer than the job's grace period.
+const STOP_EXTRA_MS: u64 = 5_000;
+
 impl GuardedDriver {
     pub(super) async fn end(&self, job: &JobId, grace_ms: u64) -> Result<JobState, DriverError> {
         let state = self.state(job).await;
@@ -25,7 +28,7 @@ impl GuardedDriver {
         if matches!(&state, Err(error) if error.cause() != Cause::Guard) {
             return state;
         }
-        let patience_ms = grace_ms.saturating_add(self.config.limits.stop_extra_ms_max);
+        let patience_ms = grace_ms.saturating_add(STOP_EXTRA_MS);
         let begun = Instant::now();
         let asked = self.ask(job, GuardRequest::Stop { grace_ms }, patience_ms).await;
         if asked.is_err() && begun.elapsed() >= Duration::from_millis(patience_ms) {

@@ -21,6 +21,8 @@ use super::syslog::{self, SyslogSender};
 use super::{ForwardingHost, SinkOrder};
 use crate::host_files::blocking;
 
+/// The positions in the logs are saved at this interval. After a power cut, the lines since then are sent again.
+const SYNC_EVERY: Duration = Duration::from_secs(60);
 /// Size of a batch, unless the server or the link takes less.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Timeouts make a batch no smaller than this.
@@ -113,7 +115,7 @@ impl SinkWorker {
         };
         self.report_outage();
         if Instant::now() >= self.sync_at {
-            self.sync_at = Instant::now() + Duration::from_millis(self.host.config.sync_every_ms);
+            self.sync_at = Instant::now() + SYNC_EVERY;
             if let Err(error) = self.with_reader(LogReader::sync).await {
                 tracing::debug!(sink = %self.order.name, %error, "could not save the positions");
             }
