@@ -174,6 +174,6 @@ fn node_that_is_cut_off_from_its_hosts_ends_no_job() {
 
 #[test]
 fn node_that_is_cut_off_from_its_peers_ends_no_job_of_an_earlier_agent() {
-    let Some(agent) = prerequisites::old_program("4beb903") else { return };
+    let Some(agent) = prerequisites::old_program("b048f038") else { return };
     no_job_ends(&agent, Fleet::cut_from_peers);
 }

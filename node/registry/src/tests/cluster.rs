@@ -15,7 +15,7 @@ use node_core::{
     config::ArtifactsConfig,
     peers::wrap_as_peer,
     port::{Port, serve_port},
-    testing::{bundle, context, name, packed},
+    testing::{agent, bundle, context, name, packed},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,6 +43,8 @@ pub(super) struct ClusterNode {
 pub(super) struct ThreeNodeCluster {
     pub(super) ledger: AnyLedger,
     pub(super) nodes: Vec<ClusterNode>,
+    /// The certificates with which agents have joined.
+    agents: BTreeMap<Principal, CertificateBundle>,
 }
 
 impl Drop for ThreeNodeCluster {
@@ -156,11 +158,32 @@ impl ThreeNodeCluster {
             };
             nodes.push(ClusterNode::start(context, (&bundle, incoming), folder).await);
         }
-        let three = Self { ledger, nodes };
+        let mut three = Self { ledger, nodes, agents: BTreeMap::new() };
         super::seed(&three).await;
         let bind = Command::bind_role(name("root"), Scope::Cluster, Role::Admin);
         three.decide(bind).await;
+        three.join("acme", "h1").await;
+        three.join("other", "h9").await;
         three
+    }
+
+    async fn join(&mut self, tenant: &str, host: &str) {
+        let context = &self.nodes[0].context;
+        let bundle = bundle(context, agent(tenant, host));
+        let (id, secret_hash) = (name(host), "ab".repeat(32));
+        self.decide(Command::CreateToken {
+            id: id.clone(),
+            kind: model::TokenKind::Agent { tenant: name(tenant), rules: Default::default() },
+            secret_hash: secret_hash.clone(),
+            expires_at: context.clock.now().plus_ms(60_000),
+            uses: 1,
+        })
+        .await;
+        let key = model::Digest(identity::key_sha256(bundle.cert_pem()).unwrap());
+        let join =
+            Command::UseToken { id, secret_hash, host: Some(name(host)), key, machine: 0.into() };
+        self.decide_as(Caller::System, join).await;
+        self.agents.insert(agent(tenant, host), bundle);
     }
 
     pub(super) fn client(&self, id: usize, principal: Principal) -> Client {
@@ -170,7 +193,8 @@ impl ThreeNodeCluster {
     pub(super) fn channel(&self, id: usize, principal: Principal) -> Channel {
         let node = &self.nodes[id - 1];
         let context = &node.context;
-        let bundle = bundle(context, principal);
+        let joined = self.agents.get(&principal).cloned();
+        let bundle = joined.unwrap_or_else(|| bundle(context, principal));
         let trust = context.authority.trust();
         let tls = identity::client_config(&trust, Some(&bundle), time(&context.clock)).unwrap();
         let wrap = move |io| wrap_as_peer(io, tls.clone(), None);
@@ -191,8 +215,11 @@ impl ThreeNodeCluster {
 
     /// Proposes as an operator and expects success.
     pub(super) async fn decide(&self, command: Command) {
+        self.decide_as(Caller::Operator(name("root")), command).await;
+    }
+
+    async fn decide_as(&self, caller: Caller, command: Command) {
         let deadline = Instant::now() + Duration::from_secs(5);
-        let caller = Caller::Operator(name("root"));
         let proposal = Proposal { command, caller, request_id: None, deadline };
         self.ledger.propose(proposal).await.unwrap().result.unwrap();
     }

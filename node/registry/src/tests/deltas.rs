@@ -20,8 +20,7 @@ fn layer(files: &[(&str, &[u8])]) -> Vec<u8> {
     files.iter().flat_map(entry).chain(artifact::archive::END).collect()
 }
 
-/// Gives a tenant a container image with these layers. The first feature level lets any agent download, but knows no parts
-/// of images, so each part is registered by itself.
+/// Gives a tenant a container image with these layers. Each part is registered by itself.
 async fn store(site: &Site, tenant: &str, layers: &[&[u8]]) -> model::Digest {
     let descriptor = |bytes: &&[u8]| json!({ "digest": Digest::of(bytes), "size": bytes.len() });
     let diff_ids = Vec::from_iter(layers.iter().map(|layer| Digest::of(layer)));

@@ -1,7 +1,11 @@
-//! Rolling upgrades from the programs of earlier releases, node by node, while clients write.
+//! A rolling upgrade from the previous release, node by node, while clients write; and programs that have missed it.
 
-use super::super::Steps;
+use super::super::{Steps, infrastructure::packages, web::run};
 use crate::{BINARY, acme_of, images, runtime, system::loss};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +15,7 @@ use std::{
     time::Duration,
 };
 use tests::{
-    Cluster, ClusterSettings, CommandOutput, Load, LoadSettings, OperatorClient, Process, number,
+    Cluster, ClusterSettings, CommandOutput, Load, LoadSettings, OperatorClient, Process, Ticks, number,
     until,
 };
 
@@ -20,10 +24,6 @@ const NODES: [usize; 3] = [0, 1, 2];
 /// They try again as a client with several addresses does.
 const CLIENTS: LoadSettings =
     LoadSettings { writers: 4, readers: 2, patience: Duration::from_secs(30), keep: true };
-/// The feature level that introduced registries.
-const REGISTRY_LEVEL: u64 = 5;
-/// The feature level of the last release whose nodes do not merge manifests, as a new CLI needs.
-const CLI_MERGES_LEVEL: u64 = 9;
 const REGISTRY: &str = "apiVersion: muster/v1\nkind: Registry\nmetadata: {name: main, tenant: acme}\n\
     spec: {address: registry.example.com}\n";
 
@@ -35,7 +35,7 @@ fn compare(cluster: &Cluster) {
 
 /// The feature level in force, and the levels that the members know.
 fn rules(cluster: &Cluster) -> (u64, Vec<u64>) {
-    let status = cluster.cli(&["cluster", "status", "-o", "json"]).json();
+    let status = cluster.cli(&["control", "status", "-o", "json"]).json();
     let members = status["members"].as_array().unwrap();
     let level = |of: &Value| number(of).unwrap_or(u64::MAX);
     (level(&status["rules"]), members.iter().map(|member| level(&member["rules_max"])).collect())
@@ -105,25 +105,10 @@ impl Upgrade {
         });
     }
 
-    /// The new CLI works with an old node, or says that the node needs an upgrade.
-    fn apply_through_old_node(&mut self, node: usize) {
-        let answer = apply_registry(&mut self.cluster, node);
-        if self.old <= CLI_MERGES_LEVEL {
-            let says_why = answer.stderr.contains("upgrade the control nodes");
-            assert!(answer.code == 1 && says_why, "{answer:?}");
-        } else {
-            assert_eq!(answer.code, 0, "{answer:?}");
-        }
-    }
-
     /// The old program is rejected now, on a node's folder and as a new node.
     fn reject_old(&mut self, old_binary: &str) {
         let level = rules(&self.cluster).0;
         let (cluster, last) = (&mut self.cluster, NODES.len() - 1);
-        let migrates = self.old < u64::from(model::LEVEL_JOURNAL_STORE);
-        until("the store is migrated", 30, || {
-            !migrates || cluster.node_log(last).contains("the store now keeps only the journal")
-        });
         cluster.stop_node(last);
         cluster.set_binary(old_binary.into());
         let before = cluster.node_log(last);
@@ -140,9 +125,7 @@ impl Upgrade {
         is_refused(Process::start("newcomer", &mut command, &log), &log, "", level);
         cluster.set_binary(BINARY.into());
         cluster.restart_node(last);
-        // The old program named the migrated store, and the new one starts from snapshot and log.
         let said = cluster.node_log(last).split_off(before.len());
-        assert!(!migrates || said.contains("has format version 2"), "{said}");
         for fault in ["produce another state", "could not copy the journal"] {
             assert!(!said.contains(fault), "{said}");
         }
@@ -202,36 +185,9 @@ fn use_both_clis(cluster: &mut Cluster, old_binary: &str) {
 }
 
 #[test]
-fn nodes_and_agents_of_7a9f804_are_replaced_one_by_one_under_load() {
-    let Some(old_binary) = prerequisites::old_program("7a9f804") else { return };
-    upgrade_from(&old_binary, Steps::begin("upgrade from 7a9f804"));
-}
-
-#[test]
-fn nodes_and_agents_of_0f76ee7_are_replaced_one_by_one_under_load() {
-    let Some(old_binary) = prerequisites::old_program("0f76ee7") else { return };
-    let mut cluster = upgrade_from(&old_binary, Steps::begin("upgrade from 0f76ee7"));
-    let mut steps = Steps::begin("upgrade from 0f76ee7");
-    use_both_clis(&mut cluster, &old_binary);
-    steps.done("the old and the new CLI change one deployment in turn, and it keeps its settings");
-}
-
-#[test]
-fn nodes_and_agents_of_4beb903_are_replaced_one_by_one_under_load() {
-    let Some(old_binary) = prerequisites::old_program("4beb903") else { return };
-    upgrade_from(&old_binary, Steps::begin("upgrade from 4beb903"));
-}
-
-#[test]
-fn nodes_and_agents_of_157b343_are_replaced_one_by_one_under_load() {
-    let Some(old_binary) = prerequisites::old_program("157b343") else { return };
-    upgrade_from(&old_binary, Steps::begin("upgrade from 157b343"));
-}
-
-#[test]
-fn nodes_and_agents_of_84a561e_are_replaced_one_by_one_under_load() {
-    let Some(old_binary) = prerequisites::old_program("84a561e") else { return };
-    let mut cluster = upgrade_from(&old_binary, Steps::begin("upgrade from 84a561e"));
+fn nodes_and_agents_of_b048f038_are_replaced_one_by_one_under_load() {
+    let Some(old_binary) = prerequisites::old_program("b048f038") else { return };
+    let mut cluster = upgrade_from(&old_binary, Steps::begin("upgrade from b048f038"));
     use_both_clis(&mut cluster, &old_binary);
 }
 
@@ -261,30 +217,21 @@ fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
     steps.done("two of three nodes are new, all have the same state");
     upgrade.replace_node(1, old_binary);
     upgrade.compare_paused();
-    if old < REGISTRY_LEVEL {
-        let rejected = apply_registry(&mut upgrade.cluster, 0);
-        assert!(rejected.code != 0 && rejected.stderr.contains("RULES_UNKNOWN"), "{rejected:?}");
-    }
-    upgrade.apply_through_old_node(2);
+    let refused = apply_registry(&mut upgrade.cluster, 2);
+    let says_why = refused.stderr.contains("makes no change through a control node");
+    assert!(refused.code != 0 && says_why, "{refused:?}");
+    apply_registry(&mut upgrade.cluster, 0).ok();
     steps.done("one of them goes back to the old program");
     upgrade.replace_node(1, BINARY);
     upgrade.replace_node(2, BINARY);
-    let new = rules(&upgrade.cluster).1[0];
     until("the level rises by itself", 60, || {
-        rules(&upgrade.cluster) == (new, vec![new; NODES.len()])
+        rules(&upgrade.cluster) == (NEW_LEVEL, vec![NEW_LEVEL; NODES.len()])
     });
-    for node in NODES {
-        until("every node takes the new kind", 30, || {
-            apply_registry(&mut upgrade.cluster, node).code == 0
-        });
-    }
     upgrade.write_more();
     upgrade.compare_paused();
     steps.done("all nodes are new, and the newest feature level is in force");
-    if old < NEW_LEVEL {
-        upgrade.reject_old(old_binary);
-        steps.done("the old program is rejected");
-    }
+    upgrade.reject_old(old_binary);
+    steps.done("the old program is rejected");
     loss::deploy(&upgrade.cluster, "more", "keep_running");
     upgrade.replace_agent(1, BINARY);
     let kept = |(now, then): (&BTreeMap<String, i32>, &BTreeMap<String, i32>)| {
@@ -305,4 +252,121 @@ fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
     }
     steps.done("no write failed; the whole log replays to the same state");
     cluster
+}
+
+#[test]
+fn node_refuses_to_run_beside_nodes_of_84a561e() {
+    let Some(old_binary) = prerequisites::old_program("84a561e") else { return };
+    let mut cluster = Cluster::start(&old_binary, ClusterSettings::new(NODES.len()));
+    until("the old program decides by all it knows", 60, || rules(&cluster).0 == 16);
+    cluster.stop_node(2);
+    cluster.set_binary(BINARY.into());
+    cluster.spawn_node(2);
+    let mut process = cluster.nodes[2].process.take().unwrap();
+    until("the new release ends", 60, || !process.is_running());
+    let log = cluster.node_log(2);
+    assert!(log.contains("upgrade all control nodes to 0.17 first"), "{log}");
+
+    // The old program takes its folder back.
+    cluster.set_binary(old_binary.into());
+    cluster.restart_node(2);
+    cluster.cli(&["tenant", "create", "acme"]).ok();
+    compare(&cluster);
+}
+
+/// Ends all agents, and starts the only control node again with the new program.
+fn upgrade_control_while_hosts_are_away(cluster: &mut Cluster) {
+    (0..cluster.agents.len()).for_each(|agent| cluster.kill_agent(agent));
+    cluster.stop_node(0);
+    cluster.set_binary(BINARY.into());
+    cluster.restart_node(0);
+    until("the newest level is in force", 60, || {
+        let status = cluster.ask(&[0], &["control", "status"]);
+        status.is_some_and(|status| number(&status["rules"]) == Some(NEW_LEVEL))
+    });
+}
+
+/// Starts the old agent of `h1`, and waits until it has the orders that change nothing.
+fn let_old_agent_return(cluster: &mut Cluster, old_binary: &str) {
+    cluster.set_binary(old_binary.into());
+    cluster.start_agent(0);
+    cluster.set_binary(BINARY.into());
+    until("the old agent has a session", 60, || {
+        let log = fs::read_to_string(cluster.root().join("agent-h1.log")).unwrap();
+        assert!(!log.contains("could not read orders"), "{log}");
+        log.contains("could not read the orders for tasks")
+    });
+}
+
+#[test]
+fn agent_of_84a561e_returns_and_is_upgraded() {
+    let Some(old_binary) = prerequisites::old_program("84a561e") else { return };
+    let mut steps = Steps::begin("an outdated agent");
+    // The lease outlasts the restart of the control node.
+    let settings = ClusterSettings { lease_ttl_ms: 40_000, ..ClusterSettings::new(1) };
+    let mut cluster = Cluster::start(&old_binary, settings);
+    cluster.cli(&["tenant", "create", "acme"]).ok();
+    cluster.add_agent("acme", "h1", &["--set=host.allow_upgrade=true"]);
+    run(&cluster, &["cluster", "create", "north", "--members", "h1"]).ok();
+    loss::deploy(&cluster, "keep", "keep_running");
+    loss::deploy(&cluster, "once", "stop");
+    let before = cluster.job_pids(0);
+    assert_eq!(before.len(), 8, "{before:?}");
+    steps.done("an old agent runs jobs");
+
+    upgrade_control_while_hosts_are_away(&mut cluster);
+    let_old_agent_return(&mut cluster, &old_binary);
+    until("the status names the host", 30, || {
+        run(&cluster, &["status"]).stdout.contains("h1 has an outdated agent")
+    });
+    let next = images::ticker(cluster.root(), "1.1.0").display().to_string();
+    let update = run(&cluster, &["deploy", &next, "--name", "keep", "--wait=3s"]);
+    let says_why = [&update.stdout, &update.stderr].iter().any(|text| text.contains("outdated"));
+    assert!(update.code != 0 && says_why, "{update:?}");
+    assert_eq!(cluster.job_pids(0), before);
+    steps.done("it returns to a new control plane, keeps its jobs, and gets no update");
+
+    // A `stop` job starts only under a lease.
+    let (job, guard) = cluster.guard_pids(0).into_iter().find(|(job, _)| is_once(job)).unwrap();
+    kill(Pid::from_raw(guard), Signal::SIGKILL).unwrap();
+    until("the job runs again", 60, || {
+        cluster.guard_pids(0).get(&job).is_some_and(|now| *now != guard)
+    });
+    let before = cluster.job_pids(0);
+    steps.done("it restarts a `stop` job");
+
+    let program = format!("#!/bin/sh\nexec {BINARY} \"$@\"\n");
+    let image = packages::image(&cluster, "muster", "9.0.0", program.as_bytes(), false);
+    run(&cluster, &["image", "push", &image]).ok();
+    run(&cluster, &["host", "upgrade", "h1", "--to", "9.0.0", "--now", "--soak=1s", "--wait=5m"])
+        .ok();
+    run(&cluster, &["rollout", "status", "keep", "--wait=5m"]).ok();
+    let after = cluster.job_pids(0);
+    for (job, pids) in &before {
+        assert_eq!(after.get(job) == Some(pids), is_once(job), "{job}: {before:?}, {after:?}");
+    }
+    assert!(!run(&cluster, &["status"]).stdout.contains("outdated agent"));
+    steps.done("it is upgraded while its jobs run, and then gets the update");
+}
+
+/// Whether the folder of a job belongs to the deployment `once`.
+fn is_once(job: &str) -> bool {
+    job.contains("once")
+}
+
+#[test]
+fn agent_of_84a561e_does_not_start_a_stop_job_that_has_moved() {
+    let Some(old_binary) = prerequisites::old_program("84a561e") else { return };
+    let mut cluster = acme_of(&old_binary, ClusterSettings::new(1), 2);
+    let ticks = loss::deploy(&cluster, "once", "stop");
+    assert!(!cluster.guard_pids(0).is_empty());
+    upgrade_control_while_hosts_are_away(&mut cluster);
+    cluster.start_agent(1);
+    until("all partitions run on the upgraded host", 60, || {
+        loss::hosts(&cluster, "once").values().filter(|host| *host == "h2").count() == 4
+    });
+    let_old_agent_return(&mut cluster, &old_binary);
+    // The agent forgets a job only after its order has ended. Another copy would have shown by then.
+    until("the jobs are gone on the old host", 30, || cluster.guard_pids(0).is_empty());
+    assert_eq!(Ticks::read(&ticks).overlaps(), [], "no partition ran twice at once");
 }
