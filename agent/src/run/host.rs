@@ -1,7 +1,6 @@
 //! The agent's view of its host: running jobs, their data, images and hardware.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use model::{Assignment, Component, Digest, JobKey, PlantedBug, Revision};
 use storage::Disk;

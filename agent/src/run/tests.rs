@@ -80,7 +80,7 @@ impl Bench {
         let (hello, _) = watch::channel(hello_info);
         let (disk, data) = (deps.disk.clone(), config.data.clone());
         let secrets = HostSecrets::open(disk, data, deps.secrets.clone()).await;
-        let core = AgentLoop::new(config, deps, (log, data_gc, secrets), (hello, 1)).await.unwrap();
+        let core = AgentLoop::new(config, deps, (log, data_gc, secrets), hello).await.unwrap();
         let (out, said) = mpsc::channel(256);
         Self { host, core, folder, said, out, renewals: 0 }
     }
