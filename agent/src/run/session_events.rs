@@ -25,7 +25,7 @@ impl<D: Disk> AgentLoop<D> {
                 self.forget_session();
                 self.last_lines.reset();
                 self.lease.begin_session();
-                self.learn_control_nodes(peers).await;
+                self.learn_nodes(peers).await;
                 self.refresh_profile();
             }
             SessionEvent::Closed => {
@@ -74,9 +74,7 @@ impl<D: Disk> AgentLoop<D> {
             SessionEvent::Received(Message::TaskReportTaken(_)) => self.tasks.taken(),
             SessionEvent::Received(Message::LogMore(more)) => self.logs.more(&more),
             SessionEvent::Received(Message::LogReceipt(receipt)) => self.logs.confirm(&receipt),
-            SessionEvent::Received(Message::Peers(now)) => {
-                self.learn_control_nodes(now.peers).await
-            }
+            SessionEvent::Received(Message::Peers(now)) => self.learn_nodes(now.peers).await,
             SessionEvent::Received(Message::LogCancel(asked)) => self.logs.cancel(asked.id),
             // `SessionClient` handles these.
             SessionEvent::Received(
@@ -235,7 +233,7 @@ impl<D: Disk> AgentLoop<D> {
 
     /// Saves the control nodes' addresses, and keeps those from the command line: one may be a DNS
     /// name that resolves to new nodes.
-    async fn learn_control_nodes(&mut self, peers: Vec<v1::Peer>) {
+    async fn learn_nodes(&mut self, peers: Vec<v1::Peer>) {
         let configured = self.config.servers.iter().cloned();
         let addresses = peers.into_iter().map(|peer| peer.client_addr).chain(configured).collect();
         self.deps.control_nodes.learn(addresses);
