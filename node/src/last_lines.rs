@@ -3,11 +3,10 @@
 use api::v1::{self, peer_relay_client::PeerRelayClient};
 use futures::future::join_all;
 use model::{Name, NodeId, State};
-use node_core::NodeContext;
+use node_core::{NodeContext, peers::STATUS_TIME};
 use node_sessions::{last_lines, last_lines::FailureKey};
-use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet};
 use tokio::time::{Instant, timeout_at};
-use tonic::Code;
 
 /// The last failure of each copy that a request selects, from the nodes that answer in time.
 pub(crate) async fn of_all_nodes(
@@ -17,8 +16,7 @@ pub(crate) async fn of_all_nodes(
     asked: &v1::ListLastLinesRequest,
     deadline: Instant,
 ) -> v1::LastLinesList {
-    let limit = Duration::from_millis(context.config.server.status_ms);
-    let deadline = deadline.min(Instant::now() + limit);
+    let deadline = deadline.min(Instant::now() + STATUS_TIME);
     let mut nodes: BTreeSet<NodeId> = state.nodes.iter().map(|(id, _)| *id).collect();
     nodes.insert(context.node_id);
     let ask = |id: NodeId| async move {
@@ -41,12 +39,7 @@ async fn of_node(
         return Some(last_lines::list(context, asked).await);
     }
     let mut relay = PeerRelayClient::new(context.peers.channel(id).ok()?);
-    match relay.list_last_lines(asked.clone()).await {
-        Ok(answer) => Some(answer.into_inner()),
-        // A node of an earlier release has none.
-        Err(status) if status.code() == Code::Unimplemented => Some(v1::LastLinesList::default()),
-        Err(_) => None,
-    }
+    Some(relay.list_last_lines(asked.clone()).await.ok()?.into_inner())
 }
 
 /// The newest failure of each copy in the answers of all nodes, the newest first.

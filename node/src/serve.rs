@@ -89,8 +89,8 @@ async fn run(
     let mut config = limit_connections(config, api::network::raise_open_files_limit());
     config.raft.apply_thread = true;
     let folders = Folders::new(&config.node.data);
-    let disk = RealDisk::start(&config.disk)?;
-    let bulk_disk = RealDisk::start(&config.bulk_disk)?;
+    let disk = RealDisk::start(&Default::default())?;
+    let bulk_disk = RealDisk::start(&Default::default())?;
     check_folder(&disk, &folders, &mode).await?;
     disk.create_dir(folders.data()).await?;
     private_folder(folders.data())?;
@@ -98,7 +98,7 @@ async fn run(
     crate::git::remove_leftovers(&folders).await;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy::new());
-    let tcp = api::Tcp::new(config.tcp);
+    let tcp = api::Tcp::default();
     match &mode {
         StartMode::Existing => {}
         StartMode::Bootstrap => bootstrap(&disk, &config, (clock.now(), &*entropy)).await?,
@@ -119,7 +119,7 @@ async fn run(
         peer: config.node.peer_addr.clone(),
         source,
     })?;
-    let kv_home = store_of(&config, &folders);
+    let kv_home = store_of(&folders);
     let addresses = (client.addr.clone(), peer.addr.clone());
     let named = config.node.clone();
     let (network, Runtimes { raft, operators, .. }) = (tcp, runtimes.clone());

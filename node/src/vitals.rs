@@ -12,6 +12,7 @@ use model::{Caller, NodeId};
 use node_core::{
     NodeContext,
     blocking::aside,
+    peers::STATUS_TIME,
     vitals::{BACKUP_DISK, DISK, Space},
 };
 use std::{fs, os::unix::fs::MetadataExt, path::Path, time::Duration};
@@ -103,20 +104,20 @@ pub(crate) async fn look(context: &NodeContext) {
     }
 }
 
-/// The status of another node, if it answers within `server.status_ms` and before `deadline`.
+/// The status of another node, if it answers within [`STATUS_TIME`] and before `deadline`.
 pub(crate) async fn ask(
     context: &NodeContext,
     id: NodeId,
     deadline: Instant,
 ) -> Option<v1::NodeStatus> {
-    let limit = Duration::from_millis(context.config.server.status_ms);
     let asking = async {
         let channel = context.peers.channel(id).ok()?;
         let mut request = tonic::Request::new(v1::GetNodeStatusRequest {});
-        request.set_timeout(limit);
+        request.set_timeout(STATUS_TIME);
         InspectClient::new(channel).get_status(request).await.ok()
     };
-    let answer = timeout_at(deadline.min(Instant::now() + limit), asking).await.ok().flatten();
+    let answer =
+        timeout_at(deadline.min(Instant::now() + STATUS_TIME), asking).await.ok().flatten();
     if answer.is_none() {
         // The channel may be stuck, so the next request opens a new one.
         context.peers.forget(id);

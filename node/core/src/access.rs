@@ -31,7 +31,7 @@ use crate::{NodeContext, grpc_status};
 use api::access::{AccessRule, RequiredScope, TenantRequest};
 use consensus::Ledger;
 use identity::Principal;
-use model::{Caller, Digest, LEVEL_REQUEST_HASH, Name, RequestId, Role, State, Timestamp};
+use model::{Caller, Digest, Name, RequestId, Role, State, Timestamp};
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
@@ -248,12 +248,8 @@ impl<T> AuthorizedCall<T> {
         T: api::json::Message,
     {
         let mut id = api::request_id::parse(text).map_err(rejected)?;
-        if id.is_some() {
+        if let Some(id) = &mut id {
             tracing::Span::current().record("request_id", text);
-        }
-        let has_level =
-            || context.ledger.read(|state| state.globals.feature_level) >= LEVEL_REQUEST_HASH;
-        if let Some(id) = id.as_mut().filter(|_| has_level()) {
             // With a key, because a request may contain a secret that could be guessed from a plain hash.
             let caller = match &self.caller {
                 // Two people may have the same name.

@@ -12,7 +12,6 @@ mod backups;
 mod egress;
 pub mod foreign;
 mod git;
-mod kv;
 mod last_seen;
 mod lease;
 mod mail;
@@ -28,7 +27,6 @@ pub use audit::AuditConfig;
 pub use backups::BackupsConfig;
 pub use egress::EgressConfig;
 pub use git::GitConfig;
-pub use kv::KvConfig;
 pub use last_seen::LastSeenConfig;
 pub use lease::LeaseConfig;
 pub use mail::{MailConfig, MailTls};
@@ -38,7 +36,7 @@ pub use source::{load, removed_settings, to_toml};
 pub use watch::WatchConfig;
 pub use web::{ConsoleFiles, WebConfig};
 
-use api::limits::{REQUEST_BYTES_MAX, SESSION_BYTES_MAX};
+use api::limits::REQUEST_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::{io, path::PathBuf};
 
@@ -94,23 +92,12 @@ pub struct Config {
     /// Handshakes. The limits apply to each port separately.
     #[serde(with = "foreign::Accept")]
     pub accept: api::network::AcceptConfig,
-    /// Sockets.
-    #[serde(with = "foreign::Tcp")]
-    pub tcp: api::TcpConfig,
     /// Replication. Elections are fair only if all nodes have the same timings. Those of the three that have their
     /// defaults change as far as the others require.
     pub raft: consensus::LedgerConfig,
     /// The Raft log.
     #[serde(with = "foreign::Log")]
     pub log: storage::log::LogConfig,
-    /// Threads for the Raft log and small files.
-    #[serde(with = "foreign::Disk")]
-    pub disk: storage::disk::real::RealDiskConfig,
-    /// Threads for images and snapshots. They are separate, so that no vote waits behind an upload.
-    #[serde(with = "foreign::Disk")]
-    pub bulk_disk: storage::disk::real::RealDiskConfig,
-    /// The store of the journal. If it is damaged, the node rebuilds it from its newest snapshot on.
-    pub kv: KvConfig,
     /// Reconcilers.
     #[serde(with = "foreign::Actors")]
     pub actors: actors::ActorsConfig,
@@ -172,13 +159,9 @@ pub struct ServerConfig {
     /// One tenant may use this much of `calls_max`, but at most three quarters. The same limit applies to one
     /// operator's calls that concern no tenant, and to all callers without a certificate together.
     pub calls_per_tenant_max: usize,
-    /// Each port serves this many calls of agents and control nodes at once.
-    pub agent_calls_max: usize,
     /// Each port has this much memory, at least 5 MiB, for requests of operators and of callers without a certificate.
     /// Further requests are rejected as `OVERLOADED`.
     pub request_bytes_max: usize,
-    /// Each port has this much memory, at least 32 MiB, for requests of agents and control nodes.
-    pub agent_request_bytes_max: usize,
     /// The permission of an idle stream is checked again at this interval.
     pub judge_ms: u64,
     /// A join token lasts this long if its request names no lifetime.
@@ -191,14 +174,8 @@ pub struct ServerConfig {
     pub stop_ms: u64,
     /// The node pauses this long between attempts to join a control plane.
     pub join_retry_ms: u64,
-    /// One attempt to join may take this long, including catching up with the log.
-    pub join_ms: u64,
-    /// The other nodes have this long to answer when an operator asks about all nodes.
-    pub status_ms: u64,
     /// A read with `--at-least` waits this long for its revision. Then the client asks another node.
     pub at_least_ms: u64,
-    /// One answer of `muster inspect` has at most this many entries.
-    pub inspect_entries_max: usize,
 }
 
 impl Default for ServerConfig {
@@ -210,19 +187,14 @@ impl Default for ServerConfig {
             connection_age_ms: 24 * 60 * 60 * 1_000,
             calls_max: 256,
             calls_per_tenant_max: 192,
-            agent_calls_max: 32_768,
             request_bytes_max: 128 << 20,
-            agent_request_bytes_max: 256 << 20,
             judge_ms: 1_000,
             token_ttl_ms: 24 * 60 * 60 * 1_000,
             token_ttl_max_ms: 30 * 24 * 60 * 60 * 1_000,
             api_token_ttl_ms: 90 * 24 * 60 * 60 * 1_000,
             stop_ms: 5_000,
             join_retry_ms: 500,
-            join_ms: 30_000,
-            status_ms: 1_000,
             at_least_ms: 2_000,
-            inspect_entries_max: 10_000,
         }
     }
 }
@@ -296,22 +268,14 @@ impl Config {
             ("server.connection_age_ms", self.server.connection_age_ms),
             ("server.calls_max", self.server.calls_max as u64),
             ("server.calls_per_tenant_max", self.server.calls_per_tenant_max as u64),
-            ("server.agent_calls_max", self.server.agent_calls_max as u64),
             ("server.judge_ms", self.server.judge_ms),
             ("server.token_ttl_ms", self.server.token_ttl_ms),
-            ("server.join_ms", self.server.join_ms),
             ("server.join_retry_ms", self.server.join_retry_ms),
-            ("server.status_ms", self.server.status_ms),
             ("server.at_least_ms", self.server.at_least_ms),
             ("artifacts.sweep_ms", self.artifacts.sweep_ms),
-            ("artifacts.push_ms", self.artifacts.push_ms),
-            ("artifacts.ask_ms", self.artifacts.ask_ms),
             ("artifacts.stall_ms", self.artifacts.stall_ms),
-            ("artifacts.finish_ms", self.artifacts.finish_ms),
             ("artifacts.uploads_max", self.artifacts.uploads_max as u64),
             ("artifacts.downloads_max", self.artifacts.downloads_max as u64),
-            ("last_seen.retry_ms", self.last_seen.retry_ms),
-            ("last_seen.sweep_ms", self.last_seen.sweep_ms),
             ("pages.forks_max", self.pages.forks_max as u64),
             ("watch.watches_max", self.watch.watches_max as u64),
             ("watch.queue_events_max", self.watch.queue_events_max as u64),
@@ -320,29 +284,16 @@ impl Config {
             ("watch.bookmark_ms", self.watch.bookmark_ms),
             ("sessions.sessions_max", self.sessions.sessions_max as u64),
             ("sessions.hello_ms", self.sessions.hello_ms),
-            ("sessions.send_ms", self.sessions.send_ms),
-            ("sessions.propose_ms", self.sessions.propose_ms),
-            ("sessions.sweep_ms", self.sessions.sweep_ms),
             ("accept.handshakes_max", self.accept.handshakes_max as u64),
             ("accept.handshake_timeout_ms", self.accept.handshake_timeout_ms),
-            ("tcp.accept_pause_ms", self.tcp.accept_pause_ms),
         ];
         if let Some((setting, _)) = positive.iter().find(|(_, value)| *value == 0) {
             return Err(refused(setting, "it must be above 0"));
         }
-        let held = [
-            ("server.request_bytes_max", self.server.request_bytes_max, REQUEST_BYTES_MAX),
-            (
-                "server.agent_request_bytes_max",
-                self.server.agent_request_bytes_max,
-                SESSION_BYTES_MAX,
-            ),
-        ];
-        if let Some((setting, _, least)) = held.iter().find(|(_, value, least)| value < least) {
-            return Err(refused(
-                setting,
-                &format!("it must be at least {least}, the size of the largest message"),
-            ));
+        if self.server.request_bytes_max < REQUEST_BYTES_MAX {
+            let reason =
+                format!("it must be at least {REQUEST_BYTES_MAX}, the size of the largest message");
+            return Err(refused("server.request_bytes_max", &reason));
         }
         let ttl_ms = self.lease.base_ttl_ms();
         if ttl_ms < 4 || self.lease.renew_every_ms() * 2 > ttl_ms {
@@ -406,7 +357,6 @@ mod tests {
             ("server.calls_max", "0"),
             ("server.calls_per_tenant_max", "0"),
             ("server.request_bytes_max", "1048576"),
-            ("server.agent_request_bytes_max", "1048576"),
             ("watch.queue_bytes_max", "0"),
             ("watch.bytes_max", "0"),
             ("certificates.backdate_ms", "31536000000"),

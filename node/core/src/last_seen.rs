@@ -31,6 +31,9 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+/// Expired entries and those of deleted tenants are removed at this interval.
+const SWEEP: Duration = Duration::from_secs(60);
+
 /// Largest key and value of an entry, together.
 const ENTRY_BYTES_MAX: usize = 64 << 10;
 
@@ -150,13 +153,12 @@ impl LastSeen {
         if !self.0.loaded.is_cancelled() {
             self.load().await;
         }
-        let every = Duration::from_millis(self.0.config.sweep_ms.max(1));
         let (mut sweep_at, mut is_failing) = (Instant::now(), false);
         let mut checks_space = false;
         loop {
             if Instant::now() >= sweep_at {
                 sweep();
-                sweep_at = Instant::now() + every;
+                sweep_at = Instant::now() + SWEEP;
                 checks_space = true;
             }
             let change = self.index().next_change();

@@ -44,8 +44,8 @@ pub mod vitals;
 pub use backup_status::BackupStatus;
 pub use clock::SystemClock;
 pub use config::{
-    ArtifactsConfig, Config, ConfigError, ConsoleFiles, KvConfig, LastSeenConfig, LeaseConfig,
-    NodeConfig, PagesConfig, ServerConfig, SessionsConfig, WatchConfig, WebConfig,
+    ArtifactsConfig, Config, ConfigError, ConsoleFiles, LastSeenConfig, LeaseConfig, NodeConfig,
+    PagesConfig, ServerConfig, SessionsConfig, WatchConfig, WebConfig,
 };
 pub use context::NodeContext;
 pub use folders::Folders;

@@ -22,6 +22,11 @@ use storage::lock;
 use tokio::time::Instant;
 use tonic::{Status, transport::Channel};
 
+/// The other nodes have this long to answer when an operator asks about all nodes.
+pub const STATUS_TIME: Duration = Duration::from_secs(1);
+/// One attempt to join may take this long, including catching up with the log.
+pub const JOIN_TIME: Duration = Duration::from_secs(30);
+
 /// Time for a new connection and one call, also to a distant site. An address that drops all
 /// packets delays a move by this much.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);

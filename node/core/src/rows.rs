@@ -2,7 +2,7 @@
 
 use crate::grpc_status::rejected;
 use api::reason::bad_field;
-use model::{Class, Key, Name, Rejection, State, Table};
+use model::{Class, Contact, Key, Name, NodeId, Rejection, State, Table, rejection::Code};
 use std::{
     collections::BTreeMap,
     ops::Bound::{Excluded, Included, Unbounded},
@@ -71,6 +71,37 @@ pub fn deployment_named(state: &State, resource: &str) -> Result<(Name, Name), R
             Err(bad_field("resource", message, "write it like tenants/acme/deployments/shop"))
         }
     }
+}
+
+/// The node with the session of a host, for a request to its agent.
+///
+/// # Errors
+/// `HOST_NOT_CONNECTED`, and `AGENT_TOO_OLD` for an outdated agent. That one would ignore the parts of a request that it
+/// does not know, such as the user of a command or the masking of secrets.
+pub fn node_of_agent(state: &State, tenant: &Name, host: &Name) -> Result<NodeId, Status> {
+    let row = state.host(tenant, host).ok_or_else(api::status::host_not_connected)?;
+    match row.contact {
+        Contact::Never | Contact::Lost { .. } => Err(api::status::host_not_connected()),
+        Contact::Connected { .. } if row.has_outdated_agent() => {
+            Err(rejected(outdated_agent(host)))
+        }
+        Contact::Connected { node, .. } => Ok(node),
+    }
+}
+
+/// The rejection of a request that relies on an outdated agent.
+pub fn outdated_agent(host: &Name) -> Rejection {
+    let remedy =
+        format!("run `{}`, or install the new release on the host", upgrade_command(host.as_str()));
+    Rejection {
+        remedy,
+        ..Code::AgentTooOld.reject(format!("the agent of host {host} is outdated"))
+    }
+}
+
+/// The command that brings the agents of some hosts to this release.
+pub fn upgrade_command(hosts: &str) -> String {
+    format!("muster host upgrade {hosts} --to {}", env!("CARGO_PKG_VERSION"))
 }
 
 /// A host: tenant and name.

@@ -42,7 +42,6 @@ pub(crate) struct Verdict {
     pub(crate) failure: Option<(BackupFailure, Timestamp)>,
     /// The reason why its newest backup has only a dump of some data, and that backup's time.
     pub(crate) omission: Option<(String, Timestamp)>,
-    pub(crate) is_agent_old: bool,
     next: Option<Timestamp>,
 }
 
@@ -91,8 +90,6 @@ impl<'a> BackupJudge<'a> {
         let newest = self.view.restorable_backup(target);
         let last = newest.map_or(since, |own| own.time.plus_ms(SKEW_MS));
         let missed = times.as_ref().filter(|times| times.required > Some(last));
-        let host = state.host(tenant, &target.key.host).filter(|row| row.contact != Contact::Never);
-        let is_agent_old = host.is_some_and(|row| row.facts.has_restic().is_none());
         let known = |cause, detail| (BackupFailure { cause, detail }, since);
         let secret = state.missing_backup_secret(tenant, target.policy);
         let failure = (secret.map(|detail| known(BackupCause::Secret, detail)))
@@ -105,7 +102,6 @@ impl<'a> BackupJudge<'a> {
             overdue: missed.and_then(|own| Some(own.schedule.after(last)?.plus_ms(own.grace_ms))),
             failure,
             omission: newest.and_then(|backup| Some((omission(target, backup)?, backup.time))),
-            is_agent_old,
             next: times.as_ref().and_then(|times| times.next),
         }
     }
@@ -131,17 +127,11 @@ impl<'a> BackupJudge<'a> {
             return state.backups.contains(key).then_some(kept);
         };
         let verdict = self.verdict(&target);
-        let too_old = verdict.is_agent_old.then(|| v1::BackupFailure {
-            cause: v1::backup_failure::Cause::Other.into(),
-            text: "the host's agent is too old for backups".to_owned(),
-            remedy: "upgrade the agent".to_owned(),
-            detail: String::new(),
-        });
         // The verification shows its own failure, and must not hide that of the last attempt.
         let is_of_verification = verdict.failure == record.damage;
         let shown =
             record.failure.as_ref().filter(|_| is_of_verification).or(verdict.failure.as_ref());
-        let failure = too_old.or_else(|| shown.map(|(own, _)| backup::failure_to_proto(own)));
+        let failure = shown.map(|(failure, _)| backup::failure_to_proto(failure));
         let judged = match (&verdict.overdue, &failure, self.view.restorable_backup(&target)) {
             (Some(_), ..) => EntryState::Overdue,
             (_, Some(_), _) => EntryState::Failing,
@@ -158,7 +148,7 @@ impl<'a> BackupJudge<'a> {
             warning: verdict.omission.map_or_else(String::new, |(reason, _)| {
                 format!("only the dump was saved, because {reason}; {OMISSION_REMEDY}")
             }),
-            suggestion: suggestion(state, &target).unwrap_or_default(),
+            suggestion: suggestion(&target).unwrap_or_default(),
             next_at: verdict.next.and_then(time_to_proto),
             ..kept
         })
@@ -170,9 +160,8 @@ fn is_minor(cause: BackupCause) -> bool {
     matches!(cause, BackupCause::Retention | BackupCause::Locked | BackupCause::Interrupted)
 }
 
-fn suggestion(state: &model::State, target: &BackupTarget<'_>) -> Option<String> {
-    let is_possible = state.globals.feature_level >= model::LEVEL_V0_17;
-    (is_possible && *target.policy.format < BackupPolicy::FOLDERS).then(|| {
+fn suggestion(target: &BackupTarget<'_>) -> Option<String> {
+    (*target.policy.format < BackupPolicy::FOLDERS).then(|| {
         format!(
             "the policy {} stores tar files; `format: 2` sends less and needs less room, but scripts then find folders",
             target.meta.name

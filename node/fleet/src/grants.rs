@@ -3,7 +3,7 @@
 use crate::labels::with_providers;
 use api::v1;
 use model::{
-    Command, Deployment, DriverKind, Grant, Host, LEVEL_V0_16, Name, ReplicaMode, State, Workload,
+    Command, Deployment, DriverKind, Grant, Host, Name, ReplicaMode, State, Workload,
     limits::HOST_PATHS_MAX,
 };
 use std::{
@@ -54,11 +54,7 @@ fn messages(state: &State, tenant: &Name, row: &Deployment) -> Vec<String> {
     }
     needed = fewest(&needed);
     if !has_hosts && !needed.is_empty() {
-        return vec![message(
-            &format!("the hosts of deployment {name} will need"),
-            &needed,
-            Commands { for_new: true, for_old: false },
-        )];
+        return vec![message(&format!("the hosts of deployment {name} will need"), &needed, true)];
     }
     let mut by_grants = BTreeMap::<Grants, Vec<&Name>>::new();
     by_host
@@ -68,16 +64,13 @@ fn messages(state: &State, tenant: &Name, row: &Deployment) -> Vec<String> {
     all.sort_by_key(|(_, hosts)| Reverse(hosts.len()));
     // The last warning then serves all remaining hosts, and may have more than one of them lacks.
     let rest = all.split_off(if all.len() > WARNINGS_MAX { WARNINGS_MAX - 1 } else { all.len() });
-    let is_old = |host: &Host| !host.drivers.is_empty() && host.agent.feature_level < LEVEL_V0_16;
-    let has_old =
-        |hosts: &[&Name]| hosts.iter().any(|host| state.host(tenant, host).is_some_and(is_old));
     let exact = all.iter().map(|(missing, hosts)| {
         let verb = if hosts.len() == 1 { "lacks" } else { "lack" };
         let missing = fewest(missing);
         message(
             &format!("for deployment {name}, {} {verb}", named(hosts)),
             &missing,
-            Commands { for_new: missing == needed, for_old: has_old(hosts) },
+            missing == needed,
         )
     });
     let others = (!rest.is_empty()).then(|| {
@@ -86,7 +79,7 @@ fn messages(state: &State, tenant: &Name, row: &Deployment) -> Vec<String> {
         message(
             &format!("for deployment {name}, {} lack some of", named(&hosts)),
             &fewest(&missing),
-            Commands { for_new: false, for_old: has_old(&hosts) },
+            false,
         )
     });
     exact.chain(others).collect()
@@ -180,17 +173,9 @@ fn gives_host(grant: &Grant) -> bool {
     paths.iter().chain(&capabilities).any(|risky| grant.includes(risky))
 }
 
-/// The hosts that need advice of their own.
-#[derive(Clone, Copy)]
-struct Commands {
-    /// Whether a new host needs exactly these grants.
-    for_new: bool,
-    /// Whether an agent lacks `muster agent allow`.
-    for_old: bool,
-}
-
-/// A sentence with the settings, and below it the commands that add them.
-fn message(subject: &str, grants: &Grants, Commands { for_new, for_old }: Commands) -> String {
+/// A sentence with the settings, and below it the commands that add them. `for_new` says whether a new host
+/// needs exactly these grants.
+fn message(subject: &str, grants: &Grants, for_new: bool) -> String {
     let settings = Grant::settings(grants).into_iter();
     let settings =
         Vec::from_iter(settings.map(|(key, value)| format!("containers.{key} = {value}")));
@@ -206,21 +191,13 @@ fn message(subject: &str, grants: &Grants, Commands { for_new, for_old }: Comman
     let words = Vec::from_iter(grants.iter().map(Grant::shell_word)).join(" ");
     let for_new =
         for_new.then(|| format!("\n  # For a new host:\n  muster host add --allow {words}"));
-    let old = if !for_old {
-        ""
-    } else if grants.iter().any(|grant| matches!(grant, Grant::CdiDevice(_))) {
-        // It would not start with that setting.
-        " (upgrade an agent before 0.16 first)"
-    } else {
-        " (with an agent before 0.16, edit agent.toml or upgrade first)"
-    };
     let risk = if grants.iter().any(gives_host) {
         "\n  # Caution: with this, any deployment can take over the host, even if this one only reads."
     } else {
         ""
     };
     format!(
-        "{sentence}{risk}\n  # As root on the host{old}:\n  muster agent allow {words} && systemctl restart muster-agent{}",
+        "{sentence}{risk}\n  # As root on the host:\n  muster agent allow {words} && systemctl restart muster-agent{}",
         for_new.unwrap_or_default()
     )
 }

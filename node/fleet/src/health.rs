@@ -56,7 +56,21 @@ pub(crate) fn reported(host: &Host) -> impl Iterator<Item = &str> {
 
 /// The problems of a host, even if it is in contact now.
 pub(crate) fn troubles(host: &Host, now: Timestamp) -> impl Iterator<Item = &str> {
-    reported(host).chain(host.outages.is_recurring(now).then_some("it keeps losing contact"))
+    let outdated = awaits_upgrade(host).then_some("its agent is outdated");
+    let flapping = host.outages.is_recurring(now).then_some("it keeps losing contact");
+    outdated.into_iter().chain(reported(host)).chain(flapping)
+}
+
+/// Whether changes reach a host now.
+pub(crate) fn takes_orders(host: &Host) -> bool {
+    matches!(host.contact, Contact::Connected { .. }) && !host.has_outdated_agent()
+}
+
+/// Whether only its outdated agent keeps changes from a host.
+pub(crate) fn awaits_upgrade(host: &Host) -> bool {
+    matches!(host.contact, Contact::Connected { .. })
+        && host.has_outdated_agent()
+        && host.state != HostState::Untrusted
 }
 
 /// Whether the error of a job counts. Where all jobs run, only that of a chart whose pods miss its images does.

@@ -7,7 +7,6 @@ mod hosts;
 mod jobs;
 mod labels;
 mod last_reports;
-mod log_sinks;
 mod losses;
 mod moves;
 mod newer;
@@ -144,6 +143,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_lost_clusters());
             all.extend(self.of_lost_leases());
             all.extend(self.of_hosts());
+            all.extend(self.of_outdated_agents());
             all.extend(self.of_moves());
             all.extend(self.of_flapping_hosts());
             all.extend(self.of_overcommitted_hosts());
@@ -157,7 +157,6 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_labels_of_tasks());
             all.extend(self.of_operations());
             all.extend(self.of_routes());
-            all.extend(self.of_log_sinks());
             all.extend(self.of_sources());
         }
         all.sort_by_key(|found| {

@@ -42,17 +42,14 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
     });
     let plan = asked.with_data.then(|| data::DataPlan::of(state, &tenant, found, target.spec));
     let restore = plan.map(|plan| plan.command(&tenant, &name)).transpose()?;
-    let has_guard = state.globals.feature_level >= model::LEVEL_V0_17;
     let mut annotations = found.meta.annotations.clone();
-    if has_guard {
-        annotations.insert(model::ROLLBACK_ANNOTATION.to_owned(), target.generation.to_string());
-    }
+    annotations.insert(model::ROLLBACK_ANNOTATION.to_owned(), target.generation.to_string());
     let draft = model::Draft {
         name,
         labels: found.meta.labels.clone(),
         annotations,
         // The spec has the present targets and stops, so it must not overwrite a change that comes first.
-        if_revision: asked.if_revision.map(Revision).or(has_guard.then_some(found.meta.revision)),
+        if_revision: Some(asked.if_revision.map_or(found.meta.revision, Revision)),
     };
     let mut command = Command::ApplyDeployment { tenant, draft, spec };
     convert::command::add_reason(&mut command, &asked.reason);

@@ -4,11 +4,12 @@
 
 use super::FleetView;
 use model::{
-    Caller, ClusterSpec, Command, DeploymentSpec, DriverKind, HostProfile, JobError, LEVEL_CONSOLE,
-    Name, NodeId, Outcome, Override, Phase, Report, Resources, Stamp, State, Targets, Timestamp,
-    Value, Wave, WaveClusters,
+    Caller, ClusterSpec, Command, DeploymentSpec, HostProfile, JobError, Name, NodeId, Outcome,
+    Override, Phase, Report, Stamp, State, Targets, Timestamp, Value, Wave, WaveClusters,
 };
-use node_core::testing::{deployment, digest, draft, host, image, name, package, spec, tenant};
+use node_core::testing::{
+    deployment, digest, draft, host, image, name, newest_state, package, profile, spec, tenant,
+};
 
 /// Twelve clusters `c01` and so on, of one host each. Every fourth has an old scanner, and the first six are in the north.
 pub struct Fleet {
@@ -17,8 +18,6 @@ pub struct Fleet {
     pub now: Timestamp,
     /// The phase that a job reports when it crashes.
     pub crashed: Phase,
-    /// The feature level of its commands.
-    pub level: u32,
     /// The rows that its commands have changed.
     pub changed: Vec<model::Key>,
 }
@@ -26,14 +25,12 @@ pub struct Fleet {
 impl Fleet {
     pub(crate) fn new() -> Self {
         let mut fleet = Self {
-            state: State::default(),
+            state: newest_state(),
             tenant: name("acme"),
             now: Timestamp(1_000_000),
             crashed: Phase::Failing,
-            level: LEVEL_CONSOLE,
             changed: Vec::new(),
         };
-        fleet.state.globals.feature_level = LEVEL_CONSOLE;
         fleet.user(tenant("acme"));
         fleet.must(Caller::Node(NodeId(1)), image("acme", digest(1)));
         fleet.user(package("acme", "shop", digest(1)));
@@ -65,9 +62,7 @@ impl Fleet {
     pub fn connected() -> Self {
         let mut fleet = Self::new();
         for number in 1..=12 {
-            let (capacity, drivers) =
-                (Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 }, [DriverKind::Exec].into());
-            let profile = HostProfile { capacity, drivers, fenced: true, ..Default::default() };
+            let profile = HostProfile { fenced: true, ..profile() };
             let (host, secret_hash) = (name(&format!("h{number:02}")), "0".repeat(64));
             fleet.user(Command::CreateToken {
                 id: host.clone(),
@@ -97,7 +92,12 @@ impl Fleet {
     }
 
     pub fn apply(&mut self, caller: Caller, command: &Command) -> Outcome {
-        let stamp = Stamp { time: self.now, feature_level: self.level, caller, request_id: None };
+        let stamp = Stamp {
+            time: self.now,
+            feature_level: model::FEATURE_LEVEL_MAX,
+            caller,
+            request_id: None,
+        };
         let applied = self.state.apply(&stamp, command);
         self.changed.extend(applied.changes.iter().map(|change| change.key.clone()));
         applied.outcome

@@ -6,6 +6,7 @@ mod fallback;
 mod grants;
 mod intent;
 mod kept;
+mod outdated;
 mod plans;
 mod recurring;
 mod reservations;
@@ -16,8 +17,8 @@ mod versions;
 
 use super::testing::{Fleet, shop};
 use api::{json::Schema, v1};
-use model::{Caller, Command, DriverKind, HostProfile, Resources, Stamp};
-use node_core::testing::{draft, name};
+use model::{Caller, Command, HostProfile, Resources};
+use node_core::testing::{draft, name, profile};
 use serde_json::json;
 
 impl Fleet {
@@ -78,7 +79,6 @@ fn indexes_and_summary_agree_with_the_single_rows() {
 #[test]
 fn update_that_waits_for_a_label_names_it() {
     let mut fleet = Fleet::running();
-    fleet.state.globals.feature_level = model::LEVEL_VALUES;
     fleet.user(shop("${cluster.labels.gateway}"));
     let (state, tenant) = (&fleet.state, &fleet.tenant);
     let row = state.deployment(tenant, &name("shop")).unwrap();
@@ -93,15 +93,11 @@ fn small_fleet_has_names_and_its_sites_have_coordinates() {
     let summary = fleet.view().summary(Some("scanner"));
     assert_eq!(summary.groups[1].names, ["c04", "c08", "c12"]);
     assert!(summary.kinds.is_empty());
-    let level = model::LEVEL_INFRASTRUCTURE;
-    fleet.state.globals.feature_level = level;
     let site =
         model::Site { coordinates: Some((-335_000_000, 1_512_500_000)), ..Default::default() };
     let spec = Box::new(model::ObjectSpec::Site(site));
     let create = Command::ApplyObject { tenant: name("acme"), draft: draft("sydney"), spec };
-    let caller = Caller::Operator(name("ann"));
-    let stamp = Stamp { time: fleet.now, feature_level: level, caller, request_id: None };
-    fleet.state.apply(&stamp, &create).outcome.result.unwrap();
+    fleet.user(create);
     assert_eq!(fleet.view().summary(None).kinds, ["sites"]);
     let place = fleet.view().tree().places.remove(0);
     assert_eq!((place.latitude, place.longitude), (Some(-33.5), Some(151.25)));
@@ -256,9 +252,7 @@ fn update_that_waits_ten_minutes_is_a_problem() {
 fn reported_problem_has_the_remedy_of_its_first_host_and_no_age() {
     let mut fleet = Fleet::running();
     for host in ["h02", "h03"] {
-        let (capacity, drivers) =
-            (Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 }, [DriverKind::Exec].into());
-        let mut profile = Box::new(HostProfile { capacity, drivers, ..Default::default() });
+        let mut profile = Box::new(profile());
         profile.facts.components.extend([model::Component {
             kind: model::Component::PROBLEM.to_owned(),
             name: "the disk is nearly full".to_owned(),
@@ -277,7 +271,6 @@ fn reported_problem_has_the_remedy_of_its_first_host_and_no_age() {
 #[test]
 fn stop_job_that_waits_after_a_restore_is_a_problem_until_the_lost_leases_have_ended() {
     let mut fleet = Fleet::running();
-    (fleet.level, fleet.state.globals.feature_level) = (16, 16);
     let (key, job) = fleet.state.jobs.iter().next().unwrap();
     let (key, mut job) = (key.clone(), job.clone());
     std::sync::Arc::make_mut(&mut job.workload).on_disconnect = model::OnDisconnect::Stop;

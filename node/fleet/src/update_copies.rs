@@ -3,8 +3,7 @@
 use crate::FleetView;
 use api::{schedule::local_text, v1::Health};
 use model::{
-    BackupKey, BeforeUpdate, Contact, CopyEvent, CopyEventKind, CopyState, Deployment, Job, JobKey,
-    Phase, Timestamp,
+    BackupKey, CopyEvent, CopyEventKind, CopyState, Deployment, Job, JobKey, Phase, Timestamp,
 };
 
 /// An event on one host.
@@ -85,7 +84,12 @@ impl<'a> FleetView<'a> {
 
     /// See `DeploymentProgress.data_warning`.
     pub(crate) fn data_warning(self, row: &Deployment) -> Option<String> {
-        let all = [self.absent_returns(row), self.event_warning(row), self.unmet_terms(row)];
+        let all = [
+            self.outdated_note(row),
+            self.absent_returns(row),
+            self.event_warning(row),
+            self.unmet_terms(row),
+        ];
         let all: Vec<String> = all.into_iter().flatten().collect();
         (!all.is_empty()).then(|| all.join("; "))
     }
@@ -95,8 +99,7 @@ impl<'a> FleetView<'a> {
         let all = self.state.restores_of(self.tenant, Some(&row.meta.name));
         let mut pending = all.iter().filter(|set| {
             let host = self.state.host(self.tenant, &set.key.host);
-            *set.restore.source.options.is_local
-                && !host.is_some_and(|host| matches!(host.contact, Contact::Connected { .. }))
+            *set.restore.source.options.is_local && !host.is_some_and(crate::health::takes_orders)
         });
         let first = &pending.next()?.key;
         let more = match pending.count() {
@@ -104,28 +107,16 @@ impl<'a> FleetView<'a> {
             count => format!(" and {count} more"),
         };
         Some(format!(
-            "the data of {first}{more} is not back yet, because the host is out of contact"
+            "the data of {first}{more} is not back yet, because the host is out of contact or its agent is outdated"
         ))
     }
 
     /// A setting that has no effect.
     fn unmet_terms(self, row: &Deployment) -> Option<String> {
         let name = &row.meta.name;
-        let Some((_, policy)) = self.state.backup_policy_of(self.tenant, name) else {
-            return row.spec.strategy.restore_data.0.then(|| {
-                format!("restoreData has no effect, because no backup policy names {name}")
-            });
-        };
-        if *policy.before_update != BeforeUpdate::Required {
-            return None;
-        }
-        let mut records = self.state.backups_of(self.tenant, Some(name), None);
-        records.find_map(|(key, _)| {
-            let host = self.state.host(self.tenant, &key.host)?;
-            (host.agent.feature_level < model::LEVEL_V0_17).then(|| {
-                format!("{key} is updated without the required copy until its agent is upgraded")
-            })
-        })
+        (row.spec.strategy.restore_data.0
+            && self.state.backup_policy_of(self.tenant, name).is_none())
+        .then(|| format!("restoreData has no effect, because no backup policy names {name}"))
     }
 
     fn event_warning(self, row: &Deployment) -> Option<String> {

@@ -2,7 +2,10 @@
 
 mod replaced;
 
-use crate::FleetView;
+use crate::{
+    FleetView,
+    health::{awaits_upgrade, takes_orders},
+};
 use api::{
     convert::rollout::progress_to_proto,
     v1::{
@@ -13,8 +16,8 @@ use api::{
     wording::{for_people, shown_status},
 };
 use model::{
-    Contact, Deployment, DeploymentState, Name, RolloutPhase, RolloutProgress, RolloutStep,
-    Timestamp, rollout_step, without_retry_note,
+    Deployment, DeploymentState, Name, RolloutPhase, RolloutProgress, RolloutStep, Timestamp,
+    rollout_step, without_retry_note,
 };
 
 fn verdict(state: VerdictState, reason: Reason, text: String) -> Verdict {
@@ -54,9 +57,29 @@ impl FleetView<'_> {
         if goal == WaitGoal::Canary && verdict.reason() == Reason::Approval && has_run {
             verdict.set_state(Done);
         }
-        // Clients of 0.16 know no verdict, and must not take the rollback for their update.
-        let done = progress.done && !(is_update && row.undone_failure().is_some());
-        v1::DeploymentProgress { verdict: Some(verdict), done, ..progress }
+        if verdict.state() == Working
+            && let Some(note) = self.outdated_note(row)
+        {
+            verdict.text = format!("{}; {note}", verdict.text);
+        }
+        v1::DeploymentProgress { verdict: Some(verdict), ..progress }
+    }
+
+    /// Names the hosts of a deployment that are in contact, but count as absent because their agents are outdated.
+    pub(crate) fn outdated_note(self, row: &Deployment) -> Option<String> {
+        let has_part = |cluster: &Name| {
+            let at = (self.tenant.clone(), row.meta.name.clone(), cluster.clone());
+            self.state.deployment_clusters.contains(&at)
+        };
+        let hosts = self.hosts().filter(|host| awaits_upgrade(host)).map(|host| &host.meta.name);
+        let mut hosts =
+            hosts.filter(|host| self.state.cluster_of(self.tenant, host).is_some_and(has_part));
+        let first = hosts.next()?;
+        let subject = match hosts.count() {
+            0 => format!("host {first} has an outdated agent, and gets"),
+            more => format!("host {first} and {more} more have outdated agents, and get"),
+        };
+        Some(format!("{subject} no changes until you run `muster host upgrade`"))
     }
 
     /// The verdict while the data of a rollback is not back. The earlier version may well run on the other data.
@@ -64,11 +87,9 @@ impl FleetView<'_> {
         let mut all = self.state.restores_of(self.tenant, Some(&row.meta.name));
         all.retain(|set| {
             let host = self.state.host(self.tenant, &set.key.host);
-            let is_here =
-                host.is_some_and(|host| matches!(host.contact, Contact::Connected { .. }));
             *set.restore.source.options.is_local
                 && set.restore.id >= *row.note.revision
-                && (is_here || set.restore.failure.is_some())
+                && (host.is_some_and(takes_orders) || set.restore.failure.is_some())
         });
         let failed = all.iter().find(|set| set.restore.failure.is_some());
         let text = self.state.restore_text(failed.or(all.first())?);

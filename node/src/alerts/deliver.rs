@@ -134,7 +134,7 @@ impl Courier {
             (Some(text), known)
                 if known.as_ref().is_none_or(|known| !text.starts_with(known.as_str())) =>
             {
-                self.fail(None, text, true)
+                failed(None, text, true)
             }
             (None, Some(_)) => DeliveryStep::Succeed { batch: None },
             _ => {
@@ -273,7 +273,7 @@ impl Courier {
             if is_news {
                 let (tenant, notifier) = (&self.tenant, &self.notifier);
                 tracing::warn!(%tenant, %notifier, %error, "could not send alerts");
-                self.commit(self.fail(batch, text, false)).await?;
+                self.commit(failed(batch, text, false)).await?;
             }
             return Ok(());
         }
@@ -293,15 +293,14 @@ impl Courier {
         Ok(())
     }
 
-    fn fail(&self, batch: Option<Revision>, text: String, by_check: bool) -> DeliveryStep {
-        let is_typed = self.context.fork().0.globals.feature_level >= model::LEVEL_V0_16;
-        DeliveryStep::Fail { batch, text, by_check: is_typed.then_some(by_check).into() }
-    }
-
     async fn commit(&self, step: DeliveryStep) -> Result<(), Status> {
         let (tenant, notifier) = (self.tenant.clone(), self.notifier.clone());
         propose(&self.context, AlertCommand::Step { tenant, notifier, uid: self.uid, step }).await
     }
+}
+
+fn failed(batch: Option<Revision>, text: String, by_check: bool) -> DeliveryStep {
+    DeliveryStep::Fail { batch, text, by_check: Some(by_check).into() }
 }
 
 fn failure_of(delivery: &Delivery) -> Option<(String, Timestamp)> {

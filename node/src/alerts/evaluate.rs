@@ -8,8 +8,7 @@ use super::{
 use api::{convert::alert::content_of, v1};
 use model::{
     ALERT_CHANGES_MAX, ALERTS_MAX, Alert, AlertChange, AlertCommand, AlertIncident, Announcement,
-    DeliveryStep, INCIDENT_CASES_MAX, LEVEL_V0_16, Name, Notifier, ObjectKind, ObjectSpec,
-    Timestamp, Uid,
+    DeliveryStep, INCIDENT_CASES_MAX, Name, Notifier, ObjectKind, ObjectSpec, Timestamp, Uid,
 };
 use node_core::config::AlertsConfig;
 use node_fleet::{Case, Causes, FleetView, HiddenCase, notifier_key};
@@ -101,7 +100,7 @@ impl Evaluator {
         if state.notifiers(tenant).next().is_none() {
             return commands;
         }
-        let (causes, has_incidents) = (view.causes(), state.globals.feature_level >= LEVEL_V0_16);
+        let causes = view.causes();
         let survey = Survey::new(view, &causes);
         for row in state.objects_of(tenant, ObjectKind::Notifier) {
             let ObjectSpec::Notifier(notifier) = &row.spec else { continue };
@@ -109,7 +108,7 @@ impl Evaluator {
             let mut watches = before.remove(&uid).unwrap_or_default();
             let firing = state.alerts_of(tenant, name).filter(|row| row.is_firing()).count();
             let (for_ms, is_crowded) = (notifier.for_ms, firing > ALERTS_MAX / 2);
-            let moment = Moment { now, elapsed_ms, for_ms, has_incidents, is_crowded, config };
+            let moment = Moment { now, elapsed_ms, for_ms, is_crowded, config };
             let changes = changes(&survey, (name, notifier), &mut watches, moment);
             self.watches.insert(uid, watches);
             if !changes.is_empty() {
@@ -177,9 +176,8 @@ fn changes<'a>(
         due.iter().zip(&cases).map(|((key, _), cases)| (key.as_str(), &cases[..])).collect();
     let mut problems = survey.view.describe(&wanted);
     for ((key, news), cases) in due.iter().zip(&cases) {
-        let found = problems
-            .remove(key)
-            .and_then(|found| announcement(key, (found, &cases[..]), news, moment));
+        let found =
+            problems.remove(key).and_then(|found| announcement(key, (found, &cases[..]), news));
         changes.extend(found.map(|found| (key.clone(), AlertChange::Announce(Box::new(found)))));
     }
     changes
@@ -189,7 +187,6 @@ pub(super) fn announcement(
     key: &str,
     (problem, cases): (v1::Problem, &[&Case]),
     news: &News<'_>,
-    moment: Moment<'_>,
 ) -> Option<Announcement> {
     let mut content = content_of(problem, cases.iter().map(|case| case.health).min()?);
     let mut bytes = 0;
@@ -205,20 +202,20 @@ pub(super) fn announcement(
             // The examples are the first of all cases, and the formats cut off the end of a long text.
             content.text = format!("New: {}. {}", names.join(", "), content.text);
         }
-    } else if moment.has_incidents {
+    } else {
         let severity = cases.iter().map(|case| case.severity).min()?;
         // Equal cases give an equal id, also at another notifier.
         let facts = format!("{key} {} {} {:?}", news.began_at.0, severity.as_str(), news.members);
         let id = Message::id_of([facts])[..ID_DIGITS].to_owned();
         content.incident = Some(AlertIncident { id, severity, names }).into();
     }
-    let is_listed = moment.has_incidents && news.members.len() <= INCIDENT_CASES_MAX;
+    let is_listed = news.members.len() <= INCIDENT_CASES_MAX;
     let members: Vec<u64> = news.members.iter().copied().filter(|_| is_listed).collect();
     Some(Announcement {
         content,
         count: u32::try_from(cases.len()).unwrap_or(u32::MAX),
         newest: cases.iter().map(|case| case.since).max()?,
-        pause_ms: moment.config.update_every_ms.min(moment.config.update_every_max_ms),
+        pause_ms: 0,
         members: members.into(),
     })
 }

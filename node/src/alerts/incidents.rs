@@ -26,8 +26,6 @@ pub(super) struct Moment<'a> {
     pub(super) elapsed_ms: u64,
     /// The notifier's `for`.
     pub(super) for_ms: u64,
-    /// Whether the feature level allows several rows for a cause. Otherwise new cases update its only row.
-    pub(super) has_incidents: bool,
     /// Whether so many incidents fire that old ones have to make room, as for sites that stay away for weeks.
     pub(super) is_crowded: bool,
     pub(super) config: &'a AlertsConfig,
@@ -197,7 +195,7 @@ impl Watch {
         let folded = if moment.is_crowded { fold_oldest(&mut firing) } else { None };
         let mut changes = Vec::new();
         for (at, Open { row, members }) in firing.into_iter().enumerate() {
-            let can_list = moment.has_incidents && members.len() <= INCIDENT_CASES_MAX;
+            let can_list = members.len() <= INCIDENT_CASES_MAX;
             let change = match &folded {
                 _ if joined.is_some_and(|joined| std::ptr::eq(joined, row)) => None,
                 Some((moved, text)) if *moved == at => Some(AlertChange::ResolveWith(text.clone())),
@@ -335,7 +333,7 @@ impl Watch {
                 && open.row.last.cause.starts_with("update/")
                 && fresh.iter().all(|case| case.is_whole() && covers(open.row, case))
         };
-        let joins = firing.iter().find(|open| !moment.has_incidents || is_sequel(open));
+        let joins = firing.iter().find(is_sequel);
         let mut members: BTreeSet<u64> = fresh.iter().map(|case| case_id(&case.name)).collect();
         let is_known = |case: &&Case| {
             let id = case_id(&case.name);

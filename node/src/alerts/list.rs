@@ -75,9 +75,7 @@ pub(crate) fn list(
     for alert in &mut alerts {
         let present = problems.remove(&alert.key);
         set_problem(alert, present);
-        // Below this level a silence cannot name cases.
         if alert.key == asked.key
-            && view.state.globals.feature_level >= model::LEVEL_V0_16
             && let Ok((_, names)) = present_cases(view, (&asked.key, ""))
         {
             alert.case_names = names.into_iter().collect();

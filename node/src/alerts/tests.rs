@@ -9,17 +9,14 @@ mod silences;
 use super::{evaluate::Evaluator, list::list, message::Alert};
 use api::v1::{self, AlertState};
 use model::{
-    AlertChange, AlertCommand, AlertHealth, Caller, Command, Component, DeliveryStep, DriverKind,
-    HostProfile, NodeId, Notifier, NotifierType, ObjectKind, ObjectSpec, Resources, Silence,
+    AlertChange, AlertCommand, AlertHealth, Caller, Command, Component, DeliveryStep, HostProfile,
+    NodeId, Notifier, NotifierType, ObjectKind, ObjectSpec, Silence,
 };
 use node_core::{
     config::AlertsConfig,
     testing::{digest, draft, name},
 };
-use node_fleet::{
-    FleetView,
-    testing::{Fleet, shop},
-};
+use node_fleet::testing::{Fleet, shop};
 
 const MINUTE: u64 = 60_000;
 const NOTHING: [&str; 0] = [];
@@ -44,9 +41,7 @@ fn apply(object: &str, spec: ObjectSpec) -> Command {
 }
 
 fn profile(problem: Option<&str>) -> Box<HostProfile> {
-    let capacity = Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 };
-    let drivers = [DriverKind::Exec].into();
-    let mut profile = HostProfile { capacity, drivers, ..Default::default() };
+    let mut profile = node_core::testing::profile();
     profile.facts.components.extend(problem.map(|text| Component {
         kind: Component::PROBLEM.to_owned(),
         name: text.to_owned(),
@@ -69,15 +64,13 @@ fn connect(number: u8, problem: Option<&str>) -> Command {
 struct Owner {
     fleet: Fleet,
     evaluator: Evaluator,
-    /// The feature level that the evaluator sees.
-    level: u32,
 }
 
 impl Owner {
     fn new(notifier: Notifier) -> Self {
         let mut fleet = Fleet::running();
         fleet.user(apply("ops", ObjectSpec::Notifier(notifier)));
-        Self { fleet, evaluator: Evaluator::default(), level: model::LEVEL_V0_16 }
+        Self { fleet, evaluator: Evaluator::default() }
     }
 
     /// Another node takes over, or all nodes restart.
@@ -99,10 +92,7 @@ impl Owner {
         let mut lines = Vec::new();
         for _ in 0..2 * minutes {
             self.fleet.now = self.fleet.now.plus_ms(MINUTE / 2);
-            let mut state = self.fleet.state.clone();
-            state.globals.feature_level = self.level;
-            let view = FleetView { state: &state, ..self.fleet.view() };
-            for command in self.evaluator.evaluate(view, &AlertsConfig::default()) {
+            for command in self.evaluator.evaluate(self.fleet.view(), &AlertsConfig::default()) {
                 if let AlertCommand::Step { step: DeliveryStep::Record { changes, .. }, .. } =
                     &command
                 {
@@ -417,11 +407,4 @@ fn a_notifier_at_its_limit_is_a_problem() {
         owner.fleet.state.alerts.put(model::AlertKey { cause, ..key.clone() }, row.clone());
     }
     assert!(failure(&owner).unwrap().0.contains("limit of 2000 alerts"));
-}
-
-#[test]
-fn a_notifier_needs_its_feature_level_in_every_kind_of_batch() {
-    let commands = vec![apply("ops", ObjectSpec::Notifier(mail()))];
-    let checked = Command::BatchSince { since: model::Revision(1), commands: commands.clone() };
-    assert_eq!([Command::Batch(commands), checked].map(|batch| batch.feature_level_min()), [15; 2]);
 }

@@ -1,7 +1,7 @@
 //! Says what a deletion or another change does to Helm releases.
 
 use api::v1;
-use model::{Command, DriverKind, Job, JobKey, Key, LEVEL_CHARTS, ObjectKind, ObjectSpec, State};
+use model::{Command, DriverKind, Job, JobKey, Key, ObjectKind, ObjectSpec, State};
 use std::collections::BTreeSet;
 
 /// Most releases that a warning names.
@@ -46,16 +46,16 @@ fn uninstalls(
     deletes_claims: bool,
     more: &str,
 ) -> Option<v1::Warning> {
-    let has_old_agent = |(key, job): &(&JobKey, &Job)| {
+    let has_outdated_agent = |(key, job): &(&JobKey, &Job)| {
         let mut hosts =
             job.placements.iter().filter_map(|copy| state.host(&key.tenant, &copy.host));
-        hosts.any(|host| host.agent.feature_level < LEVEL_CHARTS)
+        hosts.any(model::Host::has_outdated_agent)
     };
     let releases = named(jobs);
     let (code, message) = if deletes_claims {
         ("DELETES_CLAIMS", format!("this deletes the volume claims of {releases} permanently"))
-    } else if jobs.iter().any(has_old_agent) {
-        let claims = "an agent of an earlier release deletes volume claims too";
+    } else if jobs.iter().any(has_outdated_agent) {
+        let claims = "an outdated agent may delete volume claims too, unless you first run `muster host upgrade`";
         ("DELETES_CLAIMS", format!("this uninstalls {releases}, and {claims}"))
     } else {
         ("UNINSTALLS", format!("this uninstalls {releases}; volume claims stay{more}"))

@@ -20,7 +20,6 @@ pub(super) fn of_running_versions(state: &State, command: &Command) -> Option<Co
     }
     let is_restart = counted == **spec
         && (&draft.labels, &draft.annotations) == (&row.meta.labels, &row.meta.annotations)
-        && state.globals.feature_level >= model::LEVEL_ROLLOUTS
         && state.is_behind(tenant, row);
     let (tenant, deployment) = (tenant.clone(), draft.name.clone());
     let restart = InfrastructureCommand::Restart { tenant, deployment, scope, now: false };

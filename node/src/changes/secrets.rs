@@ -179,7 +179,6 @@ mod tests {
     #[test]
     fn value_that_newer_jobs_do_not_get_has_a_warning() {
         let (mut fleet, tenant, host) = (Fleet::running(), name("acme"), name("h01"));
-        (fleet.level, fleet.state.globals.feature_level) = (16, 16);
         set(&mut fleet, 1);
         let mut deploy = shop("one");
         let Command::ApplyDeployment { spec, .. } = &mut deploy else { unreachable!() };

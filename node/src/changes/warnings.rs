@@ -177,7 +177,7 @@ pub(super) fn of_routes(before: &State, state: &State, tenant: &Name) -> Vec<v1:
 
 /// Names an application that stops without contact on a cluster where no other host could take it over.
 fn stop_without_failover(state: &State, tenant: &Name, row: &Deployment) -> Option<String> {
-    if state.globals.feature_level < model::LEVEL_STOP_AFTER || *row.spec.stopped {
+    if *row.spec.stopped {
         return None;
     }
     let name = &row.meta.name;

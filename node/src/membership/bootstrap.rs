@@ -90,7 +90,7 @@ pub async fn make_operator(
     issue(&authority, operator, Vec::new(), (SystemClock.now(), &entropy))?.save(folder)?;
     let (advertised, listening) = (&config.node.advertise_client, &config.node.client_addr);
     let addr = if advertised.is_empty() { listening } else { advertised };
-    let disk = RealDisk::start(&config.disk)?;
+    let disk = RealDisk::start(&Default::default())?;
     save_client_file(&disk, folder, authority.cluster().as_str(), addr).await?;
     Ok(())
 }

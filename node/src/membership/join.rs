@@ -169,13 +169,13 @@ impl<F: Network, D: Disk> Joiner<'_, F, D> {
     }
 
     /// Asks the addresses in order, repeatedly, until one succeeds, one rejects permanently or
-    /// `server.join_ms` is over.
+    /// the time for an attempt is over.
     async fn try_in_order<'b, T, A, Fut>(&self, addrs: &'b [String], ask: A) -> Result<T, JoinError>
     where
         A: Fn(&'b str) -> Fut,
         Fut: Future<Output = Result<Result<tonic::Response<T>, Status>, JoinError>>,
     {
-        let deadline = Instant::now() + Duration::from_millis(self.config.server.join_ms);
+        let deadline = Instant::now() + node_core::peers::JOIN_TIME;
         let pause = Duration::from_millis(self.config.server.join_retry_ms);
         let mut last = JoinError::NoServer;
         loop {

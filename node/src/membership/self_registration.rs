@@ -23,8 +23,7 @@ const LOCAL_TRY: Duration = Duration::from_secs(3);
 const WARN_EVERY: Duration = Duration::from_secs(15);
 
 const NO_LOG: &str = "the control plane has recorded the addresses, but the log has not arrived";
-const NO_LOG_REMEDY: &str = "check that the leader can reach this address; a leader of an earlier \
-    release keeps calling the old one until you run `muster control transfer-leader`";
+const NO_LOG_REMEDY: &str = "check that the leader can reach this address";
 const NO_MAJORITY_REMEDY: &str = "start a majority of the control nodes, and check that this node \
     can reach them; if all of them have moved, name their peer addresses in node.peers";
 
@@ -205,7 +204,7 @@ impl SelfRegistration {
     /// Takes the next step of the registration.
     pub(crate) async fn step(&self) -> Result<(), Status> {
         let me = self.context.node_id;
-        let deadline = Instant::now() + Duration::from_millis(self.context.config.server.join_ms);
+        let deadline = Instant::now() + node_core::peers::JOIN_TIME;
         if self.recorded().is_some_and(|recorded| recorded != self.own.peer) {
             self.record_move().await?;
             if self.recorded().as_ref() != Some(&self.own.peer) {
@@ -307,9 +306,8 @@ impl SelfRegistration {
     }
 
     async fn ask(&self, addr: &str, asked: v1::JoinRequest) -> Result<v1::JoinResponse, Status> {
-        let limit = Duration::from_millis(self.context.config.server.join_ms);
         let mut client = JoinClient::new((self.dial)(addr)?);
-        match tokio::time::timeout(limit, client.join(asked)).await {
+        match tokio::time::timeout(node_core::peers::JOIN_TIME, client.join(asked)).await {
             Ok(answer) => answer.map(tonic::Response::into_inner),
             Err(_elapsed) => Err(Status::deadline_exceeded("the node did not answer")),
         }

@@ -182,7 +182,7 @@ impl Rejoin {
         join_options: &NodeJoinOptions,
     ) -> Result<NodeId, RejoinError> {
         self.papers.data().clone_into(&mut config.node.data);
-        let network = api::Tcp::new(config.tcp);
+        let network = api::Tcp::default();
         let (clock, entropy) = (Arc::new(SystemClock), &SystemEntropy::new());
         let joiner =
             Joiner { network: &network, disk: &self.disk, config: &config, clock, entropy };

@@ -38,14 +38,8 @@ pub(super) async fn start_ledger<F: Network, H: KvFactory>(
     Ok(ledger)
 }
 
-pub(super) fn store_of(config: &Config, folders: &Folders) -> SledKvFactory {
-    SledKvFactory::new(SledConfig {
-        cache_bytes: config.kv.cache_bytes,
-        sync_waiters_max: config.kv.sync_waiters_max,
-        aside_max: config.kv.aside_max,
-        lock_wait_ms: config.kv.lock_wait_ms,
-        ..SledConfig::new(folders.kv())
-    })
+pub(super) fn store_of(folders: &Folders) -> SledKvFactory {
+    SledKvFactory::new(SledConfig::new(folders.kv()))
 }
 
 pub(super) fn client_tls(

@@ -20,7 +20,8 @@ pub fn prepare(
     join: Option<NodeJoinOptions>,
 ) -> BoxFuture<'static, Result<(), ServeError>> {
     Box::pin(async move {
-        let (folders, disk) = (Folders::new(&config.node.data), RealDisk::start(&config.disk)?);
+        let (folders, disk) =
+            (Folders::new(&config.node.data), RealDisk::start(&Default::default())?);
         let mode = join.clone().map_or(StartMode::Bootstrap, StartMode::Join);
         check_folder(&disk, &folders, &mode).await?;
         disk.create_dir(folders.data()).await?;
@@ -36,7 +37,7 @@ pub fn prepare(
             // The node runs until the operator's role is in its log.
             return serve(config, mode, Box::pin(async {})).await;
         };
-        let network = api::Tcp::new(config.tcp);
+        let network = api::Tcp::default();
         let (clock, entropy) = (Arc::new(SystemClock), &SystemEntropy::new());
         let joiner = Joiner { network: &network, disk: &disk, config: &config, clock, entropy };
         Ok(joiner.join(&options).await?)

@@ -158,35 +158,41 @@ fn knowing(rules_max: u32, folder: &Path) -> Config {
 
 #[tokio::test]
 async fn build_without_current_rules_level_cannot_join_or_start() {
+    const LEVEL: u32 = model::FEATURE_LEVEL_MAX;
     let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let first = run_with(knowing(2, folder.path()), StartMode::Bootstrap).await;
+    let first = run_with(knowing(LEVEL, folder.path()), StartMode::Bootstrap).await;
     let channel = admin(folder.path(), &first.client);
     until("the level rises by itself", || async {
         let asked = v1::GetControlPlaneStatusRequest {};
         let mut client = v1::control_plane_client::ControlPlaneClient::new(channel.clone());
         let status = client.get_status(asked).await.ok()?.into_inner();
-        (status.rules == 2 && status.members[0].rules_max == 2).then_some(())
+        (status.rules == LEVEL && status.members[0].rules_max == LEVEL).then_some(())
     })
     .await;
     let join_options = join_options(channel.clone(), &first.client).await;
     let older = || {
-        serve(knowing(1, other.path()), StartMode::Join(join_options.clone()), Box::pin(pending()))
+        serve(
+            knowing(LEVEL - 1, other.path()),
+            StartMode::Join(join_options.clone()),
+            Box::pin(pending()),
+        )
     };
     let refused = tokio::time::timeout(Duration::from_secs(60), older()).await.unwrap();
     let Err(ServeError::Join(JoinError::Refused { status, .. })) = refused else {
         panic!("{refused:?}");
     };
-    assert!(status.message().contains("feature level 2 is in force"), "{status:?}");
+    assert!(status.message().contains(&format!("feature level {LEVEL} is in force")), "{status:?}");
     let mut tokens = v1::tokens_client::TokensClient::new(channel);
     let listed = tokens.list(v1::ListRequest::default()).await.unwrap().into_inner().tokens;
     assert_eq!(listed[0].uses_left, 1, "the token is good for a newer build");
     first.stop().await;
-    let refused = serve(knowing(1, folder.path()), StartMode::Existing, Box::pin(pending()))
-        .await
-        .unwrap_err();
+    let refused =
+        serve(knowing(LEVEL - 1, folder.path()), StartMode::Existing, Box::pin(pending()))
+            .await
+            .unwrap_err();
     assert!(matches!(refused, ServeError::Ledger(StartError::FeatureLevel(_))), "{refused:?}");
     assert_eq!(refused.lasting().map(|(reason, _)| reason), Some("RULES_UNKNOWN"));
-    run_with(knowing(2, folder.path()), StartMode::Existing).await.stop().await;
+    run_with(knowing(LEVEL, folder.path()), StartMode::Existing).await.stop().await;
 }
 
 #[tokio::test]
@@ -325,7 +331,7 @@ async fn jam(disk: &RealDisk, place: &Path) -> std::path::PathBuf {
 async fn first_node(folder: &Path) -> (Node, RealDisk) {
     let config = config(folder);
     let folders = Folders::new(folder);
-    let disk = RealDisk::start(&config.disk).unwrap();
+    let disk = RealDisk::start(&Default::default()).unwrap();
     let one = RealDiskConfig { threads: 1, ..RealDiskConfig::new() };
     let bulk_disk = RealDisk::start(&one).unwrap();
     let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy::new()));

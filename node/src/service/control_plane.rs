@@ -175,8 +175,6 @@ impl Service for ControlPlane {
             (state.globals.feature_level, known.unwrap_or_default())
         });
         let level = if *level == 0 { known.max(in_force) } else { *level };
-        // Releases before level 2 let only the leader raise the level, so they would store another
-        // outcome for this request id. So a request that raises nothing is not proposed.
         if level == in_force {
             let revision = self.context.ledger.read(|state| state.globals.revision.0);
             return Ok(Response::new(v1::Outcome { revision, ..v1::Outcome::default() }));
@@ -240,8 +238,6 @@ impl ControlPlane {
                 context.propose(Caller::Node(context.node_id), None, remove(), deadline).await?;
         }
         match outcome.result {
-            // Old feature levels do not record removed nodes.
-            Err(_) if is_unknown(&outcome) => Ok(()),
             Err(rejection) => Err(grpc_status::of_rejection(&rejection)),
             Ok(_) => Ok(()),
         }

@@ -8,9 +8,8 @@ use api::{
     reason::bad_field,
     v1::{self, exec_server::Exec as Service, peer_relay_client::PeerRelayClient},
 };
-use consensus::Ledger;
 use futures::{StreamExt, future, stream};
-use model::{Command, LEVEL_VOLUMES, NodeId, State};
+use model::{Command, NodeId};
 use node_core::{grpc_status::rejected, rows::HostKey};
 use node_sessions::{ExecInputs, Sessions};
 use std::convert::Infallible;
@@ -61,22 +60,10 @@ impl Service for Exec {
             return Err(rejected(bad));
         }
         let (host, node) = locate(context, &key, asked.host.as_deref(), call.deadline).await?;
-        let level =
-            |state: &State| state.host(&host.0, &host.1).map_or(0, |row| row.agent.feature_level);
-        // An older agent would run the command as another user than the requested one.
-        if !asked.user.is_empty() && context.ledger.read(level) < LEVEL_VOLUMES {
-            let message =
-                format!("the agent of host {} cannot run a command as another user", host.1);
-            return Err(rejected(bad_field(
-                "user",
-                message,
-                "upgrade the agent, or leave out the user",
-            )));
-        }
         (asked.volume_task, asked.input_of, asked.forward) = (None, String::new(), None);
         asked.lists_pods = false;
         if asked.pod.is_some() {
-            pods::check(context, (&key, &host), asked.pod.as_ref())?;
+            pods::check(context, &key, asked.pod.as_ref())?;
         }
         // Recorded first: no command runs that nobody knows about.
         let command = recorded(&with_flags(&asked));

@@ -7,7 +7,7 @@ use api::{
     v1::{self, history_server::History as Service},
 };
 use consensus::Ledger;
-use model::{LEVEL_GIT, Role, rejection::Code};
+use model::Role;
 use node_core::{
     grpc_status::rejected,
     journal::JournalScope,
@@ -41,24 +41,14 @@ impl Service for History {
         let moment = Moment::read("at", &call.request.at).map_err(rejected)?.ok_or_else(|| {
             rejected(bad_field("at", "at is empty", "give a time as in RFC 3339, or a revision"))
         })?;
-        let facts = || {
-            context.ledger.read(|state| {
-                let has_role = !call.visibility(state, Role::Viewer).is_nothing();
-                (has_role, state.globals.feature_level >= LEVEL_GIT)
-            })
-        };
-        if facts() != (true, true) {
+        let has_role =
+            || context.ledger.read(|state| !call.visibility(state, Role::Viewer).is_nothing());
+        if !has_role() {
             context.linearize(call.deadline).await?;
         }
-        let (has_role, has_level) = facts();
-        if !has_role {
+        if !has_role() {
             let denied = node_core::grpc_status::AccessError::Role { needed: Role::Viewer };
             return Err(call.denied(context, node_core::grpc_status::of_denied(denied)));
-        }
-        // Clients rely on this: a node of an earlier release would answer their next read with the present.
-        if !has_level {
-            let message = format!("reading the past needs feature level {LEVEL_GIT}");
-            return Err(rejected(Code::RulesUnknown.reject(message)));
         }
         let (revision, time) = Box::pin(context.revision_at(&call, moment)).await?;
         Ok(Response::new(v1::PastRevision { revision: revision.0, time: time_to_proto(time) }))

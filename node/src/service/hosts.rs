@@ -161,11 +161,8 @@ impl Service for Hosts {
         request: Request<v1::CordonHostRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        let mut asked = call.request.clone();
-        // An earlier level rejects the field, and leaves the data anyway.
-        let level = self.0.context.ledger.read(|state| state.globals.feature_level);
-        asked.without_data &= level >= model::LEVEL_V0_17;
-        let command = convert::command::cordon(&asked);
+        let asked = &call.request;
+        let command = convert::command::cordon(asked);
         let guarded = command
             .clone()
             .map(|command| convert::command::at_revision(command, asked.at_revision));
@@ -173,7 +170,7 @@ impl Service for Hosts {
             WriteOptions { validate_only: asked.validate_only, request_id: &asked.request_id };
         // Afterwards the first volumes may have moved already.
         let warnings = match &command {
-            Ok(command) if !call.request.without_data => {
+            Ok(command) if !asked.without_data => {
                 let volumes = super::volumes::Volumes(self.0.clone(), self.1.clone());
                 Box::pin(volumes.warnings_of_drain(command)).await
             }

@@ -8,10 +8,13 @@ use api::{
 };
 use consensus::Ledger;
 use model::NodeId;
-use node_core::inspect_tree::InspectTree;
-use std::{collections::BTreeMap, time::Duration};
+use node_core::{inspect_tree::InspectTree, peers::STATUS_TIME};
+use std::collections::BTreeMap;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status};
+
+/// Most entries in one answer.
+const ENTRIES_MAX: usize = 10_000;
 
 impl NodeParts {
     fn tree(&self) -> InspectTree {
@@ -78,7 +81,7 @@ impl NodeParts {
         let found = self.tree().find(path).ok_or_else(nothing_there)?;
         let name = path.rsplit('/').next().unwrap_or_default().to_owned();
         let depth = if *depth == 0 { u32::MAX } else { *depth };
-        let mut left = self.context.config.server.inspect_entries_max;
+        let mut left = ENTRIES_MAX;
         Ok(found.into_proto(name, depth, &mut left))
     }
 
@@ -119,8 +122,7 @@ impl NodeParts {
             self.context.peers.forget(id);
             Status::deadline_exceeded("it did not answer in time")
         };
-        let limit = Duration::from_millis(self.context.config.server.status_ms);
-        let until = deadline.min(Instant::now() + limit);
+        let until = deadline.min(Instant::now() + STATUS_TIME);
         let answer = timeout_at(until, client.inspect(asked)).await.map_err(|_| late())?;
         Ok(answer?.into_inner())
     }

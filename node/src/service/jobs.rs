@@ -7,7 +7,7 @@ use api::{
     selector::Selector,
     v1::{self, jobs_server::Jobs as Service, resource::Resource},
 };
-use model::{Contact, Job, JobKey, Key, LEVEL_VOLUMES, Name, Rejection, Slot, State, VolumeKey};
+use model::{Contact, Job, JobKey, Key, Name, Rejection, Slot, State, VolumeKey};
 use node_core::{
     consistency::ReadRequest,
     grpc_status::rejected,
@@ -172,9 +172,7 @@ fn add_host_facts(state: &State, tenant: Option<&Name>, job: &mut v1::Job) {
         let Some(host) = host else { continue };
         placement.host_lost = matches!(host.contact, Contact::Lost { .. });
         // An agent knows only that the job has moved. The volumes say whether data is missing.
-        let has_volumes =
-            host.agent.feature_level.min(state.globals.feature_level) >= LEVEL_VOLUMES;
-        if let Some(current) = placement.current.as_mut().filter(|_| has_volumes) {
+        if let Some(current) = placement.current.as_mut().filter(|_| !host.has_outdated_agent()) {
             current.data_left_behind &= !job.volumes_left_on.is_empty();
         }
         let address = host.agent.addresses.first().map(String::as_str).unwrap_or_default();

@@ -13,7 +13,7 @@ use api::v1::{self, join_server::Join as Service};
 use consensus::{Ledger, MemberChange, Peer};
 use model::{Caller, Class, Command, NodeId};
 use node_core::{NodeContext, context::peers_of, grpc_status, raft_group::RaftGroup};
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -64,8 +64,7 @@ impl Service for Join {
 }
 
 /// Rejects a node that does not know the current feature level, before it joins the group and gets
-/// entries that it cannot apply. For a node that does not state its level (0), the state decides
-/// later.
+/// entries that it cannot apply. Agents and operators enrol without a level (0).
 pub(crate) fn check_feature_level(context: &NodeContext, rules_max: u32) -> Result<(), Status> {
     let level = context.ledger.read(|state| state.globals.feature_level);
     if rules_max == 0 || rules_max >= level {
@@ -116,7 +115,7 @@ impl Join {
         asked: &v1::JoinRequest,
         caller: Caller,
     ) -> Result<(), Status> {
-        let deadline = Instant::now() + Duration::from_millis(self.context.config.server.join_ms);
+        let deadline = Instant::now() + node_core::peers::JOIN_TIME;
         let peer = addresses_of(asked);
         tracing::info!(node = id.0, peer_addr = peer.peer_addr, "registering a node");
         let change = if asked.learner {

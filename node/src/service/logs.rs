@@ -8,19 +8,16 @@ mod resume;
 
 use api::{
     BoxStream,
-    log_search::{ChunkFilter, LineFilter},
+    log_search::LineFilter,
     reason::bad_field,
     v1::{self, logs_server::Logs as Service, peer_relay_client::PeerRelayClient},
 };
 use consensus::Ledger;
-use futures::TryStreamExt;
-use model::{
-    Contact, Job, JobKey, Key, LEVEL_VOLUMES, Name, NodeId, Phase, Placement, Rejection, State,
-};
+use model::{Job, JobKey, Key, Name, NodeId, Phase, Placement, Rejection, State};
 use node_core::{
     NodeContext,
     grpc_status::rejected,
-    rows::{HostKey, unknown},
+    rows::{HostKey, node_of_agent, unknown},
 };
 use node_sessions::Sessions;
 use tokio::time::Instant;
@@ -82,7 +79,7 @@ impl Service for Logs {
 }
 
 impl Logs {
-    /// Opens a log, and applies its search: the agent, or the node with its session, may be too old for that.
+    /// Checks the search of a request, and opens its log.
     async fn search(
         &self,
         mut asked: v1::ReadLogsRequest,
@@ -94,10 +91,7 @@ impl Logs {
             return Err(rejected(bad_field("tail_lines", rule, "set search.newest instead")));
         }
         asked.timestamps |= filter.is_some();
-        let chunks = self.open(asked, deadline).await?;
-        let Some(filter) = filter else { return Ok(chunks) };
-        let mut filter = ChunkFilter::new(&filter);
-        Ok(Box::pin(chunks.try_filter_map(move |chunk| std::future::ready(Ok(filter.pass(chunk))))))
+        self.open(asked, deadline).await
     }
 
     /// Opens a log, without a check of access.
@@ -117,7 +111,7 @@ impl Logs {
                 .ok_or(status)?,
         };
         if asked.pod.is_some() {
-            pods::check(context, (&key, &host), asked.pod.as_ref())?;
+            pods::check(context, &key, asked.pod.as_ref())?;
         }
         resume::open(&self.0, host, node, asked).await
     }
@@ -159,9 +153,7 @@ pub(super) async fn locate(
 /// A host that has no copy of a job, but may have the log of an earlier one.
 fn former_host(state: &State, key: &JobKey, host: Option<&str>) -> Option<(HostKey, NodeId)> {
     let name = Name::new(host?).ok()?;
-    let row =
-        state.host(&key.tenant, &name).filter(|row| row.agent.feature_level >= LEVEL_VOLUMES)?;
-    let Contact::Connected { node, .. } = row.contact else { return None };
+    let node = node_of_agent(state, &key.tenant, &name).ok()?;
     state.jobs.contains(key).then(|| ((key.tenant.clone(), name), node))
 }
 
@@ -178,15 +170,8 @@ fn find(state: &State, key: &JobKey, host: Option<&str>) -> Result<(HostKey, Nod
             newest.ok_or_else(|| rejected(without_host(key)))?
         }
     };
-    let contact = state.host(&key.tenant, &placement.host).map(|host| host.contact);
-    match contact {
-        Some(Contact::Connected { node, .. }) => {
-            Ok(((key.tenant.clone(), placement.host.clone()), node))
-        }
-        Some(Contact::Never | Contact::Lost { .. }) | None => {
-            Err(api::status::host_not_connected())
-        }
-    }
+    let node = node_of_agent(state, &key.tenant, &placement.host)?;
+    Ok(((key.tenant.clone(), placement.host.clone()), node))
 }
 
 /// The copy on this host, or a rejection that says where the job has copies.

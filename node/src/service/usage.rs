@@ -36,8 +36,7 @@ const ABSENT: &str =
     "The host is out of contact. It keeps its history, which can be read when it returns.";
 const NEVER_CONNECTED: &str = "The host has not connected yet.";
 const NO_ANSWER: &str = "The host did not answer.";
-const OLD_NODE: &str =
-    "The host is connected to a control node of an earlier release, which cannot read its history.";
+const OUTDATED: &str = "The host's agent is outdated: run `muster host upgrade`.";
 const LAST_HOUR: &str =
     "These are the figures of the last hour that the control plane has heard of.";
 const NO_COPY: &str = "No host has a replica.";
@@ -197,8 +196,8 @@ impl Usage {
                 missing.marks.push(history::open_outage(since));
                 ABSENT
             }
-            Contact::Connected { node, .. } => {
-                match timeout_at(query.until, Box::pin(self.ask(query, source, node))).await {
+            Contact::Connected { .. } => {
+                match timeout_at(query.until, Box::pin(self.ask(query, source))).await {
                     Ok(Ok(mut answer)) => {
                         history::drop_before(&mut answer, source.begin);
                         let step_ms = answer.step_ms.max(missing.step_ms);
@@ -209,7 +208,7 @@ impl Usage {
                     Ok(Err(status)) if status.code() == Code::ResourceExhausted => {
                         return Err(api::status::overloaded());
                     }
-                    Ok(Err(status)) if status.code() == Code::Unimplemented => OLD_NODE,
+                    Ok(Err(status)) if status.code() == Code::FailedPrecondition => OUTDATED,
                     Ok(Err(_)) | Err(_) => NO_ANSWER,
                 }
             }
@@ -218,15 +217,15 @@ impl Usage {
         Ok(HostAnswer { history: missing, is_read: false })
     }
 
-    async fn ask(
-        &self,
-        query: &Query,
-        source: &Source,
-        node: NodeId,
-    ) -> Result<v1::UsageHistory, Status> {
+    async fn ask(&self, query: &Query, source: &Source) -> Result<v1::UsageHistory, Status> {
         let jobs = source.jobs.iter().map(key_to_proto).collect();
         let request = v1::UsageRequest { jobs, ..query.request.clone() };
         let host = (query.tenant.clone(), source.host.clone());
+        let node = self
+            .sessions
+            .context()
+            .ledger
+            .read(|state| node_core::rows::node_of_agent(state, &host.0, &host.1))?;
         self.sessions.read_usage_at(node, &host, request).await
     }
 }

@@ -17,10 +17,7 @@ use api::{
 };
 use consensus::Ledger;
 use futures::{StreamExt, future, stream};
-use model::{
-    Command, Contact, Key, LEVEL_VOLUMES, Name, Rejection, State, VolumeCommand, VolumeKey,
-    rejection::Code,
-};
+use model::{Command, Key, Name, Rejection, State, VolumeCommand, VolumeKey, rejection::Code};
 use node_core::{
     consistency::ReadRequest,
     grpc_status::rejected,
@@ -178,16 +175,11 @@ impl Volumes {
         task: v1::VolumeTask,
         input: ExecInputs,
     ) -> Result<BoxStream<'static, Result<v1::ExecOutput, Status>>, Status> {
-        let row = |state: &State| {
-            state.host(tenant, host).map(|row| (row.contact, row.agent.feature_level))
-        };
-        let Some((Contact::Connected { node, .. }, level)) = self.0.context.ledger.read(row) else {
-            return Err(api::status::host_not_connected());
-        };
-        if level < LEVEL_VOLUMES {
-            let message = format!("the agent of host {host} is too old to support volumes");
-            return Err(rejected(bad_field("host", message, "upgrade the agent")));
-        }
+        let node = self
+            .0
+            .context
+            .ledger
+            .read(|state| node_core::rows::node_of_agent(state, tenant, host))?;
         let first = v1::ExecInput {
             job: Some(v1::JobKey { tenant: tenant.to_string(), ..Default::default() }),
             host: Some(host.to_string()),

@@ -11,7 +11,7 @@ use api::v1::{self, inspect_client::InspectClient};
 use consensus::Ledger;
 use futures::future::{join, join_all};
 use model::{Caller, Name, NodeId, Role};
-use node_core::NodeContext;
+use node_core::{NodeContext, peers::STATUS_TIME};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use storage::lock;
 use tokio::time::{Instant, timeout};
@@ -114,8 +114,7 @@ async fn failures_of_others(context: NodeContext) -> BTreeMap<String, String> {
 
 async fn failures_of(context: &NodeContext, id: NodeId) -> Option<BTreeMap<String, String>> {
     let mut client = InspectClient::new(context.peers.channel(id).ok()?);
-    let limit = Duration::from_millis(context.config.server.status_ms);
-    let status = timeout(limit, client.get_status(v1::GetNodeStatusRequest {})).await;
+    let status = timeout(STATUS_TIME, client.get_status(v1::GetNodeStatusRequest {})).await;
     Some(status.ok()?.ok()?.into_inner().provider_failures)
 }
 

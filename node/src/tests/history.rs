@@ -7,8 +7,8 @@ use super::node::TestNode;
 use api::{rpc, rpc::Method, status::ClientError, v1};
 use consensus::Ledger;
 use model::{
-    Caller, Clock, ClusterSpec, Command, DriverKind, HostProfile, JobError, JobKey, NodeId, Phase,
-    Placement, Report, Resources, Revision, Role, Scope, State, Timestamp, TokenKind,
+    Caller, Clock, ClusterSpec, Command, JobError, JobKey, NodeId, Phase, Placement, Report,
+    Revision, Role, Scope, State, Timestamp, TokenKind,
 };
 use node_core::{
     Config, SystemClock,
@@ -110,14 +110,12 @@ impl World {
             machine: Default::default(),
         };
         self.attempt(Caller::System, join).await;
-        let capacity = Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 };
-        let drivers = [DriverKind::Exec].into();
         let connect = Command::ConnectHost {
             tenant: name("acme"),
             host: own.clone(),
             node: NodeId(1),
             agent_key: key,
-            profile: Box::new(HostProfile { capacity, drivers, ..Default::default() }),
+            profile: Box::new(node_core::testing::profile()),
         };
         self.attempt(Caller::Node(NodeId(1)), connect).await;
         let mut draft = draft(&format!("c{number}"));

@@ -80,7 +80,7 @@ impl TestNode {
         let raft_group = Arc::new(SingleNodeGroup(context.ledger.clone()));
         let bundle = bundle(&context, Principal::Node { id: 1 });
         let parts = NodeParts::start(context.clone(), raft_group.clone());
-        let disk = RealDisk::start(&context.config.disk).unwrap();
+        let disk = RealDisk::start(&Default::default()).unwrap();
         let images = Artifacts::open(context.clone(), raft_group.clone(), disk).await.unwrap();
         let routes = client_routes(&parts, Some(&images));
         let tls = identity::client_port_config(&bundle, time(&context.clock)).unwrap();

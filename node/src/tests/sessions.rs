@@ -26,7 +26,7 @@ use api::v1::{
 };
 use consensus::{Leadership, Ledger as _};
 use fixture::{GRACE_MS, SessionFixture, TTL_MS, TestMachine, profile, until};
-use model::{Command, Contact, Digest, NodeId, OnDisconnect, Phase, Report, Role, Scope};
+use model::{Command, Contact, NodeId, OnDisconnect, Phase, Report, Role, Scope};
 use node_core::testing::{digest, name, operator};
 use raw_session::RawSession;
 use std::time::Duration;
@@ -138,13 +138,10 @@ async fn node_without_quorum_grants_no_lease() {
 }
 
 /// Adds a second live node with the session of `edge`.
-async fn node_two_holds_the_session(fixture: &SessionFixture, agent_key: Digest) -> NodeId {
-    let (peer_addr, client_addr) = ("node-2:1".to_owned(), "node-2:2".to_owned());
+async fn node_two_holds_the_session(fixture: &SessionFixture) -> NodeId {
     let id = NodeId(2);
-    fixture.as_node(Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: 1 }).await;
-    let (tenant, host) = (name("acme"), name("edge"));
-    let profile = Box::new(profile());
-    fixture.as_node(Command::ConnectHost { tenant, host, node: id, agent_key, profile }).await;
+    fixture.add_node(id, "node-2:1", "node-2:2").await;
+    fixture.connect_at(id).await;
     id
 }
 
@@ -157,7 +154,7 @@ async fn superseded_session_sends_no_orders() {
     let mut session = RawSession::say_hello(&fixture, 0).await;
     until("the session is in the log", 5_000, || fixture.is_connected()).await;
     let key = fixture.context.ledger.read(|state| state.hosts.iter().next()?.1.agent_key);
-    node_two_holds_the_session(&fixture, key.unwrap()).await;
+    node_two_holds_the_session(&fixture).await;
     let said = [session.next_message().await, session.next_message().await];
     assert!(
         matches!(&said, [_, Some(control_message::Message::Goodbye(own))] if own.reason == "SUPERSEDED"),
@@ -169,7 +166,7 @@ async fn superseded_session_sends_no_orders() {
 async fn leases_of_lost_node_run_from_last_exchange_with_leader() {
     let fixture = SessionFixture::start().await;
     fixture.acme(OnDisconnect::KeepRunning).await;
-    let id = node_two_holds_the_session(&fixture, digest(9)).await;
+    let id = node_two_holds_the_session(&fixture).await;
     sleep(Duration::from_millis(2 * (TTL_MS + GRACE_MS))).await;
     assert!(fixture.is_connected(), "a node that lives keeps its contacts");
     fixture.context.memory_ledger().exchange(id);
@@ -187,15 +184,13 @@ async fn leases_of_lost_node_run_from_last_exchange_with_leader() {
 async fn host_connecting_to_lost_node_keeps_its_earlier_lease() {
     let fixture = SessionFixture::start().await;
     fixture.acme(OnDisconnect::KeepRunning).await;
-    let id = node_two_holds_the_session(&fixture, digest(9)).await;
+    let id = node_two_holds_the_session(&fixture).await;
     fixture.context.memory_ledger().exchange(id);
     fixture.as_node(Command::MarkNode { id, alive: false }).await;
     until("it is lost", 60_000, || !fixture.is_connected()).await;
     // The host was connected to another node in between, and returns to a node that has long been
     // silent.
-    let (tenant, host, node) = (name("acme"), name("edge"), id);
-    let (agent_key, profile) = (digest(9), Box::new(profile()));
-    fixture.as_node(Command::ConnectHost { tenant, host, node, agent_key, profile }).await;
+    fixture.connect_at(id).await;
     let lost_after = until("it is lost again", 60_000, || !fixture.is_connected()).await;
     assert!(lost_after >= Duration::from_millis(TTL_MS + GRACE_MS), "{lost_after:?}");
 }
@@ -204,7 +199,7 @@ async fn host_connecting_to_lost_node_keeps_its_earlier_lease() {
 async fn lost_node_in_contact_with_leader_keeps_its_hosts() {
     let fixture = SessionFixture::start().await;
     fixture.acme(OnDisconnect::KeepRunning).await;
-    let id = node_two_holds_the_session(&fixture, digest(9)).await;
+    let id = node_two_holds_the_session(&fixture).await;
     fixture.as_node(Command::MarkNode { id, alive: false }).await;
     for _ in 0..2 * (TTL_MS + GRACE_MS) / 500 {
         fixture.context.memory_ledger().exchange(id);
@@ -277,9 +272,7 @@ async fn lease_never_exceeds_ttl_of_leader() {
 async fn contact_from_before_node_restart_expires() {
     let fixture = SessionFixture::start().await;
     fixture.acme(OnDisconnect::KeepRunning).await;
-    let (tenant, host) = (name("acme"), name("edge"));
-    let (node, agent_key, profile) = (NodeId(1), digest(9), Box::new(profile()));
-    fixture.as_node(Command::ConnectHost { tenant, host, node, agent_key, profile }).await;
+    fixture.connect_at(NodeId(1)).await;
     let lost_after = until("it is lost", 60_000, || !fixture.is_connected()).await;
     assert!(lost_after >= Duration::from_millis(TTL_MS + GRACE_MS), "{lost_after:?}");
 }
@@ -307,11 +300,7 @@ async fn session_learns_control_nodes_added_later() {
     assert!(session.orders().await.full);
     for (sequence, comes) in [(1, false), (2, true), (3, false)] {
         if comes {
-            let (peer_addr, client_addr) = ("node-2:1".to_owned(), "node-2:2".to_owned());
-            let id = NodeId(2);
-            fixture
-                .as_node(Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: 1 })
-                .await;
+            fixture.add_node(NodeId(2), "node-2:1", "node-2:2").await;
         }
         let renew = v1::Renew { sequence, ..v1::Renew::default() };
         session.say(agent_message::Message::Renew(renew)).await;
@@ -349,10 +338,7 @@ async fn replaced_session_is_not_declared_lost() {
     fixture.acme(OnDisconnect::KeepRunning).await;
     let mut older = RawSession::open(&fixture).await;
     assert!(older.orders().await.full);
-    let at = (name("acme"), name("edge"));
-    let key = fixture.context.ledger.read(|state| state.host(&at.0, &at.1).unwrap().agent_key);
-    let agent_key = key.unwrap();
-    node_two_holds_the_session(&fixture, agent_key).await;
+    node_two_holds_the_session(&fixture).await;
     assert!(matches!(older.next_message().await, Some(control_message::Message::Goodbye(_))));
     let entries = || fixture.context.ledger.read(|state| state.globals.applied_index);
     let before = entries();

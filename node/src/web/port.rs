@@ -36,6 +36,11 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::transport::server::Connected;
 
+/// An idle connection is closed after this time.
+const IDLE: Duration = Duration::from_secs(60);
+/// The files `web.certificate` and `web.key` are read again at this interval.
+const RELOAD: Duration = Duration::from_secs(10);
+
 /// Answers requests.
 pub(crate) trait WebService: Send + Sync + 'static {
     /// The answer to one request.
@@ -120,7 +125,7 @@ pub(crate) async fn open(
         };
     let connections = api::network::accept(incoming, handshake, accept);
     let service = parts.service.clone();
-    let reload = Duration::from_millis(config.reload_ms);
+    let reload = RELOAD;
     parts.upkeep.clone().start(&Arc::new(own), move |own| keep_up(service.clone(), own, reload));
     Ok((addr, tokio::spawn(serve(connections, config.clone(), parts))))
 }
@@ -161,7 +166,7 @@ async fn serve(
     parts: PortParts,
 ) {
     let slots = Arc::new(Semaphore::new(config.connections_max.min(Semaphore::MAX_PERMITS)));
-    let idle = Duration::from_millis(config.idle_ms);
+    let idle = IDLE;
     let tracker = TaskTracker::new();
     let mut connections = std::pin::pin!(connections);
     loop {

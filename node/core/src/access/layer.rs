@@ -42,6 +42,11 @@ use tonic::{
 };
 use tower::{Layer, Service};
 
+/// Each port serves at least this many calls of agents and control nodes at once.
+const AGENT_CALLS_MIN: usize = 32_768;
+/// Each port has this much memory for requests of agents and control nodes.
+const AGENT_REQUEST_BYTES_MAX: usize = 256 << 20;
+
 /// Wraps each service in an [`AccessService`].
 #[derive(Clone)]
 pub struct AccessLayer {
@@ -63,11 +68,12 @@ impl AccessLayer {
     pub fn new(context: NodeContext) -> Self {
         let slots = |max: usize| Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
         let server = &context.config.server;
-        let (calls, system_calls) = (slots(server.calls_max), slots(server.agent_calls_max));
-        let (bytes, system_bytes) = (
-            FairPool::new(server.request_bytes_max),
-            FairPool::new(server.agent_request_bytes_max),
-        );
+        // Each session is a call, and leaves room for another one of its agent.
+        let agent_calls_max =
+            context.config.sessions.sessions_max.saturating_mul(2).max(AGENT_CALLS_MIN);
+        let (calls, system_calls) = (slots(server.calls_max), slots(agent_calls_max));
+        let (bytes, system_bytes) =
+            (FairPool::new(server.request_bytes_max), FairPool::new(AGENT_REQUEST_BYTES_MAX));
         let quotas =
             Quotas::new(server.calls_per_tenant_max.min((server.calls_max * 3 / 4).max(1)));
         Self { context, calls, system_calls, bytes, system_bytes, quotas }

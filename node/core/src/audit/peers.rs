@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Status};
+use tonic::Status;
 
 /// Longest wait of another node for its disk, before it answers a reader.
 const FLUSH_FOR_PEER: Duration = Duration::from_millis(400);
@@ -57,7 +57,7 @@ impl Survey {
     }
 }
 
-/// The audit logs of all nodes. A node of an earlier release has none, and is in neither field.
+/// The audit logs of all nodes.
 #[derive(Default)]
 pub(super) struct Surveys {
     pub(super) answers: BTreeMap<NodeId, Survey>,
@@ -177,7 +177,7 @@ impl Plane<'_> {
     /// Asks all nodes at once. Those that the leader has lost are not waited for.
     pub(super) async fn survey(&self, has_news: bool, is_fresh: bool) -> Surveys {
         let question = Question::Streams { has_news, is_fresh };
-        let limit = Duration::from_millis(self.context.config.server.status_ms) + FLUSH_FOR_PEER;
+        let limit = crate::peers::STATUS_TIME + FLUSH_FOR_PEER;
         let (mut all, mut ids, mut calls) = (Surveys::default(), Vec::new(), Vec::new());
         for (id, is_alive) in self.nodes.others() {
             if is_alive {
@@ -193,7 +193,6 @@ impl Plane<'_> {
         for (id, answer) in ids.into_iter().zip(answers) {
             match answer.and_then(|answer| message_of::<Survey>(&answer)) {
                 Ok(survey) => drop(all.answers.insert(id, survey)),
-                Err(status) if status.code() == Code::Unimplemented => {}
                 Err(_) => all.silent.push(id),
             }
         }

@@ -11,9 +11,6 @@ pub struct AlertsConfig {
     pub evaluate_every_ms: u64,
     /// A case ends after it has been clear for this time.
     pub resolve_after_ms: u64,
-    /// A node of release 0.15 waits this long before it updates an alert of this node. It has no effect from feature
-    /// level 16 on.
-    pub update_every_ms: u64,
     /// A case that keeps returning has to be clear for up to this time, and for at most four times `resolve_after_ms`.
     pub update_every_max_ms: u64,
     /// A notifier sends at most one message in this time. Alertmanager gets the firing alerts again at this interval,
@@ -28,7 +25,6 @@ impl Default for AlertsConfig {
         Self {
             evaluate_every_ms: 30_000,
             resolve_after_ms: 10 * 60_000,
-            update_every_ms: 15 * 60_000,
             update_every_max_ms: 4 * 3_600_000,
             send_every_ms: 60_000,
             retry_max_ms: 5 * 60_000,
@@ -41,7 +37,6 @@ impl AlertsConfig {
         let all = [
             ("alerts.evaluate_every_ms", self.evaluate_every_ms),
             ("alerts.resolve_after_ms", self.resolve_after_ms),
-            ("alerts.update_every_ms", self.update_every_ms),
             ("alerts.update_every_max_ms", self.update_every_max_ms),
             ("alerts.send_every_ms", self.send_every_ms),
             ("alerts.retry_max_ms", self.retry_max_ms),

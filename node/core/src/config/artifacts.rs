@@ -22,14 +22,6 @@ pub struct ArtifactsConfig {
     pub uploads_bytes_max: u64,
     /// An upload that gets no chunk for this long is deleted.
     pub upload_idle_ms: u64,
-    /// Another node has this long to report which images it has.
-    pub ask_ms: u64,
-    /// Another node has this long to store a chunk.
-    pub push_ms: u64,
-    /// This many chunks may be in transit to other nodes.
-    pub pushes_max: usize,
-    /// Validating and registering an upload may take this long.
-    pub finish_ms: u64,
     /// A transfer without progress for this long is aborted.
     pub stall_ms: u64,
     /// The node serves this many downloads to agents at once, and as many to operators and nodes. Further agents wait,
@@ -49,8 +41,6 @@ pub struct ArtifactsConfig {
     pub content_unused_ms: u64,
     /// Images may be fetched without HTTPS from these registries, each written as `host[:port]`.
     pub http_registries: Vec<String>,
-    /// This many damaged images are kept for inspection.
-    pub aside_max: usize,
     /// These programs renew the logins of other registries. Each has a `program`, its `tenants` (or `"*"`), its
     /// `registries` and optionally `env`: docs/containers.md#renew-logins-that-expire.
     pub credential_helpers: Vec<CredentialHelperConfig>,
@@ -65,10 +55,6 @@ impl Default for ArtifactsConfig {
             uploads_max: 32,
             uploads_bytes_max: 4 << 30,
             upload_idle_ms: 600_000,
-            ask_ms: 2_000,
-            push_ms: 60_000,
-            pushes_max: 256,
-            finish_ms: 120_000,
             stall_ms: 60_000,
             downloads_max: 64,
             sweep_ms: 30_000,
@@ -78,7 +64,6 @@ impl Default for ArtifactsConfig {
             content_bytes_max: 64 << 30,
             content_unused_ms: 7 * 24 * 60 * 60 * 1_000,
             http_registries: Vec::new(),
-            aside_max: 4,
             credential_helpers: Vec::new(),
         }
     }

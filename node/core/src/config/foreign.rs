@@ -1,15 +1,28 @@
-//! Serde definitions for settings of crates that do not depend on serde. Field names, meaning and
-//! defaults are those of the named type.
+//! Settings of crates that do not depend on serde, for `#[serde(with)]`. Names, meaning and defaults are those of the
+//! named type. Its other fields are not settings.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 macro_rules! foreign {
-    ($(#[$doc:meta])* $name:ident, $remote:literal, $path:path, { $($field:ident: $type:ty),* $(,)? }) => {
+    ($(#[$doc:meta])* $name:ident, $path:path, { $($field:ident: $type:ty),* $(,)? }) => {
         $(#[$doc])*
         #[derive(Debug, Serialize, Deserialize)]
-        #[serde(remote = $remote, default, deny_unknown_fields)]
+        #[serde(default, deny_unknown_fields)]
         pub struct $name {
             $($field: $type),*
+        }
+
+        impl $name {
+            pub fn serialize<S: Serializer>(value: &$path, output: S) -> Result<S::Ok, S::Error> {
+                Serialize::serialize(&Self { $($field: value.$field),* }, output)
+            }
+
+            pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<$path, D::Error> {
+                let settings: Self = Deserialize::deserialize(input)?;
+                let mut value = <$path>::default();
+                $(value.$field = settings.$field;)*
+                Ok(value)
+            }
         }
 
         impl Default for $name {
@@ -23,7 +36,7 @@ macro_rules! foreign {
 
 foreign!(
     /// Connections: `api::network::GrpcConfig`.
-    Wire, "api::network::GrpcConfig", api::network::GrpcConfig, {
+    Wire, api::network::GrpcConfig, {
     connect_timeout_ms: u64,
     keepalive_every_ms: u64,
     keepalive_timeout_ms: u64,
@@ -36,56 +49,27 @@ foreign!(
 
 foreign!(
     /// Handshakes: `api::network::AcceptConfig`.
-    Accept, "api::network::AcceptConfig", api::network::AcceptConfig, {
+    Accept, api::network::AcceptConfig, {
     handshakes_max: usize,
     handshake_timeout_ms: u64,
 });
 
 foreign!(
-    /// TCP: `api::TcpConfig`.
-    Tcp, "api::TcpConfig", api::TcpConfig, {
-    connect_timeout_ms: u64,
-    backlog_max: u32,
-    accept_pause_ms: u64,
-});
-
-foreign!(
     /// The Raft log: `storage::log::LogConfig`.
-    Log, "storage::log::LogConfig", storage::log::LogConfig, {
+    Log, storage::log::LogConfig, {
     segment_bytes: u64,
-    spare_segments_max: usize,
-    batch_bytes_max: usize,
-    pending_bytes_max: usize,
-    cache_bytes_max: usize,
-    idle_mark_ms: u64,
-    lock_wait_ms: u64,
-});
-
-foreign!(
-    /// Threads for files: `storage::disk::real::RealDiskConfig`.
-    Disk, "storage::disk::real::RealDiskConfig", storage::disk::real::RealDiskConfig, {
-    threads: usize,
-    jobs_max: usize,
 });
 
 foreign!(
     /// The reconcilers: `actors::ActorsConfig`.
-    Actors, "actors::ActorsConfig", actors::ActorsConfig, {
-    debounce_ms: u64,
+    Actors, actors::ActorsConfig, {
     sweep_ms: u64,
-    propose_timeout_ms: u64,
-    restart_min_ms: u64,
-    restart_max_ms: u64,
-    steady_ms: u64,
-    partitions_max: usize,
-    proposals_max: usize,
-    plan_here_jobs: usize,
     step_rows: u32,
 });
 
 foreign!(
     /// Certificates: `identity::AuthorityConfig`.
-    Certificates, "identity::AuthorityConfig", identity::AuthorityConfig, {
+    Certificates, identity::AuthorityConfig, {
     authority_validity_ms: u64,
     certificate_validity_ms: u64,
     backdate_ms: u64,
@@ -93,7 +77,7 @@ foreign!(
 
 foreign!(
     /// A store of images: `artifact::StoreConfig`.
-    Store, "artifact::StoreConfig", artifact::StoreConfig, {
+    Store, artifact::StoreConfig, {
     chunk_bytes_max: u32,
     chunk_bytes_min: u32,
     blob_bytes_max: u64,
@@ -104,7 +88,7 @@ foreign!(
 
 foreign!(
     /// Limits of the image format:
-    ImageLimits, "artifact::ImageLimits", artifact::ImageLimits, {
+    ImageLimits, artifact::ImageLimits, {
     image_bytes_max: u64,
     entries_max: usize,
     directory_bytes_max: u64,

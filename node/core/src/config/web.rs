@@ -26,10 +26,6 @@ pub struct WebConfig {
     pub connections_max: usize,
     /// The port takes this many uploads of blobs at once, and as many of npm packages.
     pub uploads_max: usize,
-    /// An idle connection is closed after this time.
-    pub idle_ms: u64,
-    /// The files `certificate` and `key` are read again at this interval.
-    pub reload_ms: u64,
     /// The web console is read from this directory at each request. If it is empty, the built-in console is served.
     pub ui: PathBuf,
     /// The program's own web console. It is not a setting.
@@ -48,8 +44,6 @@ impl Default for WebConfig {
             anonymous: String::new(),
             connections_max: 1_024,
             uploads_max: 256,
-            idle_ms: 60_000,
-            reload_ms: 10_000,
             ui: PathBuf::new(),
             embedded: &[],
         }

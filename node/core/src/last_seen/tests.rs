@@ -107,9 +107,14 @@ async fn largest_tenant_loses_its_oldest_entries() {
 async fn entries_end_with_their_time_or_their_tenant() {
     let (disk, config) = (disk(), LastSeenConfig { keep_ms: 90_000, ..Default::default() });
     let node = Running::start(&disk, "c1", config);
-    let mut state = State::default();
+    let mut state = crate::testing::newest_state();
     let caller = Caller::Operator(name("ann"));
-    let stamp = Stamp { time: Timestamp(1), feature_level: 1, caller, request_id: None };
+    let stamp = Stamp {
+        time: Timestamp(1),
+        feature_level: model::FEATURE_LEVEL_MAX,
+        caller,
+        request_id: None,
+    };
     state.apply(&stamp, &tenant("acme")).outcome.result.unwrap();
     let existing = state.tenants.get(&name("acme")).unwrap().meta.uid;
     let deleted = Uid { ordinal: existing.ordinal + 1, ..existing };
@@ -158,7 +163,7 @@ async fn nearly_full_disk_gets_no_entries_and_its_space_back() {
 
     // Other files fill the disk, and nobody writes an entry.
     resize(config.free_bytes_min / 2);
-    sleep(Duration::from_millis(config.sweep_ms)).await;
+    sleep(super::SWEEP).await;
     assert_eq!(files(&disk).await, 0);
     resize(2 * config.free_bytes_min);
     assert!(node.put(ACME, "f").await);

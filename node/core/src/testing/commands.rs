@@ -20,6 +20,18 @@ pub fn draft(text: &str) -> Draft {
     }
 }
 
+/// A machine with an agent of this release.
+pub fn profile() -> model::HostProfile {
+    let agent =
+        model::AgentCapabilities { feature_level: model::FEATURE_LEVEL_MAX, ..Default::default() };
+    model::HostProfile {
+        capacity: Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 },
+        drivers: [DriverKind::Exec].into(),
+        agent: agent.into(),
+        ..Default::default()
+    }
+}
+
 pub fn tenant(text: &str) -> Command {
     Command::ApplyTenant { draft: draft(text), display_name: text.to_owned() }
 }

@@ -13,7 +13,7 @@ pub(super) fn to_proto((fate, of_jobs): (DataFate, bool), loss: &DataLoss) -> v1
         (DataFate::Deleted, _) => (format!("this permanently deletes {volumes}"), ""),
         (DataFate::LeftBehind, true) => (
             format!("the data of {jobs} stays on {place}"),
-            "on other hosts they start empty, or with an older copy; `muster drain` first moves the data, if both hosts are in contact and have release 0.17",
+            "on other hosts they start empty, or with an older copy; `muster drain` first moves the data, if both hosts are in contact",
         ),
         (DataFate::LeftBehind, false) => (
             format!(

@@ -30,10 +30,6 @@ fn trouble(verdict: Verdict, target: &BackupTarget<'_>, host: &Host) -> Option<T
         detail: String::new(),
         remedy,
     };
-    if verdict.is_agent_old {
-        let title = "fail: the agent is too old";
-        return Some(plain("agent", target.meta.created_at, title, "upgrade the agent"));
-    }
     // These pass by themselves, so they matter only once a backup is missing.
     let is_brief = |cause| matches!(cause, BackupCause::Interrupted | BackupCause::Locked);
     match verdict.failure.filter(|(own, _)| verdict.overdue.is_some() || !is_brief(own.cause)) {
@@ -53,6 +49,10 @@ fn trouble(verdict: Verdict, target: &BackupTarget<'_>, host: &Host) -> Option<T
             let (detail, since) = verdict.omission?;
             let title = "need attention: only the dump was saved";
             Some(Trouble { detail, ..plain("only-dump", since, title, OMISSION_REMEDY) })
+        }
+        None if host.has_outdated_agent() => {
+            let remedy = "the host's agent is outdated: run `muster host upgrade`";
+            Some(plain("overdue", verdict.overdue?, "are overdue", remedy))
         }
         None if matches!(host.contact, Contact::Connected { .. }) => {
             let remedy = "the upload may be too slow for the schedule; `muster backup run` makes a backup now";

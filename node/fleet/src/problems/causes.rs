@@ -219,7 +219,7 @@ impl<'a> FleetView<'a> {
         let severity = if is_critical { AlertSeverity::Critical } else { AlertSeverity::Warning };
         // These have the time of the last change of their resource, which may be months before.
         let is_dated = found.is_dated
-            && !matches!((found.kind(), item), ("routes", None) | ("logsinks" | "notifiers", _))
+            && !matches!((found.kind(), item), ("routes", None) | ("notifiers", _))
             && !may_run
             && found.reason != model::LOOPBACK;
         Some(Case { name, problem: found.id.clone(), health, severity, since, is_dated, place })

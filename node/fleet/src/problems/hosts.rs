@@ -4,12 +4,14 @@ use super::ProblemGroup;
 use crate::{FleetView, counted, cut, health, rows::ListItem};
 use api::v1::Health;
 use model::{Component, Contact, Host, LogSink};
+use node_core::rows::upgrade_command;
 use std::collections::BTreeMap;
 
 /// Clusters that lose contact this soon after each other probably have one cause, in ms.
 const BURST_MS: u64 = 60_000;
 
 pub(super) const FLAPPING: &str = "hosts/flapping";
+pub(super) const OUTDATED: &str = "hosts/outdated";
 
 pub(super) const STOP_JOBS_WAIT: &str = "These jobs move after their stopAfter, or after 24 hours if the host \
     has not reported since a restore. Declare a host lost only if its machine is off.";
@@ -156,6 +158,26 @@ impl<'a> FleetView<'a> {
             }
         };
         groups.into_iter().map(titled).collect()
+    }
+
+    /// The hosts whose agents get no orders. Control does not know which of them allow an upgrade.
+    pub(super) fn of_outdated_agents(self) -> Option<ProblemGroup<'a>> {
+        let mut found = ProblemGroup::new(OUTDATED.to_owned(), Health::Degraded, self.now);
+        for host in self.hosts().filter(|host| health::awaits_upgrade(host)) {
+            found.add(self, ListItem::Host(host), self.now);
+        }
+        let first = found.cases.first()?.name();
+        let (title, their, command) = match found.cases.len() {
+            1 => (format!("Host {first} has an outdated agent"), "Its", upgrade_command(&first)),
+            number => {
+                (format!("{number} hosts have outdated agents"), "Their", upgrade_command("--all"))
+            }
+        };
+        let text = format!(
+            "{their} jobs keep running, but get no changes. Run `{command}`. Where an agent forbids that or does not know \
+             it, run a new install line from `muster host add` on the machine, or install the new package there."
+        );
+        Some(ProblemGroup { title, text, is_dated: false, ..found })
     }
 
     /// The hosts that keep losing contact, both during their outages and between them.

@@ -5,7 +5,7 @@
 
 use super::{
     causes::{Causes, HiddenCase, LOST_HOSTS, Place, update_key},
-    hosts::{FLAPPING, reported_id},
+    hosts::{FLAPPING, OUTDATED, reported_id},
 };
 use crate::FleetView;
 use model::{
@@ -42,6 +42,9 @@ impl<'a> FleetView<'a> {
         };
         for problem in host.facts.components.iter().filter(|own| own.kind == Component::PROBLEM) {
             causes.hide(reported_id(&problem.name), case(Timestamp(0), lost_at));
+        }
+        if host.has_outdated_agent() {
+            causes.hide(OUTDATED.to_owned(), case(Timestamp(0), lost_at));
         }
         if host.outages.is_recurring(lost_at) && !host.outages.is_recurring(self.now) {
             causes.hide(FLAPPING.to_owned(), case(host.outages.first_at, lost_at));

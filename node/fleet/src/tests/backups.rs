@@ -17,20 +17,17 @@ fn key(number: u8) -> BackupKey {
 }
 
 /// Three hosts have data of `shop`, which is backed up at 03:00. The third has `third` as the name of its component.
-fn fleet(third: Option<&str>) -> Fleet {
+fn fleet(third: &str) -> Fleet {
     let mut fleet = Fleet::running();
-    (fleet.level, fleet.state.globals.feature_level) = (model::LEVEL_V0_16, model::LEVEL_V0_16);
-    for (number, program) in
-        [(1, Some(Component::RESTIC)), (2, Some(Component::RESTIC)), (3, third)]
-    {
+    for (number, program) in [(1, Component::RESTIC), (2, Component::RESTIC), (3, third)] {
         let BackupKey { tenant, host, .. } = key(number);
         let mut profile = Box::new(fleet.state.host(&tenant, &host).unwrap().profile());
-        let component = |own: &str| Component {
+        let component = Component {
             kind: Component::BACKUP.into(),
-            name: own.into(),
+            name: program.into(),
             detail: String::new(),
         };
-        profile.facts.components.extend(program.map(component));
+        profile.facts.components.extend([component]);
         fleet.must(Caller::System, Command::ReportHost { tenant, host, profile });
         let volume = key(number).volume(VolumeId::Named(name("data")));
         fleet.user(Command::Volume(Box::new(VolumeCommand::Imported(volume))));
@@ -92,7 +89,7 @@ fn titles(fleet: &Fleet) -> Vec<String> {
 
 #[test]
 fn backup_is_overdue_by_the_age_of_the_last_success_also_without_any_report() {
-    let mut fleet = fleet(Some(Component::RESTIC));
+    let mut fleet = fleet(Component::RESTIC);
     fleet.now = Timestamp(8 * HOUR_MS);
     report(&mut fleet, 1, Ok(Timestamp(3 * HOUR_MS - 5_000)));
     // A clock that is years ahead must not hide the next missing backup.
@@ -110,18 +107,17 @@ fn backup_is_overdue_by_the_age_of_the_last_success_also_without_any_report() {
 #[test]
 fn failures_make_one_alert_for_each_cause_until_a_backup_succeeds() {
     let keys = |fleet: &Fleet| Vec::from_iter(fleet.view().causes().present.into_keys());
-    for (third, cause) in [(None, "agent"), (Some("none"), "no-restic")] {
-        let mut fleet = fleet(third);
-        report(&mut fleet, 1, Err(BackupCause::WrongPassword));
-        report(&mut fleet, 2, Err(BackupCause::WrongPassword));
-        let expected = [cause, "wrong-password"].map(|own| format!("backuppolicies/nightly/{own}"));
-        assert_eq!(keys(&fleet), expected);
-        // The key stays when the backups become overdue.
-        fleet.now = Timestamp(10 * HOUR_MS);
-        assert_eq!(keys(&fleet), expected);
-        report(&mut fleet, 1, Ok(Timestamp(10 * HOUR_MS)));
-        report(&mut fleet, 2, Ok(Timestamp(10 * HOUR_MS)));
-        report(&mut fleet, 2, Err(BackupCause::Interrupted));
-        assert_eq!(keys(&fleet), expected[..1]);
-    }
+    let mut fleet = fleet("none");
+    report(&mut fleet, 1, Err(BackupCause::WrongPassword));
+    report(&mut fleet, 2, Err(BackupCause::WrongPassword));
+    let expected =
+        ["no-restic", "wrong-password"].map(|own| format!("backuppolicies/nightly/{own}"));
+    assert_eq!(keys(&fleet), expected);
+    // The key stays when the backups become overdue.
+    fleet.now = Timestamp(10 * HOUR_MS);
+    assert_eq!(keys(&fleet), expected);
+    report(&mut fleet, 1, Ok(Timestamp(10 * HOUR_MS)));
+    report(&mut fleet, 2, Ok(Timestamp(10 * HOUR_MS)));
+    report(&mut fleet, 2, Err(BackupCause::Interrupted));
+    assert_eq!(keys(&fleet), expected[..1]);
 }

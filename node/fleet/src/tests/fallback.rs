@@ -3,9 +3,7 @@
 use super::plans::connect;
 use crate::testing::{Fleet, shop};
 use api::v1::{self, Health};
-use model::{
-    AlertSeverity, Caller, Command, FEATURE_LEVEL_MAX, JobError, OnFailure, Phase, Report, Revision,
-};
+use model::{AlertSeverity, Caller, Command, JobError, OnFailure, Phase, Report, Revision};
 use node_core::testing::{deployment, digest, name, package, spec};
 
 impl Fleet {
@@ -176,7 +174,6 @@ fn a_site_that_falls_back_after_the_rollout_runs_only_while_it_is_ready_and_in_c
 /// A fleet whose site runs `store` and `web`, and has the orders of an update to these applications.
 fn updating_group(members: [&str; 2]) -> Fleet {
     let mut fleet = Fleet::connected();
-    (fleet.level, fleet.state.globals.feature_level) = (FEATURE_LEVEL_MAX, FEATURE_LEVEL_MAX);
     connect(&mut fleet, 1);
     fleet.order_group("2", ["store", "web"]);
     fleet.report_member("store", Phase::Running, false);

@@ -12,10 +12,6 @@ use node_core::testing::{application, deployment, digest, draft, name, spec};
 fn allow(fleet: &mut Fleet, number: u8, paths: &[&str]) {
     let paths = Vec::from_iter(paths.iter().map(|path| (*path).to_owned())).into();
     let agent = AgentCapabilities { feature_level: FEATURE_LEVEL_MAX, paths, ..Default::default() };
-    connect(fleet, number, agent);
-}
-
-fn connect(fleet: &mut Fleet, number: u8, agent: AgentCapabilities) {
     let drivers = [DriverKind::Container].into();
     let profile = Box::new(HostProfile { drivers, agent: agent.into(), ..Default::default() });
     let (tenant, host) = (name("acme"), name(&format!("h{number:02}")));
@@ -92,9 +88,6 @@ fn one_fitting_host_is_enough_for_a_cluster() {
         fleet.user(Command::ApplyCluster { tenant: name("acme"), draft, spec });
     }
     assert!(plan(&mut fleet, ("own", "c01"))[0].contains("hosts h01, h02 lack"));
-    let agent = AgentCapabilities { feature_level: 15, ..Default::default() };
-    connect(&mut fleet, 1, agent);
-    assert!(plan(&mut fleet, ("own", "c01"))[0].contains("edit agent.toml"));
     allow(&mut fleet, 2, &["/srv"]);
     assert_eq!(plan(&mut fleet, ("own", "c01")), [""; 0]);
 }

@@ -56,12 +56,10 @@ impl Fleet {
                 (node, Command::LoseHost { tenant, host, session, lease_ms: 0.into() })
             }
             10..=12 => {
-                let capacity = Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 };
-                let profile = Box::new(HostProfile {
-                    capacity,
-                    drivers: [DriverKind::Exec].into(),
-                    ..Default::default()
-                });
+                let mut profile = Box::new(node_core::testing::profile());
+                if number % 5 == 0 {
+                    profile.agent.feature_level = model::FEATURE_LEVEL_MIN - 1;
+                }
                 (
                     node,
                     Command::ConnectHost {
@@ -111,8 +109,6 @@ fn kept_health_equals_the_computed_one() {
     let mut seen = BTreeSet::new();
     for seed in 0..20 {
         let (mut fleet, mut rng) = (Fleet::running(), Rng::new(seed));
-        (fleet.level, fleet.state.globals.feature_level) =
-            (model::FEATURE_LEVEL_MAX, model::FEATURE_LEVEL_MAX);
         let mut kept = FleetFacts::of(fleet.view());
         for step in 0..150 {
             fleet.changed.clear();

@@ -7,30 +7,25 @@ use crate::{
 };
 use api::{convert::command::at_revision, json::Schema, v1};
 use model::{
-    AgentCapabilities, Caller, ClusterSpec, Command, DeploymentSpec, DriverKind, FEATURE_LEVEL_MAX,
-    HostProfile, InfrastructureCommand, JobKey, NodeId, Phase, Resources, Slot, Stamp, Targets,
-    Volume, VolumeCommand, VolumeKey,
+    Caller, ClusterSpec, Command, DeploymentSpec, DriverKind, FEATURE_LEVEL_MAX, HostProfile,
+    InfrastructureCommand, JobKey, NodeId, Phase, Slot, Stamp, Targets, Volume, VolumeCommand,
+    VolumeKey,
 };
 use node_core::testing::{application, deployment, digest, draft, host, name, spec};
 use serde_json::json;
 
 pub(super) fn connect(fleet: &mut Fleet, number: u8) {
-    let profile = Box::new(HostProfile {
-        capacity: Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 },
-        drivers: [DriverKind::Exec, DriverKind::Container].into(),
-        agent: AgentCapabilities { feature_level: FEATURE_LEVEL_MAX, ..Default::default() }.into(),
-        ..Default::default()
-    });
+    let drivers = [DriverKind::Exec, DriverKind::Container].into();
+    let profile = Box::new(HostProfile { drivers, ..node_core::testing::profile() });
     let (tenant, host) = (name("acme"), name(&format!("h{number:02}")));
     let connect =
         Command::ConnectHost { tenant, host, node: NodeId(1), agent_key: digest(number), profile };
     fleet.must(Caller::Node(NodeId(1)), connect);
 }
 
-/// The running fleet at the newest feature level.
+/// The running fleet, whose hosts also run containers.
 pub(super) fn newest() -> Fleet {
     let mut fleet = Fleet::running();
-    fleet.state.globals.feature_level = FEATURE_LEVEL_MAX;
     (1..=12).for_each(|number| connect(&mut fleet, number));
     fleet
 }
@@ -102,7 +97,8 @@ fn with_data() -> Fleet {
 
 fn plan(fleet: &Fleet, command: &Command) -> v1::Forecast {
     let (mut after, caller) = (fleet.state.clone(), Caller::Operator(name("ann")));
-    let stamp = Stamp { time: fleet.now, feature_level: 1, caller, request_id: None };
+    let stamp =
+        Stamp { time: fleet.now, feature_level: FEATURE_LEVEL_MAX, caller, request_id: None };
     let applied = after.apply(&stamp, command);
     applied.outcome.result.unwrap();
     forecast::to_proto(planner::forecast_of(command, [&fleet.state, &after], &applied.changes))
@@ -369,7 +365,8 @@ fn the_restart_of_one_job_is_planned_and_is_an_event() {
     let planned = plan(&fleet, &restart);
     assert_eq!((planned.restarts, planned.clusters_total, planned.losses.len()), (1, 1, 0));
     let caller = Caller::Operator(name("ann"));
-    let stamp = Stamp { time: fleet.now, feature_level: 1, caller, request_id: None };
+    let stamp =
+        Stamp { time: fleet.now, feature_level: FEATURE_LEVEL_MAX, caller, request_id: None };
     let changes = fleet.state.apply(&stamp, &restart).changes;
     let texts: Vec<_> = changes.iter().filter_map(crate::events::text).collect();
     assert!(texts.contains(&"restart requested on h03".to_owned()), "{texts:?}");

@@ -16,12 +16,6 @@ const CRASH: Reports<'_> = &[
     (Phase::Running, None),
 ];
 
-fn fleet() -> Fleet {
-    let mut fleet = Fleet::running();
-    (fleet.level, fleet.state.globals.feature_level) = (model::LEVEL_V0_16, model::LEVEL_V0_16);
-    fleet
-}
-
 impl Fleet {
     /// Lets the job of c01 report after a pause, and waits for the anti-flap time.
     fn play(&mut self, pause_ms: u64, reports: Reports<'_>) {
@@ -104,7 +98,7 @@ fn each_kind_of_failure_is_a_problem_until_it_has_stayed_away() {
         ),
     ];
     for (verb, reports) in kinds {
-        let mut fleet = fleet();
+        let mut fleet = Fleet::running();
         let began = fleet.now.plus_ms(10 * MINUTE_MS);
         (0..2).for_each(|_| fleet.play(10 * MINUTE_MS, reports));
         assert!(fleet.present_problems().is_empty(), "{verb}");
@@ -129,7 +123,7 @@ fn each_kind_of_failure_is_a_problem_until_it_has_stayed_away() {
 
 #[test]
 fn health_is_steady_unless_the_job_stays_down() {
-    let mut fleet = fleet();
+    let mut fleet = Fleet::running();
     fleet.crash_thrice();
     fleet.play(MINUTE_MS, &CRASH[..1]);
     assert_eq!(fleet.present_problems()[0].health(), Health::Degraded);
@@ -140,7 +134,7 @@ fn health_is_steady_unless_the_job_stays_down() {
 #[test]
 fn reboots_restarts_and_a_slow_start_do_not_add_up() {
     use Phase::{Failing, Running, Starting, Stopping};
-    let mut fleet = fleet();
+    let mut fleet = Fleet::running();
     for _ in 0..3 {
         fleet.reconnect();
         let (reboot, too_early) = (Some(("GUARD_LOST", 1)), Some(("CRASHED", 2)));
@@ -157,7 +151,7 @@ fn reboots_restarts_and_a_slow_start_do_not_add_up() {
 
 #[test]
 fn crashes_count_when_a_host_returns_and_do_not_end_while_it_is_away() {
-    let mut fleet = fleet();
+    let mut fleet = Fleet::running();
     fleet.lose("h01", 0);
     fleet.reconnect();
     fleet.play(0, &CRASH.repeat(5));
@@ -169,7 +163,7 @@ fn crashes_count_when_a_host_returns_and_do_not_end_while_it_is_away() {
 
 #[test]
 fn rollout_halts_for_new_crashes_in_an_earlier_wave_also_after_a_failed_correction() {
-    let mut fleet = fleet();
+    let mut fleet = Fleet::running();
     for mode in ["two", "three"] {
         fleet.user(shop(mode));
         fleet.settle(|_| false);
@@ -190,7 +184,7 @@ fn rollout_goes_on_after_lost_readiness_late_reports_or_crashes_on_one_of_many_c
     let unready = [(Phase::Starting, Some(("UNREADY", 0))), (Phase::Running, None)];
     let late = CRASH.repeat(3);
     for (wave, times, reports) in [(2, 3, &unready[..]), (2, 1, &late[..]), (11, 3, CRASH)] {
-        let (mut fleet, mut update) = (fleet(), shop("two"));
+        let (mut fleet, mut update) = (Fleet::running(), shop("two"));
         let Command::ApplyDeployment { spec, .. } = &mut update else { unreachable!() };
         spec.strategy.waves.0 =
             vec![model::Wave::new(model::WaveClusters::Count(wave), 60 * MINUTE_MS)];
@@ -208,9 +202,8 @@ const READY: Reports<'_> = &[(Phase::Running, None)];
 
 impl Fleet {
     /// A fleet whose first wave has this many clusters, and is watched for a day.
-    fn soaking(clusters: u32, level: u32, on_failure: model::OnFailure) -> Self {
+    fn soaking(clusters: u32, on_failure: model::OnFailure) -> Self {
         let (mut fleet, mut update) = (Self::running(), shop("two"));
-        (fleet.level, fleet.state.globals.feature_level) = (level, level);
         let Command::ApplyDeployment { spec, .. } = &mut update else { unreachable!() };
         let clusters = model::WaveClusters::Count(clusters);
         spec.strategy.waves.0 = vec![model::Wave::new(clusters, 24 * 60 * MINUTE_MS)];
@@ -234,19 +227,17 @@ impl Fleet {
 }
 
 #[test]
-fn flapping_probe_fails_the_update_from_level_17() {
-    for level in [model::LEVEL_V0_16, model::LEVEL_V0_17] {
-        let mut fleet = Fleet::soaking(10, level, model::OnFailure::Rollback);
-        (0..2).for_each(|_| fleet.interrupt(UNREADY));
-        assert!(fleet.is_soaking());
-        fleet.interrupt(UNREADY);
-        assert_eq!(fleet.rollout_phase() == Some(RolloutPhase::Held), level == model::LEVEL_V0_17);
-    }
+fn flapping_probe_fails_the_update() {
+    let mut fleet = Fleet::soaking(10, model::OnFailure::Rollback);
+    (0..2).for_each(|_| fleet.interrupt(UNREADY));
+    assert!(fleet.is_soaking());
+    fleet.interrupt(UNREADY);
+    assert_eq!(fleet.rollout_phase(), Some(RolloutPhase::Held));
 }
 
 #[test]
 fn large_wave_neither_fails_nor_waits_for_one_flapping_cluster() {
-    let mut fleet = Fleet::soaking(11, model::LEVEL_V0_17, model::OnFailure::Rollback);
+    let mut fleet = Fleet::soaking(11, model::OnFailure::Rollback);
     (0..3).for_each(|_| fleet.interrupt(UNREADY));
     let soaking = fleet.rollout_phase();
     fleet.interrupt(UNREADY);
@@ -255,7 +246,7 @@ fn large_wave_neither_fails_nor_waits_for_one_flapping_cluster() {
 
 #[test]
 fn reboots_restarts_and_lost_contact_are_no_flapping() {
-    let mut fleet = Fleet::soaking(10, model::LEVEL_V0_17, model::OnFailure::Rollback);
+    let mut fleet = Fleet::soaking(10, model::OnFailure::Rollback);
     for _ in 0..3 {
         fleet.interrupt(&[(Phase::Stopping, None), UNREADY[0]]);
         for first_report in [&[(Phase::Starting, Some(("GUARD_LOST", 1)))][..], UNREADY] {
@@ -269,7 +260,7 @@ fn reboots_restarts_and_lost_contact_are_no_flapping() {
 
 #[test]
 fn resumed_update_no_longer_waits_for_the_flapping_cluster() {
-    let mut fleet = Fleet::soaking(10, model::LEVEL_V0_17, model::OnFailure::Pause);
+    let mut fleet = Fleet::soaking(10, model::OnFailure::Pause);
     (0..3).for_each(|_| fleet.interrupt(UNREADY));
     assert_eq!(fleet.rollout_phase(), Some(RolloutPhase::Paused));
     fleet.user(Command::PauseRollout {
@@ -284,7 +275,7 @@ fn resumed_update_no_longer_waits_for_the_flapping_cluster() {
 
 #[test]
 fn rollout_goes_on_if_the_job_crashed_as_often_before() {
-    let mut fleet = fleet();
+    let mut fleet = Fleet::running();
     fleet.crash_thrice();
     fleet.user(shop("two"));
     fleet.settle(|_| false);
@@ -299,7 +290,7 @@ fn rollout_goes_on_if_the_job_crashed_as_often_before() {
 
 #[test]
 fn problem_names_the_finished_update_and_ends_with_its_rollback() {
-    let mut fleet = fleet();
+    let mut fleet = Fleet::running();
     fleet.user(shop("two"));
     (0..4).for_each(|_| fleet.settle(|_| false));
     fleet.crash_thrice();
@@ -320,7 +311,7 @@ fn problem_names_the_finished_update_and_ends_with_its_rollback() {
 
 #[test]
 fn problem_names_the_update_after_which_a_job_no_longer_starts() {
-    let mut fleet = fleet();
+    let mut fleet = Fleet::running();
     fleet.user(shop("two"));
     (0..4).for_each(|_| fleet.settle(|_| false));
     let starts = [1, 2, 3].map(|attempt| (Phase::Failing, Some(("CRASHED", attempt))));
@@ -330,7 +321,7 @@ fn problem_names_the_update_after_which_a_job_no_longer_starts() {
 
 #[test]
 fn flapping_link_is_one_case_from_its_first_outage() {
-    let mut fleet = fleet();
+    let mut fleet = Fleet::running();
     let began = fleet.now.plus_ms(5 * MINUTE_MS);
     for _ in 0..3 {
         assert_eq!(fleet.present_problems(), []);
@@ -350,7 +341,7 @@ fn flapping_link_is_one_case_from_its_first_outage() {
 
 #[test]
 fn only_replica_is_critical_also_between_its_crashes() {
-    let mut fleet = fleet();
+    let mut fleet = Fleet::running();
     fleet.crash_thrice();
     let cases = fleet.view().causes().present.into_values().flatten();
     let found: Vec<_> = cases.map(|case| (case.health, case.severity)).collect();
@@ -359,7 +350,7 @@ fn only_replica_is_critical_also_between_its_crashes() {
 
 #[test]
 fn running_chart_that_misses_the_mirror_is_a_problem() {
-    let mut fleet = fleet();
+    let mut fleet = Fleet::running();
     fleet.play(MINUTE_MS, &[(Phase::Running, Some((model::NO_MIRROR, 0)))]);
     let problems = fleet.view().summary(None).problems;
     let [problem] = &problems[..] else { panic!("{problems:?}") };

@@ -6,7 +6,7 @@ use api::v1::{
     VerdictState::{self, Done, Failed, Working},
     WaitGoal::{self, Run, Stop, Update},
 };
-use model::{LEVEL_V0_16, Wave, WaveClusters};
+use model::{Wave, WaveClusters};
 use node_core::testing::{digest, draft, name, package};
 
 #[track_caller]
@@ -118,25 +118,13 @@ fn rollback_leaves_the_update_at_once_although_a_secret_continues_in_waves() {
 
 #[test]
 fn failed_update_does_not_hold_the_secret_that_it_has_overtaken() {
-    let fail = |level: Option<u32>| {
-        let mut sites = Sites::running();
-        level.inspect(|level| sites.fleet.state.globals.feature_level = *level);
-        sites.set_password(1);
-        let revision = sites.deploy(BROKEN);
-        finish(&mut sites);
-        (sites, revision)
-    };
-    let (old, _) = fail(Some(LEVEL_V0_16));
-    assert_eq!(
-        (running(&old), old.verdict(Update, 0).reason()),
-        (vec!["2 0".into(); 3], Reason::Held)
-    );
-
-    let (mut sites, revision) = fail(None);
+    let mut sites = Sites::running();
+    sites.set_password(1);
+    let revision = sites.deploy(BROKEN);
+    finish(&mut sites);
     assert_eq!(running(&sites), ["2 1"; 3]);
     assert_verdict(&sites, (Update, revision), Failed, "it had failed on cluster c01");
     assert!(sites.fleet.present_problems()[0].title.contains("failed, and was rolled back to 2"));
-    assert!(!sites.fleet.view().judge(sites.row(), None, &Default::default()).done);
     assert_eq!(Vec::from_iter(sites.fleet.view().causes().present.into_keys()), ["update/shop"]);
     sites.scale(2);
     finish(&mut sites);

@@ -91,7 +91,6 @@ impl Plane {
             fleet.user(apply(own, ObjectSpec::Notifier(notifier)));
         }
         fleet.lose("h01", 0);
-        fleet.state.globals.feature_level = model::FEATURE_LEVEL_MAX;
         let context = TestNode::start().await.context.clone();
         tokio::time::pause();
         let clock = Arc::new(PausedClock(fleet.now, Instant::now()));
@@ -323,7 +322,6 @@ async fn last_lines_are_masked_and_withheld_once_their_secret_has_changed() {
     let asking = Notifier { for_ms: 0, log_lines: 2_u32.into(), ..mail() };
     fleet.user(apply("ops", ObjectSpec::Notifier(asking)));
     fleet.settle(|cluster| cluster.meta.name.as_str() == "c01");
-    fleet.state.globals.feature_level = model::FEATURE_LEVEL_MAX;
     let (key, job) = fleet.state.jobs.iter().next().unwrap();
     let (key, mut job) = (key.clone(), job.clone());
     let (file, path) = Default::default();

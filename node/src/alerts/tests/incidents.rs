@@ -37,14 +37,7 @@ impl Story {
             }
             let (cases, ops, now) = (down(minute), name("ops"), Timestamp(minute * MINUTE));
             let seen = Sighting { visible: cases.iter().collect(), ..Default::default() };
-            let moment = Moment {
-                now,
-                elapsed_ms,
-                for_ms,
-                has_incidents: true,
-                is_crowded,
-                config: &config,
-            };
+            let moment = Moment { now, elapsed_ms, for_ms, is_crowded, config: &config };
             let rows = rows_by_cause(self.fleet.view(), &ops).remove("lost").unwrap_or_default();
             let (mut changes, news) = watch.observe(&rows, &seen, moment);
             lines.extend(changes.iter().filter_map(|(_, change)| match change {
@@ -204,7 +197,6 @@ fn incidents_that_ended_while_the_receiver_was_away_do_not_delay_a_firing_one() 
     story.run(61 * 20 - 10, |minute| {
         Vec::from_iter((minute % 20 < 6).then(|| case(minute / 20, minute)))
     });
-    story.fleet.state.globals.feature_level = model::LEVEL_V0_16;
     story.step(DeliveryStep::Batch { seen: None });
     let delivery = story.fleet.state.delivery(&name("acme"), &name("ops")).unwrap();
     let first = &delivery.batch.as_ref().unwrap().notices[0];

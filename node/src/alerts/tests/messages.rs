@@ -3,7 +3,7 @@
 use super::{DISK, MINUTE, NOTHING, Owner, mail};
 use crate::alerts::list::{list, present_cases};
 use api::v1::{self, AlertState};
-use model::{AlertSeverity, Component, LEVEL_V0_16, Notifier, Silence, Timestamp};
+use model::{AlertSeverity, Component, Notifier, Silence, Timestamp};
 use node_fleet::testing::shop;
 
 fn incidents(owner: &Owner, key: &str) -> Vec<v1::AlertIncident> {
@@ -47,23 +47,27 @@ fn severity_follows_the_harm_and_a_problem_without_a_date_has_an_age() {
 }
 
 #[test]
-fn an_alert_from_below_the_feature_level_keeps_its_labels_and_is_not_announced_again() {
-    let mut owner = Owner { level: LEVEL_V0_16 - 1, ..Owner::new(mail()) };
-    (1..=6).for_each(|number| owner.connect(number, Some(Component::DISK_FULL)));
-    assert_eq!(owner.run(6).len(), 1);
-    owner.connect(7, Some(Component::DISK_FULL));
+fn an_alert_of_an_earlier_release_keeps_its_labels_and_is_not_announced_again() {
+    let mut owner = Owner::new(mail());
+    (1..=7).for_each(|number| owner.connect(number, Some(Component::DISK_FULL)));
     assert_eq!(owner.run(6), ["hosts/the disk is full: 7 hosts report that the disk is full"]);
-    let before = owner.alerts().remove(0);
-    assert!(before.text.starts_with("New: h07. "), "{}", before.text);
-    assert_eq!((before.incident.as_str(), before.severity), ("", AlertSeverity::Warning));
 
-    // Earlier releases stored no start for it.
-    let (key, row) = owner.fleet.state.alerts.iter().next().unwrap();
-    let (key, mut row) = (key.clone(), row.clone());
-    assert!(row.members.is_empty());
+    // Earlier releases stored no incident, no cases and no start for it.
+    let (mut key, mut row) = owner
+        .fleet
+        .state
+        .alerts
+        .iter()
+        .next()
+        .map(|(key, row)| (key.clone(), row.clone()))
+        .unwrap();
+    owner.fleet.state.alerts.remove(&key);
+    (row.last.content.incident, row.members) = Default::default();
     row.last.content.since = Timestamp(0);
+    key.2 = row.last.row_name();
     owner.fleet.state.alerts.put(key, row);
-    owner.level = LEVEL_V0_16;
+    let before = owner.alerts().remove(0);
+    assert_eq!((before.incident.as_str(), before.severity), ("", AlertSeverity::Warning));
     owner.change();
     // An upgrade makes all agents connect again.
     (1..=7).for_each(|number| owner.connect(number, Some(Component::DISK_FULL)));

@@ -7,8 +7,8 @@ use api::{
     v1::{self, document::Draft},
 };
 use model::{
-    Added, CommitCause, CommitInfo, Key, LEVEL_V0_16, ManagedKey, Name, ObjectKind, Revision, Row,
-    State, limits::REASON_MAX_BYTES,
+    Added, CommitCause, CommitInfo, Key, ManagedKey, Name, ObjectKind, Revision, Row, State,
+    limits::REASON_MAX_BYTES,
 };
 use node_core::{
     NodeContext,
@@ -155,14 +155,13 @@ impl Work {
     }
 
     /// The commit with its causes, unless it is the only one.
-    pub(super) fn with_causes(&self, selection: &Selection, feature_level: u32) -> CommitInfo {
+    pub(super) fn with_causes(&self, selection: &Selection) -> CommitInfo {
         let has_others = !selection.undone.is_empty()
             || selection
                 .causes
                 .iter()
                 .any(|cause| cause.id != self.info.id || cause.author.is_empty());
-        let is_kept = has_others && feature_level >= LEVEL_V0_16;
-        let causes = if is_kept { selection.causes.clone() } else { Vec::new() };
+        let causes = if has_others { selection.causes.clone() } else { Vec::new() };
         CommitInfo { causes: Added(causes), ..self.info.clone() }.stored()
     }
 }

@@ -8,8 +8,8 @@
 use super::holdings::{Fleet, Loss, Thing};
 use api::v1;
 use model::{
-    Key, LEVEL_CHARTS, ManagedKey, Name, ObjectKind, ObjectSpec, Rejection, RowChange, State,
-    TaskOwner, VolumeId, rejection::Code,
+    Key, ManagedKey, Name, ObjectKind, ObjectSpec, Rejection, RowChange, State, TaskOwner,
+    VolumeId, rejection::Code,
 };
 use node_fleet::counted;
 use sha2::{Digest, Sha256};
@@ -240,22 +240,19 @@ impl Judge<'_> {
             let message = format!("{}, and a source never deletes volumes", loss.summary);
             return Err(Code::SourceForbidden.reject(message));
         }
-        let is_old = |host: &&Name| {
-            before.host(tenant, host).is_some_and(|row| row.agent.feature_level < LEVEL_CHARTS)
-        };
+        // It may delete the volume claims with the release, if a node of the release before still sends it orders.
+        let is_outdated =
+            |host: &&Name| before.host(tenant, host).is_some_and(model::Host::has_outdated_agent);
         for ((thing, _), clusters) in losses {
             let Thing::Application { deployment, name, is_chart: true } = thing else { continue };
-            let old = clusters
+            let outdated = clusters
                 .iter()
                 .flat_map(|cluster| before.jobs_of_deployment_cluster(tenant, deployment, cluster))
                 .filter(|(key, _)| key.application == *name)
                 .flat_map(|(_, job)| job.placements.iter().map(|copy| &copy.host))
-                .find(is_old);
-            if let Some(host) = old {
-                let message = format!(
-                    "the agent of host {host} is of an earlier release, and would delete the volume claims of {deployment}"
-                );
-                return Err(Code::AgentTooOld.reject(message));
+                .find(is_outdated);
+            if let Some(host) = outdated {
+                return Err(node_core::rows::outdated_agent(host));
             }
         }
         Ok(())

@@ -55,11 +55,10 @@ impl ChangeApplier {
         trial: &mut Trial,
     ) -> Result<Result<(), Rejection>, Status> {
         let mut commands = std::mem::take(&mut trial.commands);
-        let read = |state: &State| (work.earlier_record(state), state.globals.feature_level);
-        let (earlier, level) = self.context.ledger.read(read);
+        let earlier = self.context.ledger.read(|state| work.earlier_record(state));
         let (commit, warnings) = earlier
             .filter(|_| commands.is_empty())
-            .unwrap_or_else(|| (work.with_causes(selection, level), warnings_of(trial)));
+            .unwrap_or_else(|| (work.with_causes(selection), warnings_of(trial)));
         let step = SourceStep::Apply {
             guard: work.guard,
             commit,

@@ -102,7 +102,7 @@ impl Fleet {
         let folders = Arc::new(Folders::new(blobs.path()));
         let context = NodeContext { folders, ..node.context.clone() };
         let group = Arc::new(SingleNodeGroup(context.ledger.clone()));
-        let disk = RealDisk::start(&context.config.disk).unwrap();
+        let disk = RealDisk::start(&Default::default()).unwrap();
         let images = Artifacts::open(context.clone(), group, disk).await.unwrap();
         Self { node, changes: ChangeApplier::new(context, Some(images)), _blobs: blobs }
     }

@@ -105,7 +105,7 @@ async fn long_step_is_rejected_unless_it_is_stored() {
     assert_eq!(apply().await.unwrap().warnings[0].code, "UNEVEN_STEP");
 }
 
-/// Lets a machine with an agent of an earlier release join as a host.
+/// Lets a machine join as a host.
 async fn connect(node: &TestNode, host: &str, key: u8) {
     let (tenant, host, key) = (name("acme"), name(host), digest(key));
     let (id, secret_hash) = (host.clone(), "0".repeat(64));
@@ -125,14 +125,7 @@ async fn connect(node: &TestNode, host: &str, key: u8) {
         machine: Default::default(),
     };
     node.decide_as(Caller::System, join).await;
-    let agent =
-        model::AgentCapabilities { feature_level: model::LEVEL_TASKS, ..Default::default() };
-    let profile = Box::new(model::HostProfile {
-        capacity: model::Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 },
-        drivers: [model::DriverKind::Exec].into(),
-        agent: agent.into(),
-        ..Default::default()
-    });
+    let profile = Box::new(node_core::testing::profile());
     let connect = Command::ConnectHost { tenant, host, node: NodeId(1), agent_key: key, profile };
     node.decide_as(Caller::Node(NodeId(1)), connect).await;
 }

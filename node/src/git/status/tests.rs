@@ -83,7 +83,6 @@ fn commit(fleet: &mut Fleet, digit: &str, change: Option<Command>, removals: &[&
 /// A fleet that runs commit `a`.
 fn following() -> Fleet {
     let mut fleet = Fleet::running();
-    fleet.state.globals.feature_level = model::LEVEL_GIT;
     fleet.must(Caller::System, source("stores"));
     commit(&mut fleet, "a", Some(manifest("one", |_| {})), &[]);
     assert_eq!(states(&fleet), [Running]);

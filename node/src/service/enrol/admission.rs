@@ -3,8 +3,7 @@
 use super::Enrol;
 use api::{reason::WAITING_FOR_APPROVAL, v1};
 use model::{
-    Caller, Class, Command, Digest, Draft, JoinDecision, LEVEL_INFRASTRUCTURE, MachineId, Name,
-    Revision, TokenKind,
+    Caller, Class, Command, Digest, Draft, JoinDecision, MachineId, Name, Revision, TokenKind,
 };
 use node_core::{
     access::AuthorizedCall,
@@ -25,10 +24,8 @@ impl Enrol {
         (asked, key): (Name, Digest),
     ) -> Result<Name, Status> {
         let (state, now) = self.0.fork();
-        let token =
-            state.tokens.get(token).filter(|_| state.globals.feature_level >= LEVEL_INFRASTRUCTURE);
         let Some((token, TokenKind::Agent { tenant, rules })) =
-            token.map(|token| (token, &token.kind))
+            state.tokens.get(token).map(|token| (token, &token.kind))
         else {
             return Ok(asked);
         };

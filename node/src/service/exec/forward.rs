@@ -1,20 +1,15 @@
 //! Carries one TCP connection between an operator and an agent, in the call that commands use.
 
 use super::{Output, relay};
-use api::{
-    BoxStream,
-    reason::{self, bad_field},
-    status::ClientError,
-    v1,
-};
+use api::{BoxStream, reason::bad_field, status::ClientError, v1};
 use consensus::Ledger;
 use futures::{StreamExt, TryStreamExt, future, stream};
-use model::{Command, Contact, ForwardRoute, ForwardTarget, NodeId, PortForward, State};
+use model::{Command, ForwardRoute, ForwardTarget, NodeId, PortForward, State};
 use node_core::{
     NodeContext,
     access::{AuthorizedCall, Further},
     grpc_status::rejected,
-    rows::name_in,
+    rows::{name_in, node_of_agent},
 };
 use node_sessions::{ExecInputs, Sessions};
 use std::convert::Infallible;
@@ -72,7 +67,6 @@ pub(super) async fn open(
     let slot = is_relayed.then(|| sessions.forward_slot(&tenant)).transpose()?;
     record(context, &call, forward, &route).await?;
     let first = v1::ExecInput {
-        // An agent that does not know `forward` rejects this job, so it runs nothing.
         job: Some(v1::JobKey { tenant: tenant.to_string(), ..Default::default() }),
         host: Some(route.host.to_string()),
         forward: Some(v1::PortForwardTarget {
@@ -104,12 +98,8 @@ pub(super) async fn open(
 /// The route of a forward, and the node with the session of its host.
 fn locate(state: &State, forward: &PortForward) -> Result<(ForwardRoute, NodeId), Status> {
     let route = state.forward_route(forward).map_err(rejected)?;
-    match state.host(&forward.tenant, &route.host).map(|row| row.contact) {
-        Some(Contact::Connected { node, .. }) => Ok((route, node)),
-        Some(Contact::Never | Contact::Lost { .. }) | None => {
-            Err(api::status::host_not_connected())
-        }
-    }
+    let node = node_of_agent(state, &forward.tenant, &route.host)?;
+    Ok((route, node))
 }
 
 /// Returns when the log has a record that covers this connection.
@@ -174,8 +164,6 @@ fn output_data(route: ForwardRoute, output: Output) -> ForwardOutput {
 fn explained(route: &ForwardRoute, status: Option<Status>) -> Status {
     let why = status.clone().map(|status| ClientError::from(status).reason).unwrap_or_default();
     match status {
-        // The agent has read the first message as a command.
-        Some(_) if why == reason::FIELD => rejected(model::agent_cannot_forward(&route.host)),
         Some(status) if !why.is_empty() => status,
         _ => {
             let message = format!("the connection to host {} broke", route.host);

@@ -5,7 +5,7 @@ use api::{
     convert::{job::key_to_proto, time_to_proto},
     v1::{self, UsageMetric},
 };
-use model::{Contact, JobKey, State};
+use model::{JobKey, State};
 use node_core::{
     rows::HostKey,
     usage::{history::JOBS_MAX, running_copies},
@@ -24,8 +24,7 @@ impl Fleet {
         rows: &mut [v1::FleetRow],
         deadline: Instant,
     ) {
-        let contact = state.hosts.get(host).map(|row| row.contact);
-        let Some(Contact::Connected { node, .. }) = contact else { return };
+        let Ok(node) = node_core::rows::node_of_agent(state, &host.0, &host.1) else { return };
         let missing = unmeasured(state, host, rows);
         let until = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
         for some in missing.chunks(JOBS_MAX) {

@@ -12,7 +12,7 @@ fn warning((tenant, host): (&Name, &Name), code: &str, message: String) -> v1::W
 pub(super) fn exposures(state: &State, at: (&Name, &Name), now: Timestamp) -> Vec<v1::Warning> {
     let is_distrusted = state.host(at.0, at.1).is_some_and(|row| row.state == HostState::Untrusted);
     if is_distrusted && state.theft(at.0, at.1).is_none() {
-        let message = "muster has no record of what the machine knew: distrust it again at feature level 17, and change the secrets of its jobs";
+        let message = "muster has no record of what the machine knew: distrust it again, and change the secrets of its jobs";
         return vec![warning(at, "EXPOSED", message.to_owned())];
     }
     let text = |exposure| node_fleet::exposure_text(state, at.0, exposure);

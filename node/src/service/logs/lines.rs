@@ -23,7 +23,7 @@ use model::Rejection;
 use node_core::grpc_status::rejected;
 use page::{LINES_MAX, Page};
 use shown::Shown;
-use source::{JobCopy, LogUpdate, NO_OLDER_LINES, SILENT, Splitter, UNSEARCHED_LINES_MAX, name};
+use source::{JobCopy, LogUpdate, SILENT, Splitter, name};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -86,7 +86,7 @@ fn check(asked: &mut v1::ReadLinesRequest) -> Result<LineFilter, Rejection> {
     if asked.pod.is_some() && asked.job.is_none() {
         return Err(bad_field("pod", "a pod belongs to one job", "set `job` too"));
     }
-    let is_mark = |text: &String| text.is_empty() || Mark::parse(text).is_some();
+    let is_mark = |text: &String| Mark::parse(text).is_some();
     if asked.before.len() > COPIES_MAX as usize || !asked.before.values().all(is_mark) {
         let remedy = "send `older` of the last answer unchanged";
         return Err(bad_field("before", "these are not places in logs", remedy));
@@ -183,14 +183,6 @@ impl LogMerge {
                     self.page.add(&own, lines);
                     continue;
                 }
-                LogUpdate::Partial => {
-                    let reason = format!(
-                        "only its last {UNSEARCHED_LINES_MAX} lines were searched, because its agent or its \
-                         control node is of an earlier release; a download searches all"
-                    );
-                    self.message.incomplete.insert(own, reason);
-                    continue;
-                }
                 LogUpdate::Live => drop(self.message.unread.remove(&own)),
                 LogUpdate::Ended(error) => {
                     self.open.remove(&copy);
@@ -242,7 +234,6 @@ impl LogMerge {
         let names: BTreeSet<_> = open.iter().map(name).collect();
         self.last.retain(|copy, _| open.contains(copy));
         self.message.unread.retain(|copy, _| names.contains(copy));
-        self.message.incomplete.retain(|copy, _| names.contains(copy));
         self.message.copies = u32::try_from(open.len()).unwrap_or(u32::MAX);
         for gone in before.into_keys().filter(|copy| !names.contains(copy)) {
             self.message.unread.insert(gone, "the replica has left this host".to_owned());
@@ -252,15 +243,10 @@ impl LogMerge {
 
     fn source(&self, copy: &JobCopy) -> BoxStream<'static, LogUpdate> {
         let before = self.asked.before.get(&name(copy));
-        if before.is_some_and(String::is_empty) {
-            return Box::pin(stream::iter([LogUpdate::Ended(Some(NO_OLDER_LINES.to_owned()))]));
-        }
         let newest = (!self.asked.all).then_some(self.asked.tail_lines + SPARE_LINES);
         let mut splitter = Splitter::new(copy.clone(), &self.filter);
         splitter.after = self.last.get(copy).cloned();
         splitter.is_download = self.asked.all;
-        splitter.needs_marks = before.is_some();
-        splitter.is_limited = !self.asked.all && !self.filter.takes_all();
         let search = v1::LogSearch {
             newest,
             marks: !self.asked.all,
@@ -272,8 +258,6 @@ impl LogMerge {
             host: Some(copy.1.to_string()),
             stream: v1::LogStream::Both.into(),
             follow: self.asked.follow,
-            // Only a host that does not know `search` reads this.
-            tail_lines: if splitter.is_limited { Some(UNSEARCHED_LINES_MAX) } else { newest },
             timestamps: true,
             search: Some(search),
             pod: self.asked.pod.clone(),

@@ -5,30 +5,24 @@ use crate::service::exec::work_on;
 use api::{reason::bad_field, v1};
 use consensus::Ledger;
 use futures::{TryStreamExt, stream};
-use model::{DriverKind, JobKey, LEVEL_V0_17, State, is_pod_name};
-use node_core::{NodeContext, grpc_status::rejected, rows::HostKey};
+use model::{DriverKind, JobKey, is_pod_name};
+use node_core::{NodeContext, grpc_status::rejected};
 use node_sessions::Sessions;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-/// Rejects a job without pods, invalid names, and an agent that would answer for Helm instead of the pod.
+/// Rejects a job without pods, and invalid names.
 pub(in crate::service) fn check(
     context: &NodeContext,
-    (key, host): (&JobKey, &HostKey),
+    key: &JobKey,
     pod: Option<&v1::PodContainer>,
 ) -> Result<(), Status> {
-    let (driver, level) = context.ledger.read(|state: &State| {
-        let own = state.host(&host.0, &host.1).map_or(0, |row| row.agent.feature_level);
-        (state.jobs.get(key).map(|job| job.workload.driver), own.min(state.globals.feature_level))
-    });
+    let driver = context.ledger.read(|state| state.jobs.get(key).map(|job| job.workload.driver));
     let is_valid = |place: &v1::PodContainer| {
         is_pod_name(&place.pod) && (place.container.is_empty() || is_pod_name(&place.container))
     };
     let (message, remedy) = if driver != Some(DriverKind::Helm) {
         (format!("{key} is not a chart, so it has no pods"), "leave out the pod")
-    } else if level < LEVEL_V0_17 {
-        let message = format!("the agent of host {} cannot reach pods yet", host.1);
-        (message, "upgrade the agent, and every control node")
     } else if !pod.is_none_or(is_valid) {
         let message = "this is not the name of a pod or of its container".to_owned();
         (message, "see the names with `muster describe job`")
@@ -45,7 +39,7 @@ pub(super) async fn list(
 ) -> Result<v1::PodList, Status> {
     let key = api::convert::job::key_from_proto("job", asked.job.clone()).map_err(rejected)?;
     let (host, node) = locate(sessions.context(), &key, None, deadline).await?;
-    check(sessions.context(), (&key, &host), None)?;
+    check(sessions.context(), &key, None)?;
     let first = v1::ExecInput {
         job: asked.job,
         host: Some(host.1.to_string()),

@@ -1,14 +1,13 @@
 //! Continues a log in the next session of its host, so that its reader notices neither a stall nor a break of the link.
 //!
-//! The agent numbers the parts, and keeps those that no node has confirmed. The log of an older agent can begin again
-//! only while the reader has nothing of it.
+//! The agent numbers the parts, and keeps those that no node has confirmed.
 
 use super::open_on;
 use api::{BoxStream, limits::HOST_WAIT_MAX, reason::HOST_NOT_CONNECTED, status::ClientError, v1};
 use consensus::Ledger;
 use futures::{TryStreamExt, stream};
 use model::{Contact, HostState, NodeId, State};
-use node_core::rows::HostKey;
+use node_core::rows::{HostKey, node_of_agent};
 use node_sessions::Sessions;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -29,7 +28,6 @@ struct Transfer {
     id: u64,
     /// Parts that the reader has got.
     parts: u64,
-    is_numbered: bool,
     /// Whether a follower has all stored output.
     is_live: bool,
     chunks: Chunks,
@@ -46,8 +44,7 @@ pub(super) async fn open(
     asked.transfer = Some(v1::LogTransfer { id, parts: 0 });
     let chunks = open_on(sessions, host.clone(), node, asked.clone()).await?;
     let sessions = sessions.clone();
-    let transfer =
-        Transfer { sessions, host, asked, id, parts: 0, is_numbered: true, is_live: false, chunks };
+    let transfer = Transfer { sessions, host, asked, id, parts: 0, is_live: false, chunks };
     Ok(Box::pin(stream::try_unfold(transfer, |mut transfer| async move {
         let chunk = transfer.next().await?;
         Ok::<_, Status>(chunk.map(|chunk| (chunk, transfer)))
@@ -62,7 +59,7 @@ impl Transfer {
             match self.chunks.try_next().await {
                 Ok(Some(chunk)) => break chunk,
                 Ok(None) => return Ok(None),
-                Err(status) if self.is_numbered && is_interruption(&status) => {
+                Err(status) if is_interruption(&status) => {
                     give_up_at =
                         give_up_at.filter(|_| !self.asked.follow || began.elapsed() < SETTLED);
                     let until = *give_up_at.get_or_insert_with(|| Instant::now() + HOST_WAIT_MAX);
@@ -73,11 +70,10 @@ impl Transfer {
                 Err(status) => return Err(status),
             }
         };
-        self.is_numbered &= self.parts > 0 || chunk.number > 0;
         self.is_live |= chunk.data.is_empty();
         self.parts += 1;
-        if self.is_numbered && chunk.number != self.parts {
-            // The request has passed a node of an earlier release, so the log has begun anew.
+        if chunk.number != self.parts {
+            // The reader must get neither a gap nor a repetition.
             return Err(api::status::host_not_connected());
         }
         Ok(Some(v1::LogsChunk { number: 0, ..chunk }))
@@ -93,7 +89,9 @@ impl Transfer {
         while Instant::now() < until && !context.stop.is_cancelled() {
             sleep(LOOK_EVERY).await;
             match context.ledger.read(contact) {
-                Some(Contact::Connected { node, .. }) => {
+                Some(Contact::Connected { .. }) => {
+                    // An upgrade that fails brings back the agent before it.
+                    let node = context.ledger.read(|state| node_of_agent(state, tenant, name))?;
                     let (host, asked) = (self.host.clone(), self.asked.clone());
                     match open_on(&self.sessions, host, node, asked).await {
                         Err(status) if is_interruption(&status) => {}

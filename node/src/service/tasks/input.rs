@@ -4,7 +4,7 @@ use super::OwnerState;
 use crate::service::exec::work_on;
 use api::{reason::bad_field, v1};
 use futures::{TryStreamExt, stream};
-use model::{Contact, TaskState};
+use model::TaskState;
 use node_core::{
     access::{AuthorizedCall, Further},
     audit,
@@ -29,10 +29,7 @@ pub(super) async fn send(
         let message = format!("no host is waiting for the input of {}", found.owner);
         rejected(bad_field("resource", message, "see its state with `muster describe`"))
     })?;
-    let contact = found.state.host(&found.tenant, &host).map(|row| row.contact);
-    let Some(Contact::Connected { node, .. }) = contact else {
-        return Err(api::status::host_not_connected());
-    };
+    let node = node_core::rows::node_of_agent(&found.state, &found.tenant, &host)?;
     let first = v1::ExecInput {
         job: Some(v1::JobKey { tenant: found.tenant.to_string(), ..Default::default() }),
         host: Some(host.to_string()),

@@ -7,11 +7,8 @@ use crate::service::logs::open_on;
 use api::{BoxStream, reason::bad_field, v1};
 use consensus::Ledger;
 use futures::{StreamExt, stream};
-use model::{
-    Contact, JobKey, LEVEL_BOUNDS, Slot, TaskKey, TaskProgress, TaskRun, TaskState, Uid,
-    named_secrets,
-};
-use node_core::grpc_status::rejected;
+use model::{JobKey, Slot, TaskKey, TaskProgress, TaskRun, TaskState, Uid};
+use node_core::{grpc_status::rejected, rows::node_of_agent};
 use node_sessions::Sessions;
 use std::{collections::BTreeMap, time::Duration};
 use tonic::{Code, Status};
@@ -29,6 +26,8 @@ struct Attempt {
     is_complete: bool,
     /// Whether the host cannot mask it.
     is_withheld: bool,
+    /// The reason why the host was not asked.
+    obstacle: Option<Status>,
 }
 
 struct Reader {
@@ -156,23 +155,10 @@ impl Reader {
 
     async fn open(&mut self, run: &TaskRun) -> Option<Chunks> {
         let (key, host) = (&self.key, run.host.clone()?);
-        let (node, is_withheld) = self.sessions.context().ledger.read(|state| {
-            let row = state.host(&key.tenant, &host)?;
-            // An earlier agent or control node would send the exact bytes.
-            let can_mask = row.agent.feature_level.min(state.globals.feature_level) >= LEVEL_BOUNDS;
-            let order = state.tasks.get(key).and_then(|task| task.order.as_ref());
-            let has_no_secret = order.is_some_and(|order| {
-                order.schedule.is_none()
-                    && order.run == self.number
-                    && named_secrets(order.workload.env.values()).next().is_none()
-            });
-            let Contact::Connected { node, .. } = row.contact else { return None };
-            Some((node, self.masked && !can_mask && !has_no_secret))
-        })?;
-        self.attempt.is_withheld = is_withheld;
-        if is_withheld {
-            return None;
-        }
+        let node =
+            self.sessions.context().ledger.read(|state| node_of_agent(state, &key.tenant, &host));
+        self.attempt.obstacle = node.as_ref().err().cloned();
+        let node = node.ok()?;
         // The slot alone names an attempt on its host.
         let (tenant, name) = (key.tenant.clone(), key.owner.name().clone());
         let job = JobKey {
@@ -205,7 +191,8 @@ impl Reader {
         if self.attempt.is_withheld && !has_part {
             self.end = (!has_ended).then(|| rejected(api::reason::cannot_mask()));
         } else if !has_ended && self.attempt.slot > 0 {
-            self.end = Some(api::status::host_not_connected());
+            self.end =
+                Some(self.attempt.obstacle.take().unwrap_or_else(api::status::host_not_connected));
         } else if self.follow && (has_part || progress.output_cut) {
             self.end = Some(Status::data_loss("the host could not send all of the output"));
         }

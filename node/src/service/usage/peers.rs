@@ -22,7 +22,7 @@ pub(crate) const PEER_TIMEOUT: Duration = Duration::from_millis(1_500);
 pub(crate) struct Collected {
     /// A host that has moved between nodes has several.
     pub(crate) records: Vec<UsageRecord>,
-    /// Nodes that are down, hang, or run an earlier release.
+    /// Nodes that are down or hang.
     pub(crate) silent: Vec<NodeId>,
 }
 

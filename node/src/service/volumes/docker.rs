@@ -12,8 +12,8 @@ use api::{
 use consensus::Ledger;
 use futures::{TryStreamExt, stream};
 use model::{
-    Caller, Command, JobKey, Key, LEVEL_V0_16, Name, Rejection, ReplicaMode, Slot, State,
-    VolumeCommand, VolumeId, VolumeKey, Workload, rejection::Code,
+    Caller, Command, JobKey, Key, Name, Rejection, ReplicaMode, Slot, State, VolumeCommand,
+    VolumeId, VolumeKey, Workload, rejection::Code,
 };
 use node_core::{
     NodeContext,
@@ -268,12 +268,5 @@ fn chosen_host(
         }
     };
     check_host(state, (tenant, cluster, &host))?;
-    // It would take the task for another one, and report success.
-    if state.host(tenant, &host).is_some_and(|row| row.agent.feature_level < LEVEL_V0_16) {
-        let message = format!(
-            "the agent of host {host} is too old to import from Docker, or has never connected"
-        );
-        return Err(bad_field("host", message, "upgrade the agent"));
-    }
     Ok(host)
 }

@@ -51,7 +51,7 @@ impl Volumes {
         };
         if !state.can_drain_with_data(tenant, host) {
             let message = format!(
-                "the volumes of {host} do not move: that needs the host in contact, and release 0.17 on it, on another host and on the control nodes"
+                "the volumes of {host} do not move: that needs the host in contact, and no outdated agent on it and on another host"
             );
             return vec![warning("DATA_STAYS", message)];
         }

@@ -142,7 +142,6 @@ impl ResourceApi {
         outcome
             .warnings
             .extend(volumes.iter().find_map(|own| in_folder(&before, &asked.resource, own)));
-        outcome.warnings.extend(volumes.iter().find_map(|own| awaits_choice(&asked.resource, own)));
         outcome.warnings.extend(claims_of_charts(&before, &asked.resource, (tenant, host)));
         Ok(v1::HostReplacement {
             outcome: Some(outcome),
@@ -155,18 +154,6 @@ impl ResourceApi {
             allow,
         })
     }
-}
-
-/// Warns that a job waits for an operator. A CLI of 0.16 does not know that fate.
-fn awaits_choice(resource: &str, volume: &model::ReplacedVolume) -> Option<v1::Warning> {
-    let model::VolumeKey { deployment, cluster, .. } = &volume.key;
-    (volume.fate == model::VolumeFate::Lost).then(|| v1::Warning {
-        resource: resource.to_owned(),
-        code: "CHOOSE_BACKUP".to_owned(),
-        message: format!(
-            "no backup has the last data of {deployment}/{cluster}: its jobs wait until you restore one that `muster backup list {deployment}/{cluster}` shows"
-        ),
-    })
 }
 
 /// Warns that the data of a host's charts is in no backup.

@@ -54,11 +54,9 @@ impl Volumes {
             let (context, caller, key) = (own.clone(), caller.clone(), key.clone());
             async move {
                 let Ok(digest) = message.archive_digest.parse() else { return Ok(Some(message)) };
-                if has_level(&context) {
-                    let command = Command::Volume(Box::new(VolumeCommand::Exported(key, digest)));
-                    // Without this note an import of the archive only runs the migrations again.
-                    drop(context.propose(caller, None, command, deadline(&context)).await);
-                }
+                let command = Command::Volume(Box::new(VolumeCommand::Exported(key, digest)));
+                // Without this note an import of the archive only runs the migrations again.
+                drop(context.propose(caller, None, command, deadline(&context)).await);
                 Ok(None)
             }
         });
@@ -105,11 +103,10 @@ impl Volumes {
             .try_for_each(|_| future::ready(Ok(())))
             .await?;
 
-        let command =
-            Command::Volume(Box::new(match digest.get().filter(|_| has_level(context)) {
-                Some(digest) => VolumeCommand::ImportedArchive(key, *digest),
-                None => VolumeCommand::Imported(key),
-            }));
+        let command = Command::Volume(Box::new(match digest.get() {
+            Some(digest) => VolumeCommand::ImportedArchive(key, *digest),
+            None => VolumeCommand::Imported(key),
+        }));
         let outcome =
             context.propose(call.caller.clone(), None, command, deadline(context)).await?;
         api::convert::outcome::outcome(&outcome)
@@ -137,11 +134,6 @@ pub(super) fn check_can_import(
 
 pub(super) fn deadline(context: &NodeContext) -> Instant {
     Instant::now() + Duration::from_millis(context.config.server.call_timeout_ms)
-}
-
-/// Whether the log knows the digests of archives.
-fn has_level(context: &NodeContext) -> bool {
-    context.ledger.read(|state| state.globals.feature_level) >= model::LEVEL_DATA
 }
 
 /// The messages of a task. It ends with an error unless the agent said that the task succeeded.

@@ -9,7 +9,7 @@ async fn connect(fixture: &SessionFixture, folder: &str) -> (RawSession, control
     let kind = model::Component::FOLDER.to_owned();
     machine.facts.components =
         vec![model::Component { name: kind.clone(), kind, detail: folder.to_owned() }];
-    let mut session = RawSession::say_hello_as(fixture, 0, &machine).await;
+    let mut session = RawSession::begin(fixture, "edge", 0, &machine).await;
     let first = session.next_message().await.unwrap();
     (session, first)
 }

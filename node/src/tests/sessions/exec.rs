@@ -1,7 +1,7 @@
 //! Tests of commands in jobs. The test is both the operator and the agent.
 
 use super::{
-    forward::{current_profile, node, until_connected},
+    forward::{node, until_connected},
     *,
 };
 use api::{status::ClientError, v1::exec_client::ExecClient};
@@ -44,7 +44,7 @@ pub(super) async fn running_job(fixture: &SessionFixture) -> JobKey {
 
 /// Begins a command of `bob`.
 async fn shell(fixture: &SessionFixture) -> (RawSession, OperatorSide, AgentSide) {
-    let mut session = RawSession::say_hello_as(fixture, 0, &current_profile()).await;
+    let mut session = RawSession::say_hello(fixture, 0).await;
     until_connected(fixture).await;
     let job = Some(api::convert::job::key_to_proto(&running_job(fixture).await));
     let user = async {

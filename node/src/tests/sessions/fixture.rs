@@ -161,14 +161,14 @@ impl SessionFixture {
     pub(super) async fn with_lease(lease: LeaseConfig) -> Self {
         let config = Config { lease, ..Config::default() };
         let clock: Arc<dyn Clock> = Arc::new(TestClock(Instant::now()));
-        let context =
-            node_core::testing::context(config, Default::default(), clock, "/node".as_ref());
+        let context = node_core::testing::context(
+            config,
+            node_core::testing::newest_state(),
+            clock,
+            "/node".as_ref(),
+        );
         let fixture = Self::over(context, BTreeMap::new()).await;
-        let (peer_addr, client_addr) = ("node-1:7401".to_owned(), ADDR.to_owned());
-        let id = NodeId(1);
-        fixture
-            .as_node(Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: 1 })
-            .await;
+        fixture.add_node(NodeId(1), "node-1:7401", ADDR).await;
         fixture
     }
 
@@ -283,11 +283,32 @@ impl SessionFixture {
         self.decide(Caller::Node(NodeId(1)), command).await
     }
 
+    pub(super) async fn add_node(&self, id: NodeId, peer_addr: &str, client_addr: &str) {
+        let (peer_addr, client_addr) = (peer_addr.to_owned(), client_addr.to_owned());
+        let feature_level_max = model::FEATURE_LEVEL_MAX;
+        self.as_node(Command::ApplyNode { id, peer_addr, client_addr, feature_level_max }).await;
+    }
+
+    /// Records a session of `edge` at a node, without an agent.
+    pub(super) async fn connect_at(&self, node: NodeId) {
+        let (tenant, host, profile) = (name("acme"), name("edge"), Box::new(profile()));
+        let agent_key =
+            self.context.ledger.read(|state| state.host(&tenant, &host)?.agent_key).unwrap();
+        self.as_node(Command::ConnectHost { tenant, host, node, agent_key, profile }).await;
+    }
+
+    /// Creates a host of `acme`, and lets the machine with its certificate join.
+    pub(super) async fn join(&self, name: &str) {
+        self.asks(host("acme", name)).await;
+        let papers = self.bundle(node_core::testing::agent("acme", name));
+        node_core::testing::TestContext { context: self.context.clone() }.join(&papers).await;
+    }
+
     /// Creates tenant `acme`, host `edge` as the only member of cluster `north`, and package `shop`
     /// with one job of this policy.
     pub(super) async fn acme(&self, policy: OnDisconnect) {
         self.asks(tenant("acme")).await;
-        self.asks(host("acme", "edge")).await;
+        self.join("edge").await;
         let members = BTreeSet::from([name("edge")]);
         let cluster = ClusterSpec::of(members);
         let (of, draft_of) = (name("acme"), draft("north"));
@@ -356,15 +377,14 @@ impl SessionFixture {
 
     /// Starts an agent for `edge` on `machine`.
     pub(super) async fn agent(&self, machine: &TestMachine) -> RunningAgent {
-        self.agent_with(machine, Default::default(), profile).await
+        self.agent_with(machine, Default::default()).await
     }
 
-    /// The same, with these settings for forwarded ports and this profile.
+    /// The same, with these settings for forwarded ports.
     pub(super) async fn agent_with(
         &self,
         machine: &TestMachine,
         forward: agent::config::ForwardConfig,
-        profile: fn() -> HostProfile,
     ) -> RunningAgent {
         let data = PathBuf::from("/agent");
         machine.disk.create_dir(&data).await.unwrap();
@@ -400,9 +420,8 @@ impl SessionFixture {
 pub(super) fn profile() -> HostProfile {
     HostProfile {
         capacity: Resources { cpu_millis: 4_000, memory_bytes: 1 << 30 },
-        drivers: BTreeSet::from([model::DriverKind::Exec]),
         fenced: true,
-        ..HostProfile::default()
+        ..node_core::testing::profile()
     }
 }
 

@@ -1,18 +1,17 @@
-//! Several hosts with sessions in one cluster, at the highest feature level.
+//! Several hosts with sessions in one cluster.
 
 use super::*;
-use model::{Application, Caller, ClusterSpec, Component, FEATURE_LEVEL_MAX, HostProfile};
-use node_core::testing::{application, deployment, draft, host, spec};
+use model::{Application, Caller, ClusterSpec, Component, HostProfile};
+use node_core::testing::{application, deployment, draft, spec};
 
 pub(super) async fn operate(fixture: &SessionFixture, command: Command) {
     fixture.decide(Caller::Operator(name("ann")), command).await;
 }
 
-/// Reports that a host has a current agent, and this address.
+/// Reports that a host has this address.
 pub(super) async fn report_address(fixture: &SessionFixture, host: &str, address: &str) {
     let mut machine: HostProfile = profile();
     machine.drivers.insert(model::DriverKind::Container);
-    machine.agent.0.feature_level = FEATURE_LEVEL_MAX;
     machine.agent.0.addresses = vec![address.to_owned()];
     let kind = Component::LOG_FORWARDER.to_owned();
     machine.facts.components.push(Component { kind, name: String::new(), detail: String::new() });
@@ -21,31 +20,15 @@ pub(super) async fn report_address(fixture: &SessionFixture, host: &str, address
     fixture.decide(caller, Command::ReportHost { tenant, host, profile: Box::new(machine) }).await;
 }
 
-/// Creates cluster `south` of the hosts `h0`, `h1` and so on. The agent of `h0` cannot apply changes of routes.
+/// Creates cluster `south` of the hosts `h0`, `h1` and so on.
 pub(super) async fn south(fixture: &SessionFixture, hosts: usize) -> Vec<RawSession> {
     fixture.acme(OnDisconnect::KeepRunning).await;
     let names: Vec<String> = (0..hosts).map(|number| format!("h{number}")).collect();
     let mut sessions = Vec::new();
     for own in &names {
-        operate(fixture, host("acme", own)).await;
-        let hello = v1::Hello {
-            profile: Some(api::convert::host::profile_to_proto(&profile())),
-            protocol: 1,
-            applies_routing_changes: own != "h0",
-            ..Default::default()
-        };
-        let mut session = RawSession::begin_as(fixture, own, hello).await;
-        let first = session.next_message().await.unwrap();
-        assert!(matches!(first, control_message::Message::Welcome(_)), "{first:?}");
-        sessions.push(session);
+        fixture.join(own).await;
+        sessions.push(RawSession::open_for(fixture, own).await);
     }
-    let node = fixture.context.ledger.read(|state| state.nodes.get(&NodeId(1)).unwrap().clone());
-    let (peer_addr, client_addr, level) = (node.peer_addr, node.client_addr, FEATURE_LEVEL_MAX);
-    let id = NodeId(1);
-    fixture
-        .as_node(Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: level })
-        .await;
-    fixture.decide(Caller::System, Command::RaiseFeatureLevel { level }).await;
     for (number, own) in names.iter().enumerate() {
         report_address(fixture, own, &format!("10.0.0.{}", number + 1)).await;
     }

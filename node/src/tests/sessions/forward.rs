@@ -3,7 +3,6 @@
 use super::{fixture::RunningAgent, *};
 use agent::config::ForwardConfig;
 use api::{reason, status::ClientError, v1::exec_client::ExecClient};
-use model::{Caller, FEATURE_LEVEL_MAX, HostProfile};
 use std::io::ErrorKind;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -15,25 +14,10 @@ use tonic::Status;
 /// Timeout for something that has to happen.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(super) fn current_profile() -> HostProfile {
-    let mut profile = profile();
-    profile.agent.feature_level = FEATURE_LEVEL_MAX;
-    profile
-}
-
-/// A node at the newest level. `ann` may reach devices, and `bob` is an operator.
+/// A node at which `ann` may reach devices, and `bob` is an operator.
 pub(super) async fn node() -> SessionFixture {
     let fixture = SessionFixture::start().await;
     fixture.acme(OnDisconnect::KeepRunning).await;
-    // At the first level, a session also gives the host its key.
-    let _first = RawSession::say_hello_as(&fixture, 0, &profile()).await;
-    until("the host joins", 30_000, || fixture.is_connected()).await;
-    let (id, level) = (NodeId(1), FEATURE_LEVEL_MAX);
-    let (peer_addr, client_addr) = ("node-1:7401".to_owned(), super::fixture::ADDR.to_owned());
-    fixture
-        .as_node(Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: level })
-        .await;
-    fixture.decide(Caller::System, Command::RaiseFeatureLevel { level }).await;
     for (who, role) in [("ann", Role::Tunnel), ("bob", Role::Operator)] {
         fixture.as_node(Command::bind_role(name(who), Scope::Tenant(name("acme")), role)).await;
     }
@@ -41,12 +25,7 @@ pub(super) async fn node() -> SessionFixture {
 }
 
 pub(super) async fn until_connected(fixture: &SessionFixture) {
-    let level = |state: &model::State| {
-        state.host(&name("acme"), &name("edge")).unwrap().agent.feature_level
-    };
-    let is_known =
-        || fixture.is_connected() && fixture.context.ledger.read(level) == FEATURE_LEVEL_MAX;
-    until("the host connects", 30_000, is_known).await;
+    until("the host connects", 30_000, || fixture.is_connected()).await;
 }
 
 /// The first message of a further connection to an address.
@@ -126,7 +105,7 @@ impl Site {
         let address = device.local_addr().unwrap().to_string();
         let allow = vec![agent::AllowEntry::try_from(address.clone()).unwrap()];
         let config = ForwardConfig { allow, connections_max, ..ForwardConfig::default() };
-        let agent = fixture.agent_with(&TestMachine::new(), config, current_profile).await;
+        let agent = fixture.agent_with(&TestMachine::new(), config).await;
         until_connected(&fixture).await;
         Self { fixture, device, address, agent }
     }
@@ -291,37 +270,4 @@ async fn connection_ends_with_the_role_of_its_caller() {
     site.fixture.as_node(viewer).await;
     assert_reset(socket).await;
     assert_eq!(reason_of(read_until(&mut tunnel.output, |part| part.end).await), "ROLE");
-}
-
-#[tokio::test(start_paused = true)]
-async fn agent_that_does_not_know_forwards_finds_nothing_to_run() {
-    let fixture = node().await;
-    let mut session = RawSession::say_hello_as(&fixture, 0, &current_profile()).await;
-    until_connected(&fixture).await;
-    let agent = async {
-        let id = loop {
-            if let control_message::Message::ExecRequest(asked) =
-                session.next_message().await.unwrap()
-            {
-                break asked.id;
-            }
-        };
-        let (output, messages) = mpsc::channel(2);
-        output.send(v1::ExecOutput { id, ..Default::default() }).await.unwrap();
-        let mut client =
-            AgentsClient::new(fixture.channel(node_core::testing::agent("acme", "edge")));
-        let mut input = client.exec(ReceiverStream::new(messages)).await.unwrap().into_inner();
-        let asked = input.message().await.unwrap().unwrap();
-        assert!(
-            asked.command.is_empty() && asked.volume_task.is_none() && asked.input_of.is_empty()
-        );
-        // Earlier releases begin a command with this step.
-        let rejection = api::convert::job::key_from_proto("job", asked.job).unwrap_err();
-        let rejection = Some(api::convert::rejection::to_proto(&rejection));
-        output.send(v1::ExecOutput { rejection, ..Default::default() }).await.unwrap();
-        (output, input)
-    };
-    let (opened, _call) = tokio::join!(Tunnel::open(&fixture, "ann", request("camera:80")), agent);
-    let refused = opened.err().unwrap();
-    assert!(refused.message().contains("too old to forward ports"), "{refused}");
 }

@@ -139,7 +139,7 @@ async fn node_keeps_a_bounded_amount_and_only_of_the_hosts_own_jobs() {
     let context = &fixture.context;
     let uid = context.ledger.read(|state| state.tenants.get(&key.tenant).unwrap().meta.uid);
     let stored = context.last_seen.list(uid, node_core::last_seen::Kind::Logs, "").await;
-    assert_eq!(stored.len(), context.config.last_seen.failures_per_host_max);
+    assert_eq!(stored.len(), node_sessions::last_lines::FAILURES_PER_HOST_MAX);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,9 +1,7 @@
 //! The log sinks of a host, and their secrets.
 
 use super::*;
-use model::{
-    Caller, ClusterSpec, Component, FEATURE_LEVEL_MAX, LogSink, LogSinkType, ObjectSpec, Secret,
-};
+use model::{Caller, ClusterSpec, Component, LogSink, LogSinkType, ObjectSpec, Secret};
 use node_core::testing::draft;
 
 pub(super) async fn apply(fixture: &SessionFixture, object: &str, spec: ObjectSpec) {
@@ -54,26 +52,15 @@ async fn news(session: &mut RawSession) -> Vec<String> {
     all
 }
 
-/// A session at the newest feature level, of an agent that has this component.
+/// A session of an agent that has this component.
 pub(super) async fn connected_with(kind: &str, name: &str) -> (SessionFixture, RawSession) {
     let fixture = SessionFixture::start().await;
     fixture.acme(OnDisconnect::KeepRunning).await;
     let mut machine = profile();
-    machine.agent.feature_level = FEATURE_LEVEL_MAX;
     let (kind, name) = (kind.to_owned(), name.to_owned());
     machine.facts.components.push(Component { kind, name, detail: String::new() });
-    // Only at the first level does a host join by connecting.
-    let _first = RawSession::say_hello_as(&fixture, 0, &machine).await;
+    let session = RawSession::begin(&fixture, "edge", 0, &machine).await;
     until("the host connects", 1_000, || fixture.is_connected()).await;
-    let node = fixture.context.ledger.read(|state| state.nodes.get(&NodeId(1)).unwrap().clone());
-    let (peer_addr, client_addr, level) = (node.peer_addr, node.client_addr, FEATURE_LEVEL_MAX);
-    let id = NodeId(1);
-    fixture
-        .as_node(Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: level })
-        .await;
-    fixture.decide(Caller::System, Command::RaiseFeatureLevel { level }).await;
-    let session = RawSession::say_hello_as(&fixture, 0, &machine).await;
-    until("the host connects again", 1_000, || fixture.contact().session() == 2).await;
     (fixture, session)
 }
 

@@ -25,6 +25,14 @@ async fn logs_are_read_from_connected_host() {
         all.extend_from_slice(&chunk.data);
     }
     assert_eq!(String::from_utf8(all).unwrap(), "hello\nworld\n");
+    let search = Some(v1::LogSearch { text: "WORLD".to_owned(), ..Default::default() });
+    let search = v1::ReadLogsRequest { search, ..asked.clone() };
+    let with_tail = v1::ReadLogsRequest { tail_lines: Some(1), ..search.clone() };
+    assert_eq!(logs.read(with_tail).await.unwrap_err().code(), Code::InvalidArgument);
+    let (mut chunks, mut found) = (logs.read(search).await.unwrap().into_inner(), Vec::new());
+    read_rest(&mut chunks, &mut found).await.unwrap();
+    let found = String::from_utf8(found).unwrap();
+    assert!(found.ends_with(" world\n") && !found.contains("hello"), "{found}");
     let last = v1::ReadLogsRequest { tail_lines: Some(1), follow: true, ..asked.clone() };
     let mut chunks = logs.read(last).await.unwrap().into_inner();
     let chunk = chunks.message().await.unwrap().unwrap();
@@ -38,39 +46,6 @@ async fn logs_are_read_from_connected_host() {
         let refused = logs.read(asked).await.unwrap_err();
         assert_eq!(api::status::ClientError::from(refused).reason, reason);
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn node_searches_the_log_of_an_agent_that_does_not() {
-    let fixture = SessionFixture::start().await;
-    fixture.acme(OnDisconnect::KeepRunning).await;
-    fixture.as_node(Command::bind_role(name("ann"), Scope::Cluster, Role::Viewer)).await;
-    let mut session = RawSession::open(&fixture).await;
-    let key = fixture.deploy().await;
-    let asked = v1::ReadLogsRequest {
-        job: Some(api::convert::job::key_to_proto(&key)),
-        search: Some(v1::LogSearch { text: "WORLD".to_owned(), ..Default::default() }),
-        ..v1::ReadLogsRequest::default()
-    };
-    let mut logs = LogsClient::new(fixture.channel(operator("ann")));
-    let with_tail = v1::ReadLogsRequest { tail_lines: Some(1), ..asked.clone() };
-    assert_eq!(logs.read(with_tail).await.unwrap_err().code(), Code::InvalidArgument);
-    let mut chunks = logs.read(asked).await.unwrap().into_inner();
-    let request = loop {
-        if let control_message::Message::LogRequest(request) = session.next_message().await.unwrap()
-        {
-            break request;
-        }
-    };
-    assert!(request.timestamps && request.search.is_some(), "{request:?}");
-    let data = b"- hello\n- world\n- bye\n".to_vec().into();
-    let part = v1::LogPart { id: request.id, data, ..Default::default() };
-    session.say(agent_message::Message::LogPart(part)).await;
-    session
-        .say(agent_message::Message::LogEnd(v1::LogEnd { id: request.id, rejection: None }))
-        .await;
-    assert_eq!(&chunks.message().await.unwrap().unwrap().data[..], b"- world\n");
-    assert!(chunks.message().await.unwrap().is_none());
 }
 
 #[tokio::test(start_paused = true)]
@@ -90,6 +65,29 @@ async fn logs_of_disconnected_host_are_unavailable() {
     let refused = LogsClient::new(fixture.channel(operator("ann"))).read(asked).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
     assert_eq!(api::status::ClientError::from(refused).reason, api::reason::HOST_NOT_CONNECTED);
+}
+
+#[tokio::test(start_paused = true)]
+async fn outdated_agent_gets_no_request_and_the_refusal_names_the_upgrade() {
+    let fixture = super::forward::node().await;
+    let _first = RawSession::open(&fixture).await;
+    let key = super::exec::running_job(&fixture).await;
+    let mut outdated = profile();
+    outdated.agent.feature_level = model::FEATURE_LEVEL_MIN - 1;
+    let _second = RawSession::begin(&fixture, "edge", 0, &outdated).await;
+    until("the agent is replaced", 5_000, || fixture.contact().session() == 2).await;
+
+    let (job, channel) =
+        (Some(api::convert::job::key_to_proto(&key)), fixture.channel(operator("bob")));
+    let asked = v1::ReadLogsRequest { job: job.clone(), ..Default::default() };
+    let of_log = LogsClient::new(channel.clone()).read(asked).await.unwrap_err();
+    let first = v1::ExecInput { job, command: vec!["sh".to_owned()], ..Default::default() };
+    let mut exec = v1::exec_client::ExecClient::new(channel);
+    let of_command = exec.run(tokio_stream::once(first)).await.unwrap_err();
+    for refusal in [of_log, of_command].map(api::status::ClientError::from) {
+        assert_eq!(refusal.reason, "AGENT_TOO_OLD");
+        assert!(refusal.remedy.contains("`muster host upgrade edge --to "), "{refusal:?}");
+    }
 }
 
 /// A host on a link that takes 10 s for its log, and a reader beside the node who has the first part of that log.

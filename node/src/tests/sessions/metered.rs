@@ -1,7 +1,7 @@
 //! Hosts that pay for their traffic.
 
 use super::*;
-use model::{Caller, FEATURE_LEVEL_MAX, Host};
+use model::{Caller, Host};
 use node_core::testing::draft;
 
 pub(super) async fn set_label(fixture: &SessionFixture, value: &str) {
@@ -21,17 +21,6 @@ async fn metered_host_renews_rarely_and_keeps_its_long_time_until_it_connects_ag
     fixture.acme(OnDisconnect::KeepRunning).await;
     let _agent = fixture.agent(&machine).await;
     until("the host connects", 5_000, || fixture.is_connected()).await;
-    let node = fixture.context.ledger.read(|state| state.nodes.get(&NodeId(1)).unwrap().clone());
-    let (peer_addr, client_addr, level) = (node.peer_addr, node.client_addr, FEATURE_LEVEL_MAX);
-    fixture
-        .as_node(Command::ApplyNode {
-            id: NodeId(1),
-            peer_addr,
-            client_addr,
-            feature_level_max: level,
-        })
-        .await;
-    fixture.decide(Caller::System, Command::RaiseFeatureLevel { level }).await;
     set_label(&fixture, "true").await;
     until("the host connects as a metered one", 5_000, || is_metered(&fixture)).await;
 

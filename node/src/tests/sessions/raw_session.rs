@@ -10,7 +10,11 @@ pub(super) struct RawSession {
 
 impl RawSession {
     pub(super) async fn open(fixture: &SessionFixture) -> Self {
-        let mut session = Self::say_hello(fixture, 0).await;
+        Self::open_for(fixture, "edge").await
+    }
+
+    pub(super) async fn open_for(fixture: &SessionFixture, host: &str) -> Self {
+        let mut session = Self::begin(fixture, host, 0, &profile()).await;
         let first = session.next_message().await.unwrap();
         assert!(matches!(first, control_message::Message::Welcome(_)), "{first:?}");
         session
@@ -18,12 +22,13 @@ impl RawSession {
 
     /// Opens a session as an agent with orders of this revision.
     pub(super) async fn say_hello(fixture: &SessionFixture, newest_revision: u64) -> Self {
-        Self::say_hello_as(fixture, newest_revision, &profile()).await
+        Self::begin(fixture, "edge", newest_revision, &profile()).await
     }
 
     /// Opens a session of a machine with this profile.
-    pub(super) async fn say_hello_as(
+    pub(super) async fn begin(
         fixture: &SessionFixture,
+        host: &str,
         newest_revision: u64,
         profile: &model::HostProfile,
     ) -> Self {
@@ -31,18 +36,13 @@ impl RawSession {
             profile: Some(api::convert::host::profile_to_proto(profile)),
             protocol: 1,
             newest_revision,
+            watches_lease: true,
+            keeps_usage: true,
+            sends_last_lines: true,
+            applies_routing_changes: true,
+            is_renewal: true,
             ..v1::Hello::default()
         };
-        Self::begin(fixture, hello).await
-    }
-
-    /// Opens a session with this first message.
-    pub(super) async fn begin(fixture: &SessionFixture, hello: v1::Hello) -> Self {
-        Self::begin_as(fixture, "edge", hello).await
-    }
-
-    /// The same for another host.
-    pub(super) async fn begin_as(fixture: &SessionFixture, host: &str, hello: v1::Hello) -> Self {
         let (out, messages) = mpsc::channel(8);
         let mut session = Self {
             out,
@@ -61,8 +61,15 @@ impl RawSession {
         self.out.send(v1::AgentMessage { message: Some(message) }).await.unwrap();
     }
 
+    /// The next message, apart from the first grant and the first request for last lines, which every session gets.
     pub(super) async fn next_message(&mut self) -> Option<control_message::Message> {
-        self.inbound.message().await.unwrap().and_then(|message| message.message)
+        use control_message::Message::{LastLinesRequest, LeaseGranted};
+        loop {
+            match self.inbound.message().await.unwrap()?.message? {
+                LeaseGranted(v1::LeaseGranted { sequence: 0, .. }) | LastLinesRequest(_) => {}
+                message => return Some(message),
+            }
+        }
     }
 
     pub(super) async fn orders(&mut self) -> v1::Orders {

@@ -1,7 +1,7 @@
 //! Calls of an agent that arrive at another node than its session, or late. The test is both the operator and the agent.
 
 use super::{
-    forward::{current_profile, node, until_connected},
+    forward::{node, until_connected},
     *,
 };
 use api::{network::RpcChannel, status::ClientError, v1::exec_client::ExecClient};
@@ -12,7 +12,7 @@ type Operator = (mpsc::Sender<v1::PortForwardInput>, Streaming<v1::PortForwardOu
 type Agent = (mpsc::Sender<v1::ExecOutput>, Streaming<v1::ExecInput>);
 
 async fn session(fixture: &SessionFixture) -> RawSession {
-    let mut session = RawSession::say_hello_as(fixture, 0, &current_profile()).await;
+    let mut session = RawSession::say_hello(fixture, 0).await;
     session.next_message().await.unwrap();
     until_connected(fixture).await;
     session

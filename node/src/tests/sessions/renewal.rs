@@ -93,7 +93,7 @@ async fn stop_job_runs_on_while_its_host_waits_for_admission() {
     let session = fixture.contact().session();
 
     // The log stays full for longer than the wait below.
-    let tries = (LOST_AFTER * 9).as_millis() as u64 / fixture.context.config.sessions.sweep_ms;
+    let tries = ((LOST_AFTER * 9).as_millis() / node_sessions::SWEEP.as_millis()) as u64;
     (0..tries)
         .for_each(|_| fixture.context.memory_ledger().fail_proposal(consensus::Error::Overloaded));
     fixture.network.cut();
@@ -107,37 +107,12 @@ async fn stop_job_runs_on_while_its_host_waits_for_admission() {
     assert_eq!(machine.host.starts(), 1);
 }
 
-#[tokio::test(start_paused = true)]
-async fn node_without_a_majority_sends_an_earlier_agent_away() {
-    let fixture = SessionFixture::start().await;
-    fixture.acme(OnDisconnect::Stop).await;
-    let mut session = RawSession::open(&fixture).await;
-    fixture.deploy().await;
-    let began = Instant::now();
-    fixture.context.memory_ledger().set_lag(Duration::from_secs(600));
-    let reason = loop {
-        if let control_message::Message::Goodbye(goodbye) = session.next_message().await.unwrap() {
-            break goodbye.reason;
-        }
-    };
-    assert_eq!(reason, "SHUTDOWN");
-    assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
-    assert!(fixture.is_connected(), "its lease has not ended");
-}
-
 /// A node with the default lease, and with a fleet that is just large enough for a longer one.
 async fn large_fleet(bug: Option<PlantedBug>) -> SessionFixture {
     PlantedBug::plant_here(bug);
     let fixture = SessionFixture::with_lease(Default::default()).await;
     fixture.acme(OnDisconnect::Stop).await;
-    // From a later level on, a host has to join first.
     drop(RawSession::open(&fixture).await);
-    let (id, level) = (NodeId(1), model::LEVEL_FLEET_LEASE);
-    let (peer_addr, client_addr) = ("node-1:7401".to_owned(), "node-1:7400".to_owned());
-    fixture
-        .as_node(Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: level })
-        .await;
-    fixture.as_node(Command::RaiseFeatureLevel { level }).await;
     for number in 0..1_000 {
         fixture.asks(node_core::testing::host("acme", &format!("h{number}"))).await;
     }
@@ -190,9 +165,7 @@ async fn after_a_restore_the_first_lease_follows_the_report_at_once() {
     let fixture = large_fleet(None).await.restored().await;
     let is_confirmed = || fixture.context.ledger.leases().confirmation().is_some();
     until("a majority confirms the node", 1_000, is_confirmed).await;
-    let mut profile = profile();
-    profile.agent.feature_level = model::LEVEL_DATA;
-    let mut session = RawSession::say_hello_as(&fixture, 0, &profile).await;
+    let mut session = RawSession::say_hello(&fixture, 0).await;
     while !matches!(session.next_message().await.unwrap(), DataRequest(_)) {}
     session
         .say(agent_message::Message::Renew(v1::Renew { sequence: 7, ..Default::default() }))

@@ -55,7 +55,7 @@ async fn change_is_built_once_for_a_cluster_and_sent_as_a_difference() {
     for address in ["10.0.1.1", "10.0.1.2"] {
         let before = built();
         report_address(&fixture, "h3", address).await;
-        assert_eq!(follow(&mut sessions, &mut tables).await, [HOSTS, 1, 1, 1, 1, 1, 1, 1]);
+        assert_eq!(follow(&mut sessions, &mut tables).await, [1; HOSTS]);
         assert_eq!(built() - before, 1);
         assert_current(&fixture, &tables);
     }

@@ -5,14 +5,11 @@ use api::v1::{fleet_client::FleetClient, usage_client::UsageClient};
 
 const HOST: &str = "tenants/acme/hosts/edge";
 
-async fn connected(keeps_usage: bool) -> (SessionFixture, RawSession) {
+async fn connected() -> (SessionFixture, RawSession) {
     let fixture = SessionFixture::start().await;
     fixture.acme(OnDisconnect::KeepRunning).await;
     fixture.as_node(Command::bind_role(name("ann"), Scope::Cluster, Role::Viewer)).await;
-    let profile = Some(api::convert::host::profile_to_proto(&profile()));
-    let hello = v1::Hello { profile, protocol: 1, keeps_usage, ..Default::default() };
-    let mut session = RawSession::begin(&fixture, hello).await;
-    assert!(matches!(session.next_message().await, Some(control_message::Message::Welcome(_))));
+    let session = RawSession::open(&fixture).await;
     (fixture, session)
 }
 
@@ -67,7 +64,7 @@ async fn answer(session: &mut RawSession, job: &str) -> v1::UsageRequest {
 
 #[tokio::test(start_paused = true)]
 async fn last_figures_outlast_the_session_and_the_memory_of_the_node() {
-    let (fixture, mut session) = connected(true).await;
+    let (fixture, mut session) = connected().await;
     assert_eq!(renew(&mut session, None).await, 0);
     let revision = || fixture.context.ledger.read(|state| state.globals.revision);
     let before = revision();
@@ -94,17 +91,9 @@ async fn last_figures_outlast_the_session_and_the_memory_of_the_node() {
 
 #[tokio::test(start_paused = true)]
 async fn node_that_cannot_be_reached_is_named_and_fails_no_list() {
-    let (fixture, mut session) = connected(true).await;
-    let (peer_addr, client_addr) = ("node-2:7401".to_owned(), "node-2:7400".to_owned());
-    let id = NodeId(2);
-    let second = Command::ApplyNode {
-        id,
-        peer_addr,
-        client_addr,
-        feature_level_max: model::FEATURE_LEVEL_MAX,
-    };
+    let (fixture, mut session) = connected().await;
     renew(&mut session, Some(250)).await;
-    fixture.as_node(second).await;
+    fixture.add_node(NodeId(2), "node-2:7401", "node-2:7400").await;
     let list = hosts(&fixture).await;
     assert_eq!(list.silent_nodes, [2]);
     assert!(list.with_usage && list.rows[0].usage.is_some());
@@ -112,7 +101,7 @@ async fn node_that_cannot_be_reached_is_named_and_fails_no_list() {
 
 #[tokio::test(start_paused = true)]
 async fn history_of_a_deployment_comes_from_its_agents() {
-    let (fixture, mut session) = connected(true).await;
+    let (fixture, mut session) = connected().await;
     let job = fixture.deploy().await.to_string();
     let agent = answer(&mut session, &job);
     // The point has to be later than the creation of the deployment.
@@ -125,15 +114,8 @@ async fn history_of_a_deployment_comes_from_its_agents() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn agent_of_an_earlier_release_gets_no_request() {
-    let (fixture, mut session) = connected(false).await;
-    assert!(history(&fixture, HOST).await.notes[0].contains("earlier release"));
-    assert_eq!(renew(&mut session, None).await, 0);
-}
-
-#[tokio::test(start_paused = true)]
 async fn job_that_is_not_in_the_summary_is_read_from_its_host_on_request() {
-    let (fixture, mut session) = connected(true).await;
+    let (fixture, mut session) = connected().await;
     let key = super::exec::running_job(&fixture).await;
     let usage = async |ask_host: bool| {
         let asked = v1::ListFleetRequest {

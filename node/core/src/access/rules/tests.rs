@@ -10,7 +10,7 @@ const EVERYBODY: &[CallerKind] =
 /// Tenants `red` and `red-1`, each with host `h1`. One operator per role and scope, one with bindings
 /// in both scopes, one with two roles, and names that are prefixes of others.
 fn state() -> State {
-    let mut state = State::default();
+    let mut state = crate::testing::newest_state();
     let mut apply = |command: Command| {
         let (time, caller) = (Timestamp(1), Caller::System);
         let stamp = Stamp { time, feature_level: FEATURE_LEVEL_MAX, caller, request_id: None };

@@ -2,8 +2,8 @@
 
 use crate::{testing::Fleet, tests::plans::connect};
 use model::{
-    Caller, Command, FEATURE_LEVEL_MAX, JobError, JobKey, Phase, ReplicaMode, Report, Revision,
-    Timestamp, Value, Workload,
+    Caller, Command, JobError, JobKey, Phase, ReplicaMode, Report, Revision, Timestamp, Value,
+    Workload,
 };
 use node_core::testing::{digest, name, package};
 use std::{collections::BTreeMap, sync::Arc};
@@ -31,7 +31,6 @@ impl Sites {
     /// renames its application.
     pub(in crate::tests) fn new() -> Self {
         let mut fleet = Fleet::connected();
-        fleet.state.globals.feature_level = FEATURE_LEVEL_MAX;
         (1..=12).for_each(|number| connect(&mut fleet, number));
         for number in 2..=10 {
             let mut command = package("acme", "shop", digest(1));

@@ -1,4 +1,4 @@
-//! All readers give one answer about the same situations: waits, older clients, Git sources and the console's lists.
+//! All readers give one answer about the same situations: waits, Git sources and the console's lists.
 
 use super::{commit, finish_update, following, manifest, source, status_after};
 use api::v1::{
@@ -55,7 +55,6 @@ fn failed_restart(fleet: &mut Fleet) {
 fn stop_jobs(fleet: &mut Fleet) {
     let mut package = package("acme", "shop", digest(1));
     *fleet = Fleet::connected();
-    fleet.state.globals.feature_level = model::LEVEL_GIT;
     fleet.must(Caller::System, source("stores"));
     let Command::ApplyPackage { version, applications, .. } = &mut package else { unreachable!() };
     (*version, applications[0].on_disconnect) = ("2".to_owned(), model::OnDisconnect::Stop);

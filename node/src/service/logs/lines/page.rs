@@ -77,7 +77,7 @@ impl Page {
         self.lines.reverse();
     }
 
-    /// A message with the newest lines. A copy without marks has an empty text in `older`.
+    /// A message with the newest lines.
     pub(super) fn finish(mut self, most: u32) -> v1::LogLines {
         self.trim(most);
         let older = self.dropped.iter().map(|(copy, dropped)| {

@@ -10,8 +10,6 @@ pub(super) struct Shown {
     time: String,
     /// The place of the last line with that time, in stdout and in stderr.
     places: [Option<(u64, u64)>; 2],
-    /// Number of lines with that time, for hosts that send no places.
-    lines: usize,
 }
 
 impl Shown {
@@ -21,19 +19,15 @@ impl Shown {
         }
         let output = usize::from(own.line.stream() == v1::LogStream::Stderr);
         self.places[output] = own.mark.map(|mark| mark.0[output]);
-        self.lines += 1;
     }
 
     /// Whether the caller has the next line of the new connection. `None` if the line is later than all of them.
-    pub(super) fn has(&mut self, time: &str, output: usize, mark: Option<Mark>) -> Option<bool> {
-        match (time.cmp(self.time.as_str()), mark) {
-            (Ordering::Greater, _) => None,
-            (Ordering::Less, _) => Some(true),
-            (Ordering::Equal, Some(mark)) => Some(Some(mark.0[output]) <= self.places[output]),
-            (Ordering::Equal, None) => {
-                let is_repeated = self.lines > 0;
-                self.lines = self.lines.saturating_sub(1);
-                Some(is_repeated)
+    pub(super) fn has(&self, time: &str, output: usize, mark: Option<Mark>) -> Option<bool> {
+        match time.cmp(self.time.as_str()) {
+            Ordering::Greater => None,
+            Ordering::Less => Some(true),
+            Ordering::Equal => {
+                Some(mark.is_some_and(|mark| Some(mark.0[output]) <= self.places[output]))
             }
         }
     }

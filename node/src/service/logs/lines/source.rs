@@ -4,7 +4,7 @@ use super::{excerpt::Excerpt, shown::Shown};
 use crate::service::logs::Logs;
 use api::{
     BoxStream,
-    log_search::{ChunkFilter, LineFilter, Mark},
+    log_search::{LineFilter, Mark},
     status::ClientError,
     v1,
 };
@@ -14,12 +14,7 @@ use tonic::Status;
 
 pub(super) const LINE_BYTES_MAX: usize = 16 << 10;
 
-/// Lines that the node searches itself if the host does not. More would cost a metered site too much.
-pub(super) const UNSEARCHED_LINES_MAX: u32 = 10_000;
-
 pub(super) const SILENT: &str = "the host has not answered";
-pub(super) const NO_OLDER_LINES: &str =
-    "older lines need a newer release on its host and its control node; download the log instead";
 
 /// A job and the host of its copy.
 pub(super) type JobCopy = (JobKey, Name);
@@ -28,7 +23,7 @@ pub(super) fn name((job, host): &JobCopy) -> String {
     format!("{job} on {host}")
 }
 
-/// A line with its place in the log. Agents of earlier releases send no place.
+/// A line with its place in the log. A download asks for no places.
 pub(super) struct MarkedLine {
     pub(super) line: v1::LogLine,
     pub(super) mark: Option<Mark>,
@@ -38,8 +33,6 @@ pub(super) struct MarkedLine {
 /// News of one copy.
 pub(super) enum LogUpdate {
     Lines(Vec<MarkedLine>),
-    /// The host has not searched, and may have more lines than it has sent.
-    Partial,
     /// All stored lines have come.
     Live,
     /// With the reason of an early end.
@@ -61,16 +54,11 @@ pub(super) fn open(
 /// Splits the chunks of one copy, in which each line begins with its time.
 pub(super) struct Splitter {
     copy: JobCopy,
-    filter: ChunkFilter,
     search: LineFilter,
     /// The lines that were sent over an earlier connection.
     pub(super) after: Option<Shown>,
     /// Whether a long line keeps its beginning in any case.
     pub(super) is_download: bool,
-    /// Whether a host that does not search sends only [`UNSEARCHED_LINES_MAX`] stored lines.
-    pub(super) is_limited: bool,
-    /// Whether older lines were asked for. A host that sends no marks has sent its newest instead.
-    pub(super) needs_marks: bool,
     /// The unfinished lines of stdout and stderr.
     partial: [Vec<u8>; 2],
     /// For those among them that are too long.
@@ -82,12 +70,9 @@ impl Splitter {
     pub(super) fn new(copy: JobCopy, filter: &LineFilter) -> Self {
         Self {
             copy,
-            filter: ChunkFilter::new(filter),
             search: filter.clone(),
             after: None,
             is_download: false,
-            is_limited: false,
-            needs_marks: false,
             partial: Default::default(),
             excerpts: [None, None],
             has_ended: false,
@@ -101,10 +86,7 @@ impl Splitter {
         }
         let (lines, last) = match chunk {
             Some(Ok(chunk)) if chunk.data.is_empty() => (Vec::new(), Some(LogUpdate::Live)),
-            Some(Ok(chunk)) => {
-                let matching = self.filter.pass(chunk);
-                (matching.map(|chunk| self.take(&chunk)).unwrap_or_default(), None)
-            }
+            Some(Ok(chunk)) => (self.take(&chunk), None),
             end => {
                 self.has_ended = true;
                 let error =
@@ -112,15 +94,8 @@ impl Splitter {
                 (self.finish(), Some(LogUpdate::Ended(error)))
             }
         };
-        if self.needs_marks && lines.iter().any(|own| own.mark.is_none()) {
-            self.has_ended = true;
-            return vec![LogUpdate::Ended(Some(NO_OLDER_LINES.to_owned()))];
-        }
-        let is_partial = last.is_some()
-            && std::mem::take(&mut self.is_limited)
-            && self.filter.lines() >= u64::from(UNSEARCHED_LINES_MAX);
         let lines = if lines.is_empty() { None } else { Some(LogUpdate::Lines(lines)) };
-        [lines, is_partial.then_some(LogUpdate::Partial), last].into_iter().flatten().collect()
+        lines.into_iter().chain(last).collect()
     }
 
     fn take(&mut self, chunk: &v1::LogsChunk) -> Vec<MarkedLine> {
@@ -155,7 +130,7 @@ impl Splitter {
         let (head, text) = whole.split_once(' ')?;
         let (time, mark) = head.split_once(',').unwrap_or((head, ""));
         let mark = Mark::parse(mark);
-        match self.after.as_mut().and_then(|shown| shown.has(time, output, mark)) {
+        match self.after.as_ref().and_then(|shown| shown.has(time, output, mark)) {
             Some(true) => return None,
             Some(false) => {}
             None => self.after = None,
@@ -199,7 +174,6 @@ mod tests {
         let updates = chunks.chain([None]).flat_map(|chunk| splitter.updates(chunk));
         let texts = updates.flat_map(|update| match update {
             LogUpdate::Lines(lines) => lines.into_iter().map(|own| own.line.text).collect(),
-            LogUpdate::Partial => vec!["(partial)".to_owned()],
             LogUpdate::Live | LogUpdate::Ended(None) => Vec::new(),
             LogUpdate::Ended(Some(reason)) => vec![reason],
         });
@@ -220,7 +194,6 @@ mod tests {
     fn a_new_connection_continues_within_a_millisecond() {
         let marked = after("T2,0.0.0.0 a\nT2,0.2.0.0 b\n");
         assert_eq!(read(marked, "T2,0.2.0.0 b\nT2,0.4.0.0 c\nT3,0.6.0.0 d\n", 5), ["c", "d"]);
-        assert_eq!(read(after("T1 a\nT2 b\n"), "T1 a\nT2 b\nT2 b\nT3 c\n", 5), ["b", "c"]);
     }
 
     #[test]
@@ -254,15 +227,5 @@ mod tests {
             let texts: Vec<_> = lines.iter().map(|line| line.trim_start_matches('x')).collect();
             assert_eq!(texts, ["", "zwölf", "…", "end"], "{size}");
         }
-    }
-
-    #[test]
-    fn host_that_ignores_a_search_gives_no_wrong_answer() {
-        let limited = || Splitter { is_limited: true, ..splitter("hit") };
-        assert_eq!(read(limited(), "T1 miss\nT2 a hit\nT3 miss\n", 5), ["a hit"]);
-        let full = "T1 miss\n".repeat(UNSEARCHED_LINES_MAX as usize - 1) + "T2 a hit\n";
-        assert_eq!(read(limited(), &full, 1_000), ["a hit", "(partial)"]);
-        let older = Splitter { needs_marks: true, ..splitter("") };
-        assert_eq!(read(older, "T9 newest\n", 5), [NO_OLDER_LINES]);
     }
 }

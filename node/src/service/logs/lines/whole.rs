@@ -36,7 +36,7 @@ impl CopyLines {
             let next = timeout(SEARCH + HOST_WAIT_MAX, updates.next()).await;
             match next {
                 Ok(Some(LogUpdate::Lines(lines))) => self.lines.extend(lines),
-                Ok(Some(LogUpdate::Partial | LogUpdate::Live)) => {}
+                Ok(Some(LogUpdate::Live)) => {}
                 Ok(Some(LogUpdate::Ended(error))) => (self.updates, self.error) = (None, error),
                 Ok(None) => self.updates = None,
                 Err(_) => (self.updates, self.error) = (None, Some(SILENT.to_owned())),
