@@ -72,6 +72,10 @@ impl Ledger for AnyLedger {
         delegate!(self.throttle())
     }
 
+    fn last_rule_panic(&self) -> Option<crate::RulePanic> {
+        delegate!(self.last_rule_panic())
+    }
+
     fn node_id(&self) -> NodeId {
         delegate!(self.node_id())
     }

@@ -169,6 +169,18 @@ pub enum StopReason {
         /// The newest level known here.
         known: u32,
     },
+    /// The control plane has a node of an older release, and a feature level at which this build does not run.
+    #[error(
+        "feature level {level} is in force, and node {node} runs an older release; this release needs level 17: \
+         upgrade all control nodes to 0.17 first and let the level rise, or stop all control nodes and start them \
+         all with this release"
+    )]
+    OlderNodes {
+        /// The level in force.
+        level: u32,
+        /// A node of an older release.
+        node: NodeId,
+    },
     /// The state of this replica differs from that of the majority.
     #[error(
         "at log index {index} the state of this node differs from that of a majority of the control \

@@ -11,6 +11,7 @@ pub(crate) mod throttle;
 
 use crate::{Error, Leases, Throttle, WatchError, WatchStream};
 use model::{Caller, Command, NodeId, Outcome, RequestId, Revision, RowChange, State, Timestamp};
+use serde::{Deserialize, Serialize};
 use std::{future::Future, sync::Arc};
 use storage::Failpoints;
 use tokio::{sync::watch, time::Instant};
@@ -56,6 +57,19 @@ pub struct Leadership {
     /// request that the leader confirmed with a majority; each follower asks a few times a second.
     /// Leases of hosts need more than that: see [`Leases`].
     pub quorum_at: Option<Instant>,
+}
+
+/// The newest command that this node rejected as `RULE_PANICKED`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RulePanic {
+    /// The time of the command.
+    pub at: Timestamp,
+    /// Its revision.
+    pub revision: Revision,
+    /// Its kind, such as `ApplyDeployment`.
+    pub command: String,
+    /// The start of the panic's message. It may contain data of any tenant.
+    pub message: String,
 }
 
 /// The replicated ledger of one control cluster, seen from one node. Clones share it.
@@ -113,6 +127,11 @@ pub trait Ledger: Clone + Send + Sync + 'static {
 
     /// The turns of reports and reconcilers, which give way to reads.
     fn throttle(&self) -> &Throttle;
+
+    /// The newest panic of a rule on this node, also from before a restart.
+    fn last_rule_panic(&self) -> Option<RulePanic> {
+        None
+    }
 
     /// The id of this node.
     fn node_id(&self) -> NodeId;

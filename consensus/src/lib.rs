@@ -54,13 +54,13 @@ pub use any_ledger::AnyLedger;
 pub use config::{BadConfig, LedgerConfig};
 pub use error::{Error, MembershipError, StopReason, WatchError};
 pub use ledger::{
-    Leadership, Ledger, Proposal, WatchEvent,
+    Leadership, Ledger, Proposal, RulePanic, WatchEvent,
     leases::{Leases, QuorumConfirmation},
     members::{Member, MemberChange, Peer},
     publish::WatchStream,
     throttle::{Throttle, Turn},
 };
-pub use log::entry::rejected_by_level;
+pub use log::entry::{rejected_by_level, try_out};
 pub use memory_ledger::MemoryLedger;
 pub use raft_ledger::{
     LedgerDependencies, LedgerStatus, RaftLedger, StartError, peer_service::PeerService,

@@ -39,6 +39,7 @@ struct Inner {
     wait_delay: Mutex<Duration>,
     failures: Mutex<Vec<Error>>,
     rows: Mutex<VecDeque<JournalRow>>,
+    rule_panic: Mutex<Option<crate::RulePanic>>,
 }
 
 impl MemoryLedger {
@@ -86,6 +87,7 @@ impl MemoryLedger {
             wait_delay: Mutex::default(),
             failures: Mutex::default(),
             rows: Mutex::default(),
+            rule_panic: Mutex::default(),
         };
         let ledger = Self { inner: Arc::new(inner) };
         ledger.confirm_quorum();
@@ -123,6 +125,11 @@ impl MemoryLedger {
     /// Notes that the leader just exchanged messages with `node`, so that a test can simulate one.
     pub fn exchange(&self, node: NodeId) {
         self.inner.leases.note_exchange(node, Instant::now());
+    }
+
+    /// Sets [`Ledger::last_rule_panic`] for a test. This ledger catches no panic, so that one fails its test.
+    pub fn note_rule_panic(&self, panic: crate::RulePanic) {
+        *storage::lock(&self.inner.rule_panic) = Some(panic);
     }
 
     fn keep_row(&self, step: &entry::AppliedCommand) {
@@ -231,6 +238,10 @@ impl Ledger for MemoryLedger {
 
     fn throttle(&self) -> &crate::Throttle {
         &self.inner.throttle
+    }
+
+    fn last_rule_panic(&self) -> Option<crate::RulePanic> {
+        storage::lock(&self.inner.rule_panic).clone()
     }
 
     fn node_id(&self) -> NodeId {

@@ -130,6 +130,7 @@ impl State {
         let mut decision = Decision::new(std::mem::take(self), context);
         decision.matcher = matcher;
         let (after, mut events, result) = decision.run(command);
+        crate::rejection::panicked::panic_if_planted(command);
         *self = match before.filter(|_| result.is_err()) {
             Some(before) => {
                 events.clear();

@@ -57,6 +57,8 @@ bugs! {
     KeepUsage = "keep-usage",
     /// The next wave of an update begins before the clusters of the last one run.
     NextWaveTooEarly = "next-wave-too-early",
+    /// The rule for a tenant whose name begins with `panic` panics, and leaves a broken state behind.
+    PanicInRule = "panic-in-rule",
     /// A label changes the jobs of its cluster at once.
     RelabelAtOnce = "relabel-at-once",
     /// An operation succeeds on a host as soon as its agent says so.

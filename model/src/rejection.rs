@@ -2,6 +2,7 @@
 //! one. A rejection is an answer, not a fault. Each code has a paragraph in `docs/rejections.md`.
 
 mod codes;
+pub(crate) mod panicked;
 
 pub use codes::{CODES, Code};
 

@@ -10,7 +10,10 @@ use model::{
     Timestamp, rejection::Code,
 };
 use serde::{Deserialize, Serialize};
-use std::fmt;
+use std::{
+    fmt,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 use storage::{Fault, codec};
 
 /// One command in an entry.
@@ -112,6 +115,20 @@ fn below_level(needed: u32, state: &State) -> Option<Outcome> {
         Code::RulesUnknown.reject(message).with("rules", level)
     };
     (needed > level).then(|| Outcome { revision, result: Err(rejection()) })
+}
+
+/// [`State::try_out`], which answers a panic of a rule as the log would.
+pub fn try_out(
+    fork: &mut State,
+    stamp: &Stamp,
+    command: &Command,
+    matcher: model::Matcher<'_>,
+) -> ApplyResult {
+    let before = fork.clone();
+    catch_unwind(AssertUnwindSafe(|| fork.try_out(stamp, command, matcher))).unwrap_or_else(|_| {
+        *fork = before;
+        fork.reject_panicked(stamp)
+    })
 }
 
 /// Decodes the commands of an entry.

@@ -62,6 +62,15 @@ pub enum StartError {
         /// The file with the hashes of all nodes.
         note: PathBuf,
     },
+    /// A rule panics on an entry that this node has applied without a panic before.
+    #[error(
+        "this program panics on log entry {index}, which the node has applied before: start the node with the \
+         program that it ran until now, and report the bug; the data on its disk is undamaged"
+    )]
+    PanicInReplay {
+        /// The log index of the entry.
+        index: u64,
+    },
     /// openraft rejected the stored data.
     #[error("could not start raft: {0}")]
     Raft(String),

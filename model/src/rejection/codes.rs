@@ -114,6 +114,8 @@ codes! {
     RulesUnknown, "RULES_UNKNOWN", FailedPrecondition,
         "upgrade or remove the control nodes that do not know the level";
     RulesBackwards, "RULES_BACKWARDS", FailedPrecondition, "keep the level: it only rises";
+    RulePanicked, "RULE_PANICKED", FailedPrecondition,
+        "this is a bug in muster: report it with the log of a control node, and leave out this change until it is fixed";
     UnknownObject, "UNKNOWN_OBJECT", NotFound, "correct the name, or list the resources of this kind";
     NoRollout, "NO_ROLLOUT", FailedPrecondition, "update the deployment first";
     UpdateUnfinished, "UPDATE_UNFINISHED", FailedPrecondition, "finish the update, take it back, or leave out --now";
