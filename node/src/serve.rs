@@ -160,7 +160,7 @@ async fn run(
 fn result_of(ended: Option<StopReason>) -> Result<(), ServeError> {
     match ended {
         None => Ok(()),
-        Some(reason @ StopReason::FeatureLevelUnknown { .. }) => {
+        Some(reason @ (StopReason::FeatureLevelUnknown { .. } | StopReason::OlderNodes { .. })) => {
             Err(StartError::FeatureLevel(reason).into())
         }
         Some(StopReason::Removed { node }) => Err(ServeError::Removed { node }),

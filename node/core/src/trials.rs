@@ -93,7 +93,7 @@ impl NodeContext {
         }
         let Globals { revision, feature_level, .. } = fork.globals;
         let stamp = Stamp { time: self.clock.now(), feature_level, caller, request_id: None };
-        let applied = fork.try_out(&stamp, command, &|matches| time.run(matches));
+        let applied = consensus::try_out(fork, &stamp, command, &|matches| time.run(matches));
         (Outcome { revision, ..applied.outcome }, applied.changes)
     }
 }

@@ -23,8 +23,9 @@ pub const AUTHORITY: &str = "authority";
 pub const WEB_CERTIFICATE: &str = "web-certificate";
 pub const ACTORS: &str = "actors";
 pub const AUDIT: &str = "audit";
+pub const RULE_PANIC: &str = "rule-panic";
 /// The kinds of problems that a node finds in itself.
-pub const KINDS: [&str; 9] = [
+pub const KINDS: [&str; 10] = [
     DISK,
     BACKUP_DISK,
     BACKUPS,
@@ -34,6 +35,7 @@ pub const KINDS: [&str; 9] = [
     WEB_CERTIFICATE,
     ACTORS,
     AUDIT,
+    RULE_PANIC,
 ];
 
 /// The id of a node's problem, which is the key of its alert too.

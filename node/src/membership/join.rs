@@ -17,8 +17,8 @@ use api::{
 use identity::{
     Authority, CertificateBundle, CertificateRequest, Entropy, JoinToken, Principal, Secret,
 };
-use model::{Clock, NodeId, RequestId};
-use node_core::{Config, Folders, clock::time, peers::wrap_as_peer};
+use model::{Clock, FEATURE_LEVEL_MIN, NodeId, RequestId};
+use node_core::{Config, Folders, clock::time, grpc_status::RULES_UNKNOWN, peers::wrap_as_peer};
 use std::{io, sync::Arc, time::Duration};
 use storage::Disk;
 use tokio::time::Instant;
@@ -58,6 +58,15 @@ pub enum JoinError {
         /// Its answer.
         status: Box<Status>,
     },
+    /// The control plane runs rules that are older than this release supports.
+    #[error(
+        "could not join: feature level {level} is in force, and this release needs level {FEATURE_LEVEL_MIN}: upgrade all \
+         control nodes to 0.{FEATURE_LEVEL_MIN} first and let the level rise, or stop them all and start them with this release"
+    )]
+    OldControlPlane {
+        /// The level in force.
+        level: u32,
+    },
     /// The received certificate or authority cannot be used or stored.
     #[error("could not store the certificate and authority of the control plane")]
     NodeIdentity(#[from] NodeIdentityError),
@@ -92,8 +101,13 @@ impl<F: Network, D: Disk> Joiner<'_, F, D> {
         let Principal::Node { id } = bundle.identity().principal else {
             return Err(NodeIdentityError::Identity(identity::Error::NotAuthority).into());
         };
-        bundle.save(&folders.identity()).map_err(NodeIdentityError::from)?;
         let peers: Vec<_> = peers.into_iter().map(|peer| peer.peer_addr).collect();
+        // Once in the group, a node that refuses to run would be a dead voter.
+        let level = Box::pin(self.level_in_force(&bundle, &peers)).await?;
+        if level < FEATURE_LEVEL_MIN.min(self.config.raft.feature_level_max) {
+            return Err(JoinError::OldControlPlane { level });
+        }
+        bundle.save(&folders.identity()).map_err(NodeIdentityError::from)?;
         let authority = self.fetch_authority(&bundle, &peers).await?;
         authority.save(&folders.identity()).map_err(NodeIdentityError::from)?;
         let cluster_id = authority.cluster().to_string();
@@ -136,16 +150,30 @@ impl<F: Network, D: Disk> Joiner<'_, F, D> {
         Ok((bundle, answer.peers))
     }
 
-    async fn fetch_authority(
+    /// Asks as a node of level 1 would. Every release names its level in the refusal.
+    async fn level_in_force(
         &self,
         bundle: &CertificateBundle,
         peers: &[String],
-    ) -> Result<Authority, JoinError> {
+    ) -> Result<u32, JoinError> {
+        let Err(error) = self.ask_peers(bundle, peers, 1).await else { return Ok(1) };
+        let JoinError::Refused { status, .. } = &error else { return Err(error) };
+        let refusal = api::status::ClientError::from(Status::clone(status));
+        let level = refusal.metadata.get("rules").filter(|_| refusal.reason == RULES_UNKNOWN);
+        level.and_then(|level| level.parse().ok()).ok_or(error)
+    }
+
+    /// Sends a request to join without addresses, which changes nothing.
+    async fn ask_peers(
+        &self,
+        bundle: &CertificateBundle,
+        peers: &[String],
+        rules_max: u32,
+    ) -> Result<v1::JoinResponse, JoinError> {
         let Principal::Node { id } = bundle.identity().principal else {
             return Err(NodeIdentityError::Identity(identity::Error::NotAuthority).into());
         };
         let tls = identity::client_config(bundle.trust(), Some(bundle), time(&self.clock))?;
-        let rules_max = self.config.raft.feature_level_max;
         let asked = v1::JoinRequest { node_id: id, rules_max, ..v1::JoinRequest::default() };
         let (asked, tls) = (&asked, &tls);
         let answer = self.try_in_order(peers, |addr| {
@@ -156,7 +184,15 @@ impl<F: Network, D: Disk> Joiner<'_, F, D> {
                 channel.map_err(|source| JoinError::Address { addr: addr.to_owned(), source });
             async move { Ok(JoinClient::new(channel?).join(self.request(asked.clone())).await) }
         });
-        let answer = answer.await?;
+        answer.await
+    }
+
+    async fn fetch_authority(
+        &self,
+        bundle: &CertificateBundle,
+        peers: &[String],
+    ) -> Result<Authority, JoinError> {
+        let answer = self.ask_peers(bundle, peers, self.config.raft.feature_level_max).await?;
         let key = Secret::new(answer.ca_key_pem);
         let life = self.config.certificates.clone();
         let authority =

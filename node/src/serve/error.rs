@@ -90,6 +90,13 @@ impl ServeError {
                 "RULES_UNKNOWN",
                 "start the node with the release that the other control nodes run; nothing is lost",
             )),
+            Self::Join(JoinError::OldControlPlane { .. }) => {
+                Some(("RULES_UNKNOWN", "after the upgrade, join with a new token"))
+            }
+            Self::Ledger(StartError::PanicInReplay { .. }) => Some((
+                "RULE_PANICKED",
+                "start the node with the program that it ran until now; nothing is lost",
+            )),
             Self::Ledger(StartError::LogLost { .. }) => Some((
                 "LOG_LOST",
                 "do not restart it: `muster storage rejoin DIR --server OTHER --identity ADMIN` \

@@ -196,6 +196,28 @@ async fn build_without_current_rules_level_cannot_join_or_start() {
 }
 
 #[tokio::test]
+async fn node_does_not_enter_the_group_of_a_control_plane_with_old_rules() {
+    const OLD: u32 = model::FEATURE_LEVEL_MIN - 1;
+    let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let first = run_with(knowing(OLD, folder.path()), StartMode::Bootstrap).await;
+    let channel = admin(folder.path(), &first.client);
+    let status = || async {
+        let mut client = v1::control_plane_client::ControlPlaneClient::new(channel.clone());
+        let status = client.get_status(v1::GetControlPlaneStatusRequest {}).await.ok()?;
+        Some(status.into_inner()).filter(|status| status.rules == OLD)
+    };
+    until("the level rises by itself", status).await;
+    let mode = StartMode::Join(join_options(channel.clone(), &first.client).await);
+    let refused = serve(config(other.path()), mode, Box::pin(pending())).await.unwrap_err();
+    assert!(
+        matches!(refused, ServeError::Join(JoinError::OldControlPlane { level: OLD })),
+        "{refused:?}"
+    );
+    assert_eq!(status().await.unwrap().members.len(), 1);
+    first.stop().await;
+}
+
+#[tokio::test]
 async fn start_without_identity_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let refused =

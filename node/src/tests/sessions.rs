@@ -153,7 +153,6 @@ async fn superseded_session_sends_no_orders() {
     fixture.context.memory_ledger().delay_waits(Duration::from_secs(1));
     let mut session = RawSession::say_hello(&fixture, 0).await;
     until("the session is in the log", 5_000, || fixture.is_connected()).await;
-    let key = fixture.context.ledger.read(|state| state.hosts.iter().next()?.1.agent_key);
     node_two_holds_the_session(&fixture).await;
     let said = [session.next_message().await, session.next_message().await];
     assert!(

@@ -4,10 +4,14 @@ use api::{
     convert::time_to_proto,
     v1::{self, Health},
 };
+use consensus::Ledger;
 use model::Timestamp;
 use node_core::{
     NodeContext,
-    vitals::{ACTORS, AUDIT, AUTHORITY, BACKUP_UPLOADS, BACKUPS, CERTIFICATE, DISK, Space, key},
+    vitals::{
+        ACTORS, AUDIT, AUTHORITY, BACKUP_UPLOADS, BACKUPS, CERTIFICATE, DISK, RULE_PANIC, Space,
+        key,
+    },
 };
 
 const DAY_MS: u64 = 86_400_000;
@@ -29,6 +33,7 @@ pub(super) fn problems(context: &NodeContext, now: Timestamp) -> Vec<v1::Problem
         (BACKUP_UPLOADS, uploads(context, now)),
         (ACTORS, restarts(context)),
         (AUDIT, audit),
+        (RULE_PANIC, rule_panic(context, now)),
     ];
     let before = context.vitals.report_of(node);
     let readings = context.vitals.lock();
@@ -163,6 +168,18 @@ fn certificate(kind: &str, (begin_ms, end_ms): (u64, u64), now: Timestamp) -> Op
         let text = format!("It expires on {end}. {step}");
         (Health::Degraded, format!("has a {name} that expires soon"), text)
     })
+}
+
+/// The message of the panic stays in the node's log: it may hold data of any tenant, and alerts leave the control plane.
+fn rule_panic(context: &NodeContext, now: Timestamp) -> Option<Finding> {
+    let consensus::RulePanic { at, revision, command, .. } = context.ledger.last_rule_panic()?;
+    let text = format!(
+        "The command {command} was rejected as RULE_PANICKED on {}, at revision {revision}, and had no effect. \
+         Other changes continue. Report the bug with the log of this node.",
+        date(at)
+    );
+    (now.since_ms(at) < DAY_MS)
+        .then(|| (Health::Degraded, "has met a bug in a rule".to_owned(), text))
 }
 
 fn restarts(context: &NodeContext) -> Option<Finding> {

@@ -55,6 +55,24 @@ fn backup_is_a_problem_when_it_fails_or_is_late() {
 }
 
 #[test]
+fn panic_in_a_rule_is_a_problem_for_a_day_without_its_message() {
+    let mut config = Config::default();
+    config.backups.every_ms = 0;
+    let node = TestContext::new(config);
+    let at = node.context.started_at;
+    node.context.memory_ledger().note_rule_panic(consensus::RulePanic {
+        at,
+        revision: model::Revision(7),
+        command: "ApplyHost".to_owned(),
+        message: "data of a tenant".to_owned(),
+    });
+    assert_eq!(judged(&node, DAY_MS - 1), ["rule-panic degraded"]);
+    assert_eq!(judged(&node, DAY_MS), [""; 0]);
+    let text = judge::problems(&node.context, at).remove(0).text;
+    assert!(text.contains("ApplyHost") && !text.contains("data of a tenant"), "{text}");
+}
+
+#[test]
 fn certificates_are_problems_before_they_expire() {
     let mut config = Config::default();
     config.backups.every_ms = 0;

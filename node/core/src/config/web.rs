@@ -109,8 +109,6 @@ impl WebConfig {
         let positive = [
             ("web.connections_max", self.connections_max as u64),
             ("web.uploads_max", self.uploads_max as u64),
-            ("web.idle_ms", self.idle_ms),
-            ("web.reload_ms", self.reload_ms),
         ];
         if let Some((setting, _)) = positive.iter().find(|(_, value)| *value == 0) {
             return Err(refused(setting, "it must be above 0"));

@@ -22,7 +22,7 @@ struct Trouble {
     remedy: &'static str,
 }
 
-fn trouble(verdict: Verdict, target: &BackupTarget<'_>, host: &Host) -> Option<Trouble> {
+fn trouble(verdict: Verdict, host: &Host) -> Option<Trouble> {
     let plain = |key: &str, since, title: &str, remedy| Trouble {
         key: key.to_owned(),
         since,
@@ -102,7 +102,7 @@ impl<'a> FleetView<'a> {
         };
         for target in targets.filter(|target| !has_other_problem(target)) {
             let Some(host) = self.state.host(self.tenant, &target.key.host) else { continue };
-            let Some(own) = trouble(judge.verdict(&target), &target, host) else { continue };
+            let Some(own) = trouble(judge.verdict(&target), host) else { continue };
             let id = format!("backuppolicies/{}/{}", meta.name, own.key);
             let (found, deployments, hosts) = groups.entry(id.clone()).or_insert_with(|| {
                 (

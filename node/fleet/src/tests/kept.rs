@@ -57,7 +57,7 @@ impl Fleet {
             }
             10..=12 => {
                 let mut profile = Box::new(node_core::testing::profile());
-                if number % 5 == 0 {
+                if number.is_multiple_of(5) {
                     profile.agent.feature_level = model::FEATURE_LEVEL_MIN - 1;
                 }
                 (

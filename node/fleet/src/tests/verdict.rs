@@ -2,7 +2,6 @@
 
 use super::intent::{BROKEN, Sites, clusters};
 use api::v1::{
-    VerdictReason as Reason,
     VerdictState::{self, Done, Failed, Working},
     WaitGoal::{self, Run, Stop, Update},
 };

@@ -3,7 +3,7 @@
 //! The log counts such a mail as delivered, so that later ones reach the others. Only this node knows who still lacks
 //! it. If another one takes over, the notifier's failure in the log still names the recipients.
 
-use super::{Courier, RETRY_MS};
+use super::{Courier, RETRY_MS, failed};
 use crate::alerts::{is_owner, message::Message, send::SendError};
 use model::{DeliveryStep, Notifier, retry::Backoff};
 use std::{collections::BTreeMap, time::Duration};
@@ -88,7 +88,7 @@ impl Courier {
         }
         // A later mail or a test has ended the failure.
         if let Some(Err(error)) = sent.filter(|_| !is_failing) {
-            self.commit(self.fail(None, format!("{to} lacks a mail: {error}"), false)).await?;
+            self.commit(failed(None, format!("{to} lacks a mail: {error}"), false)).await?;
         }
         Ok(())
     }

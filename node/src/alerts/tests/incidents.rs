@@ -52,8 +52,7 @@ impl Story {
                 let example =
                     v1::FleetRow { name: news.fresh[0].name.clone(), ..Default::default() };
                 let problem = v1::Problem { examples: vec![example], ..Default::default() };
-                let found =
-                    announcement("lost", (problem, &news.fresh[..]), &news, moment).unwrap();
+                let found = announcement("lost", (problem, &news.fresh[..]), &news).unwrap();
                 changes.push(("lost".to_owned(), AlertChange::Announce(Box::new(found))));
             }
             let seen = self.fleet.state.delivery(&name("acme"), &ops).map(|row| row.recorded);

@@ -64,7 +64,7 @@ fn an_alert_of_an_earlier_release_keeps_its_labels_and_is_not_announced_again() 
     owner.fleet.state.alerts.remove(&key);
     (row.last.content.incident, row.members) = Default::default();
     row.last.content.since = Timestamp(0);
-    key.2 = row.last.row_name();
+    key.cause = row.last.row_name();
     owner.fleet.state.alerts.put(key, row);
     let before = owner.alerts().remove(0);
     assert_eq!((before.incident.as_str(), before.severity), ("", AlertSeverity::Warning));
