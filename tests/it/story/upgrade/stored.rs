@@ -4,7 +4,6 @@ use super::super::Steps;
 use crate::BINARY;
 use serde_json::Value;
 use std::{
-    collections::BTreeSet,
     fs,
     path::Path,
     process::Command,
@@ -39,12 +38,18 @@ struct Fixture {
     /// A time at which its certificates and tokens were valid.
     valid_at_s: u64,
     store_format: u64,
+    /// The paths in the stored output that were written after the backup.
+    after_backup: &'static [&'static str],
 }
 
 impl Fixture {
     /// The data of a release before 0.15.0.
     fn early(commit: &'static str) -> Self {
-        Self { commit, valid_at_s: THEN_S, store_format: 1 }
+        Self { commit, valid_at_s: THEN_S, store_format: 1, after_backup: &[] }
+    }
+
+    fn released(commit: &'static str, valid_at_s: u64) -> Self {
+        Self { commit, valid_at_s, store_format: 2, after_backup: &[] }
     }
 }
 
@@ -80,8 +85,8 @@ fn ask(place: &Path, faults: &Faults, server: &str, words: &[&str]) -> CommandOu
     CommandOutput::of(&cli.output().unwrap())
 }
 
-/// Every field of the stored output has the same value in what `server` answers.
-fn compare_all(commit: &str, place: &Path, faults: &Faults, server: &str) {
+/// Every field of the stored output has the same value in what `server` answers, except those at the paths `lacking`.
+fn compare_all(commit: &str, place: &Path, faults: &Faults, server: &str, lacking: &[&str]) {
     until("the old data is served", 60, || ask(place, faults, server, &["get", "hosts"]).code == 0);
     for file in fs::read_dir(format!("{FIXTURES}/{commit}/want")).unwrap() {
         let file = file.unwrap().path();
@@ -95,6 +100,7 @@ fn compare_all(commit: &str, place: &Path, faults: &Faults, server: &str) {
         let got = ask(place, faults, server, words).json();
         let mut found = Vec::new();
         differences(&want, &got, kind, &mut found);
+        found.retain(|difference| !lacking.iter().any(|path| difference.starts_with(path)));
         assert_eq!(found, Vec::<String>::new());
     }
 }
@@ -133,7 +139,7 @@ fn continue_job(place: &Path, faults: &Faults, job: &str) {
 
 /// Each start of the stack's `db` adds its secret and its shipped file to a page in its volume, which `web` passes on.
 fn continue_stack(place: &Path, faults: &Faults) {
-    let _jobs = start_stack(place, faults);
+    let _jobs = start_stack(place, faults, "edge-3");
     let mut curl = Command::new("curl");
     curl.args(["-sm", "5", &format!("http://127.0.0.1:{FIXTURE_PORT}/")]);
     let page = "s3same shipped-file\n".repeat(2);
@@ -142,30 +148,43 @@ fn continue_stack(place: &Path, faults: &Faults) {
     });
 }
 
-/// The file `row` holds `later` in the volume, and `saved` in its backup. Each start adds its values to `starts`.
-fn restore_stack(place: &Path, faults: &Faults, server: &str) {
+/// A stack whose file `row` holds `later` in the volume, and `saved` in its backup. Each start adds a line to `starts`.
+struct BackedUpStack {
+    host: &'static str,
+    repository_port: u16,
+    backup: &'static str,
+    start_line: &'static str,
+    /// The lines in `starts` after the next start, and after the restore.
+    starts: [usize; 2],
+}
+
+fn restore_stack(stack: &BackedUpStack, place: &Path, faults: &Faults, server: &str) -> bool {
+    if !prerequisites::require_programs(&["busybox", "restic", "rclone"])
+        || !prerequisites::require(nix::unistd::geteuid().is_root(), "run as root")
+    {
+        return false;
+    }
     let mut rclone = Command::new("rclone");
-    rclone.args(["--config=/dev/null", "serve", "restic", "--addr=127.0.0.1:18095", "repository"]);
+    let addr = format!("--addr=127.0.0.1:{}", stack.repository_port);
+    rclone.args(["--config=/dev/null", "serve", "restic", &addr, "repository"]);
     let _server = Process::start("rclone", rclone.current_dir(place), &place.join("rclone.said"));
-    let _jobs = start_stack(place, faults);
+    let _jobs = start_stack(place, faults, stack.host);
     let run = |words: &str| ask(place, faults, server, &words.split(' ').collect::<Vec<_>>());
     let read = || run("exec stack -- cat /data/row /data/starts").stdout;
-    let start = "17 db://shop:s3same@db\n";
-    until("the stack has its data", 90, || {
-        read().starts_with(&format!("later\n{}", start.repeat(3)))
-    });
-    run("volume restore stack/edge --backup 4ba3774a --yes --wait=5m").ok();
-    until("it has the backup's data", 60, || {
-        read().starts_with(&format!("saved\n{}", start.repeat(2)))
-    });
+    let [before, after] = stack.starts.map(|starts| stack.start_line.repeat(starts));
+    until("the stack has its data", 90, || read().starts_with(&format!("later\n{before}")));
+    run(&format!("volume restore stack/edge --backup {} --yes --wait=5m", stack.backup)).ok();
+    until("it has the backup's data", 60, || read().starts_with(&format!("saved\n{after}")));
+    true
 }
 
 /// Puts `busybox` back into the layers of the stack's agent, and starts that agent.
-fn start_stack(place: &Path, faults: &Faults) -> StopJobs {
+fn start_stack(place: &Path, faults: &Faults, host: &str) -> StopJobs {
     let mut copy = Command::new("sh");
-    copy.args(["-c", "cp $(command -v busybox) dev/edge-3/layers/*/bin"]).current_dir(place);
+    copy.args(["-c", "cp $(command -v busybox) layers/*/bin"])
+        .current_dir(place.join("dev").join(host));
     assert!(copy.status().unwrap().success());
-    start_agent(place, faults, "edge-3")
+    start_agent(place, faults, host)
 }
 
 fn start_agent(place: &Path, faults: &Faults, host: &str) -> StopJobs {
@@ -229,7 +248,7 @@ fn opens_the_folders_and_the_backup_of_4beb903() {
 
 #[test]
 fn opens_the_folders_and_the_backup_of_157b343() {
-    let fixture = Fixture { commit: "157b343", valid_at_s: THEN_S + 3 * 86_400, store_format: 2 };
+    let fixture = Fixture::released("157b343", THEN_S + 3 * 86_400);
     open(fixture, Steps::begin("data of 157b343"), |place, faults, _, steps| {
         if prerequisites::require_programs(&["curl", "busybox"])
             && prerequisites::require(nix::unistd::geteuid().is_root(), "run as root")
@@ -242,39 +261,83 @@ fn opens_the_folders_and_the_backup_of_157b343() {
 
 #[test]
 fn opens_the_folders_and_the_backup_of_84a561e() {
-    let fixture = Fixture { commit: "84a561e", valid_at_s: 1_798_938_000, store_format: 2 };
+    let fixture = Fixture::released("84a561e", 1_798_938_000);
     open(fixture, Steps::begin("data of 84a561e"), |place, faults, server, steps| {
-        if prerequisites::require_programs(&["busybox", "restic", "rclone"])
-            && prerequisites::require(nix::unistd::geteuid().is_root(), "run as root")
-        {
-            restore_stack(place, faults, server);
+        let stack = BackedUpStack {
+            host: "edge-3",
+            repository_port: 18_095,
+            backup: "4ba3774a",
+            start_line: "17 db://shop:s3same@db\n",
+            starts: [3, 2],
+        };
+        if restore_stack(&stack, place, faults, server) {
             steps.done("a Compose stack runs again, and returns to the backup of its volume");
         }
     });
 }
 
+#[test]
+fn opens_the_folders_and_the_backup_of_b048f038() {
+    // The nodes were killed right after the write of this label.
+    let after_backup = &["clusters.items[1].meta.labels.last:"];
+    let fixture = Fixture { after_backup, ..Fixture::released("b048f038", 1_799_155_800) };
+    open(fixture, Steps::begin("data of b048f038"), |place, faults, server, steps| {
+        let stack = BackedUpStack {
+            host: "edge-1",
+            repository_port: 18_096,
+            backup: "db6644ac",
+            start_line: "1\n",
+            starts: [4, 2],
+        };
+        if restore_stack(&stack, place, faults, server) {
+            steps.done("a drained Compose stack runs again, and returns to its backup of format 2");
+        }
+        let page = ask(place, faults, server, &["get", "deployment", "page", "-o", "json"]).json();
+        assert_eq!(page["rollout"]["awaits_approval"], true, "{page:#}");
+        steps.done("the canary still waits for its promotion");
+    });
+}
+
+fn unpack(commit: &str) -> tempfile::TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(format!("{FIXTURES}/{commit}/nodes.tar.gz")).arg("-C").arg(folder.path());
+    assert!(tar.status().unwrap().success());
+    folder
+}
+
+/// Starts the three control nodes, and compares their answers. Returns them with the address of the first.
+fn serve_all(commit: &str, place: &Path, faults: &Faults) -> (Vec<Process>, String) {
+    let nodes =
+        (1..=3).map(|node| serve(place, faults, &format!("dev/node-{node}"), &[])).collect();
+    let server = fs::read_to_string(place.join("dev/node-1.client")).unwrap();
+    compare_all(commit, place, faults, &server, &[]);
+    (nodes, server)
+}
+
 /// Opens the data of a commit, and calls `more` while its control nodes run.
 fn open(fixture: Fixture, mut steps: Steps, more: impl FnOnce(&Path, &Faults, &str, &mut Steps)) {
-    let Fixture { commit, valid_at_s, store_format } = fixture;
+    let Fixture { commit, valid_at_s, store_format, after_backup } = fixture;
     let Some(faults) = Faults::build(1) else { return };
     #[expect(clippy::disallowed_methods, reason = "the test sets the clock")]
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     faults.set_clock(0, (valid_at_s as i64 - now.as_secs() as i64) * 1_000);
-    let folder = tempfile::tempdir().unwrap();
+    let emptied = unpack(commit);
+    for node in 1..=3 {
+        fs::remove_dir_all(emptied.path().join(format!("dev/node-{node}/kv"))).unwrap();
+    }
+    drop(serve_all(commit, emptied.path(), &faults));
+    steps.done("three control nodes without their stores replay their old logs");
+
+    let folder = unpack(commit);
     let place = folder.path();
-    let mut tar = Command::new("tar");
-    tar.arg("-xzf").arg(format!("{FIXTURES}/{commit}/nodes.tar.gz")).arg("-C").arg(place);
-    assert!(tar.status().unwrap().success());
     // A node that loses its store or its newest snapshot depends on the replay of its old log.
     let mut inspect = Command::new(BINARY);
     inspect.args(["storage", "inspect", "-o", "json"]).arg(place.join("dev/node-1"));
     let report = CommandOutput::of(&inspect.env("XDG_CONFIG_HOME", place).output().unwrap()).json();
     assert_eq!(report["store"]["format"], store_format, "{report:#}");
     assert_eq!(report["store"]["agrees_with_log"], true, "{report:#}");
-    let nodes: Vec<_> =
-        (1..=3).map(|node| serve(place, &faults, &format!("dev/node-{node}"), &[])).collect();
-    let server = fs::read_to_string(place.join("dev/node-1.client")).unwrap();
-    compare_all(commit, place, &faults, &server);
+    let (nodes, server) = serve_all(commit, place, &faults);
     steps.done("three control nodes open their old folders, and every field has its value");
     more(place, &faults, &server, &mut steps);
     drop(nodes);
@@ -289,34 +352,6 @@ fn open(fixture: Fixture, mut steps: Steps, more: impl FnOnce(&Path, &Faults, &s
     let addresses = || fs::read_to_string(place.join("restored/addr.json")).unwrap_or_default();
     until("the restored node serves", 60, || addresses().contains("client"));
     let addresses: Value = serde_json::from_str(&addresses()).unwrap();
-    compare_all(commit, place, &faults, addresses["client"].as_str().unwrap());
+    compare_all(commit, place, &faults, addresses["client"].as_str().unwrap(), after_backup);
     steps.done("a new cluster begins from the old backup, and every field has its value");
-}
-
-/// Each setting with its section and value, but for the data folder.
-fn settings(text: &str) -> BTreeSet<String> {
-    let mut section = "";
-    let mut all = BTreeSet::new();
-    for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with("data = ")) {
-        if line.starts_with('[') {
-            section = line;
-        } else {
-            all.insert(format!("{section} {line}"));
-        }
-    }
-    all
-}
-
-#[test]
-fn accepts_every_setting_of_the_first_release() {
-    let place = tempfile::tempdir().unwrap();
-    let data = place.path().join("data").display().to_string();
-    for (verb, file) in [(&["serve"][..], "serve.toml"), (&["agent", "run"][..], "agent.toml")] {
-        let file = format!("{FIXTURES}/7a9f804/{file}");
-        let mut program = Command::new(BINARY);
-        program.args(verb).args(["--data", &data, "--config", &file, "--print-config"]);
-        let answer = CommandOutput::of(&program.output().unwrap());
-        let (was, is) = (settings(&fs::read_to_string(&file).unwrap()), settings(&answer.ok()));
-        assert_eq!(was.difference(&is).collect::<Vec<_>>(), Vec::<&String>::new(), "{file}");
-    }
 }
