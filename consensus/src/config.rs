@@ -1,4 +1,4 @@
-//! Every limit, interval and timeout of this crate, with measured defaults.
+//! The settings of this crate, and the times that its modules share, with measured defaults.
 //!
 //! Names end in the unit. `RaftLedger::start` calls [`LedgerConfig::validate`]. Nodes may have different
 //! settings, but elections are fair only with equal timings.
@@ -6,6 +6,16 @@
 use serde::{Deserialize, Serialize};
 use std::{sync::Arc, time::Duration};
 use storage::log::LogConfig;
+
+/// One attempt to forward a write or read to the leader may take this long.
+pub(crate) const FORWARD: Duration = Duration::from_secs(2);
+/// A proposal without a deadline of its own may take this long.
+pub(crate) const PROPOSE: Duration = Duration::from_secs(10);
+/// A leader that hands over has this long to finish its work, and the next has as long to take over. Writes wait
+/// meanwhile, so it must not exceed [`FORWARD`].
+pub(crate) const HAND_OVER: Duration = Duration::from_secs(1);
+/// A follower has this long to receive and install a snapshot.
+pub(crate) const SNAPSHOT_TRANSFER: Duration = Duration::from_secs(300);
 
 /// Settings of one node's ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,26 +30,17 @@ pub struct LedgerConfig {
     pub election_max_ms: u64,
     /// A follower has this long to store entries and answer. Then the leader drops the connection.
     pub append_ms: u64,
-    /// A follower has this long to receive and install a snapshot.
-    pub snapshot_transfer_ms: u64,
     /// One chunk of a snapshot may take this long.
     pub snapshot_chunk_ms: u64,
     /// A transfer of a snapshot is dropped after this time without a chunk.
     pub snapshot_idle_ms: u64,
-    /// One replication message has at most this many entries.
-    pub payload_entries_max: u64,
-    /// One write of the log has at most this many entries.
-    pub append_entries_max: u64,
-    /// Replication reads this much of the log at once, but at least one entry.
-    pub replication_read_bytes_max: u64,
     /// The node takes a snapshot after this many entries. After a slow snapshot it first pauses for as long as that
     /// took.
     pub snapshot_every_entries: u64,
     /// The node takes a snapshot after this many commands. A starting node applies those since its last snapshot before
     /// it serves.
     pub snapshot_every_commands: u64,
-    /// The node takes a snapshot after this many changed rows at the latest, from feature level 15 on. A small state
-    /// gets one sooner.
+    /// The node takes a snapshot after this many changed rows at the latest. A small state gets one sooner.
     pub snapshot_every_rows: u64,
     /// The node takes a snapshot after this many bytes of entries, without a pause.
     pub snapshot_every_bytes: u64,
@@ -66,23 +67,8 @@ pub struct LedgerConfig {
     /// While the oldest proposal has waited longer, new ones of operators are rejected as `OVERLOADED`. So is any
     /// proposal that has waited four times as long.
     pub queue_wait_ms: u64,
-    /// An entry that is not committed after this time is reported as `UNKNOWN_OUTCOME`.
-    pub entry_ms: u64,
-    /// A proposal without a deadline of its own may take this long.
-    pub propose_ms: u64,
-    /// One attempt to forward a write or read to the leader may take this long. A write gets 0.5 ms more for each host
-    /// and each cluster.
-    pub forward_ms: u64,
-    /// A failed attempt is repeated after this pause, which doubles each time.
-    pub retry_min_ms: u64,
-    /// The pause between attempts grows to this time.
-    pub retry_max_ms: u64,
-    /// This many linearizable reads may wait for the leader's confirmation.
-    pub queue_reads_max: usize,
     /// This many events are kept in memory for watches.
     pub watch_events_max: usize,
-    /// Those events may have this many changed rows in all.
-    pub watch_changes_max: usize,
     /// Those events may be this large in all. The newest is always kept.
     pub watch_bytes_max: usize,
     /// The journal keeps this many revisions. Watches resume from it, and the past is read from it: docs/history.md.
@@ -103,16 +89,10 @@ pub struct LedgerConfig {
     pub apply_thread: bool,
     /// At this interval the leader checks its members, and a follower confirms that it belongs to a majority.
     pub duty_ms: u64,
-    /// The time in the state may differ this much from the clocks of a majority. Keep it well below the ten minutes for
-    /// which request ids are remembered.
-    pub clock_skew_ms: u64,
     /// The leader marks a node as lost after this time without contact.
     pub node_lost_ms: u64,
     /// A learner may lack this many entries when it becomes a voter, and so may a voter when it becomes leader.
     pub learner_lag_entries: u64,
-    /// A leader that hands over has this long to finish its work, and the next has as long to take over. Writes wait
-    /// meanwhile, so it must not exceed `forward_ms`.
-    pub hand_over_ms: u64,
     /// The leader removes a member for good after this time without contact, so choose more than `node_lost_ms` and
     /// than any repair takes. With 0 only operators remove members.
     pub dead_node_cleanup_ms: u64,
@@ -131,12 +111,8 @@ impl Default for LedgerConfig {
             election_min_ms: 300,
             election_max_ms: 600,
             append_ms: 1_000,
-            snapshot_transfer_ms: 300_000,
             snapshot_chunk_ms: 2_000,
             snapshot_idle_ms: 30_000,
-            payload_entries_max: 1_024,
-            append_entries_max: 4_096,
-            replication_read_bytes_max: 1 << 20,
             snapshot_every_entries: 20_000,
             snapshot_every_commands: 100_000,
             snapshot_every_rows: 250_000,
@@ -151,14 +127,7 @@ impl Default for LedgerConfig {
             queue_proposals_max: 16_384,
             queue_bytes_max: 64 << 20,
             queue_wait_ms: 500,
-            entry_ms: 10_000,
-            propose_ms: 10_000,
-            forward_ms: 2_000,
-            retry_min_ms: 10,
-            retry_max_ms: 200,
-            queue_reads_max: 16_384,
             watch_events_max: 8_192,
-            watch_changes_max: 65_536,
             watch_bytes_max: 64 << 20,
             journal_rows_max: 250_000,
             journal_bytes_max: 512 << 20,
@@ -167,10 +136,8 @@ impl Default for LedgerConfig {
             feature_level_max: known_feature_level(),
             apply_thread: false,
             duty_ms: 500,
-            clock_skew_ms: 5_000,
             node_lost_ms: 5_000,
             learner_lag_entries: 256,
-            hand_over_ms: 1_000,
             dead_node_cleanup_ms: 0,
             min_voters: 3,
             #[cfg(feature = "planted-bugs")]
@@ -236,9 +203,7 @@ impl LedgerConfig {
         if self.election_min_ms >= self.election_max_ms {
             return bad("election_min_ms", "it must be below election_max_ms");
         }
-        let positive: [(&'static str, u64); 16] = [
-            ("payload_entries_max", self.payload_entries_max),
-            ("append_entries_max", self.append_entries_max),
+        let positive: [(&'static str, u64); 13] = [
             ("snapshot_every_entries", self.snapshot_every_entries),
             ("snapshot_every_commands", self.snapshot_every_commands),
             ("snapshot_every_rows", self.snapshot_every_rows),
@@ -248,15 +213,11 @@ impl LedgerConfig {
             ("entries_in_flight_max", self.entries_in_flight_max as u64),
             ("queue_proposals_max", self.queue_proposals_max as u64),
             ("queue_wait_ms", self.queue_wait_ms),
-            ("queue_reads_max", self.queue_reads_max as u64),
             ("watch_events_max", self.watch_events_max as u64),
             ("hash_check_entries", self.hash_check_entries),
             ("duty_ms", self.duty_ms),
             ("min_voters", self.min_voters),
         ];
-        if self.hand_over_ms > self.forward_ms {
-            return bad("hand_over_ms", "it must not exceed forward_ms");
-        }
         if (1..=self.node_lost_ms).contains(&self.dead_node_cleanup_ms) {
             return bad("dead_node_cleanup_ms", "it must be 0 or above node_lost_ms");
         }
@@ -295,9 +256,9 @@ impl LedgerConfig {
             heartbeat_interval: self.election_max_ms,
             election_timeout_min: self.election_max_ms.saturating_mul(2),
             election_timeout_max: self.election_max_ms.saturating_mul(2).saturating_add(1),
-            install_snapshot_timeout: self.snapshot_transfer_ms,
-            max_payload_entries: self.payload_entries_max,
-            max_append_entries: Some(self.append_entries_max),
+            install_snapshot_timeout: SNAPSHOT_TRANSFER.as_secs() * 1_000,
+            max_payload_entries: 1_024,
+            max_append_entries: Some(4_096),
             // A follower gets a snapshot only if the log no longer has its next entry.
             replication_lag_threshold: u64::MAX / 2,
             snapshot_policy: openraft::SnapshotPolicy::Never,

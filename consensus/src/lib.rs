@@ -2,7 +2,8 @@
 //!
 //! Other crates use the [`Ledger`] trait: propose a command, read the state, watch revisions. Every
 //! node applies the same log of commands through `model::State::apply`. A node whose disk or codec
-//! fails stops instead of diverging. This crate contains no domain rules.
+//! fails stops instead of diverging. A command whose rule panics is rejected (`log::entry_run`,
+//! `state::panics`). This crate contains no domain rules.
 //!
 //! A proposal takes this path:
 //!

@@ -12,8 +12,9 @@ pub(crate) mod leader_transfer;
 
 use crate::{
     Error, Member, MemberChange, MembershipError, Method, Peer,
+    config::HAND_OVER,
     raft::{
-        backoff::back_off,
+        backoff::{RETRY_MAX_MS, back_off},
         core::{ForwardError, LedgerCore, write_error},
     },
     transport::messages::{ForwardAnswer, ForwardRequest},
@@ -61,7 +62,9 @@ pub(crate) async fn change(
                         | ForwardAnswer::Index { .. }
                         | ForwardAnswer::IndexWithTime { .. }
                         | ForwardAnswer::StateHashes(_)
-                        | ForwardAnswer::Clocks(_),
+                        | ForwardAnswer::Clocks(_)
+                        | ForwardAnswer::FeatureLevelMax(_)
+                        | ForwardAnswer::Panics { .. },
                     )
                     | Err(ForwardError::Lost) => Error::Unknown,
                     Err(ForwardError::NotSent) => Error::NotLeader { hint: None },
@@ -274,7 +277,7 @@ impl LedgerCore {
     /// Waits a little until a removed node has the rest of the log. It contains the removal, so the
     /// node learns of it.
     async fn wait_for_last_entries(&self, id: NodeId) -> Result<(), Error> {
-        let until = Instant::now() + Duration::from_millis(self.config.hand_over_ms);
+        let until = Instant::now() + HAND_OVER;
         let last = self.metrics().last_log_index.unwrap_or(0);
         let lacks = |now: u64| now.saturating_sub(last);
         while self.member(id).is_some() && self.is_up(id) && Instant::now() < until {
@@ -315,7 +318,7 @@ impl LedgerCore {
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                     ChangeMembershipError::InProgress(_),
                 ))) => {
-                    let pause = Duration::from_millis(self.config.retry_max_ms);
+                    let pause = Duration::from_millis(RETRY_MAX_MS);
                     tokio::time::sleep(pause).await;
                 }
                 // A change of voters has two steps, and this node may have lost leadership after

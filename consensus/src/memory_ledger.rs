@@ -180,18 +180,16 @@ impl Ledger for MemoryLedger {
         let outcome = published.write(|state| {
             let feature_level = entry::feature_level_in_force(state);
             state.globals.applied_index += 1;
-            let steps = entry::apply(state, time, feature_level, vec![queued]);
-            let outcome = steps.first().map(entry::AppliedCommand::outcome);
-            steps.iter().for_each(|step| self.keep_row(step));
-            let bytes = |step: &entry::AppliedCommand| {
-                storage::codec::encode(&step.applied.changes).map_or(0, |bytes| bytes.len())
-            };
-            let events = steps.into_iter().map(|step| (bytes(&step), WatchEvent::from(step)));
-            published.publish(events.map(|(bytes, event)| (event, bytes)).collect());
+            let step = entry::apply_command(state, time, feature_level, queued);
+            let outcome = step.outcome();
+            self.keep_row(&step);
+            let changes = storage::codec::encode(&step.applied.changes);
+            let bytes = changes.map_or(0, |bytes| bytes.len());
+            published.publish(vec![(WatchEvent::from(step), bytes)]);
             outcome
         });
         self.confirm_quorum();
-        outcome.ok_or(Error::Stopped)
+        Ok(outcome)
     }
 
     async fn linearize(&self, _deadline: Instant) -> Result<Revision, Error> {

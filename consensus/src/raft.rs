@@ -10,5 +10,6 @@ pub(crate) mod leader;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod pace;
+pub(crate) mod panic_pauses;
 pub(crate) mod read_index;
 pub(crate) mod stalls;

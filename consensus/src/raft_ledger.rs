@@ -16,13 +16,14 @@ pub use status::LedgerStatus;
 use crate::{
     Error, JournalRow, Leadership, Leases, Ledger, Member, MemberChange, Peer, PeerService,
     Proposal, StopReason, WatchError, WatchStream,
+    config::HAND_OVER,
     ledger::publish::wait_for,
     log::{
         entry::{self, QueuedCommand},
         queue::{Priority, ProposalQueue},
     },
     membership,
-    raft::{core::LedgerCore, forward, read_index::ReadIndex},
+    raft::{core::LedgerCore, forward, panic_pauses::FIRST_PAUSE, read_index::ReadIndex},
     transport::addresses::Addresses,
 };
 use model::{NodeId, Outcome, PlantedBug, Revision, State};
@@ -30,7 +31,6 @@ use openraft::errors::RaftError;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex as StdMutex},
-    time::Duration,
 };
 use storage::{Failpoints, Fault, log::LogStatus};
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
@@ -227,9 +227,9 @@ impl RaftLedger {
         if !core.leadership.borrow().is_leader {
             return;
         }
-        // One `hand_over_ms` for a running change, and one for each of the two halves of a
+        // One `HAND_OVER` for a running change, and one for each of the two halves of a
         // transfer.
-        let limit = Duration::from_millis(core.config.hand_over_ms) * 3;
+        let limit = HAND_OVER * 3;
         match tokio::time::timeout(limit, core.hand_over(None)).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::warn!(%error, "leadership was not transferred"),
@@ -240,7 +240,7 @@ impl RaftLedger {
     /// Transfers leadership if this node has it, finishes its entries, and stops all clones.
     pub async fn shutdown(&self) {
         self.hand_over().await;
-        let limit = Duration::from_millis(self.inner.core.config.hand_over_ms);
+        let limit = HAND_OVER;
         self.inner.queue.close(Instant::now() + limit).await;
         self.kill().await;
     }
@@ -284,7 +284,13 @@ impl Ledger for RaftLedger {
         let RunningLedger { core, queue, reads, .. } = &*self.inner;
         let work = self.read(|state| state.work_of(&queued.command));
         let asked = forward::EncodedProposal { blob, work, priority, is_of_person, has_request_id };
-        forward::propose(core, (queue, reads), &asked, deadline).await
+        let outcome = forward::propose(core, (queue, reads), &asked, deadline).await?;
+        if !is_of_person && entry::has_panicked(&outcome) {
+            // A loop would plan the same command again at once, or one like it.
+            let half_left = deadline.saturating_duration_since(Instant::now()) / 2;
+            tokio::time::sleep(FIRST_PAUSE.min(half_left)).await;
+        }
+        Ok(outcome)
     }
 
     async fn linearize(&self, deadline: Instant) -> Result<Revision, Error> {
@@ -293,6 +299,7 @@ impl Ledger for RaftLedger {
             return Ok(self.read(|state| state.globals.revision));
         }
         core.catch_up(reads.confirmed(deadline).await?, deadline).await?;
+        core.wait_for_minimum_level(deadline).await?;
         Ok(self.read(|state| state.globals.revision))
     }
 
@@ -327,6 +334,10 @@ impl Ledger for RaftLedger {
 
     fn throttle(&self) -> &crate::Throttle {
         &self.inner.core.throttle
+    }
+
+    fn last_rule_panic(&self) -> Option<crate::RulePanic> {
+        self.inner.core.replica.panics.read(|list| list.last.clone())
     }
 
     fn node_id(&self) -> NodeId {

@@ -8,6 +8,7 @@
 
 pub mod backup;
 pub(crate) mod files;
+pub(crate) mod panic_file;
 pub(crate) mod transfers;
 pub(crate) mod trigger;
 
@@ -66,8 +67,8 @@ pub(crate) trait SnapshotStore: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Box<dyn SnapshotReader>, Fault>>;
     /// Moves a damaged snapshot out of the way.
     fn set_aside<'a>(&'a self, stored: &'a StoredSnapshot) -> BoxFuture<'a, Result<(), Fault>>;
-    /// Writes a text file beside the snapshots and returns its path. It replaces an earlier one.
-    fn note(&self, name: &'static str, text: String) -> BoxFuture<'_, Result<PathBuf, Fault>>;
+    /// Writes a file beside the snapshots and returns its path. It replaces an earlier one.
+    fn note(&self, name: &'static str, content: Vec<u8>) -> BoxFuture<'_, Result<PathBuf, Fault>>;
     /// Drops a copy of the state, in the thread that writes snapshots. If many rows were written
     /// since, the drop takes as long as a hundred writes, and would delay them here.
     fn drop_in_background(&self, fork: State);

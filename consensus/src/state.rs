@@ -1,5 +1,6 @@
 //! The state on disk: its position in the log, the journal of revisions, and the ways to load it.
 
+pub(crate) mod panics;
 pub(crate) mod position;
 pub(crate) mod replay;
 pub(crate) mod row_interner;

@@ -6,13 +6,8 @@
 //! implementation, [`simulated::SimulatedKv`] the simulated one; `conformance::kv` tests both
 //! against this contract.
 
-mod parallel_scan;
-mod rewrite;
 pub mod simulated;
 pub mod sled;
-
-pub use parallel_scan::{InspectRow, ScanRows, parallel_scan};
-pub use rewrite::rewrite_without;
 
 use std::future::Future;
 use std::ops::ControlFlow;
@@ -110,18 +105,10 @@ pub trait KvFactory: Clone + Send + Sync + 'static {
     /// Moves the existing store away, so that the next [`KvFactory::open`] starts with an empty
     /// one. Returns the new path of the old store.
     fn set_aside(&self) -> Result<String, Fault>;
-
-    /// Opens an empty store for a copy of about `bytes` bytes of rows. The next
-    /// [`KvFactory::open`] deletes it, unless it was adopted.
-    fn open_copy(&self, bytes: u64) -> Result<Self::Kv, Fault>;
-
-    /// Replaces the store by the synced content of its copy, atomically and durably. The handles of
-    /// both must have been dropped.
-    fn adopt_copy(&self) -> Result<(), Fault>;
 }
 
-/// The format of an empty store, which every release reads: it has the journal and the rows of the
-/// state.
+/// The format of an empty store, which every release reads. Releases before 0.15 kept the rows of the
+/// state in it.
 pub const FORMAT_WITH_STATE: u32 = 1;
 /// The format of a store that has the journal, but no valid rows of the state.
 pub const FORMAT_JOURNAL_ONLY: u32 = 2;

@@ -24,6 +24,18 @@ pub(crate) struct QueuedCommand {
     pub(crate) command: Command,
 }
 
+impl QueuedCommand {
+    pub(crate) fn stamp(&self, time: Timestamp, feature_level: u32) -> Stamp {
+        let (caller, request_id) = (self.caller.clone(), self.request_id.clone());
+        Stamp { time, feature_level, caller, request_id }
+    }
+}
+
+/// Whether a command was rejected because its rule has panicked.
+pub(crate) fn has_panicked(outcome: &Outcome) -> bool {
+    outcome.result.as_ref().is_err_and(|rejection| rejection.code == Code::RulePanicked.as_str())
+}
+
 /// Bytes that the codec copies as a whole.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct EncodedBytes(pub(crate) Vec<u8>);
@@ -150,25 +162,14 @@ impl AppliedCommand {
     }
 }
 
-/// Applies the commands of an entry in order.
-pub(crate) fn apply(
-    state: &mut State,
-    time: Timestamp,
-    feature_level: u32,
-    commands: Vec<QueuedCommand>,
-) -> Vec<AppliedCommand> {
-    commands.into_iter().map(|queued| apply_command(state, time, feature_level, queued)).collect()
-}
-
-/// Applies one command of an entry. Every ledger changes its state only through this function.
+/// Applies one command outside of a log, and catches no panic.
 pub(crate) fn apply_command(
     state: &mut State,
     time: Timestamp,
     feature_level: u32,
     queued: QueuedCommand,
 ) -> AppliedCommand {
-    let (caller, request_id) = (queued.caller.clone(), queued.request_id.clone());
-    let applied = state.apply(&Stamp { time, feature_level, caller, request_id }, &queued.command);
+    let applied = state.apply(&queued.stamp(time, feature_level), &queued.command);
     AppliedCommand { revision: state.globals.revision, time: state.globals.time, queued, applied }
 }
 

@@ -46,6 +46,9 @@ const WAITS_MAX: u32 = 4;
 const GATHER_FROM_HOSTS: usize = 64;
 const GATHER: Duration = Duration::from_millis(20);
 
+/// The outcome of an entry that is not committed after this time is unknown.
+const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Most work in one entry, by `State::work_of`. A command with more has an entry of its own.
 pub(crate) const ENTRY_WORK_MAX: usize = 512;
 
@@ -314,9 +317,8 @@ impl QueueWorker {
 
     fn commit(&self, entry: LogEntry, answers: Vec<Answer>) -> BoxFuture<'static, ()> {
         let commit = self.log.commit(entry);
-        let limit = Duration::from_millis(self.config.entry_ms);
         Box::pin(async move {
-            let result = match tokio::time::timeout(limit, commit).await {
+            let result = match tokio::time::timeout(ENTRY_TIMEOUT, commit).await {
                 Ok(result) => result,
                 Err(_) => Err(Error::Unknown),
             };

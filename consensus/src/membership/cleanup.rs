@@ -7,6 +7,7 @@
 
 use crate::{
     MemberChange, StopReason,
+    config::PROPOSE,
     raft::{
         core::LedgerCore,
         leader::{self, OwnTerm},
@@ -57,7 +58,7 @@ pub(crate) async fn run(core: Arc<LedgerCore>, reads: ReadIndex) {
 
 /// Removes members that the state records as removed, and finishes an interrupted change of voters.
 async fn finish_interrupted_changes(core: &LedgerCore) {
-    let deadline = || Instant::now() + Duration::from_millis(core.config.propose_ms);
+    let deadline = || Instant::now() + PROPOSE;
     if let Ok(Err(error)) = tokio::time::timeout_at(deadline(), core.finish_voter_change()).await {
         tracing::debug!(%error, "could not finish an interrupted change of voters");
     }
@@ -114,7 +115,7 @@ async fn remove_dead_member(
     let members = core.members();
     let dead = members.iter().map(|member| member.id).find(|id| silent(*id) && may_go(*id));
     let Some(id) = dead else { return };
-    let deadline = Instant::now() + Duration::from_millis(core.config.propose_ms);
+    let deadline = Instant::now() + PROPOSE;
     let demote = MemberChange::Demote { id, force: false };
     if let Err(error) = core.change_members(demote, deadline).await {
         return tracing::debug!(node = id.0, %error, "a lost node keeps its vote");

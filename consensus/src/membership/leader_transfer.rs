@@ -8,7 +8,7 @@
 //! Raft cannot cancel a transfer. If the next leader does not take over, this one proposes nothing
 //! and sends no heartbeats until the others elect a leader. So it first checks who can take over.
 
-use crate::{Error, MembershipError, raft::core::LedgerCore};
+use crate::{Error, MembershipError, config::HAND_OVER, raft::core::LedgerCore};
 use model::NodeId;
 use std::time::Duration;
 use storage::Failpoint;
@@ -56,7 +56,7 @@ impl LedgerCore {
         }
         let named = to.is_some();
         let Some(to) = to.or_else(|| self.transfer_target()) else { return Ok(None) };
-        let deadline = Instant::now() + Duration::from_millis(self.config.hand_over_ms);
+        let deadline = Instant::now() + HAND_OVER;
         let _held = HeldQueue(self);
         self.replica.store.failpoints().pass(Failpoint::HandOverBefore).await;
         if !self.queue.hold(deadline).await {
@@ -86,7 +86,7 @@ impl LedgerCore {
 
     /// Tells `to` to take over until another node leads or the time is up. Returns the leader.
     async fn request_takeover(&self, to: NodeId, begun: Instant) -> Result<Option<NodeId>, Error> {
-        let deadline = begun + Duration::from_millis(self.config.hand_over_ms);
+        let deadline = begun + HAND_OVER;
         let mut leadership = self.leadership.subscribe();
         while Instant::now() < deadline {
             // Raft sends this message only once, and it may be lost.

@@ -2,7 +2,7 @@
 //!
 //! The time in the state follows these timestamps and never goes back. So one timestamp far in the
 //! future makes it wrong for long, and deadlines late (`State::time_at`). To prevent that, a timestamp
-//! differs by at most `clock_skew_ms` from the clocks of a majority of the voters. Every node sends its
+//! differs by at most a few seconds from the clocks of a majority of the voters. Every node sends its
 //! clock to the leader every two seconds and receives those of all, so a new leader knows them too.
 //! As long as fewer than a majority are known, as after a start of the whole cluster, the leader uses
 //! its own clock.

@@ -37,13 +37,20 @@ impl RaftCommitter {
 
 impl Committer for RaftCommitter {
     fn commit(&self, entry: LogEntry) -> BoxFuture<'static, Result<Outcomes, Error>> {
-        let raft = self.raft.clone();
+        let (raft, replica) = (self.raft.clone(), self.replica.clone());
         Box::pin(async move {
             if raft.metrics().borrow_watched().running_state.is_err() {
                 return Err(Error::Stopped);
             }
             match raft.client_write(entry).await {
-                Ok(ClientWriteResponse { data, .. }) => Ok(data),
+                Ok(ClientWriteResponse { data, log_id, .. }) => {
+                    if data.0.iter().any(entry::has_panicked) {
+                        // Once a caller knows the rejection, it must prevail over the results of other nodes.
+                        let settled = replica.panics.change(|list| list.settle(log_id.index)).await;
+                        settled.map_err(|_| Error::Unknown)?;
+                    }
+                    Ok(data)
+                }
                 Err(error) => Err(write_error(error)),
             }
         })

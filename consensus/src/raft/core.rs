@@ -12,6 +12,7 @@ use crate::{
         forward::ForwardBatches,
         machine::{ReplicaState, StateMachine},
         pace::{Heartbeat, Pace},
+        panic_pauses::PausedCommands,
         stalls::StallDetector,
     },
     snapshot::transfers::SnapshotTransfers,
@@ -23,7 +24,10 @@ use openraft::{
     async_runtime::watch::WatchReceiver,
     errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError},
 };
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 use tokio::{
     sync::{Mutex, watch},
     time::Instant,
@@ -54,6 +58,11 @@ pub(crate) struct LedgerCore {
     pub(crate) stalls: StallDetector,
     /// Whether a peer said that this node was removed.
     pub(crate) removed: watch::Sender<bool>,
+    /// See `tasks::minimum_level`.
+    pub(crate) may_lead: watch::Sender<bool>,
+    /// Whether this follower applies no entries, because its state differs after a panic.
+    pub(crate) awaits_snapshot: AtomicBool,
+    pub(crate) paused: PausedCommands,
 }
 
 /// A confirmation that a majority followed the leader.
@@ -254,10 +263,6 @@ impl LedgerCore {
         // Another thread may have seen the node lost before the exchange was noted.
         let lease_ttl_ms = lease_ttl_ms.filter(is_alive);
         let index = self.read_index(heartbeat, deadline).await?;
-        let level = self.replica.published.read(|state| state.globals.feature_level);
-        if level < model::LEVEL_MAJORITY_TIME {
-            return Ok(ForwardAnswer::Index { index, lease_ttl_ms });
-        }
         let unbroken = self.leases.unbroken_for(self.clocks.own());
         Ok(ForwardAnswer::IndexWithTime { index, lease_ttl_ms, unbroken })
     }
@@ -276,7 +281,7 @@ impl LedgerCore {
             Ok(Err(_)) => return Err(Error::Stopped),
             Err(_) => return Err(Error::NotLeader { hint: None }),
         }
-        if let Some(ttl) = confirmed.lease_ttl {
+        if let Some(ttl) = confirmed.lease_ttl.filter(|_| !self.replica.is_below_minimum()) {
             let LeaderConfirmation { at, clock, unbroken, .. } = confirmed;
             self.leases.note_confirmation(QuorumConfirmation { at, clock, ttl }, unbroken);
         }
@@ -379,11 +384,6 @@ impl LedgerCore {
     pub(crate) fn or_missing_quorum(&self, error: Error) -> Error {
         let follows = matches!(error, Error::NotLeader { .. } | Error::Overloaded);
         if follows && !self.has_quorum() { Error::NotLeader { hint: None } } else { error }
-    }
-
-    /// The deadline of a try that starts now.
-    pub(crate) fn try_until(&self, deadline: Instant) -> Instant {
-        deadline.min(Instant::now() + Duration::from_millis(self.config.forward_ms))
     }
 }
 

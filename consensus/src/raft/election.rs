@@ -19,12 +19,15 @@ use openraft::{errors::Fatal, metrics::RaftServerMetrics, raft::TransferLeaderRe
 use std::{
     convert::Infallible,
     hash::{DefaultHasher, Hash, Hasher},
+    sync::atomic::Ordering,
     time::Duration,
 };
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// The wait doubles with each term without a leader, at most this often.
 const DOUBLINGS_MAX: u64 = 3;
+/// A node whose state differs after a panic leaves the election to the others for this long.
+const DIFFERING_WAIT: Duration = Duration::from_secs(5);
 /// The id of no node.
 const NOBODY: u64 = u64::MAX;
 
@@ -57,9 +60,13 @@ pub(super) async fn campaign(
     // openraft rejects votes during its own, longer lease. Only a transfer ends that.
     let transfer = TransferLeaderRequest::new(role.vote, NOBODY, None);
     drop(core.raft.handle_transfer_leader(transfer).await?);
+    if core.awaits_snapshot.load(Ordering::SeqCst) {
+        pause += DIFFERING_WAIT;
+    }
     let mut attempt = 0;
     loop {
         sleep(pause).await;
+        drop(core.may_lead.subscribe().wait_for(|may| *may).await);
         // `role` changes only once a new vote is on the disk, and this call waits for that.
         let voted_for = core.raft.with_raft_state(|state| state.vote_ref().leader_id).await?;
         if voted_for == role.vote.leader_id {

@@ -17,17 +17,17 @@ pub(crate) use batches::ForwardBatches;
 use crate::{
     Error, Method, Peer,
     log::{
-        entry::EncodedBytes,
+        entry::{EncodedBytes, has_panicked},
         queue::{Priority, ProposalQueue},
     },
     raft::{
-        backoff::back_off,
+        backoff::{back_off, try_until},
         core::{ForwardError, LedgerCore},
         read_index::ReadIndex,
     },
     transport::messages::{ForwardAnswer, ForwardRequest},
 };
-use model::{LEVEL_FORWARD_BATCHES, NodeId, Outcome, PlantedBug};
+use model::{NodeId, Outcome, PlantedBug, Rejection};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -56,6 +56,11 @@ pub(crate) async fn propose(
     asked: &EncodedProposal,
     deadline: Instant,
 ) -> Result<Outcome, Error> {
+    // A command with a request id may have an answer already.
+    if !asked.has_request_id && core.paused.contains(&asked.blob) {
+        let revision = core.replica.published.read(|state| state.globals.revision);
+        return Ok(Outcome { revision, result: Err(Rejection::of_panic()) });
+    }
     let mut pauses = 0;
     let mut ambiguous = false;
     loop {
@@ -64,7 +69,12 @@ pub(crate) async fn propose(
             Err(missing) => Err(missing),
         };
         let failed = match tried {
-            Ok(outcome) => return Ok(outcome),
+            Ok(outcome) => {
+                if !asked.has_request_id && has_panicked(&outcome) {
+                    core.paused.add(&asked.blob);
+                }
+                return Ok(outcome);
+            }
             Err(failed) => core.or_missing_quorum(failed),
         };
         ambiguous |= failed == Error::Unknown && !PlantedBug::UnknownAsNotDone.is_planted();
@@ -94,7 +104,7 @@ async fn wait_for_quorum(
     if core.has_quorum() {
         return Ok(());
     }
-    reads.confirmed(core.try_until(deadline)).await.map(|_confirmed| ())
+    reads.confirmed(try_until(deadline)).await.map(|_confirmed| ())
 }
 
 /// On the leader: queues a command, unless there is no majority.
@@ -104,7 +114,7 @@ pub(crate) async fn propose_here(
     (blob, work, priority): (EncodedBytes, usize, Priority),
     deadline: Instant,
 ) -> Result<Outcome, Error> {
-    if !core.has_quorum() {
+    if !core.has_quorum() || core.replica.is_below_minimum() {
         return Err(Error::NotLeader { hint: None });
     }
     core.check_not_disputed()?;
@@ -118,19 +128,16 @@ async fn propose_once(
     asked: &EncodedProposal,
     deadline: Instant,
 ) -> Result<Outcome, Error> {
-    let Some(leader) = core.leader() else { return Err(Error::NotLeader { hint: None }) };
+    let leader = core.leader().filter(|_| !core.replica.is_below_minimum());
+    let Some(leader) = leader else { return Err(Error::NotLeader { hint: None }) };
     if leader.0 == core.node_id {
         let asked = (asked.blob.clone(), asked.work, asked.priority);
         return propose_here(core, queue, asked, deadline).await;
     }
-    let (rows, level) = core
-        .replica
-        .published
-        .read(|state| (state.hosts.len() + state.clusters.len(), state.globals.feature_level));
+    let rows = core.replica.published.read(|state| state.hosts.len() + state.clusters.len());
     let longer = TRY_PER_ROW * u32::try_from(rows).unwrap_or(u32::MAX);
-    let until = deadline.min(core.try_until(deadline) + longer);
-    let can_wait = until > Instant::now() + batches::wait_max(asked.priority);
-    if level >= LEVEL_FORWARD_BATCHES && can_wait {
+    let until = deadline.min(try_until(deadline) + longer);
+    if until > Instant::now() + batches::wait_max(asked.priority) {
         return batches::propose(core, asked, until).await;
     }
     // Boxed, because the future of every proposal would otherwise be as large as that of a call.
@@ -161,7 +168,9 @@ async fn send(
             | ForwardAnswer::IndexWithTime { .. }
             | ForwardAnswer::Changed
             | ForwardAnswer::StateHashes(_)
-            | ForwardAnswer::Clocks(_),
+            | ForwardAnswer::Clocks(_)
+            | ForwardAnswer::FeatureLevelMax(_)
+            | ForwardAnswer::Panics { .. },
         )
         | Err(ForwardError::Lost) => vec![Err(Error::Unknown); count],
         Err(ForwardError::NotSent) => vec![Err(Error::NotLeader { hint }); count],

@@ -1,6 +1,8 @@
 //! Functions of the leader: its contact with the other nodes, and its own commands.
 
 use crate::{
+    Error,
+    config::{FORWARD, PROPOSE},
     log::{
         entry::{self, QueuedCommand},
         queue::Priority,
@@ -11,8 +13,8 @@ use crate::{
         read_index::ReadIndex,
     },
 };
-use model::{Caller, Command, Heartbeats, NodeId};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use model::{Caller, Command, Heartbeats, NodeId, Outcome};
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::time::Instant;
 
 /// The term that this node leads, and when it first noticed that.
@@ -48,13 +50,20 @@ pub(crate) fn heartbeats(core: &LedgerCore, since: Instant) -> BTreeMap<NodeId, 
         .collect()
 }
 
+/// Puts a command of the system into this node's own queue, also below the minimum feature level.
+pub(crate) async fn propose_here(core: &LedgerCore, command: Command) -> Result<Outcome, Error> {
+    let queued = QueuedCommand { caller: Caller::System, request_id: None, command };
+    let blob = entry::encode(&queued).map_err(|_| Error::Stopped)?;
+    core.queue.propose((blob, 1), Priority::System, Instant::now() + PROPOSE).await
+}
+
 /// Proposes a command in the name of the system. Returns whether it has an outcome.
 pub(crate) async fn propose(core: &Arc<LedgerCore>, reads: &ReadIndex, command: Command) -> bool {
     let named = format!("{command:?}");
     let work = core.replica.published.read(|state| state.work_of(&command));
     let queued = QueuedCommand { caller: Caller::System, request_id: None, command };
     let Ok(blob) = entry::encode(&queued) else { return false };
-    let deadline = core.try_until(Instant::now() + Duration::from_millis(core.config.propose_ms));
+    let deadline = Instant::now() + FORWARD;
     let priority = Priority::System;
     let asked =
         EncodedProposal { blob, work, priority, is_of_person: false, has_request_id: false };

@@ -15,9 +15,10 @@ use crate::{
     log::raft_types::{LogId, RaftTypes, SnapshotMeta, StoredMembership},
     snapshot::{
         self, SnapshotContent, SnapshotStore, StoredSnapshot,
+        panic_file::PanicFile,
         trigger::{self, SnapshotTrigger},
     },
-    state::{position::Position, state_store::StateStore},
+    state::{panics::PanicList, position::Position, state_store::StateStore},
 };
 use futures::{Stream, TryStreamExt, future::BoxFuture};
 use model::{NodeId, PlantedBug, State};
@@ -75,6 +76,7 @@ pub(crate) struct ReplicaState {
     pub(crate) published: Arc<PublishedState>,
     pub(crate) store: StateStore,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
+    pub(crate) panics: PanicFile,
     /// Log index of the newest applied entry.
     pub(crate) applied_index: watch::Sender<Option<u64>>,
     /// The log files below Raft.
@@ -93,8 +95,10 @@ impl ReplicaState {
         published: Arc<PublishedState>,
         store: StateStore,
         (snapshots, log): (Arc<dyn SnapshotStore>, Arc<dyn LogFiles>),
+        panics: PanicList,
     ) -> Arc<Self> {
         Arc::new(Self {
+            panics: PanicFile::new(panics, snapshots.clone()),
             log,
             config,
             published,
@@ -129,7 +133,7 @@ impl ReplicaState {
     /// The migration to such a store needs one too.
     pub(crate) fn start_needs_snapshot(&self, is_quiet: bool) -> bool {
         if !self.store.is_journal_only() {
-            return self.store.awaits_snapshot();
+            return !self.published.read(|state| state.is_before(model::FEATURE_LEVEL_MIN));
         }
         let worth =
             trigger::rows_worth_a_snapshot(self.published.read(State::rows_count), is_quiet);
@@ -137,6 +141,17 @@ impl ReplicaState {
         let purged = self.log.status().first.checked_sub(1);
         let has_no_spare = self.snapshots.covered_twice() < purged;
         has_no_spare || (is_slow && !self.snapshot_trigger.rests())
+    }
+
+    /// The feature level below which this node serves nobody.
+    pub(crate) fn minimum_level(&self) -> u32 {
+        model::FEATURE_LEVEL_MIN.min(self.config.feature_level_max)
+    }
+
+    /// Whether the level has yet to rise to the minimum. A new control plane first needs the row of a node for that.
+    pub(crate) fn is_below_minimum(&self) -> bool {
+        self.published
+            .read(|state| state.is_before(self.minimum_level()) && !state.nodes.is_empty())
     }
 
     pub(crate) fn detector<R>(&self, f: impl FnOnce(&mut DivergenceDetector) -> R) -> R {
@@ -245,6 +260,7 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
         content: SnapshotContent,
     ) -> Result<(), io::Error> {
         let (snapshots, points) = (&self.replica.snapshots, self.replica.store.failpoints());
+        let is_received = matches!(content, SnapshotContent::Received(_));
         let stored = match content {
             SnapshotContent::Stored(place, stored) if Arc::ptr_eq(&place, snapshots) => stored,
             SnapshotContent::Stored(place, stored) => {
@@ -275,7 +291,10 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
         };
         self.replica.need_feature_level(position.globals.feature_level)?;
         points.attempt(Failpoint::InstallAfterOpen).await?;
-        self.replica.store.replace(&position, &state).await?;
+        if let Some(last) = position.applied.filter(|_| is_received) {
+            self.replica.panics.change(|list| list.forget_up_to(last.index)).await?;
+        }
+        self.replica.store.replace(&position).await?;
         points.pass(Failpoint::InstallAfter).await;
         let applied = applied(&position);
         self.applied = position.applied;

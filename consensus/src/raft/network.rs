@@ -43,7 +43,7 @@ pub(crate) struct RaftNetwork {
 }
 
 impl RaftNetwork {
-    fn client(&self, id: u64, peer: &Peer, lane: TrafficClass) -> PeerClient {
+    pub(crate) fn client(&self, id: u64, peer: &Peer, lane: TrafficClass) -> PeerClient {
         PeerClient {
             me: self.me,
             target: CallTarget { id: NodeId(id), peer: peer.clone(), lane },
@@ -115,7 +115,7 @@ impl PeerClient {
 
     /// Sends the chunks that the follower does not have from an earlier try. Starts again if the
     /// follower lost its position.
-    async fn send_snapshot(
+    pub(crate) async fn send_snapshot(
         &self,
         vote: Vote,
         snapshot: SnapshotOf<RaftTypes, SnapshotContent>,

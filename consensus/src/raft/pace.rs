@@ -23,9 +23,6 @@ use tokio::{
     time::{Instant, Interval, MissedTickBehavior, sleep_until},
 };
 
-/// Followers of release 0.16 start an election after 280 ms.
-const EARLIER_HEARTBEAT_MS: u64 = 50;
-
 /// The heartbeat with which a majority confirms the leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Heartbeat {
@@ -113,6 +110,7 @@ impl Pace {
 /// Runs until it is aborted, or until Raft ends.
 pub(crate) async fn run(core: Arc<LedgerCore>) {
     let (mut roles, mut beats) = (core.raft.server_metrics(), core.pace.beats());
+    let heartbeat = Duration::from_millis(core.config.heartbeat_ms);
     let mut led_term = roles.borrow_watched().vote.leader_id.term;
     loop {
         let (role, newest) = (roles.borrow_watched().clone(), *beats.borrow_and_update());
@@ -121,7 +119,7 @@ pub(crate) async fn run(core: Arc<LedgerCore>) {
             led_term = term;
         }
         let now = Instant::now();
-        let due = newest.sent.filter(|_| leads).map_or(now, |at| at + heartbeat(&core));
+        let due = newest.sent.filter(|_| leads).map_or(now, |at| at + heartbeat);
         if leads && due <= now {
             // This change ends the wait below.
             core.pace.note_sent(now);
@@ -140,11 +138,4 @@ pub(crate) async fn run(core: Arc<LedgerCore>) {
             _ = election::campaign(&core, &role, newest, term.saturating_sub(led_term)), if !leads => return,
         }
     }
-}
-
-fn heartbeat(core: &LedgerCore) -> Duration {
-    let own_ms = core.config.heartbeat_ms;
-    let level = core.replica.published.read(|state| state.globals.feature_level);
-    let is_early = level < model::LEVEL_V0_17 && own_ms == LedgerConfig::default().heartbeat_ms;
-    Duration::from_millis(if is_early { EARLIER_HEARTBEAT_MS } else { own_ms })
 }

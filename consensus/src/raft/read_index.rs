@@ -7,7 +7,7 @@
 use crate::{
     Error, Method,
     raft::{
-        backoff::back_off,
+        backoff::{back_off, try_until},
         core::{LeaderConfirmation, LedgerCore},
         pace::Heartbeat,
     },
@@ -18,6 +18,9 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,
 };
+
+/// This many reads may wait for a confirmation.
+const READS_MAX: usize = 16_384;
 
 struct WaitingRead {
     deadline: Instant,
@@ -33,7 +36,7 @@ pub(crate) struct ReadIndex {
 impl ReadIndex {
     /// Creates it with its worker, which the caller must spawn.
     pub(crate) fn new(core: Arc<LedgerCore>) -> (Self, impl Future<Output = ()> + Send + 'static) {
-        let (readers, waiting) = mpsc::channel(core.config.queue_reads_max);
+        let (readers, waiting) = mpsc::channel(READS_MAX);
         (Self { readers }, rounds(core, waiting))
     }
 
@@ -66,7 +69,7 @@ async fn rounds(core: Arc<LedgerCore>, mut waiting: mpsc::Receiver<WaitingRead>)
                 None => return,
             }
         }
-        while readers.len() < core.config.queue_reads_max
+        while readers.len() < READS_MAX
             && let Ok(reader) = waiting.try_recv()
         {
             readers.push(reader);
@@ -74,7 +77,7 @@ async fn rounds(core: Arc<LedgerCore>, mut waiting: mpsc::Receiver<WaitingRead>)
         let now = Instant::now();
         readers.retain(|reader| reader.deadline > now && !reader.answer.is_closed());
         let Some(deadline) = readers.iter().map(|reader| reader.deadline).max() else { continue };
-        match round(&core, Heartbeat::Now, core.try_until(deadline)).await {
+        match round(&core, Heartbeat::Now, try_until(deadline)).await {
             Ok(confirmed) => {
                 pauses = 0;
                 readers.drain(..).for_each(|reader| drop(reader.answer.send(Ok(confirmed))));
@@ -136,7 +139,9 @@ pub(crate) async fn round(
                     | ForwardAnswer::Outcomes(_)
                     | ForwardAnswer::Changed
                     | ForwardAnswer::StateHashes(_)
-                    | ForwardAnswer::Clocks(_),
+                    | ForwardAnswer::Clocks(_)
+                    | ForwardAnswer::FeatureLevelMax(_)
+                    | ForwardAnswer::Panics { .. },
                 )
                 | Err(_) => Err(Error::Unknown),
             }

@@ -8,9 +8,10 @@ use crate::{
         files::{PastDivergence, SnapshotFiles},
     },
     state::{
+        panics::PanicList,
         position::Position,
         replay,
-        state_store::{JournalLimits, StateStore, StoreContent, open_compacted},
+        state_store::{JournalLimits, StateStore, StoreContent},
     },
 };
 use model::State;
@@ -21,6 +22,7 @@ use std::{
 };
 use storage::{
     Disk, Failpoint, Failpoints, Fault,
+    keyspace::KeyPrefix,
     kv::{self, KvFactory},
     log::{Log, LogConfig},
 };
@@ -90,13 +92,14 @@ pub(super) async fn open_state<D: Disk, H: KvFactory>(
     home: &H,
     (log, log_dir): (&LogStore<D>, &Path),
     snapshots: &SnapshotFiles<D>,
+    panics: &PanicList,
 ) -> Result<(H::Kv, StateStore, Position, State), StartError> {
     let limits =
         JournalLimits { rows_max: config.journal_rows_max, bytes_max: config.journal_bytes_max };
     let store = |kv: &H::Kv| {
         StateStore::open(Arc::new(kv.clone()), limits).map(|store| store.at(points.clone()))
     };
-    let kv = open_compacted(home).await?;
+    let kv = kv::open_or_set_aside(home)?.kv;
     let diverged = match snapshots.divergence().await? {
         PastDivergence::None => false,
         PastDivergence::Found => true,
@@ -118,7 +121,9 @@ pub(super) async fn open_state<D: Disk, H: KvFactory>(
             return Ok((kv, kept, Position::default(), State::default()));
         }
         Ok((Some(content), kept)) => {
-            match Box::pin(resume(config, (&kept, content), (log, log_dir), snapshots)).await? {
+            match Box::pin(resume(config, (&kept, content), (log, log_dir), snapshots, panics))
+                .await?
+            {
                 Ok((position, state)) => return Ok((kv, kept, position, state)),
                 Err(detail) => Fault::Stopped { what: "state", detail },
             }
@@ -137,6 +142,7 @@ pub(super) async fn open_state<D: Disk, H: KvFactory>(
     let kv = home.open()?;
     kv::check_format(&kv, &home.place())?;
     let kept = store(&kv)?;
+    kept.clear().await?;
     Ok((kv, kept, Position::default(), State::default()))
 }
 
@@ -150,6 +156,7 @@ async fn resume<D: Disk>(
     (store, (stored, rows)): (&StateStore, StoreContent),
     (log, log_dir): (&LogStore<D>, &Path),
     snapshots: &SnapshotFiles<D>,
+    panics: &PanicList,
 ) -> Result<Result<(Position, State), String>, StartError> {
     let applied = stored.position.applied;
     // Check before the store is set aside: it may be the only evidence that the log is an old one.
@@ -159,10 +166,19 @@ async fn resume<D: Disk>(
     if ends.last_log_id.max(snapshot) < applied {
         return Ok(Err("it is ahead of log and snapshot".to_owned()));
     }
-    if let Some(state) = rows {
-        return Ok(Ok((stored.position, state)));
-    }
     check_feature_level(config, &stored.position)?;
+    if let Some(mut state) = rows {
+        // After a crash during the migration the snapshot is newer, and its installation would empty the journal.
+        let mut position = stored.position;
+        let replayed = replay::up_to(log.clone(), snapshot, panics, &mut position, &mut state);
+        replayed.await.map_err(unread)?;
+        (position.globals, position.hash) = (state.globals.clone(), state.hash());
+        return Ok(Ok((position, state)));
+    }
+    // A migration may have left them. They are never read, so a fault only costs their space.
+    if let Err(fault) = store.remove_all(KeyPrefix::State).await {
+        tracing::warn!(%fault, "could not remove the old rows of the state");
+    }
     if snapshot > applied {
         // openraft installs the snapshot, which also empties the journal.
         return Ok(Ok(Default::default()));
@@ -174,15 +190,18 @@ async fn resume<D: Disk>(
         snapshots.ignore_before_log(purged.as_ref()).await;
         return Ok(Ok(Default::default()));
     }
-    let replayed = replay::up_to(log.clone(), applied, &mut position, &mut state);
-    store.set_rows_to_replay(replayed.await.map_err(unread)?);
+    let replayed = replay::up_to(log.clone(), applied, panics, &mut position, &mut state);
+    let replayed = replayed.await.map_err(unread)?;
+    store.set_rows_to_replay(replayed.rows);
     if position.applied != applied {
         return Ok(Err("the log does not lead to its position".to_owned()));
     }
-    Ok(match stored.verify(&state) {
-        Ok(position) => Ok((position, state)),
-        Err(detail) => Err(format!("snapshot and log produce another state: {detail}")),
-    })
+    match (stored.verify(&state), replayed.new_panic) {
+        (Ok(position), _) => Ok(Ok((position, state))),
+        // A rebuilt state would lack a change that was acknowledged.
+        (Err(_), Some(index)) => Err(StartError::PanicInReplay { index }),
+        (Err(detail), None) => Ok(Err(format!("snapshot and log produce another state: {detail}"))),
+    }
 }
 
 pub(super) fn unread(error: std::io::Error) -> StartError {

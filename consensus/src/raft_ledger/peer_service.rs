@@ -21,7 +21,10 @@ use model::Outcome;
 use openraft::{
     Snapshot, alias::SnapshotOf, async_runtime::watch::WatchReceiver, raft::AppendEntriesRequest,
 };
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use storage::Failpoint;
 use tokio::{
     sync::{Mutex, OwnedMutexGuard},
@@ -69,7 +72,10 @@ impl PeerService {
         let answer = match method {
             Method::Append => {
                 // The answer may wait for the disk, but the lease of the leader counts from the arrival.
-                let request: AppendEntriesRequest<RaftTypes> = messages::decode(&body)?;
+                let mut request: AppendEntriesRequest<RaftTypes> = messages::decode(&body)?;
+                if self.inner.core.awaits_snapshot.load(Ordering::SeqCst) {
+                    request.leader_commit = None;
+                }
                 if request.vote == raft.server_metrics().borrow_watched().vote {
                     self.inner.core.pace.note_heard(Instant::now());
                 }
@@ -90,6 +96,10 @@ impl PeerService {
                 messages::encode(&answer)?
             }
             Method::TransferLeader => {
+                let core = &self.inner.core;
+                if !*core.may_lead.borrow() || core.awaits_snapshot.load(Ordering::SeqCst) {
+                    return Err(ServiceError::Stopped("it cannot lead now".to_owned()));
+                }
                 let request = messages::decode(&body)?;
                 let answer = raft.handle_transfer_leader(request).await.map_err(stopped)?;
                 self.inner.core.pace.note_hand_over();
@@ -135,6 +145,14 @@ impl PeerService {
             ForwardRequest::ChangeMembers { change, deadline_ms } => {
                 let changed = self.inner.core.change_members(change, until(deadline_ms)).await;
                 changed.map(|()| ForwardAnswer::Changed)
+            }
+            ForwardRequest::FeatureLevelMax => {
+                Ok(ForwardAnswer::FeatureLevelMax(self.inner.core.config.feature_level_max))
+            }
+            ForwardRequest::Panics(list) => self.inner.core.exchange_panics(list).await,
+            ForwardRequest::SendSnapshot { node, deadline_ms } => {
+                let sent = Box::pin(self.inner.core.send_snapshot(node, until(deadline_ms))).await;
+                sent.map(|()| ForwardAnswer::Changed)
             }
         };
         answer.unwrap_or_else(ForwardAnswer::Failed)

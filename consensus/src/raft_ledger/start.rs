@@ -20,8 +20,8 @@ use crate::{
         read_index::ReadIndex,
         stalls::StallDetector,
     },
-    snapshot::{SnapshotStore, files::SnapshotFiles, transfers::SnapshotTransfers},
-    tasks::{clock_check, hash_exchange, leadership_log, periodic_tasks},
+    snapshot::{SnapshotStore, files::SnapshotFiles, panic_file, transfers::SnapshotTransfers},
+    tasks::{clock_check, hash_exchange, leadership_log, minimum_level, periodic_tasks},
     transport::{
         addresses::{Addresses, ResolvingTransport},
         removal_detector::RemovalDetector,
@@ -48,6 +48,13 @@ use tokio::{
 
 /// Name of the log's folder.
 const LOG: &str = "log";
+/// Replication reads this much of the log at once, but at least one entry.
+const READ_BYTES_MAX: u64 = 1 << 20;
+/// The events in memory for watches may have this many changed rows in all.
+const WATCH_CHANGES_MAX: usize = 65_536;
+/// The time in the state may differ this much from the clocks of a majority. It is well below the ten minutes for which
+/// request ids are remembered.
+const CLOCK_SKEW_MS: u64 = 5_000;
 
 /// Everything that a ledger needs to start.
 pub struct LedgerDependencies<D: Disk, H: KvFactory> {
@@ -106,19 +113,20 @@ impl RaftLedger {
         let (log_dir, points) = (dir.join(LOG), disk.failpoints());
         let log = open_log(disk, &log_dir, log_config).await?;
         let log_files = Arc::new(log.clone());
-        let mut log_store =
-            LogStore::new(log, config.replication_read_bytes_max)?.at(points.clone());
+        let mut log_store = LogStore::new(log, READ_BYTES_MAX)?.at(points.clone());
         let purged = log_store.get_log_state().await.map_err(unread)?.last_purged_log_id;
+        let panics = panic_file::read(&snapshot_disk, &dir.join("snapshots")).await?;
         let snapshots = SnapshotFiles::open(snapshot_disk, &dir.join("snapshots")).await?;
         snapshots.ignore_before_log(purged.as_ref()).await;
         let (part, on) = ((&*config, &points), (&log_store, &*log_dir));
-        let (kv, store, at, state) = Box::pin(open_state(part, &kv_home, on, &snapshots)).await?;
+        let (kv, store, at, state) =
+            Box::pin(open_state(part, &kv_home, on, &snapshots, &panics)).await?;
         check_feature_level(&config, &at)?;
         let snapshot = snapshots.current().await?.and_then(|stored| stored.meta.last_log_id);
         check_log(on, purged, [at.applied, snapshot])?;
         let published = PublishedState::new(state, ring(&config), Some(Arc::new(store.clone())));
         let files = (Arc::new(snapshots) as Arc<dyn SnapshotStore>, log_files as Arc<_>);
-        let replica = ReplicaState::new((node_id, config.clone()), published, store, files);
+        let replica = ReplicaState::new((node_id, config.clone()), published, store, files, panics);
         replica.count_since(snapshot, &at).await;
         let machine = StateMachine::new(replica.clone(), at);
         let (transfers, removed) = (SnapshotTransfers::default(), watch::Sender::new(false));
@@ -131,7 +139,7 @@ impl RaftLedger {
         };
         let raft = Raft::new(node_id.0, raft_config, network, log_store, machine).await;
         let raft = raft.map_err(|fatal| not_started(&replica, fatal.to_string()))?;
-        let clocks = Arc::new(ClusterClocks::new(node_id, clock, config.clock_skew_ms));
+        let clocks = Arc::new(ClusterClocks::new(node_id, clock, CLOCK_SKEW_MS));
         let raft_log = Arc::new(RaftCommitter::new(raft.clone(), replica.clone(), clocks.clone()));
         let (queue, commits) = ProposalQueue::new(config.clone(), raft_log);
         let core = Arc::new(LedgerCore {
@@ -145,7 +153,7 @@ impl RaftLedger {
             throttle: Default::default(),
             transfers,
             stopped: watch::Sender::new(None),
-            queue: queue.clone(),
+            queue,
             batches: ForwardBatches::default(),
             changes: Mutex::default(),
             clocks,
@@ -153,13 +161,25 @@ impl RaftLedger {
             pace: Pace::new(&config),
             stalls: StallDetector::new(&config),
             removed,
+            may_lead: Default::default(),
+            awaits_snapshot: Default::default(),
+            paused: Default::default(),
         });
+        Ok((Self::run(core, addresses, commits), kv))
+    }
+
+    /// Spawns the worker of the queue, and all other tasks.
+    fn run(
+        core: Arc<LedgerCore>,
+        addresses: Arc<Addresses>,
+        commits: impl Future<Output = ()> + Send + 'static,
+    ) -> Self {
         follow_membership(&addresses, &core);
         let (reads, rounds) = ReadIndex::new(core.clone());
-        let own = [spawn(&core, "commits", commits), spawn(&core, "reads", rounds)];
-        let tasks = StdMutex::new(own.into_iter().chain(spawn_tasks(&core, &reads)).collect());
-        let inner = RunningLedger { core, queue, addresses, reads, tasks };
-        Ok((Self { inner: Arc::new(inner) }, kv))
+        let workers = [spawn(&core, "commits", commits), spawn(&core, "reads", rounds)];
+        let tasks = StdMutex::new(workers.into_iter().chain(spawn_tasks(&core, &reads)).collect());
+        let queue = core.queue.clone();
+        Self { inner: Arc::new(RunningLedger { core, queue, addresses, reads, tasks }) }
     }
 }
 
@@ -191,17 +211,18 @@ fn follow_membership(addresses: &Addresses, core: &LedgerCore) {
 fn ring(config: &LedgerConfig) -> RingLimits {
     RingLimits {
         events_max: config.watch_events_max,
-        changes_max: config.watch_changes_max,
+        changes_max: WATCH_CHANGES_MAX,
         bytes_max: config.watch_bytes_max,
     }
 }
 
 /// Spawns the background tasks.
-fn spawn_tasks(core: &Arc<LedgerCore>, reads: &ReadIndex) -> [JoinHandle<()>; 7] {
+fn spawn_tasks(core: &Arc<LedgerCore>, reads: &ReadIndex) -> [JoinHandle<()>; 8] {
     [
         spawn(core, "metrics", core.clone().follow_metrics()),
         // It returns only when Raft has ended, and `follow_metrics` then knows the reason.
         spawn(core, "pace", pace::run(core.clone()).then(|()| pending())),
+        spawn(core, "minimum level", minimum_level::run(core.clone()).then(|()| pending())),
         spawn(core, "periodic work", periodic_tasks::run(core.clone(), reads.clone())),
         spawn(core, "hash exchange", hash_exchange::run(core.clone())),
         spawn(core, "clock check", clock_check::run(core.clone())),

@@ -13,8 +13,10 @@ use crate::{
     snapshot::{
         self,
         files::{FileReader, StoredMeta},
+        panic_file,
     },
     state::{
+        panics::PanicList,
         position::{Position, StoredPosition},
         replay,
         state_store::{JournalLimits, StateStore},
@@ -142,7 +144,8 @@ pub async fn inspect<D: Disk, K: Kv>(
         }
         report.log = Some(log);
         let end = kept.as_ref().and_then(|stored| stored.position.applied).map(|id| id.index);
-        let state = replayed(&look, newest, end, &mut report.findings).await?;
+        let panics = panic_file::read(disk, &dir.join("snapshots")).await?;
+        let state = replayed(&look, &panics, newest, end, &mut report.findings).await?;
         if let (Some(found), Some((_, path)), Some(stored), Some(state)) =
             (&mut report.store, store, kept, state)
         {
@@ -266,6 +269,7 @@ fn state<D: Disk, T: serde::de::DeserializeOwned>(
 /// `end`, if the log reaches it.
 async fn replayed<D: Disk>(
     look: &LogInspection<D>,
+    panics: &PanicList,
     newest: Option<(Position, State)>,
     end: Option<u64>,
     findings: &mut Vec<Finding>,
@@ -294,7 +298,7 @@ async fn replayed<D: Disk>(
                 // A newer release wrote the entry, with rules that this one does not know.
                 return Ok(None);
             }
-            replay::apply(entry, position, state)?;
+            replay::apply(entry, panics, position, state)?;
         }
     }
     let reached = base.filter(|(position, _)| end.is_some() && applied(position) == end);

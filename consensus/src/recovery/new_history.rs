@@ -94,8 +94,7 @@ pub(crate) fn apply_command(
 ) -> Result<(), model::Rejection> {
     let queued = QueuedCommand { caller: Caller::System, request_id: None, command };
     let feature_level = entry::feature_level_in_force(state);
-    let steps = entry::apply(state, clock.now(), feature_level, vec![queued]);
-    steps.into_iter().find_map(|step| step.applied.outcome.result.err()).map_or(Ok(()), Err)
+    entry::apply_command(state, clock.now(), feature_level, queued).applied.outcome.result.map(drop)
 }
 
 /// Records the removal of nodes in the state, as an operator's removal does. Old feature levels
@@ -127,14 +126,14 @@ pub(crate) fn note_removed(
     Err(RecoverError::Refused("the other nodes could not be recorded as removed".to_owned()))
 }
 
-/// Raises the feature level to the one at which hosts report their data and their newer jobs, if there are any hosts.
+/// Raises the feature level to the minimum if there are any hosts, so that they report their data and their newer jobs.
 /// `node` is the only one.
 pub(crate) fn allow_waits_for_hosts(
     state: &mut State,
     (id, peer): (NodeId, &Peer),
     clock: &dyn Clock,
 ) -> Result<(), RecoverError> {
-    let level = model::LEVEL_LOSSES;
+    let level = model::FEATURE_LEVEL_MIN;
     if state.globals.feature_level >= level || state.hosts.is_empty() {
         return Ok(());
     }

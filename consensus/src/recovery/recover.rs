@@ -25,8 +25,12 @@ use crate::{
             next_history_revision, note_removed,
         },
     },
-    snapshot::files::{PastDivergence, SnapshotFiles},
+    snapshot::{
+        files::{PastDivergence, SnapshotFiles},
+        panic_file,
+    },
     state::{
+        panics::PanicList,
         position::Position,
         replay,
         state_store::{JournalLimits, StateStore},
@@ -129,7 +133,8 @@ pub async fn recover<D: Disk, K: Kv>(
         return Err(RecoverError::Damaged { found: Box::new(found.clone()) });
     }
     let base = base(&snapshots, store, look.first).await?;
-    let (position, mut state) = replayed(&look, base).await?;
+    let panics = panic_file::read(&disk, &dir.join("snapshots")).await?;
+    let (position, mut state) = replayed(&look, &panics, base).await?;
     drop(look);
     let (found, found_time) = (state.globals.revision, state.globals.time);
     let Some(own) = position.membership.get_node(&node_id.0).cloned() else {
@@ -174,6 +179,7 @@ async fn base<D: Disk, K: Kv>(
 /// Applies the rest of the log to a state.
 async fn replayed<D: Disk>(
     look: &LogInspection<D>,
+    panics: &PanicList,
     (mut position, mut state): (Position, State),
 ) -> Result<(Position, State), RecoverError> {
     let mut term = 0;
@@ -185,17 +191,22 @@ async fn replayed<D: Disk>(
             let remedy = storage::Remedy::Rejoin;
             RecoverError::Damaged { found: Box::new(Finding::new(&path, offset, detail, remedy)) }
         })?;
-        apply(entry, &mut position, &mut state)?;
+        apply(entry, panics, &mut position, &mut state)?;
     }
     need_feature_level(state.globals.feature_level)?;
     Ok((position, state))
 }
 
-fn apply(entry: RaftEntry, position: &mut Position, state: &mut State) -> Result<(), RecoverError> {
+fn apply(
+    entry: RaftEntry,
+    panics: &PanicList,
+    position: &mut Position,
+    state: &mut State,
+) -> Result<(), RecoverError> {
     if let EntryPayload::Normal(LogEntry::V1 { feature_level, .. }) = &entry.payload {
         need_feature_level(*feature_level)?;
     }
-    replay::apply(entry, position, state)?;
+    replay::apply(entry, panics, position, state)?;
     need_feature_level(state.globals.feature_level)
 }
 

@@ -233,10 +233,10 @@ impl<D: Disk> SnapshotStore for SnapshotFiles<D> {
         .boxed()
     }
 
-    fn note(&self, name: &'static str, text: String) -> BoxFuture<'_, Result<PathBuf, Fault>> {
+    fn note(&self, name: &'static str, content: Vec<u8>) -> BoxFuture<'_, Result<PathBuf, Fault>> {
         let path = self.dir.join(name);
         async move {
-            self.disk.replace_file(&path, Bytes::from(text)).await?;
+            self.disk.replace_file(&path, Bytes::from(content)).await?;
             Ok(path)
         }
         .boxed()

@@ -1,5 +1,4 @@
-//! The [`Kv`] store: the journal, the position of the state in the log, and below feature level 15
-//! its rows (`migration`).
+//! The [`Kv`] store: the journal, and the position of the state in the log.
 //!
 //! Each log entry is one batch, so they agree after any crash. The position tells a start how far
 //! the log is committed, and which hash the state has there. The store is only a copy: if it is
@@ -12,20 +11,18 @@ mod migration;
 
 pub use journal::JournalRow;
 pub(crate) use journal::{JournalLimits, JournalSize};
-pub(crate) use migration::open_compacted;
 
 use crate::{
     log::entry::AppliedCommand,
     state::{
         TURN_ROWS,
         position::{Position, StoredPosition, VersionedPosition, WRITES_HASH_FORMAT},
-        row_interner::RowInterner,
     },
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use migration::StoreLayout;
-use model::{Globals, JobsHash, Key, PlantedBug, Row, State, StateLoader};
+use model::{PlantedBug, State};
 use serde::{Deserialize, Serialize};
 use std::{
     ops::ControlFlow,
@@ -104,10 +101,6 @@ impl PositionRecord {
 
 const POSITION: &[u8] = b"state-position";
 
-fn state_key(key: &Key) -> Result<Vec<u8>, Fault> {
-    codec::encode(key).map(|bytes| KeyPrefix::State.key(&bytes))
-}
-
 /// The position in a store, and the state there if the store has its rows.
 pub(crate) type StoreContent = (StoredPosition, Option<State>);
 
@@ -129,10 +122,8 @@ impl StateStore {
         let journal_only = kv.format()? >= kv::FORMAT_JOURNAL_ONLY;
         let (journal_size, layout, points) = Default::default();
         let store = Self { kv, limits, journal_size, layout, points };
-        let position = store.position()?;
-        let had_state = position.is_some();
-        store.layout(|layout| (layout.journal_only, layout.had_state) = (journal_only, had_state));
-        let journal_size = match position {
+        store.layout(|layout| layout.journal_only = journal_only);
+        let journal_size = match store.position()? {
             Some((_, Some(journal_size))) => journal_size,
             Some((_, None)) => store.count_journal()?,
             None => JournalSize::default(),
@@ -174,30 +165,6 @@ impl StateStore {
         Ok(Some((StoredPosition::of_this_build(position), Some(state))))
     }
 
-    fn load_rows(&self, globals: Globals) -> Result<State, Fault> {
-        let (mut loading, mut hash) = (StateLoader::new(globals), JobsHash::default());
-        // Each thread decodes for itself. A loaded row must be allocated by the thread that will
-        // change it, or that thread could not reuse its memory.
-        let (mut here, mut there) = (RowInterner::default(), RowInterner::default());
-        let (from, to) = KeyPrefix::State.bounds();
-        kv::parallel_scan(
-            &|from, show| self.kv.visit(from, &to, show),
-            &from,
-            &mut |key, value| {
-                let (key, row) = there.apart(key.get(1..).unwrap_or_default(), value)?;
-                hash.add(&key, &row);
-                Ok(())
-            },
-            &mut |key, value| {
-                let (key, row) = here.apart(key.get(1..).unwrap_or_default(), value)?;
-                loading.put_unhashed(key, row);
-                Ok(ControlFlow::Continue(()))
-            },
-        )?;
-        loading.add_hash(hash);
-        Ok(loading.finish())
-    }
-
     fn walk(
         &self,
         space: KeyPrefix,
@@ -230,25 +197,19 @@ impl StateStore {
         let rows: u64 = steps.iter().map(|step| step.applied.changes.len() as u64).sum();
         self.layout(|layout| layout.rows_to_replay += rows);
         self.noted(self.journal_size(|current| {
-            self.migrate_before_write(position)?;
             let mut journal_size = *current;
             let mut batch = Batch::new();
-            if !self.is_journal_only() {
-                for change in steps.iter().flat_map(|step| &step.applied.changes) {
-                    put_row(&mut batch, &change.key, change.after.as_ref())?;
-                }
-            }
             if PlantedBug::JournalAfterState.is_planted() {
                 let mut after = Batch::new();
                 let sizes = self.put_journal(&mut after, &mut journal_size, steps)?;
-                put_position(&mut batch, position, journal_size)?;
+                self.advance(&mut batch, position, journal_size)?;
                 self.kv.apply(batch)?;
                 self.kv.apply(after)?;
                 *current = journal_size;
                 return Ok(sizes);
             }
             let sizes = self.put_journal(&mut batch, &mut journal_size, steps)?;
-            put_position(&mut batch, position, journal_size)?;
+            self.advance(&mut batch, position, journal_size)?;
             self.points.check(Failpoint::StoreBeforeBatch)?;
             self.kv.apply(batch)?;
             self.points.reach(Failpoint::StoreAfterBatch);
@@ -257,51 +218,52 @@ impl StateStore {
         }))
     }
 
-    /// Replaces everything stored by the `state` of a durable snapshot, [`TURN_ROWS`] rows at a time.
-    /// After a crash half-way there is no position, so the rows are not taken for a state.
-    pub(crate) async fn replace(&self, position: &Position, state: &State) -> Result<(), Fault> {
+    /// Adds the position to a batch, unless the stored one belongs to rows.
+    fn advance(&self, batch: &mut Batch, to: &Position, size: JournalSize) -> Result<(), Fault> {
+        if self.is_journal_only() {
+            return put_position(batch, to, size);
+        }
+        self.layout(|layout| layout.unwritten = Some(to.clone()));
+        Ok(())
+    }
+
+    /// Replaces everything stored by the position of a durable snapshot.
+    pub(crate) async fn replace(&self, position: &Position) -> Result<(), Fault> {
         self.points.attempt(Failpoint::StoreBeforeClear).await?;
-        self.migrate(position)?;
         self.clear().await?;
         self.set_rows_to_replay(0);
         self.points.attempt(Failpoint::StoreBeforeFill).await?;
         let mut batch = Batch::new();
-        if !self.is_journal_only() {
-            for (key, row) in state.rows() {
-                put_row(&mut batch, &key, Some(&row))?;
-                if batch.len() >= TURN_ROWS {
-                    self.kv.apply(std::mem::take(&mut batch))?;
-                    tokio::task::yield_now().await;
-                }
-            }
-        }
         put_position(&mut batch, position, JournalSize::default())?;
         self.points.attempt(Failpoint::StoreBeforePosition).await?;
         self.kv.apply(batch)
     }
 
-    /// Removes state and journal, [`TURN_ROWS`] rows at a time. Other data in the store stays, and
-    /// so do the rows that a migration left for the next start.
+    /// Empties the store, and gives it the newest format. The position goes first, so that the rest counts for nothing
+    /// after a crash.
     pub(crate) async fn clear(&self) -> Result<(), Fault> {
-        let mut batch = Batch::new();
+        let mut batch = kv::format_batch(kv::FORMAT_JOURNAL_ONLY)?;
         batch.remove(KeyPrefix::Meta.key(POSITION));
         self.kv.apply(batch)?;
+        self.layout(|layout| layout.journal_only = true);
         self.journal_size(|current| *current = JournalSize::default());
-        let rows = (!self.is_journal_only()).then_some(KeyPrefix::State);
-        for space in rows.into_iter().chain([KeyPrefix::Journal]) {
-            let (from, to) = space.bounds();
-            loop {
-                let page = self.kv.range(&from, &to, TURN_ROWS)?;
-                if page.is_empty() {
-                    break;
-                }
-                let mut batch = Batch::new();
-                page.into_iter().for_each(|(key, _)| batch.remove(key));
-                self.kv.apply(batch)?;
-                tokio::task::yield_now().await;
+        self.remove_all(KeyPrefix::State).await?;
+        self.remove_all(KeyPrefix::Journal).await
+    }
+
+    /// Removes the rows of a space, [`TURN_ROWS`] at a time.
+    pub(crate) async fn remove_all(&self, space: KeyPrefix) -> Result<(), Fault> {
+        let (from, to) = space.bounds();
+        loop {
+            let page = self.kv.range(&from, &to, TURN_ROWS)?;
+            if page.is_empty() {
+                return Ok(());
             }
+            let mut batch = Batch::new();
+            page.into_iter().for_each(|(key, _)| batch.remove(key));
+            self.kv.apply(batch)?;
+            tokio::task::yield_now().await;
         }
-        Ok(())
     }
 
     /// Makes all writes durable.
@@ -311,14 +273,6 @@ impl StateStore {
         self.points.pass(Failpoint::StoreAfterSync).await;
         Ok(())
     }
-}
-
-fn put_row(batch: &mut Batch, key: &Key, row: Option<&Row>) -> Result<(), Fault> {
-    match row {
-        Some(row) => batch.put(state_key(key)?, codec::encode(row)?),
-        None => batch.remove(state_key(key)?),
-    }
-    Ok(())
 }
 
 fn put_position(
@@ -336,4 +290,4 @@ fn put_position(
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -12,6 +12,7 @@ use crate::{
     divergence::{AppliedState, Divergence, HASHES_MAX, StateHash, row_hash_dump},
     raft::core::LedgerCore,
     snapshot,
+    tasks::panic_exchange::PanicExchange,
     transport::messages::{ForwardAnswer, ForwardRequest},
 };
 use model::{NodeId, State};
@@ -26,11 +27,14 @@ pub(crate) async fn run(core: Arc<LedgerCore>) {
     let period = Duration::from_millis(core.config.duty_ms);
     let mut ticks = core.pace.duty_ticks();
     let (mut written, mut idle) = (None, None);
+    let mut panics = PanicExchange::default();
     loop {
         ticks.tick().await;
+        // A difference that a panic explains has another remedy, and stops no node.
+        let Some(compared) = Box::pin(panics.compare(&core)).await else { continue };
         report(&core);
-        exchange(&core, &mut idle, period).await;
-        let divergence = core.evaluate_hashes();
+        exchange(&core, &mut idle, period, compared).await;
+        let divergence = core.evaluate_hashes().filter(|found| found.index <= compared);
         write_rows(&core, &mut written).await;
         if let Some(divergence) = divergence {
             return halt(&core, divergence).await;
@@ -83,10 +87,18 @@ fn report(core: &LedgerCore) {
     core.replica.detector(|detector| detector.report(newest, fork));
 }
 
-/// `idle` is the leader that had no open hashes, and the time at which it is asked again.
-async fn exchange(core: &LedgerCore, idle: &mut Option<(NodeId, Instant)>, period: Duration) {
+/// `idle` is the leader that had no open hashes, and the time at which it is asked again. Hashes above the log
+/// index `compared` wait.
+async fn exchange(
+    core: &LedgerCore,
+    idle: &mut Option<(NodeId, Instant)>,
+    period: Duration,
+    compared: u64,
+) {
     let Some(leader) = core.leader().filter(|(id, _)| *id != core.node_id) else { return };
-    let (node, hashes) = (core.node_id, core.replica.detector(|detector| detector.own_hashes()));
+    let (node, mut hashes) =
+        (core.node_id, core.replica.detector(|detector| detector.own_hashes()));
+    hashes.retain(|hash| hash.index <= compared);
     let (asked, now) = (leader.0, Instant::now());
     if hashes.is_empty() && idle.is_some_and(|(id, until)| id == asked && now < until) {
         return;
@@ -117,7 +129,7 @@ async fn write_rows(core: &LedgerCore, written: &mut Option<u64>) {
 async fn write_rows_of(core: &LedgerCore, index: u64, state: &State) -> Option<PathBuf> {
     let at = AppliedState { index, revision: state.globals.revision, hash: state.hash() };
     let text = row_hash_dump::text(core.node_id, at, state).await;
-    let noted = core.replica.snapshots.note(snapshot::ROWS, text).await;
+    let noted = core.replica.snapshots.note(snapshot::ROWS, text.into()).await;
     noted.inspect_err(|fault| tracing::error!(%fault, "could not write the hashes of rows")).ok()
 }
 
@@ -142,7 +154,7 @@ async fn halt(core: &LedgerCore, divergence: Divergence) {
             write_rows_of(core, state.globals.applied_index, &state).await
         }
     };
-    if let Err(fault) = core.replica.snapshots.note(snapshot::DIVERGENCE_NOTE, text).await {
+    if let Err(fault) = core.replica.snapshots.note(snapshot::DIVERGENCE_NOTE, text.into()).await {
         tracing::error!(%fault, "could not write the note about the divergence");
     }
     core.stop(StopReason::Diverged { index, rows: rows.unwrap_or_default() });

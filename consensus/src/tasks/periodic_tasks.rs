@@ -11,18 +11,25 @@
 
 use crate::{
     Member, Method,
+    config::FORWARD,
     log::entry,
     raft::{
         core::LedgerCore,
         leader::{self, OwnTerm},
         pace::Heartbeat,
+        panic_pauses::Pauses,
         read_index::{self, ReadIndex},
     },
+    state::panics,
     tasks::log_purge,
     transport::messages::{ForwardAnswer, ForwardRequest},
 };
 use model::{Command, NodeId, State};
-use std::{sync::Arc, time::Duration};
+use openraft::async_runtime::watch::WatchReceiver as _;
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use storage::Failpoint;
 use tokio::time::Instant;
 
@@ -35,16 +42,16 @@ const QUIET: Duration = Duration::from_secs(2);
 pub(crate) async fn run(core: Arc<LedgerCore>, reads: ReadIndex) {
     let mut ticks = core.pace.duty_ticks();
     let (mut term, mut is_steady, mut told) = (OwnTerm::default(), false, None);
-    let mut changed = (None, Instant::now());
+    let (mut changed, mut after_panics) = ((None, Instant::now()), Pauses::default());
     loop {
         ticks.tick().await;
         let applied = *core.replica.applied_index.borrow();
         if applied != changed.0 {
             changed = (applied, Instant::now());
         }
-        snapshot(&core, changed.1.elapsed() >= QUIET).await;
+        snapshot(&core, changed.1.elapsed() >= QUIET, &mut after_panics).await;
         log_purge::purge(&core).await;
-        if let Some(since) = term.led_since(&core) {
+        if let Some(since) = term.led_since(&core).filter(|_| !core.replica.is_below_minimum()) {
             for command in leader_commands(&core, since) {
                 leader::propose(&core, &reads, command).await;
             }
@@ -56,16 +63,35 @@ pub(crate) async fn run(core: Arc<LedgerCore>, reads: ReadIndex) {
     }
 }
 
-async fn snapshot(core: &LedgerCore, is_quiet: bool) {
-    if core.check_not_disputed().is_err() {
+async fn snapshot(core: &LedgerCore, is_quiet: bool, after_panics: &mut Pauses) {
+    let may_differ = core.awaits_snapshot.load(Ordering::SeqCst);
+    if may_differ || core.check_not_disputed().is_err() {
         // A snapshot of a wrong state would replace the log that can correct it.
         return;
     }
     let due = core.replica.snapshot_trigger.is_due(&core.config) || core.transfers.needed_another();
-    let due = due || core.replica.start_needs_snapshot(is_quiet);
+    let due = due
+        || core.replica.start_needs_snapshot(is_quiet)
+        || is_due_after_panic(core, after_panics);
     if due && let Err(error) = core.raft.trigger().snapshot().await {
         tracing::debug!(%error, "openraft did not start a snapshot");
     }
+}
+
+/// Whether a snapshot should cover a settled panic, so that no other program replays its entry. The list of panics protects it
+/// until then, so further snapshots can wait.
+fn is_due_after_panic(core: &LedgerCore, pauses: &mut Pauses) -> bool {
+    let next = core.raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index + 1);
+    let uncovered = core
+        .replica
+        .panics
+        .read(|list| list.entries.range(next..).filter(|(_, entry)| entry.is_settled).count());
+    let is_due = uncovered > 0 && (!pauses.lasts() || uncovered > panics::ENTRIES_MAX / 4);
+    let is_due = is_due && !core.replica.snapshot_trigger.rests();
+    if is_due {
+        pauses.begin();
+    }
+    is_due
 }
 
 /// Returns whether the confirmation came in time to wait for a heartbeat with the next one.
@@ -73,9 +99,8 @@ async fn confirm_quorum(core: &LedgerCore, reads: &ReadIndex, is_steady: bool) -
     core.replica.store.failpoints().pass(Failpoint::LeaseBeforeConfirm).await;
     let asked = Instant::now();
     let deadline = asked + Duration::from_millis(core.config.duty_ms);
-    let level = core.replica.published.read(|state| state.globals.feature_level);
     let heartbeat = Duration::from_millis(core.config.heartbeat_ms);
-    let (answer, needed) = if is_steady && level >= model::LEVEL_V0_17 {
+    let (answer, needed) = if is_steady {
         (read_index::round(core, Heartbeat::Next, deadline).await, Duration::ZERO)
     } else {
         (reads.confirmed(deadline).await, heartbeat)
@@ -84,7 +109,7 @@ async fn confirm_quorum(core: &LedgerCore, reads: &ReadIndex, is_steady: bool) -
     let confirmed = match answer {
         // Committed entries may arrive later than the confirmation.
         Ok(confirmed) => {
-            let until = asked + Duration::from_millis(core.config.forward_ms);
+            let until = asked + FORWARD;
             core.catch_up(confirmed, until).await
         }
         Err(error) => Err(error),

@@ -204,7 +204,12 @@ async fn leader_marks_unreachable_nodes_as_lost() {
     let leader = cluster.wait_for_leader().await;
     for id in cluster.running() {
         let (peer_addr, client_addr) = (format!("p{id}:1"), format!("c{id}:1"));
-        let command = Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: 1 };
+        let command = Command::ApplyNode {
+            id,
+            peer_addr,
+            client_addr,
+            feature_level_max: model::FEATURE_LEVEL_MIN,
+        };
         let caller = Caller::Node(id);
         let outcome = Proposal { caller, ..proposal(command) };
         let outcome = cluster.ledger(leader).propose(outcome).await.unwrap();

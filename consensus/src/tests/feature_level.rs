@@ -1,15 +1,15 @@
 //! Nodes of two builds: the feature level rises once all nodes know it, and then rejects the older
 //! build.
 
-use super::test_cluster::{TestCluster, config, proposal, soon, tenant};
+use super::test_cluster::{TestCluster, apply_tenant, config, proposal, soon};
 use crate::{Ledger, LedgerConfig, Proposal, StartError, StopReason};
-use model::{Caller, Command, NodeId, ObjectSpec, Registry, RegistryType};
+use model::{Caller, Command, NodeId};
 use std::time::Duration;
 use storage::disk::simulated::CrashLoss;
 use tokio::time::Instant;
 
 /// The newest level of the older build.
-const OLD: u32 = 4;
+const OLD: u32 = model::FEATURE_LEVEL_MIN;
 /// The newest level of the newer build.
 const NEW: u32 = OLD + 1;
 
@@ -23,30 +23,6 @@ pub(super) async fn announce(cluster: &TestCluster, id: NodeId, feature_level_ma
 
 fn level(cluster: &TestCluster, id: NodeId) -> u32 {
     cluster.ledger(id).read(|state| state.globals.feature_level)
-}
-
-/// Creates a tenant. Returns whether the cluster accepts a registry in it, which only the newer level
-/// allows.
-async fn accepts_registry(cluster: &TestCluster, at: NodeId, name: &str) -> bool {
-    let create = tenant(name);
-    let Command::ApplyTenant { draft, .. } = &create else { unreachable!("a tenant") };
-    let address = "registry.example.com".to_owned();
-    let registry = Registry {
-        address,
-        kind: RegistryType::Image,
-        credentials: None,
-        mirror: Default::default(),
-        ca: Default::default(),
-        reserved_scopes: Default::default(),
-    };
-    let registry = Command::ApplyObject {
-        tenant: draft.name.clone(),
-        draft: draft.clone(),
-        spec: Box::new(ObjectSpec::Registry(registry)),
-    };
-    let ledger = cluster.ledger(at);
-    assert!(ledger.propose(proposal(create)).await.unwrap().result.is_ok());
-    ledger.propose(proposal(registry)).await.unwrap().result.is_ok()
 }
 
 pub(super) async fn until_level(cluster: &TestCluster, wanted: u32) {
@@ -83,14 +59,14 @@ async fn feature_level_rises_with_the_last_upgrade_and_then_rejects_an_older_bui
     for (number, id) in ids.iter().enumerate() {
         cluster.converge().await;
         assert_eq!(level(&cluster, *id), OLD);
-        assert!(!accepts_registry(&cluster, *id, &format!("before-{number}")).await);
+        apply_tenant(&cluster.ledger(*id), &format!("before-{number}")).await;
         upgrade(&mut cluster, *id).await;
         // Time for the leader's periodic tasks.
         tokio::time::sleep(Duration::from_secs(2)).await;
     }
     until_level(&cluster, NEW).await;
     for (number, id) in ids.iter().enumerate() {
-        assert!(accepts_registry(&cluster, *id, &format!("after-{number}")).await);
+        apply_tenant(&cluster.ledger(*id), &format!("after-{number}")).await;
     }
     let before = cluster.converge().await;
     // The older build cannot start on this folder, neither with the stored state nor when it must
@@ -129,7 +105,7 @@ async fn snapshot_with_a_newer_feature_level_is_rejected_by_an_older_build() {
     until_level(&cluster, NEW).await;
     let four = NodeId(4);
     for id in &ids {
-        accepts_registry(&cluster, *id, &format!("by-{id}")).await;
+        apply_tenant(&cluster.ledger(*id), &format!("by-{id}")).await;
         cluster.purge(*id).await;
     }
     cluster.config.feature_level_max = OLD;
@@ -161,7 +137,7 @@ async fn pinned_feature_level_is_raised_by_the_operator() {
         upgrade(&mut cluster, id).await;
     }
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(level(&cluster, one), 1, "nobody raised it");
+    assert_eq!(level(&cluster, one), OLD, "it stays at the minimum");
     assert!(raise(&cluster).await);
     until_level(&cluster, NEW).await;
     assert!(cluster.converge().await.tenants.is_empty());
@@ -169,12 +145,12 @@ async fn pinned_feature_level_is_raised_by_the_operator() {
 
 #[tokio::test(start_paused = true)]
 async fn feature_level_rises_only_after_every_member_announced_its_own() {
-    let cluster = TestCluster::start(3, LedgerConfig { feature_level_max: 2, ..config() }).await;
+    let cluster = TestCluster::start(3, config()).await;
     for id in [NodeId(1), NodeId(2)] {
-        announce(&cluster, id, 2).await;
+        announce(&cluster, id, NEW).await;
     }
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(cluster.converge().await.globals.feature_level, 1);
-    announce(&cluster, NodeId(3), 2).await;
-    until_level(&cluster, 2).await;
+    assert_eq!(cluster.converge().await.globals.feature_level, OLD);
+    announce(&cluster, NodeId(3), NEW).await;
+    until_level(&cluster, NEW).await;
 }

@@ -6,18 +6,18 @@ use super::{
 };
 use crate::{Error, Ledger, LedgerConfig, Method, Proposal, RaftLedger};
 use futures::future::join_all;
-use model::{Command, LEVEL_FORWARD_BATCHES, LEVEL_MAJORITY_TIME, Name, NodeId, Outcome};
+use model::{Command, FEATURE_LEVEL_MAX, Name, NodeId, Outcome};
 use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::{Instant, timeout};
 
-/// Three nodes with this feature level in force. Returns the leader and the ledger of a follower.
-async fn three(level: u32) -> (TestCluster, NodeId, RaftLedger) {
+/// Three nodes with the newest feature level in force. Returns the leader and the ledger of a follower.
+async fn three() -> (TestCluster, NodeId, RaftLedger) {
     let config = LedgerConfig { command_bytes_max: 1 << 10, ..config() };
     let cluster = Box::pin(TestCluster::start(3, config)).await;
     for id in cluster.running() {
-        announce(&cluster, id, level).await;
+        announce(&cluster, id, FEATURE_LEVEL_MAX).await;
     }
-    until_level(&cluster, level).await;
+    until_level(&cluster, FEATURE_LEVEL_MAX).await;
     let leader = cluster.wait_for_leader().await;
     let follower = cluster.ledger(NodeId(leader.0 % 3 + 1));
     (cluster, leader, follower)
@@ -32,27 +32,25 @@ async fn together(ledger: &RaftLedger, all: Vec<Proposal>) -> Vec<Result<Outcome
 }
 
 #[tokio::test(start_paused = true)]
-async fn commands_share_a_call_once_every_leader_knows_batches_and_keep_their_outcomes() {
-    for (level, expected) in [(LEVEL_FORWARD_BATCHES - 1, 4), (LEVEL_FORWARD_BATCHES, 1)] {
-        let (cluster, _, follower) = three(level).await;
-        let rejected = Command::DeleteTenant { tenant: Name::new("nobody").unwrap() };
-        let Command::ApplyTenant { draft, .. } = tenant("large") else { unreachable!("a tenant") };
-        let large = Command::ApplyTenant { draft, display_name: "x".repeat(2 << 10) };
-        let all = [tenant("first"), rejected, large, tenant("last")].map(proposal);
-        let before = calls(&cluster);
-        let outcomes = together(&follower, all.into()).await;
-        assert_eq!(calls(&cluster) - before, expected, "at level {level}");
-        let [Ok(first), Ok(rejected), Err(Error::TooLarge { .. }), Ok(last)] = &outcomes[..] else {
-            panic!("{outcomes:?}")
-        };
-        assert!(first.result.is_ok() && last.result.is_ok() && first.revision != last.revision);
-        assert_eq!(rejected.result.as_ref().unwrap_err().code, "UNKNOWN_TENANT");
-    }
+async fn commands_share_a_call_and_keep_their_outcomes() {
+    let (cluster, _, follower) = three().await;
+    let rejected = Command::DeleteTenant { tenant: Name::new("nobody").unwrap() };
+    let Command::ApplyTenant { draft, .. } = tenant("large") else { unreachable!("a tenant") };
+    let large = Command::ApplyTenant { draft, display_name: "x".repeat(2 << 10) };
+    let all = [tenant("first"), rejected, large, tenant("last")].map(proposal);
+    let before = calls(&cluster);
+    let outcomes = together(&follower, all.into()).await;
+    assert_eq!(calls(&cluster) - before, 1);
+    let [Ok(first), Ok(rejected), Err(Error::TooLarge { .. }), Ok(last)] = &outcomes[..] else {
+        panic!("{outcomes:?}")
+    };
+    assert!(first.result.is_ok() && last.result.is_ok() && first.revision != last.revision);
+    assert_eq!(rejected.result.as_ref().unwrap_err().code, "UNKNOWN_TENANT");
 }
 
 #[tokio::test(start_paused = true)]
 async fn hung_call_holds_up_no_later_command_and_each_ends_at_its_own_deadline() {
-    let (cluster, _, follower) = three(LEVEL_FORWARD_BATCHES).await;
+    let (cluster, _, follower) = three().await;
     let (began, ms) = (Instant::now(), Duration::from_millis);
     let hang = async |name: &str, within_ms| {
         let asked = Proposal { deadline: began + ms(within_ms), ..proposal(tenant(name)) };
@@ -77,7 +75,7 @@ async fn hung_call_holds_up_no_later_command_and_each_ends_at_its_own_deadline()
 
 #[tokio::test(start_paused = true)]
 async fn caller_that_gives_up_does_not_cancel_the_others_of_its_call() {
-    let (cluster, _, follower) = three(LEVEL_FORWARD_BATCHES).await;
+    let (cluster, _, follower) = three().await;
     let before = calls(&cluster);
     let mut first = Box::pin(follower.propose(proposal(tenant("first"))));
     let mut second = Box::pin(follower.propose(proposal(tenant("second"))));
@@ -91,7 +89,7 @@ async fn caller_that_gives_up_does_not_cancel_the_others_of_its_call() {
 
 #[tokio::test(start_paused = true)]
 async fn change_of_leader_ends_a_shared_call_and_only_commands_with_an_id_are_repeated() {
-    let (cluster, leader, follower) = three(LEVEL_FORWARD_BATCHES).await;
+    let (cluster, leader, follower) = three().await;
     cluster.net.isolate(leader);
     let began = Instant::now();
     let all = vec![proposal(tenant("plain")), with_id(tenant("repeated"), cluster.now(), 7)];
@@ -104,21 +102,19 @@ async fn change_of_leader_ends_a_shared_call_and_only_commands_with_an_id_are_re
 }
 
 #[tokio::test(start_paused = true)]
-async fn follower_learns_the_time_with_a_majority_once_every_node_can_read_it() {
+async fn follower_learns_the_time_with_a_majority() {
     let s = Duration::from_secs;
-    for (level, learns) in [(LEVEL_MAJORITY_TIME - 1, false), (LEVEL_MAJORITY_TIME, true)] {
-        let (cluster, leader, follower) = three(level).await;
-        let leader = cluster.ledger(leader);
-        leader.leases().set_ttl(s(20));
-        leader.leases().set_longest_break(s(5));
-        for _ in 0..10 {
-            tokio::time::sleep(s(1)).await;
-            leader.linearize(Instant::now() + s(1)).await.unwrap();
-        }
-        // Until now, the follower has taken every pause for a break.
-        follower.leases().set_longest_break(s(5));
-        follower.linearize(Instant::now() + s(1)).await.unwrap();
-        let now = follower.leases().confirmation().unwrap().clock;
-        assert_eq!(follower.leases().unbroken_for(now) >= s(9), learns, "at level {level}");
+    let (cluster, leader, follower) = three().await;
+    let leader = cluster.ledger(leader);
+    leader.leases().set_ttl(s(20));
+    leader.leases().set_longest_break(s(5));
+    for _ in 0..10 {
+        tokio::time::sleep(s(1)).await;
+        leader.linearize(Instant::now() + s(1)).await.unwrap();
     }
+    // Until now, the follower has taken every pause for a break.
+    follower.leases().set_longest_break(s(5));
+    follower.linearize(Instant::now() + s(1)).await.unwrap();
+    let now = follower.leases().confirmation().unwrap().clock;
+    assert!(follower.leases().unbroken_for(now) >= s(9));
 }

@@ -15,7 +15,12 @@ async fn three() -> (TestCluster, NodeId, NodeId) {
     let leader = cluster.wait_for_leader().await;
     for id in cluster.running() {
         let (peer_addr, client_addr) = (format!("p{id}:1"), format!("c{id}:1"));
-        let command = Command::ApplyNode { id, peer_addr, client_addr, feature_level_max: 1 };
+        let command = Command::ApplyNode {
+            id,
+            peer_addr,
+            client_addr,
+            feature_level_max: model::FEATURE_LEVEL_MIN,
+        };
         let asked = Proposal { caller: Caller::Node(id), ..proposal(command) };
         assert!(cluster.ledger(leader).propose(asked).await.unwrap().result.is_ok());
         cluster.ledger(id).leases().set_ttl(TTL);
@@ -84,6 +89,7 @@ async fn node_unreachable_for_the_leader_cannot_renew_leases_by_asking() {
 async fn nodes_with_different_ttls_grant_the_shorter_and_wait_for_the_longer() {
     let (cluster, leader, other) = Box::pin(three()).await;
     let leases = |id| cluster.ledger(id).leases().clone();
+    until("leases rest on something", || rests_on(&cluster, other).is_some()).await;
     leases(other).set_ttl(TTL * 3);
     until("the leader knows", || leases(leader).longest_ttl() == TTL * 3).await;
     assert_eq!(leases(other).confirmation().map(|confirmation| confirmation.ttl), Some(TTL));

@@ -7,10 +7,7 @@ use super::test_cluster::{
 use crate::{
     Ledger, LedgerConfig, Method, RaftLedger,
     snapshot::{self, ByteSink, SnapshotReader, SnapshotWriter, StoredSnapshot},
-    state::{
-        TURN_ROWS,
-        state_store::{JournalLimits, StateStore},
-    },
+    state::TURN_ROWS,
 };
 use bytes::Bytes;
 use futures::{
@@ -113,7 +110,7 @@ async fn log_and_snapshots_stay_bounded_and_a_restart_replays_few_entries() {
     assert!(again <= most, "{again} entries are applied again, {most} at most");
     drop(kv);
     cluster.boot(ONE).await;
-    assert_eq!(cluster.ledger(ONE).status().restored_index, store.applied);
+    assert_eq!(cluster.ledger(ONE).status().restored_index, report.snapshots[0].index);
     cluster.converge().await;
 }
 
@@ -240,7 +237,7 @@ async fn turns<T>(work: impl Future<Output = T>) -> (usize, T) {
 }
 
 #[tokio::test]
-async fn snapshot_and_store_yield_every_few_rows() {
+async fn snapshot_yields_every_few_rows() {
     const ROWS: usize = 1_000;
     let mut state = State::default();
     let caller = model::Caller::System;
@@ -259,15 +256,7 @@ async fn snapshot_and_store_yield_every_few_rows() {
     stored.unwrap();
     let (read, found) = turns(snapshot::read(Box::new(file))).await;
     assert_eq!(found.unwrap().1.hash(), state.hash());
-    let kv = SimulatedKvFactory::new(Default::default()).open().unwrap();
-    let store = StateStore::open(Arc::new(kv), JournalLimits::none()).unwrap();
-    let (replaced, done) = turns(store.replace(&position, &state)).await;
-    done.unwrap();
-    let (cleared, done) = turns(store.clear()).await;
-    done.unwrap();
-    for (what, turns) in
-        [("written", written), ("read", read), ("replaced", replaced), ("cleared", cleared)]
-    {
+    for (what, turns) in [("written", written), ("read", read)] {
         assert!(turns >= least, "{what} with {turns} turns for others, not {least}");
     }
 }

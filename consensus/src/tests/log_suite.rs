@@ -42,7 +42,8 @@ async fn build<D: Disk>(disk: D, dir: PathBuf) -> (LogStore<D>, StateMachine) {
     let published = PublishedState::new(State::default(), limits, None);
     let config = Arc::new(super::test_cluster::config());
     let files = (Arc::new(snapshots) as Arc<_>, Arc::new(log.clone()) as Arc<_>);
-    let replica = ReplicaState::new((NodeId(1), config), published, store, files);
+    let replica =
+        ReplicaState::new((NodeId(1), config), published, store, files, Default::default());
     let machine = StateMachine::new(replica, Position::default());
     (LogStore::new(log, 1 << 20).unwrap(), machine)
 }

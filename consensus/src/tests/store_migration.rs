@@ -1,15 +1,17 @@
 //! The store that keeps only the journal: the migration to it, and starts from snapshot and log.
 
 use super::{
-    feature_level::announce,
+    feature_level::{announce, until_level},
     power::{flip_a_bit, snapshots},
     test_cluster::{
         DIR, TestCluster, apply_tenant, config, has_tenant, peer, proposal, soon, tenant,
     },
 };
-use crate::{JournalRow, Ledger, LedgerConfig, LedgerReport, StartError};
+use crate::{
+    JournalRow, Ledger, LedgerConfig, LedgerReport, StartError, state::state_store::tests::make_old,
+};
 use futures::future::join_all;
-use model::{Command, FEATURE_LEVEL_MAX, LEVEL_JOURNAL_STORE, NodeId, Revision, State};
+use model::{FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN, NodeId, Revision, State};
 use std::{path::Path, time::Duration};
 use storage::{
     Kv, Remedy,
@@ -17,39 +19,32 @@ use storage::{
     keyspace::KeyPrefix,
     kv::{self, KvFactory},
 };
+use tokio::time::timeout;
 
 const ONE: NodeId = NodeId(1);
 /// Virtual time in which a due checkpoint is finished.
 const CHECKPOINT: Duration = Duration::from_millis(100);
 
-/// A lone node whose feature level the test raises.
+/// A lone node of the release with this feature level.
 async fn lone_node(level: u32, snapshot_every_rows: u64) -> TestCluster {
     let config = LedgerConfig {
-        raise_rules: false,
+        feature_level_max: level,
         log_keep_entries: 2,
         duty_ms: 20,
         snapshot_every_rows,
         ..config()
     };
     let cluster = Box::pin(TestCluster::start(1, config)).await;
-    announce(&cluster, ONE, FEATURE_LEVEL_MAX).await;
-    raise(&cluster, level).await;
+    announce(&cluster, ONE, level).await;
+    until_level(&cluster, level).await;
     cluster
 }
 
-/// A lone node with data of the level before the migration, just restarted. Its log is purged, so a
-/// rebuilt store would lack the start of the journal.
-async fn upgraded_node(tenants: usize) -> TestCluster {
-    let mut cluster = lone_node(LEVEL_JOURNAL_STORE - 1, u64::MAX >> 1).await;
-    add_tenants(&cluster, "old", tenants).await;
-    cluster.purge(ONE).await;
-    restart(&mut cluster, CrashLoss::Nothing).await;
-    cluster
-}
-
-async fn raise(cluster: &TestCluster, level: u32) {
-    let raise = proposal(Command::RaiseFeatureLevel { level });
-    assert!(cluster.ledger(ONE).propose(raise).await.unwrap().result.is_ok());
+/// Stops a node, and gives its store the rows of the state, as releases before 0.15 did.
+pub(super) async fn stop_with_old_store(cluster: &mut TestCluster, id: NodeId) {
+    let state = cluster.ledger(id).read(State::clone);
+    cluster.crash(id, CrashLoss::Nothing).await;
+    make_old(cluster.machines[&id].home.open().unwrap(), &state).await;
 }
 
 async fn add_tenants(cluster: &TestCluster, prefix: &str, tenants: usize) {
@@ -71,7 +66,7 @@ fn shown(cluster: &TestCluster, id: NodeId) -> (u128, Vec<JournalRow>) {
 }
 
 /// The format of a stopped node's store, and its number of state rows.
-fn stored(cluster: &TestCluster, id: NodeId) -> (u32, usize) {
+pub(super) fn stored(cluster: &TestCluster, id: NodeId) -> (u32, usize) {
     let store = cluster.machines[&id].home.open().unwrap();
     let (from, to) = KeyPrefix::State.bounds();
     (kv::format_of(&store).unwrap(), store.range(&from, &to, usize::MAX).unwrap().len())
@@ -85,31 +80,8 @@ async fn inspect(cluster: &TestCluster) -> LedgerReport {
 }
 
 #[tokio::test(start_paused = true)]
-async fn older_build_takes_the_store_back_until_the_level_rises() {
-    let mut cluster = upgraded_node(5).await;
-    let (before, rows) = (shown(&cluster, ONE), cluster.ledger(ONE).read(State::rows_count));
-    cluster.crash(ONE, CrashLoss::Nothing).await;
-    assert_eq!(stored(&cluster, ONE), (1, rows));
-    cluster.config.feature_level_max = LEVEL_JOURNAL_STORE - 1;
-    cluster.boot(ONE).await;
-    assert_eq!(shown(&cluster, ONE), before);
-
-    cluster.config.feature_level_max = FEATURE_LEVEL_MAX;
-    restart(&mut cluster, CrashLoss::Nothing).await;
-    raise(&cluster, LEVEL_JOURNAL_STORE).await;
-    tokio::time::sleep(CHECKPOINT).await;
-    let status = cluster.ledger(ONE).status();
-    assert_eq!(status.snapshot_index, status.applied_index, "no start replays the old level");
-    cluster.crash(ONE, CrashLoss::Unsynced).await;
-    assert_eq!(stored(&cluster, ONE), (2, 0));
-    cluster.config.feature_level_max = LEVEL_JOURNAL_STORE - 1;
-    let refused = cluster.try_boot(ONE).await.unwrap_err();
-    assert!(matches!(refused, StartError::FeatureLevel(_)), "{refused}");
-}
-
-#[tokio::test(start_paused = true)]
 async fn new_node_starts_from_its_log_with_all_that_it_had_shown() {
-    let mut cluster = lone_node(LEVEL_JOURNAL_STORE, 20).await;
+    let mut cluster = lone_node(FEATURE_LEVEL_MAX, 20).await;
     add_tenants(&cluster, "first", 12).await;
     tokio::time::sleep(CHECKPOINT).await;
     assert_eq!(cluster.ledger(ONE).status().snapshot_index, None);
@@ -133,7 +105,7 @@ async fn new_node_starts_from_its_log_with_all_that_it_had_shown() {
 
 #[tokio::test(start_paused = true)]
 async fn quiet_node_takes_a_snapshot_that_a_busy_one_puts_off() {
-    let cluster = lone_node(LEVEL_JOURNAL_STORE, u64::MAX >> 1).await;
+    let cluster = lone_node(FEATURE_LEVEL_MAX, u64::MAX >> 1).await;
     let rows = crate::snapshot::trigger::rows_worth_a_snapshot(0, true);
     for round in 0..rows.div_ceil(100) {
         add_tenants(&cluster, &format!("round-{round}"), 100).await;
@@ -147,69 +119,55 @@ async fn quiet_node_takes_a_snapshot_that_a_busy_one_puts_off() {
 #[tokio::test(start_paused = true)]
 async fn power_cut_or_full_disk_at_any_write_of_the_migration_loses_nothing() {
     use CrashLoss::{Nothing, Prefix, Subset, Torn, Unsynced};
-    // Two entries, a checkpoint and the migration write five times to the store.
-    let of_store = (0..6).flat_map(|writes| [(None, writes, Nothing), (None, writes, Unsynced)]);
+    let of_store = (0..10).flat_map(|writes| [(None, writes, Nothing), (None, writes, Unsynced)]);
     let losses = [Unsynced, Prefix, Torn, Subset, Nothing].into_iter().cycle();
-    let of_disk = (1..=20).zip(losses).map(|(steps, loss)| (Some(steps), u64::MAX, loss));
+    let of_disk = (1..=30).zip(losses).map(|(steps, loss)| (Some(steps), u64::MAX, loss));
     for (steps, writes, loss) in of_store.chain(of_disk) {
         let case = format!("{steps:?} steps, {writes} writes, {loss:?}");
-        let mut cluster = upgraded_node(3).await;
-        let (ledger, (_, before)) = (cluster.ledger(ONE), shown(&cluster, ONE));
+        let mut cluster = lone_node(14, u64::MAX >> 1).await;
+        add_tenants(&cluster, "old", 3).await;
+        cluster.purge(ONE).await;
+        tokio::time::sleep(CHECKPOINT).await;
+        let (_, before) = shown(&cluster, ONE);
+        stop_with_old_store(&mut cluster, ONE).await;
         // The rows in the store are the only good copy of the state.
         for path in snapshots(&cluster, ONE).await {
             flip_a_bit(&cluster, ONE, &path).await;
         }
+        cluster.config.feature_level_max = FEATURE_LEVEL_MAX;
         cluster.machines[&ONE].home.fill_disk_after(writes);
         if let Some(steps) = steps {
             cluster.machines[&ONE].disk.inject(InjectedFault::PowerOffAfter(steps));
         }
-        let mut acknowledged = Revision(0);
-        for command in [Command::RaiseFeatureLevel { level: LEVEL_JOURNAL_STORE }, tenant("new")] {
-            let answer = tokio::time::timeout(CHECKPOINT, ledger.propose(proposal(command))).await;
-            if let Ok(Ok(outcome)) = answer {
-                acknowledged = outcome.revision;
-            }
+        let mut acknowledged = false;
+        if let Ok(Ok(())) = timeout(CHECKPOINT * 5, Box::pin(cluster.try_boot(ONE))).await {
+            let answer =
+                timeout(CHECKPOINT * 5, cluster.ledger(ONE).propose(proposal(tenant("new")))).await;
+            acknowledged = matches!(answer, Ok(Ok(_)));
+            tokio::time::sleep(CHECKPOINT).await;
         }
-        tokio::time::sleep(CHECKPOINT).await;
         restart(&mut cluster, loss).await;
+        tokio::time::sleep(CHECKPOINT * 2).await;
         let (_, journal) = shown(&cluster, ONE);
         let state = cluster.ledger(ONE).read(State::clone);
-        assert!(state.globals.revision >= acknowledged && has_tenant(&state, "old-2"), "{case}");
+        assert!(
+            has_tenant(&state, "old-2") && (has_tenant(&state, "new") || !acknowledged),
+            "{case}"
+        );
+        assert_eq!(state.globals.feature_level, FEATURE_LEVEL_MIN, "{case}");
         assert!(journal.starts_with(&before), "{case}");
         let revisions = journal.iter().map(|row| row.revision.0);
         assert!(revisions.eq(1..=state.globals.revision.0), "{case}");
-        raise(&cluster, LEVEL_JOURNAL_STORE).await;
-        tokio::time::sleep(CHECKPOINT).await;
         cluster.crash(ONE, Nothing).await;
         assert_eq!(stored(&cluster, ONE), (2, 0), "{case}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_old_rows_are_dropped_by_the_first_start_that_can_copy_the_journal() {
-    let mut cluster = upgraded_node(260).await;
-    raise(&cluster, LEVEL_JOURNAL_STORE).await;
-    tokio::time::sleep(CHECKPOINT).await;
-    let before = shown(&cluster, ONE);
-    cluster.crash(ONE, CrashLoss::Unsynced).await;
-    let mut writes = 0;
-    while stored(&cluster, ONE) != (2, 0) {
-        assert!(writes < 10, "the store still has {:?}", stored(&cluster, ONE));
-        cluster.machines[&ONE].home.fill_disk_after(writes);
-        cluster.boot(ONE).await;
-        assert!(shown(&cluster, ONE) == before, "the disk was full after {writes} writes");
-        cluster.crash(ONE, CrashLoss::Unsynced).await;
-        writes += 1;
-    }
-    assert!(writes > 5, "the copy failed at each of its writes");
-    cluster.boot(ONE).await;
-    assert!(shown(&cluster, ONE) == before, "the copy is durable");
-}
-
-#[tokio::test(start_paused = true)]
 async fn damaged_newest_snapshot_costs_nothing_even_after_one_was_received() {
-    let mut cluster = upgraded_node(5).await;
-    raise(&cluster, LEVEL_JOURNAL_STORE).await;
+    let mut cluster = lone_node(FEATURE_LEVEL_MAX, u64::MAX >> 1).await;
+    add_tenants(&cluster, "old", 5).await;
+    cluster.purge(ONE).await;
     tokio::time::sleep(CHECKPOINT).await;
     let two = NodeId(2);
     cluster.add_machine(two).await;
@@ -242,7 +200,7 @@ async fn damaged_newest_snapshot_costs_nothing_even_after_one_was_received() {
 
 #[tokio::test(start_paused = true)]
 async fn store_of_a_state_that_the_log_does_not_produce_is_rebuilt() {
-    let mut cluster = lone_node(LEVEL_JOURNAL_STORE, 1_000).await;
+    let mut cluster = lone_node(FEATURE_LEVEL_MAX, 1_000).await;
     apply_tenant(&cluster.ledger(ONE), "acme").await;
     cluster.ledger(ONE).corrupt_for_test();
     apply_tenant(&cluster.ledger(ONE), "beta").await;

@@ -56,6 +56,8 @@ pub(crate) struct TestNetwork {
     deaf: Mutex<BTreeSet<NodeId>>,
     /// These nodes receive log entries, but their answers are lost.
     mute: Mutex<BTreeSet<NodeId>>,
+    /// These nodes refuse the requests that releases before 0.18 do not know.
+    pub(crate) old: Mutex<BTreeSet<NodeId>>,
     /// These nodes are told that they were removed.
     barred: Mutex<BTreeSet<NodeId>>,
     /// The calls from and to this node wait until that time.
@@ -95,6 +97,12 @@ impl TestNetwork {
     }
 }
 
+fn is_new_request(method: Method, body: &[u8]) -> bool {
+    use crate::transport::messages::{ForwardRequest::*, decode};
+    matches!(method, Method::Linearize | Method::Propose)
+        && matches!(decode(body), Ok(FeatureLevelMax | Panics(_) | SendSnapshot { .. }))
+}
+
 struct TestTransport {
     me: NodeId,
     alive: Arc<AtomicBool>,
@@ -129,6 +137,10 @@ impl Transport for TestTransport {
             };
             if net.barred.lock().unwrap().contains(&me) {
                 return Err(TransportError::Removed { to });
+            }
+            let is_old = |id| net.old.lock().unwrap().contains(&id);
+            if is_old(to) && !is_old(me) && is_new_request(method, &body) {
+                return Err(TransportError::Refused { to, reason: "cannot decode".to_owned() });
             }
             let answer = tokio::time::timeout_at(deadline, service.handle(method, body)).await;
             let answer = match answer {
@@ -270,8 +282,9 @@ impl TestCluster {
         machine.alive.store(false, Ordering::SeqCst);
         machine.disk = machine.disk.crash(loss);
         machine.home.crash(of_store);
-        let ledger = machine.ledger.take().unwrap();
-        ledger.kill().await;
+        if let Some(ledger) = machine.ledger.take() {
+            ledger.kill().await;
+        }
     }
 
     /// Triggers snapshots until the node has purged the start of its log.
@@ -335,6 +348,15 @@ impl TestCluster {
             self.running().iter().map(|id| self.ledger(*id).read(State::hash)).collect();
         assert_eq!(hashes.len(), 1, "replicas differ");
         self.ledger(leader).read(State::clone)
+    }
+}
+
+/// Waits for a condition.
+pub(crate) async fn wait_until(what: &str, holds: impl Fn() -> bool) {
+    let until = Instant::now() + Duration::from_secs(30);
+    while !holds() {
+        assert!(Instant::now() < until, "not in time: {what}");
+        tokio::time::sleep(STEP).await;
     }
 }
 

@@ -12,6 +12,7 @@ use crate::{
         entry::EncodedBytes,
         raft_types::{RaftTypes, SnapshotMeta, Vote},
     },
+    state::panics::PanicList,
 };
 use bytes::Bytes;
 use model::{NodeId, Outcome, Timestamp};
@@ -34,11 +35,16 @@ pub(crate) enum ForwardRequest {
     StateHashes { node: NodeId, hashes: Vec<StateHash> },
     /// Note a node's clock, and return those of all nodes.
     Clocks { node: NodeId, at: Timestamp },
-    /// Put several commands into the log, each by itself, and answer within `deadline_ms`. Leaders know it from
-    /// `model::LEVEL_FORWARD_BATCHES` on.
+    /// Put several commands into the log, each by itself, and answer within `deadline_ms`.
     ProposeBatch { queued: Vec<EncodedBytes>, deadline_ms: u64 },
-    /// `Linearize` that waits for the next heartbeat instead of causing one. Leaders know it from `model::LEVEL_V0_17` on.
+    /// `Linearize` that waits for the next heartbeat instead of causing one.
     LinearizeAtRest { node: NodeId, lease_ttl_ms: Option<u64>, deadline_ms: u64 },
+    /// Any node: return the newest feature level that it knows. Releases before 0.18 refuse this and the next two.
+    FeatureLevelMax,
+    /// Note the panics of a follower, and return those of the leader.
+    Panics(PanicList),
+    /// Send a new snapshot to `node`, and answer when it is installed.
+    SendSnapshot { node: NodeId, deadline_ms: u64 },
 }
 
 /// The leader's answer to a request.
@@ -49,7 +55,7 @@ pub(crate) enum ForwardAnswer {
     /// A state that has applied this log index is up to date. It supports leases for
     /// `lease_ttl_ms`, or none for a node that the leader has marked as lost.
     Index { index: Option<u64>, lease_ttl_ms: Option<u64> },
-    /// The membership is as requested.
+    /// The membership is as requested, or the snapshot is installed.
     Changed,
     /// The request failed.
     Failed(Error),
@@ -59,8 +65,12 @@ pub(crate) enum ForwardAnswer {
     Clocks(Vec<(NodeId, Timestamp)>),
     /// The result of each command of a batch, in order.
     Outcomes(Vec<Result<Outcome, Error>>),
-    /// `Index` from `model::LEVEL_MAJORITY_TIME` on, with the time for which there has been a majority.
+    /// `Index` with the time for which there has been a majority. Leaders of 0.17 and later answer with this.
     IndexWithTime { index: Option<u64>, lease_ttl_ms: Option<u64>, unbroken: Duration },
+    /// The newest feature level that the node knows.
+    FeatureLevelMax(u32),
+    /// The leader's panics up to the log index that it has applied.
+    Panics { applied: u64, list: PanicList },
 }
 
 impl ForwardAnswer {
@@ -69,7 +79,12 @@ impl ForwardAnswer {
         match self {
             Self::Outcome(_) | Self::Index { .. } | Self::IndexWithTime { .. } => true,
             Self::Outcomes(outcomes) => outcomes.iter().any(Result::is_ok),
-            Self::Changed | Self::Failed(_) | Self::StateHashes(_) | Self::Clocks(_) => false,
+            Self::Changed
+            | Self::Failed(_)
+            | Self::StateHashes(_)
+            | Self::Clocks(_)
+            | Self::FeatureLevelMax(_)
+            | Self::Panics { .. } => false,
         }
     }
 }

@@ -51,8 +51,6 @@ struct Engine {
     set_aside: u64,
     /// Batches and syncs that succeed before the disk is full.
     writes_left: Option<u64>,
-    /// The copy that may replace this store.
-    copy: Option<SimulatedKvFactory>,
 }
 
 /// A simulated store: opens it and crashes it.
@@ -86,7 +84,6 @@ impl SimulatedKvFactory {
             damaged: None,
             set_aside: 0,
             writes_left: None,
-            copy: None,
         };
         SimulatedKvFactory { engine: Arc::new(Mutex::new(engine)) }
     }
@@ -138,8 +135,7 @@ impl SimulatedKvFactory {
         lock(&self.engine).damaged = Some(space);
     }
 
-    /// Lets the disk be full after this many more batches and syncs, until the next crash. A copy
-    /// of the store counts its own.
+    /// Lets the disk be full after this many more batches and syncs, until the next crash.
     pub fn fill_disk_after(&self, writes: u64) {
         lock(&self.engine).writes_left = Some(writes);
     }
@@ -159,7 +155,6 @@ impl KvFactory for SimulatedKvFactory {
 
     fn open(&self) -> Result<SimulatedKv, Fault> {
         let mut engine = lock(&self.engine);
-        engine.copy = None;
         if engine.wrecked {
             return Err(Fault::corrupt(STORE, Path::new(PLACE), 0, "torn page"));
         }
@@ -176,24 +171,6 @@ impl KvFactory for SimulatedKvFactory {
         engine.unsynced.clear();
         engine.set_aside += 1;
         Ok(format!("{PLACE}.aside-{}", engine.set_aside))
-    }
-
-    fn open_copy(&self, _bytes: u64) -> Result<SimulatedKv, Fault> {
-        let mut engine = lock(&self.engine);
-        let copy = SimulatedKvFactory::new(engine.config.clone());
-        lock(&copy.engine).writes_left = engine.writes_left;
-        engine.copy.insert(copy).open()
-    }
-
-    fn adopt_copy(&self) -> Result<(), Fault> {
-        let mut engine = lock(&self.engine);
-        let copy = engine.copy.take().ok_or_else(|| fault("replace", "no copy was begun"))?;
-        let rows = std::mem::take(&mut lock(&copy.engine).durable);
-        engine.life += 1;
-        engine.unsynced.clear();
-        engine.live.clone_from(&rows);
-        engine.durable = rows;
-        Ok(())
     }
 }
 

@@ -8,8 +8,7 @@
 //!
 //! sled's periodic thread is off, because it syncs the file even at rest. Space is reclaimed without
 //! it: each page that a write replaces also moves one page out of a half-empty segment, and empty
-//! segments are used again. So the file has about twice the size of its rows, but it hardly shrinks:
-//! see [`rewrite_without`](crate::kv::rewrite_without).
+//! segments are used again. So the file has about twice the size of its rows, but it hardly shrinks.
 
 mod copy;
 mod damage;
@@ -135,17 +134,6 @@ impl KvFactory for SledKvFactory {
 
     fn set_aside(&self) -> Result<String, Fault> {
         self.move_aside().map_err(|source| Fault::io("set aside", &self.config.path, source))
-    }
-
-    fn open_copy(&self, bytes: u64) -> Result<SledKv, Fault> {
-        let store = &self.config.path;
-        let path = copy::folder(store, bytes).map_err(|source| Fault::io("copy", store, source))?;
-        SledKvFactory::new(SledConfig { path, ..self.config.clone() }).open()
-    }
-
-    fn adopt_copy(&self) -> Result<(), Fault> {
-        let store = &self.config.path;
-        copy::adopt(store).map_err(|source| Fault::io("replace", store, source))
     }
 }
 

@@ -11,12 +11,17 @@ use crate::{
     WatchEvent,
     log::{
         entry::{self, AppliedCommand, LogEntry},
+        entry_run::EntryRun,
         raft_types::{LogId, Outcomes, RaftEntry, StoredMembership},
     },
-    state::position::Position,
+    state::{
+        panics::{PanicList, PanickedEntry},
+        position::Position,
+    },
 };
 use model::State;
 use openraft::EntryPayload;
+use std::ops::ControlFlow;
 use storage::{Failpoint, Fault};
 use tokio::sync::{mpsc, oneshot};
 
@@ -43,10 +48,10 @@ impl ApplyThread {
         Ok(Self(sender))
     }
 
-    async fn run(
+    async fn run<T: Send + 'static>(
         &self,
-        work: impl FnOnce() -> Result<Outcomes, Fault> + Send + 'static,
-    ) -> Result<Outcomes, Fault> {
+        work: impl FnOnce() -> Result<T, Fault> + Send + 'static,
+    ) -> Result<T, Fault> {
         let gone = || stopped("its thread has exited");
         let (answer, answered) = oneshot::channel();
         self.0.send(Box::new(move || drop(answer.send(work())))).await.map_err(|_| gone())?;
@@ -79,26 +84,39 @@ impl StateMachine {
         let sizes: Vec<usize> = commands.iter().map(|blob| blob.0.len()).collect();
         replica.snapshot_trigger.add_commands(commands.len(), sizes.iter().sum());
         let at = (id, self.membership.clone());
+        if replica.panics.read(|list| list.is_unsettled(id.index)) {
+            // The state is being rebuilt, and this run decides anew.
+            replica.panics.change(|list| drop(list.entries.remove(&id.index))).await?;
+        }
+        let rejected = replica.panics.read(|list| list.settled_at(id.index));
+        let mut run = Box::new(EntryRun::new(replica.fork(), stamp, feature_level, rejected));
         // All commands are decoded before any is applied: an unreadable entry must not change anything.
         if let Some(thread) = self.thread_for_large_state()? {
+            let (replica, at) = (replica.clone(), at.clone());
             let work = move || {
-                let (commands, mut state) = (entry::decode(&commands)?, replica.fork());
-                let steps = entry::apply(&mut state, stamp, feature_level, commands);
-                replica.record(at, state, steps)
+                entry::decode(&commands)?.into_iter().for_each(|command| run.apply(command));
+                if run.panic.is_some() {
+                    return Ok(ControlFlow::Continue(run));
+                }
+                replica.record(at, run.state, run.steps).map(ControlFlow::Break)
             };
-            return thread.run(work).await;
-        }
-        let (mut steps, mut since_turn) = (Vec::with_capacity(commands.len()), 0);
-        let mut state = replica.fork();
-        for (command, bytes) in entry::decode(&commands)?.into_iter().zip(sizes) {
-            if since_turn >= TURN_BYTES {
-                since_turn = 0;
-                tokio::task::yield_now().await;
+            run = match thread.run(work).await? {
+                ControlFlow::Break(outcomes) => return Ok(outcomes),
+                ControlFlow::Continue(panicked) => panicked,
+            };
+        } else {
+            let mut since_turn = 0;
+            for (command, bytes) in entry::decode(&commands)?.into_iter().zip(sizes) {
+                if since_turn >= TURN_BYTES {
+                    since_turn = 0;
+                    tokio::task::yield_now().await;
+                }
+                since_turn += bytes;
+                run.apply(command);
             }
-            since_turn += bytes;
-            steps.push(entry::apply_command(&mut state, stamp, feature_level, command));
         }
-        replica.record(at, state, steps)
+        replica.note_panic(id.index, &mut run).await?;
+        replica.record(at, run.state, run.steps)
     }
 
     fn thread_for_large_state(&mut self) -> Result<Option<&ApplyThread>, Fault> {
@@ -116,6 +134,24 @@ impl StateMachine {
 impl ReplicaState {
     fn fork(&self) -> State {
         self.published.read(State::clone)
+    }
+
+    /// Stores which commands have panicked, before anybody sees their rejection.
+    async fn note_panic(&self, index: u64, run: &mut EntryRun) -> Result<(), Fault> {
+        let Some(panic) = run.panic.take() else { return Ok(()) };
+        let (command, revision) = (panic.command.as_str(), panic.revision.0);
+        tracing::error!(
+            command,
+            revision,
+            panic = panic.message,
+            "rejected a command whose rule has panicked"
+        );
+        let entry = PanickedEntry { commands: run.rejected.clone(), is_settled: false };
+        let add = |list: &mut PanicList| {
+            list.entries.insert(index, entry);
+            list.last = Some(panic);
+        };
+        self.panics.change(add).await
     }
 
     /// Publishes the state after an entry, then stores and announces its commands.

@@ -1,8 +1,8 @@
-//! Stored positions of every format, large states, and the journal's limits.
+//! Stored positions of every format, old rows, and the journal's limits.
 
 use super::*;
 use crate::log::raft_types::{LogId, StoredMembership};
-use model::{Caller, Command, NodeId, Outcome, Reply, Revision, Timestamp};
+use model::{Caller, Command, Globals, Key, NodeId, Outcome, Reply, Revision, Row, Timestamp};
 use storage::kv::{
     KvFactory,
     simulated::{SimulatedKvConfig, SimulatedKvFactory},
@@ -51,31 +51,37 @@ fn golden_bytes_of_a_position_stay_as_they_were_written() {
     }
 }
 
-#[tokio::test]
-async fn power_cut_a_large_state_is_read_back_and_a_damaged_one_rejected() {
+#[test]
+fn rows_of_an_old_store_are_read_and_a_damaged_one_is_rejected() {
     use crate::state::row_interner::tests::row;
-    let globals = position().globals;
-    let state = State::load(globals, (0..10_000).map(row));
+    let state = State::load(position().globals, (0..1_000).map(row));
     let position = Position { hash: state.hash(), ..position() };
     let kv = SimulatedKvFactory::new(SimulatedKvConfig::default()).open().unwrap();
+    put_rows(&kv, &position, state.rows());
     let store = StateStore::open(Arc::new(kv.clone()), JournalLimits::none()).unwrap();
-    store.replace(&position, &state).await.unwrap();
     let (found, again) = store.load().unwrap().unwrap();
-    let again = again.unwrap();
-    assert_eq!((found.position, again.hash()), (position, state.hash()));
-    assert!(again.rows().eq(state.rows()));
-    for number in [3, 9_999] {
-        let ((key, whole), (_, other)) = (row(number), row(number - 1));
-        for (value, is_whole) in [(other, false), (whole, true)] {
-            let mut batch = Batch::new();
-            put_row(&mut batch, &key, Some(&value)).unwrap();
-            Kv::apply(&kv, batch).unwrap();
-            match store.load() {
-                Ok(_) => assert!(is_whole, "row {number} is another"),
-                Err(fault) => assert!(fault.is_corrupt() && !is_whole, "{fault}"),
-            }
-        }
+    assert!(found.position == position && again.unwrap().rows().eq(state.rows()));
+    put_rows(&kv, &position, [(row(3).0, row(2).1)]);
+    assert!(store.load().unwrap_err().is_corrupt());
+}
+
+/// Writes rows and their position as releases before 0.15 did.
+fn put_rows(kv: &impl Kv, position: &Position, rows: impl IntoIterator<Item = (Key, Row)>) {
+    let mut batch = kv::format_batch(kv::FORMAT_WITH_STATE).unwrap();
+    for (key, row) in rows {
+        batch
+            .put(KeyPrefix::State.key(&codec::encode(&key).unwrap()), codec::encode(&row).unwrap());
     }
+    let stored = PositionRecord::V1(position.clone());
+    batch.put(KeyPrefix::Meta.key(POSITION), codec::encode(&stored).unwrap());
+    Kv::apply(kv, batch).unwrap();
+}
+
+/// Gives a store the format of releases before 0.15. `state` is that at its position.
+pub(crate) async fn make_old(kv: impl Kv, state: &State) {
+    let store = StateStore::open(Arc::new(kv.clone()), JournalLimits::none()).unwrap();
+    put_rows(&kv, &store.position().unwrap().unwrap().0.position, state.rows());
+    store.sync().await.unwrap();
 }
 
 fn step(revision: u64, bytes: usize) -> AppliedCommand {
@@ -149,6 +155,7 @@ fn journal_row_that_is_removed_during_a_read_is_not_damage() {
 fn journal_without_stored_size_is_counted_and_shrinks_step_by_step_to_a_lower_limit() {
     let kv = SimulatedKvFactory::new(SimulatedKvConfig::default()).open().unwrap();
     let kv: Arc<dyn AnyKv> = Arc::new(kv);
+    kv.apply(kv::format_batch(kv::FORMAT_JOURNAL_ONLY).unwrap()).unwrap();
     let store = StateStore::open(kv.clone(), JournalLimits::none()).unwrap();
     for revision in 1..=300 {
         store.write(&position(), &[step(revision, 1)]).unwrap();

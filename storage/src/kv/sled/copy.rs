@@ -1,7 +1,6 @@
-//! The files of a copy that replaces its store.
+//! Opens a store that a release from 0.15 to 0.17 was replacing by a smaller copy when it stopped.
 //!
-//! The copy is written in a folder inside the store, so that moving or deleting the store takes it
-//! along. The name of that folder tells how to continue after a crash:
+//! The copy is a folder inside the store, whose name tells how to continue:
 //!
 //! | name | state | the next opening |
 //! |---|---|---|
@@ -12,32 +11,11 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 const WRITING: &str = "copy";
 const COMPLETE: &str = "copy-complete";
 const MOVING: &str = "copy-moving";
-
-/// Bytes of free space that a copy needs for each byte of its rows. sled takes about two, and the
-/// log on the same disk must not find it full.
-const SPACE_FACTOR: u64 = 3;
-
-/// The folder for a copy with `bytes` bytes of rows. Fails if the disk has too little space.
-pub(super) fn folder(store: &Path, bytes: u64) -> io::Result<PathBuf> {
-    let space = rustix::fs::statvfs(store)?;
-    let free = space.f_bavail.saturating_mul(space.f_frsize);
-    // Some network file systems state no size.
-    if space.f_blocks > 0 && free < bytes.saturating_mul(SPACE_FACTOR) {
-        return Err(io::ErrorKind::StorageFull.into());
-    }
-    Ok(store.join(WRITING))
-}
-
-/// Records durably that the copy replaces the store.
-pub(super) fn adopt(store: &Path) -> io::Result<()> {
-    fs::rename(store.join(WRITING), store.join(COMPLETE))?;
-    File::open(store)?.sync_all()
-}
 
 /// Puts an adopted copy in the place of the store, or deletes an unfinished one.
 pub(super) fn settle(store: &Path) -> io::Result<()> {
@@ -85,58 +63,33 @@ fn file_of_sled(folder: &Path) -> io::Result<Option<OsString>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fault::Fault;
-    use crate::keyspace::KeyPrefix;
-    use crate::kv::sled::{SledConfig, SledKv, SledKvFactory};
-    use crate::kv::{Batch, Kv, KvFactory, Row, rewrite_without};
+    use crate::kv::sled::{SledConfig, SledKvFactory};
+    use crate::kv::{Batch, Kv, KvFactory};
 
-    /// A store with 1 MiB of state rows, and a few small rows before and after them.
-    fn filled(store: &Path) -> (SledKvFactory, SledKv) {
-        let home = SledKvFactory::new(SledConfig::new(store));
-        let kv = home.open().unwrap();
+    async fn write_store(path: &Path, value: &'static str) {
+        let kv = SledKvFactory::new(SledConfig::new(path)).open().unwrap();
         let mut batch = Batch::new();
-        for number in 0..=u8::MAX {
-            batch.put(KeyPrefix::Journal.key(&[number]), vec![number; 10]);
-            batch.put(KeyPrefix::State.key(&[number]), vec![number; 4 << 10]);
-        }
-        batch.put("t", "last");
+        batch.put("key", value);
         kv.apply(batch).unwrap();
-        (home, kv)
-    }
-
-    fn rows(kv: &SledKv) -> Vec<Row> {
-        kv.range(b"", b"z", usize::MAX).unwrap()
+        kv.sync().await.unwrap();
     }
 
     #[tokio::test]
-    async fn power_cut_after_any_step_leaves_the_whole_copy_and_returns_the_space() {
-        for steps in 0.. {
-            let place = tempfile::tempdir().unwrap();
-            let (home, kv) = filled(place.path());
-            let mut kept = rows(&kv);
-            kept.retain(|(key, _)| !key.starts_with(b"s"));
-            fs::create_dir(place.path().join("lost+found")).unwrap();
-            rewrite_without(&home, kv, KeyPrefix::State, 0).await.unwrap();
-            let interrupted = (0..steps).all(|_| step(place.path()).unwrap());
-            assert_eq!(rows(&home.open().unwrap()), kept, "after {steps} steps");
-            assert!(fs::metadata(place.path().join("db")).unwrap().len() <= 1 << 20);
-            assert!(!step(place.path()).unwrap() && place.path().join("lost+found").exists());
-            if !interrupted {
-                assert!(steps > 8, "three files are deleted and three are moved");
-                break;
+    async fn only_a_complete_copy_replaces_the_store_wherever_that_was_interrupted() {
+        for (folder, expected) in [(WRITING, "store"), (COMPLETE, "copy")] {
+            for steps in 0.. {
+                let place = tempfile::tempdir().unwrap();
+                write_store(place.path(), "store").await;
+                write_store(&place.path().join(folder), "copy").await;
+                fs::create_dir(place.path().join("lost+found")).unwrap();
+                let interrupted = (0..steps).all(|_| step(place.path()).unwrap());
+                let kv = SledKvFactory::new(SledConfig::new(place.path())).open().unwrap();
+                assert_eq!(kv.get(b"key").unwrap().unwrap(), expected, "after {steps} steps");
+                assert!(!step(place.path()).unwrap() && place.path().join("lost+found").exists());
+                if !interrupted {
+                    break;
+                }
             }
         }
-    }
-
-    #[tokio::test]
-    async fn store_stays_whole_if_its_copy_is_unfinished_or_has_no_space() {
-        let place = tempfile::tempdir().unwrap();
-        let (home, kv) = filled(place.path());
-        let all = rows(&kv);
-        drop(home.open_copy(0).unwrap());
-        let fault = rewrite_without(&home, kv, KeyPrefix::State, u64::MAX).await.unwrap_err();
-        assert!(matches!(fault, Fault::Full { .. }), "{fault}");
-        assert_eq!(rows(&home.open().unwrap()), all);
-        assert!(!place.path().join(WRITING).exists());
     }
 }
