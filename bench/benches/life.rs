@@ -12,7 +12,6 @@
 //! cargo bench -p muster-bench -- quiet             3 GB of disk, some minutes
 //! cargo bench -p muster-bench -- endless           2 GB of disk, 20 to 30 minutes
 //! MUSTER_LIFE_JOBS=100000 cargo bench -p muster-bench -- quiet
-//! MUSTER_LIFE_MIGRATE=1 cargo bench -p muster-bench -- quiet      8 GB of disk
 //! MUSTER_LIFE_ENTRIES=1000000 cargo bench -p muster-bench -- endless
 //! MUSTER_LIFE_ENTRIES=20000 MUSTER_LIFE_COMMANDS_PER_ENTRY=256 cargo bench -p muster-bench -- endless
 //! ```
@@ -21,9 +20,6 @@
 //! wall-clock times mean little on a busy machine. By default an entry has one command; with
 //! `MUSTER_LIFE_COMMANDS_PER_ENTRY` the load is batched like that of clients. `MUSTER_LIFE_KEEP` names a folder in which
 //! the data of `quiet` stays for the next run. The bench `log_append` measures the log alone.
-//!
-//! The node runs at the newest feature level, so its store has only the journal. With `MUSTER_LIFE_MIGRATE` the level rises
-//! only after the jobs were created, and the first restart includes the copy of the journal into a smaller store.
 #![expect(clippy::print_stderr, reason = "a long run says that it lives")]
 
 pub(crate) mod endless;
@@ -43,12 +39,11 @@ const NOW: u64 = 1_000_000;
 const MIB: f64 = (1 << 20) as f64;
 
 /// Settings from environment variables, each with its value in test mode and its default.
-const SETTINGS: [(&str, u64, u64); 5] = [
+const SETTINGS: [(&str, u64, u64); 4] = [
     (JOBS, 200, 1_000_000),
     (ENTRIES, 2_000, 10_000_000),
     (COMMANDS_PER_ENTRY, 1, 1),
     (MILLISECONDS, 50, 10_000),
-    (MIGRATE, 0, 0),
 ];
 /// Number of idle jobs.
 const JOBS: &str = "MUSTER_LIFE_JOBS";
@@ -58,8 +53,6 @@ const ENTRIES: &str = "MUSTER_LIFE_ENTRIES";
 const COMMANDS_PER_ENTRY: &str = "MUSTER_LIFE_COMMANDS_PER_ENTRY";
 /// Duration of each latency measurement, in ms.
 const MILLISECONDS: &str = "MUSTER_LIFE_MS";
-/// 1 to create the jobs in a store of the first format.
-const MIGRATE: &str = "MUSTER_LIFE_MIGRATE";
 
 /// Measured values by name.
 type Figures = BTreeMap<String, f64>;

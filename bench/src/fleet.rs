@@ -60,6 +60,7 @@ impl Fleet {
     fn begin(shape: FleetSize, taker: Option<ApplyFn>) -> Self {
         let tenant = must_name("acme");
         let mut fleet = Self { state: State::default(), tenant, shape, time: 1_000_000, taker };
+        fleet.state.globals.feature_level = model::FEATURE_LEVEL_MAX;
         let draft = draft(fleet.tenant.clone());
         fleet.apply(&Command::ApplyTenant { draft, display_name: "Acme".to_owned() });
         for cluster in 0..shape.clusters {
@@ -195,7 +196,12 @@ impl Fleet {
     /// The stamp of a command that is proposed now.
     pub fn stamp(&self) -> Stamp {
         let time = Timestamp(self.time);
-        Stamp { time, feature_level: 1, caller: Caller::System, request_id: None }
+        Stamp {
+            time,
+            feature_level: model::FEATURE_LEVEL_MAX,
+            caller: Caller::System,
+            request_id: None,
+        }
     }
 
     /// The clusters.
@@ -229,7 +235,11 @@ impl Fleet {
             capacity: Resources { cpu_millis: 64_000, memory_bytes: 64 << 30 },
             drivers: [DriverKind::Exec].into(),
             fenced: true,
-            agent: Default::default(),
+            agent: model::AgentCapabilities {
+                feature_level: model::FEATURE_LEVEL_MAX,
+                ..Default::default()
+            }
+            .into(),
         };
         let (tenant, profile) = (self.tenant.clone(), Box::new(profile));
         let (node, agent_key) = (NodeId(1), Digest([1; 32]));

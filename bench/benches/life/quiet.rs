@@ -1,7 +1,7 @@
 //! A million idle jobs.
 
 use super::{
-    COMMANDS_PER_ENTRY, Figures, JOBS, MIB, MIGRATE, MILLISECONDS, NOW, asked, child, figure,
+    COMMANDS_PER_ENTRY, Figures, JOBS, MIB, MILLISECONDS, NOW, asked, child, figure,
     figures_of_start, head, raise_level, row, start,
     writer::{StallMonitor, Writer},
 };
@@ -118,9 +118,7 @@ pub(crate) fn fill(runtime: Runtime, place: &Path) {
     let clock = ManualClock::new(NOW);
     let started = LocalLedger::start(place, LedgerConfig::default(), clock.clone());
     let node = runtime.block_on(started).unwrap();
-    if asked(MIGRATE) == 0 {
-        runtime.block_on(raise_level(&node));
-    }
+    runtime.block_on(raise_level(&node));
     let (runtime, node) = (Rc::new(runtime), Rc::new(node));
     let commands = Arc::new(AtomicU64::new(0));
     let (counted, inner, target) = (commands.clone(), runtime.clone(), node.clone());
