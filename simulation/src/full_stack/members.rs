@@ -12,8 +12,6 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-/// Nodes are removed only from this feature level on, at which removed ids are remembered.
-pub(super) const LEVEL_OF_REMOVAL: u32 = 2;
 /// Time limit for one try of a change.
 const TRY: Duration = Duration::from_secs(5);
 /// Tries of a change.

@@ -9,8 +9,6 @@ use storage::Disk as _;
 
 /// The value. Nothing else contains it.
 const MARKER: &str = "q7XvMarker";
-/// The lowest feature level with secrets.
-const LEVEL: u32 = 6;
 
 impl FullSimulation {
     /// The state of a member.
@@ -21,10 +19,6 @@ impl FullSimulation {
 
     /// Sets a secret, gives it to jobs, waits until they run, and searches all disks.
     pub(super) async fn keep_a_secret(&mut self) {
-        let known = self.members().map(|control| control.knows).min().unwrap_or_default();
-        if known < LEVEL {
-            return;
-        }
         let clusters: BTreeSet<_> =
             self.state().clusters.iter().map(|((_, name), _)| name.clone()).collect();
         // Users may have deleted all.

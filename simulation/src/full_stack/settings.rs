@@ -66,17 +66,13 @@ impl FullSettings {
         }
     }
 
-    /// The feature level that nodes know at first. Some seeds begin with one of the last two releases and
+    /// The feature level that nodes know at first. Some seeds begin with the oldest supported release and
     /// upgrade node by node.
     pub(super) fn knows_at_first(&self) -> u32 {
         let older = self.faults.members
             && !self.faults.has_volumes()
             && Rng::of(self.seed, u64::MAX).permille(300);
-        if older {
-            model::FEATURE_LEVEL_MAX - 1 - u32::from(self.seed.is_multiple_of(2))
-        } else {
-            model::FEATURE_LEVEL_MAX
-        }
+        if older { model::FEATURE_LEVEL_MIN } else { model::FEATURE_LEVEL_MAX }
     }
 }
 

@@ -5,9 +5,6 @@ use model::{Caller, CatalogCommand, Command, NodeId, Prune, PruneLimits, Stamp, 
 
 /// Prunes each tenant on a fork.
 pub(crate) fn keeps_what_is_needed(state: &State) -> OracleResult {
-    if state.globals.feature_level < model::LEVEL_V0_17 {
-        return Ok(());
-    }
     let (time, feature_level) = (state.globals.time, state.globals.feature_level);
     let stamp = Stamp { time, feature_level, caller: Caller::Node(NodeId(1)), request_id: None };
     let mut after = state.clone();

@@ -18,7 +18,7 @@ const ANY: &str = "*";
 
 /// The key of an alert, and the name of a host or cluster.
 type Case = (String, String);
-/// The key of an alert, and the id of its incident. That is empty below the feature level of incidents.
+/// The key of an alert, and the id of its incident.
 type Incident = (String, String);
 
 /// The hosts and clusters that are out of contact.

@@ -5,7 +5,7 @@ use super::ScheduledAction;
 use crate::{
     full_stack::{
         control::ControlMachine,
-        members::{LEVEL_OF_REMOVAL, MembershipChange, transfer},
+        members::{MembershipChange, transfer},
         settings::TransportKind,
         simulation::FullSimulation,
     },
@@ -22,14 +22,12 @@ const NODES_MAX: usize = 5;
 const EVER_MAX: usize = 8;
 
 impl FullSimulation {
-    /// Whether the members may change now: one change at a time, and only at a feature level that remembers
-    /// removed ids.
+    /// Whether the members may change now: one change at a time, and only after the cluster has been founded.
     pub(super) fn may_change(&self) -> bool {
-        let level = self.controls.iter().filter_map(ControlMachine::ledger);
-        let level = level.map(|ledger| ledger.read(|state| state.globals.feature_level)).max();
+        let mut ledgers = self.controls.iter().filter_map(ControlMachine::ledger);
         !self.common.membership.is_changing()
             && self.controls.len() < EVER_MAX
-            && level.is_some_and(|level| level >= LEVEL_OF_REMOVAL)
+            && ledgers.any(|ledger| !ledger.read(|state| state.is_before(model::FEATURE_LEVEL_MIN)))
     }
 
     /// Starts a new machine with a node that belongs to no cluster yet.
@@ -153,7 +151,7 @@ impl FullSimulation {
     pub(super) async fn downgrade(&mut self, rng: &mut Rng) {
         let number = self.some_node(rng);
         let control = &mut self.controls[number];
-        if !control.is_up() || control.knows <= 1 {
+        if !control.is_up() || control.knows <= model::FEATURE_LEVEL_MIN {
             return;
         }
         control.knows -= 1;

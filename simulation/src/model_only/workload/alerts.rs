@@ -100,12 +100,11 @@ fn next_step(state: &State, tenant: &Name, notifier: &Name) -> Option<DeliverySt
 
 fn announcement(state: &State) -> AlertChange {
     let at = state.globals.time;
-    let incident = (state.globals.feature_level >= model::LEVEL_V0_16).then(|| AlertIncident {
+    let incident = AlertIncident {
         id: format!("{:010x}", at.0 % 3),
         severity: AlertSeverity::Critical,
         names: Vec::new(),
-    });
-    let members = if incident.is_some() { vec![1, 2] } else { Vec::new() };
+    };
     let content = AlertContent {
         health: AlertHealth::Lost,
         title: "hosts are out of contact".to_owned(),
@@ -118,14 +117,14 @@ fn announcement(state: &State) -> AlertChange {
         shared: Vec::new(),
         compared: 0,
         examples: Vec::new(),
-        incident: incident.into(),
+        incident: Some(incident).into(),
     };
     AlertChange::Announce(Box::new(Announcement {
         content,
         count: 1,
         newest: at,
         pause_ms: 1_000,
-        members: members.into(),
+        members: vec![1, 2].into(),
     }))
 }
 
