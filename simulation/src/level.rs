@@ -4,17 +4,13 @@ use clap::ValueEnum;
 use serde::Deserialize;
 use std::fmt;
 
-/// How much of muster a simulation runs. `a` and `b` are the names of before.
+/// How much of muster a simulation runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
     /// The rules: model, planner and the agent's reconcile, without any IO.
-    #[serde(alias = "a")]
-    #[value(alias = "a")]
     Model,
     /// Control nodes and agents over simulated disks, network and clocks.
-    #[serde(alias = "b")]
-    #[value(alias = "b")]
     Full,
 }
 

@@ -23,7 +23,7 @@ use std::path::PathBuf;
 #[command(name = "muster-sim")]
 struct Arguments {
     /// How much of muster runs [default: model]. With --scenario: only this level.
-    #[arg(long, alias = "ring", value_enum)]
+    #[arg(long, value_enum)]
     level: Option<Level>,
     /// Number of seeds [default: 1000 with `--level model`, 200 with `--level full`].
     #[arg(long, conflicts_with = "one")]

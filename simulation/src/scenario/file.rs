@@ -44,7 +44,6 @@ pub struct Scenario {
 #[serde(deny_unknown_fields)]
 pub struct ExpectedDetection {
     /// The simulation that shows it.
-    #[serde(alias = "ring")]
     pub level: Level,
     /// The bug's name.
     pub bug: String,
@@ -168,7 +167,6 @@ impl Scenario {
 #[serde(deny_unknown_fields)]
 struct ScenarioFile {
     title: String,
-    #[serde(alias = "rings")]
     levels: Vec<Level>,
     seed: Option<u64>,
     hosts: Option<usize>,

@@ -96,21 +96,19 @@ impl AlertOracle {
     }
 
     fn take(&mut self, alert: &Alert, now: Duration) -> Result<(), String> {
-        let (key, has_id) = (&alert.key, !alert.incident.is_empty());
+        let key = &alert.key;
         let incident = (key.clone(), alert.incident.clone());
         if !alert.is_firing() {
             let unknown = || format!("{key} {} is resolved, and does not fire", alert.incident);
             return self.firing.remove(&incident).map(drop).ok_or_else(unknown);
         }
-        let is_complete = has_id && alert.examples.len() >= alert.cases as usize;
+        let is_complete = alert.examples.len() >= alert.cases as usize;
         let names = alert.examples.iter().map(String::as_str).chain((!is_complete).then_some(ANY));
         let cases: Vec<Case> = names.map(|name| case(key, name)).collect();
         self.announced.extend(is_of_outages(key).then(|| cases.clone()));
         for named in cases {
             let mut others = self.firing.iter().filter(|(other, _)| **other != incident);
-            if self.due.contains(&named)
-                && others.any(|((_, id), cases)| !id.is_empty() && cases.contains_key(&named))
-            {
+            if self.due.contains(&named) && others.any(|(_, cases)| cases.contains_key(&named)) {
                 return Err(format!("the outage of {} has a second incident", named.1));
             }
             self.firing.entry(incident.clone()).or_default().insert(named, now);
