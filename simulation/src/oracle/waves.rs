@@ -2,7 +2,8 @@
 
 use super::OracleResult;
 use model::{
-    ApplyResult, Contact, Event, JobKey, Key, Name, Phase, Revision, RolloutStep, Row, State,
+    ApplyResult, Contact, Deployment, Event, JobKey, Key, Name, Phase, Revision, RolloutStep, Row,
+    State,
 };
 
 /// Checks each wave that an entry began or queued, by the jobs of the clusters that had the update before.
@@ -26,15 +27,20 @@ pub(super) fn begin_over_healthy_ones(state: &State, applied: &ApplyResult) -> O
         // A wave that waits for a window was checked when it was queued.
         let was_queued = |cluster: &Name| {
             let key = Key::DeploymentCluster(tenant.clone(), deployment.clone(), cluster.clone());
-            let change = applied.changes.iter().find(|change| change.key == key);
             // The cluster may get the wave in a later step.
-            let before = change.map_or_else(|| state.row(&key), |change| change.before.clone());
+            let before = row_before(state, applied, &key);
             matches!(before, Some(Row::DeploymentCluster(part)) if part.queued.is_some())
         };
         if !clusters.is_empty() && clusters.iter().copied().all(was_queued) {
             continue;
         }
         let Some(row) = state.deployment(tenant, deployment) else { continue };
+        // The update had reached these clusters before a restore. Recording that spreads it no further, and no
+        // restore may downgrade a running job.
+        let has_run_it = |cluster: &&Name| has_lost_order(state, applied, tenant, row, cluster);
+        if !clusters.is_empty() && clusters.iter().all(has_run_it) {
+            continue;
+        }
         for (at, part) in state.deployment_clusters_of(tenant, deployment) {
             let has_it = row.revision_on(part) == row.workload_revision;
             let had_it = has_it && !clusters.contains(&&at.2);
@@ -49,6 +55,30 @@ pub(super) fn begin_over_healthy_ones(state: &State, applied: &ApplyResult) -> O
         }
     }
     Ok(())
+}
+
+/// Whether a host of a cluster had, before an entry, an order for the update from the history that a restore has lost.
+fn has_lost_order(
+    state: &State,
+    applied: &ApplyResult,
+    tenant: &Name,
+    row: &Deployment,
+    cluster: &Name,
+) -> bool {
+    let mut hosts = state.cluster(tenant, cluster).into_iter().flat_map(|row| &row.spec.members);
+    hosts.any(|host| {
+        let key = Key::Host(tenant.clone(), host.clone());
+        let Some(Row::Host(before)) = row_before(state, applied, &key) else { return false };
+        before.newer_jobs.iter().any(|job| {
+            job.key.deployment == row.meta.name
+                && state.would_run_on(job, host, (row, row.workload_revision))
+        })
+    })
+}
+
+fn row_before(state: &State, applied: &ApplyResult, key: &Key) -> Option<Row> {
+    let change = applied.changes.iter().find(|change| change.key == *key);
+    change.map_or_else(|| state.row(key), |change| change.before.clone())
 }
 
 /// Whether a job runs the update, is removed by it, or is on a host out of contact.
