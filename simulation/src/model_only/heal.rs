@@ -2,12 +2,14 @@
 //! while, and agree.
 
 use super::{simulation::ModelSimulation, workload::accept_backup};
-use model::{Command, Deletion, StopWait};
+use model::{Command, Deletion, State, StopWait, Timestamp};
 
 /// Time limit for convergence, in ms: slow retries come every ten minutes, and up to a tenth later.
 const BOUND_MS: u64 = 1_500_000;
 /// After convergence nothing may be written for this long, in ms.
 const QUIET_MS: u64 = 40_000;
+/// A run has not converged while something is due within this time, in ms. It covers the quiet time.
+const SOON_MS: u64 = 60_000;
 /// Time between two checks, in ms.
 const LOOK_MS: u64 = 1_000;
 
@@ -42,6 +44,12 @@ impl ModelSimulation {
         if self.violation.is_none() {
             self.fail("convergence", format!("after {BOUND_MS} ms without faults: {why}"));
         }
+    }
+
+    /// The time until which nothing may be due in a run that has converged.
+    pub(crate) fn soon(&self, state: &State) -> Timestamp {
+        let clocks = self.nodes.iter().map(|node| node.wall(self.now));
+        clocks.fold(state.globals.time, Timestamp::max).plus_ms(SOON_MS)
     }
 
     /// Repairs all links and starts all nodes and agents.

@@ -2,7 +2,7 @@
 
 use super::OracleResult;
 use crate::model_only::{settings::ModelSettings, simulation::ModelSimulation};
-use agent::reconcile::LeaseState;
+use agent::{guard::state::GuardPhase, reconcile::LeaseState};
 use model::{Contact, HostState, Job, JobKey, OnDisconnect, Phase, State};
 
 /// Checks that nothing is left to do.
@@ -13,6 +13,7 @@ pub(super) fn reached(world: &ModelSimulation) -> OracleResult {
         one_job(state, key, job).map_err(|why| format!("job {key}: {why}"))?;
     }
     deletions(state, world.hosts.iter().any(|host| host.dead))?;
+    deadlines(world, state)?;
     if let Some(why) = world.unfinished_feature(state) {
         return Err(why);
     }
@@ -29,6 +30,20 @@ pub(super) fn reached(world: &ModelSimulation) -> OracleResult {
         }
     }
     Ok(())
+}
+
+/// Checks that no wait ends in the quiet time. The writes at its end would be work that was left, not unrest.
+fn deadlines(world: &ModelSimulation, state: &State) -> OracleResult {
+    let soon = world.soon(state);
+    for (tenant, _) in state.tenants.iter() {
+        if let Some(due) = state.next_due(tenant).filter(|due| *due <= soon) {
+            return Err(format!("a deadline of {tenant} passes at {due:?}"));
+        }
+    }
+    match state.hosts.iter().find_map(|((tenant, host), _)| state.next_stop_wait(tenant, host)) {
+        Some(wait) => Err(format!("`stop` jobs may still run on {}", wait.host)),
+        None => Ok(()),
+    }
 }
 
 /// The state, if all nodes have the same one.
@@ -184,7 +199,9 @@ fn hosts(world: &ModelSimulation, state: &State) -> OracleResult {
                 job.and_then(|job| job.placements.iter().find(|copy| copy.host == *name));
             let current = placement.and_then(|placement| placement.current.as_ref());
             let says = current.is_some_and(|current| current.phase == Phase::Running);
-            let runs = host.machine.guards.get(&order.key).is_some_and(|guard| guard.is_up());
+            // A guard whose lease was renewed too late is stopping before its agent has looked.
+            let guard = host.machine.guards.get(&order.key);
+            let runs = guard.is_some_and(|guard| guard.phase == GuardPhase::Running);
             if says && !runs {
                 return Err(format!(
                     "host {number} reports that {} runs, and it does not",

@@ -52,8 +52,6 @@ const SEED_STREAM: u64 = 24;
 const LATER_SEED_STREAM: u64 = 26;
 /// The random stream of the requests.
 const REQUEST_STREAM: u64 = 2;
-/// A run has not converged while something is due within this time, in ms. It covers the quiet time.
-const SOON_MS: u64 = 60_000;
 /// The tenant that uses the features.
 pub(super) const TENANT: &str = "acme";
 
@@ -243,13 +241,8 @@ impl ModelSimulation {
         self.features().next()?;
         // No node's clock is behind `now`.
         let now = Timestamp(EPOCH_MS + self.now);
-        let clocks = self.nodes.iter().map(|node| node.wall(self.now));
-        let soon = clocks.fold(state.globals.time, Timestamp::max).plus_ms(SOON_MS);
         let tenant = name(TENANT);
-        if let Some(due) = state.next_due(&tenant).filter(|due| *due <= soon) {
-            return Some(format!("a deadline passes at {due:?}"));
-        }
-        for time in [now, soon] {
+        for time in [now, self.soon(state)] {
             if let Some(command) = self.feature_plans(state, &tenant, time).first() {
                 return Some(format!("there is still {command:?} to do"));
             }
