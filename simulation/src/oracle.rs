@@ -164,6 +164,11 @@ impl Oracles {
         self.failed.retain(|(own, _), _| *own != host);
     }
 
+    /// The number of entries that any node has applied.
+    pub(crate) fn entries(&self) -> usize {
+        self.seen.len()
+    }
+
     /// Whether the log has an answer to this request.
     pub(crate) fn has_answer(&self, id: &RequestId) -> bool {
         self.answers.contains_key(id)

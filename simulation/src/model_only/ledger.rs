@@ -324,6 +324,9 @@ impl ModelSimulation {
             hosts_of(&change.key, &change.before, &change.after, &self.host_numbers, touched);
         }
         tracing_line(&mut self.trace, self.now, (node, index), (&entry.command, &applied.outcome));
+        for event in applied.events.iter().filter(|_| index == self.oracles.entries()) {
+            self.trace.line(self.now, || format!("entry {index}: {event}"));
+        }
         let hash = self.nodes[node].state.hash();
         self.check_applied(node, index, hash, &applied);
         let waits = self.log.waiting.get(&entry.ticket);
