@@ -104,6 +104,7 @@ impl Decision<'_> {
                 if left_on.is_some() {
                     self.data_replaced(&key);
                 }
+                left_on.iter().for_each(|from| self.take_sharers_along(job, workload, &key, from));
                 let loss = left_on.as_ref().and_then(|from| self.leave_copy(from, &key));
                 self.store_volume(key, |copy| {
                     (copy.used, copy.left_on, copy.loss.0) = (used, left_on, loss);
@@ -116,6 +117,25 @@ impl Decision<'_> {
             } else if self.state.volumes.get(&key).is_some_and(|copy| copy.exported.is_some()) {
                 self.store_volume(key, |copy| copy.exported.0 = None);
             }
+        }
+    }
+
+    /// Stops the users of a shared volume on the host that `job` leaves for the copy `to`. They would otherwise go on
+    /// writing to the old copy, for good if the host returns or its drain ends. A group has its own rules for this.
+    fn take_sharers_along(
+        &mut self,
+        job: &JobKey,
+        workload: &crate::Workload,
+        to: &VolumeKey,
+        from: &Name,
+    ) {
+        if self.state.is_before(18) {
+            return;
+        }
+        let left = VolumeKey { host: from.clone(), ..to.clone() };
+        let is_shared = self.state.users_of_volume(&left).any(|user| user != job);
+        if is_shared && crate::Group::of(&self.state, job, workload).is_none() {
+            self.retire_users(&left);
         }
     }
 

@@ -212,7 +212,7 @@ impl Decision<'_> {
     }
 
     /// Takes back the orders that would create a copy anew.
-    fn retire_users(&mut self, volume: &VolumeKey) {
+    pub(super) fn retire_users(&mut self, volume: &VolumeKey) {
         let is_here = |copy: &&Placement| copy.host == volume.host && copy.scheduled.active;
         let mut all = Vec::new();
         for (key, job) in self.state.jobs_on(&volume.tenant, &volume.host) {
