@@ -322,7 +322,10 @@ impl Decision<'_> {
 
     /// Follows the first start of a job after a restore. A mark that is reported later no longer takes its place.
     pub(in crate::decide) fn settle_volumes(&mut self, key: &JobKey) {
-        let (restored_at, used) = (*self.state.globals.restored_at, self.context.revision);
+        let restored_at = *self.state.globals.restored_at;
+        // A copy with the revision of its job's assignment would count as unwritten, and nobody would miss its data.
+        let used =
+            if self.state.is_before(18) { self.context.revision } else { restored_at.next() };
         if restored_at == Revision(0) || matches!(key.slot, Slot::Host(_)) {
             return;
         }
