@@ -113,7 +113,7 @@ impl Decision<'_> {
             return None;
         }
         let mut texts = Vec::new();
-        for (.., spec) in row.specs() {
+        for (revision, _, spec) in row.specs() {
             let key = spec.release(tenant);
             let why = self.state.uncertified_in(tenant, Some(row), spec);
             let word = match &why {
@@ -139,8 +139,10 @@ impl Decision<'_> {
             };
             let clusters = || self.production(tenant, Some(row), &row.spec);
             texts.extend(
-                named(clusters().filter(runs))
-                    .map(|names| format!("{word} on {names}: {key} {why}")),
+                named(clusters().filter(|cluster| {
+                    runs(cluster) || self.has_jobs_behind(tenant, row, &cluster.meta.name, revision)
+                }))
+                .map(|names| format!("{word} on {names}: {key} {why}")),
             );
             texts.extend(
                 named(clusters().take_while(|_| is_barred).filter(waits))
@@ -150,6 +152,24 @@ impl Decision<'_> {
         texts.sort();
         texts.dedup();
         (!texts.is_empty()).then(|| texts.join("; "))
+    }
+
+    /// Whether a cluster has a later spec than `revision`, and jobs that still have that one, as while the update waits
+    /// for a database.
+    fn has_jobs_behind(
+        &self,
+        tenant: &Name,
+        row: &Deployment,
+        cluster: &Name,
+        revision: crate::Revision,
+    ) -> bool {
+        if self.state.is_before(18) {
+            return false;
+        }
+        let jobs = self.state.jobs_of_deployment_cluster(tenant, &row.meta.name, cluster);
+        let mut orders = jobs.flat_map(|(_, job)| &job.placements).map(|copy| &copy.scheduled);
+        self.state.target(tenant, row, cluster).is_some_and(|part| row.revision_on(part) > revision)
+            && orders.any(|order| order.active && order.workload.spec_revision == revision)
     }
 }
 
