@@ -27,7 +27,7 @@ mod scenario_runner;
 mod session;
 pub(crate) mod settings;
 pub(crate) mod simulation;
-mod steps;
+pub(crate) mod steps;
 pub(crate) mod workload;
 
 pub use run::{ModelReport, arguments, run_many, run_one};

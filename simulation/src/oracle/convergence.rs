@@ -1,7 +1,7 @@
 //! Without faults every job runs as ordered, or has a reason, and control and hosts agree about it.
 
 use super::OracleResult;
-use crate::model_only::{settings::ModelSettings, simulation::ModelSimulation};
+use crate::model_only::{settings::ModelSettings, simulation::ModelSimulation, steps::NO_IMAGE};
 use agent::{guard::state::GuardPhase, reconcile::LeaseState};
 use model::{Contact, HostState, Job, JobKey, OnDisconnect, Phase, State};
 
@@ -186,9 +186,13 @@ fn hosts(world: &ModelSimulation, state: &State) -> OracleResult {
         }
         let (orders, kept) = (state.orders(tenant, name), state.kept_copies(tenant, name));
         for (key, guard) in host.machine.guards.iter().filter(|(_, guard)| guard.is_up()) {
-            let mut orders = orders.iter();
-            let asked =
-                orders.any(|order| order.key == *key && order.assignment == guard.assignment);
+            // A version runs until the host has the next one, also if a restore has changed the job's assignment.
+            let lacks_image = |order: &model::Order| {
+                order.scheduled.active && order.scheduled.workload.image.0[31] == NO_IMAGE
+            };
+            let order = orders.iter().find(|order| order.key == *key);
+            let asked = order
+                .is_some_and(|order| order.assignment == guard.assignment || lacks_image(order));
             if !asked && kept.iter().all(|(own, _)| own != key) {
                 return Err(format!("host {number} runs {key} without an order"));
             }
