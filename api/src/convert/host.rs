@@ -46,6 +46,7 @@ pub fn to_proto(tenant: &Name, host: &Host) -> v1::Host {
         sends_data: _,
         moves: _,
         joined_with: _,
+        is_outdated: _,
         newer_jobs,
         readmission,
     } = host;

@@ -248,7 +248,6 @@ impl ModelSimulation {
             let round = reconcile(&ReconcileInput {
                 idle: None,
                 downloads: &Default::default(),
-                control_level: model::FEATURE_LEVEL_MAX,
                 pulled: None,
                 unusable_secrets: &Default::default(),
                 agent_state: &agent.memory,
