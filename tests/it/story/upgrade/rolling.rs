@@ -15,8 +15,8 @@ use std::{
     time::Duration,
 };
 use tests::{
-    Cluster, ClusterSettings, CommandOutput, Load, LoadSettings, OperatorClient, Process, Ticks, number,
-    until,
+    Cluster, ClusterSettings, CommandOutput, Load, LoadSettings, OperatorClient, Process, Ticks,
+    number, until,
 };
 
 const NEW_LEVEL: u64 = model::FEATURE_LEVEL_MAX as u64;
