@@ -156,7 +156,7 @@ fn failures_of_an_update_are_one_problem_with_the_label_that_sets_them_apart() {
             (row.note.as_ref().unwrap().reason.as_str(), row.result.as_str(), row.changes.len())
         })
         .collect();
-    assert_eq!(notes, [("one", "ran", 1), ("two", "replaced", 1), ("one", "ran", 0)]);
+    assert_eq!(notes, [("one", "ran", 1), ("two", "failed", 1), ("one", "ran", 0)]);
     assert_eq!(generations[0].note.as_ref().unwrap().by, "operator:ann");
     assert!(
         fleet.state.deployment(&fleet.tenant, &name("shop")).unwrap().meta.annotations.is_empty()

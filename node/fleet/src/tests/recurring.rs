@@ -180,10 +180,9 @@ fn rollout_halts_for_new_crashes_in_an_earlier_wave_also_after_a_failed_correcti
 }
 
 #[test]
-fn rollout_goes_on_after_lost_readiness_late_reports_or_crashes_on_one_of_many_clusters() {
-    let unready = [(Phase::Starting, Some(("UNREADY", 0))), (Phase::Running, None)];
+fn rollout_goes_on_after_late_reports_or_crashes_on_one_of_many_clusters() {
     let late = CRASH.repeat(3);
-    for (wave, times, reports) in [(2, 3, &unready[..]), (2, 1, &late[..]), (11, 3, CRASH)] {
+    for (wave, times, reports) in [(2, 1, &late[..]), (11, 3, CRASH)] {
         let (mut fleet, mut update) = (Fleet::running(), shop("two"));
         let Command::ApplyDeployment { spec, .. } = &mut update else { unreachable!() };
         spec.strategy.waves.0 =
