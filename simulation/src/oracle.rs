@@ -164,6 +164,11 @@ impl Oracles {
         self.failed.retain(|(own, _), _| *own != host);
     }
 
+    /// Whether a restore has lost this revision.
+    pub(crate) fn is_of_lost_history(&self, revision: Revision) -> bool {
+        self.lost_history.contains(&revision.0)
+    }
+
     /// The number of entries that any node has applied.
     pub(crate) fn entries(&self) -> usize {
         self.seen.len()

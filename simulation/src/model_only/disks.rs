@@ -13,6 +13,8 @@ pub(crate) struct DiskCopy {
     /// The volume's counter of writes, as far as this copy has them.
     pub(crate) writes: u64,
     mark: DataMark,
+    /// A job has created it after a restore, under an order of the lost history. Only its agent can tell control.
+    pub(crate) is_unannounced: bool,
 }
 
 /// The copies on all hosts. They outlast restores.
@@ -41,9 +43,11 @@ impl ModelSimulation {
         let Some(order) = agent.and_then(|agent| agent.memory.job(job)?.order.clone()) else {
             return;
         };
+        let is_unannounced = self.oracles.is_of_lost_history(assignment);
         for id in mounted(job, workload) {
             let key = VolumeKey::of(job, id, &self.hosts[host].at.1);
-            let copy = self.disks.entry(key.clone()).or_default();
+            let new = DiskCopy { is_unannounced, ..DiskCopy::default() };
+            let copy = self.disks.entry(key.clone()).or_insert(new);
             copy.mark.revision = copy.mark.revision.max(assignment);
             copy.mark.owner = order.deployment;
             let found = self.oracles.data.start(
@@ -80,7 +84,7 @@ impl ModelSimulation {
                 let revision = applied.outcome.revision;
                 let writes = self.oracles.data.write(key, revision);
                 let mark = DataMark { revision, ..DataMark::default() };
-                self.disks.insert(key.clone(), DiskCopy { writes, mark });
+                self.disks.insert(key.clone(), DiskCopy { writes, mark, is_unannounced: false });
             }
         }
     }
@@ -109,7 +113,7 @@ impl ModelSimulation {
                 copy.mark.superseded = copy.mark.superseded.max(at);
             }
         }
-        self.confirm_volume_deletions(node, host);
+        self.report_volumes(node, host);
     }
 
     fn report_data(&mut self, node: usize, host: usize) {

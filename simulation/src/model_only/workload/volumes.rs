@@ -39,19 +39,25 @@ impl ModelSimulation {
         self.ask(command, false);
     }
 
-    /// Confirms the deletions that the node has ordered from a host.
-    pub(crate) fn confirm_volume_deletions(&mut self, node: usize, host: usize) {
+    /// Confirms the deletions that the node has ordered from a host, and reports the copies that control cannot know.
+    pub(crate) fn report_volumes(&mut self, node: usize, host: usize) {
         let ((tenant, host), state) = (self.hosts[host].at.clone(), &self.nodes[node].state);
         let due = state
             .volumes_on(&tenant, &host)
             .filter(|(key, copy)| copy.deleting && state.users_of_volume(key).next().is_none());
         let deleted: Vec<VolumeKey> = due.map(|(key, _)| key.clone()).collect();
-        if deleted.is_empty() {
+        let unknown = self.disks.iter().filter(|(key, copy)| {
+            copy.is_unannounced
+                && (&key.tenant, &key.host) == (&tenant, &host)
+                && !state.volumes.contains(*key)
+        });
+        let found: Vec<VolumeKey> = unknown.map(|(key, _)| key.clone()).collect();
+        if deleted.is_empty() && found.is_empty() {
             return;
         }
         self.disks.retain(|key, _| !deleted.contains(key));
         let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
-        let report = VolumeCommand::Report { tenant, host, found: Vec::new(), deleted };
+        let report = VolumeCommand::Report { tenant, host, found, deleted };
         self.propose(node, (caller, Command::Volume(Box::new(report))), Proposer::Background);
     }
 }
