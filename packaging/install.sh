@@ -57,10 +57,11 @@ units=/etc/systemd/system
 check() {
     checked=$1
     shift
-    if [ $# != 0 ]; then
-        "$checked" agent allow --help >/dev/null 2>&1 || fail "$("$checked" version) is too old for --allow: upgrade it, or use a line without"
-        "$checked" agent allow --check -- "$@"
-    fi
+    version=$("$checked" version | cut -d ' ' -f 2)
+    case $version in 0.[0-9].* | 0.1[0-6].*)
+        fail "muster $version is too old: upgrade the package of this machine, or the programs of the control plane" ;;
+    esac
+    [ $# = 0 ] || "$checked" agent allow --check -- "$@"
     set -- "$checked" agent run --data "$data" --host host --print-config
     [ ! -e /etc/muster/agent.toml ] || set -- "$@" --config /etc/muster/agent.toml
     "$@" >/dev/null
@@ -164,7 +165,6 @@ if [ -n "$unit" ]; then
     # Files of this script would hide those of the package, and all of its upgrades.
     program=/usr/bin/muster
     removal='apt purge muster'
-    "$program" agent wait --help >/dev/null 2>&1 || fail 'the package muster of this machine is too old for this line: upgrade it, and run the line again'
     check "$program" "$@"
     [ ! -f $units/muster-agent.service ] || unit=$units/muster-agent.service
     echo "Using the installed package: $("$program" version)"

@@ -17,9 +17,9 @@ const CURL: &str = r#"for url; do [ "${last-}" != -o ] || out=$url; last=$url; d
     if [ -s rest ]; then gzip <rest; fi >whole
     head -c 60000 whole >"$out"
     cmp -s whole "$out" || exit 56"#;
-/// It notes the arguments of `agent allow`, unless it is of an earlier release.
-const PROGRAM: &str = r#"echo muster 0.15.0
-    [ "${2-}" != allow ] || { [ ! -e earlier ] && printf '[%s]' "$@" >>allowed; }"#;
+/// It notes the arguments of `agent allow`. The file `earlier` makes it outdated.
+const PROGRAM: &str = r#"if [ -e earlier ]; then echo muster 0.16.0; else echo muster 0.17.0; fi
+    [ "${2-}" != allow ] || printf '[%s]' "$@" >>allowed"#;
 const SUDO: &str = r#"echo "$@" >>sudo.log; exec env -i PATH="$PATH" USER_ID=0 "$@""#;
 
 struct Machine(tempfile::TempDir);
@@ -103,8 +103,7 @@ fn proxy_of_the_shell_reaches_the_agent_through_sudo_and_stays_at_a_reinstall() 
     let output = machine.install(&[proxy, ("no_proxy", "a.test, 10.0.0.0/8"), ("USER_ID", "1000")]);
     succeeds(&output);
     let written = machine.read("etc/muster/agent.env");
-    // The program is too old for the URL among the servers.
-    let wanted = "MUSTER_SERVER=muster.invalid:7400\nMUSTER_TOKEN=secret-token\n\
+    let wanted = "MUSTER_SERVER=muster.invalid:7400,https://muster.invalid\nMUSTER_TOKEN=secret-token\n\
         HTTPS_PROXY=http://corp%5cann:a%20b%22%27%24%40%23%40@proxy:3128\nNO_PROXY=a.test,10.0.0.0/8\n";
     assert_eq!(written, wanted);
     let mode = fs::metadata(machine.0.path().join("etc/muster/agent.env")).unwrap().permissions();
@@ -129,7 +128,7 @@ fn permissions_of_the_line_reach_the_program_as_they_are() {
     let end = super::allow_words(&super::grants(&["privileged".into(), path.into()]).unwrap());
     fs::write(machine.0.path().join("earlier"), "").unwrap();
     let output = machine.install_with(&end, &[]);
-    assert!(String::from_utf8_lossy(&output.stderr).contains("too old for --allow"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("0.16.0 is too old"), "{output:?}");
     assert!(machine.read("usr/local/bin/muster").is_empty() && !output.status.success());
 
     fs::remove_file(machine.0.path().join("earlier")).unwrap();
