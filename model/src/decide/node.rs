@@ -17,8 +17,7 @@ impl Decision<'_> {
         address(peer_addr, "peer_addr")?;
         address(client_addr, "client_addr")?;
         if self.state.was_removed(id) {
-            let message = format!("node {id} was removed from the cluster");
-            return Err(Code::NodeRemoved.reject(message).at("id").with("node", id));
+            return Err(self.removed_node(id));
         }
         if feature_level_max < self.state.globals.feature_level {
             return Err(Code::RulesUnknown
@@ -76,6 +75,14 @@ impl Decision<'_> {
                 .with("node", node));
         }
         Ok(())
+    }
+
+    fn removed_node(&self, id: NodeId) -> Rejection {
+        if self.is_before(18) {
+            return crate::replay::v17::removed_node(id);
+        }
+        let message = format!("node {id} was removed from the control plane");
+        Code::NodeRemoved.reject(message).at("id").with("node", id)
     }
 
     pub(super) fn remove_node(&mut self, id: NodeId) -> Decided {

@@ -110,7 +110,7 @@ codes! {
     SignInEnded, "SIGN_IN_ENDED", Unauthenticated, "sign in again with `muster login`, or in the console";
     LastNode, "LAST_NODE", FailedPrecondition, "add another control node first";
     NodeRemoved, "NODE_REMOVED", PermissionDenied,
-        "remove its data folder and join it anew with a token: `muster cluster add` makes one";
+        "remove its data folder and join it anew with a token: `muster control add` makes one";
     RulesUnknown, "RULES_UNKNOWN", FailedPrecondition,
         "upgrade or remove the control nodes that do not know the level";
     RulesBackwards, "RULES_BACKWARDS", FailedPrecondition, "keep the level: it only rises";

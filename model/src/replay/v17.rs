@@ -1,7 +1,7 @@
 //! Rules up to feature level 17, which gave agents of all releases the work that they knew.
 
 use crate::{
-    Added, Backup, BackupKey, CHART_SECRET_TYPE, ChartSpec, Contact, Host, Name, Process,
+    Added, Backup, BackupKey, CHART_SECRET_TYPE, ChartSpec, Contact, Host, Name, NodeId, Process, Rejection, rejection::Code,
     RestoreOptions, RestoreSource, ServiceSpec, State, Value, Workload,
     task::{database::EXTENSIONS, desired::TaskWork},
 };
@@ -68,4 +68,11 @@ pub(crate) fn is_too_old_for(
         && state
             .host(&key.tenant, host)
             .is_some_and(|row| row.contact != Contact::Never && row.agent.feature_level < needed)
+}
+
+/// The remedy names a command that was hidden.
+pub(crate) fn removed_node(id: NodeId) -> Rejection {
+    let message = format!("node {id} was removed from the cluster");
+    let remedy = "remove its data folder and join it anew with a token: `muster cluster add` makes one";
+    Rejection { remedy: remedy.into(), ..Code::NodeRemoved.reject(message).at("id").with("node", id) }
 }

@@ -411,7 +411,7 @@ async fn removed_node_certificate_is_rejected() {
         assert_eq!(refused.code(), Code::PermissionDenied);
         let error = api::status::ClientError::from(refused);
         assert_eq!(error.reason, "NODE_REMOVED");
-        assert!(error.remedy.contains("muster cluster add"), "{error:?}");
+        assert!(error.remedy.contains("muster control add"), "{error:?}");
     }
     let three = node.peer(Some(Principal::Node { id: 3 }));
     assert_eq!(ask_pre_vote(three).await.unwrap_err().code(), Code::FailedPrecondition);
