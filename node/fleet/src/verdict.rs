@@ -62,7 +62,9 @@ impl FleetView<'_> {
         {
             verdict.text = format!("{}; {note}", verdict.text);
         }
-        v1::DeploymentProgress { verdict: Some(verdict), ..progress }
+        // A script that reads only `done` must not take the rollback for its update.
+        let done = progress.done && !(is_update && row.undone_failure().is_some());
+        v1::DeploymentProgress { verdict: Some(verdict), done, ..progress }
     }
 
     /// Names the hosts of a deployment that are in contact, but count as absent because their agents are outdated.

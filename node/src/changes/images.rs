@@ -128,8 +128,7 @@ impl ChangeApplier {
         bytes: &[u8],
         (preview, deadline): (bool, Instant),
     ) -> Result<(String, Option<Command>), Status> {
-        let level = self.context.ledger.read(|state| state.globals.feature_level);
-        let described = ImageDescription::of_file(name, bytes, level)?;
+        let described = ImageDescription::of_file(name, bytes)?;
         if !preview {
             Box::pin(self.registry()?.keep_file(tenant, name, bytes, deadline)).await?;
         }

@@ -29,7 +29,6 @@ const FOR_MS: u64 = 10_000;
 pub(super) const CONFIG: AlertsConfig = AlertsConfig {
     evaluate_every_ms: 1_000,
     resolve_after_ms: 10_000,
-    update_every_ms: 5_000,
     update_every_max_ms: 15_000,
     send_every_ms: 1_000,
     retry_max_ms: 2_000,

@@ -124,6 +124,7 @@ fn failed_update_does_not_hold_the_secret_that_it_has_overtaken() {
     assert_eq!(running(&sites), ["2 1"; 3]);
     assert_verdict(&sites, (Update, revision), Failed, "it had failed on cluster c01");
     assert!(sites.fleet.present_problems()[0].title.contains("failed, and was rolled back to 2"));
+    assert!(!sites.fleet.view().judge(sites.row(), None, &Default::default()).done);
     assert_eq!(Vec::from_iter(sites.fleet.view().causes().present.into_keys()), ["update/shop"]);
     sites.scale(2);
     finish(&mut sites);
