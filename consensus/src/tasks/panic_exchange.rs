@@ -5,7 +5,7 @@
 //! even if all followers differ. If the follower is right, as after a change of the leader, it takes over instead.
 
 use crate::{
-    Error, MemberChange, Method,
+    Error, MemberChange, Method, Peer,
     config::{FORWARD, PROPOSE, SNAPSHOT_TRANSFER},
     membership,
     raft::{
@@ -93,12 +93,18 @@ impl PanicExchange {
             self.agreed = Some((leader.0, applied.min(up_to)));
             return Some(applied.min(up_to));
         }
+        self.repair(core, leader, verdict).await;
+        None
+    }
+
+    /// Takes over from the leader, or takes its snapshot.
+    async fn repair(&mut self, core: &LedgerCore, leader: (NodeId, Peer), verdict: Verdict) {
         let node = core.node_id;
         if verdict == Verdict::Follower && core.voters().contains(&node) {
             tracing::warn!(
                 "the leader has decided otherwise after a panic of a rule: this node takes over"
             );
-            hold(false);
+            core.awaits_snapshot.store(false, Ordering::SeqCst);
             let change = MemberChange::Transfer { from: leader.0, to: Some(node) };
             if let Err(error) = membership::change(core, change, Instant::now() + PROPOSE).await {
                 tracing::warn!(%error, "leadership was not transferred");
@@ -112,7 +118,6 @@ impl PanicExchange {
             drop(core.ask_leader(leader, Method::Propose, request, deadline).await);
             self.repairs.begin();
         }
-        None
     }
 }
 
