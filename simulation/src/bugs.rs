@@ -81,8 +81,11 @@ mod tests {
         let of_updates = [PlantedBug::ProveAlone, PlantedBug::ForgetRemovedMember];
         let tests = include_str!("../tests/runs/bad_updates.rs");
         assert!(of_updates.iter().all(|bug| tests.contains(&format!("PlantedBug::{bug:?}"))));
+        let of_consensus = [PlantedBug::PanicInRule];
+        assert!(include_str!("../../consensus/src/tests/panicking.rs").contains("PanicInRule"));
         let mut listed =
-            [&planted[..], &SCENARIO_BUGS, &of_node, &of_changes, &of_updates].concat();
+            [&planted[..], &SCENARIO_BUGS, &of_node, &of_changes, &of_updates, &of_consensus]
+                .concat();
         listed.sort();
         assert_eq!(listed, PlantedBug::ALL);
         let folder = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/scenario")).unwrap();

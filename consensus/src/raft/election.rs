@@ -69,7 +69,7 @@ pub(super) async fn campaign(
         drop(core.may_lead.subscribe().wait_for(|may| *may).await);
         // `role` changes only once a new vote is on the disk, and this call waits for that.
         let voted_for = core.raft.with_raft_state(|state| state.vote_ref().leader_id).await?;
-        if voted_for == role.vote.leader_id {
+        if voted_for == role.vote.leader_id && !core.lacks_accepted_command() {
             core.raft.trigger().elect(true).await?;
         }
         attempt += 1;

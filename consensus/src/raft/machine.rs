@@ -191,6 +191,8 @@ pub(crate) struct StateMachine {
     applied: Option<LogId>,
     membership: StoredMembership,
     thread: Option<apply::ApplyThread>,
+    /// The entries up to this log index were applied before the start, if their leader was the only member.
+    survived: Option<u64>,
 }
 
 impl StateMachine {
@@ -201,7 +203,12 @@ impl StateMachine {
             replica.restored_index.get_or_init(|| index);
         }
         replica.detector(|detector| detector.replaced(applied(&position)));
-        Self { replica, applied: position.applied, membership: position.membership, thread: None }
+        let Position { applied, membership, .. } = position;
+        Self { replica, applied, membership, thread: None, survived: None }
+    }
+
+    pub(crate) fn with_survived(self, survived: Option<u64>) -> Self {
+        Self { survived, ..self }
     }
 
     fn position(&self, state: &State) -> Position {

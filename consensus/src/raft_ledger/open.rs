@@ -15,7 +15,10 @@ use crate::{
     },
 };
 use model::State;
-use openraft::storage::RaftLogStorage as _;
+use openraft::{
+    EntryPayload,
+    storage::{RaftLogReader as _, RaftLogStorage as _},
+};
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
@@ -26,6 +29,9 @@ use storage::{
     kv::{self, KvFactory},
     log::{Log, LogConfig},
 };
+
+/// [`survived_index`] reads this many entries. Half of them is more than a leader has in flight.
+const TAIL_ENTRIES: u64 = 16;
 
 /// The reason why a ledger cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -92,7 +98,7 @@ pub(super) async fn open_state<D: Disk, H: KvFactory>(
     home: &H,
     (log, log_dir): (&LogStore<D>, &Path),
     snapshots: &SnapshotFiles<D>,
-    panics: &PanicList,
+    panics: &mut PanicList,
 ) -> Result<(H::Kv, StateStore, Position, State), StartError> {
     let limits =
         JournalLimits { rows_max: config.journal_rows_max, bytes_max: config.journal_bytes_max };
@@ -156,7 +162,7 @@ async fn resume<D: Disk>(
     (store, (stored, rows)): (&StateStore, StoreContent),
     (log, log_dir): (&LogStore<D>, &Path),
     snapshots: &SnapshotFiles<D>,
-    panics: &PanicList,
+    panics: &mut PanicList,
 ) -> Result<Result<(Position, State), String>, StartError> {
     let applied = stored.position.applied;
     // Check before the store is set aside: it may be the only evidence that the log is an old one.
@@ -171,7 +177,9 @@ async fn resume<D: Disk>(
         // After a crash during the migration the snapshot is newer, and its installation would empty the journal.
         let mut position = stored.position;
         let replayed = replay::up_to(log.clone(), snapshot, panics, &mut position, &mut state);
-        replayed.await.map_err(unread)?;
+        if let Some(index) = replayed.await.map_err(unread)?.new_panic {
+            return Err(StartError::PanicInReplay { index });
+        }
         (position.globals, position.hash) = (state.globals.clone(), state.hash());
         return Ok(Ok((position, state)));
     }
@@ -202,6 +210,22 @@ async fn resume<D: Disk>(
         (Err(_), Some(index)) => Err(StartError::PanicInReplay { index }),
         (Err(detail), None) => Ok(Err(format!("snapshot and log produce another state: {detail}"))),
     }
+}
+
+/// The newest log index after `applied` that is followed by so many commands that its leader cannot have ended at it.
+pub(super) async fn survived_index<D: Disk>(
+    log: &LogStore<D>,
+    applied: Option<LogId>,
+) -> Result<Option<u64>, StartError> {
+    let mut log = log.clone();
+    let ends = log.get_log_state().await.map_err(unread)?;
+    let next_after = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
+    let end = next_after(ends.last_log_id);
+    let from =
+        next_after(applied.max(ends.last_purged_log_id)).max(end.saturating_sub(TAIL_ENTRIES));
+    let tail = log.try_get_log_entries(from.min(end)..end).await.map_err(unread)?;
+    let mut normal = tail.iter().filter(|entry| matches!(entry.payload, EntryPayload::Normal(_)));
+    Ok(normal.nth_back(TAIL_ENTRIES as usize / 2).map(|entry| entry.log_id.index))
 }
 
 pub(super) fn unread(error: std::io::Error) -> StartError {

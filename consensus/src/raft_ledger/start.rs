@@ -2,7 +2,7 @@
 
 use super::{
     RaftLedger, RunningLedger, StartError,
-    open::{check_feature_level, check_log, open_log, open_state, unread},
+    open::{check_feature_level, check_log, open_log, open_state, survived_index, unread},
 };
 use crate::{
     Leadership, Leases, LedgerConfig, StopReason, Transport,
@@ -115,20 +115,26 @@ impl RaftLedger {
         let log_files = Arc::new(log.clone());
         let mut log_store = LogStore::new(log, READ_BYTES_MAX)?.at(points.clone());
         let purged = log_store.get_log_state().await.map_err(unread)?.last_purged_log_id;
-        let panics = panic_file::read(&snapshot_disk, &dir.join("snapshots")).await?;
+        let mut panics = panic_file::read(&snapshot_disk, &dir.join("snapshots")).await?;
         let snapshots = SnapshotFiles::open(snapshot_disk, &dir.join("snapshots")).await?;
         snapshots.ignore_before_log(purged.as_ref()).await;
         let (part, on) = ((&*config, &points), (&log_store, &*log_dir));
         let (kv, store, at, state) =
-            Box::pin(open_state(part, &kv_home, on, &snapshots, &panics)).await?;
+            Box::pin(open_state(part, &kv_home, on, &snapshots, &mut panics)).await?;
         check_feature_level(&config, &at)?;
         let snapshot = snapshots.current().await?.and_then(|stored| stored.meta.last_log_id);
         check_log(on, purged, [at.applied, snapshot])?;
+        if state.is_before(18) {
+            // Only a node that has returned to 0.17 in between has a snapshot of an unsettled entry, which it has accepted.
+            let covered = snapshot.map(|id| id.index);
+            panics.entries.retain(|index, entry| entry.is_settled || Some(*index) > covered);
+        }
+        let survived = survived_index(&log_store, at.applied).await?;
         let published = PublishedState::new(state, ring(&config), Some(Arc::new(store.clone())));
         let files = (Arc::new(snapshots) as Arc<dyn SnapshotStore>, log_files as Arc<_>);
         let replica = ReplicaState::new((node_id, config.clone()), published, store, files, panics);
         replica.count_since(snapshot, &at).await;
-        let machine = StateMachine::new(replica.clone(), at);
+        let machine = StateMachine::new(replica.clone(), at).with_survived(survived);
         let (transfers, removed) = (SnapshotTransfers::default(), watch::Sender::new(false));
         let (transport, addresses) = wrap(transport, removed.clone(), points);
         let network = RaftNetwork {

@@ -144,8 +144,8 @@ pub async fn inspect<D: Disk, K: Kv>(
         }
         report.log = Some(log);
         let end = kept.as_ref().and_then(|stored| stored.position.applied).map(|id| id.index);
-        let panics = panic_file::read(disk, &dir.join("snapshots")).await?;
-        let state = replayed(&look, &panics, newest, end, &mut report.findings).await?;
+        let mut panics = panic_file::read(disk, &dir.join("snapshots")).await?;
+        let state = replayed(&look, &mut panics, newest, end, &mut report.findings).await?;
         if let (Some(found), Some((_, path)), Some(stored), Some(state)) =
             (&mut report.store, store, kept, state)
         {
@@ -269,7 +269,7 @@ fn state<D: Disk, T: serde::de::DeserializeOwned>(
 /// `end`, if the log reaches it.
 async fn replayed<D: Disk>(
     look: &LogInspection<D>,
-    panics: &PanicList,
+    panics: &mut PanicList,
     newest: Option<(Position, State)>,
     end: Option<u64>,
     findings: &mut Vec<Finding>,

@@ -133,8 +133,8 @@ pub async fn recover<D: Disk, K: Kv>(
         return Err(RecoverError::Damaged { found: Box::new(found.clone()) });
     }
     let base = base(&snapshots, store, look.first).await?;
-    let panics = panic_file::read(&disk, &dir.join("snapshots")).await?;
-    let (position, mut state) = replayed(&look, &panics, base).await?;
+    let mut panics = panic_file::read(&disk, &dir.join("snapshots")).await?;
+    let (position, mut state) = replayed(&look, &mut panics, base).await?;
     drop(look);
     let (found, found_time) = (state.globals.revision, state.globals.time);
     let Some(own) = position.membership.get_node(&node_id.0).cloned() else {
@@ -150,9 +150,14 @@ pub async fn recover<D: Disk, K: Kv>(
     let first = next_history_revision(state.globals.revision, clock);
     begin_history(&mut state, first, found, found_time);
     let revision = state.globals.revision;
-    let log = Log::open(disk, &log_dir, log_config).await?;
+    let log = Log::open(disk.clone(), &log_dir, log_config).await?;
     let applied = position.applied;
     NewHistory { node_id, peer: own, log, applied, state }.write(&snapshots).await?;
+    // The new history may use the indexes of its entries again.
+    let panics_path = dir.join("snapshots").join(panic_file::FILE);
+    if disk.exists(&panics_path).await? {
+        disk.remove(&panics_path).await?;
+    }
     Ok(RecoveryReport { removed, found, revision })
 }
 
@@ -179,7 +184,7 @@ async fn base<D: Disk, K: Kv>(
 /// Applies the rest of the log to a state.
 async fn replayed<D: Disk>(
     look: &LogInspection<D>,
-    panics: &PanicList,
+    panics: &mut PanicList,
     (mut position, mut state): (Position, State),
 ) -> Result<(Position, State), RecoverError> {
     let mut term = 0;
@@ -199,14 +204,19 @@ async fn replayed<D: Disk>(
 
 fn apply(
     entry: RaftEntry,
-    panics: &PanicList,
+    panics: &mut PanicList,
     position: &mut Position,
     state: &mut State,
 ) -> Result<(), RecoverError> {
     if let EntryPayload::Normal(LogEntry::V1 { feature_level, .. }) = &entry.payload {
         need_feature_level(*feature_level)?;
     }
-    replay::apply(entry, panics, position, state)?;
+    if let Some(index) = replay::apply(entry, panics, position, state)?.new_panic {
+        let why = format!(
+            "this program panics on log entry {index}: recover with the program that wrote it"
+        );
+        return Err(RecoverError::Refused(why));
+    }
     need_feature_level(state.globals.feature_level)
 }
 

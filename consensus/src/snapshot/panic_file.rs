@@ -44,7 +44,7 @@ pub(crate) async fn read<D: Disk>(disk: &D, dir: &Path) -> Result<PanicList, Fau
 /// The list of a running node.
 pub(crate) struct PanicFile {
     list: Mutex<PanicList>,
-    /// The start of the node, or the last write of the file.
+    /// The last write of the file, or the last time at which this node did not lead.
     changed_at: Mutex<Instant>,
     writing: tokio::sync::Mutex<()>,
     folder: Arc<dyn SnapshotStore>,
@@ -68,6 +68,11 @@ impl PanicFile {
         storage::lock(&self.changed_at).elapsed()
     }
 
+    /// Begins the time for objections anew.
+    pub(crate) fn restart_wait(&self) {
+        *storage::lock(&self.changed_at) = Instant::now();
+    }
+
     /// Changes the list durably. A node that knows of no panic has no file.
     pub(crate) async fn change(&self, change: impl FnOnce(&mut PanicList)) -> Result<(), Fault> {
         let _turn = self.writing.lock().await;
@@ -79,7 +84,7 @@ impl PanicFile {
             let list = EncodedBytes(codec::encode(&after)?);
             let stored = StoredList::V1 { digest: *Digest::of(&list.0).as_bytes(), list };
             self.folder.note(FILE, codec::encode(&stored)?).await?;
-            *storage::lock(&self.changed_at) = Instant::now();
+            self.restart_wait();
         }
         *storage::lock(&self.list) = after;
         Ok(())

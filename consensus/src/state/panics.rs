@@ -94,11 +94,12 @@ impl PanicList {
 
     /// Compares this list of a follower with the leader's, up to an index that both have applied.
     ///
-    /// The first difference decides. A settled rejection stays, and any other gives way to a result without a panic.
-    /// So a caller's answer remains true if the leader has changed since.
+    /// The first difference decides. The follower is right only if it has accepted what the leader has rejected and not
+    /// settled: an earlier leader may have acknowledged that. Its own rejection never counts, because later changes of the
+    /// majority may depend on the command.
     pub(crate) fn compare(&self, leader: &Self, up_to: u64) -> Verdict {
         let from = self.from.max(leader.from);
-        // What the leader has forgotten can no longer be settled.
+        // An entry that the leader has forgotten can no longer be settled.
         if self.entries.range(..from).any(|(_, entry)| !entry.is_settled) {
             return Verdict::Leader;
         }
@@ -109,12 +110,8 @@ impl PanicList {
         else {
             return Verdict::Both;
         };
-        let rank = |list: &Self| match list.entries.get(&index) {
-            Some(entry) if entry.is_settled => 2,
-            None => 1,
-            Some(_) => 0,
-        };
-        if rank(self) > rank(leader) { Verdict::Follower } else { Verdict::Leader }
+        let objects = leader.is_unsettled(index) && !self.entries.contains_key(&index);
+        if objects { Verdict::Follower } else { Verdict::Leader }
     }
 }
 
@@ -129,11 +126,12 @@ mod tests {
     }
 
     #[test]
-    fn first_difference_decides_and_only_a_settled_rejection_beats_a_success() {
+    fn first_difference_decides_and_only_a_success_beats_the_leaders_open_rejection() {
         let (none, open, settled) = (list(&[]), list(&[(5, false)]), list(&[(5, true)]));
         assert_eq!(open.compare(&settled, 9), Verdict::Both);
         assert_eq!([open.compare(&none, 9), none.compare(&settled, 9)], [Verdict::Leader; 2]);
-        assert_eq!([none.compare(&open, 9), settled.compare(&none, 9)], [Verdict::Follower; 2]);
+        assert_eq!(settled.compare(&none, 9), Verdict::Leader);
+        assert_eq!(none.compare(&open, 9), Verdict::Follower);
         assert_eq!(none.compare(&settled, 4), Verdict::Both, "the follower is not there yet");
         assert_eq!(list(&[(7, true)]).compare(&settled, 9), Verdict::Leader);
     }

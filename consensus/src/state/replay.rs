@@ -27,7 +27,7 @@ pub(crate) struct Replayed {
 /// feature level.
 pub(crate) fn apply(
     entry: RaftEntry,
-    panics: &PanicList,
+    panics: &mut PanicList,
     position: &mut Position,
     state: &mut State,
 ) -> Result<Replayed, Fault> {
@@ -43,7 +43,11 @@ pub(crate) fn apply(
             let mut run = EntryRun::new(std::mem::take(state), stamp, feature_level, rejected);
             commands.into_iter().for_each(|command| run.apply(command));
             replayed.rows = run.steps.iter().map(|step| step.applied.changes.len() as u64).sum();
-            replayed.new_panic = run.panic.map(|_| index).filter(|_| !panics.is_unsettled(index));
+            if !panics.is_unsettled(index) {
+                replayed.new_panic = run.panic.map(|_| index);
+            } else if run.panic.is_none() {
+                panics.entries.remove(&index);
+            }
             *state = run.state;
         }
     }
@@ -56,7 +60,7 @@ pub(crate) fn apply(
 pub(crate) async fn up_to<D: Disk>(
     mut log: LogStore<D>,
     last: Option<LogId>,
-    panics: &PanicList,
+    panics: &mut PanicList,
     position: &mut Position,
     state: &mut State,
 ) -> io::Result<Replayed> {

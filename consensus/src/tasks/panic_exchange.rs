@@ -17,7 +17,7 @@ use crate::{
     state::panics::{PanicList, Verdict},
     transport::messages::{ForwardAnswer, ForwardRequest},
 };
-use model::{Command, NodeId};
+use model::{Command, NodeId, State};
 use openraft::ServerState;
 use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::Instant;
@@ -41,8 +41,12 @@ impl PanicExchange {
     /// Returns the log index up to which no panic explains a difference of states, or `None` if that is unknown.
     pub(super) async fn compare(&mut self, core: &LedgerCore) -> Option<u64> {
         let hold = |holds| core.awaits_snapshot.store(holds, Ordering::SeqCst);
+        let is_leader = core.leadership.borrow().is_leader;
+        if !is_leader {
+            core.replica.panics.restart_wait();
+        }
         let Some(leader) = core.leader().filter(|(id, _)| *id != core.node_id) else {
-            if !core.leadership.borrow().is_leader {
+            if !is_leader {
                 return None;
             }
             hold(false);
@@ -56,7 +60,14 @@ impl PanicExchange {
             return Some(u64::MAX);
         };
         let (applied, list) = core.panics_so_far();
-        if self.agreed == Some((leader.0, applied)) && !list.has_unsettled() {
+        // A leader of 0.17 does not know the request. It ends at a panic, so it has had none.
+        let is_of_0_17 = |state: &State| {
+            state.nodes.get(&leader.0).is_some_and(|node| node.feature_level_max < 18)
+        };
+        let cannot_compare = core.replica.published.read(is_of_0_17);
+        let is_agreed = self.agreed == Some((leader.0, applied))
+            || cannot_compare && !core.awaits_snapshot.load(Ordering::SeqCst);
+        if is_agreed && !list.has_unsettled() {
             return Some(applied);
         }
         let request = |_deadline_ms| ForwardRequest::Panics(list.clone());
@@ -66,8 +77,7 @@ impl PanicExchange {
             .await
         {
             Ok(ForwardAnswer::Panics { applied, list }) => (applied, list),
-            // A leader of 0.17 does not know the request. It ends at a panic, so it has had none.
-            Err(ForwardError::NotSent) if list.has_unsettled() => {
+            Err(ForwardError::NotSent) if cannot_compare && list.has_unsettled() => {
                 if !core.awaits_snapshot.swap(true, Ordering::SeqCst) {
                     tracing::error!(
                         "a rule has panicked, and the leader cannot compare that: this node waits for another leader"
@@ -75,11 +85,7 @@ impl PanicExchange {
                 }
                 return None;
             }
-            Err(ForwardError::NotSent) => {
-                hold(false);
-                return Some(applied);
-            }
-            Ok(_) | Err(ForwardError::Lost | ForwardError::Full) => return None,
+            Ok(_) | Err(_) => return None,
         };
         let verdict = list.compare(&of_leader, applied.min(up_to));
         hold(verdict != Verdict::Both);
@@ -122,6 +128,12 @@ impl PanicExchange {
 }
 
 impl LedgerCore {
+    /// Whether this node has panicked on a command that its leader has accepted. As the leader it would drop that command.
+    pub(crate) fn lacks_accepted_command(&self) -> bool {
+        self.awaits_snapshot.load(Ordering::SeqCst)
+            && self.replica.panics.read(PanicList::has_unsettled)
+    }
+
     /// The applied log index, and a list that is complete up to there.
     fn panics_so_far(&self) -> (u64, PanicList) {
         let applied = self.replica.applied_index.borrow().unwrap_or(0);

@@ -64,7 +64,10 @@ pub(crate) async fn run(core: Arc<LedgerCore>, reads: ReadIndex) {
 }
 
 async fn snapshot(core: &LedgerCore, is_quiet: bool, after_panics: &mut Pauses) {
-    let may_differ = core.awaits_snapshot.load(Ordering::SeqCst);
+    // Nodes of 0.17 compare no panics. Beside them only the log can correct a rejection of this node.
+    let all_compare = core.replica.published.read(|state| !state.is_before(18));
+    let may_differ = core.awaits_snapshot.load(Ordering::SeqCst)
+        || !all_compare && core.replica.panics.read(panics::PanicList::has_unsettled);
     if may_differ || core.check_not_disputed().is_err() {
         // A snapshot of a wrong state would replace the log that can correct it.
         return;
@@ -72,7 +75,7 @@ async fn snapshot(core: &LedgerCore, is_quiet: bool, after_panics: &mut Pauses) 
     let due = core.replica.snapshot_trigger.is_due(&core.config) || core.transfers.needed_another();
     let due = due
         || core.replica.start_needs_snapshot(is_quiet)
-        || is_due_after_panic(core, after_panics);
+        || all_compare && is_due_after_panic(core, after_panics);
     if due && let Err(error) = core.raft.trigger().snapshot().await {
         tracing::debug!(%error, "openraft did not start a snapshot");
     }

@@ -140,7 +140,7 @@ async fn follower_that_decides_otherwise_takes_the_snapshot_of_the_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn answer_of_the_leader_holds_against_all_followers_and_after_an_election() {
+async fn answer_of_the_leader_holds_against_all_followers_and_only_a_success_after_an_election() {
     for (leader_panics, loses_lead) in [(true, false), (false, false), (true, true), (false, true)]
     {
         let (mut cluster, leader, others) = start(3, config()).await;
@@ -166,9 +166,14 @@ async fn answer_of_the_leader_holds_against_all_followers_and_after_an_election(
             ledger.hand_over().await;
         }
         let state = agreed(&cluster).await;
-        assert_eq!(has_tenant(&state, "panic"), !leader_panics, "{leader_panics}, {loses_lead}");
+        let is_accepted = !leader_panics || loses_lead;
+        assert_eq!(has_tenant(&state, "panic"), is_accepted, "{leader_panics}, {loses_lead}");
         assert!(
-            others.iter().any(|id| cluster.ledger(*id).status().purged_index.is_some()),
+            others.iter().chain([&leader]).any(|id| cluster
+                .ledger(*id)
+                .status()
+                .purged_index
+                .is_some()),
             "none took a snapshot: {leader_panics}, {loses_lead}"
         );
     }
@@ -176,7 +181,13 @@ async fn answer_of_the_leader_holds_against_all_followers_and_after_an_election(
 
 #[tokio::test(start_paused = true)]
 async fn follower_that_panics_under_the_previous_release_waits_and_a_corrected_program_continues() {
-    let (mut cluster, leader, others) = start(3, config()).await;
+    plant(false);
+    let mut cluster = Box::pin(TestCluster::start(3, config())).await;
+    for id in cluster.running() {
+        announce(&cluster, id, 17).await;
+    }
+    let leader = cluster.wait_for_leader().await;
+    let others: Vec<_> = cluster.running().into_iter().filter(|id| *id != leader).collect();
     cluster.net.old.lock().unwrap().extend([leader, others[1]]);
     cluster.net.isolate(others[0]);
     ask(&cluster, leader, "panic").await;
@@ -209,6 +220,47 @@ async fn program_that_panics_on_an_accepted_command_does_not_start() {
     plant(false);
     cluster.boot(id).await;
     assert!(has_tenant(&cluster.converge().await, "panic"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_node_without_its_store_does_not_drop_an_accepted_command() {
+    let (mut cluster, id, _) = start(1, config()).await;
+    apply_tenant(&cluster.ledger(id), "panic").await;
+    for number in 0..10 {
+        apply_tenant(&cluster.ledger(id), &format!("next-{number}")).await;
+    }
+    cluster.crash(id, CrashLoss::Unsynced).await;
+    cluster.machines[&id].home.wreck();
+    plant(true);
+    if cluster.try_boot(id).await.is_ok() {
+        wait_until("it stops", || cluster.ledger(id).is_stopped_for_test()).await;
+        cluster.crash(id, CrashLoss::Nothing).await;
+    }
+    plant(false);
+    cluster.boot(id).await;
+    assert!(has_tenant(&agreed(&cluster).await, "panic"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn followers_that_panic_on_an_accepted_command_wait_for_their_leader() {
+    let (mut cluster, leader, others) = start(3, config()).await;
+    let ledger = cluster.ledger(leader);
+    let (last, mut metrics) = (ledger.status().last_log_index, ledger.inner_core().raft.metrics());
+    let stall = async {
+        while ledger.status().committed_index <= last {
+            metrics.changed().await.unwrap();
+        }
+        *cluster.net.stall.lock().unwrap() = Some((leader, Instant::now() + SECOND / 10));
+    };
+    tokio::join!(Box::pin(ask(&cluster, leader, "panic")), stall);
+    plant(true);
+    let lacks = |id: &NodeId| cluster.ledger(*id).inner_core().lacks_accepted_command();
+    wait_until("both know that they differ", || others.iter().all(lacks)).await;
+    cluster.crash(leader, CrashLoss::Nothing).await;
+    sleep(60 * SECOND).await;
+    plant(false);
+    cluster.boot(leader).await;
+    assert!(has_tenant(&agreed(&cluster).await, "panic"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ use super::{
 use crate::text::counted;
 use cli::duration_text;
 
-/// The default of `raft.clock_skew_ms`.
+/// The difference that control nodes tolerate between their clocks.
 const WARNING_MS: u64 = 5_000;
 /// Beyond this, changes are rejected for the time in their request ids.
 const FAILURE_MS: u64 = 600_000;

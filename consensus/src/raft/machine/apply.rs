@@ -8,7 +8,7 @@
 
 use super::{ReplicaState, StateMachine, applied};
 use crate::{
-    WatchEvent,
+    StartError, WatchEvent,
     log::{
         entry::{self, AppliedCommand, LogEntry},
         entry_run::EntryRun,
@@ -84,7 +84,8 @@ impl StateMachine {
         let sizes: Vec<usize> = commands.iter().map(|blob| blob.0.len()).collect();
         replica.snapshot_trigger.add_commands(commands.len(), sizes.iter().sum());
         let at = (id, self.membership.clone());
-        if replica.panics.read(|list| list.is_unsettled(id.index)) {
+        let was_unsettled = replica.panics.read(|list| list.is_unsettled(id.index));
+        if was_unsettled {
             // The state is being rebuilt, and this run decides anew.
             replica.panics.change(|list| drop(list.entries.remove(&id.index))).await?;
         }
@@ -114,6 +115,12 @@ impl StateMachine {
                 since_turn += bytes;
                 run.apply(command);
             }
+        }
+        let was_acknowledged =
+            Some(id.index) <= self.survived && self.membership.nodes().count() == 1;
+        if run.panic.is_some() && was_acknowledged && !was_unsettled {
+            // No other node can tell that the entry was accepted, as after a power cut that the store has not survived.
+            return Err(stopped(&StartError::PanicInReplay { index: id.index }.to_string()));
         }
         replica.note_panic(id.index, &mut run).await?;
         replica.record(at, run.state, run.steps)
