@@ -130,9 +130,7 @@ pub use event::{Event, RemovalReason, RetireReason, Summary, WrittenMeta};
 pub use evolve::evolve;
 pub use fleet::cluster::{Cluster, ClusterSpec};
 pub use fleet::fleet_lease::FleetLease;
-pub use fleet::forward::{
-    ForwardRecord, ForwardRoute, ForwardTarget, PortForward, agent_cannot_forward,
-};
+pub use fleet::forward::{ForwardRecord, ForwardRoute, ForwardTarget, PortForward};
 pub use fleet::host::{
     AgentCapabilities, Component, Contact, DriverKind, Facts, Host, HostState, Resources,
 };
@@ -179,7 +177,7 @@ pub use source::{
 };
 pub use state::hash::HASH_FORMAT;
 pub use state::index::in_contact;
-pub use state::loader::{JobsHash, StateLoader};
+pub use state::loader::StateLoader;
 pub use state::read::Order;
 #[cfg(feature = "planted-bugs")]
 pub use state::row_count::RowCount;

@@ -264,8 +264,8 @@ impl State {
     fn finish_work_in(&mut self, tenants: BTreeSet<Name>) {
         for tenant in tenants {
             let (time, caller) = (self.globals.time, Caller::System);
-            let stamp =
-                Stamp { time, feature_level: crate::FEATURE_LEVEL_MAX, caller, request_id: None };
+            let feature_level = self.globals.feature_level;
+            let stamp = Stamp { time, feature_level, caller, request_id: None };
             while let Some(step) = self.next_step(&tenant, u32::MAX) {
                 self.apply(&stamp, &step);
             }

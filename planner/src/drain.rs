@@ -25,8 +25,9 @@ pub(crate) fn drain(
     let drained: Vec<&Name> = moves.hosts.iter().copied().filter(|host| is_drained(host)).collect();
     let (mut items, mut report) = (Vec::new(), PlanReport::default());
     for host in drained {
-        let is_outdated =
-            state.host(tenant, host).is_some_and(|row| row.is_connected() && *row.is_outdated);
+        let is_outdated = state
+            .host(tenant, host)
+            .is_some_and(|row| row.is_connected() && row.has_outdated_agent());
         for (key, job) in state.jobs_on(tenant, host).filter(|(key, _)| !changed.contains(key)) {
             let mut copies = job.placements.iter();
             let copy = copies.find(|copy| copy.host == *host && copy.scheduled.active);

@@ -246,7 +246,7 @@ impl Decision<'_> {
         let Some(target) = self.state.backup_target(&key.tenant, key.clone()) else {
             return Err(Code::NoBackup.reject(format!("no backup policy covers data of {key}")));
         };
-        let (message, remedy) = if host.facts.has_restic().is_none() {
+        let (message, remedy) = if *host.is_outdated || host.facts.has_restic().is_none() {
             ("the host's agent is too old for backups".to_owned(), "upgrade that agent")
         } else if let Some(missing) = self.state.missing_backup_secret(&key.tenant, target.policy) {
             (missing, "set it with `muster secret set`")

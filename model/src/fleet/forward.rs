@@ -269,7 +269,7 @@ impl State {
 }
 
 /// The rejection of a forward through an agent of an earlier release.
-pub fn agent_cannot_forward(host: &Name) -> Rejection {
+fn agent_cannot_forward(host: &Name) -> Rejection {
     let message = format!("the agent of host {host} is too old to forward ports");
     let rejection = Code::Unfeasible.reject(message).at("host");
     let remedy = "upgrade the agent, and every control node".to_owned();

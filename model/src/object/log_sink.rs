@@ -322,7 +322,7 @@ impl State {
             hosts.iter().filter(|host| matches!(host.contact, Contact::Connected { .. }));
         let causes: Vec<&str> = connected
             .filter_map(|host| {
-                if !sink.is_served_by(host) {
+                if !sink.is_served_by(host) || host.has_outdated_agent() {
                     return Some("the agent is too old");
                 }
                 let problems =

@@ -1,8 +1,9 @@
 //! Rules up to feature level 17, which gave agents of all releases the work that they knew.
 
 use crate::{
-    Added, Backup, BackupKey, CHART_SECRET_TYPE, ChartSpec, Contact, Host, Name, NodeId, Process, Rejection, rejection::Code,
-    RestoreOptions, RestoreSource, ServiceSpec, State, Value, Workload,
+    Added, Backup, BackupKey, CHART_SECRET_TYPE, ChartSpec, Contact, Host, Name, NodeId, Process,
+    Rejection, RestoreOptions, RestoreSource, ServiceSpec, State, Value, Workload,
+    rejection::Code,
     task::{database::EXTENSIONS, desired::TaskWork},
 };
 
@@ -73,6 +74,10 @@ pub(crate) fn is_too_old_for(
 /// The remedy names a command that was hidden.
 pub(crate) fn removed_node(id: NodeId) -> Rejection {
     let message = format!("node {id} was removed from the cluster");
-    let remedy = "remove its data folder and join it anew with a token: `muster cluster add` makes one";
-    Rejection { remedy: remedy.into(), ..Code::NodeRemoved.reject(message).at("id").with("node", id) }
+    let remedy =
+        "remove its data folder and join it anew with a token: `muster cluster add` makes one";
+    Rejection {
+        remedy: remedy.into(),
+        ..Code::NodeRemoved.reject(message).at("id").with("node", id)
+    }
 }

@@ -13,20 +13,6 @@ use crate::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The sum of the hashes of jobs. Hashing takes a large share of the loading time and needs only
-/// the rows, so it can run on another core.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct JobsHash(u128);
-
-impl JobsHash {
-    /// Adds the hash of a row if it is a job.
-    pub fn add(&mut self, key: &Key, row: &Row) {
-        if let (Key::Job(key), Row::Job(job)) = (key, row) {
-            self.0 = self.0.wrapping_add(row_hash(key, job.as_ref()));
-        }
-    }
-}
-
 /// A state that is being loaded. Indexes are rebuilt, and equal workloads share memory again.
 #[derive(Debug)]
 pub struct StateLoader {
@@ -69,14 +55,14 @@ impl StateLoader {
 
     /// Adds the next row. The order of [`State::rows`] is the fastest.
     pub fn put(&mut self, key: Key, row: Row) {
-        let mut hash = JobsHash::default();
-        hash.add(&key, &row);
+        if let (Key::Job(key), Row::Job(job)) = (&key, &row) {
+            self.state.jobs.add_hash(row_hash(key, job.as_ref()));
+        }
         self.put_unhashed(key, row);
-        self.add_hash(hash);
     }
 
-    /// Adds a row; if it is a job, the caller adds its hash by [`StateLoader::add_hash`].
-    pub fn put_unhashed(&mut self, key: Key, row: Row) {
+    /// Saves the time for the hash of a job, for a state that is never compared.
+    pub(crate) fn put_unhashed(&mut self, key: Key, row: Row) {
         match (key, row) {
             (Key::Job(key), Row::Job(job)) => self.put_job(key, job),
             (key, row) => {
@@ -85,11 +71,6 @@ impl StateLoader {
                 self.state.forget_changes();
             }
         }
-    }
-
-    /// Adds the hashes of jobs from [`StateLoader::put_unhashed`].
-    pub fn add_hash(&mut self, hash: JobsHash) {
-        self.state.jobs.add_hash(hash.0);
     }
 
     /// Number of rows so far.

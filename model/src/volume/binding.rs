@@ -51,7 +51,7 @@ pub(super) fn binds(state: &State, key: &JobKey, workload: &Workload, host: &Nam
     };
     // A host that waits for a new machine has the rows of volumes that are to begin there.
     (!is_given_up || is_in_use() || row.replaced.is_some())
-        && (!*row.draining || row.drains_with_data())
+        && (!*row.draining || row.drains_with_data() || *row.is_outdated && row.is_connected())
         && belongs(state, key, host).is_ok()
 }
 

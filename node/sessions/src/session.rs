@@ -299,6 +299,12 @@ impl Session {
             agent_message::Message::Profile(profile) => {
                 let profile =
                     api::convert::host::profile_from_proto(profile).map_err(|_| AgentGone)?;
+                // An agent of 0.17 hides its level until it knows that of control. Its next session gets orders.
+                if self.outdated.is_some()
+                    && profile.agent.feature_level >= model::FEATURE_LEVEL_MIN
+                {
+                    return Err(AgentGone);
+                }
                 self.report_host(profile);
             }
             agent_message::Message::LogPart(part) => return self.pass_log(part).await,

@@ -238,6 +238,7 @@ impl Backups {
             state.host(&key.tenant, &key.host).is_some_and(|row| {
                 matches!(row.contact, Contact::Connected { .. })
                     && row.facts.has_restic() == Some(true)
+                    && !row.has_outdated_agent()
             })
         };
         let found =

@@ -36,7 +36,7 @@ pub(super) fn unchanged_since(
     revision: Revision,
 ) -> v1::LogSinkOrders {
     let sinks = state.log_sinks_of_host(tenant, host).into_iter();
-    let known = sinks.filter(|(meta, _)| meta.revision <= revision);
+    let known = sinks.filter(|(meta, _)| meta.spec_revision <= revision);
     v1::LogSinkOrders {
         sinks: known.map(|(meta, sink)| order_of(state, tenant, meta, sink)).collect(),
     }

@@ -10,7 +10,7 @@
 //! The lease would keep alive a `stop` job that control has moved. So the set leaves out the jobs that have no placement
 //! on the host, and has the real order of a `stop` job that has to stop.
 
-use super::{AgentGone, Session, log_sinks, orders::machine_orders};
+use super::{AgentGone, Session, log_sinks, orders::machine_orders, restores};
 use api::{
     convert::{job::key_to_proto, session::order_to_proto},
     v1::{self, control_message},
@@ -75,7 +75,11 @@ fn standstill(state: &State, key: &HostKey, newest: Revision, now: Timestamp) ->
     let task = v1::TaskOrder { uid: UNREADABLE.to_owned(), ..Default::default() };
     let backup = v1::BackupOrder { deployment: UNREADABLE.to_owned(), ..Default::default() };
     let routes = [(UNREADABLE.to_owned(), v1::RouteSpec::default())].into();
+    // An agent cancels a restore that the set leaves out, also after it has emptied the volumes.
+    let mut restores = restores::orders(state, key);
+    restores.retain(|restore| restore.id <= newest.0);
     v1::Orders {
+        restores,
         full: true,
         revision: newest.0,
         orders: orders.into_values().collect(),
