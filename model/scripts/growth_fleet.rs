@@ -7,18 +7,16 @@
 use crate::{
     ScriptRunner, control,
     parse::{self, ParseResult, ScriptWords},
-    verbs,
+    setup, verbs,
 };
 use model::{
     AlertChange, AlertCommand, AlertContent, AlertHealth, Announcement, ApplyResult, Caller,
     CatalogCommand, Command, ContentName, ContentReplacement, DeliveryStep, JobAssignment, Name,
-    ObjectKind, ReleaseCommand, Reply, Repository, Stamp, TaskState, limits::ITEMS_MAX,
+    ObjectKind, ReleaseCommand, Reply, Repository, TaskState, limits::ITEMS_MAX,
 };
 use std::collections::BTreeSet;
 
-const FIRST: &str = r#"node 1 rules=16
-tenant acme
-rules 16
+const FIRST: &str = r#"tenant acme
 bind root everywhere admin by=system
 token join tenant=acme secret=a uses=2000
 people provider company issuer=https://login.example.com client=muster console=https://muster.example.com
@@ -29,7 +27,7 @@ region acme/west {"parent":"world"} environment=production
 region acme/east {"parent":"world"}
 host acme/lab1
 use-token join secret=a host=lab1
-connect acme/lab1 level=16 drivers=container,exec
+connect acme/lab1 drivers=container,exec
 cluster acme/lab members=lab1 color=red fleet=all"#;
 
 /// For each ten clusters, whose number replaces `%`.
@@ -46,7 +44,7 @@ alert lost/r%"#;
 const EACH_CLUSTER: &str = r#"site acme/s# {"region":"r%"}
 host acme/h# site=s#
 use-token join secret=a host=h#
-connect acme/h# level=16 drivers=container,exec
+connect acme/h# drivers=container,exec
 cluster acme/c# members=h# color=COLOR
 route acme/web# {"host":"s#.example.com","path":"/","deployment":"shop","application":"web","port":"http","strip_prefix":false}"#;
 
@@ -85,6 +83,7 @@ pub(crate) fn acme() -> Name {
 /// A fleet in which all jobs run.
 pub(crate) fn build(clusters: usize) -> ScriptRunner {
     let mut world = ScriptRunner::new();
+    setup::raise(&mut world, model::FEATURE_LEVEL_MAX);
     let mut run_all = |lines: &str| {
         for line in lines.lines() {
             run(&mut world, line).unwrap_or_else(|error| panic!("{line}: {error}"));
@@ -113,7 +112,7 @@ pub(crate) fn apply(
     caller: Caller,
     command: &Command,
 ) -> ParseResult<ApplyResult> {
-    let stamp = Stamp { time: world.time, feature_level: 1, caller, request_id: None };
+    let stamp = world.stamp(caller, None);
     let applied = world.state.apply(&stamp, command);
     let rejection = match &applied.outcome.result {
         Ok(Reply::Items(items)) => items.iter().find_map(|item| item.as_ref().err()),

@@ -184,12 +184,17 @@ pub(crate) fn resources(words: &mut ScriptWords, usual: Resources) -> ParseResul
     })
 }
 
-/// `level=6 address=10.0.0.1 port-range=30000-30002 paths=/srv`.
+/// The feature level that `key` names, or else the newest.
+pub(crate) fn level(words: &mut ScriptWords, key: &str) -> ParseResult<u32> {
+    Ok(words.number(key)?.map_or(Ok(model::FEATURE_LEVEL_MAX), u32::try_from)?)
+}
+
+/// `level=16 address=10.0.0.1 port-range=30000-30002 paths=/srv`.
 fn agent(words: &mut ScriptWords) -> ParseResult<AgentCapabilities> {
     let range = words.take("port-range").unwrap_or_else(|| "0-0".into());
     let (from, to) = range.split_once('-').ok_or("wants from-to")?;
     Ok(AgentCapabilities {
-        feature_level: u32::try_from(words.number("level")?.unwrap_or(0))?,
+        feature_level: level(words, "level")?,
         addresses: words.take("address").into_iter().collect(),
         port_from: from.parse()?,
         port_to: to.parse()?,

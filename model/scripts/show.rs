@@ -64,7 +64,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
                 None => writeln!(out, "nothing")?,
             }
         }
-        "rows" => writeln!(out, "{} rows", state.rows().count())?,
+        "rows" => writeln!(out, "{} rows", state.rows().count() - state.nodes.len())?,
         "requests" => writeln!(out, "{} answers", state.requests.len())?,
         "usage" => {
             let (tenant, host) = words.pair()?;
@@ -229,7 +229,7 @@ fn line(key: &Key, row: &Row) -> String {
 
 fn node(row: &model::ControlNode) -> String {
     let alive = if row.alive { "alive" } else { "lost" };
-    format!("{alive} at {} knows {}", row.peer_addr, row.feature_level_max)
+    format!("{alive} at {}", row.peer_addr)
 }
 
 fn host(row: &model::Host) -> String {

@@ -115,7 +115,7 @@ fn an_operation_begins_once_it_has_the_hosts_of_its_first_moment() {
     let mut world = fleet::build(10);
     let join = |world: &mut ScriptRunner, host: &str| {
         run(world, &format!("use-token join secret=a host={host}"));
-        run(world, &format!("connect acme/{host} level=15"));
+        run(world, &format!("connect acme/{host}"));
     };
     join(&mut world, "alone");
     run(&mut world, "host acme/late");

@@ -54,7 +54,8 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         "backup" => crate::backup::command(world, words)?,
         "volume" => crate::volume::command(words)?,
         "report" => loops::report(world, words)?,
-        "connect" | "lose" | "advance-time" | "image" | "use-token" | "node" | "mark" | "rules"
+        "connect" => (control(), connect(world, words)?),
+        "lose" | "advance-time" | "image" | "use-token" | "node" | "mark" | "rules"
         | "advance-rollout" => (control(), node(world, words)?),
         "facts" => {
             let (tenant, host) = words.pair()?;
@@ -604,15 +605,20 @@ fn deploy(words: &mut ScriptWords) -> ParseResult<Command> {
     Ok(Command::ApplyDeployment { tenant, draft: draft(name, words)?, spec })
 }
 
+/// `connect acme/h1`. With `unjoined`, a machine that has not joined tries it.
+fn connect(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseResult<Command> {
+    let (tenant, host) = words.pair()?;
+    let node = NodeId(words.number("node")?.unwrap_or(1));
+    let agent_key = key(words);
+    if !words.flag("unjoined") {
+        crate::setup::join(world, &tenant, &host, agent_key);
+    }
+    let profile = Box::new(parse::profile(words)?);
+    Ok(Command::ConnectHost { tenant, host, node, agent_key, profile })
+}
+
 fn node(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<Command> {
     Ok(match words.verb() {
-        "connect" => {
-            let (tenant, host) = words.pair()?;
-            let node = NodeId(words.number("node")?.unwrap_or(1));
-            let agent_key = key(words);
-            let profile = Box::new(parse::profile(words)?);
-            Command::ConnectHost { tenant, host, node, agent_key, profile }
-        }
         "lose" => {
             let (tenant, host) = words.pair()?;
             let session = match words.number("session")? {
@@ -655,7 +661,7 @@ fn node(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<Command> {
             id: NodeId(words.next()?.parse()?),
             peer_addr: words.take("peer").unwrap_or_else(|| "10.0.0.1:7101".into()),
             client_addr: words.take("client").unwrap_or_else(|| "10.0.0.1:7100".into()),
-            feature_level_max: u32::try_from(words.number("rules")?.unwrap_or(1))?,
+            feature_level_max: parse::level(words, "rules")?,
         },
         "mark" => Command::MarkNode {
             id: NodeId(words.next()?.parse()?),
