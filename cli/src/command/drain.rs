@@ -97,7 +97,7 @@ async fn wait(session: &Session, name: &str, span: Duration) -> Result<(), Failu
                 ),
                 None => (
                     format!("{jobs} left on {name} after {seconds} s"),
-                    "they move once other hosts of their clusters have room; `muster uncordon` ends the drain",
+                    "they move once other hosts of their clusters have room, unless `muster status` shows a problem with this host; `muster uncordon` ends the drain",
                 ),
             };
             return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy));

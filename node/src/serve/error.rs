@@ -86,6 +86,13 @@ impl ServeError {
                 "name an empty or new folder with --data; nothing was changed \
                  in this one",
             )),
+            Self::Ledger(StartError::FeatureLevel(consensus::StopReason::OlderNodes {
+                ..
+            })) => Some((
+                "RULES_UNKNOWN",
+                "start this node with its previous program, which finds all data, and choose one of these ways; \
+                 agents before 0.17 get no changes from this release until you upgrade them",
+            )),
             Self::Ledger(StartError::FeatureLevel(_)) => Some((
                 "RULES_UNKNOWN",
                 "start the node with the release that the other control nodes run; nothing is lost",

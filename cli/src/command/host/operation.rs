@@ -66,7 +66,7 @@ pub(super) async fn program(session: &Session, to: &str) -> Result<String, Failu
         [image] => Ok(word(&image["digest"])),
         [] => failure(
             format!("no muster image has version {to}"),
-            "an admin sets it with `muster control set-programs`; `muster control programs` and `muster image list` show the versions",
+            "an admin first runs `muster control set-programs` with the release's file muster_VERSION_programs.zip; the control node's own program serves only new hosts",
         ),
         _ => failure(format!("several muster images match {to}"), "name one by its digest"),
     }

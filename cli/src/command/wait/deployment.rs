@@ -207,7 +207,10 @@ impl Awaited {
             (_, reason) => {
                 // The status also has the error of a job that is retried.
                 let (state, status) = (render::word(&found["state"]), render::status(found));
-                let own = format!("deployment {name} is {state}: {status}");
+                let mut own = format!("deployment {name} is {state}: {status}");
+                if let Some(warning) = found["progress"]["data_warning"].as_str() {
+                    own = format!("{own}; {}", render::visible(warning));
+                }
                 let text = if reason == Reason::Updating { own } else { text };
                 let downloads = status::downloads(found).map(|text| format!("; {text}"));
                 let more = downloads.unwrap_or_default();

@@ -174,8 +174,8 @@ impl<'a> FleetView<'a> {
             }
         };
         let text = format!(
-            "{their} jobs keep running, but get no changes. Run `{command}`. Where an agent forbids that or does not know \
-             it, run a new install line from `muster host add` on the machine, or install the new package there."
+            "{their} jobs keep running, but get no changes. Set the programs of this release with `muster control set-programs`, \
+             and run `{command}`. Where an agent forbids that or does not know it, run a new install line from `muster host add` on the machine, or install the new package there."
         );
         Some(ProblemGroup { title, text, is_dated: false, ..found })
     }
