@@ -6,6 +6,7 @@ use crate::{
     snapshot::{
         SnapshotStore as _,
         files::{PastDivergence, SnapshotFiles},
+        panic_file,
     },
     state::{
         panics::PanicList,
@@ -82,6 +83,19 @@ pub enum StartError {
     /// openraft rejected the stored data.
     #[error("could not start raft: {0}")]
     Raft(String),
+}
+
+/// Opens the snapshots from which a log that is purged up to `purged` can continue, and the list of panics beside them.
+pub(super) async fn open_snapshots<D: Disk>(
+    disk: D,
+    dir: &Path,
+    purged: Option<LogId>,
+) -> Result<(SnapshotFiles<D>, PanicList), Fault> {
+    let dir = dir.join("snapshots");
+    let panics = panic_file::read(&disk, &dir).await?;
+    let snapshots = SnapshotFiles::open(disk, &dir).await?;
+    snapshots.ignore_before_log(purged.as_ref()).await;
+    Ok((snapshots, panics))
 }
 
 /// Opens the store and returns the state at its position. Sets the store aside, to be rebuilt, in

@@ -2,7 +2,10 @@
 
 use super::{
     RaftLedger, RunningLedger, StartError,
-    open::{check_feature_level, check_log, open_log, open_state, survived_index, unread},
+    open::{
+        check_feature_level, check_log, open_log, open_snapshots, open_state, survived_index,
+        unread,
+    },
 };
 use crate::{
     Leadership, Leases, LedgerConfig, StopReason, Transport,
@@ -20,7 +23,7 @@ use crate::{
         read_index::ReadIndex,
         stalls::StallDetector,
     },
-    snapshot::{SnapshotStore, files::SnapshotFiles, panic_file, transfers::SnapshotTransfers},
+    snapshot::{SnapshotStore, transfers::SnapshotTransfers},
     tasks::{clock_check, hash_exchange, leadership_log, minimum_level, periodic_tasks},
     transport::{
         addresses::{Addresses, ResolvingTransport},
@@ -115,9 +118,7 @@ impl RaftLedger {
         let log_files = Arc::new(log.clone());
         let mut log_store = LogStore::new(log, READ_BYTES_MAX)?.at(points.clone());
         let purged = log_store.get_log_state().await.map_err(unread)?.last_purged_log_id;
-        let mut panics = panic_file::read(&snapshot_disk, &dir.join("snapshots")).await?;
-        let snapshots = SnapshotFiles::open(snapshot_disk, &dir.join("snapshots")).await?;
-        snapshots.ignore_before_log(purged.as_ref()).await;
+        let (snapshots, mut panics) = open_snapshots(snapshot_disk, &dir, purged).await?;
         let (part, on) = ((&*config, &points), (&log_store, &*log_dir));
         let (kv, store, at, state) =
             Box::pin(open_state(part, &kv_home, on, &snapshots, &mut panics)).await?;
@@ -126,10 +127,9 @@ impl RaftLedger {
         check_log(on, purged, [at.applied, snapshot])?;
         if state.is_before(18) {
             // Only a node that has returned to 0.17 in between has a snapshot of an unsettled entry, which it has accepted.
-            let covered = snapshot.map(|id| id.index);
-            panics.entries.retain(|index, entry| entry.is_settled || Some(*index) > covered);
+            panics.drop_unsettled_up_to(snapshot.map(|id| id.index));
         }
-        let survived = survived_index(&log_store, at.applied).await?;
+        let survived = Box::pin(survived_index(&log_store, at.applied)).await?;
         let published = PublishedState::new(state, ring(&config), Some(Arc::new(store.clone())));
         let files = (Arc::new(snapshots) as Arc<dyn SnapshotStore>, log_files as Arc<_>);
         let replica = ReplicaState::new((node_id, config.clone()), published, store, files, panics);
@@ -143,7 +143,7 @@ impl RaftLedger {
             config: config.clone(),
             transfers: transfers.clone(),
         };
-        let raft = Raft::new(node_id.0, raft_config, network, log_store, machine).await;
+        let raft = Box::pin(Raft::new(node_id.0, raft_config, network, log_store, machine)).await;
         let raft = raft.map_err(|fatal| not_started(&replica, fatal.to_string()))?;
         let clocks = Arc::new(ClusterClocks::new(node_id, clock, CLOCK_SKEW_MS));
         let raft_log = Arc::new(RaftCommitter::new(raft.clone(), replica.clone(), clocks.clone()));

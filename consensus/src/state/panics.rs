@@ -64,6 +64,10 @@ impl PanicList {
         self.entries = self.entries.split_off(&self.from);
     }
 
+    pub(crate) fn drop_unsettled_up_to(&mut self, last: Option<u64>) {
+        self.entries.retain(|index, entry| entry.is_settled || Some(*index) > last);
+    }
+
     /// Drops the oldest entries beyond [`ENTRIES_MAX`].
     pub(crate) fn trim(&mut self) {
         if let Some(&index) = self.entries.keys().rev().nth(ENTRIES_MAX) {

@@ -36,6 +36,18 @@ async fn start(nodes: u64, config: LedgerConfig) -> (TestCluster, NodeId, Vec<No
     (cluster, leader, others)
 }
 
+/// As [`start`], with nodes that have announced the level of 0.17.
+async fn beside_previous_release() -> (TestCluster, NodeId, Vec<NodeId>) {
+    plant(false);
+    let cluster = Box::pin(TestCluster::start(3, config())).await;
+    for id in cluster.running() {
+        announce(&cluster, id, 17).await;
+    }
+    let leader = cluster.wait_for_leader().await;
+    let others: Vec<_> = cluster.running().into_iter().filter(|id| *id != leader).collect();
+    (cluster, leader, others)
+}
+
 /// A person's proposal, whose answer is not delayed.
 fn of_operator(asked: Proposal) -> Proposal {
     Proposal { caller: Caller::Operator(Name::new("admin").unwrap()), ..asked }
@@ -181,13 +193,7 @@ async fn answer_of_the_leader_holds_against_all_followers_and_only_a_success_aft
 
 #[tokio::test(start_paused = true)]
 async fn follower_that_panics_under_the_previous_release_waits_and_a_corrected_program_continues() {
-    plant(false);
-    let mut cluster = Box::pin(TestCluster::start(3, config())).await;
-    for id in cluster.running() {
-        announce(&cluster, id, 17).await;
-    }
-    let leader = cluster.wait_for_leader().await;
-    let others: Vec<_> = cluster.running().into_iter().filter(|id| *id != leader).collect();
+    let (mut cluster, leader, others) = beside_previous_release().await;
     cluster.net.old.lock().unwrap().extend([leader, others[1]]);
     cluster.net.isolate(others[0]);
     ask(&cluster, leader, "panic").await;
@@ -243,7 +249,8 @@ async fn only_node_without_its_store_does_not_drop_an_accepted_command() {
 
 #[tokio::test(start_paused = true)]
 async fn followers_that_panic_on_an_accepted_command_wait_for_their_leader() {
-    let (mut cluster, leader, others) = start(3, config()).await;
+    let (mut cluster, leader, others) = beside_previous_release().await;
+    cluster.net.old.lock().unwrap().insert(leader);
     let ledger = cluster.ledger(leader);
     let (last, mut metrics) = (ledger.status().last_log_index, ledger.inner_core().raft.metrics());
     let stall = async {
@@ -254,11 +261,15 @@ async fn followers_that_panic_on_an_accepted_command_wait_for_their_leader() {
     };
     tokio::join!(Box::pin(ask(&cluster, leader, "panic")), stall);
     plant(true);
-    let lacks = |id: &NodeId| cluster.ledger(*id).inner_core().lacks_accepted_command();
-    wait_until("both know that they differ", || others.iter().all(lacks)).await;
+    let followers: Vec<_> = others.iter().map(|id| cluster.ledger(*id)).collect();
+    let both_lack = || followers.iter().all(|node| node.inner_core().lacks_accepted_command());
+    wait_until("both know that they differ", both_lack).await;
     cluster.crash(leader, CrashLoss::Nothing).await;
     sleep(60 * SECOND).await;
+    assert!(both_lack(), "one of them has become the leader");
+    drop(followers);
     plant(false);
+    cluster.net.old.lock().unwrap().clear();
     cluster.boot(leader).await;
     assert!(has_tenant(&agreed(&cluster).await, "panic"));
 }
