@@ -6,11 +6,14 @@
 use model::{
     Application, Caller, ClusterSpec, Command, DeploymentSpec, Digest, Draft, DriverKind, Facts,
     HostProfile, Job, JobKey, Labels, Name, NodeId, OnDisconnect, Outcome, Phase, Placement,
-    Report, Resources, Stamp, State, Targets, Timestamp, Value,
-    limits::{ANTI_FLAP_MS, ITEMS_MAX},
+    Report, Resources, Stamp, State, Targets, Timestamp, TokenKind, Value,
+    limits::{ANTI_FLAP_MS, ITEMS_MAX, TOKEN_USES_MAX},
 };
 use std::collections::BTreeMap;
 use storage::codec;
+
+/// The join token of all hosts.
+const TOKEN: &str = "hosts";
 
 /// The size of a fleet.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +66,13 @@ impl Fleet {
         fleet.state.globals.feature_level = model::FEATURE_LEVEL_MAX;
         let draft = draft(fleet.tenant.clone());
         fleet.apply(&Command::ApplyTenant { draft, display_name: "Acme".to_owned() });
+        fleet.apply(&Command::CreateToken {
+            id: must_name(TOKEN),
+            kind: TokenKind::Agent { tenant: fleet.tenant.clone(), rules: Default::default() },
+            secret_hash: "0".repeat(64),
+            expires_at: Timestamp(fleet.time + 3_600_000),
+            uses: TOKEN_USES_MAX,
+        });
         for cluster in 0..shape.clusters {
             let hosts = (0..shape.hosts).map(|host| host_name(cluster * shape.hosts + host));
             for host in hosts.clone() {
@@ -243,6 +253,13 @@ impl Fleet {
         };
         let (tenant, profile) = (self.tenant.clone(), Box::new(profile));
         let (node, agent_key) = (NodeId(1), Digest([1; 32]));
+        self.apply(&Command::UseToken {
+            id: must_name(TOKEN),
+            secret_hash: "0".repeat(64),
+            host: Some(host.clone()),
+            key: agent_key,
+            machine: Default::default(),
+        });
         self.apply(&Command::ConnectHost { tenant, host, node, agent_key, profile });
     }
 }

@@ -5,6 +5,11 @@
 
 mod tenant;
 
+mod request_id;
+
+pub(crate) use request_id::now_ms;
+pub use request_id::request_id;
+
 use crate::{
     dial::{dial, within},
     failure::{Failure, exit},
@@ -22,7 +27,6 @@ use api::{
     status::ClientError,
 };
 use futures::future::LocalBoxFuture;
-use identity::{Entropy, SystemEntropy};
 use outbound::{ControlNetwork, DialError, find_cause};
 use serde_json::Value;
 use std::{
@@ -374,28 +378,6 @@ pub(crate) fn broken(error: &SchemaError) -> Failure {
 /// The descriptors of the API, for a verb that has no client.
 pub(crate) fn load_schema() -> Result<Schema, Failure> {
     Schema::load().map_err(|error| broken(&error))
-}
-
-/// Returns this machine's time in Unix milliseconds, for certificates and request ids.
-#[expect(clippy::disallowed_methods, reason = "a CLI is where wall-clock time enters")]
-pub(crate) fn now_ms() -> u64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
-}
-
-/// Makes a request id. Every try of one change carries the same id.
-///
-/// # Errors
-/// If this machine provides no random numbers.
-pub fn request_id() -> Result<String, Failure> {
-    let mut random = [0; 16];
-    SystemEntropy::new().fill(&mut random).map_err(|_| {
-        Failure::usage(
-            "cannot get random numbers from the operating system".into(),
-            "check that /dev/urandom can be read",
-        )
-    })?;
-    Ok(format!("{}-{}", now_ms(), hex::encode(random)))
 }
 
 #[cfg(test)]

@@ -79,7 +79,6 @@ fn background_loops_are_supervised() {
     let found = users("node/", &["tokio::spawn(", "task::spawn("]);
     let known = [
         "node/registry/src/lib.rs",
-        "node/registry/src/agent_downloads.rs",
         "node/core/src/past/rewind.rs",
         "node/core/src/page.rs",
         "node/core/src/port.rs",
@@ -121,7 +120,6 @@ fn only_the_verdict_says_whether_a_change_is_done() {
         "api/src/convert/deployment.rs",
         "api/src/convert/release.rs",
         "cli/src/command/status.rs",
-        "cli/src/command/wait/older_nodes.rs",
         "muster/src/dev/report.rs",
         "simulation/src/scenario/grammar.rs",
         "what_if/src/report.rs",

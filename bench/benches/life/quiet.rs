@@ -6,11 +6,10 @@ use super::{
     writer::{StallMonitor, Writer},
 };
 use bench::{
-    Fleet, FleetSize, LocalLedger, ManualClock, cpu_time, must_name, on_disk, rss_bytes,
-    rss_peak_bytes,
+    Fleet, FleetSize, LocalLedger, ManualClock, cpu_time, on_disk, rss_bytes, rss_peak_bytes,
 };
 use consensus::{Ledger, LedgerConfig};
-use model::{Command, Outcome, State, Timestamp, TokenKind};
+use model::{Command, Outcome, State};
 use std::{
     path::{Path, PathBuf},
     rc::Rc,
@@ -128,7 +127,6 @@ pub(crate) fn fill(runtime: Runtime, place: &Path) {
         if done.is_multiple_of(5_000) {
             eprintln!("life: {done} commands after {:.0} s", began.elapsed().as_secs_f64());
         }
-        inner.block_on(join(&target, &command, time));
         let outcome = inner.block_on(target.propose(command)).unwrap();
         (target.ledger.read(State::clone), outcome)
     };
@@ -154,30 +152,6 @@ pub(crate) fn fill(runtime: Runtime, place: &Path) {
     figure("rss_rested_mib", rss_bytes().unwrap() as f64 / MIB);
     figures_on_disk(place);
     runtime.block_on(node.ledger.kill());
-}
-
-/// Lets a host join with a token, if `command` connects it.
-async fn join(node: &LocalLedger, command: &Command, now: Timestamp) {
-    let Command::ConnectHost { tenant, host, agent_key, .. } = command else { return };
-    let (id, secret_hash) = (must_name("hosts"), "0".repeat(64));
-    if !node.ledger.read(|state| state.tokens.contains(&id)) {
-        let create = Command::CreateToken {
-            id: id.clone(),
-            kind: TokenKind::Agent { tenant: tenant.clone(), rules: Default::default() },
-            secret_hash: secret_hash.clone(),
-            expires_at: now.plus_ms(3_600_000),
-            uses: model::limits::TOKEN_USES_MAX,
-        };
-        node.propose(create).await.unwrap().result.unwrap();
-    }
-    let enrol = Command::UseToken {
-        id,
-        secret_hash,
-        host: Some(host.clone()),
-        key: *agent_key,
-        machine: Default::default(),
-    };
-    node.propose(enrol).await.unwrap().result.unwrap();
 }
 
 fn figures_on_disk(place: &Path) {

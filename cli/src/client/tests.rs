@@ -232,9 +232,13 @@ async fn change_is_retried_under_the_same_request_id() {
 async fn calls_after_a_reconnect_present_the_renewed_certificate() {
     use identity::{Authority, CertificateRequest, CertificateSpec, Name, Principal};
     let name = Name::new("ann").unwrap();
-    let authority =
-        Authority::generate(name.clone(), now_ms(), &SystemEntropy::new(), Default::default())
-            .unwrap();
+    let authority = Authority::generate(
+        name.clone(),
+        now_ms(),
+        &identity::SystemEntropy::new(),
+        Default::default(),
+    )
+    .unwrap();
     let issue = |principal: Principal, serial| {
         let request = CertificateRequest::generate(&principal).unwrap();
         let spec =

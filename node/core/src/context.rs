@@ -271,11 +271,12 @@ mod tests {
         let node = TestContext::new(Config::default());
         let ledger = AnyLedger::Memory(MemoryLedger::new(NodeId(1), node.context.clock.clone()));
         let early = NodeContext { ledger, ..node.context.clone() };
-        let (tenant, deployment) = (name("acme"), name("shop"));
-        let retry = Command::RetryDeployment { tenant, deployment, cluster: None };
+        let (tenant, host) = (name("acme"), name("edge"));
+        let (drain, without_data) = (true.into(), true.into());
+        let drain = Command::CordonHost { tenant, host, cordoned: true, drain, without_data };
         let deadline = Instant::now() + Duration::from_secs(5);
         for (context, code) in [(&early, "RULES_UNKNOWN"), (&node.context, "UNKNOWN_TENANT")] {
-            let outcome = context.propose(Caller::System, None, retry.clone(), deadline).await;
+            let outcome = context.propose(Caller::System, None, drain.clone(), deadline).await;
             assert_eq!(outcome.unwrap().result.unwrap_err().code, code);
         }
         assert_eq!(early.ledger.read(|state| state.globals.revision), Revision(0));

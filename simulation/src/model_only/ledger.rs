@@ -297,10 +297,9 @@ impl ModelSimulation {
             }
         }
         if self.nodes[node].applied - self.nodes[node].snapshot.applied >= SNAPSHOT_EVERY {
-            let replica = &mut self.nodes[node];
-            let rows = replica.state.rows().collect();
-            let globals = replica.state.globals.clone();
-            replica.snapshot = Snapshot { applied: replica.applied, globals, rows };
+            let Node { state, applied, snapshot, .. } = &mut self.nodes[node];
+            let (globals, rows) = (state.globals.clone(), state.rows().collect());
+            *snapshot = Snapshot { applied: *applied, globals, rows };
         }
         self.after_applying(node, &touched);
         if piece < behind {
@@ -327,8 +326,7 @@ impl ModelSimulation {
         for event in applied.events.iter().filter(|_| index == self.oracles.entries()) {
             self.trace.line(self.now, || format!("entry {index}: {event}"));
         }
-        let hash = self.nodes[node].state.hash();
-        self.check_applied(node, index, hash, &applied);
+        self.check_applied(node, index, self.nodes[node].state.hash(), &applied);
         let waits = self.log.waiting.get(&entry.ticket);
         if waits.is_some_and(|waiting| {
             waiting.leader == node && waiting.leader_incarnation == self.nodes[node].incarnation

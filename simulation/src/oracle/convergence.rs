@@ -1,6 +1,7 @@
 //! Without faults every job runs as ordered, or has a reason, and control and hosts agree about it.
 
 use super::OracleResult;
+use crate::model_only::edge_host::EdgeHost;
 use crate::model_only::{settings::ModelSettings, simulation::ModelSimulation, steps::NO_IMAGE};
 use agent::{guard::state::GuardPhase, reconcile::LeaseState};
 use model::{Contact, HostState, Job, JobKey, OnDisconnect, Phase, State};
@@ -184,34 +185,37 @@ fn hosts(world: &ModelSimulation, state: &State) -> OracleResult {
         if !agent.busy.is_empty() {
             return Err(format!("host {number} is busy with {:?}", agent.busy));
         }
-        let (orders, kept) = (state.orders(tenant, name), state.kept_copies(tenant, name));
-        for (key, guard) in host.machine.guards.iter().filter(|(_, guard)| guard.is_up()) {
-            // A version runs until the host has the next one, also if a restore has changed the job's assignment.
-            let lacks_image = |order: &model::Order| {
-                order.scheduled.active && order.scheduled.workload.image.0[31] == NO_IMAGE
-            };
-            let order = orders.iter().find(|order| order.key == *key);
-            let asked = order
-                .is_some_and(|order| order.assignment == guard.assignment || lacks_image(order));
-            if !asked && kept.iter().all(|(own, _)| own != key) {
-                return Err(format!("host {number} runs {key} without an order"));
-            }
+        guards(host, number, state)?;
+    }
+    Ok(())
+}
+
+/// Checks that the guards of a host are those of its orders.
+fn guards(host: &EdgeHost, number: usize, state: &State) -> OracleResult {
+    let (tenant, name) = &host.at;
+    let (orders, kept) = (state.orders(tenant, name), state.kept_copies(tenant, name));
+    for (key, guard) in host.machine.guards.iter().filter(|(_, guard)| guard.is_up()) {
+        // A version runs until the host has the next one, also if a restore has changed the job's assignment.
+        let lacks_image = |order: &model::Order| {
+            order.scheduled.active && order.scheduled.workload.image.0[31] == NO_IMAGE
+        };
+        let order = orders.iter().find(|order| order.key == *key);
+        let asked =
+            order.is_some_and(|order| order.assignment == guard.assignment || lacks_image(order));
+        if !asked && kept.iter().all(|(own, _)| own != key) {
+            return Err(format!("host {number} runs {key} without an order"));
         }
-        for order in orders.iter().filter(|order| order.scheduled.active) {
-            let job = state.jobs.get(&order.key);
-            let placement =
-                job.and_then(|job| job.placements.iter().find(|copy| copy.host == *name));
-            let current = placement.and_then(|placement| placement.current.as_ref());
-            let says = current.is_some_and(|current| current.phase == Phase::Running);
-            // A guard whose lease was renewed too late is stopping before its agent has looked.
-            let guard = host.machine.guards.get(&order.key);
-            let runs = guard.is_some_and(|guard| guard.phase == GuardPhase::Running);
-            if says && !runs {
-                return Err(format!(
-                    "host {number} reports that {} runs, and it does not",
-                    order.key
-                ));
-            }
+    }
+    for order in orders.iter().filter(|order| order.scheduled.active) {
+        let job = state.jobs.get(&order.key);
+        let placement = job.and_then(|job| job.placements.iter().find(|copy| copy.host == *name));
+        let current = placement.and_then(|placement| placement.current.as_ref());
+        let says = current.is_some_and(|current| current.phase == Phase::Running);
+        // A guard whose lease was renewed too late is stopping before its agent has looked.
+        let guard = host.machine.guards.get(&order.key);
+        let runs = guard.is_some_and(|guard| guard.phase == GuardPhase::Running);
+        if says && !runs {
+            return Err(format!("host {number} reports that {} runs, and it does not", order.key));
         }
     }
     Ok(())

@@ -353,7 +353,7 @@ mod tests {
 
     #[test]
     fn what_is_wrong_with_a_story_is_told_with_its_place() {
-        let head = "title = 'x'\nrings = ['a']\n";
+        let head = "title = 'x'\nlevels = ['model']\n";
         let bad = [
             ("[[step]]\nask = 'deploy shop-0'", "step[0].ask"),
             ("[[step]]\nnote = true\n[[step]]\nuntil = 'shop-0 is RUNNING'", "step[1]"),
@@ -367,6 +367,6 @@ mod tests {
             let error = Scenario::read("x", &format!("{head}{text}")).unwrap_err();
             assert!(error.field.starts_with(&format!("x: {place}")), "{error}");
         }
-        assert!(Scenario::read("x", "title = 'x'\nrings = ['c']\nstep = []").is_err());
+        assert!(Scenario::read("x", "title = 'x'\nlevels = ['c']\nstep = []").is_err());
     }
 }

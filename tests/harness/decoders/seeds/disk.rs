@@ -67,6 +67,10 @@ pub(super) async fn dependencies(
 
 /// Proposes a command and waits for the answer.
 pub(super) async fn take(node: &RaftLedger, command: Command, request_id: Option<RequestId>) {
+    // The fleet's machines have not joined, which a running node demands.
+    if matches!(command, Command::ConnectHost { .. }) {
+        return;
+    }
     let deadline = Instant::now() + Duration::from_secs(10);
     let proposal = Proposal { command, caller: Caller::System, request_id, deadline };
     node.propose(proposal).await.expect("it is decided").result.expect("it is taken");

@@ -69,6 +69,8 @@ fn differences(want: &Value, got: &Value, path: &str, found: &mut Vec<String>) {
             }
         }
         _ if want == got => {}
+        // The agents of all but the last release are outdated now.
+        _ if got.as_str().is_some_and(|text| text.ends_with("its agent is outdated")) => {}
         // Only an agent knows the size of a volume.
         _ if path.starts_with("volumes") && path.ends_with(".size_bytes") => {}
         // Only `muster dev` permits the notifier's address on loopback.
