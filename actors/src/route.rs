@@ -39,10 +39,12 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
             }
             // A fleet that connects again needs the processor for its sessions.
             Key::Host(..) if is_only_session(change) => {}
-            // The host's current cluster, and former clusters whose jobs it still has.
+            // The host's current cluster, and former clusters whose jobs or volumes it still has.
             Key::Host(tenant, host) => {
                 let jobs = state.jobs_on(tenant, host).map(|(key, _)| &key.cluster);
-                let clusters = state.cluster_of(tenant, host).into_iter().chain(jobs);
+                let volumes = state.volumes_on(tenant, host).map(|(key, _)| &key.cluster);
+                let clusters =
+                    state.cluster_of(tenant, host).into_iter().chain(jobs).chain(volumes);
                 route.tenant(tenant).clusters.extend(clusters.cloned());
             }
             Key::DeploymentCluster(tenant, ..)

@@ -278,6 +278,9 @@ pub struct Deployment {
     pub redeployed_at: Added<1658, Revision>,
     /// The clusters that get its update, and each correction of it, before a person promotes that.
     pub canary: Added<1764, Option<BTreeSet<Name>>>,
+    /// The applications that failed over without their data before level 18, and do so until they state otherwise. It is
+    /// outside the spec, because packages are immutable and a Git source would undo the change.
+    pub inherited_failover: Added<1812, BTreeSet<Name>>,
 }
 
 /// A deployment on one cluster. Derived. The row exists while the cluster is a target or still has

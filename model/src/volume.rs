@@ -7,6 +7,7 @@
 
 pub(crate) mod binding;
 mod kept;
+mod leave;
 pub(crate) mod loss;
 pub(crate) mod marks;
 pub(crate) mod moves;
@@ -79,6 +80,8 @@ pub struct StoredVolume {
     pub awaits_first_use: Added<1683, bool>,
     /// The restore that has failed and ended without changing it, until an operator has dealt with that.
     pub failed_restore: Added<1687, Option<Arc<crate::Restore>>>,
+    /// The last session of its host when an operator accepted that its jobs go on without it.
+    pub given_up_in: Added<1811, Option<u64>>,
 }
 
 /// A deployment that was deleted, and whose volumes stay.

@@ -35,6 +35,7 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
         restart: _,
         redeployed_at: _,
         canary: _,
+        inherited_failover,
     } = deployment;
     let key = Key::Deployment(tenant.clone(), meta.name.clone());
     let revision = |DeploymentRevision { generation, at, spec, note }: &DeploymentRevision| {
@@ -70,6 +71,7 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
             .map(|(package, name)| (package.to_string(), name.to_string()))
             .collect(),
         automatic: *automatic,
+        inherited_failover: inherited_failover.iter().map(Name::to_string).collect(),
         required_by: Vec::new(),
         progress: None,
         shown_state: Some(deployment.shown_state())

@@ -39,6 +39,7 @@ pub(crate) fn to_proto(process: &Process) -> Option<v1::Process> {
         restart,
         sidecar_of,
         reservations,
+        failover_without_data,
     } = process.clone();
     let file = |(path, options): (&String, &FileOptions)| {
         let FileOptions { executable, template } = *options;
@@ -59,6 +60,7 @@ pub(crate) fn to_proto(process: &Process) -> Option<v1::Process> {
         namespace: namespace.0,
         correct_drift: *correct_drift,
         stop_after_ms: *stop_after_ms,
+        failover_without_data: *failover_without_data,
         file_options: file_options.iter().map(file).collect(),
         chart: super::chart::to_proto(&chart),
         group: group.as_ref().map(Name::to_string).unwrap_or_default(),
@@ -111,6 +113,7 @@ pub(crate) fn from_proto(process: Option<v1::Process>) -> FieldResult<Process> {
         namespace: process.namespace.into(),
         correct_drift: process.correct_drift.into(),
         stop_after_ms: process.stop_after_ms.into(),
+        failover_without_data: process.failover_without_data.into(),
         container: container.into(),
         file_options: model::Added(file_options.collect()),
         chart: super::chart::from_proto(process.chart).within("chart")?.into(),

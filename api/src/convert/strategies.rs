@@ -190,6 +190,7 @@ fn process() -> BoxedStrategy<Process> {
                 after: after.into(),
                 namespace: namespace.into(),
                 correct_drift: correct_drift.into(),
+                failover_without_data: correct_drift.then_some(false).into(),
                 ..Default::default()
             }
         })

@@ -47,7 +47,7 @@ pub fn to_proto(state: &State, key: &VolumeKey, copy: &StoredVolume) -> v1::Stor
         doubt: copy.doubt.map(|doubt| format!("it {}", doubt.as_str())),
         current_since: copy.used.0,
         restore: super::restore::pending(state, key, copy),
-        loss: state.open_loss(key).map(ToString::to_string),
+        loss: state.awaited_data(key).or_else(|| state.open_loss(key).map(ToString::to_string)),
         lost_on: state.open_loss(key).map(|loss| loss.host.to_string()),
         created_at: Some(field::time(copy.created_at)),
     }

@@ -4,7 +4,7 @@ use api::v1;
 use std::collections::BTreeSet;
 
 /// Their names, for `unset` and for the list of given settings.
-pub(super) const SETTINGS: [&str; 13] = [
+pub(super) const SETTINGS: [&str; 14] = [
     "startup-probe",
     "readiness-probe",
     "liveness-probe",
@@ -18,6 +18,7 @@ pub(super) const SETTINGS: [&str; 13] = [
     "shm-size",
     "read-only",
     "stop-after",
+    "failover-without-data",
 ];
 
 /// Removes a setting. `defaults` is the image, if the application follows it.
@@ -43,6 +44,7 @@ pub(super) fn unset(
         "shm-size" => process.shm_size_bytes = 0,
         "read-only" => process.read_only_root = false,
         "stop-after" => process.stop_after_ms = 0,
+        "failover-without-data" => process.failover_without_data = None,
         _ => {}
     }
 }
@@ -89,6 +91,9 @@ pub(super) fn set(
     }
     if give("stop-after", settings.stop_after_ms.is_some()) {
         process.stop_after_ms = settings.stop_after_ms();
+    }
+    if give("failover-without-data", settings.failover_without_data.is_some()) {
+        process.failover_without_data = settings.failover_without_data;
     }
     process.privileged |= give("privileged", settings.privileged);
     process.read_only_root |= give("read-only", settings.read_only_root);

@@ -101,6 +101,7 @@ fn merged(mut own: Application, old: &Application, new: &Application) -> Applica
     follow!(serving.ports, serving.copies, serving.probes.startup);
     follow!(serving.probes.readiness, serving.probes.liveness);
     follow!(process.args, process.group, process.stop_after_ms, process.host_selector);
+    follow!(process.failover_without_data);
     own.artifacts.extend(new.artifacts.clone());
     own.env.retain(|name, value| old.env.get(name) != Some(&*value));
     own.env = new.env.clone().into_iter().chain(own.env).collect();

@@ -303,6 +303,7 @@ fn with_free_version(
     let content = content.replace(", start_period_seconds: 0", "").replace(", pids_limit: 0", "");
     let content = content.replace(", tty: false", "").replace(", stdin_open: false", "");
     let content = content.replace(", reservations: None", "");
+    let content = content.replace(", failover_without_data: None", "");
     // Stored versions with a given policy end with it, and equal content must find them.
     let policy = if has_policy { policy_suffix(&application) } else { "" };
     let is_generated = meta.annotations.contains_key(GENERATED);

@@ -106,6 +106,7 @@ fn default_sidecar(name: Name, lead: &Application, container: &Application) -> A
     let process = &mut sidecar.process.0;
     process.sidecar_of.0 = Some(lead.name.clone());
     process.stop_after_ms = lead.process.stop_after_ms;
+    process.failover_without_data = lead.process.failover_without_data;
     process.host_selector.clone_from(&lead.process.host_selector);
     process.depends_on.clear();
     sidecar

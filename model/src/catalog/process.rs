@@ -84,6 +84,10 @@ pub struct Process {
     /// The resources by which it is placed, if they are not its limits.
     #[serde(default)]
     pub reservations: Added<1607, crate::Reservations>,
+    /// Whether it may start on another host without its data when its host is lost. It is in no workload, so a change
+    /// restarts nothing.
+    #[serde(default)]
+    pub failover_without_data: Added<1810, Option<bool>>,
 }
 
 /// Settings of one of an application's files.

@@ -154,8 +154,11 @@ impl Decision<'_> {
             restore: Added::default(),
             awaits_first_use: Added::default(),
             failed_restore: Added::default(),
+            given_up_in: Added::default(),
         });
+        let used = volume.used;
         change(&mut volume);
+        volume.given_up_in.0.take_if(|_| volume.used != used);
         volume.failed_restore.0.take_if(|_| volume.restore.is_some() || volume.deleting);
         volume.revision = self.context.revision;
         self.emit(Event::VolumeStored { key, volume });

@@ -60,6 +60,7 @@ fn workload(package: &Package, application: &Application, spec: &DeploymentSpec)
         ReplicaMode::Stateless | ReplicaMode::EveryHost => None,
     };
     let mut process = application.process.clone();
+    process.failover_without_data.0 = None;
     for migration in process.migrations.iter_mut() {
         migration.image = application.artifacts.get(&migration.name).copied();
     }

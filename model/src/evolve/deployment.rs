@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 impl StateWriter<'_> {
     /// Changes a deployment.
-    pub(super) fn change_deployment(
+    pub(crate) fn change_deployment(
         &mut self,
         tenant: &Name,
         deployment: &Name,
@@ -150,6 +150,7 @@ impl StateWriter<'_> {
                 restart: Added::default(),
                 redeployed_at: Added::default(),
                 canary: Added::default(),
+                inherited_failover: Added::default(),
             },
             Some(before) => {
                 let mut row = before.clone();
@@ -182,6 +183,8 @@ impl StateWriter<'_> {
                 }
                 (row.meta, row.history) = (meta, history);
                 row.spec = spec.clone();
+                let undecided = self.state.undecided_failovers(tenant, &row);
+                row.inherited_failover.retain(|name| undecided.contains(name));
                 if runs_otherwise(self.state, (tenant, before, before.workload_revision), spec) {
                     row.workload_revision = self.context.revision;
                     row.restart.take_if(|restart| !restart.failure.is_empty());

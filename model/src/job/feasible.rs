@@ -203,7 +203,11 @@ pub(crate) fn able(
     workload: &Workload,
     host: &Name,
 ) -> Result<(), Obstacle> {
-    belongs(state, key, host)?;
+    if let Err(obstacle) = belongs(state, key, host)
+        && !state.stays_until_moved(key, host)
+    {
+        return Err(obstacle);
+    }
     let Some(row) = state.host(&key.tenant, host) else { return Err(Obstacle::UnknownHost) };
     if matches!(&key.slot, Slot::Host(own) if own != host) {
         return Err(Obstacle::OtherHost);

@@ -24,6 +24,27 @@ impl StateWriter<'_> {
         }
         if begins(18) {
             self.mark_outdated_hosts();
+            self.keep_failovers();
+            self.drain_with_data();
+        }
+    }
+
+    /// Applications that fail over have done so without their data, and their users may rely on that.
+    fn keep_failovers(&mut self) {
+        for ((tenant, name), row) in self.state.deployments.clone().iter() {
+            let all = self.state.undecided_failovers(tenant, row);
+            if !all.is_empty() {
+                self.change_deployment(tenant, name, |row| row.inherited_failover.0 = all);
+            }
+        }
+    }
+
+    /// A drain without data is no consent yet: it may only have begun while its host was out of contact.
+    fn drain_with_data(&mut self) {
+        for ((tenant, host), row) in self.state.hosts.clone().iter() {
+            if *row.draining && !*row.sends_data {
+                self.change_host(tenant, host, |row| row.sends_data.0 = true);
+            }
         }
     }
 

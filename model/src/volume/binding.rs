@@ -1,12 +1,12 @@
 //! Finds the host to which a job's volumes bind it.
 //!
-//! The current copy of a volume binds its job until an operator gives the host up, or until the host is lost and the
-//! job's policy asks for another one. Jobs that share a named volume or a group are bound together.
+//! The current copy of a volume binds its job until the data has moved, or until the job may go without it: `leave` has
+//! the rule. Jobs that share a named volume or a group are bound together.
 
 use super::{StoredVolume, VolumeId, VolumeKey};
 use crate::{
-    Job, JobKey, Name, Obstacle, OnDisconnect, PlantedBug, Resources, Revision, Slot, State,
-    Workload,
+    Host, HostState, Job, JobKey, Name, Obstacle, OnDisconnect, PlantedBug, Resources, Revision,
+    Slot, State, Workload,
     deployment::workload::{copies, expected_workload},
     job::feasible::{able, belongs},
     state::index::is_replaceable,
@@ -36,23 +36,61 @@ fn is_outdated(state: &State, job: &JobKey, (key, copy): (&VolumeKey, &StoredVol
 
 /// Whether data on `host` keeps the job there.
 pub(super) fn binds(state: &State, key: &JobKey, workload: &Workload, host: &Name) -> bool {
+    if state.is_before(18) {
+        return is_held_by(state, key, workload, host);
+    }
+    let Some(row) = state.host(&key.tenant, host) else {
+        return !state.fails_over_without_data(key);
+    };
+    if *row.draining && !*row.sends_data {
+        // An outdated agent gets no order to stop the job.
+        return *row.is_outdated && row.is_connected();
+    }
+    let is_lost = row.state == HostState::Untrusted || has_failed(state, key, workload, row);
+    !is_lost || !state.fails_over_without_data(key)
+}
+
+/// Whether this copy keeps the job on its host.
+pub(super) fn copy_binds(
+    state: &State,
+    key: &JobKey,
+    workload: &Workload,
+    (at, copy): (&VolumeKey, &StoredVolume),
+) -> bool {
+    // A volume that is to begin empty has nothing to lose.
+    if *copy.awaits_first_use && copy.loss.is_none() {
+        return is_held_by(state, key, workload, &at.host);
+    }
+    let is_in_use =
+        || state.host(&at.tenant, &at.host).is_some_and(|row| may_write(state, key, row));
+    binds(state, key, workload, &at.host) && (!state.is_given_up(at, copy) || is_in_use())
+}
+
+/// Whether a job would stay on `host` if it did not need its data. Below level 18 that was the rule for all jobs.
+pub(super) fn is_held_by(state: &State, key: &JobKey, workload: &Workload, host: &Name) -> bool {
     let Some(row) = state.host(&key.tenant, host) else { return false };
+    !has_failed(state, key, workload, row)
+        && (!*row.draining || row.drains_with_data() || *row.is_outdated && row.is_connected())
+        && belongs(state, key, host).is_ok()
+}
+
+/// Whether an operator or the job's policy asks for another host than this lost one.
+fn has_failed(state: &State, key: &JobKey, workload: &Workload, row: &Host) -> bool {
     let is_given_up = match workload.on_disconnect {
         OnDisconnect::KeepRunning => row.declared_lost,
         OnDisconnect::Stop => !row.is_connected(),
         OnDisconnect::Replace => is_replaceable(Some(row)),
     };
-    // A job that shares the volume may still write to it.
-    let is_in_use = || {
-        let jobs = state.jobs_on(&key.tenant, host);
-        let own = jobs.filter(|(other, _)| other.deployment == key.deployment);
-        let mut placed = own.flat_map(|(_, job)| &job.placements);
-        placed.any(|copy| copy.host == *host && row.may_still_run(copy))
-    };
     // A host that waits for a new machine has the rows of volumes that are to begin there.
-    (!is_given_up || is_in_use() || row.replaced.is_some())
-        && (!*row.draining || row.drains_with_data() || *row.is_outdated && row.is_connected())
-        && belongs(state, key, host).is_ok()
+    is_given_up && !may_write(state, key, row) && row.replaced.is_none()
+}
+
+/// Whether a job that may share the volumes can still run on a lost host.
+fn may_write(state: &State, key: &JobKey, row: &Host) -> bool {
+    let jobs = state.jobs_on(&key.tenant, &row.meta.name);
+    let own = jobs.filter(|(other, _)| other.deployment == key.deployment);
+    let mut placed = own.flat_map(|(_, job)| &job.placements);
+    placed.any(|copy| copy.host == row.meta.name && row.may_still_run(copy))
 }
 
 /// The names of a workload's named volumes.
@@ -126,12 +164,18 @@ pub fn bound_hosts(state: &State, key: &JobKey, workload: &Workload) -> BTreeSet
     if PlantedBug::LeaveVolumeBehind.is_planted() {
         return BTreeSet::new();
     }
-    let mut found = current_copies(state, key, workload);
-    for (other, its_workload) in sharing_jobs(state, key, workload) {
-        found.extend(current_copies(state, &other, &its_workload));
+    let others = sharing_jobs(state, key, workload);
+    let mut hosts = BTreeSet::new();
+    for (owner, its_workload) in
+        others.iter().map(|(key, own)| (key, &**own)).chain([(key, workload)])
+    {
+        // Each application consents only to the loss of its own data.
+        let asked = if state.is_before(18) { key } else { owner };
+        let copies = current_copies(state, owner, its_workload).into_iter();
+        let binding = copies.filter(|copy| copy_binds(state, asked, workload, *copy));
+        hosts.extend(binding.map(|(at, _)| at.host.clone()));
     }
-    let hosts = found.into_iter().map(|(copy, _)| &copy.host);
-    hosts.filter(|host| binds(state, key, workload, host)).cloned().collect()
+    hosts
 }
 
 /// The hosts with a copy of one of the job's volumes, the one that was used last first.

@@ -1,7 +1,7 @@
 //! Data that a job had, and no longer has.
 //!
 //! A loss is noted on the copy that jobs would use now, and stays until the volume is filled or an operator accepts it.
-//! A job that an operator or its policy has moved starts nevertheless. A job whose own host lacks the data waits.
+//! A job that may go without its data starts nevertheless. A job whose own host lacks the data waits.
 
 use super::{StoredVolume, VolumeId, VolumeKey};
 use crate::{CopyConflict, Name, Phase, Placement, ReplicaMode, Revision, Slot, State, Timestamp};

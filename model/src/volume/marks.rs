@@ -253,7 +253,7 @@ fn doubt_of_disk(state: &State, key: &JobKey, workload: &Workload) -> Option<Dat
         });
     }
     binding::current_copies(state, key, workload).into_iter().find_map(|(volume, copy)| {
-        conflict(volume, copy).filter(|_| binding::binds(state, key, workload, &volume.host))
+        conflict(volume, copy).filter(|_| binding::copy_binds(state, key, workload, (volume, copy)))
     })
 }
 
@@ -267,8 +267,13 @@ fn doubt_since_restore(
     if restored_at == Revision(0) || matches!(key.slot, Slot::Host(_)) {
         return None;
     }
-    let binds = |host: &Name| binding::binds(state, key, workload, host);
     let copies = binding::current_copies(state, key, workload);
+    // A host that is given up holds back no job of which control knows no data.
+    let rule = if copies.is_empty() { binding::is_held_by } else { binding::binds };
+    let is_given_up = |host: &Name| {
+        copies.iter().any(|(at, copy)| at.host == *host && state.is_given_up(at, copy))
+    };
+    let binds = |host: &Name| rule(state, key, workload, host) && !is_given_up(host);
     for (volume, copy) in &copies {
         if let Some(doubt) = copy
             .doubt

@@ -156,7 +156,7 @@ impl DataMove {
 }
 
 impl State {
-    /// The moves from and to a host. Those whose hosts have left their cluster are over.
+    /// The moves from and to a host. Those whose new host has left their cluster are over.
     pub fn moves_of<'a>(
         &'a self,
         tenant: &'a Name,
@@ -164,9 +164,8 @@ impl State {
     ) -> impl Iterator<Item = &'a DataMove> + use<'a> {
         let all = self.host(tenant, host).into_iter().flat_map(|row| row.moves.iter());
         all.map(|own| &**own).filter(move |own| {
-            [&own.from, &own.to]
-                .iter()
-                .all(|host| self.cluster_of(tenant, host) == Some(&own.cluster))
+            let is_member = |host| self.cluster_of(tenant, host) == Some(&own.cluster);
+            is_member(&own.to) && (!self.is_before(18) || is_member(&own.from))
         })
     }
 

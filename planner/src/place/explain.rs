@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use model::{Group, Job, JobKey, Misfit, Name, Slot, State, bound_hosts, data_doubt, feasible};
+use model::{
+    Group, Job, JobKey, Misfit, Name, Slot, State, bound_hosts, data_doubt, feasible, sharing_jobs,
+};
 
 use super::candidates::CandidateHosts;
 
@@ -91,7 +93,14 @@ fn of_data(state: &State, key: &JobKey, job: &Job) -> Option<String> {
         Some(state.move_status(&key.tenant, own).text)
     };
     let restore = state.restore_obstacle(key, &job.workload, None);
-    let Some(mut text) = restore.map(|set| state.restore_text(&set)).or_else(of_move) else {
+    let of_absence = || {
+        let others = sharing_jobs(state, key, &job.workload);
+        let mut all = [key].into_iter().chain(others.iter().map(|(other, _)| other));
+        let copy = all.find_map(|own| state.awaited_copies(own).pop())?;
+        Some(format!("{}; {}", state.awaited_data(copy)?, state.ways_to_data(copy)))
+    };
+    let text = restore.map(|set| state.restore_text(&set)).or_else(of_absence).or_else(of_move);
+    let Some(mut text) = text else {
         return data_doubt(state, key, &job.workload).map(|doubt| doubt.to_string());
     };
     text.truncate(text.floor_char_boundary(model::limits::TEXT_MAX_BYTES));

@@ -239,7 +239,8 @@ impl Decision<'_> {
             |loss: &DataLoss| loss.host == to.host && self.state.volumes.contains(to);
         let is_open = |loss: &&DataLoss| loss.cause != LossCause::Displaced && !has_returned(loss);
         let open = self.state.open_loss(&left).filter(is_open).cloned();
-        let is_unused = self.state.volumes.get(&left).is_some_and(|copy| *copy.awaits_first_use);
+        let is_unused = (self.state.volumes.get(&left))
+            .is_some_and(|copy| *copy.awaits_first_use || self.state.is_given_up(&left, copy));
         self.end_loss(&left);
         if is_unused && open.is_none() && !self.state.volumes.contains(to) {
             return None;
@@ -284,7 +285,8 @@ impl Decision<'_> {
                 && self.state.deployment_clusters.contains(&at)
                 && self.state.is_live_copy(key)
                 && !key.id.is_replaced()
-                && !*copy.awaits_first_use;
+                && !*copy.awaits_first_use
+                && !self.state.is_given_up(key, copy);
             (key.clone(), is_wanted, copy.is_lost())
         });
         for (key, is_wanted, is_lost) in all.collect::<Vec<_>>() {
@@ -317,6 +319,10 @@ impl Decision<'_> {
             return Err(Code::UnknownVolume.reject(message).at("volume"));
         };
         self.check_not_restoring(key)?;
+        if self.state.awaited_data(key).is_some() {
+            self.give_up_copy(key);
+            return done(resource(key), true);
+        }
         if self.state.open_loss(key).is_none() {
             return done(resource(key), false);
         }
@@ -327,10 +333,20 @@ impl Decision<'_> {
         // The row stays if the job would otherwise return to an older copy on another host.
         let has_host = self.state.host(&key.tenant, &key.host).is_some();
         if has_host && self.state.copies_of(key.clone()).count() > 1 {
-            return self.make_current(key, false);
+            let reply = self.make_current(key, false);
+            if self.state.awaited_data(key).is_some() {
+                self.give_up_copy(key);
+            }
+            return reply;
         }
         self.data_replaced(key);
         self.emit(Event::VolumeRemoved { key: key.clone() });
         done(resource(key), true)
+    }
+
+    /// Lets the jobs of a copy start on another host. The data stays on its disk.
+    fn give_up_copy(&mut self, key: &VolumeKey) {
+        let session = self.state.host(&key.tenant, &key.host).map(|row| row.contact.session());
+        self.store_volume(key.clone(), |copy| (copy.given_up_in.0, copy.loss.0) = (session, None));
     }
 }

@@ -19,8 +19,11 @@ pub(in crate::decide) struct Cordon {
 }
 
 impl crate::State {
-    /// Whether a drain of this host would take its data along. One that does so already outlasts a break of the link.
+    /// Whether a drain of this host would take its data along. Below level 18 that had to be possible at once.
     pub fn can_drain_with_data(&self, tenant: &Name, host: &Name) -> bool {
+        if !self.is_before(18) {
+            return true;
+        }
         let cluster = self.cluster_of(tenant, host).and_then(|name| self.cluster(tenant, name));
         let members = cluster.into_iter().flat_map(|row| &row.spec.members);
         let mut others = members.filter(|name| *name != host).peekable();

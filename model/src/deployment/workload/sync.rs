@@ -136,6 +136,7 @@ pub(crate) fn superfluous(state: &State, key: &JobKey, job: &Job) -> Vec<(usize,
         } else if placement.scheduled.active {
             let older = position + 1 < job.placements.len();
             if feasible::belongs(state, key, &placement.host).is_err()
+                && !state.stays_until_moved(key, &placement.host)
                 || seen && is_stray(state, key, placement)
             {
                 ends.push((position, ReplicaEnd::Retire(RetireReason::Unfit)));

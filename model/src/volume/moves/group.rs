@@ -19,9 +19,7 @@ pub struct MovedGroup {
 impl MovedGroup {
     /// The group of a job; `None` unless it has to take data along from the host `from`.
     pub fn of(state: &State, key: &JobKey, from: &Name) -> Option<Self> {
-        if !state.host(&key.tenant, from).is_some_and(Host::drains_with_data)
-            || matches!(key.slot, Slot::Host(_))
-        {
+        if !state.sends_data(&key.tenant, &key.cluster, from) || matches!(key.slot, Slot::Host(_)) {
             return None;
         }
         let workload = expected_workload(state, key)?;
@@ -30,7 +28,9 @@ impl MovedGroup {
         jobs.sort_by(|one, other| one.0.cmp(&other.0));
         for (key, workload) in &jobs {
             let copies = state.jobs.get(key).map_or(&[][..], |job| &job.placements[..]);
-            let is_here = copies.iter().any(|copy| copy.host == *from);
+            // A job that has failed over keeps its old copy until that host returns.
+            let replaced = if state.is_before(18) { 0 } else { copies.len().saturating_sub(1) };
+            let is_here = copies[replaced..].iter().any(|copy| copy.host == *from);
             if !is_here && !copies.is_empty() && !is_placeable(state, key) {
                 return None;
             }
@@ -38,6 +38,7 @@ impl MovedGroup {
             volumes.extend(current.filter(|(at, _)| at.host == *from).map(|(at, _)| at.id.clone()));
             // An agent reports a data folder only some time after its first file.
             let may_have_files = is_here
+                && state.host(&key.tenant, from).is_some_and(Host::can_move_data)
                 && workload.serving.copies != ReplicaMode::Stateless
                 && workload.driver != DriverKind::Helm;
             volumes.extend(may_have_files.then(|| VolumeId::of_job(key, "")));
@@ -48,18 +49,15 @@ impl MovedGroup {
     /// The groups that have to leave a host, with those that wait for a start.
     pub fn all_on(state: &State, tenant: &Name, from: &Name) -> Vec<Self> {
         let mut all = Vec::<Self>::new();
-        let is_sending = state.host(tenant, from).is_some_and(Host::drains_with_data);
-        let Some(cluster) = state.cluster_of(tenant, from).filter(|_| is_sending) else {
-            return all;
-        };
-        let owners: BTreeSet<&Name> =
-            state.volumes_on(tenant, from).map(|(key, _)| &key.deployment).collect();
+        let is_sending = |cluster: &Name| state.sends_data(tenant, cluster, from);
+        let sent = state.volumes_on(tenant, from).filter(|(key, _)| is_sending(&key.cluster));
+        let owners: BTreeSet<_> = sent.map(|(key, _)| (&key.deployment, &key.cluster)).collect();
         let waiting = owners
             .into_iter()
-            .flat_map(|name| state.jobs_of_deployment_cluster(tenant, name, cluster))
+            .flat_map(|(name, cluster)| state.jobs_of_deployment_cluster(tenant, name, cluster))
             .filter(|(key, _)| is_placeable(state, key));
-        let mut keys: BTreeSet<&JobKey> =
-            state.jobs_on(tenant, from).chain(waiting).map(|(key, _)| key).collect();
+        let running = state.jobs_on(tenant, from).filter(|(key, _)| is_sending(&key.cluster));
+        let mut keys: BTreeSet<&JobKey> = running.chain(waiting).map(|(key, _)| key).collect();
         while let Some(key) = keys.pop_first() {
             let Some(group) = Self::of(state, key, from) else { continue };
             for member in group.keys() {

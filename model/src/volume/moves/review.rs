@@ -54,21 +54,30 @@ impl State {
     }
 
     pub(crate) fn next_move_change(&self, tenant: &Name, cluster: &Name) -> Option<MoveChange<'_>> {
-        let members = &self.cluster(tenant, cluster)?.spec.members;
-        members.iter().find_map(|from| {
+        self.hosts_with_data_of(tenant, cluster).into_iter().find_map(|from| {
             let row = self.host(tenant, from)?;
             let begin = |group: MovedGroup| {
                 let has_begun = |own: &DataMove| group.keys().any(|key| own.jobs.contains(key));
                 if row.moves.iter().any(|own| has_begun(own)) || !in_contact(row) {
                     return None;
                 }
-                belongs(self, &group.jobs[0].0, from).ok()?;
+                if group.jobs[0].0.cluster != *cluster || !self.can_send(&group, from) {
+                    return None;
+                }
                 let to = group.target(self, from).ok()?;
                 Some(MoveChange::Begin { group, from, to })
             };
             (row.moves.iter().find_map(|own| self.review_move(tenant, own)))
                 .or_else(|| MovedGroup::all_on(self, tenant, from).into_iter().find_map(begin))
         })
+    }
+
+    pub(super) fn can_send(&self, group: &MovedGroup, from: &Name) -> bool {
+        let key = &group.jobs[0].0;
+        if self.is_before(18) {
+            return belongs(self, key, from).is_ok();
+        }
+        self.host(&key.tenant, from).is_some_and(crate::Host::can_move_data)
     }
 
     pub(super) fn group_of_move(&self, own: &DataMove) -> Option<MovedGroup> {
@@ -92,7 +101,7 @@ impl State {
             other.id < own.id && group.keys().any(|key| other.jobs.contains(key))
         };
         if obstacle.is_some() && !is_away
-            || belongs(self, &group.jobs[0].0, &own.from).is_err()
+            || !self.can_send(&group, &own.from)
             || self.moves_of(tenant, &own.from).any(overlaps)
         {
             return Some(MoveChange::End(own));

@@ -31,7 +31,9 @@ impl State {
                 return self.move_status(tenant, own);
             }
             let (job, target) = (group.jobs[0].0.clone(), group.target(self, from));
+            let is_unable = !self.is_before(18) && !self.can_send(&group, from);
             let why = match &target {
+                _ if is_unable => "its agent has to be upgraded to send volumes".to_owned(),
                 Ok(_) if self.host(tenant, from).is_some_and(in_contact) => {
                     "its move begins".into()
                 }
@@ -40,7 +42,7 @@ impl State {
                 Err(Some((host, misfit))) => format!("no other host fits ({host}: {misfit})"),
             };
             let text = format!("{} is still on {from}: {why}", subject(&job, group.jobs.len()));
-            let (progress, is_stuck) = (CopyProgress::default(), target.is_err());
+            let (progress, is_stuck) = (CopyProgress::default(), target.is_err() || is_unable);
             MoveStatus { job, to: None, text, progress, is_stuck }
         };
         MovedGroup::all_on(self, tenant, from).into_iter().map(of_group).collect()
