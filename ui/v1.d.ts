@@ -3498,6 +3498,7 @@ export type StoredVolume = {
   lost_on?: string;
   restore?: PendingRestore;
   current_since: number;
+  update_copies: string[];
 };
 
 export type Strategy = {
@@ -3508,6 +3509,7 @@ export type Strategy = {
   max_surge: number;
   progress_deadline_ms?: number;
   restore_data?: boolean;
+  before_update?: BeforeUpdate;
 };
 
 export type SubmitReleaseRequest = {

@@ -102,6 +102,8 @@ enum Finished {
     Restore(u64, Result<restoring::Progress, BackupError>),
     Copy(u64, Result<Captured, BackupError>),
     Return(u64, Result<String, BackupError>),
+    /// These archives of copies before updates are gone.
+    Removed(Vec<PathBuf>),
     Nothing,
 }
 
@@ -170,7 +172,7 @@ impl<D: Disk> BackupRunner<D> {
     }
 
     fn orders(&self) -> impl Iterator<Item = &BackupOrder> {
-        self.journal.entries.values().filter(|entry| entry.is_ordered).map(|entry| &entry.order)
+        self.journal.entries.values().filter(|entry| entry.is_backed_up()).map(|entry| &entry.order)
     }
 
     /// Answers requests for the list of a repository.
@@ -272,7 +274,8 @@ impl<D: Disk> BackupRunner<D> {
             self.restores.values().filter_map(|open| open.running.as_ref()?.set.as_ref());
         let being_written =
             being_written.chain(self.running.iter().flat_map(|running| &running.set));
-        let being_written = being_written.chain(self.copying.values().flat_map(|work| &work.set));
+        let being_written = being_written
+            .chain(self.copying.values().flat_map(|work| work.set.iter().chain(&work.base)));
         let needed: BTreeSet<&String> = self.journal.sets().chain(being_written).collect();
         for set in self.sets.extract_if(.., |set| !needed.contains(set)) {
             let local = self.host.parts.local.clone();
@@ -332,6 +335,9 @@ impl<D: Disk> BackupRunner<D> {
             Finished::Restore(number, result) => self.take_restore(number, result),
             Finished::Copy(number, result) => self.take_copy(number, result),
             Finished::Return(number, result) => self.take_return(number, result),
+            Finished::Removed(paths) => {
+                self.journal.entries.values_mut().for_each(|entry| entry.update.forget(&paths));
+            }
             Finished::Nothing => {}
         }
     }

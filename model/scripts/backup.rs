@@ -180,6 +180,14 @@ pub(crate) fn show(state: &State, words: &mut ScriptWords) -> ParseResult<String
     for order in state.backup_orders(&tenant, &host) {
         let volumes: Vec<_> = order.volumes.iter().map(ToString::to_string).collect();
         let (name, mode) = (&order.deployment, order.method.mode());
+        if !order.has_repository() {
+            writeln!(
+                out,
+                "order {name}: copies of {volumes:?} {:?}",
+                order.update.0.map(|own| own.mode)
+            )?;
+            continue;
+        }
         write!(
             out,
             "order {name}: {mode:?} {volumes:?} to {} {:?}",

@@ -111,6 +111,8 @@ pub struct Strategy {
     pub progress_deadline_ms: Added<1630, Option<u64>>,
     /// Whether a host restores its copy from before a failed update if the earlier version fails too.
     pub restore_data: Added<1754, bool>,
+    /// Whether hosts copy the data before an update. See [`State::copy_mode`](crate::State::copy_mode).
+    pub before_update: Added<1860, crate::BeforeUpdate>,
 }
 
 impl Strategy {
@@ -124,6 +126,7 @@ impl Strategy {
             max_surge: Added::default(),
             progress_deadline_ms: Added::default(),
             restore_data: Added::default(),
+            before_update: Added::default(),
         }
     }
 

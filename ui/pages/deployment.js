@@ -224,6 +224,7 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
             ["Jobs", found.status.shown_text ?? found.status.text],
             ["Downloads", downloads(found)],
             ["Progress deadline", found.spec.strategy.progress_deadline_ms && span(found.spec.strategy.progress_deadline_ms)],
+            ["Copy before an update", found.spec.strategy.before_update],
             ["After a failure", found.spec.strategy.on_failure === "pause" ? "The update pauses." : "The update is rolled back."],
             ["Requires", links(Object.values(found.requires))],
             ["Required by", links(found.required_by)],

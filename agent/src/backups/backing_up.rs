@@ -80,7 +80,7 @@ fn needs(entry: &Entry, is_restoring: bool, now: Timestamp) -> impl Iterator<Ite
 impl<D: Disk> BackupRunner<D> {
     /// Ends work that a changed order no longer wants, and the pauses that the change may make needless.
     pub(super) fn follow_changed_order(&mut self, key: &Key) {
-        let entry = self.journal.entries.get(key).filter(|entry| entry.is_ordered);
+        let entry = self.journal.entries.get(key).filter(|entry| entry.is_backed_up());
         let (order, is_requested) =
             (entry.map(|own| &own.order), entry.is_some_and(Entry::is_requested));
         let is_outdated = |running: &Running| {
@@ -116,7 +116,7 @@ impl<D: Disk> BackupRunner<D> {
     pub(super) fn begin_backup(&mut self) -> Option<Instant> {
         let (now, time) = (Instant::now(), self.host.clock.now());
         let mut needed = Vec::new();
-        for (key, entry) in self.journal.entries.iter().filter(|(_, entry)| entry.is_ordered) {
+        for (key, entry) in self.journal.entries.iter().filter(|(_, entry)| entry.is_backed_up()) {
             let is_restoring = self.journal.restores.get(key).is_some_and(|own| own.is_open());
             needed.extend(needs(entry, is_restoring, time).map(|kind| (key.clone(), kind)));
         }
@@ -180,8 +180,17 @@ impl<D: Disk> BackupRunner<D> {
         let (owner, is_requested) = (self.host.owner(&order), entry.is_requested());
         let has_folders = *order.format == BackupPolicy::FOLDERS;
         let pass = CapturePass::Whole;
-        let request =
-            CaptureRequest { set, owner, method, required, is_requested, has_folders, pass };
+        let request = CaptureRequest {
+            set,
+            owner,
+            method,
+            required,
+            is_requested,
+            has_folders,
+            pass,
+            base: None,
+            bytes_max: None,
+        };
         let (host, host_key) = (self.host.name.clone(), self.host.parts.host_key.clone());
         let begun = Box::new(BegunCapture { order, number, time, next_time, host, host_key });
         let local = self.host.parts.local.clone();

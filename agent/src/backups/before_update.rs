@@ -8,6 +8,7 @@
 //! A copy is a local set that is never uploaded. Only the journal makes it complete, and only this process keeps jobs
 //! down for it. So after a power cut the jobs start, and the work begins anew. `saved` has the rules for keeping copies.
 
+mod deletion;
 mod saved;
 mod work;
 
@@ -33,6 +34,10 @@ use crate::reconcile::{CopyRule, CopyRules, DataUsers};
 
 /// The longest time for which a copy keeps jobs down.
 const DOWN_MAX: Duration = Duration::from_secs(300);
+/// The longest last pass of a copy that nobody has asked for.
+const UNASKED_DOWN_MAX: Duration = Duration::from_secs(60);
+/// The most that such a copy writes.
+const UNASKED_BYTES_MAX: u64 = 5 << 30;
 /// Failed attempts that have stopped jobs, after which only a changed order brings another one.
 const STOPS_MAX: u32 = 2;
 /// Further attempts after a failure that tends to pass, as while a job restarts.
@@ -45,6 +50,12 @@ impl Entry {
     fn requires_copy(&self) -> bool {
         self.order.update.is_some_and(|terms| terms.mode == BeforeUpdate::Required)
             && !self.update.has_needed_copy()
+    }
+
+    /// Whether neither a policy nor the strategy asks for the copy, so that it has to be cheap.
+    fn is_unasked(&self) -> bool {
+        !self.order.has_repository()
+            && self.order.update.is_none_or(|terms| terms.mode != BeforeUpdate::Required)
     }
 
     /// A copy has no dump, so the files of a database have to be from one instant.
@@ -132,11 +143,23 @@ impl<D: Disk> BackupRunner<D> {
         for (key, entry) in &mut self.journal.entries {
             let terms = entry.order.update.0.filter(|_| entry.is_ordered);
             let users = self.users.get(key).filter(|_| terms.is_some()).unwrap_or(&none);
-            if self.journal.restores.get(key).is_some_and(super::restore::SavedRestore::is_open) {
+            let is_restoring =
+                self.journal.restores.get(key).is_some_and(super::restore::SavedRestore::is_open);
+            if is_restoring {
                 entry.update.forgo_return();
             }
             entry.update.follow(terms, users, now);
-            let due = users.due.as_ref().filter(|_| entry.update.returning.is_none());
+            // A rollback with data sets the present data aside, so its own version needs no copy.
+            let source =
+                self.restores.get(key).filter(|_| is_restoring).map(|open| &open.order.backup);
+            let is_returning = source.is_some_and(|id| entry.update.find(id).is_some());
+            if let Some(terms) = terms.filter(|_| is_returning) {
+                entry.update.cleared = terms.revision;
+            }
+            let due = users.due.as_ref().filter(|due| {
+                entry.update.returning.is_none()
+                    && !(is_returning && due.revision == entry.update.cleared)
+            });
             let is_wanted = due.is_some() || entry.update.returning.is_some() && terms.is_some();
             let revision = due.map(|due| due.revision);
             match self.copying.get_mut(key) {
@@ -148,9 +171,9 @@ impl<D: Disk> BackupRunner<D> {
                 }
                 Some(_) => has_ended |= self.copying.remove(key).is_some(),
                 None if is_wanted => {
-                    if let Some(due) = due {
-                        entry.update.make_room(due);
-                    }
+                    // An open restore may be reading that set.
+                    let base =
+                        due.and_then(|due| entry.update.make_room(due)).filter(|_| !is_restoring);
                     let work = CopyWork {
                         due: due.cloned(),
                         phase: Phase::Waiting,
@@ -161,6 +184,7 @@ impl<D: Disk> BackupRunner<D> {
                         was_well: !users.is_shaky,
                         time: now,
                         set: None,
+                        base,
                         task: None,
                     };
                     self.copying.insert(key.clone(), work);
@@ -246,6 +270,8 @@ impl<D: Disk> BackupRunner<D> {
         }
         if phase == Phase::Drafting {
             work.until = None;
+        } else if entry.is_unasked() {
+            work.until = work.until.min(Some(Instant::now() + UNASKED_DOWN_MAX));
         }
         let whole_name = |id| format!("{}/{}/{id}", key.0, key.1);
         let request = CaptureRequest {
@@ -256,6 +282,8 @@ impl<D: Disk> BackupRunner<D> {
             is_requested: phase != Phase::Drafting || work.stops == 0,
             has_folders: true,
             pass: if phase == Phase::Drafting { CapturePass::First } else { CapturePass::Last },
+            base: work.base.clone(),
+            bytes_max: entry.is_unasked().then_some(UNASKED_BYTES_MAX),
         };
         let capture = async move { host.parts.local.capture(&request).await };
         work.task = Some(self.spawn(Box::pin(capture), Finished::Copy));
@@ -273,6 +301,7 @@ impl<D: Disk> BackupRunner<D> {
         let Some((key, captured)) = self.copy_result(number, result) else { return };
         let both = self.copying.get_mut(&key).zip(self.journal.entries.get_mut(&key));
         let Some((work, entry)) = both else { return };
+        work.base = None;
         if work.phase == Phase::Drafting && work.awaits_idle() {
             return work.enter(Phase::Drafted, None);
         } else if work.phase == Phase::Drafting {
@@ -318,7 +347,7 @@ impl<D: Disk> BackupRunner<D> {
         work.stops += u32::from(work.due.is_some() && work.phase >= Phase::Stopping);
         self.lacks_room |= error.cause == BackupCause::NoSpace;
         work.enter(Phase::Waiting, Some(Instant::now() + BACKOFF.pause(work.failures)));
-        (work.set, work.failures) = (None, work.failures + 1);
+        (work.set, work.base, work.failures) = (None, None, work.failures + 1);
         let is_brief = matches!(
             error.cause,
             BackupCause::Interrupted | BackupCause::InUse | BackupCause::NoSpace

@@ -167,12 +167,19 @@ impl Entry {
         }
     }
 
+    /// Whether its order asks for backups, and not only for copies before updates.
+    pub(super) fn is_backed_up(&self) -> bool {
+        self.is_ordered && self.order.has_repository()
+    }
+
     fn follow(&mut self, order: Option<&BackupOrder>, host: &Name) {
-        let was_ordered = std::mem::replace(&mut self.is_ordered, order.is_some());
-        let Some(order) = order else {
+        let was_ordered = self.is_backed_up();
+        self.is_ordered = order.is_some();
+        if !order.is_some_and(BackupOrder::has_repository) {
             (self.is_due, self.report.failure) = (false, None);
-            return self.waiting.clear();
-        };
+            self.waiting.clear();
+        }
+        let Some(order) = order else { return };
         if !was_ordered || order.schedule != self.order.schedule {
             let times = CronSchedule::of(&order.schedule).ok();
             let interval = times.as_ref().and_then(|times| {

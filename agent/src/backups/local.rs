@@ -29,7 +29,7 @@ use crate::backups::{
 use crate::drivers::guarded::{GuardedConfig, GuardedDriver};
 use crate::host_files::blocking;
 use crate::volumes::copy::{Stamps, TreeCopy, can_clone};
-use crate::volumes::{Temporary, VolumeError, VolumeStore, inventory, layout};
+use crate::volumes::{Temporary, VolumeError, VolumeStore, inventory, layout, sync_above};
 
 /// Bytes in one read or write of an archive.
 const PART_BYTES: usize = 256 << 10;
@@ -162,6 +162,19 @@ impl DiskBackups {
         Ok(Temporary(folder))
     }
 
+    /// A new set with the files of `base`, if that exists. The rename is durable before any file changes, so that a
+    /// journal from before it cannot take the changed files for that set.
+    fn set_from(&self, set: &str, base: Option<&str>) -> Result<Temporary, BackupError> {
+        let new = self.new_set(set)?;
+        if let Some(base) = base
+            && self.store.settle_all()
+            && fs::rename(self.folder_of_set(base)?, &new.0).is_ok()
+        {
+            sync_above(&new.0, self.store.root())?;
+        }
+        Ok(new)
+    }
+
     /// Fails unless the disk can spare these bytes, in addition to those that were written.
     fn check_space(&self, bytes: u64, written: u64) -> Result<(), BackupError> {
         let spare = self.store.spare_bytes()?;
@@ -182,7 +195,8 @@ impl DiskBackups {
         let set = match request.pass {
             CapturePass::Last => Temporary(self.folder_of_set(&name)?),
             CapturePass::Whole | CapturePass::First => {
-                self.run(move |own, _| own.new_set(&name)).await?
+                let base = request.base.clone();
+                self.run(move |own, _| own.set_from(&name, base.as_deref())).await?
             }
         };
         let dump = match &request.method {
@@ -288,6 +302,19 @@ impl LocalBackups for DiskBackups {
             }
         }
         .boxed()
+    }
+
+    fn remove<'a>(&'a self, local: &'a LocalArchive) -> Outcome<'a, ()> {
+        let path = local.path.clone();
+        let remove = move |own: &Self, _: &Caller| {
+            own.store.check_disks()?;
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let notes = path.with_file_name(survey::Notes::file_name(&name));
+            guard::files::remove_tree(&path)?;
+            guard::files::removed(fs::remove_file(notes))?;
+            Ok(guard::files::removed(sync_above(&path, own.store.root()))?)
+        };
+        self.run(remove).boxed()
     }
 
     fn place<'a>(&'a self, request: &'a PlaceRequest) -> Outcome<'a, ()> {

@@ -107,6 +107,10 @@ pub struct CaptureRequest {
     pub has_folders: bool,
     /// The part to do. Two passes need folders, and make no dump.
     pub pass: CapturePass,
+    /// A set that is no longer needed. A first pass takes its files over, so that it writes only the changes.
+    pub base: Option<String>,
+    /// The most bytes that a first pass may write. With such a limit it also leaves a fifth of the disk free.
+    pub bytes_max: Option<u64>,
 }
 
 /// The tar file or the folder of a volume, or a dump.
@@ -222,6 +226,9 @@ pub trait LocalBackups: Send + Sync + 'static {
 
     /// Removes a set, if it exists.
     fn discard<'a>(&'a self, set: &'a str) -> BoxFuture<'a, ()>;
+
+    /// Durably removes one archive from its set, if it exists.
+    fn remove<'a>(&'a self, local: &'a LocalArchive) -> Outcome<'a, ()>;
 
     /// Replaces all volumes or none, also across a power cut. Changes nothing if this revision was placed before.
     fn place<'a>(&'a self, request: &'a PlaceRequest) -> Outcome<'a, ()>;

@@ -155,7 +155,10 @@ impl<D: Disk> BackupRunner<D> {
         else {
             return;
         };
-        let policy = self.journal.entries.get(key).filter(|entry| entry.is_ordered);
+        let policy = self.journal.entries.get(key).filter(|entry| {
+            entry.is_backed_up()
+                || entry.is_ordered && entry.update.find(&open.order.backup).is_some()
+        });
         let is_plain = open.order.from.is_empty() && !open.order.dump;
         let copy = policy.and_then(|entry| entry.update.find(&open.order.backup));
         let copy = copy.filter(|_| is_plain && step == Step::Choose).cloned();

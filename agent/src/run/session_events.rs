@@ -135,6 +135,9 @@ impl<D: Disk> AgentLoop<D> {
         let Some(out) = &self.out else { return far };
         self.last_lines.send(out, &*self.deps.driver, &*self.deps.clock);
         self.backups.iter_mut().for_each(|backups| backups.report(out));
+        if let Some(backups) = &mut self.backups {
+            self.volumes.hold_deletions(|volumes| backups.delete_copies_of(volumes));
+        }
         let has_volumes = self.orders_received;
         let is_behind = has_volumes && !self.volumes.advance(self.log.state(), out);
         let scan_at = self.volumes.due().filter(|_| has_volumes).unwrap_or(far);

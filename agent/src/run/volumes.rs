@@ -46,6 +46,8 @@ pub(super) struct VolumeSync {
     /// Ordered deletions that are done. They are not repeated: the volume may exist again before its order ends.
     deleted: BTreeSet<Deletion>,
     unconfirmed: Vec<String>,
+    /// The volumes whose deletion waits for that of their copies from before updates.
+    held: BTreeSet<String>,
     /// The copies that control last named as left behind, and whether their marks have yet to say so.
     superseded: (Vec<v1::SupersededVolume>, bool),
     /// Volumes that control was told of, and those that it has yet to learn.
@@ -82,6 +84,7 @@ impl VolumeSync {
             ordered,
             deleted,
             unconfirmed,
+            held: BTreeSet::new(),
             superseded: Default::default(),
             sent,
             unsent,
@@ -112,6 +115,19 @@ impl VolumeSync {
             }
         }
         self.ordered = ordered;
+    }
+
+    /// Shows `hold` the volumes that are yet to be deleted. Those that it returns have to wait.
+    pub(super) fn hold_deletions(
+        &mut self,
+        hold: impl FnOnce(&BTreeSet<String>) -> BTreeSet<String>,
+    ) {
+        let held =
+            hold(&self.ordered.difference(&self.deleted).map(|(name, _)| name.clone()).collect());
+        if !self.held.is_subset(&held) {
+            self.delete_at = Instant::now();
+        }
+        self.held = held;
     }
 
     /// Takes the copies whose jobs have moved on.
@@ -181,8 +197,11 @@ impl VolumeSync {
             && self.ordered.len() > self.deleted.len()
         {
             self.delete_at = now + SCAN_EVERY;
-            let (due, tenant) =
-                (self.ordered.difference(&self.deleted).cloned().collect(), self.tenant.clone());
+            let due = self
+                .ordered
+                .difference(&self.deleted)
+                .filter(|(name, _)| !self.held.contains(name));
+            let (due, tenant) = (due.cloned().collect(), self.tenant.clone());
             let store = store.clone();
             self.deletions.spawn(async move {
                 VolumeWorkResult::Deletions(

@@ -14,6 +14,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, atomic::AtomicU64};
 
 use guard::files::{remove_tree, removed};
 use nix::sys::stat::Mode;
@@ -41,6 +42,8 @@ pub(crate) struct TreeCopy {
     can_clone: bool,
     flushed: Flush,
     stamps: Stamps,
+    /// The bytes that it has written to files, for the check of an update to read.
+    pub(crate) written: Arc<AtomicU64>,
 }
 
 /// The time and the device of a flush; `None` while the times of files prove nothing.
@@ -132,7 +135,14 @@ impl Stamps {
 impl TreeCopy {
     /// A copy that has no files yet. Nobody else may write below `to`.
     pub(crate) fn new(from: PathBuf, to: PathBuf, can_clone: bool) -> Self {
-        Self { from, to, can_clone, flushed: Flush::default(), stamps: Stamps::default() }
+        Self {
+            from,
+            to,
+            can_clone,
+            flushed: Flush::default(),
+            stamps: Stamps::default(),
+            written: Arc::default(),
+        }
     }
 
     pub(crate) fn into_stamps(self) -> Stamps {
@@ -186,7 +196,7 @@ impl TreeCopy {
             let old = is_alone.then(|| File::options().read(true).write(true).open(to).ok());
             let copy =
                 old.flatten().map_or_else(|| remove(to).and_then(|()| File::create_new(to)), Ok)?;
-            contents::update((&from, found.len()), &copy, self.can_clone, check)?;
+            contents::update((&from, found.len()), &copy, (self.can_clone, &self.written), check)?;
         } else if found.is_symlink() {
             remove(to)?;
             // It fails if the link has become a file.
@@ -201,7 +211,7 @@ impl TreeCopy {
     }
 }
 
-pub(super) fn remove(at: &Path) -> io::Result<()> {
+pub(crate) fn remove(at: &Path) -> io::Result<()> {
     match fs::symlink_metadata(at) {
         Ok(found) if found.is_dir() => remove_tree(at),
         _ => removed(fs::remove_file(at)),

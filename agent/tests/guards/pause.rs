@@ -169,6 +169,8 @@ fn request(method: CaptureMethod) -> CaptureRequest {
         is_requested: false,
         has_folders: false,
         pass: agent::backups::CapturePass::Whole,
+        base: None,
+        bytes_max: None,
     }
 }
 

@@ -5,6 +5,7 @@ mod update_copy;
 
 pub use failure::{failure_from_proto, failure_to_proto};
 pub use update_copy::copy_to_backup;
+pub(super) use update_copy::{choice_from_proto, choice_to_proto};
 
 use super::{
     field::{self, FieldContext, FieldResult},
@@ -51,7 +52,7 @@ pub(super) fn policy_to_proto(policy: &BackupPolicy) -> v1::BackupPolicySpec {
         retention: retention_to_proto(retention),
         rate,
         format: Some(*format).filter(|format| *format > 0),
-        before_update: update_copy::choice_to_proto(*before_update),
+        before_update: choice_to_proto(*before_update),
     }
 }
 
@@ -103,7 +104,7 @@ pub(super) fn policy_from_proto(spec: v1::BackupPolicySpec) -> FieldResult<Backu
         retention: retention_from_proto(&spec.retention)?,
         rate: spec.rate,
         format: spec.format.unwrap_or(0).into(),
-        before_update: update_copy::choice_from_proto(spec.before_update)?.into(),
+        before_update: choice_from_proto(spec.before_update)?.into(),
     })
 }
 

@@ -1,6 +1,7 @@
 //! Conversions of strategies, and of updates on their way over the clusters.
 
 use super::{
+    backup::{choice_from_proto, choice_to_proto},
     deployment::{
         overrides_from_proto, overrides_to_proto, spec_to_proto, targets_from_proto,
         targets_to_proto,
@@ -34,6 +35,7 @@ pub(crate) fn strategy_to_proto(strategy: &Strategy) -> v1::Strategy {
         max_surge: *strategy.max_surge,
         progress_deadline_ms: *strategy.progress_deadline_ms,
         restore_data: strategy.restore_data.then_some(true),
+        before_update: choice_to_proto(*strategy.before_update),
         on_failure: match *strategy.on_failure {
             OnFailure::Rollback => v1::OnFailure::Rollback,
             OnFailure::Pause => v1::OnFailure::Pause,
@@ -78,6 +80,7 @@ pub(crate) fn strategy_from_proto(strategy: Option<v1::Strategy>) -> FieldResult
         max_surge: strategy.max_surge.into(),
         progress_deadline_ms: strategy.progress_deadline_ms.into(),
         restore_data: strategy.restore_data.unwrap_or(false).into(),
+        before_update: choice_from_proto(strategy.before_update)?.into(),
     })
 }
 

@@ -429,6 +429,9 @@ fn update() -> impl Strategy<Value = UpdateStrategy> {
             respect_maintenance: (max_unavailable % 2 == 0).into(),
             max_surge: (max_unavailable % 3).into(),
             restore_data: (max_unavailable % 7 == 0).into(),
+            before_update: [model::BeforeUpdate::Optional, model::BeforeUpdate::Never]
+                [usize::from(max_unavailable % 11 == 0)]
+            .into(),
             progress_deadline_ms: (max_unavailable % 5 > 1)
                 .then_some(u64::from(max_unavailable))
                 .into(),

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 /// Volumes that a message lists.
 const SHOWN: usize = 20;
 
-const COLUMNS: [Column; 7] = [
+const COLUMNS: [Column; 8] = [
     column("NAME", |row| word(&row["name"])),
     column("DEPLOYMENT", |row| word(&row["deployment"])),
     column("CLUSTER", |row| word(&row["cluster"])),
@@ -29,6 +29,9 @@ const COLUMNS: [Column; 7] = [
     column("SIZE", size),
     column("STATE", state),
     column("AGE", |row| age(&row["created_at"])),
+    column("COPIES", |row| {
+        copies(row).map_or_else(|| "-".to_owned(), |own| format!("{own} before an update"))
+    }),
 ];
 
 /// Verbs of `muster volume`.
@@ -78,6 +81,11 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 
 fn size(row: &Value) -> String {
     if row["size_bytes"].is_null() { "-".to_owned() } else { bytes(number(&row["size_bytes"])) }
+}
+
+/// The number of its copies from before updates, if it has any.
+fn copies(row: &Value) -> Option<usize> {
+    row["update_copies"].as_array().map(Vec::len).filter(|number| *number > 0)
 }
 
 fn state(row: &Value) -> String {
@@ -224,7 +232,16 @@ pub(super) fn say_list(session: &Session, heading: &str, rows: &[Value]) {
     for row in rows.iter().take(SHOWN) {
         let size =
             if row["size_bytes"].is_null() { String::new() } else { format!(", {}", size(row)) };
-        session.printer.say(&format!("  {} on {}{size}", word(&row["name"]), word(&row["host"])));
+        let copies = match copies(row) {
+            None => String::new(),
+            Some(1) => ", with its copy from before an update".to_owned(),
+            Some(number) => format!(", with its {number} copies from before updates"),
+        };
+        session.printer.say(&format!(
+            "  {} on {}{size}{copies}",
+            word(&row["name"]),
+            word(&row["host"])
+        ));
     }
     if rows.len() > SHOWN {
         session.printer.say(&format!("  and {} more", rows.len() - SHOWN));

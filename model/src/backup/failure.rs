@@ -56,6 +56,9 @@ pub enum BackupCause {
     Disk,
     /// The backup is complete, but older ones could not be removed.
     Retention,
+    /// A copy before an update is over a limit that applies without a backup policy.
+    #[serde(serialize_with = "crate::added_variant::<18, _>")]
+    OverLimit,
 }
 
 /// A failed attempt.
@@ -96,6 +99,7 @@ impl BackupCause {
             Self::VolumeMissing => "the host lacks a volume",
             Self::Disk => "the host's disk reports an error",
             Self::Retention => "old backups cannot be removed",
+            Self::OverLimit => "the copy is over a limit",
         }
     }
 
@@ -141,6 +145,7 @@ impl BackupCause {
             Self::VolumeMissing => "`muster get volumes` shows its state",
             Self::Disk => "check the disk of the host",
             Self::Retention => "if the server is append-only, set `retention: none`",
+            Self::OverLimit => "set `beforeUpdate: required` in the deployment's strategy",
         }
     }
 }

@@ -32,9 +32,9 @@ impl BackupOrder {
         format!("backup/{}", self.password_salt())
     }
 
-    /// The order itself, and then the same for each retired repository, the newest first.
+    /// The order itself, and then the same for each retired repository, the newest first. None without a repository.
     pub fn for_each_repository(&self) -> impl Iterator<Item = Self> + use<> {
-        std::iter::successors(Some(self.clone()), |later| {
+        std::iter::successors(self.has_repository().then(|| self.clone()), |later| {
             let mut earlier = later.clone();
             earlier.repository = earlier.retired.pop()?;
             Some(earlier)

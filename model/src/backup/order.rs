@@ -22,7 +22,7 @@ pub struct BackupOrder {
     pub volumes: Vec<VolumeId>,
     /// The times, in the zone that it names.
     pub schedule: Schedule,
-    /// The [`RepositoryAddress`] of the cluster.
+    /// The [`RepositoryAddress`] of the cluster. Empty if the order is only about copies before updates.
     pub repository: String,
     /// The secret that has the cluster's password, under [`BackupOrder::password_key`].
     pub password: Name,
@@ -54,6 +54,13 @@ pub struct BackupOrder {
     pub update: Added<1750, Option<UpdateTerms>>,
     /// The repositories that the cluster had before thefts, the oldest first. The host only reads them.
     pub retired: Added<1793, Vec<String>>,
+}
+
+impl BackupOrder {
+    /// Whether a policy asks for backups. Otherwise only the volumes and the terms for copies count.
+    pub fn has_repository(&self) -> bool {
+        !self.repository.is_empty()
+    }
 }
 
 /// Data on a host that a policy names.
@@ -268,7 +275,7 @@ impl State {
             repository,
             format: BackupPolicy::TAR.max(*policy.format).into(),
             has_backups: has_backups.into(),
-            update: self.update_terms(key, policy).into(),
+            update: self.update_terms(key).into(),
             retired: self.retired_repositories(key, policy).into(),
             password: policy.password.clone(),
             credentials: policy.credentials.clone(),
@@ -290,6 +297,11 @@ impl State {
             row.state == HostState::Onboarded && row.facts.has_restic().is_some()
         });
         let targets = if is_able { self.backup_targets_on(tenant, host) } else { Vec::new() };
-        targets.iter().map(|target| self.backup_order(target)).collect()
+        let mut orders = Vec::from_iter(targets.iter().map(|target| self.backup_order(target)));
+        let stored = self.volumes_on(tenant, host).map(|(key, _)| BackupKey::of(key));
+        let mut others: BTreeSet<BackupKey> = stored.filter(|_| is_able).collect();
+        others.retain(|key| targets.iter().all(|own| own.key != *key) && self.keeps_copies(key));
+        orders.extend(others.iter().map(|key| self.copy_order(key)));
+        orders
     }
 }

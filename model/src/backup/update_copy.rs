@@ -2,15 +2,16 @@
 //!
 //! The host decides when to make and remove them. Control gives it the [`UpdateTerms`], and stores its list.
 
-use super::{BackupFailure, BackupKey, BackupMode, BackupPolicy, Unprotected};
+use super::{BackupFailure, BackupKey, BackupMethod, BackupMode, BackupOrder, Unprotected};
 use crate::{
-    DatabaseServer, Deployment, DeploymentSpec, Name, Revision, State, Timestamp, Value, VolumeId,
-    Workload, state::hash::portable_hash, task::database::named_databases,
+    Added, ConcurrencyPolicy, DatabaseServer, Deployment, DeploymentSpec, Name, Revision, Schedule,
+    State, Timestamp, Value, VolumeId, VolumeKey, Workload, state::hash::portable_hash,
+    task::database::named_databases,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A policy's choice about copies before updates. Variants are appended only.
+/// The choice of a policy or a strategy about copies before updates. Variants are appended only.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum BeforeUpdate {
     /// The update also proceeds if the copy fails.
@@ -25,7 +26,7 @@ pub enum BeforeUpdate {
 /// The facts by which a host makes, keeps and restores its copies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateTerms {
-    /// The policy's choice.
+    /// See [`State::copy_mode`].
     pub mode: BeforeUpdate,
     /// See [`Strategy::restore_data`](crate::Strategy::restore_data).
     pub restores_data: bool,
@@ -208,19 +209,81 @@ impl State {
         all
     }
 
-    /// The terms for a target; `None` if its deployment is gone.
-    pub(super) fn update_terms(
-        &self,
-        key: &BackupKey,
-        policy: &BackupPolicy,
-    ) -> Option<UpdateTerms> {
+    /// Whether hosts copy a deployment's data before an update. Neither its strategy nor its policy can lift the
+    /// other's requirement.
+    pub fn copy_mode(&self, tenant: &Name, row: &Deployment) -> BeforeUpdate {
+        let policy = self.backup_policy_of(tenant, &row.meta.name);
+        match (*row.spec.strategy.before_update, policy.map(|(_, own)| *own.before_update)) {
+            (BeforeUpdate::Optional, Some(mode))
+            | (_, Some(mode @ BeforeUpdate::Required))
+            | (mode, _) => mode,
+        }
+    }
+
+    /// Whether a host gets an order for copies before updates even without a policy. It lasts as long as any of the
+    /// volumes, so that the copies stay listed with them.
+    pub fn keeps_copies(&self, key: &BackupKey) -> bool {
+        let BackupKey { tenant, deployment, cluster, host } = key;
+        !self.is_before(18)
+            && self.host(tenant, host).is_some_and(|row| !row.agent_lacks(18))
+            && self.volumes_in(tenant, deployment, cluster).any(|(at, _)| at.host == *host)
+    }
+
+    /// The copies from before updates that have the data of a volume, the oldest first.
+    pub fn update_copies_of<'a>(
+        &'a self,
+        key: &'a VolumeKey,
+    ) -> impl Iterator<Item = &'a UpdateCopy> {
+        let record = self.backups.get(&BackupKey::of(key));
+        let all = record.into_iter().flat_map(|record| &record.update.0.copies);
+        all.filter(move |copy| copy.volumes.contains(&key.id))
+    }
+
+    /// The order for data that is no target of a policy.
+    pub(super) fn copy_order(&self, key: &BackupKey) -> BackupOrder {
+        let volumes = Vec::from_iter(self.volumes_to_back_up(key).map(|(at, _)| at.id.clone()));
+        BackupOrder {
+            deployment: key.deployment.clone(),
+            cluster: key.cluster.clone(),
+            method: BackupMethod::Pause,
+            update: self.update_terms(key).filter(|_| !volumes.is_empty()).into(),
+            volumes,
+            hold: true,
+            // The other fields have no meaning without a repository.
+            repository: String::new(),
+            schedule: Schedule {
+                cron: String::new(),
+                time_zone: String::new(),
+                overlap: ConcurrencyPolicy::Skip,
+                catch_up_ms: 0,
+                suspended: true,
+                site_time: Added::default(),
+            },
+            password: key.deployment.clone(),
+            credentials: None,
+            login_keys: Vec::new(),
+            since: Timestamp(0),
+            retention: None,
+            bytes_per_second: 0,
+            version: String::new(),
+            run: Revision(0),
+            verify: Revision(0),
+            verify_id: String::new(),
+            format: Added::default(),
+            has_backups: Added::default(),
+            retired: Added::default(),
+        }
+    }
+
+    /// The terms for the data on a host; `None` if its deployment is gone.
+    pub(super) fn update_terms(&self, key: &BackupKey) -> Option<UpdateTerms> {
         let row = self.deployment(&key.tenant, &key.deployment)?;
         let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
         let part = self.deployment_clusters.get(&at);
         let stable = row.rollout.as_ref().map_or(row.workload_revision, |rollout| rollout.stable);
         let is_undone = row.undone_failure().is_some();
         Some(UpdateTerms {
-            mode: *policy.before_update,
+            mode: self.copy_mode(&key.tenant, row),
             restores_data: *row.spec.strategy.restore_data,
             revision: part.map_or(row.workload_revision, |part| row.revision_on(part)),
             stable: if is_undone { Revision(0) } else { stable },

@@ -4,7 +4,7 @@ use super::{Decided, Decision, check, check::CheckResult, done};
 use crate::{
     Backup, BackupCause, BackupCommand, BackupFailure, BackupKey, BackupPolicy, BackupRecord,
     BackupReport, CopyEventKind, Event, Name, ObjectSpec, Rejection, Secret, UpdateCopies,
-    VolumeId,
+    VolumeId, VolumeKey,
     limits::{BACKUP_POLICIES_MAX, HOST_VOLUMES_MAX, PATH_MAX_BYTES, TEXT_MAX_BYTES},
     rejection::Code,
 };
@@ -226,6 +226,9 @@ impl Decision<'_> {
                     return Err(Rejection { remedy, ..Code::InUse.reject(message) });
                 }
                 record = BackupRecord::default();
+                if self.state.keeps_copies(key) {
+                    record.update.clone_from(&before.update);
+                }
             }
         }
         if record.update.returned() > before.update.returned() {
@@ -235,10 +238,27 @@ impl Decision<'_> {
         }
         let changed = record != before;
         if changed {
-            let record = (record != BackupRecord::default()).then(|| Box::new(record));
-            self.emit(Event::BackupStored { key: key.clone(), record });
+            self.store_backup_record(key.clone(), record);
         }
         done(format!("tenants/{}/deployments/{}", key.tenant, key.deployment), changed)
+    }
+
+    fn store_backup_record(&mut self, key: BackupKey, record: BackupRecord) {
+        let record = (record != BackupRecord::default()).then(|| Box::new(record));
+        self.emit(Event::BackupStored { key, record });
+    }
+
+    /// Forgets the copies from before updates once their last volume or their host is gone, which ends the reports.
+    pub(super) fn forget_update_copies(&mut self, volume: &VolumeKey, is_host_gone: bool) {
+        let key = BackupKey::of(volume);
+        if !self.is_before(18)
+            && (is_host_gone || !self.state.keeps_copies(&key))
+            && let Some(known) = self.state.backups.get(&key)
+            && *known.update != UpdateCopies::default()
+        {
+            let record = BackupRecord { update: Default::default(), ..known.clone() };
+            self.store_backup_record(key, record);
+        }
     }
 
     fn check_can_back_up(&self, key: &BackupKey, is_run: bool) -> CheckResult {
@@ -275,6 +295,9 @@ impl Decision<'_> {
         }
         // An agent cannot make records up, and the report of an order that has ended is late.
         let Some(target) = self.state.backup_target(&key.tenant, key.clone()) else {
+            if self.state.keeps_copies(key) {
+                record.update.clone_from(&report.update);
+            }
             return Ok(());
         };
         let now = self.context.time;

@@ -194,6 +194,8 @@ impl Decision<'_> {
         let all = self.state.volumes_on(tenant, host).map(|(key, _)| key);
         let current: Vec<_> = all.filter(|key| self.state.is_current_copy(key)).cloned().collect();
         current.iter().for_each(|key| self.data_replaced(key));
+        let all = Vec::from_iter(self.state.volumes_on(tenant, host).map(|(key, _)| key.clone()));
+        all.iter().for_each(|key| self.forget_update_copies(key, true));
         self.keep_losses_of(tenant, host);
     }
 
@@ -328,6 +330,7 @@ impl Decision<'_> {
         for key in deleted.iter().filter(is_own) {
             if self.state.volumes.get(key).is_some_and(|copy| copy.deleting) {
                 self.emit(Event::VolumeRemoved { key: key.clone() });
+                self.forget_update_copies(key, false);
                 changed = true;
             }
         }

@@ -124,7 +124,9 @@ impl<'a> BackupJudge<'a> {
             ..Default::default()
         };
         let Some(target) = state.backup_target(tenant, key.clone()) else {
-            return state.backups.contains(key).then_some(kept);
+            // Copies before updates are listed with their volumes.
+            let rest = BackupRecord { update: Default::default(), ..record.clone() };
+            return (rest != none).then_some(kept);
         };
         let verdict = self.verdict(&target);
         // The verification shows its own failure, and must not hide that of the last attempt.

@@ -253,9 +253,13 @@ impl<'a> ListItem<'a> {
                     .as_ref()
                     .map(|host| format!("its earlier data is on {host}"));
                 let restore = volume.restore.as_ref().map(|own| own.text.clone());
+                let copies = (!volume.update_copies.is_empty())
+                    .then(|| "has a copy from before an update".to_owned());
+                let detail =
+                    restore.or(volume.loss.clone()).or(volume.doubt.clone()).or(left).or(users);
                 (
                     volume.state().as_str_name().trim_start_matches("VOLUME_STATE_").to_owned(),
-                    restore.or(volume.loss).or(volume.doubt).or(left).or(users).unwrap_or_default(),
+                    Vec::from_iter(detail.into_iter().chain(copies)).join("; "),
                 )
             }
         };

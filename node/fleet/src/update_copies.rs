@@ -3,7 +3,8 @@
 use crate::FleetView;
 use api::{schedule::local_text, v1::Health};
 use model::{
-    BackupKey, CopyEvent, CopyEventKind, CopyState, Deployment, Job, JobKey, Phase, Timestamp,
+    BackupKey, BeforeUpdate, CopyEvent, CopyEventKind, CopyState, Deployment, Job, JobKey, Phase,
+    Timestamp,
 };
 
 /// An event on one host.
@@ -31,7 +32,7 @@ fn note<'a>(key: &'a BackupKey, event: &CopyEvent) -> CopyNote<'a> {
             "awaits-copy",
             Health::Degraded,
             format!("The update of {name} lacks the required copy of its data"),
-            format!("{key} keeps its version, because the policy requires a copy, and {failure}"),
+            format!("{key} keeps its version, because a copy is required, and {failure}"),
         ),
         CopyEventKind::NotReturned(failure) => (
             "not-returned",
@@ -59,9 +60,13 @@ impl<'a> FleetView<'a> {
             let event = record.update.0.event.as_ref()?;
             let is_present =
                 event.before == row.workload_revision || row.undone_failure().is_some();
-            (is_present && self.state.backup_target(self.tenant, key.clone()).is_some())
-                .then(|| note(key, event))
+            (is_present && self.makes_copies(key)).then(|| note(key, event))
         })
+    }
+
+    fn makes_copies(self, key: &BackupKey) -> bool {
+        self.state.volumes_to_back_up(key).next().is_some() && self.state.keeps_copies(key)
+            || self.state.backup_target(self.tenant, key.clone()).is_some()
     }
 
     /// The way out for a job whose version fails although it has run before the update, which has a copy.
@@ -113,17 +118,29 @@ impl<'a> FleetView<'a> {
 
     /// A setting that has no effect.
     fn unmet_terms(self, row: &Deployment) -> Option<String> {
-        let name = &row.meta.name;
-        (row.spec.strategy.restore_data.0
-            && self.state.backup_policy_of(self.tenant, name).is_none())
-        .then(|| format!("restoreData has no effect, because no backup policy names {name}"))
+        let setting =
+            match (self.state.copy_mode(self.tenant, row), *row.spec.strategy.restore_data) {
+                (BeforeUpdate::Never, true) => {
+                    return Some("restoreData has no effect with `beforeUpdate: never`".to_owned());
+                }
+                (BeforeUpdate::Required, _) => "`beforeUpdate: required`",
+                (_, true) => "restoreData",
+                (_, false) => return None,
+            };
+        let volumes = self.state.volumes_of(self.tenant, Some(&row.meta.name));
+        let mut used = volumes.filter(|(at, _)| self.state.users_of_volume(at).next().is_some());
+        let (at, _) = used.find(|(at, _)| !self.makes_copies(&BackupKey::of(at)))?;
+        Some(format!(
+            "{setting} has no effect on {} without a backup policy, until its agent and all control nodes run 0.18",
+            at.host
+        ))
     }
 
     fn event_warning(self, row: &Deployment) -> Option<String> {
         let view = FleetView::new(self.state, self.tenant, self.now);
         let mut notes = view.copy_notes(row);
         let Some(first) = notes.next() else {
-            self.state.backup_policy_of(self.tenant, &row.meta.name)?;
+            self.state.backups_of(self.tenant, Some(&row.meta.name), None).next()?;
             let mut jobs = self.state.jobs_with_errors(self.tenant, &row.meta.name, None);
             return jobs.find_map(|(key, job)| {
                 Some(format!("on {}, {}", key.cluster, self.data_advice(key, job)?))

@@ -103,10 +103,13 @@ impl Sessions {
                 Key::Tenant(_) if retired(&change.before) != retired(&change.after) => {
                     self.wake_all()
                 }
-                Key::Deployment(tenant, name)
-                    if prefetched(&change.before) != prefetched(&change.after) =>
-                {
-                    self.wake_later_waves(tenant, name);
+                Key::Deployment(tenant, name) => {
+                    if prefetched(&change.before) != prefetched(&change.after) {
+                        self.wake_later_waves(tenant, name);
+                    }
+                    if copy_terms(&change.before) != copy_terms(&change.after) {
+                        self.wake_hosts_with_data(tenant, name);
+                    }
                 }
                 _ => {}
             }
@@ -131,6 +134,12 @@ impl Sessions {
             sets.into_iter().map(|set| set.key.host).collect()
         });
         hosts.into_iter().for_each(|host| self.wake(&(tenant.clone(), host)));
+    }
+
+    fn wake_hosts_with_data(&self, tenant: &Name, deployment: &Name) {
+        let state = self.context().ledger.read(model::State::clone);
+        let all = state.volumes_of(tenant, Some(deployment));
+        all.for_each(|(key, _)| self.wake(&(tenant.clone(), key.host.clone())));
     }
 
     fn wake_neighbours(&self, (tenant, host): &HostKey) {
@@ -331,6 +340,13 @@ fn prefetched(row: &Option<Row>) -> Option<(model::Revision, u32)> {
     let Some(Row::Deployment(row)) = row else { return None };
     let wave = row.rollout.as_ref().filter(|_| row.fetches_ahead())?.wave;
     Some((row.workload_revision, wave))
+}
+
+/// The parts of the terms for copies before updates that can change without a job.
+fn copy_terms(row: &Option<Row>) -> Option<(model::BeforeUpdate, bool, bool)> {
+    let Some(Row::Deployment(row)) = row else { return None };
+    let strategy = &row.spec.strategy;
+    Some((*strategy.before_update, *strategy.restore_data, row.rollout.is_none()))
 }
 
 fn routed_by(row: &Option<Row>) -> Option<&Name> {

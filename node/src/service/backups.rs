@@ -123,6 +123,13 @@ impl Service for Backups {
         let cluster = keys.first().map(|key| key.cluster.to_string()).unwrap_or_default();
         let read = |state: &State| is_one_cluster.then(|| update_copies(state, &keys));
         let mut backups = self.0.0.context.ledger.read(read).unwrap_or_default();
+        let is_target = |state: &State| {
+            keys.iter().any(|key| state.backup_policy_of(&key.tenant, &key.deployment).is_some())
+        };
+        if !backups.is_empty() && !self.0.0.context.ledger.read(is_target) {
+            backups.reverse();
+            return Ok(Response::new(v1::BackupHistory { backups, cluster, warning: None }));
+        }
         let listed = Box::pin(self.read_repository(keys));
         if backups.is_empty() {
             let backups = listed.await?;
@@ -204,6 +211,11 @@ impl Backups {
             };
             if keys.is_empty() && scope == Scope::Readers {
                 keys = readers_without_data(&state, (&tenant, &deployment), cluster.as_ref());
+                let all = state.backups_of(&tenant, Some(&deployment), cluster.as_ref());
+                let copied =
+                    all.filter(|(_, own)| keys.is_empty() && !own.update.copies.is_empty());
+                let copied = Vec::from_iter(copied.map(|(key, _)| key.clone()));
+                keys.extend(copied);
             }
             let place = if keys.is_empty() { "" } else { " on that cluster or host" };
             keys.retain(|key| is_at(key, cluster.as_ref(), host.as_ref()));

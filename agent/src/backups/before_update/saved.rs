@@ -1,5 +1,7 @@
 //! The durable copies of one deployment, and the rules for keeping and restoring them. Nothing here does I/O.
 
+use std::path::PathBuf;
+
 use model::{
     CopyEvent, CopyEventKind, CopyState, Revision, Timestamp, UpdateCopies, UpdateCopy, UpdateTerms,
 };
@@ -78,6 +80,26 @@ impl SavedCopies {
         self.copies.retain(|copy| copy.needed_until > Revision(0) || copy.summary.id == kept);
     }
 
+    pub(super) fn archives(&self) -> impl Iterator<Item = &LocalArchive> {
+        self.copies.iter().flat_map(|copy| &copy.archives)
+    }
+
+    /// Forgets the archives of deleted volumes. A copy still serves the volumes that remain.
+    pub(in crate::backups) fn forget(&mut self, paths: &[PathBuf]) {
+        for SavedCopy { summary, record, archives, .. } in &mut self.copies {
+            for gone in archives.extract_if(.., |local| paths.contains(&local.path)) {
+                let id = gone.archive.volume.as_deref().and_then(|name| record.volume_id(name));
+                summary.volumes.retain(|own| Some(own) != id.as_ref());
+                record.files.retain(|_, archive| archive.volume != gone.archive.volume);
+                summary.size_bytes = record.size_bytes();
+            }
+        }
+        if self.copies.iter().any(|copy| copy.archives.is_empty()) {
+            self.copies.retain(|copy| !copy.archives.is_empty());
+            self.forgo_return();
+        }
+    }
+
     pub(super) fn copy_to_return(&self) -> Option<(SavedCopy, Revision)> {
         let revision = self.returning?;
         Some((self.copies.last()?.clone(), revision))
@@ -144,7 +166,8 @@ impl SavedCopies {
     }
 
     /// Removes the copies that the next one replaces. That of a failed update stays, and that to which a rollback leads.
-    pub(super) fn make_room(&mut self, due: &DueCopy) {
+    /// Returns the set of the newest one that it has removed.
+    pub(super) fn make_room(&mut self, due: &DueCopy) -> Option<String> {
         self.forgo_return();
         let with = |state| self.copies.iter().position(|copy| copy.is_of_failure(state));
         // An earlier version may look well on damaged data, so the copy of a retry does not replace an outlived one.
@@ -159,6 +182,7 @@ impl SavedCopies {
                 && due.programs.is_subset(&copy.programs)
                 && copy.summary.state != CopyState::Restored
         });
+        let mut unused = None;
         for (position, mut copy) in std::mem::take(&mut self.copies).into_iter().enumerate() {
             if target == Some(position) && copy.needed_until == Revision(0) {
                 (copy.summary.state, copy.needed_until) = (CopyState::Needed, due.revision);
@@ -166,8 +190,11 @@ impl SavedCopies {
             }
             if [failed, outlived, unproved, target].contains(&Some(position)) {
                 self.copies.push(copy);
+            } else {
+                unused = Some(copy.set);
             }
         }
+        unused
     }
 
     /// Takes a complete copy, and lets its update go on.

@@ -36,6 +36,8 @@ pub(in crate::backups) struct CopyWork {
     pub(super) time: Timestamp,
     /// The local set that it writes.
     pub(in crate::backups) set: Option<String>,
+    /// See [`CaptureRequest::base`](crate::backups::CaptureRequest::base).
+    pub(in crate::backups) base: Option<String>,
     pub(super) task: Option<Task>,
 }
 

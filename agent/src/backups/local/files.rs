@@ -3,11 +3,11 @@
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 use std::time::Duration;
 
 use guard::files::{boottime_ms, remove_tree};
-use model::DumpFiles;
+use model::{BackupCause, DumpFiles};
 
 use super::capture::{Source, interrupted};
 use super::pause::Check;
@@ -22,6 +22,8 @@ use crate::volumes::inventory;
 
 /// Most updates of a copy before the pause.
 const UPDATES_MAX: u32 = 3;
+/// After a first pass that is this quick, comparing all files again costs less than waiting for them to rest.
+const QUICK_MS: u64 = 200;
 /// For larger files on average, restic's list of them is too small to matter.
 const SMALL_FILE_BYTES: u64 = 1 << 20;
 
@@ -106,15 +108,18 @@ impl Saving<'_> {
     fn save_pass(&self, sources: &[&Source]) -> Result<(Vec<LocalArchive>, u64), BackupError> {
         let (can_clone, drafts) = (copy::can_clone(self.set), &self.backups.drafts);
         let (mut copies, mut bytes) = (Vec::new(), 0_u64);
+        self.remove_all_but(sources)?;
         for source in sources {
             let draft = storage::lock(drafts).remove(&self.copy_of(source));
             if draft.is_none() && !can_clone {
                 let survey = self.on(source, &mut |_| Ok(()), |_| Survey::of(&source.folder))?;
-                bytes = bytes.saturating_add(survey.bytes);
+                let taken_over = Survey::of(&self.copy_of(source)).map_or(0, |own| own.bytes);
+                bytes = bytes.saturating_add(survey.bytes.saturating_sub(taken_over));
             }
             let new = || TreeCopy::new(source.folder.clone(), self.copy_of(source), can_clone);
             copies.push(draft.unwrap_or_else(new));
         }
+        self.check_limits(bytes, 0)?;
         self.backups.check_space(bytes, 0)?;
         if self.request.pass == CapturePass::First {
             if self.is_live() || self.request.is_requested {
@@ -136,6 +141,38 @@ impl Saving<'_> {
         let kept = sources.iter().zip(copies).map(|(source, copy)| self.keep(source, copy));
         let archives = kept.collect::<Result<Vec<_>, _>>()?;
         self.check_sources().map(|()| (archives, paused_ms))
+    }
+
+    /// Removes what an earlier copy or pass has left of other volumes.
+    fn remove_all_but(&self, sources: &[&Source]) -> io::Result<()> {
+        for entry in fs::read_dir(self.set)? {
+            let path = entry?.path();
+            if sources.iter().all(|source| self.copy_of(source) != path) {
+                copy::remove(&path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a first pass that has written some bytes, and needs room for more, is over its limits.
+    fn check_limits(&self, more: u64, written: u64) -> Result<(), BackupError> {
+        let is_first = self.request.pass == CapturePass::First;
+        let Some(bytes_max) = self.request.bytes_max.filter(|_| is_first) else { return Ok(()) };
+        // As for `df`, blocks that only root may use are neither free nor a part of the disk.
+        let disk = rustix::fs::statvfs(self.set).map_err(io::Error::from)?;
+        let used = disk.f_blocks.saturating_sub(disk.f_bfree);
+        let [used, free] = [used, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+        let excess = if more.saturating_add(written) > bytes_max {
+            format!("write more than {} GiB", bytes_max >> 30)
+        } else if free.saturating_sub(more) < used.saturating_add(free) / 5 {
+            "leave less than a fifth of the disk free".to_owned()
+        } else {
+            return Ok(());
+        };
+        let message = format!(
+            "it would {excess}; a backup policy or `beforeUpdate: required` in the strategy lifts that limit"
+        );
+        Err(BackupError::new(BackupCause::OverLimit, message))
     }
 
     fn copy_of(&self, source: &Source) -> PathBuf {
@@ -174,8 +211,15 @@ impl Saving<'_> {
         check: Check<'_>,
     ) -> Result<bool, BackupError> {
         let mut is_quiet = true;
+        let counts = Vec::from_iter(copies.iter().map(|copy| copy.written.clone()));
+        let mut check = |bytes: u64| {
+            if bytes > 0 {
+                self.check_limits(0, counts.iter().map(|own| own.load(Ordering::Relaxed)).sum())?;
+            }
+            check(bytes)
+        };
         for (source, copy) in sources.iter().zip(copies) {
-            is_quiet &= self.on(source, check, |check| copy.update(check))?;
+            is_quiet &= self.on(source, &mut check, |check| copy.update(check))?;
         }
         Ok(is_quiet)
     }
@@ -216,7 +260,9 @@ impl Saving<'_> {
             // The first update writes everything, so only a later one foretells the pause.
             if number == UPDATES_MAX && took_ms > 2 * backups.pause_ms_max {
                 return Ok(false);
-            } else if (is_quiet || number > 1) && took_ms < backups.pause_ms_max.min(1_000) {
+            } else if (is_quiet || number > 1) && took_ms < backups.pause_ms_max.min(1_000)
+                || self.request.pass == CapturePass::First && took_ms < QUICK_MS
+            {
                 break;
             } else if number == 1 && has_times && !is_quiet {
                 wait_for_rest(flushed_ms);

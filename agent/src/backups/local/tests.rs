@@ -32,6 +32,8 @@ fn request(set: &str) -> CaptureRequest {
         is_requested: false,
         has_folders: true,
         pass: CapturePass::Whole,
+        base: None,
+        bytes_max: None,
     }
 }
 

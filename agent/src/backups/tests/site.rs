@@ -132,6 +132,10 @@ impl LocalBackups for Fake {
         Box::pin(ready(()))
     }
 
+    fn remove<'a>(&'a self, local: &'a LocalArchive) -> Outcome<'a, ()> {
+        self.call("remove", |world| drop(world.files.remove(&local.path)))
+    }
+
     fn place<'a>(&'a self, request: &'a PlaceRequest) -> Outcome<'a, ()> {
         self.call("place", |world| {
             if world.placed != request.revision {

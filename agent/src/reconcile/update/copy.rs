@@ -22,13 +22,13 @@ pub type Programs = BTreeSet<(Name, u64)>;
 /// For each application the [`Workload::program_mark`] and the spec revision of its last good version.
 pub type GoodVersions = BTreeMap<Name, (u64, Revision)>;
 
-/// The rules by deployment and cluster. A deployment without a backup policy has none.
+/// The rules by deployment and cluster. A deployment without volumes on this host has none.
 pub type CopyRules = BTreeMap<(Name, Name), CopyRule>;
 
 /// The state of the copy that the updates of one deployment wait for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopyRule {
-    /// Whether the policy wants no copies.
+    /// Whether the strategy or the policy wants no copies.
     pub is_off: bool,
     /// The spec revision whose update no longer waits.
     pub cleared: Revision,
@@ -125,7 +125,6 @@ impl<'a> Unit<'a> {
             let is_added = member.job.update.trial.is_some() && !member.was_unwell();
             let good = member.job.last_good.as_ref();
             workload.spec_revision != revision
-                && rule.is_written_by(member.key, workload)
                 && good.map_or(is_added, |good| good.program_mark() != workload.program_mark())
         };
         let has_failed = self.culprit().is_some() || self.current().any(Member::has_fallen_back);
@@ -133,8 +132,13 @@ impl<'a> Unit<'a> {
             return None;
         }
         let mut replaced = Vec::from_iter(&self.members);
-        replaced.retain(|member| self.replaces_writer(member, rule));
+        replaced.retain(|member| self.changes_program(member, rule));
         let place = place_of(replaced.first()?.key);
+        // The others reach the data only through a job that writes it, so they run on until the switch.
+        replaced.retain(|member| {
+            let launched = member.job.launched_under(member.order);
+            rule.is_written_by(member.key, launched.unwrap_or(member.ordered()))
+        });
         // A job on standby that the host could not fall back to would end for good.
         replaced.retain(|member| {
             let may_return = member.job.update.trial.is_some() && member.job.last_good.is_some();
@@ -169,8 +173,9 @@ impl<'a> Unit<'a> {
             .for_each(|due| due.awaits_idle = true);
     }
 
-    /// Whether the update gives the volumes of this job to another program.
-    fn replaces_writer(&self, member: &Member<'_>, rule: &CopyRule) -> bool {
+    /// Whether the update starts another program in this job or on its volumes. One without volumes may change the
+    /// data through the network, as a one-shot migration does.
+    fn changes_program(&self, member: &Member<'_>, rule: &CopyRule) -> bool {
         let (launched, ordered) = (member.job.launched_under(member.order), member.ordered());
         if member.is_standby() {
             return launched.is_some_and(|last| rule.is_written_by(member.key, last))
@@ -180,8 +185,7 @@ impl<'a> Unit<'a> {
         let before = launched.map(|last| last.program_mark()).or_else(remembered);
         member.is_current()
             && member.is_pending()
-            && before.is_some_and(|before| before != ordered.program_mark())
-            && rule.is_written_by(member.key, launched.unwrap_or(ordered))
+            && before.map_or_else(|| self.is_addition(member), |own| own != ordered.program_mark())
     }
 }
 

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::{SeekFrom, ioctl_ficlone, seek};
 use rustix::io::Errno;
@@ -54,7 +55,7 @@ pub(crate) fn read(file: &File, mut part: &mut [u8], mut offset: u64) -> io::Res
 pub(super) fn update(
     (from, length): (&File, u64),
     to: &File,
-    can_clone: bool,
+    (can_clone, written): (bool, &AtomicU64),
     check: Check<'_>,
 ) -> io::Result<()> {
     let is_new = to.metadata()?.len() == 0;
@@ -75,21 +76,24 @@ pub(super) fn update(
         if !is_new {
             read(to, old, offset)?;
         }
-        write_differences(to, (new, old), offset)?;
+        written.fetch_add(write_differences(to, (new, old), offset)?, Ordering::Relaxed);
         offset = next(offset + count);
     }
     Ok(())
 }
 
-fn write_differences(to: &File, (new, old): (&[u8], &[u8]), offset: u64) -> io::Result<()> {
+/// Returns the bytes that it has written.
+fn write_differences(to: &File, (new, old): (&[u8], &[u8]), offset: u64) -> io::Result<u64> {
+    let mut written = 0;
     let blocks = new.chunks(BLOCK_BYTES).zip(old.chunks(BLOCK_BYTES));
     let (differences, mut start) = (Vec::from_iter(blocks.map(|(new, old)| new != old)), 0);
     for run in differences.chunk_by(bool::eq) {
         let end = new.len().min(start + run.len() * BLOCK_BYTES);
         if run[0] {
             to.write_all_at(&new[start..end], offset + start as u64)?;
+            written += (end - start) as u64;
         }
         start = end;
     }
-    Ok(())
+    Ok(written)
 }

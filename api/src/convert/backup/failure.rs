@@ -3,7 +3,7 @@
 use crate::v1::{self, backup_failure::Cause};
 use model::{BackupCause, BackupFailure};
 
-const CAUSES: [(BackupCause, Cause); 25] = [
+const CAUSES: [(BackupCause, Cause); 26] = [
     (BackupCause::Other, Cause::Other),
     (BackupCause::NoRestic, Cause::NoRestic),
     (BackupCause::Secret, Cause::Secret),
@@ -29,6 +29,7 @@ const CAUSES: [(BackupCause, Cause); 25] = [
     (BackupCause::VolumeMissing, Cause::VolumeMissing),
     (BackupCause::Disk, Cause::Disk),
     (BackupCause::Retention, Cause::Retention),
+    (BackupCause::OverLimit, Cause::OverLimit),
 ];
 
 /// The message of a failure.

@@ -11,7 +11,7 @@ use model::{
 };
 
 /// The default is left out.
-pub(super) fn choice_to_proto(choice: BeforeUpdate) -> Option<i32> {
+pub(crate) fn choice_to_proto(choice: BeforeUpdate) -> Option<i32> {
     match choice {
         BeforeUpdate::Optional => None,
         BeforeUpdate::Required => Some(v1::BeforeUpdate::Required.into()),
@@ -19,7 +19,7 @@ pub(super) fn choice_to_proto(choice: BeforeUpdate) -> Option<i32> {
     }
 }
 
-pub(super) fn choice_from_proto(number: Option<i32>) -> FieldResult<BeforeUpdate> {
+pub(crate) fn choice_from_proto(number: Option<i32>) -> FieldResult<BeforeUpdate> {
     match v1::BeforeUpdate::try_from(number.unwrap_or(0)) {
         Ok(v1::BeforeUpdate::Unspecified | v1::BeforeUpdate::Optional) => {
             Ok(BeforeUpdate::Optional)

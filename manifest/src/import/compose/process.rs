@@ -25,6 +25,7 @@ pub(super) fn add(application: &mut Application<'_>) {
     add_restart(application);
     add_probe(application);
     add_idle_probe(application);
+    add_migrations(application);
     add_resources(application);
     add_limits(application);
     add_privileges(application);
@@ -216,6 +217,33 @@ fn add_idle_probe(application: &mut Application<'_>) {
         application.put(&format!("idleProbe.{key}"), probe.get(key), probe.get(key).int());
     }
     application.put("maxDefer", limit, limit.int().map(|ns| format!("{}ms", ns / 1_000_000)));
+}
+
+/// Each one runs like `docker compose run` of its service.
+fn add_migrations(application: &mut Application<'_>) {
+    let (service, mut all) = (application.service, Vec::new());
+    let list = service.get(super::schema::EXTENSION).get("migrations");
+    for at in list.items() {
+        let (mut program, mut arguments) =
+            (at.get("entrypoint").texts(), at.get("command").texts());
+        if !at.get("name").is_on() || program.concat().is_empty() && arguments.is_empty() {
+            let remedy = "write for example {name: schema, command: [migrate, up]}";
+            application.report.fail(at, "a migration needs a `name` and a `command`", remedy);
+        }
+        let entrypoint = at.get("entrypoint").or(service.get("entrypoint"));
+        if entrypoint.is_set() && entrypoint.texts().concat().is_empty() {
+            program = std::mem::take(&mut arguments);
+        }
+        let mut migration = json!({
+            "name": valid_name(at.get("name").text()), "command": program, "args": arguments,
+            "retries": at.get("retries").int().unwrap_or(0), "idempotent": at.get("idempotent").is_on(),
+        });
+        if let Some(ns) = at.get("timeout").int() {
+            migration["timeout"] = format!("{}ms", ns / 1_000_000).into();
+        }
+        all.push(migration);
+    }
+    application.put("migrations", list, all);
 }
 
 /// CPU and memory. A limit alone would reserve its amount in a manifest, so it gets a reservation of 0.

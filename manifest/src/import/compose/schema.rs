@@ -138,11 +138,26 @@ pub(super) const SERVICE: Shape = Object(&[
         Object(&[("type", Text), ("options", Names(&Short(short::list, &List(&Scalar))))]),
     ),
     ("blkio_config credential_spec", Any),
-    (EXTENSION, Object(&[("idleProbe", IDLE_PROBE), ("maxDefer", Kept(&Duration))])),
+    (
+        EXTENSION,
+        Object(&[
+            ("idleProbe", IDLE_PROBE),
+            ("maxDefer", Kept(&Duration)),
+            ("migrations", List(&MIGRATION)),
+        ]),
+    ),
 ]);
 
 /// The key of a service for the fields that Compose lacks. Docker ignores it.
 pub(super) const EXTENSION: &str = "x-muster";
+
+const MIGRATION: Shape = Object(&[
+    ("name", Text),
+    ("entrypoint command", Command),
+    ("timeout", Kept(&Duration)),
+    ("retries", Int),
+    ("idempotent", Bool),
+]);
 
 const IDLE_PROBE: Shape = Object(&[
     ("httpGet", Object(&[("path", Text), ("port", Scalar)])),

@@ -10,7 +10,10 @@ pub(super) fn to_proto((fate, of_jobs): (DataFate, bool), loss: &DataLoss) -> v1
     let place = host.unwrap_or("their hosts");
     let (jobs, volumes) = (counted(loss.total, "job"), counted(loss.total, "volume"));
     let (summary, effect) = match (fate, of_jobs) {
-        (DataFate::Deleted, _) => (format!("this permanently deletes {volumes}"), ""),
+        (DataFate::Deleted, _) => (
+            format!("this permanently deletes {volumes}"),
+            "copies from before updates are deleted with their volumes",
+        ),
         (DataFate::LeftBehind, true) => (
             format!("the data of {jobs} stays on {place}"),
             "on other hosts they start empty, or with an older copy; `muster drain` first moves the data, if both hosts are in contact",

@@ -142,7 +142,7 @@ pub(super) fn used_by(
         used.push((ObjectKind::LogSink, meta.name.clone()));
         used.extend(sink.credentials.clone().map(|name| (ObjectKind::Secret, name)));
     }
-    for order in backups {
+    for order in backups.iter().filter(|order| order.has_repository()) {
         let policy = state.backup_policy_of(tenant, &order.deployment);
         used.extend(policy.map(|(meta, _)| (ObjectKind::BackupPolicy, meta.name.clone())));
         let secrets = order.credentials.iter().chain([&order.password]);

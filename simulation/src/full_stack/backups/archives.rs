@@ -299,6 +299,11 @@ impl LocalBackups for VolumeDisk {
         Box::pin(async move { drop(self.contents().archives.remove(Path::new(set))) })
     }
 
+    fn remove<'a>(&'a self, local: &'a LocalArchive) -> Outcome<'a, ()> {
+        self.contents().archives.values_mut().for_each(|set| drop(set.remove(&local.path)));
+        Box::pin(ready(Ok(())))
+    }
+
     fn place<'a>(&'a self, request: &'a PlaceRequest) -> Outcome<'a, ()> {
         Box::pin(async move {
             let set = set_of(&request.owner);

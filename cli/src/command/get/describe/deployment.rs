@@ -81,6 +81,9 @@ fn strategy(strategy: &Value) -> Vec<Fact> {
     if let Some(ms) = strategy["progress_deadline_ms"].as_u64() {
         facts.push(("Progress deadline", format!("{} s", ms / 1_000)));
     }
+    if let Some(mode) = strategy["before_update"].as_str() {
+        facts.push(("Copy before update", mode.to_owned()));
+    }
     if strategy["restore_data"] == true {
         facts.push(("Restore data", "if the earlier version fails after a fallback".to_owned()));
     }
