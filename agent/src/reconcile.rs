@@ -34,6 +34,8 @@ mod start_order;
 mod stop_order;
 mod update;
 
+pub(crate) use start_order::stays_completed;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

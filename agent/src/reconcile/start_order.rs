@@ -3,7 +3,7 @@
 //! Both follow from the orders and from the drivers' view of the jobs, so they need no link and no record of their own.
 
 use guard::state::{ExitReason, GuardPhase};
-use model::{JobKey, Name, RestartPolicy, StartCondition, Workload};
+use model::{DriverKind, JobKey, Name, RestartPolicy, StartCondition, Workload};
 
 use super::job::JobReconciler;
 use super::update::Role;
@@ -35,6 +35,17 @@ pub(super) fn has_completed(job: &SavedJob, found: &ObservedJob) -> bool {
         && job.launch_of(found).is_some_and(|launch| {
             !launch.ended && *launch.workload.process.restart != RestartPolicy::Always
         })
+}
+
+/// Whether the completion of a job counts after a reboot, as that of a container does under Docker. Other programs may
+/// prepare the host at each boot. A shutdown can end a server with code 0 too, so the agent must have seen the completion.
+pub(crate) fn stays_completed(job: &SavedJob, found: &ObservedJob) -> bool {
+    let Some(launch) = job.launch_of(found) else { return false };
+    // Reports are about the ordered version, which may be a later one.
+    let was_seen = job.reported.as_ref().is_some_and(|report| *report.completed)
+        || *launch.workload.process.restart == RestartPolicy::Never
+            && job.last_good.as_ref() == Some(&launch.workload);
+    was_seen && launch.workload.driver == DriverKind::Container && has_completed(job, found)
 }
 
 /// Whether a job has reached a condition with this workload.

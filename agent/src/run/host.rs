@@ -15,7 +15,7 @@ use crate::driver::{GuardPhase, JobState};
 use crate::executor::{ProbeResult, observed_job};
 use crate::host::naming::DataFolder;
 use crate::host::{add_component, naming};
-use crate::reconcile::{ActiveStep, ObservedJob};
+use crate::reconcile::{ActiveStep, ObservedJob, stays_completed};
 
 /// The answers of one round of probes, each with the version of its job when it was asked.
 type Probes = Vec<(JobKey, u64, ProbeResult)>;
@@ -103,6 +103,10 @@ impl<D: Disk> AgentLoop<D> {
         let is_earlier = job.is_none_or(|job| job.running_order().is_some())
             && !found.is_up()
             && state.boot_id != driver.boot_id();
+        if is_earlier && job.is_some_and(|job| stays_completed(job, &found)) {
+            // Its start has a time of the earlier boot.
+            return ObservedJob { started_at_boot_ms: 0, ..found };
+        }
         ObservedJob { rebooted_at_boot_ms: is_earlier.then(|| driver.boottime_ms()), ..found }
     }
 

@@ -342,24 +342,33 @@ async fn recreated_deployment_keeps_its_data() {
 }
 
 #[tokio::test]
-async fn completed_job_runs_again_only_after_a_reboot() {
-    let mut bench = Bench::new(|_| {}).await;
-    bench.host.script("web", JobScript { ends_after: Some((0, 0)), ..JobScript::default() });
-    let mut order = order(OnDisconnect::KeepRunning);
-    *Arc::make_mut(&mut order.scheduled.workload).process.restart = model::RestartPolicy::Never;
-    bench.opens().await;
-    bench.hears(7, &[&order]).await;
-    bench.settle().await;
-    for (reboots, starts) in [(false, 1), (true, 2)] {
-        if reboots {
-            bench.host.restart();
-        }
-        bench.core.found.clear();
-        bench.core.recover().await.unwrap();
+async fn completed_job_runs_again_after_a_reboot_unless_it_is_a_container() {
+    use model::{
+        DriverKind::{Container, Exec},
+        RestartPolicy::{Never, OnFailure},
+    };
+    for (driver, policy, total) in
+        [(Exec, Never, 2), (Container, Never, 1), (Container, OnFailure, 1)]
+    {
+        let mut bench = Bench::new(|_| {}).await;
+        bench.host.script("web", JobScript { ends_after: Some((0, 0)), ..JobScript::default() });
+        let mut order = order(OnDisconnect::KeepRunning);
+        let workload = Arc::make_mut(&mut order.scheduled.workload);
+        (workload.driver, *workload.process.restart) = (driver, policy);
+        bench.opens().await;
+        bench.hears(7, &[&order]).await;
         bench.settle().await;
-        let report = bench.core.log.state().job(&order.key).unwrap().reported.as_ref().unwrap();
-        assert!(*report.completed && report.error.is_none(), "{report:?}");
-        assert_eq!(bench.host.starts(), starts);
+        for (reboots, starts) in [(false, 1), (true, total), (false, total)] {
+            if reboots {
+                bench.host.restart();
+            }
+            bench.core.found.clear();
+            bench.core.recover().await.unwrap();
+            bench.settle().await;
+            let report = bench.core.log.state().job(&order.key).unwrap().reported.as_ref().unwrap();
+            assert!(*report.completed && report.error.is_none(), "{report:?}");
+            assert_eq!(bench.host.starts(), starts);
+        }
     }
 }
 
