@@ -174,6 +174,8 @@ pub struct SourceSync {
     pub reset: bool,
     /// The last request that was carried out, with or without success.
     pub synced: Revision,
+    /// The last tasks and operations whose manifests were removed, the oldest first. A revert must not repeat them unasked.
+    pub removed_runs: crate::Added<1881, Vec<ManagedKey>>,
 }
 
 type Inventory = BTreeMap<ManagedKey, Managed>;

@@ -67,6 +67,7 @@ impl Decision<'_> {
                 let approval = approval.as_deref();
                 let result =
                     self.applied(tenant, (&sync, &inventory), commit, removals, approval)?;
+                self.note_removed_runs(&mut sync, &inventory);
                 (sync.inventory, sync.applied) = (inventory, Some(commit.stored().id));
                 (sync.approval, sync.reset) = (None, false);
                 self.put_commit(&mut sync, commit, result, warnings)
@@ -112,6 +113,19 @@ impl Decision<'_> {
             self.store_sync((tenant, source), sync, text);
         }
         done(format!("tenants/{tenant}/{}/{source}", ObjectKind::GitSource.plural()), changed)
+    }
+
+    fn note_removed_runs(&self, sync: &mut SourceSync, next: &BTreeMap<ManagedKey, Managed>) {
+        if self.is_before(18) {
+            return;
+        }
+        let is_run = |key: &&ManagedKey| {
+            matches!(key, ManagedKey::Object(ObjectKind::Task | ObjectKind::Operation, _))
+        };
+        let all = &mut sync.removed_runs.0;
+        all.extend(sync.inventory.keys().filter(is_run).cloned());
+        all.retain(|key| !next.contains_key(key));
+        all.drain(..all.len().saturating_sub(INVENTORY_MAX));
     }
 
     fn store_sync(&mut self, (tenant, source): (&Name, &Name), sync: SourceSync, text: String) {

@@ -26,7 +26,7 @@ pub(super) type Losses = BTreeMap<(Thing, Loss), BTreeSet<Name>>;
 /// Everything that a commit takes away.
 #[derive(Debug)]
 pub(super) struct Verdict {
-    /// The first removals: the repeats after a restore, then those of data, then the others.
+    /// The first removals: the runs that would be repeated, then those of data, then the others.
     pub(super) removals: Vec<v1::Removal>,
     /// The number of those repeats.
     repeats: usize,
@@ -302,9 +302,6 @@ impl Judge<'_> {
             }
             (Loss::Removed, Thing::Run(name)) if self.is_unfinished(name) => {
                 format!("has not finished, and is removed from {count}; its runs are cancelled")
-            }
-            (Loss::Removed, Thing::Run(_)) => {
-                format!("is removed from {count}; it would run again if its manifest came back")
             }
             (Loss::Removed, _) => format!("is removed from {count}"),
             (Loss::Interrupted, _) => {

@@ -8,8 +8,8 @@ use super::{
 };
 use api::v1;
 use model::{
-    CommitResult, Key, Name, ObjectKind, ObjectSpec, Revision, SeenCommit, State, TaskOwner,
-    TaskState, TaskTarget,
+    CommitResult, Key, ManagedKey, Name, ObjectKind, ObjectSpec, Revision, SeenCommit, State,
+    TaskOwner, TaskState, TaskTarget,
 };
 use std::collections::BTreeSet;
 
@@ -53,28 +53,36 @@ impl Judge<'_> {
         self.before.targets_of(self.tenant, &owner, None).any(|(_, row)| !row.state.is_final())
     }
 
-    /// The one-time tasks and operations that the commit starts, and that a lost history may have run already.
+    /// The one-time tasks and operations that the commit starts, and that the source or a lost history has run already.
     pub(super) fn repeats(self) -> Vec<v1::Removal> {
         let Self { tenant, source, before, after, rows } = self;
-        if !is_behind_restore(before, tenant, source) {
-            return Vec::new();
-        }
+        let is_restored = is_behind_restore(before, tenant, source);
+        let was_applied = |key: ManagedKey| {
+            before.source_sync(tenant, source).is_some_and(|sync| {
+                sync.inventory.contains_key(&key) || sync.removed_runs.contains(&key)
+            })
+        };
         let mut started = BTreeSet::new();
         for row in rows {
             let Key::Object(_, kind, name) = &row.key else { continue };
             let spec = after.object(tenant, *kind, name);
             let runs_once = matches!(spec, Some(ObjectSpec::Operation(_)))
                 || matches!(spec, Some(ObjectSpec::Task(task)) if task.schedule.is_none());
-            if runs_once && spec != before.object(tenant, *kind, name) {
-                started.insert((*kind, name));
+            let had = before.object(tenant, *kind, name);
+            if !runs_once || spec == had {
+                continue;
+            }
+            if had.is_none() && was_applied(ManagedKey::Object(*kind, name.clone())) {
+                let why = "its manifest was applied before; remove the manifest to prevent that";
+                started.insert((*kind, name, why));
+            } else if is_restored {
+                let why = "the restored control plane does not know whether it has run";
+                started.insert((*kind, name, why));
             }
         }
-        let repeat = |(kind, name): (ObjectKind, &Name)| v1::Removal {
+        let repeat = |(kind, name, why): (ObjectKind, &Name, &str)| v1::Removal {
             resource: format!("tenants/{tenant}/{}/{name}", kind.plural()),
-            text: format!(
-                "{} {name} may run a second time, because the restored control plane does not know whether it has run",
-                kind.word()
-            ),
+            text: format!("{} {name} may run a second time, because {why}", kind.word()),
             ..Default::default()
         };
         started.into_iter().map(repeat).collect()

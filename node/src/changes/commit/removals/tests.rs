@@ -350,7 +350,7 @@ fn deleted_one_time_task_waits_and_keeps_its_plan_id_when_it_finishes() {
         model::evolve(&mut state, &context, &Event::TaskStored { key: key.clone(), target });
     }
     let done = deletion(&state);
-    assert!(done.waits(2) && !done.waits(3) && done.lines()[0].contains("run again"), "{done:?}");
+    assert!(done.waits(2) && !done.waits(3) && done.lines()[0].contains("is removed"), "{done:?}");
     assert_eq!(done.plan_id("a"), open.plan_id("a"));
 }
 

@@ -239,3 +239,24 @@ async fn stop_in_a_manual_manifest_does_not_become_a_field_of_git() {
     let Some(v1::document::Draft::Deployment(draft)) = document.draft else { unreachable!() };
     assert_eq!(draft.annotations[&key], "/spec/version");
 }
+
+#[tokio::test]
+async fn revert_or_reset_repeats_a_one_time_task_only_with_an_approval() {
+    let fleet = Fleet::start().await;
+    let spec = format!("image: '{}', targets: {{clusters: [north]}}", digest(1));
+    let task = yaml(&[&format!("kind: Task, metadata: {{name: wipe}}, spec: {{{spec}}}")]);
+    let (with, without) = ([super::region(), vec![("task.yaml", task)]].concat(), super::region());
+    fleet.expect("a", &with, Applied).await;
+    fleet.expect("b", &without, Waiting).await;
+    fleet.approve("b", &without, false).await;
+    fleet.expect("b", &without, Applied).await;
+    fleet.expect("c", &with, Waiting).await;
+    let plan = fleet.approve("c", &with, false).await;
+    assert!(plan.removals[0].text.contains("wipe may run a second time"), "{plan:?}");
+    fleet.expect("c", &with, Applied).await;
+
+    let (tenant, kind) = (name("acme"), ObjectKind::Task);
+    fleet.node.decide(Command::DeleteObject { tenant, kind, name: name("wipe") }).await;
+    fleet.ask(SourceStep::Request { reset: true }).await;
+    fleet.expect("c", &with, Waiting).await;
+}
