@@ -3913,6 +3913,7 @@ export type Volume = {
   content: string;
   sub_path: string;
   no_copy: boolean;
+  external: boolean;
 };
 
 export type VolumeBackup = {

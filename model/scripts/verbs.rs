@@ -412,7 +412,8 @@ fn process(application: &Name, words: &mut ScriptWords) -> ParseResult<Process> 
         let (name, path) =
             text.split_once(':').map_or((None, text.as_str()), |(name, path)| (Some(name), path));
         let name = name.map(parse::name).transpose()?.into();
-        process.volumes.push(Volume { path: path.into(), name, ..Volume::default() });
+        let external = words.flag("external").into();
+        process.volumes.push(Volume { path: path.into(), name, external, ..Volume::default() });
     }
     crate::task::add_to(&mut process, words)?;
     let mut process = crate::group::with_settings(process, words)?;

@@ -188,6 +188,7 @@ pub use steps::{
 };
 pub use task::*;
 pub use volume::binding::{bound_hosts, hosts_with_copies, sharing_jobs};
+pub use volume::expected::ExpectedData;
 pub use volume::loss::{DataLoss, LossCause};
 pub use volume::marks::{
     CopyConflict, DataConflict, DataMark, DataReport, FoundCopy, RunningCopy, data_doubt,

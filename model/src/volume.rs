@@ -6,6 +6,7 @@
 //! The copy that was used last is the current one, and `binding` keeps the job there.
 
 pub(crate) mod binding;
+pub(crate) mod expected;
 mod kept;
 mod leave;
 pub(crate) mod loss;

@@ -135,6 +135,7 @@ fn process() -> BoxedStrategy<Process> {
             read_only,
             name: name.into(),
             no_copy: (!read_only).into(),
+            external: read_only.into(),
             ..Default::default()
         });
     let more = (vec(volume, 0..3), words(), vec(name(), 0..3), any::<bool>(), "[a-z]{0,3}");

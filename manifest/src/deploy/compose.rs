@@ -289,6 +289,11 @@ pub fn package(
         return Err(Code::Empty.reject("the project has no package"));
     };
     for application in &mut draft.applications {
+        // A deploy has to work while the control nodes are being upgraded.
+        if state.is_before(18) {
+            let volumes = application.process.iter_mut().flat_map(|process| &mut process.volumes);
+            volumes.for_each(|volume| volume.external = false);
+        }
         // In the form of a stored one, with which it is compared. The log reports what is invalid.
         if let Ok(read) = convert::package::application_from_proto(application.clone()) {
             *application = convert::package::application_to_proto(&read);

@@ -111,6 +111,15 @@ impl Process {
 
     /// Whether they differ at most in where and when the program starts. A private network belongs to its group.
     pub(crate) fn runs_like(&self, other: &Self) -> bool {
+        // `external` matters only before the first start.
+        if self.volumes.iter().zip(other.volumes.iter()).any(|(a, b)| a.external != b.external) {
+            let mut own = self.clone();
+            own.volumes
+                .iter_mut()
+                .zip(other.volumes.iter())
+                .for_each(|(a, b)| a.external = b.external);
+            return own.runs_like(other);
+        }
         let is_placed_alike = (&self.group, &self.host_selector, &self.depends_on)
             == (&other.group, &other.host_selector, &other.depends_on)
             && (&self.sidecar_of, self.reservations) == (&other.sidecar_of, other.reservations);

@@ -30,6 +30,9 @@ pub struct Volume {
     /// Whether a new volume stays empty, whatever the image has at `path`.
     #[serde(default)]
     pub no_copy: Added<1541, bool>,
+    /// Whether its first data comes from outside, so that it must not begin empty.
+    #[serde(default)]
+    pub external: Added<1880, bool>,
 }
 
 /// Files of every host that containers may read without an offer of its operator.
@@ -59,6 +62,8 @@ impl Volume {
             Some(
                 "content needs readOnly: true, or a name for the volume that keeps what the container writes",
             )
+        } else if *self.external && !has_name {
+            Some("external needs a name")
         } else if is_part && !has_content && !has_name {
             Some("subPath needs a name or content")
         } else if is_part && !is_mount_source(&self.sub_path) {

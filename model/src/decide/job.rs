@@ -39,6 +39,9 @@ impl Decision<'_> {
                 .with("obstacle", obstacle)
         })?;
         let workload = job.workload.clone();
+        if self.await_data(key, &workload, host) {
+            return Ok(());
+        }
         self.claim_for_group(key, &workload, host);
         if !self.is_before(15) && !workload.process.migrations.is_empty() {
             // On other data its migrations have to run first. The claim keeps the host for it.

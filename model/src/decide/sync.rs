@@ -62,6 +62,11 @@ impl Decision<'_> {
             return Ok(());
         };
         self.check_room(key)?;
+        match job.placements.last() {
+            Some(copy) if self.await_data(key, &workload, &copy.host) => return Ok(()),
+            Some(_) => {}
+            None => self.end_needless_waits(key),
+        }
         if let Some(text) = update_obstacle(&self.state, key, &job, &workload) {
             let held = HeldUpdate { spec_revision: workload.spec_revision, text };
             self.emit(Event::JobHeld { key: key.clone(), held: Some(Box::new(held)) });

@@ -97,6 +97,10 @@ impl Decision<'_> {
             let message = "an application image with containers cannot run as a task";
             return Err(Code::TaskInvalid.reject(message).at("spec.image"));
         }
+        if task.process.volumes.iter().any(|volume| *volume.external) {
+            let message = "a task has no external volumes: mount them with volumesFrom";
+            return Err(Code::TaskInvalid.reject(message).at("spec.volumes"));
+        }
         if task.has_own_volumes() && state.deployment(tenant, name).is_some() {
             let message = format!(
                 "its volumes would be those of deployment {name}: choose another name, or set volumesFrom"

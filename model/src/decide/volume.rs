@@ -1,5 +1,6 @@
 //! Volumes: rows for the volumes that jobs get, reports of agents, imports and deletions.
 
+mod expected;
 mod loss;
 pub(super) mod moves;
 mod replace;

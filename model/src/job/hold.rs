@@ -25,6 +25,8 @@ pub enum Hold<'a> {
     Task(Name),
     /// A migration has not succeeded.
     Migration(Name),
+    /// The volume of this name must not begin empty.
+    Volume(String),
 }
 
 impl fmt::Display for Hold<'_> {
@@ -51,6 +53,11 @@ impl fmt::Display for Hold<'_> {
             },
             Self::Task(name) => write!(f, "task {name} has to succeed on the cluster first"),
             Self::Migration(name) => write!(f, "migration {name} has to succeed first"),
+            Self::Volume(name) => write!(
+                f,
+                "volume {name} has no data yet; fill it with `muster volume import`, `import-docker` or `restore`, \
+                 or start empty with `muster volume accept-loss {name}`"
+            ),
         }
     }
 }
@@ -102,6 +109,7 @@ impl State {
         let of_clusters = self.index.overridden.range(first..);
         let mut of_clusters = of_clusters.take_while(|(at, _)| at.0 == *tenant && at.1 == *name);
         !row.links.providers.is_empty()
+            || self.awaits_data(tenant, name)
             || common.any(|(_, workload)| has_any(workload.as_ref()))
             || of_clusters.any(|(_, workload)| has_any(workload.as_ref()))
     }

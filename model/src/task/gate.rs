@@ -27,7 +27,9 @@ impl State {
     /// Why a job cannot run this workload yet, as far as databases, tasks and restores decide that.
     pub fn start_obstacle(&self, job: &JobKey, workload: &Workload) -> Option<Hold<'_>> {
         let migration = || self.open_migration(job, workload, &workload.process.migrations);
-        self.missing_input(job, workload).or_else(migration)
+        self.missing_input(job, workload)
+            .or_else(|| self.volume_hold(job, workload))
+            .or_else(migration)
     }
 
     /// The first database that is not ready or task that has not succeeded, unless newer jobs hold the cluster.

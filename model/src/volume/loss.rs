@@ -29,6 +29,12 @@ pub enum LossCause {
     HostDeleted,
     /// After a restore of the control plane, the replaced machine was the host until its successor returned.
     Displaced,
+    /// The volume is external, and has never had data here.
+    #[serde(serialize_with = "crate::added_variant::<18, _>")]
+    External,
+    /// The volume takes the place of an unnamed one, which has the data.
+    #[serde(serialize_with = "crate::added_variant::<18, _>")]
+    Renamed,
 }
 
 impl std::fmt::Display for DataLoss {
@@ -38,6 +44,8 @@ impl std::fmt::Display for DataLoss {
             LossCause::Missing => write!(f, "its data is missing on host {host}"),
             LossCause::Moved => write!(f, "its data stayed on host {host}"),
             LossCause::HostDeleted => write!(f, "its data was on the deleted host {host}"),
+            LossCause::External => f.write_str("it is external, and has no data yet"),
+            LossCause::Renamed => write!(f, "its data is in an earlier volume on host {host}"),
             LossCause::Displaced => write!(
                 f,
                 "after the restore of the control plane, its job ran on the replaced machine of host {host}"

@@ -116,6 +116,7 @@ pub struct DataConflict {
 enum Cause {
     Copy(CopyConflict),
     Unreported(Name),
+    Awaited,
 }
 
 impl DataConflict {
@@ -138,12 +139,12 @@ impl DataConflict {
 
     /// Whether the copy is lost.
     pub fn is_loss(&self) -> bool {
-        self.cause == Cause::Copy(CopyConflict::Lost)
+        matches!(self.cause, Cause::Copy(CopyConflict::Lost) | Cause::Awaited)
     }
 
     /// Whether the newest known copy is known not to be the right one.
     pub(crate) fn is_certain(&self) -> bool {
-        matches!(self.cause, Cause::Copy(_))
+        matches!(self.cause, Cause::Copy(_) | Cause::Awaited)
     }
 }
 
@@ -159,6 +160,7 @@ impl fmt::Display for DataConflict {
                     volume.host
                 );
             }
+            Cause::Awaited => return crate::Hold::Volume(volume.to_string()).fmt(f),
             Cause::Copy(doubt) => {
                 write!(f, "its volume {volume} on host {} {}", volume.host, doubt.as_str())?;
             }
@@ -244,7 +246,8 @@ fn doubt_of_disk(state: &State, key: &JobKey, workload: &Workload) -> Option<Dat
     let conflict = |volume: &VolumeKey, copy: &StoredVolume| {
         let is_open = !copy.deleting && copy.restore.is_none();
         let doubt = copy.doubt.filter(|doubt| doubt.is_of_disk() && is_open)?;
-        Some(DataConflict::new(state, volume.clone(), Cause::Copy(doubt)))
+        let cause = if copy.is_awaited() { Cause::Awaited } else { Cause::Copy(doubt) };
+        Some(DataConflict::new(state, volume.clone(), cause))
     };
     if let Slot::Host(host) = &key.slot {
         return state.volumes_of_job(key, workload).into_iter().find_map(|id| {

@@ -221,7 +221,7 @@ fn sets<'a>(rows: impl Iterator<Item = (&'a VolumeKey, &'a StoredVolume)>) -> Ve
 
 impl State {
     /// The copies of a deployment's volumes on one cluster.
-    pub(crate) fn volumes_in<'a>(
+    pub fn volumes_in<'a>(
         &'a self,
         tenant: &Name,
         deployment: &Name,

@@ -89,7 +89,7 @@ pub(super) fn from_proto(process: &v1::Process) -> ContainerOptions {
 }
 
 pub(super) fn volume_to_proto(volume: Volume) -> v1::Volume {
-    let Volume { path, host_path, read_only, name, content, sub_path, no_copy } = volume;
+    let Volume { path, host_path, read_only, name, content, sub_path, no_copy, external } = volume;
     v1::Volume {
         path,
         host_path,
@@ -98,6 +98,7 @@ pub(super) fn volume_to_proto(volume: Volume) -> v1::Volume {
         content: content.map(|digest| digest.to_string()).unwrap_or_default(),
         sub_path: sub_path.0,
         no_copy: *no_copy,
+        external: *external,
     }
 }
 
@@ -112,5 +113,6 @@ pub(super) fn volume_from_proto(volume: v1::Volume) -> FieldResult<Volume> {
         read_only: volume.read_only,
         sub_path: volume.sub_path.into(),
         no_copy: volume.no_copy.into(),
+        external: volume.external.into(),
     })
 }

@@ -194,6 +194,9 @@ fn volume(application: &Application<'_>, mount: &Mount) -> Option<Value> {
         "volume" if source.is_on() => {
             check_declaration(context, source.text());
             volume["name"] = valid_name(source.text()).into();
+            if context.project.tree.get("volumes").get(source.text()).get("external").is_on() {
+                volume["external"] = true.into();
+            }
         }
         "volume" => {}
         _ => {

@@ -197,6 +197,12 @@ impl Decision<'_> {
                     return row.set(TaskState::Waiting, &reason.text);
                 }
             };
+        if matches!(key.part, crate::TaskPart::Migration { .. })
+            && self.await_data(&work.job, &work.workload, &host)
+        {
+            // The next step finds the reason.
+            return row.set(TaskState::Waiting, "its volumes have no data yet");
+        }
         if self.task_of(key).is_some_and(|task| self.is_full(&key.tenant, &key.owner, task)) {
             return row.set(TaskState::Queued, "");
         }

@@ -298,7 +298,7 @@ impl Decision<'_> {
         }
     }
 
-    /// Removes the rows of deleted hosts once their deployment has left the cluster.
+    /// Removes the rows of deleted hosts, and those that wait for their first data, once their deployment has left the cluster.
     pub(in crate::decide) fn drop_losses_in(&mut self, at: &(Name, Name, Name)) {
         let (tenant, deployment, cluster) = at;
         let first =
@@ -306,7 +306,14 @@ impl Decision<'_> {
         let own = self.state.index.losses.range(first..).take_while(|key| {
             (&key.tenant, &key.deployment, &key.cluster) == (tenant, deployment, cluster)
         });
-        let gone = own.filter(|key| self.state.host(tenant, &key.host).is_none());
+        let gone = own.filter(|key| {
+            self.state.host(tenant, &key.host).is_none()
+                || self
+                    .state
+                    .volumes
+                    .get(key)
+                    .is_some_and(|copy| copy.is_awaited() && copy.restore.is_none())
+        });
         for key in gone.cloned().collect::<Vec<_>>() {
             self.emit(Event::VolumeRemoved { key });
         }
@@ -340,7 +347,14 @@ impl Decision<'_> {
             return reply;
         }
         self.data_replaced(key);
-        self.emit(Event::VolumeRemoved { key: key.clone() });
+        if has_host && !self.is_before(18) && self.state.expected_data(key).is_some() {
+            // Without a row the job would wait for the data again.
+            self.store_volume(key.clone(), |copy| {
+                (copy.doubt.0, copy.loss.0, copy.awaits_first_use.0) = (None, None, true);
+            });
+        } else {
+            self.emit(Event::VolumeRemoved { key: key.clone() });
+        }
         done(resource(key), true)
     }
 

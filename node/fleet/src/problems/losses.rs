@@ -3,7 +3,9 @@
 use super::ProblemGroup;
 use crate::{FleetView, counted, rows::ListItem};
 use api::v1::Health;
-use model::{Contact, DataLoss, Deployment, LossCause, Name, StoredVolume, VolumeKey};
+use model::{
+    Contact, DataLoss, Deployment, ExpectedData, LossCause, Name, StoredVolume, VolumeKey,
+};
 use std::collections::BTreeMap;
 
 impl<'a> FleetView<'a> {
@@ -53,6 +55,20 @@ impl<'a> FleetView<'a> {
             return format!(
                 "The volume {key} {state}: {loss}. A restore on host {} is under way.",
                 set.key.host
+            );
+        }
+        if copy.is_awaited() {
+            let way = match self.state.expected_data(key) {
+                Some(ExpectedData::Earlier(at)) => format!(
+                    "Copy it with `muster volume export {at} data.tar` and `muster volume import {key} data.tar`"
+                ),
+                _ => format!(
+                    "Fill it with `muster volume import {key} FILE` or `muster volume restore {deployment}/{cluster}`, \
+                     or stop the site and run `muster volume import-docker {deployment} --cluster {cluster}`"
+                ),
+            };
+            return format!(
+                "Jobs wait for the volume {key}: {loss}. {way}. To start empty, run `muster volume accept-loss {key}`."
             );
         }
         let records = || self.state.backups_of(self.tenant, Some(deployment), Some(cluster));

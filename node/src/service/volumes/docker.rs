@@ -179,8 +179,9 @@ impl Site {
             site.warnings.push(warning.to_owned());
         }
         for key in site.volumes.iter().filter(|_| !replace) {
-            if let Some((other, _)) =
-                state.current_copy(key.clone()).filter(|(other, _)| *other != key)
+            if let Some((other, _)) = state
+                .current_copy(key.clone())
+                .filter(|(other, copy)| *other != key && !copy.is_awaited())
             {
                 let message = format!("volume {key} already has data on host {}", other.host);
                 let remedy = "add --replace to leave that data behind".to_owned();

@@ -157,7 +157,7 @@ volumes: {disk: {driver_opts: {type: none, o: bind, device: /mnt/disk}}, own: {e
     let translation = translation.and("$HOME", "/home/ann").translation();
     let expected = json!([
         { "path": "/a", "hostPath": "/mnt/disk", "readOnly": true },
-        { "path": "/b", "name": "own", "noCopy": true, "readOnly": true },
+        { "path": "/b", "name": "own", "external": true, "noCopy": true, "readOnly": true },
         { "path": "/c", "hostPath": "/home/ann/films" },
     ]);
     assert_eq!(volumes(&translation), expected);
