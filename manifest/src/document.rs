@@ -5,6 +5,7 @@
 mod content;
 mod source;
 mod spelling;
+mod start;
 
 pub use content::{NamedPath, PathRole, fill_content_versions};
 pub use source::ComposeField;
@@ -305,8 +306,11 @@ impl Document {
         if let Some(present) = present {
             defaults::keep_days(&patch, present, &mut draft);
         }
+        let kept = self.keep_waiting_clusters(state, &mut draft);
+        let kept = kept.map_err(|rejection| vec![self.locate(&rejection)])?;
         let seen = metadata(&mut draft).and_then(|(_, revision)| *revision);
         let mut change = Change::new(schema, present, draft);
+        change.warnings.extend(kept);
         let Some(present) = present else {
             return Ok(change.guarded(seen.unwrap_or(0), &BTreeSet::new()));
         };

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 pub(crate) static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::load().unwrap());
 
-fn split(text: &str) -> Vec<Document> {
+pub(crate) fn split(text: &str) -> Vec<Document> {
     documents(&[v1::ManifestFile { name: "f.yaml".into(), text: text.into() }]).unwrap()
 }
 

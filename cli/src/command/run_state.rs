@@ -7,7 +7,6 @@ use crate::{
     command::{
         Session, apply, get,
         patch::Patch,
-        status,
         wait::{Awaited, Poll, WaitFlag},
     },
     failure::Failure,
@@ -148,32 +147,16 @@ pub(super) async fn stop(
     let patch = match (&arguments.cluster, stopped) {
         (Some(cluster), true) => patch.set("stoppedOn", Some(json!({ cluster: true }))),
         (None, true) => patch.set("stopped", Some(true)),
-        (cluster, false) => {
-            let spec = get::read(session, ResourceKind::Deployment, name).await?["spec"].take();
-            let on = spec["stopped_on"].as_object().filter(|all| !all.is_empty());
-            // They may still wait for their data from Docker.
-            if let Some(on) =
-                on.filter(|_| cluster.is_none() && session.may_ask() && !session.dry_run)
-            {
-                let names = on.keys().map(|name| name.replace('*', "those that join later"));
-                let names = status::some_of(on.len() as u64, names);
-                super::change::confirm(&format!(
-                    "this starts {name} on all stopped clusters: {names}"
-                ))?;
+        (Some(cluster), false) => {
+            let row = get::read(session, ResourceKind::Deployment, name).await?;
+            if row["spec"]["stopped"] == true {
+                let remedy = format!("start it everywhere with `muster start {name}`");
+                let message = format!("{name} is stopped on all clusters");
+                return Err(Failure::usage(message, &remedy).at("cluster"));
             }
-            match cluster {
-                Some(_) if spec["stopped"] == true => {
-                    let remedy = format!("start it everywhere with `muster start {name}`");
-                    return Err(Failure::usage(
-                        format!("{name} is stopped on all clusters"),
-                        &remedy,
-                    )
-                    .at("cluster"));
-                }
-                Some(cluster) => patch.set("stoppedOn", Some(json!({ cluster: null }))),
-                None => patch.set("stopped", Some(false)).set("stoppedOn", Some(json!(null))),
-            }
+            patch.set("stoppedOn", Some(json!({ cluster: null })))
         }
+        (None, false) => patch.set("stopped", Some(false)).set("stoppedOn", Some(json!(null))),
     };
     let revision = patch.revision_of_update(session).await?;
     let Some(span) = arguments.wait.filter(|_| !session.dry_run) else {
