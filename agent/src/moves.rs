@@ -1,6 +1,6 @@
 //! Carries out this host's steps in the moves of volumes. `model::MoveStep` has their order.
 //!
-//! A stop of the jobs lives only in memory, so it ends with the agent, and after five minutes. A seal is on the disk, and
+//! A stop of the jobs lives only in memory, so it ends with the agent, and after a time limit. A seal is on the disk, and
 //! ends only with orders that no longer have it. `disk` does the work behind [`VolumeMover`].
 
 mod disk;
@@ -38,6 +38,25 @@ pub struct MoveError {
 /// The bytes of the volumes that a copy has passed, and all their bytes.
 pub type CopiedBytes = Arc<Mutex<(u64, u64)>>;
 
+/// The copies from before updates that go with the volumes of a move.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct MovedCopies {
+    /// Their entries in the journal of backups.
+    pub(crate) description: Vec<u8>,
+    pub(crate) folders: Vec<CopyFolder>,
+}
+
+/// The files that one copy has of one volume.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct CopyFolder {
+    /// The id of the copy.
+    pub(crate) copy: String,
+    pub(crate) volume: String,
+    /// Its place on this host.
+    #[serde(skip)]
+    pub(crate) path: PathBuf,
+}
+
 /// The future of a piece of work. Dropping it ends the work.
 pub type MoveWork<'a> = BoxFuture<'a, Result<(), MoveError>>;
 
@@ -48,6 +67,19 @@ pub trait VolumeMover: Send + Sync + 'static {
 
     /// On the new host: makes a durable copy that equals the volumes as the old host has just read them.
     fn copy<'a>(&'a self, order: &'a v1::MoveOrder, progress: CopiedBytes) -> MoveWork<'a>;
+
+    /// The number of files and folders in the last copy of a move.
+    fn entries(&self, _id: u64) -> u64 {
+        0
+    }
+
+    /// On the old host: names the copies from before updates that [`Self::copy`] takes along.
+    fn offer(&self, _id: u64, _copies: MovedCopies) {}
+
+    /// On the new host: those copies, after the last [`Self::copy`]. The caller may take their folders.
+    fn arrived<'a>(&'a self, _order: &'a v1::MoveOrder) -> BoxFuture<'a, Option<MovedCopies>> {
+        Box::pin(std::future::ready(None))
+    }
 
     /// On the old host: fails if the volumes have a user, or have changed since the last copy.
     fn check_unchanged<'a>(&'a self, order: &'a v1::MoveOrder) -> MoveWork<'a>;
@@ -139,9 +171,15 @@ impl<D: Disk> MoveRunner<D> {
             let known = before.extract_if(.., |own| own.order.id == order.id).next();
             self.stops = self.stops.wrapping_add(1);
             let is_sender = order.from == self.host.as_str();
-            OpenMove::follow(known, order, is_sender, self.stops)
+            let stop_max = steps::stop_max(&*self.mover, &order);
+            OpenMove::follow(known, order, is_sender, (self.stops, stop_max))
         };
         self.open = Some(orders.into_iter().map(follow).collect());
+    }
+
+    /// The orders in force; `None` until this process has had orders.
+    pub(crate) fn orders(&self) -> Option<Vec<&v1::MoveOrder>> {
+        Some(self.open.as_ref()?.iter().map(|open| &open.order).collect())
     }
 
     /// The jobs that have to stay down, each with the reason.

@@ -23,7 +23,7 @@ use model::{
 use storage::Disk;
 use tokio::time::Instant;
 
-pub(super) use self::saved::{SavedCopies, SavedCopy};
+pub(super) use self::saved::{Arrival, SavedCopies, SavedCopy};
 pub(super) use self::work::CopyWork;
 use self::work::{Phase, give_up_at};
 use super::journal::{Entry, Key};

@@ -11,7 +11,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 use storage::codec::Versioned;
 
-use super::before_update::SavedCopies;
+use super::before_update::{Arrival, SavedCopies};
 use super::health::RepositoryHealth;
 use super::restore::SavedRestore;
 use super::{BackupError, Captured, ClosingRecord, LocalArchive, Uploaded};
@@ -51,6 +51,8 @@ pub(super) struct BackupJournal {
     pub(super) entries: BTreeMap<Key, Entry>,
     /// The last restore of each deployment.
     pub(super) restores: BTreeMap<Key, SavedRestore>,
+    /// The copies from before updates that have come with volumes, by the id of their move.
+    pub(super) arrivals: Added<1840, BTreeMap<u64, Arrival>>,
 }
 
 /// The backups of one deployment.
@@ -117,6 +119,7 @@ impl BackupJournal {
     pub(super) fn sets(&self) -> impl Iterator<Item = &String> {
         let waiting = self.entries.values().flat_map(|entry| &entry.waiting).map(|set| &set.name);
         let copies = self.entries.values().flat_map(|entry| entry.update.sets());
+        let copies = copies.chain(self.arrivals.values().flat_map(Arrival::sets));
         waiting.chain(copies).chain(self.restores.values().filter_map(SavedRestore::set))
     }
 

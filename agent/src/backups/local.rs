@@ -241,6 +241,17 @@ impl LocalBackups for DiskBackups {
         self.run(copy).boxed()
     }
 
+    fn take_in<'a>(&'a self, local: &'a LocalArchive, to: &'a Path) -> Outcome<'a, ()> {
+        let (from, to) = (local.path.clone(), to.to_owned());
+        let rename = move |backups: &Self, _: &Caller| {
+            if !to.exists() {
+                fs::rename(from, &to).and_then(|()| sync_above(&to, backups.store.root()))?;
+            }
+            Ok(())
+        };
+        self.run(rename).boxed()
+    }
+
     fn is_intact<'a>(&'a self, local: &'a LocalArchive) -> BoxFuture<'a, bool> {
         let LocalArchive { archive, path, live } = local.clone();
         let look = move |_: &Self, caller: &Caller| {

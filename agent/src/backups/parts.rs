@@ -215,6 +215,11 @@ pub trait LocalBackups: Send + Sync + 'static {
     /// Durably copies the folder of a local archive to a path in a staged set.
     fn duplicate<'a>(&'a self, local: &'a LocalArchive, to: &'a Path) -> Outcome<'a, ()>;
 
+    /// Like [`Self::duplicate`], for a folder that is no longer needed where it is. It may be repeated.
+    fn take_in<'a>(&'a self, local: &'a LocalArchive, to: &'a Path) -> Outcome<'a, ()> {
+        self.duplicate(local, to)
+    }
+
     /// Whether a local archive is as it was written.
     fn is_intact<'a>(&'a self, local: &'a LocalArchive) -> BoxFuture<'a, bool>;
 

@@ -1,6 +1,7 @@
 //! The moves of the volumes in an agent's folder. The new host asks (`receive`), and the old one answers (`send`), in the
-//! frames of `wire`. Peers and control nodes pass on only bytes.
+//! frames of `wire`. Peers and control nodes pass on only bytes. `copies` fetches the copies from before updates in the same way.
 
+mod copies;
 mod receive;
 mod send;
 mod wire;
@@ -18,10 +19,11 @@ use guard::files::remove_tree;
 use model::{Name, VolumeKey};
 use storage::lock;
 
-use super::{CopiedBytes, MoveError, MoveWork, VolumeMover};
+use super::{CopiedBytes, CopyFolder, MoveError, MoveWork, MovedCopies, VolumeMover};
 use crate::control::nodes::ControlNodePool;
 use crate::host_files::blocking;
 use crate::peers::Peers;
+use crate::volumes::mirror::{Checksum, Replica};
 use crate::volumes::{VolumeStore, layout};
 
 /// Clones share their state.
@@ -36,12 +38,35 @@ pub(crate) struct DiskMoves {
 }
 
 /// The knowledge about an ordered move that saves work.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct OpenCopy {
     order: v1::MoveOrder,
-    sent: Option<Arc<send::Sent>>,
+    sent: send::Sent,
+    /// See [`VolumeMover::entries`].
+    entries: u64,
+    /// The old host's copies from before updates, once they are known.
+    offered: Option<MovedCopies>,
     /// Locked during all work on the copy, which can outlast its caller.
-    staged: Arc<Mutex<receive::Staged>>,
+    staged: Arc<Mutex<Staged>>,
+}
+
+/// The copy on the new host.
+#[derive(Default)]
+struct Staged {
+    volumes: Replica,
+    /// Set while the old host should have the same index of the volumes.
+    digest: Option<Checksum>,
+    /// The folder of a copy from before an update that is on its way.
+    folder: Replica,
+}
+
+fn short_name(text: &str) -> PathBuf {
+    artifact::Digest::of(text.as_bytes()).to_hex()[..16].into()
+}
+
+/// Its name in an index, and below the folder of the move.
+fn top_of(folder: &CopyFolder) -> PathBuf {
+    short_name(&format!("{} {}", folder.copy, folder.volume))
 }
 
 /// A volume of a move.
@@ -88,8 +113,7 @@ impl DiskMoves {
             let key = VolumeKey::parse(&self.tenant, &volume.name, &self.host);
             let key =
                 key.ok_or_else(|| io::Error::other(format!("{} is no volume", volume.name)))?;
-            let top = artifact::Digest::of(volume.name.as_bytes()).to_hex()[..16].into();
-            Ok(Part { key, driver: volume.driver(), top })
+            Ok(Part { key, driver: volume.driver(), top: short_name(&volume.name) })
         };
         order.volumes.iter().map(part).collect()
     }
@@ -97,6 +121,12 @@ impl DiskMoves {
     fn open(&self, id: u64) -> io::Result<OpenCopy> {
         let open = lock(&self.open).get(&id).cloned();
         open.ok_or_else(|| not_connected(format!("{} has no order for this move yet", self.host)))
+    }
+
+    fn change_open(&self, id: u64, change: impl FnOnce(&mut OpenCopy)) {
+        if let Some(open) = lock(&self.open).get_mut(&id) {
+            change(open);
+        }
     }
 
     fn folder_of_copy(&self, id: u64) -> PathBuf {
@@ -133,9 +163,8 @@ impl VolumeMover for DiskMoves {
         let mut open = lock(&self.open);
         let mut ended = std::mem::take(&mut *open);
         for order in orders.iter().cloned() {
-            let (sent, staged) =
-                ended.remove(&order.id).map(|own| (own.sent, own.staged)).unwrap_or_default();
-            open.insert(order.id, OpenCopy { order, sent, staged });
+            let known = ended.remove(&order.id).unwrap_or_default();
+            open.insert(order.id, OpenCopy { order, ..known });
         }
         let own = self.clone();
         Box::pin(async move {
@@ -146,7 +175,27 @@ impl VolumeMover for DiskMoves {
     }
 
     fn copy<'a>(&'a self, order: &'a v1::MoveOrder, progress: CopiedBytes) -> MoveWork<'a> {
-        Box::pin(async move { Ok(self.receive(order, progress).await?) })
+        Box::pin(async move {
+            self.receive(order, None, progress.clone()).await?;
+            self.receive_copies(order, &progress).await?;
+            if order.step() == v1::MoveStep::Finish {
+                self.run(order, Self::note_copies).await?;
+                self.run(order, Self::note_checked).await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn entries(&self, id: u64) -> u64 {
+        lock(&self.open).get(&id).map_or(0, |open| open.entries)
+    }
+
+    fn offer(&self, id: u64, copies: MovedCopies) {
+        self.change_open(id, |open| open.offered = Some(copies));
+    }
+
+    fn arrived<'a>(&'a self, order: &'a v1::MoveOrder) -> BoxFuture<'a, Option<MovedCopies>> {
+        self.run(order, Self::checked_copies).map(Result::ok).boxed()
     }
 
     fn check_unchanged<'a>(&'a self, order: &'a v1::MoveOrder) -> MoveWork<'a> {

@@ -53,6 +53,11 @@ pub(super) struct OpenMove {
     told: Option<(v1::MoveReport, Instant)>,
 }
 
+/// During a stop the hosts look at each file three times, so each adds a millisecond to [`STOP_MAX`].
+pub(super) fn stop_max(mover: &dyn VolumeMover, order: &v1::MoveOrder) -> Duration {
+    STOP_MAX + Duration::from_millis(mover.entries(order.id))
+}
+
 /// Copies until the rest fits well into a stop.
 async fn approach(
     mover: &dyn VolumeMover,
@@ -62,22 +67,22 @@ async fn approach(
     for number in 1..=COPIES_MAX {
         let began = Instant::now();
         mover.copy(order, progress.clone()).await?;
-        if began.elapsed() < if number < 3 { SHORT_COPY } else { STOP_MAX / 2 } {
+        if began.elapsed() < if number < 3 { SHORT_COPY } else { stop_max(mover, order) / 2 } {
             return Ok(());
         }
     }
     let message =
-        "the data changes too fast to copy its last changes within five minutes".to_owned();
+        "the data changes too fast to copy its last changes while the jobs are down".to_owned();
     Err(MoveError { message, is_of_link: false })
 }
 
 impl OpenMove {
-    /// The state for an order. `number` is that of a stop which it may begin.
+    /// The state for an order. `number` and `stop_max` are those of a stop which it may begin.
     pub(super) fn follow(
         known: Option<Self>,
         order: v1::MoveOrder,
         is_sender: bool,
-        number: u64,
+        (number, stop_max): (u64, Duration),
     ) -> Self {
         let stop = match known {
             Some(known) if known.order.stepped == order.stepped => return Self { order, ..known },
@@ -85,7 +90,7 @@ impl OpenMove {
         };
         let now = Instant::now();
         let stop = match order.step() {
-            MoveStep::Stop if is_sender => Some((number, now + STOP_MAX)),
+            MoveStep::Stop if is_sender => Some((number, now + stop_max)),
             MoveStep::Finish | MoveStep::Seal => stop.filter(|(own, _)| *own == order.stop),
             _ => None,
         };
@@ -151,7 +156,7 @@ impl OpenMove {
             }
             None => self.give_up(format!("{from} has started the jobs again")),
             Some((_, until)) if until <= Instant::now() => {
-                self.give_up("the last changes were not copied within five minutes".to_owned());
+                self.give_up("the last changes were not copied in time".to_owned());
             }
             Some(_) if step == MoveStep::Stop => self.is_done = self.jobs.iter().all(view.is_down),
             Some(_) => {}

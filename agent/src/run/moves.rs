@@ -33,6 +33,12 @@ impl<D: Disk> AgentLoop<D> {
 
     /// Begins due work. Returns the time of more.
     pub(super) async fn advance_moves(&mut self) -> Option<Instant> {
+        // The step that puts the volumes in place has to find their copies in the journal.
+        if let (Some(backups), Some(mover)) = (&mut self.backups, &self.deps.mover)
+            && let Some(orders) = self.moves.as_ref().and_then(MoveRunner::orders)
+        {
+            Box::pin(backups.follow_moves(&**mover, &orders)).await;
+        }
         let (found, busy) = (&self.found, &self.busy);
         let is_down = |key: &JobKey| {
             !matches!(busy.get(key), Some(ActiveStep::Starting | ActiveStep::Stopping))

@@ -24,8 +24,7 @@ const READ_BYTES: u64 = 256 << 10;
 pub(crate) fn disk_usage(folder: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     walk(Path::new("."), folder, &mut |entry| {
-        let links = if entry.found.is_dir() { 1 } else { entry.found.nlink().max(1) };
-        bytes += entry.found.blocks() * 512 / links;
+        bytes += entry.disk_bytes();
         Ok(())
     })?;
     Ok(bytes)

@@ -3,8 +3,11 @@
 //! An [`Index`] describes one side, with a checksum for each block. A [`Scan`] reads the folders, and names the changes that
 //! turn an earlier index into the new one. The new index describes the bytes that were read, also while a job writes. So
 //! the other side applies the changes, scans its own disk, and has to arrive at the same digest.
+//!
+//! A scan reads the earlier index once, beside its walk, so an index needs no lookup and can be packed.
 
 mod apply;
+mod index;
 #[cfg(test)]
 mod tests;
 
@@ -12,12 +15,15 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
+use std::iter::Peekable;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+pub(crate) use self::apply::Replica;
+pub(crate) use self::index::Index;
 use super::copy::{hash, next_data, read, stamp};
 use super::properties::Properties;
 use super::walk::{Entry, open, walk, walk_and_return};
@@ -50,8 +56,14 @@ pub(crate) struct Node {
     stamp: Option<u64>,
 }
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Index(pub(crate) BTreeMap<PathBuf, Node>);
+impl Node {
+    /// Takes the stamp that this host has for the same path, if the file is the same.
+    pub(crate) fn with_stamp_of(self, own: Option<Self>) -> Self {
+        let same =
+            own.filter(|it| (&it.content, it.properties) == (&self.content, self.properties));
+        Self { stamp: same.and_then(|same| same.stamp), ..self }
+    }
+}
 
 /// A change of one path.
 #[derive(Debug, Serialize, Deserialize)]
@@ -90,58 +102,54 @@ fn checksum_of(value: &impl Serialize) -> io::Result<Checksum> {
     Ok(shorten(Sha256::new_with_prefix(bytes)))
 }
 
-/// A number that changes with every write below a folder, except those through `mmap`.
-pub(crate) fn fingerprint(top: &Path, folder: &Path) -> io::Result<u64> {
-    let mut sum = 0_u64;
-    walk(top, folder, &mut |entry| {
-        sum = hash((sum, stamp(entry)));
-        Ok(())
-    })?;
-    Ok(sum)
+/// A number that changes with every write below some folders, except those through `mmap`.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Fingerprint(u64);
+
+impl Fingerprint {
+    fn note(&mut self, entry: &Entry<'_>) {
+        self.0 = hash((self.0, stamp(entry)));
+    }
+
+    /// Has the same effect as [`Scan::add`], without reading a file.
+    pub(crate) fn add(&mut self, top: &Path, folder: &Path) -> io::Result<()> {
+        walk(top, folder, &mut |entry| {
+            self.note(entry);
+            Ok(())
+        })
+    }
 }
 
-impl Index {
-    /// Covers the names and contents. Owners and attributes are left out, because not every host can set them all.
-    pub(crate) fn digest(&self) -> io::Result<Checksum> {
-        let mut sum = Sha256::new();
-        for (path, node) in &self.0 {
-            sum.update(checksum_of(&(path.as_os_str(), &node.content))?);
-        }
-        Ok(shorten(sum))
-    }
-
-    /// Takes the stamps of the files that are the same in an index of this host's own folders.
-    pub(crate) fn take_stamps(&mut self, own: &Self) {
-        for (path, node) in &mut self.0 {
-            node.stamp = own
-                .0
-                .get(path)
-                .filter(|own| (&own.content, own.properties) == (&node.content, node.properties))
-                .and_then(|own| own.stamp);
-        }
-    }
-
-    fn below<'a>(&'a self, top: &'a Path) -> impl Iterator<Item = &'a PathBuf> {
-        let all = self.0.range(top.to_owned()..).map(|(path, _)| path);
-        all.take_while(move |path| path.starts_with(top))
-    }
+struct OpenFolder {
+    path: PathBuf,
+    properties: Properties,
+    /// Whether it needs its properties again, as after each change in it.
+    has_changed: bool,
 }
 
 pub(crate) struct Scan<'a> {
-    before: &'a Index,
+    /// The part of the earlier index that the walk has not passed.
+    before: Peekable<Box<dyn Iterator<Item = (PathBuf, Node)> + 'a>>,
     pub(crate) after: Index,
+    /// It has each file as it was before it was read.
+    pub(crate) fingerprint: Fingerprint,
     sink: &'a mut dyn Sink,
-    /// Whether anything has changed in each open folder, which then needs its time again.
-    changed: Vec<bool>,
+    open: Vec<OpenFolder>,
     block: Vec<u8>,
 }
 
 impl<'a> Scan<'a> {
-    pub(crate) fn new(before: &'a Index, sink: &'a mut dyn Sink) -> Self {
-        Self { before, after: Index::default(), sink, changed: Vec::new(), block: ZEROS.to_vec() }
+    pub(crate) fn new(
+        before: impl Iterator<Item = (PathBuf, Node)> + 'a,
+        sink: &'a mut dyn Sink,
+    ) -> Self {
+        let before: Box<dyn Iterator<Item = (PathBuf, Node)> + 'a> = Box::new(before);
+        let (after, fingerprint, open) = Default::default();
+        Self { before: before.peekable(), after, fingerprint, sink, open, block: ZEROS.to_vec() }
     }
 
-    /// Reads a folder under the name `top`. It need not exist. Later scans skip unchanged files that are at rest.
+    /// Reads a folder under the name `top`, which sorts after those that were added. It need not exist. Later scans skip
+    /// unchanged files that are at rest.
     pub(crate) fn add(
         &mut self,
         top: &Path,
@@ -149,72 +157,80 @@ impl<'a> Scan<'a> {
         is_at_rest: impl Fn(&Metadata) -> bool,
     ) -> io::Result<()> {
         let mut firsts = BTreeMap::new();
+        while self.before.next_if(|(old, _)| old.as_path() < top).is_some() {}
         if let Some(folder) = folder {
             walk_and_return(top, folder, &mut |entry| {
                 self.sink.passed(0)?;
-                match entry.children {
-                    Some(_) => self.leave(entry),
-                    None if entry.found.is_dir() => self.enter(entry.path),
-                    None if entry.has_data() => {
-                        self.visit(entry, &mut firsts, is_at_rest(entry.found))
-                    }
-                    None => Ok(()),
+                if entry.children.is_some() {
+                    return self.leave(entry.path);
                 }
+                self.fingerprint.note(entry);
+                self.after.disk_bytes += entry.disk_bytes();
+                self.remove_while(|old| old < entry.path)?;
+                let old = self.before.peek().filter(|(old, _)| old.as_path() == entry.path);
+                let old = old.map(|(_, node)| node.clone());
+                let node = if entry.found.is_dir() {
+                    self.enter(entry, old.as_ref())?
+                } else if entry.has_data() {
+                    self.visit(entry, old.as_ref(), &mut firsts, is_at_rest(entry.found))?
+                } else {
+                    return Ok(());
+                };
+                // Only now, because a file that has vanished meanwhile has to be removed.
+                self.before.next_if(|_| old.is_some());
+                self.after.push(entry.path, &node)
             })?;
         }
-        if self.before.0.contains_key(top) && !self.after.0.contains_key(top) {
-            self.change(top, Change::Remove)?;
+        self.remove_while(|old| old == top)
+    }
+
+    /// Passes earlier nodes that the walk has not met. Those in deeper folders go with their folder.
+    fn remove_while(&mut self, is_gone: impl Fn(&Path) -> bool) -> io::Result<()> {
+        while let Some((old, _)) = self.before.next_if(|(old, _)| is_gone(old)) {
+            if self.open.last().is_none_or(|folder| old.parent() == Some(folder.path.as_path())) {
+                self.change(&old, Change::Remove)?;
+            }
         }
         Ok(())
     }
 
     fn change(&mut self, path: &Path, change: Change) -> io::Result<()> {
-        if let Some(changed) = self.changed.last_mut() {
-            *changed = true;
+        if let Some(folder) = self.open.last_mut() {
+            folder.has_changed = true;
         }
         self.sink.change(path, change, &[])
     }
 
-    fn enter(&mut self, path: &Path) -> io::Result<()> {
-        let old = self.before.0.get(path).filter(|old| old.content == Content::Folder);
+    fn enter(&mut self, entry: &Entry<'_>, old: Option<&Node>) -> io::Result<Node> {
+        let properties = Properties::read(entry.at, entry.found)?;
+        let (sum, old) =
+            (checksum_of(&properties)?, old.filter(|old| old.content == Content::Folder));
         if old.is_none() {
-            self.change(path, Change::Create(Content::Folder))?;
+            self.change(entry.path, Change::Create(Content::Folder))?;
         }
-        self.changed.push(old.is_none());
-        let properties = old.map(|old| old.properties).unwrap_or_default();
-        self.after
-            .0
-            .insert(path.to_owned(), Node { content: Content::Folder, properties, stamp: None });
-        Ok(())
+        let has_changed = old.is_none_or(|old| old.properties != sum);
+        self.open.push(OpenFolder { path: entry.path.to_owned(), properties, has_changed });
+        Ok(Node { content: Content::Folder, properties: sum, stamp: None })
     }
 
-    fn leave(&mut self, Entry { path, at, found, .. }: &Entry<'_>) -> io::Result<()> {
-        let before = self.before;
-        for old in before.below(path).filter(|old| old.parent() == Some(path)) {
-            if !self.after.0.contains_key(old) {
-                self.change(old, Change::Remove)?;
-            }
-        }
-        let has_changed = self.changed.pop() == Some(true);
-        let properties = Properties::read(at, found)?;
-        let (sum, node) = (checksum_of(&properties)?, self.after.0.get_mut(*path));
-        if node.is_some_and(|node| std::mem::replace(&mut node.properties, sum) != sum)
-            || has_changed
-        {
-            self.sink.change(path, Change::Properties(properties), &[])?;
-        }
-        Ok(())
+    fn leave(&mut self, path: &Path) -> io::Result<()> {
+        self.remove_while(|old| old.starts_with(path))?;
+        let Some(folder) = self.open.pop().filter(|folder| folder.has_changed) else {
+            return Ok(());
+        };
+        self.sink.change(path, Change::Properties(folder.properties), &[])
     }
 
     /// Everything that fails for a vanished file comes before the first change.
     fn visit(
         &mut self,
         entry: &Entry<'_>,
+        old: Option<&Node>,
         firsts: &mut BTreeMap<(u64, u64), OsString>,
         is_at_rest: bool,
-    ) -> io::Result<()> {
-        let (Entry { path, at, found, .. }, before) = (entry, self.before);
-        let (old, inode, stamp) = (before.0.get(*path), (found.dev(), found.ino()), stamp(entry));
+    ) -> io::Result<Node> {
+        let Entry { path, at, found, .. } = entry;
+        let (inode, stamp) = ((found.dev(), found.ino()), stamp(entry));
         let first = firsts.get(&inode).cloned();
         let node = if let Some(old) = old.filter(|old| old.stamp == Some(stamp) && first.is_none())
         {
@@ -245,8 +261,7 @@ impl<'a> Scan<'a> {
         if found.nlink() > 1 && matches!(node.content, Content::File { .. }) {
             firsts.insert(inode, path.into());
         }
-        self.after.0.insert(path.to_path_buf(), node);
-        Ok(())
+        Ok(node)
     }
 
     fn file(

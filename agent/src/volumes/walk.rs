@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::libc::{ELOOP, O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK};
@@ -29,6 +29,12 @@ impl Entry<'_> {
     pub(crate) fn has_data(&self) -> bool {
         let kind = self.found.file_type();
         kind.is_file() || kind.is_dir() || kind.is_symlink() || kind.is_fifo()
+    }
+
+    /// The room that it takes. The names of a file share that.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        let links = if self.found.is_dir() { 1 } else { self.found.nlink().max(1) };
+        self.found.blocks() * 512 / links
     }
 }
 

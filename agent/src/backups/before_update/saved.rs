@@ -1,5 +1,7 @@
 //! The durable copies of one deployment, and the rules for keeping and restoring them. Nothing here does I/O.
 
+mod moved;
+
 use std::path::PathBuf;
 
 use model::{
@@ -7,6 +9,7 @@ use model::{
 };
 use serde::{Deserialize, Serialize};
 
+pub(in crate::backups) use self::moved::Arrival;
 use crate::backups::{ClosingRecord, LocalArchive};
 use crate::reconcile::{DataUsers, DueCopy, GoodVersions, Programs};
 
@@ -52,6 +55,17 @@ pub(in crate::backups) struct SavedCopy {
 }
 
 impl SavedCopy {
+    /// The copy with only some of its archives; `None` without any.
+    fn part(&self, is_kept: impl Fn(&LocalArchive) -> bool) -> Option<Self> {
+        let mut part = self.clone();
+        part.archives.retain(is_kept);
+        part.record.files.retain(|_, file| part.archives.iter().any(|kept| kept.archive == *file));
+        let names = part.archives.iter().filter_map(|local| local.archive.volume.as_deref());
+        part.summary.volumes = names.filter_map(|name| part.record.volume_id(name)).collect();
+        part.summary.size_bytes = part.record.size_bytes();
+        (!part.archives.is_empty()).then_some(part)
+    }
+
     fn is_of_failure(&self, state: CopyState) -> bool {
         self.summary.state == state && self.needed_until > Revision(0) && !self.has_settled
     }
@@ -86,16 +100,10 @@ impl SavedCopies {
 
     /// Forgets the archives of deleted volumes. A copy still serves the volumes that remain.
     pub(in crate::backups) fn forget(&mut self, paths: &[PathBuf]) {
-        for SavedCopy { summary, record, archives, .. } in &mut self.copies {
-            for gone in archives.extract_if(.., |local| paths.contains(&local.path)) {
-                let id = gone.archive.volume.as_deref().and_then(|name| record.volume_id(name));
-                summary.volumes.retain(|own| Some(own) != id.as_ref());
-                record.files.retain(|_, archive| archive.volume != gone.archive.volume);
-                summary.size_bytes = record.size_bytes();
-            }
-        }
-        if self.copies.iter().any(|copy| copy.archives.is_empty()) {
-            self.copies.retain(|copy| !copy.archives.is_empty());
+        let rest = |copy: &SavedCopy| copy.part(|local| !paths.contains(&local.path));
+        let before = std::mem::take(&mut self.copies);
+        self.copies.extend(before.iter().filter_map(rest));
+        if self.copies.len() < before.len() {
             self.forgo_return();
         }
     }

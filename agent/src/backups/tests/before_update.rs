@@ -213,3 +213,37 @@ async fn copy_is_verified_and_restored_without_the_repository() {
     assert_eq!(site.world().data, "rows 1");
     assert_eq!(site.report.update.copies[0].state, CopyState::Restored);
 }
+
+#[tokio::test(start_paused = true)]
+async fn copy_follows_its_volume_across_a_restart_and_expires_on_the_old_host() {
+    let mut old = shop(BeforeUpdate::Optional, false).await;
+    let mut new = shop(BeforeUpdate::Optional, false).await;
+    new.world().data = "of an earlier stay".to_owned();
+    assert!(new.update(15, 15).await && old.update(20, 20).await);
+    new.users.due = None;
+    old.fail().await;
+
+    let volume = api::v1::MovedVolume { name: "shop/north/data".to_owned(), driver: 0 };
+    let order =
+        api::v1::MoveOrder { id: 5, stepped: 6, volumes: vec![volume], ..Default::default() };
+    let mut moved = old.runner.copies_to_move(&order);
+    let staged = std::path::PathBuf::from("staged/data");
+    let data =
+        old.world().files[&std::mem::replace(&mut moved.folders[0].path, staged.clone())].clone();
+    new.world().files.insert(staged, data);
+    new.runner.receive_copies(&order, &moved).await;
+    new.restart().await;
+    new.send_orders();
+    new.runner.adopt_copies(&[&order]);
+    new.pass_minutes(1).await;
+    assert_eq!(new.report.update.copies[0].before, Revision(15), "the move may still go back");
+    new.runner.adopt_copies(&[]);
+    new.pass_minutes(1).await;
+    assert_eq!(new.report.update.copies, old.report.update.copies);
+    assert_eq!(new.copies(), ["rows 1"]);
+
+    old.runner.order(Some(&[]), Vec::new());
+    old.pass_minutes(7 * DAY).await;
+    old.pass_minutes(1).await;
+    assert!(old.copies().is_empty());
+}

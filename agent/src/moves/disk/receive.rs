@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::v1::{self, MoveStep, volumes_client::VolumesClient};
+use api::v1::{self, volumes_client::VolumesClient};
 use bytes::Bytes;
 use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -18,12 +18,12 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::wire::{Answer, PART_BYTES, Request, read_frame, write_frame};
-use super::{DiskMoves, Part, not_connected};
+use super::wire::{Answer, PART_BYTES, Request, WITH_COPIES, read_frame, write_frame};
+use super::{DiskMoves, Part, Staged, not_connected};
 use crate::moves::CopiedBytes;
 use crate::volumes::exchange::{Exchange, Filling, Purpose};
-use crate::volumes::mirror::{Checksum, Index, Scan};
-use crate::volumes::{archive, inventory, layout, sync_above, tasks::Received};
+use crate::volumes::mirror::{Change, Replica};
+use crate::volumes::{inventory, layout, sync_above, tasks::Received};
 
 /// The file that says after which stop the copy was checked, and which folders it had.
 const CHECKED: &str = "checked.json";
@@ -32,37 +32,26 @@ const SILENCE: Duration = Duration::from_secs(60);
 const BYTES_PER_SECOND_MIN: u64 = 4_000;
 /// The free space is checked after this many bytes.
 const ROOM_EVERY_BYTES: usize = 8 << 20;
-
-/// The copy on this host.
-#[derive(Default)]
-pub(super) struct Staged {
-    index: Index,
-    /// Set while the old host should have the same index.
-    digest: Option<Checksum>,
-}
+/// The room that even a small file takes.
+const FILE_BYTES: usize = 4_096;
 
 fn tops(parts: &[Part]) -> Vec<PathBuf> {
-    parts.iter().flat_map(|part| [part.notes(), part.top.clone()]).collect()
-}
-
-impl Staged {
-    /// Reads the files that have changed since the last time, and all after a restart.
-    fn scan(&mut self, folder: &Path, tops: &[PathBuf]) -> io::Result<()> {
-        let mut nobody = ();
-        let mut scan = Scan::new(&self.index, &mut nobody);
-        tops.iter().try_for_each(|top| scan.add(top, Some(&folder.join(top)), |_| true))?;
-        self.index = scan.after;
-        Ok(())
-    }
+    let mut all = Vec::from_iter(parts.iter().flat_map(|part| [part.notes(), part.top.clone()]));
+    all.sort();
+    all
 }
 
 impl DiskMoves {
+    /// Makes one request: for the volumes, or `only` for that folder of a copy from before an update.
     pub(super) async fn receive(
         &self,
         order: &v1::MoveOrder,
+        only: Option<PathBuf>,
         progress: CopiedBytes,
     ) -> io::Result<()> {
-        let request = Bytes::from(self.run(order, Self::describe_copy).await?);
+        let top = only.clone();
+        let request = self.run(order, move |moves, order| moves.describe_copy(order, top));
+        let request = Bytes::from(request.await?);
         let mut patience =
             SILENCE + Duration::from_secs(request.len() as u64 / BYTES_PER_SECOND_MIN);
         let (parts, received) = mpsc::channel(4);
@@ -79,7 +68,8 @@ impl DiskMoves {
             Ok::<_, Status>(())
         };
         let apply = self.run(order, move |own, order| {
-            own.apply(order, &mut DeflateDecoder::new(Received(received, Bytes::new())), &progress)
+            let mut from = DeflateDecoder::new(Received(received, Bytes::new()));
+            own.apply(order, only, &mut from, &progress)
         });
         match tokio::join!(pass, apply) {
             (Err(status), Err(error)) if error.kind() == ErrorKind::NotConnected => {
@@ -114,7 +104,7 @@ impl DiskMoves {
         Ok(answer.into_inner().map_ok(|part| part.data).boxed())
     }
 
-    fn describe_copy(&self, order: &v1::MoveOrder) -> io::Result<Vec<u8>> {
+    fn describe_copy(&self, order: &v1::MoveOrder, only: Option<PathBuf>) -> io::Result<Vec<u8>> {
         let (open, folder) = (self.open(order.id)?, self.folder_of_copy(order.id));
         let (mut staged, mut to) =
             (lock(&open.staged), DeflateEncoder::new(Vec::new(), Compression::fast()));
@@ -125,31 +115,43 @@ impl DiskMoves {
         fs::create_dir_all(self.store.root().join("data"))?;
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
         removed(fs::remove_file(folder.join(CHECKED)))?;
-        if let Some(digest) = staged.digest.take() {
-            return write_frame(&mut to, &Request::Same(digest), &[]).and_then(|()| to.finish());
+        let (replica, tops) = if let Some(top) = only {
+            write_frame(&mut to, &Request::Folder(top.clone().into()), &[])?;
+            (&mut staged.folder, vec![top])
+        } else if let Some(digest) = staged.digest.take() {
+            write_frame(&mut to, &Request::Same(digest), WITH_COPIES)?;
+            return to.finish();
+        } else {
+            (&mut staged.volumes, tops(&self.parts(order)?))
+        };
+        replica.scan(&folder, &tops)?;
+        for (path, node) in replica.index.clone().into_nodes() {
+            write_frame(&mut to, &Request::Node(path.into(), node), &[])?;
         }
-        staged.scan(&folder, &tops(&self.parts(order)?))?;
-        for (path, node) in &staged.index.0 {
-            write_frame(&mut to, &Request::Node(path.into(), node.clone()), &[])?;
-        }
-        write_frame(&mut to, &Request::End, &[]).and_then(|()| to.finish())
+        write_frame(&mut to, &Request::End, WITH_COPIES).and_then(|()| to.finish())
     }
 
     fn apply(
         &self,
         order: &v1::MoveOrder,
+        only: Option<PathBuf>,
         from: &mut impl Read,
         progress: &CopiedBytes,
     ) -> io::Result<()> {
         let (open, folder) = (self.open(order.id)?, self.folder_of_copy(order.id));
-        let (mut staged, tops, mut unchecked) = (lock(&open.staged), tops(&self.parts(order)?), 0);
+        let (mut staged, is_of_volumes) = (lock(&open.staged), only.is_none());
+        let (filled, replica, tops) = match only {
+            Some(top) => (folder.join(&top), &mut staged.folder, vec![top]),
+            None => (folder.clone(), &mut staged.volumes, tops(&self.parts(order)?)),
+        };
+        let (mut unchecked, mut offered) = (0, None);
         let digest = loop {
             let broken = |_| not_connected(format!("the connection to {} has ended", order.from));
             let (answer, data) = read_frame(from).map_err(broken)?;
             let needed = match answer {
                 Answer::Begin(bytes) => {
                     *lock(progress) = (0, bytes);
-                    Some(bytes.saturating_sub(archive::disk_usage(&folder)?))
+                    Some(bytes.saturating_sub(replica.index.disk_bytes))
                 }
                 Answer::Progress(bytes) => {
                     lock(progress).0 = bytes;
@@ -158,35 +160,50 @@ impl DiskMoves {
                 Answer::Change(path, change)
                     if tops.iter().any(|top| Path::new(&path).starts_with(top)) =>
                 {
-                    staged.index.apply(&folder, path.as_ref(), change, &data)?;
-                    unchecked += data.len();
+                    let is_new = matches!(change, Change::Create(_));
+                    unchecked += if is_new { FILE_BYTES } else { data.len() };
+                    replica.apply(&folder, path.as_ref(), change, &data)?;
                     // The old host's count lags behind while its buffers empty into a slow link.
                     lock(progress).0 += data.len() as u64;
                     (unchecked >= ROOM_EVERY_BYTES).then(|| std::mem::take(&mut unchecked) as u64)
                 }
                 Answer::Change(..) => return Err(not_connected("the hosts have different orders")),
+                Answer::Copies(copies) => {
+                    offered = Some(copies);
+                    None
+                }
                 Answer::End(digest) => break digest,
                 Answer::Again(why) => return Err(not_connected(why)),
                 Answer::Failed(why) => return Err(io::Error::other(why)),
             };
-            needed.map_or(Ok(()), |bytes| self.check_room(bytes, &folder, lock(progress).1))?;
+            let total_bytes = lock(progress).1;
+            needed.map_or(Ok(()), |bytes| self.check_room(bytes, &filled, total_bytes))?;
         };
-        staged.scan(&folder, &tops)?;
-        if staged.index.digest()? != digest {
-            staged.index = Index::default();
+        replica.scan(&folder, &tops)?;
+        if replica.index.digest() != digest {
+            *replica = Replica::default();
             return Err(io::Error::other(format!(
                 "the copy on {} differs from the volumes",
                 self.host
             )));
         }
         nix::unistd::syncfs(File::open(&folder)?)?;
-        staged.digest = Some(digest);
-        if order.step() == MoveStep::Finish {
-            let present =
-                Vec::from_iter(tops.iter().filter(|top| staged.index.0.contains_key(*top)));
-            write_json(&folder.join(CHECKED), &(order.stop, present))?;
+        if is_of_volumes {
+            staged.digest = Some(digest);
+            let entries = staged.volumes.index.entries;
+            self.change_open(order.id, |open| (open.entries, open.offered) = (entries, offered));
+        } else {
+            staged.folder = Replica::default();
         }
         Ok(())
+    }
+
+    pub(super) fn note_checked(&self, order: &v1::MoveOrder) -> io::Result<()> {
+        let (folder, mut present) = (self.folder_of_copy(order.id), Vec::new());
+        for top in tops(&self.parts(order)?) {
+            present.extend(folder.join(&top).try_exists()?.then_some(top));
+        }
+        write_json(&folder.join(CHECKED), &(order.stop, present))
     }
 
     /// A copy that does not fit must not take the room of this host's own jobs.

@@ -2,7 +2,10 @@
 
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::time::Duration;
 
 use api::v1;
 use bytes::Bytes;
@@ -13,21 +16,23 @@ use model::{Name, VolumeId};
 use storage::lock;
 use tokio::sync::mpsc;
 
-use super::wire::{Answer, PART_BYTES, Request, read_frame, write_frame};
-use super::{DiskMoves, not_connected};
+use super::wire::{Answer, PART_BYTES, Request, WITH_COPIES, read_frame, write_frame};
+use super::{DiskMoves, not_connected, top_of};
 use crate::host_files::blocking;
 use crate::volumes::copy::Flush;
-use crate::volumes::mirror::{Change, Checksum, Index, Scan, Sink, fingerprint};
-use crate::volumes::{archive, inventory, layout, tasks::Received};
+use crate::volumes::mirror::{Change, Checksum, Fingerprint, Index, Scan, Sink};
+use crate::volumes::{inventory, layout, tasks::Received, walk::walk};
 
-const PROGRESS_EVERY_MS: u64 = 1_000;
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+/// A disk that takes this long for one step hangs. The answer then falls silent, so that the new host reports it.
+const STEP_MS_MAX: u64 = 15 * 60_000;
 
-/// The volumes as the last complete answer has read them.
+/// The new host's copy as this host knows it, with the stamps of the files that are the same here.
+#[derive(Clone, Default)]
 pub(super) struct Sent {
     index: Index,
-    digest: Checksum,
-    /// Taken before they were read.
-    fingerprints: Vec<u64>,
+    /// Set if a complete answer has read the volumes like this.
+    fingerprint: Option<Fingerprint>,
 }
 
 struct Parts(mpsc::Sender<Bytes>);
@@ -45,57 +50,111 @@ impl Write for Parts {
 }
 
 struct Answers {
-    to: DeflateEncoder<BufWriter<Parts>>,
-    passed_bytes: u64,
-    told_at_ms: u64,
+    to: Mutex<DeflateEncoder<BufWriter<Parts>>>,
+    link: mpsc::Sender<Bytes>,
+    passed_bytes: AtomicU64,
+    stepped_at_ms: AtomicU64,
 }
 
 impl Answers {
-    fn send_now(&mut self, answer: &Answer) -> io::Result<()> {
-        self.told_at_ms = boottime_ms();
-        write_frame(&mut self.to, answer, &[]).and_then(|()| self.to.flush())
+    fn new(link: mpsc::Sender<Bytes>) -> Self {
+        let to = BufWriter::with_capacity(PART_BYTES, Parts(link.clone()));
+        let to = Mutex::new(DeflateEncoder::new(to, Compression::fast()));
+        Self { to, link, passed_bytes: 0.into(), stepped_at_ms: boottime_ms().into() }
+    }
+
+    fn send_now(&self, answer: &Answer) -> io::Result<()> {
+        let mut to = lock(&self.to);
+        write_frame(&mut *to, answer, &[]).and_then(|()| to.flush())
+    }
+
+    /// Sends the progress from another thread, because one call may take minutes: a sync, or the list of a large folder.
+    fn with_progress<T>(&self, work: impl FnOnce() -> T) -> T {
+        let (working, end) = sync_channel::<()>(0);
+        std::thread::scope(|scope| {
+            scope.spawn(move || {
+                while end.recv_timeout(PROGRESS_EVERY) == Err(RecvTimeoutError::Timeout) {
+                    if boottime_ms() < self.stepped_at_ms.load(Relaxed) + STEP_MS_MAX {
+                        drop(self.send_now(&Answer::Progress(self.passed_bytes.load(Relaxed))));
+                    }
+                }
+            });
+            let _working = working;
+            work()
+        })
+    }
+
+    /// Sends the changes that turn `before` into these folders.
+    fn send_changes(&self, before: Index, sources: &Sources) -> io::Result<Sent> {
+        let (mut sink, mut bytes) = (self, before.disk_bytes);
+        // Only the first answer needs a walk for the size.
+        if bytes == 0 {
+            for (top, folder) in present(sources) {
+                walk(top, folder, &mut |entry| {
+                    bytes += entry.disk_bytes();
+                    sink.passed(0)
+                })?;
+            }
+        }
+        self.send_now(&Answer::Begin(bytes))?;
+        let mut scan = Scan::new(before.into_nodes(), &mut sink);
+        for (top, folder) in sources {
+            let flush = folder.as_deref().map(Flush::of).transpose()?.unwrap_or_default();
+            scan.add(top, folder.as_deref(), |found| flush.is_at_rest(found))?;
+        }
+        Ok(Sent { index: scan.after, fingerprint: Some(scan.fingerprint) })
     }
 }
 
-impl Sink for Answers {
+impl Sink for &Answers {
     fn change(&mut self, path: &Path, change: Change, data: &[u8]) -> io::Result<()> {
-        write_frame(&mut self.to, &Answer::Change(path.into(), change), data)
+        write_frame(&mut *lock(&self.to), &Answer::Change(path.into(), change), data)
     }
 
     fn passed(&mut self, bytes: u64) -> io::Result<()> {
-        self.passed_bytes += bytes;
-        if boottime_ms() < self.told_at_ms + PROGRESS_EVERY_MS {
-            return Ok(());
-        }
-        self.send_now(&Answer::Progress(self.passed_bytes))
+        self.passed_bytes.fetch_add(bytes, Relaxed);
+        self.stepped_at_ms.store(boottime_ms(), Relaxed);
+        if self.link.is_closed() { Err(ErrorKind::BrokenPipe.into()) } else { Ok(()) }
     }
 }
 
-/// The names of folders in an index, each with the folder if it has data.
+/// The sorted names of folders in an index, each with the folder if it has data.
 type Sources = Vec<(PathBuf, Option<PathBuf>)>;
 
-fn fingerprints(sources: &Sources) -> io::Result<Vec<u64>> {
-    let of = |(top, folder): &(PathBuf, Option<PathBuf>)| {
-        folder.as_ref().map_or(Ok(0), |folder| fingerprint(top, folder))
-    };
-    sources.iter().map(of).collect()
+fn present(sources: &Sources) -> impl Iterator<Item = (&PathBuf, &PathBuf)> {
+    sources.iter().filter_map(|(top, folder)| Some((top, folder.as_ref()?)))
 }
 
-fn read_index(from: &mut impl Read, last: Option<&Sent>) -> io::Result<Index> {
-    let mut index = Index::default();
-    loop {
-        match read_frame(from)?.0 {
-            Request::Node(path, node) => drop(index.0.insert(path.into(), node)),
-            Request::Same(digest) => {
-                let same = last.filter(|last| last.digest == digest).map(|last| last.index.clone());
-                return same.ok_or_else(|| not_connected("the old host has restarted"));
+#[derive(Default)]
+struct Asked {
+    /// See [`Request::Folder`].
+    folder: Option<PathBuf>,
+    known: Sent,
+    takes_copies: bool,
+}
+
+fn read_request(from: &mut impl Read, last: Sent) -> io::Result<Asked> {
+    let (mut asked, mut stamped) = (Asked::default(), last.index.clone().into_nodes().peekable());
+    let data = loop {
+        match read_frame::<Request>(from)? {
+            (Request::Folder(top), _) => asked.folder = Some(top.into()),
+            (Request::Node(path, node), _) => {
+                let path = PathBuf::from(path);
+                while stamped.next_if(|(other, _)| *other < path).is_some() {}
+                let same = stamped.next_if(|(other, _)| *other == path).map(|(_, node)| node);
+                asked.known.index.push(&path, &node.with_stamp_of(same))?;
             }
-            Request::End => {
-                last.inspect(|last| index.take_stamps(&last.index));
-                return Ok(index);
+            (Request::Same(digest), data) => {
+                if last.fingerprint.is_none() || last.index.digest() != digest {
+                    return Err(not_connected("the old host has restarted"));
+                }
+                asked.known = last;
+                break data;
             }
+            (Request::End, data) => break data,
         }
-    }
+    };
+    Ok(Asked { takes_copies: data == WITH_COPIES, ..asked })
 }
 
 impl DiskMoves {
@@ -109,13 +168,9 @@ impl DiskMoves {
         let ((request, received), (parts, answer)) = (mpsc::channel(2), mpsc::channel(4));
         let own = self.clone();
         tokio::spawn(blocking(move || {
-            let to = DeflateEncoder::new(
-                BufWriter::with_capacity(PART_BYTES, Parts(parts)),
-                Compression::fast(),
-            );
-            let mut answers = Answers { to, passed_bytes: 0, told_at_ms: 0 };
+            let answers = Answers::new(parts);
             let mut from = DeflateDecoder::new(Received(received, Bytes::new()));
-            let last = match own.answer(id, caller.as_ref(), &mut from, &mut answers) {
+            let last = match own.answer(id, caller.as_ref(), &mut from, &answers) {
                 Ok(digest) => Answer::End(digest),
                 Err(error) if error.kind() == ErrorKind::NotConnected => {
                     Answer::Again(error.to_string())
@@ -134,7 +189,7 @@ impl DiskMoves {
         id: u64,
         caller: Option<&Name>,
         from: &mut impl Read,
-        answers: &mut Answers,
+        answers: &Answers,
     ) -> io::Result<Checksum> {
         let open = self.open(id)?;
         if open.order.from != self.host.as_str()
@@ -142,21 +197,33 @@ impl DiskMoves {
         {
             return Err(io::Error::other("this move does not lead to the caller"));
         }
-        let (before, sources) =
-            (read_index(from, open.sent.as_deref())?, self.sources(&open.order)?);
-        let folders = sources.iter().filter_map(|(_, folder)| folder.as_deref());
-        answers
-            .send_now(&Answer::Begin(folders.map(archive::disk_usage).sum::<io::Result<u64>>()?))?;
-        let (fingerprints, mut scan) = (fingerprints(&sources)?, Scan::new(&before, answers));
-        for (top, folder) in &sources {
-            let flush = folder.as_deref().map(Flush::of).transpose()?.unwrap_or_default();
-            scan.add(top, folder.as_deref(), |found| flush.is_at_rest(found))?;
-        }
-        let (digest, index) = (scan.after.digest()?, scan.after);
-        if let Some(open) = lock(&self.open).get_mut(&id) {
-            open.sent = Some(Arc::new(Sent { index, digest, fingerprints }));
-        }
-        Ok(digest)
+        let Asked { folder, known, takes_copies } = read_request(from, open.sent)?;
+        answers.with_progress(|| {
+            if let Some(top) = folder {
+                let sources = vec![(top.clone(), Some(self.offered_folder(id, &top)?))];
+                let sent = answers.send_changes(known.index, &sources)?;
+                // Another update may have begun to change it.
+                return self.offered_folder(id, &top).map(|_| sent.index.digest());
+            }
+            // It has all stamps that still count, so the last index need not stay in memory beside it.
+            self.change_open(id, |copy| copy.sent = known.clone());
+            let sent = answers.send_changes(known.index, &self.sources(&open.order)?)?;
+            let digest = sent.index.digest();
+            self.change_open(id, |copy| (copy.entries, copy.sent) = (sent.index.entries, sent));
+            if takes_copies {
+                let offered = self.open(id)?.offered;
+                let mut copies = offered.ok_or_else(|| not_connected("the order is too new"))?;
+                copies.folders.retain(|folder| folder.path.is_dir());
+                answers.send_now(&Answer::Copies(copies))?;
+            }
+            Ok(digest)
+        })
+    }
+
+    fn offered_folder(&self, id: u64, top: &Path) -> io::Result<PathBuf> {
+        let mut all = self.open(id)?.offered.unwrap_or_default().folders.into_iter();
+        let found = all.find(|folder| top_of(folder) == top && folder.path.is_dir());
+        found.map(|folder| folder.path).ok_or_else(|| not_connected("it is gone"))
     }
 
     /// Fails for a volume that has vanished, so that its job does not start empty elsewhere.
@@ -179,6 +246,7 @@ impl DiskMoves {
                 .filter(|notes| has_data && matches!(key.id, VolumeId::Named(_)) && notes.is_dir());
             all.extend([(part.notes(), notes), (part.top, has_data.then_some(folder))]);
         }
+        all.sort();
         Ok(all)
     }
 
@@ -186,13 +254,27 @@ impl DiskMoves {
         for part in self.parts(order)? {
             self.store.check_can_fill(&part.key, true).map_err(io::Error::other)?;
         }
-        let (sent, now) = (self.open(order.id)?.sent, fingerprints(&self.sources(order)?)?);
-        if sent.is_some_and(|sent| sent.fingerprints == now) {
+        let (sources, mut now) = (self.sources(order)?, Fingerprint::default());
+        present(&sources).try_for_each(|(top, folder)| now.add(top, folder))?;
+        if self.open(order.id)?.sent.fingerprint == Some(now) {
             return Ok(());
         }
         Err(io::Error::other(format!(
             "something on {} has changed the volumes of the stopped jobs",
             self.host
         )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_arrives_while_one_call_holds_up_the_work() {
+        let (link, parts) = mpsc::channel(4);
+        let mut from = DeflateDecoder::new(Received(parts, Bytes::new()));
+        let heard = Answers::new(link).with_progress(|| read_frame::<Answer>(&mut from));
+        assert!(matches!(heard.unwrap().0, Answer::Progress(0)));
     }
 }

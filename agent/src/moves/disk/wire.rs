@@ -6,10 +6,14 @@ use std::io::{self, ErrorKind, Read, Write};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use storage::codec::{DECODED_BYTES_MAX, decode, encode};
 
+use crate::moves::MovedCopies;
 use crate::volumes::mirror::{BLOCK_BYTES, Change, Checksum, Node};
 
 /// Most bytes in one message.
 pub(super) const PART_BYTES: usize = 64 << 10;
+
+/// The bytes after the last frame of a request that asks for [`Answer::Copies`]. Release 0.17 ignores them.
+pub(super) const WITH_COPIES: &[u8] = b"copies";
 
 /// The new host describes its copy.
 #[derive(Serialize, Deserialize)]
@@ -18,6 +22,8 @@ pub(super) enum Request {
     Same(Checksum),
     Node(OsString, Node),
     End,
+    /// As the first frame: the request is for this folder of a copy from before an update, and not for the volumes.
+    Folder(OsString),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -32,6 +38,8 @@ pub(super) enum Answer {
     /// The old host cannot answer yet, or needs the whole index.
     Again(String),
     Failed(String),
+    /// The copies from before updates, each folder of which takes a request of its own.
+    Copies(MovedCopies),
 }
 
 /// Writes a value, and the bytes of a block after it.

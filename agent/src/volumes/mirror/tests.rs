@@ -11,21 +11,15 @@ use super::*;
 /// A copy in the same process.
 struct Copy {
     root: tempfile::TempDir,
-    index: Index,
+    replica: Replica,
     bytes: usize,
 }
 
 impl Sink for Copy {
     fn change(&mut self, path: &Path, change: Change, data: &[u8]) -> io::Result<()> {
         self.bytes += data.len();
-        self.index.apply(self.root.path(), path, change, data)
+        self.replica.apply(self.root.path(), path, change, data)
     }
-}
-
-fn scan(before: &Index, folder: &Path, sink: &mut dyn Sink) -> Index {
-    let mut scan = Scan::new(before, sink);
-    scan.add(Path::new("v"), Some(folder), |_| false).unwrap();
-    scan.after
 }
 
 /// Everything about a folder, read without an index.
@@ -44,16 +38,23 @@ fn describe(top: &Path) -> Vec<String> {
 
 impl Copy {
     fn new() -> Self {
-        Self { root: tempfile::tempdir().unwrap(), index: Index::default(), bytes: 0 }
+        Self { root: tempfile::tempdir().unwrap(), replica: Replica::default(), bytes: 0 }
     }
 
     /// Returns the bytes that were sent.
     fn follow(&mut self, volume: &Path) -> usize {
-        let (before, own) = (self.index.clone(), self.root.path().join("v"));
-        let sent = scan(&before, volume, self);
-        self.index = scan(&self.index, &own, &mut ());
-        assert_eq!(self.index.digest().unwrap(), sent.digest().unwrap());
-        assert_eq!(describe(&own), describe(volume));
+        let (before, top) = (self.replica.index.clone(), PathBuf::from("v"));
+        let (sent, fingerprint) = {
+            let mut scan = Scan::new(before.into_nodes(), self);
+            scan.add(&top, Some(volume), |_| false).unwrap();
+            (scan.after, scan.fingerprint)
+        };
+        let mut later = Fingerprint::default();
+        later.add(&top, volume).unwrap();
+        assert_eq!(later, fingerprint);
+        self.replica.scan(self.root.path(), &[top]).unwrap();
+        assert_eq!(self.replica.index.digest(), sent.digest());
+        assert_eq!(describe(&self.root.path().join("v")), describe(volume));
         std::mem::take(&mut self.bytes)
     }
 }
@@ -73,6 +74,21 @@ fn only_changed_blocks_are_sent_and_holes_stay() {
 }
 
 #[test]
+fn index_keeps_its_nodes_across_pages_and_has_the_digest_of_earlier_releases() {
+    let (mut index, mut sum) = (Index::default(), Sha256::new());
+    let path = |number: u64| PathBuf::from(format!("v/receipts/receipt-{number:08}.json"));
+    let content = |length| Content::File { length, blocks: [(0, [7; 16])].into() };
+    for number in 0..5_000 {
+        let node = Node { content: content(number), properties: [1; 16], stamp: Some(number) };
+        index.push(&path(number), &node).unwrap();
+        sum.update(checksum_of(&(path(number).as_os_str(), content(number))).unwrap());
+    }
+    assert_eq!(index.digest(), shorten(sum));
+    let found = index.into_nodes().map(|(path, node)| (path, node.content, node.stamp));
+    assert!(found.eq((0..5_000).map(|number| (path(number), content(number), Some(number)))));
+}
+
+#[test]
 fn changes_cannot_leave_the_copy() {
     let (outside, mut copy) = (tempfile::tempdir().unwrap(), Copy::new());
     let secret = outside.path().join("secret");
@@ -87,6 +103,7 @@ fn changes_cannot_leave_the_copy() {
         ("v/file", Change::Write(0)),
         ("v/file", Change::Properties(of_file)),
         ("v/stolen", Change::Create(Content::Link("v/out/secret".into()))),
+        ("v/out/.", Change::Write(0)),
         ("v/../..", Change::Remove),
         ("", Change::Remove),
         ("w", Change::Create(Content::Symlink(outside.path().into()))),
@@ -99,7 +116,7 @@ fn changes_cannot_leave_the_copy() {
 
 /// Makes one of the changes that jobs make. Many fail, because their path has another type.
 fn edit(top: &Path, (action, one, other, size): (u8, usize, usize, u64)) -> io::Result<()> {
-    let paths = ["a", "b", "c", "a/a", "a/b", "b/a", "a/a/a"];
+    let paths = ["a", "b", "a.b", "a/a", "a/b", "b/a", "a/a/a"];
     let (at, other) = (top.join(paths[one]), top.join(paths[other]));
     let file = || File::options().write(true).create(true).truncate(false).open(&at);
     match action {
