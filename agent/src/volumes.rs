@@ -8,6 +8,7 @@ pub(crate) mod archive;
 pub(crate) mod copy;
 mod docker;
 pub(crate) mod exchange;
+pub(crate) mod host_folder;
 pub(crate) mod inventory;
 pub(crate) mod layout;
 mod marks;
@@ -61,6 +62,8 @@ pub struct VolumeStore {
     root: PathBuf,
     /// The paths from which Docker's data may be imported.
     docker_paths: Vec<String>,
+    /// The paths that containers may use.
+    host_paths: Vec<String>,
     /// The locks that are in use, by the folder of their deployment and cluster.
     start_locks: Mutex<BTreeMap<PathBuf, Arc<users::StartLock>>>,
     /// Held during the renames of an exchange, between which a volume seems to be gone.
@@ -95,6 +98,7 @@ impl VolumeStore {
         Self {
             root,
             docker_paths,
+            host_paths: Vec::new(),
             start_locks: Mutex::default(),
             exchanging: Mutex::default(),
             temporaries: AtomicU64::default(),
@@ -184,7 +188,8 @@ impl VolumeStore {
     pub(crate) fn check_can_fill(&self, key: &VolumeKey, replace: bool) -> Result<(), VolumeError> {
         self.check_disk_of(key)?;
         self.check_unused(key)?;
-        if !replace && inventory::has_files(&self.root, key) {
+        // The files of a host folder may be those of a new machine's image. They are set aside.
+        if !replace && key.id.host_folder().is_none() && inventory::has_files(&self.root, key) {
             return Err(VolumeError::NotEmpty);
         }
         Ok(())

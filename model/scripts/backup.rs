@@ -56,6 +56,9 @@ fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
     };
     let deployments =
         names.split_terminator(',').map(|name| Ok((parse::name(name)?, method(name))));
+    let [saved, omitted] = ["saves", "omits"].map(|word| {
+        words.take(word).unwrap_or_default().split_terminator(',').map(str::to_owned).collect()
+    });
     let (time_zone, overlap, catch_up_ms, suspended, site_time) = Default::default();
     Ok(BackupPolicy {
         deployments: deployments.collect::<ParseResult<_>>()?,
@@ -74,6 +77,7 @@ fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
         rate: words.take("rate").unwrap_or_default(),
         format: words.number("format")?.map_or(0, |format| format as u32).into(),
         before_update: Default::default(),
+        host_paths: model::HostPathChoices { saved, omitted }.into(),
     })
 }
 
@@ -103,7 +107,11 @@ fn report(
         size_bytes: 1,
         sent_bytes: 1,
         pause_ms: 1,
-        volumes: order.iter().flat_map(|own| &own.volumes).map(volume).collect(),
+        volumes: order
+            .iter()
+            .flat_map(|own| own.volumes.iter().chain(&*own.host_folders))
+            .map(volume)
+            .collect(),
         version: order.as_ref().map(|own| own.version.clone()).unwrap_or_default(),
         repository: repository.unwrap_or_default(),
         has_folders: order.as_ref().is_some_and(|own| *own.format == BackupPolicy::FOLDERS).into(),
@@ -178,7 +186,8 @@ pub(crate) fn show(state: &State, words: &mut ScriptWords) -> ParseResult<String
         }
     }
     for order in state.backup_orders(&tenant, &host) {
-        let volumes: Vec<_> = order.volumes.iter().map(ToString::to_string).collect();
+        let volumes: Vec<_> =
+            order.volumes.iter().chain(&*order.host_folders).map(ToString::to_string).collect();
         let (name, mode) = (&order.deployment, order.method.mode());
         if !order.has_repository() {
             writeln!(

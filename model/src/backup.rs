@@ -10,7 +10,7 @@ mod order;
 mod policy;
 mod update_copy;
 
-pub use coverage::Unprotected;
+pub use coverage::{HostPathChoices, Unprotected};
 pub use failure::{BackupCause, BackupFailure};
 pub use order::{BackupOrder, BackupTarget};
 pub use policy::{BackupDump, BackupMethod, BackupPolicy, DumpFiles, Retention};
@@ -208,7 +208,7 @@ impl Backup {
 
     /// Whether it has the data of a volume.
     pub fn has(&self, id: &VolumeId) -> bool {
-        self.volumes.iter().any(|volume| volume.id == *id)
+        self.volumes.iter().any(|volume| volume.id.includes(id))
     }
 }
 

@@ -7,6 +7,7 @@
 
 pub(crate) mod binding;
 pub(crate) mod expected;
+pub(crate) mod host_folder;
 mod kept;
 mod leave;
 pub(crate) mod loss;
@@ -17,7 +18,8 @@ pub(crate) mod restore;
 
 use crate::{
     Added, CopyConflict, DataReport, Digest, DriverKind, Job, JobKey, Name, Placement, Revision,
-    Slot, State, Timestamp, Version, Workload, deployment::workload::has_stopped,
+    Slot, State, Timestamp, Version, Workload, catalog::volume::is_plain,
+    deployment::workload::has_stopped,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, sync::Arc};
@@ -27,13 +29,13 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 pub enum VolumeId {
     /// A named volume, which applications can share.
     Named(Name),
-    /// An unnamed volume, or the data folder of a job.
+    /// An unnamed volume, the data folder of a job, or one of its host folders.
     OfJob {
         /// Application.
         application: Name,
         /// Slot.
         slot: Slot,
-        /// The path in the container; empty for the data folder.
+        /// The path in the container; empty for the data folder. See also [`VolumeId::host_folder`].
         path: String,
     },
 }
@@ -83,6 +85,8 @@ pub struct StoredVolume {
     pub failed_restore: Added<1687, Option<Arc<crate::Restore>>>,
     /// The last session of its host when an operator accepted that its jobs go on without it.
     pub given_up_in: Added<1811, Option<u64>>,
+    /// Whether it is a host folder whose job has not been seen to start there.
+    pub is_fresh: Added<1822, bool>,
 }
 
 /// A deployment that was deleted, and whose volumes stay.
@@ -201,9 +205,13 @@ impl VolumeKey {
             None => VolumeId::Named(third),
             Some(slot) => {
                 let path = parts.next().map(|path| format!("/{path}")).unwrap_or_default();
-                if !path.is_empty() && !crate::catalog::volume::is_plain(&path) {
-                    return None;
-                }
+                let (slot, path) = match slot.strip_suffix(host_folder::SIGN) {
+                    Some(slot) if path == "/" || is_plain(&path) => {
+                        (slot, format!("{}{path}", host_folder::SIGN))
+                    }
+                    None if path.is_empty() || is_plain(&path) => (slot, path),
+                    _ => return None,
+                };
                 VolumeId::OfJob { application: third, slot: Slot::parse(slot)?, path }
             }
         };
@@ -262,7 +270,8 @@ impl State {
         let first = VolumeKey::of(job, VolumeId::of_job(job, "/"), &Name::first());
         let paths = self.volumes.range(first..).map_while(|(key, _)| match &key.id {
             VolumeId::OfJob { path, .. }
-                if *key == VolumeKey::of(job, VolumeId::of_job(job, path), &key.host) =>
+                if *key == VolumeKey::of(job, VolumeId::of_job(job, path), &key.host)
+                    && key.id.host_folder().is_none() =>
             {
                 Some(path.clone())
             }
@@ -271,10 +280,11 @@ impl State {
         paths.collect()
     }
 
-    /// The declared volumes of a job, and its data folder.
+    /// The declared volumes of a job, its data folder and its host folders.
     pub fn volumes_of_job(&self, job: &JobKey, workload: &Workload) -> Vec<VolumeId> {
         let mut all = self.declared_volumes(job, workload);
         all.push(VolumeId::of_job(job, ""));
+        all.extend(self.host_folders_of(job, workload));
         all
     }
 

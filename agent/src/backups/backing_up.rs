@@ -176,7 +176,7 @@ impl<D: Disk> BackupRunner<D> {
             }
         };
         let whole_name = |id| format!("{}/{}/{id}", order.deployment, order.cluster);
-        let required = order.volumes.iter().map(whole_name).collect();
+        let required = order.volumes.iter().chain(&*order.host_folders).map(whole_name).collect();
         let (owner, is_requested) = (self.host.owner(&order), entry.is_requested());
         let has_folders = *order.format == BackupPolicy::FOLDERS;
         let pass = CapturePass::Whole;

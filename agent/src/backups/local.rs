@@ -93,7 +93,9 @@ fn of_volume(key: &VolumeKey, error: VolumeError) -> BackupError {
         VolumeError::UnknownDriver => BackupCause::Damaged,
         VolumeError::Archive(error) | VolumeError::Disk(error) => BackupError::from(error).cause,
     };
-    BackupError::new(cause, message)
+    let is_of_folder = key.id.host_folder().is_some()
+        && matches!(cause, BackupCause::Disk | BackupCause::VolumeMissing);
+    BackupError::new(if is_of_folder { BackupCause::HostFolder } else { cause }, message)
 }
 
 /// The key of one of the owner's volumes.

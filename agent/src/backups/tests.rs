@@ -41,6 +41,7 @@ fn hourly() -> BackupOrder {
         has_backups: false.into(),
         update: None.into(),
         retired: Default::default(),
+        host_folders: Default::default(),
     }
 }
 

@@ -82,8 +82,8 @@ impl GuardedDriver {
         reserve.release(Need::Start);
         let detected = Box::pin(Detected::of(&config)).await?;
         let (jobs, parent) = (config.jobs(), config.cgroup_parent());
-        let volumes =
-            Arc::new(VolumeStore::new(config.root.clone(), config.containers.docker_paths.clone()));
+        let volumes = VolumeStore::new(config.root.clone(), config.containers.docker_paths.clone());
+        let volumes = Arc::new(volumes.allowing(config.containers.host_paths.clone()));
         let store = volumes.clone();
         blocking("clean up after earlier jobs", move || {
             store.settle_all();

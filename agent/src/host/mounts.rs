@@ -42,8 +42,12 @@ pub(crate) fn check_mounts(root: &Path, spec: &JobSpec) -> Result<(), DriverErro
 
 /// Like [`check_mounts`], for one folder of the agent.
 pub(crate) fn check_folder(root: &Path, folder: &Path) -> io::Result<()> {
-    let real = |path: &Path| std::path::absolute(path).map(|path| resolved(&path, LINKS_MAX));
-    check_on_host(&real(root)?, &[real(folder)?]).map_err(io::Error::other)
+    check_on_host(&real_path(root)?, &[real_path(folder)?]).map_err(io::Error::other)
+}
+
+/// The absolute path without links. It may not exist.
+pub(crate) fn real_path(path: &Path) -> io::Result<PathBuf> {
+    std::path::absolute(path).map(|path| resolved(&path, LINKS_MAX))
 }
 
 fn check_on_host(root: &Path, folders: &[PathBuf]) -> Result<(), String> {

@@ -119,7 +119,8 @@ impl VolumeStore {
             return Ok(());
         }
         all.iter().try_for_each(|filling| self.check_can_fill(&filling.key, terms.replace))?;
-        let intent = self.plan(&all, terms, &mut trash)?;
+        let planned = self.make_stand_ins(&all).and_then(|()| self.plan(&all, terms, &mut trash));
+        let intent = planned.inspect_err(|_| Self::remove_stand_ins(&cluster))?;
         let _unseen = storage::lock(&self.exchanging);
         let file = cluster.join(INTENT);
         let done = fs::create_dir_all(&cluster)
@@ -131,6 +132,13 @@ impl VolumeStore {
             std::mem::forget(trash);
         }
         Ok(done?)
+    }
+
+    fn make_stand_ins(&self, all: &[Filling]) -> Result<(), VolumeError> {
+        let mut folders = all.iter().filter(|filling| filling.key.id.host_folder().is_some());
+        folders.clone().try_for_each(|filling| self.make_stand_in(&filling.key))?;
+        // A job of another deployment may have started during the copies.
+        folders.try_for_each(|filling| self.check_unused(&filling.key))
     }
 
     fn plan(
@@ -196,7 +204,7 @@ impl VolumeStore {
             let named = |error: io::Error| {
                 io::Error::new(error.kind(), format!("cannot replace {}: {error}", one.key))
             };
-            one.forward(root).map_err(named)
+            one.forward(root).and_then(|()| self.fill_from_stand_in(&one.key)).map_err(named)
         });
         if moved.is_ok() {
             for Move { key, new, .. } in moves {
@@ -221,8 +229,11 @@ impl VolumeStore {
             }
         } else {
             moves.iter().try_for_each(|one| one.backward(root))?;
+            moves.iter().try_for_each(|one| self.fill_from_stand_in(&one.key))?;
         }
-        fs::remove_file(file).and_then(|()| sync_above(file, root)).and(moved)
+        fs::remove_file(file).and_then(|()| sync_above(file, root))?;
+        Self::remove_stand_ins(file.parent().unwrap_or(root));
+        moved
     }
 
     /// Whether the restore of this revision is in place.

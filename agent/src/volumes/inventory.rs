@@ -126,7 +126,7 @@ pub(crate) fn has_files(root: &Path, key: &VolumeKey) -> bool {
 }
 
 /// Whether anything but folders and the files at these paths lies below a folder.
-fn has_other_files(top: &Path, own: &BTreeSet<String>) -> bool {
+pub(crate) fn has_other_files(top: &Path, own: &BTreeSet<String>) -> bool {
     let mut folders = vec![top.to_owned()];
     for _ in 0..FOLDERS_SEARCHED_MAX {
         let Some(folder) = folders.pop() else { return false };

@@ -10,6 +10,7 @@
 //! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT@UID/data        the data folder of a container
 //! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT@UID/volumes/A+B its unnamed volume at /A/B
 //! data/TENANT/DEPLOYMENT/CLUSTER/+exchange.json                   the renames of an exchange in progress
+//! data/TENANT/DEPLOYMENT/CLUSTER/+stand-ins/DIGEST                the copy of a host folder during an exchange
 //! data/+restored/TENANT.DEPLOYMENT.CLUSTER                        the revision of the last restore
 //! data/+backups/SET                                               the local archives of a backup
 //! data/+tmp                                                       imports and deletions in progress
@@ -34,6 +35,9 @@ use crate::host_files::{Unusable, load};
 
 /// The extension of a file with marks.
 pub(super) const MARKS: &str = "marks";
+
+/// The folder with the stand-ins of host folders, in a [`cluster`] folder.
+pub(super) const STAND_INS: &str = "+stand-ins";
 
 pub(super) fn temporaries(root: &Path) -> PathBuf {
     root.join("data").join("+tmp")
@@ -70,8 +74,13 @@ pub(super) fn last_restore(root: &Path, cluster: &Path) -> PathBuf {
     data.join("+restored").join(names)
 }
 
-/// The folder of a volume, which may not exist. `None` for a data folder about which nothing is known.
+/// The folder of a volume, which may not exist. `None` for a data folder about which nothing is known. For a host folder it
+/// is the stand-in, so that work on volumes never reaches the host's files.
 pub(crate) fn folder_of(root: &Path, key: &VolumeKey) -> Option<PathBuf> {
+    if let Some(path) = key.id.host_folder() {
+        let name = artifact::Digest::of(path.as_bytes()).to_hex();
+        return Some(cluster_of(root, key).join(STAND_INS).join(name));
+    }
     let path = match &key.id {
         VolumeId::Named(name) => {
             return Some(cluster_of(root, key).join(NAMED).join(name.as_str()));
@@ -134,7 +143,8 @@ impl JobFolders {
     pub(crate) fn of_volume(root: &Path, key: &VolumeKey) -> Option<Self> {
         let VolumeId::OfJob { application, slot, .. } = key.id.clone() else { return None };
         let VolumeKey { tenant, deployment, cluster, .. } = key.clone();
-        Some(Self::new(root, JobKey { tenant, deployment, cluster, application, slot }))
+        let job = JobKey { tenant, deployment, cluster, application, slot };
+        key.id.host_folder().is_none().then(|| Self::new(root, job))
     }
 
     fn path(&self, deployment: Option<Uid>) -> PathBuf {

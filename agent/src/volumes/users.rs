@@ -13,6 +13,7 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::{VolumeError, VolumeStore, layout};
 use crate::driver::JobSpec;
+use crate::host::mounts::real_path;
 use crate::host::naming::{self, DataFolder};
 use crate::host_files::blocking;
 
@@ -31,8 +32,13 @@ pub(crate) struct User {
     pub(crate) spec: Box<JobSpec>,
 }
 
-/// Whether a job of the volume's deployment and cluster mounts it.
+/// Whether a job of the volume's deployment and cluster mounts it. For a host folder: whether any job can write there.
 pub(super) fn uses(job: &JobKey, spec: &JobSpec, id: &VolumeId) -> bool {
+    if let Some(path) = id.host_folder() {
+        let real = |path: &str| real_path(Path::new(path)).unwrap_or_else(|_| path.into());
+        let (folder, mut mounted) = (real(path), spec.process.host_folders().into_iter().map(real));
+        return mounted.any(|other| other.starts_with(&folder) || folder.starts_with(&other));
+    }
     match id {
         VolumeId::Named(name) => {
             spec.process.volumes.iter().any(|volume| volume.name.as_ref() == Some(name))
@@ -52,6 +58,11 @@ impl User {
         let mut mounts = self.spec.process.volumes.iter();
         mounts.any(|volume| volume.name.as_ref() == Some(name) && !volume.read_only)
     }
+}
+
+fn running(all: Vec<User>) -> io::Result<Vec<User>> {
+    let all = all.into_iter();
+    all.filter_map(|user| is_up(&user.dir).map(|up| up.then_some(user)).transpose()).collect()
 }
 
 impl VolumeStore {
@@ -76,12 +87,16 @@ impl VolumeStore {
 
     /// Those of [`Self::prepared`] that may have processes.
     pub(crate) fn users(&self, cluster: &Path) -> io::Result<Vec<User>> {
-        let all = self.prepared(cluster)?.into_iter();
-        all.filter_map(|user| is_up(&user.dir).map(|up| up.then_some(user)).transpose()).collect()
+        running(self.prepared(cluster)?)
     }
 
     /// The jobs and tasks on the data in the folder of one deployment on one cluster.
     pub(crate) fn prepared(&self, cluster: &Path) -> io::Result<Vec<User>> {
+        self.prepared_in(Some(cluster))
+    }
+
+    /// `None` stands for all deployments.
+    fn prepared_in(&self, cluster: Option<&Path>) -> io::Result<Vec<User>> {
         let mut all = Vec::new();
         for entry in fs::read_dir(self.root.join(naming::JOBS))? {
             let dir = entry?.path();
@@ -93,7 +108,7 @@ impl VolumeStore {
                 }
                 Err(_) => continue,
             };
-            if layout::cluster_above(&spec.data_dir) == cluster
+            if cluster.is_none_or(|cluster| layout::cluster_above(&spec.data_dir) == cluster)
                 && let Some(folder) = DataFolder::of_path(&self.root, &spec.data_dir)
             {
                 all.push(User { dir, key: folder.key, spec });
@@ -105,7 +120,9 @@ impl VolumeStore {
 
     /// Fails while a process of a job may use the volume.
     pub(super) fn check_unused(&self, key: &VolumeKey) -> Result<(), VolumeError> {
-        let users = self.users(&layout::cluster_of(&self.root, key))?;
+        // Other deployments may mount a host folder too.
+        let cluster = key.id.host_folder().is_none().then(|| layout::cluster_of(&self.root, key));
+        let users = running(self.prepared_in(cluster.as_deref())?)?;
         let user = users.into_iter().find(|user| uses(&user.key, &user.spec, &key.id));
         user.map_or(Ok(()), |user| Err(VolumeError::InUse(user.key)))
     }

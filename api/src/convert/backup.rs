@@ -37,6 +37,7 @@ pub(super) fn policy_to_proto(policy: &BackupPolicy) -> v1::BackupPolicySpec {
         rate,
         format,
         before_update,
+        host_paths,
     } = policy.clone();
     let live = deployments.iter().filter(|(_, method)| is_live(method));
     let dump = |(name, method): (&Name, _)| Some((name.to_string(), dump_to_proto(method)?));
@@ -53,6 +54,8 @@ pub(super) fn policy_to_proto(policy: &BackupPolicy) -> v1::BackupPolicySpec {
         rate,
         format: Some(*format).filter(|format| *format > 0),
         before_update: choice_to_proto(*before_update),
+        saved_host_paths: Vec::from_iter(host_paths.0.saved),
+        omitted_host_paths: Vec::from_iter(host_paths.0.omitted),
     }
 }
 
@@ -105,6 +108,11 @@ pub(super) fn policy_from_proto(spec: v1::BackupPolicySpec) -> FieldResult<Backu
         rate: spec.rate,
         format: spec.format.unwrap_or(0).into(),
         before_update: choice_from_proto(spec.before_update)?.into(),
+        host_paths: model::HostPathChoices {
+            saved: spec.saved_host_paths.into_iter().collect(),
+            omitted: spec.omitted_host_paths.into_iter().collect(),
+        }
+        .into(),
     })
 }
 
@@ -190,6 +198,7 @@ pub fn order_to_proto(order: &BackupOrder) -> v1::BackupOrder {
         format: *order.format,
         has_backups: *order.has_backups,
         retired: order.retired.0.clone(),
+        host_folders: order.host_folders.iter().map(VolumeId::to_string).collect(),
         live: is_live(&order.method),
         update: order.update.0.map(update_copy::terms_to_proto),
     }
@@ -200,6 +209,9 @@ pub fn order_to_proto(order: &BackupOrder) -> v1::BackupOrder {
 /// # Errors
 /// A field is missing or invalid.
 pub fn order_from_proto(order: v1::BackupOrder) -> Result<BackupOrder, Rejection> {
+    let ids = |names: &[String]| {
+        names.iter().map(|name| volume_from_proto(name)).collect::<FieldResult<Vec<_>>>()
+    };
     Ok(BackupOrder {
         deployment: field::name("deployment", &order.deployment)?,
         cluster: field::name("cluster", &order.cluster)?,
@@ -213,11 +225,8 @@ pub fn order_from_proto(order: v1::BackupOrder) -> Result<BackupOrder, Rejection
                 method => method,
             },
         },
-        volumes: order
-            .volumes
-            .iter()
-            .map(|name| volume_from_proto(name))
-            .collect::<Result<_, _>>()?,
+        volumes: ids(&order.volumes)?,
+        host_folders: ids(&order.host_folders)?.into(),
         schedule: schedule_from_proto(field::required("schedule", order.schedule)?)?,
         repository: order.repository,
         password: field::name("password", &order.password)?,

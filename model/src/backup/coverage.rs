@@ -1,8 +1,73 @@
-//! Finds the data that backups leave out.
+//! The host folders that backups save, and the data that they leave out.
 
-use super::BackupPolicy;
-use crate::{DriverKind, Name, State, Workload};
-use std::{collections::BTreeSet, fmt};
+use super::{BackupPolicy, policy::invalid};
+use crate::{
+    DriverKind, Name, Rejection, State, VolumeKey, Workload,
+    catalog::volume::is_plain,
+    decide::check::{self, CheckResult},
+    limits::PATH_MAX_BYTES,
+    rejection::Code,
+    volume::host_folder::is_within,
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+/// Most paths in each list of a policy.
+const PATHS_MAX: usize = 256;
+/// Paths that a rejection names.
+const NAMED_MAX: usize = 8;
+
+/// A policy's choices for the host folders of its deployments. A path stands for all below it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct HostPathChoices {
+    /// The paths that backups have.
+    pub saved: BTreeSet<String>,
+    /// The paths that they leave out on purpose.
+    pub omitted: BTreeSet<String>,
+}
+
+impl HostPathChoices {
+    fn saves(&self, path: &str) -> bool {
+        self.saved.iter().any(|top| is_within(path, top))
+    }
+
+    pub(super) fn check(&self, repository: &str) -> CheckResult {
+        for (field, paths) in
+            [("saved_host_paths", &self.saved), ("omitted_host_paths", &self.omitted)]
+        {
+            if paths.len() > PATHS_MAX {
+                return Err(check::too_many(&format!("spec.{field}"), paths.len(), PATHS_MAX));
+            }
+            if paths
+                .iter()
+                .any(|path| path.len() > PATH_MAX_BYTES || path != "/" && !is_plain(path))
+            {
+                return invalid(
+                    field,
+                    "a host path begins with /, does not end with one, and has no ..",
+                );
+            }
+        }
+        if let Some(path) = self.omitted.iter().find(|path| self.saves(path)) {
+            return invalid(
+                "omitted_host_paths",
+                format!("{path} is within a path that is saved whole"),
+            );
+        }
+        if self.saves(repository)
+            || self.saved.iter().any(|path| is_within(path, repository)) && !repository.is_empty()
+        {
+            return invalid(
+                "saved_host_paths",
+                "a saved path must not overlap the repository, which a restore would replace",
+            );
+        }
+        Ok(())
+    }
+}
 
 /// Data of an application that no backup has.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,17 +91,11 @@ impl Unprotected {
         deployment: &'a Name,
         application: &'a Name,
         workload: &'a Workload,
+        policy: Option<&'a BackupPolicy>,
     ) -> impl Iterator<Item = Self> {
-        // The kernel's files and sockets are no data, but desktops mount disks below /run.
-        let is_data = |path: &str| {
-            path.starts_with("/run/media")
-                || !path.is_empty()
-                    && !["dev", "proc", "run", "sys"]
-                        .contains(&path.split('/').nth(1).unwrap_or_default())
-        };
-        let writable = workload.process.volumes.iter().filter(|volume| !volume.read_only);
-        let paths = writable.filter(move |volume| is_data(&volume.host_path));
-        let paths = paths.map(|volume| format!("the host path {}", volume.host_path));
+        let paths = workload.process.host_folders().into_iter();
+        let paths = paths.filter(move |path| !policy.is_some_and(|own| own.host_paths.saves(path)));
+        let paths = paths.map(|path| format!("the host path {path}"));
         let claims =
             (workload.driver == DriverKind::Helm).then(|| "the Kubernetes volumes".to_owned());
         paths.chain(claims).map(move |data| Self {
@@ -48,7 +107,7 @@ impl Unprotected {
 }
 
 impl State {
-    /// The writable host paths of the jobs on a host.
+    /// The data of the jobs on a host that no policy saves.
     pub fn unprotected_on(&self, tenant: &Name, host: &Name) -> BTreeSet<Unprotected> {
         // A declared loss has taken the jobs from the host.
         let cluster = self.cluster_to_take_over(tenant, host).into_iter();
@@ -61,25 +120,92 @@ impl State {
             .jobs_on(tenant, host)
             .chain(near.filter(|(_, job)| job.data_on.as_ref() == Some(host)));
         jobs.flat_map(|(key, job)| {
-            Unprotected::host_paths(&key.deployment, &key.application, &job.workload)
+            let policy = self.backup_policy_of(tenant, &key.deployment).map(|(_, policy)| policy);
+            Unprotected::host_paths(&key.deployment, &key.application, &job.workload, policy)
         })
         .collect()
     }
 
     /// The data of a policy's deployments that it leaves out.
     pub fn unprotected_by(&self, tenant: &Name, policy: &BackupPolicy) -> BTreeSet<Unprotected> {
-        let mut all = BTreeSet::new();
-        for deployment in policy.deployments.keys() {
-            let Some(row) = self.deployment(tenant, deployment) else { continue };
-            let specs = row.specs().flat_map(|(at, ..)| self.workloads_of(tenant, deployment, at));
-            for ((.., application), workload) in specs {
-                all.extend(Unprotected::host_paths(deployment, application, workload));
-            }
+        let all = self.workloads_under(tenant, policy);
+        all.flat_map(|(deployment, application, workload)| {
+            Unprotected::host_paths(deployment, application, workload, Some(policy))
+        })
+        .collect()
+    }
+
+    /// The workloads of a policy's deployments, each with its deployment and application.
+    fn workloads_under<'a>(
+        &'a self,
+        tenant: &'a Name,
+        policy: &'a BackupPolicy,
+    ) -> impl Iterator<Item = (&'a Name, &'a Name, &'a Workload)> {
+        policy.deployments.keys().flat_map(move |name| {
+            let specs = self.deployment(tenant, name).into_iter().flat_map(|row| row.specs());
+            let specs = specs.flat_map(move |(at, ..)| self.workloads_of(tenant, name, at));
             // The overrides of clusters show only in their jobs.
-            for (key, job) in self.jobs_of(tenant, deployment) {
-                all.extend(Unprotected::host_paths(deployment, &key.application, &job.workload));
+            let jobs = self.jobs_of(tenant, name);
+            specs
+                .map(move |((.., application), workload)| (name, application, &**workload))
+                .chain(jobs.map(move |(key, job)| (name, &key.application, &*job.workload)))
+        })
+    }
+
+    /// Rejects a policy that has not chosen for each host folder of its deployments.
+    ///
+    /// # Errors
+    /// The first folder without a choice, or a saved path that is only a part of a folder.
+    pub fn check_host_paths(&self, tenant: &Name, policy: &BackupPolicy) -> Result<(), Rejection> {
+        if self.is_before(18) {
+            return Ok(());
+        }
+        let mut folders = BTreeMap::new();
+        for (deployment, application, workload) in self.workloads_under(tenant, policy) {
+            let paths = workload.process.host_folders().into_iter();
+            folders.extend(paths.map(|path| (path, (deployment, application))));
+        }
+        let (choices, mut open) = (&*policy.host_paths, Vec::new());
+        let reject = |message: String, remedy: &str| {
+            let rejection = Code::ObjectField.reject(message).at("spec.saved_host_paths");
+            Err(Rejection { remedy: remedy.to_owned(), ..rejection })
+        };
+        let is_unmounted = |top: &&String| !folders.keys().any(|path| is_within(path, top));
+        let parts: Vec<&String> = choices.saved.iter().filter(is_unmounted).collect();
+        for (path, (deployment, application)) in folders.iter().filter(|own| !choices.saves(own.0))
+        {
+            if let Some(part) = parts.iter().find(|part| is_within(part, path)) {
+                let message = format!(
+                    "{part} is only a part of the host path {path} of {deployment}/{application}"
+                );
+                return reject(message, "save the whole path, or mount the part by itself");
+            } else if !choices.omitted.iter().any(|top| is_within(path, top)) {
+                open.push(format!("{path} of {deployment}/{application}"));
             }
         }
-        all
+        if open.is_empty() {
+            return Ok(());
+        }
+        if open.len() > NAMED_MAX {
+            open.splice(NAMED_MAX.., ["...".to_owned()]);
+        }
+        let message = format!(
+            "the policy neither saves nor omits the writable host path {}",
+            open.join(", ")
+        );
+        reject(message, "list each one under savedHostPaths or omittedHostPaths")
+    }
+
+    /// Whether this is a host folder that its deployment's policy saves.
+    pub(crate) fn is_saved_folder(&self, key: &VolumeKey) -> bool {
+        key.id.host_folder().is_some_and(|path| {
+            let policy = self.backup_policy_of(&key.tenant, &key.deployment);
+            policy.is_some_and(|(_, policy)| policy.host_paths.saves(path))
+        })
+    }
+
+    /// Whether this is a host folder that backups and restores leave alone.
+    pub(crate) fn is_unsaved_folder(&self, key: &VolumeKey) -> bool {
+        key.id.host_folder().is_some() && !self.is_saved_folder(key)
     }
 }

@@ -59,6 +59,9 @@ pub enum BackupCause {
     /// A copy before an update is over a limit that applies without a backup policy.
     #[serde(serialize_with = "crate::added_variant::<18, _>")]
     OverLimit,
+    /// The host cannot read or fill a host folder that the policy saves.
+    #[serde(serialize_with = "crate::added_variant::<18, _>")]
+    HostFolder,
 }
 
 /// A failed attempt.
@@ -100,6 +103,7 @@ impl BackupCause {
             Self::Disk => "the host's disk reports an error",
             Self::Retention => "old backups cannot be removed",
             Self::OverLimit => "the copy is over a limit",
+            Self::HostFolder => "the host cannot use a saved host path",
         }
     }
 
@@ -146,6 +150,9 @@ impl BackupCause {
             Self::Disk => "check the disk of the host",
             Self::Retention => "if the server is append-only, set `retention: none`",
             Self::OverLimit => "set `beforeUpdate: required` in the deployment's strategy",
+            Self::HostFolder => {
+                "it has to be a folder that the host allows, and needs an agent of 0.18; otherwise list it under omittedHostPaths"
+            }
         }
     }
 }

@@ -54,6 +54,8 @@ pub struct BackupOrder {
     pub update: Added<1750, Option<UpdateTerms>>,
     /// The repositories that the cluster had before thefts, the oldest first. The host only reads them.
     pub retired: Added<1793, Vec<String>>,
+    /// The host folders that a backup has to have. Copies before updates have none.
+    pub host_folders: Added<1821, Vec<VolumeId>>,
 }
 
 impl BackupOrder {
@@ -76,6 +78,8 @@ pub struct BackupTarget<'a> {
     pub method: &'a BackupMethod,
     /// See [`BackupOrder::volumes`].
     pub volumes: Vec<VolumeId>,
+    /// See [`BackupOrder::host_folders`].
+    pub host_folders: Vec<VolumeId>,
 }
 
 impl Component {
@@ -95,8 +99,16 @@ impl Facts {
 }
 
 impl State {
-    /// The copies that hold the present data of a deployment on a host. Those that a job has left behind do not.
+    /// Like [`Self::data_to_back_up`], without host folders.
     pub fn volumes_to_back_up<'a>(
+        &'a self,
+        key: &'a BackupKey,
+    ) -> impl Iterator<Item = (&'a VolumeKey, &'a StoredVolume)> {
+        self.data_to_back_up(key).filter(|(volume, _)| volume.id.host_folder().is_none())
+    }
+
+    /// The copies that hold the present data of a deployment on a host. Those that a job has left behind do not.
+    pub fn data_to_back_up<'a>(
         &'a self,
         key: &'a BackupKey,
     ) -> impl Iterator<Item = (&'a VolumeKey, &'a StoredVolume)> {
@@ -104,6 +116,7 @@ impl State {
             (&volume.deployment, &volume.cluster) == (&key.deployment, &key.cluster)
                 && !copy.deleting
                 && !volume.id.is_replaced()
+                && (copy.restore.is_some() || !self.is_unsaved_folder(volume))
                 && !matches!(volume.id, VolumeId::OfJob { slot: Slot::Run(_), .. })
                 && (self.is_current_copy(volume)
                     || copy.loss.is_some()
@@ -124,6 +137,13 @@ impl State {
         let mut method = policy.deployments.get(&key.deployment).filter(|_| is_member)?;
         let volumes: Vec<VolumeId> =
             self.volumes_to_back_up(&key).map(|(volume, _)| volume.id.clone()).collect();
+        // The folder of a job that has not started may not exist yet.
+        let host_folders = self.data_to_back_up(&key).filter(|(volume, copy)| {
+            volume.id.host_folder().is_some()
+                && (copy.restore.is_some() || !*copy.is_fresh && !*copy.awaits_first_use)
+        });
+        let host_folders: Vec<VolumeId> =
+            host_folders.map(|(volume, _)| volume.id.clone()).collect();
         if let BackupMethod::Dump(dump) = method {
             let mut jobs = self.jobs_of_deployment_cluster(tenant, &key.deployment, &key.cluster);
             let is_here = jobs.any(|(job, row)| {
@@ -132,13 +152,15 @@ impl State {
             let can_dump =
                 is_here && self.other_writer(tenant, &key.deployment, &dump.application).is_none();
             // A restore needs the load command before its job has a host.
-            if !can_dump && !self.volumes_to_back_up(&key).any(|(_, copy)| copy.restore.is_some()) {
+            if !can_dump && !self.data_to_back_up(&key).any(|(_, copy)| copy.restore.is_some()) {
                 let is_live = *dump.files == DumpFiles::Live;
                 method = if is_live { &BackupMethod::Live } else { &BackupMethod::Pause };
             }
         }
-        let has_data = !volumes.is_empty() || matches!(method, BackupMethod::Dump(_));
-        has_data.then_some(BackupTarget { key, meta, policy, method, volumes })
+        let has_data = !volumes.is_empty()
+            || !host_folders.is_empty()
+            || matches!(method, BackupMethod::Dump(_));
+        has_data.then_some(BackupTarget { key, meta, policy, method, volumes, host_folders })
     }
 
     /// The targets on a host.
@@ -202,12 +224,16 @@ impl State {
         if !host.facts.has_restic()? {
             return Some(BackupCause::NoRestic);
         }
+        let mut folders = target.host_folders.iter().filter_map(VolumeId::host_folder);
+        if folders.any(|path| host.agent_lacks(18) || !host.agent.allows(path)) {
+            return Some(BackupCause::HostFolder);
+        }
         address.folder().filter(|path| !host.agent.allows(path)).map(|_| BackupCause::NotAllowed)
     }
 
     /// See [`BackupOrder::hold`].
     pub fn holds_backups(&self, key: &BackupKey) -> bool {
-        let mut all = self.volumes_to_back_up(key);
+        let mut all = self.data_to_back_up(key);
         all.any(|(_, copy)| copy.doubt.is_some() || copy.lack().is_some() || copy.restore.is_some())
     }
 
@@ -237,7 +263,7 @@ impl State {
     /// The later of the last change of a target's policy and the arrival of its data on the host.
     pub fn backed_up_since(&self, target: &BackupTarget<'_>) -> Timestamp {
         let BackupKey { tenant, deployment, cluster, .. } = &target.key;
-        let stored = self.volumes_to_back_up(&target.key).map(|(_, copy)| copy.created_at).min();
+        let stored = self.data_to_back_up(&target.key).map(|(_, copy)| copy.created_at).min();
         let jobs = self.jobs_of_deployment_cluster(tenant, deployment, cluster);
         let arrival = stored.or_else(|| jobs.map(|(_, job)| job.created_at).min());
         target.meta.updated_at.max(arrival.unwrap_or_default())
@@ -271,6 +297,7 @@ impl State {
             cluster: key.cluster.clone(),
             method: target.method.clone(),
             volumes: target.volumes.clone(),
+            host_folders: target.host_folders.clone().into(),
             schedule: self.backup_schedule(target),
             repository,
             format: BackupPolicy::TAR.max(*policy.format).into(),

@@ -1,6 +1,6 @@
 //! The fields of a backup policy, and their rules.
 
-use super::{BackupMode, BeforeUpdate};
+use super::{BackupMode, BeforeUpdate, HostPathChoices};
 use crate::{
     Added, Meta, Name, ObjectKind, ObjectSpec, Rejection, RepositoryAddress, RepositoryKind,
     Schedule, State,
@@ -34,6 +34,8 @@ pub struct BackupPolicy {
     pub format: Added<1715, u32>,
     /// Whether hosts copy the data before an update.
     pub before_update: Added<1753, BeforeUpdate>,
+    /// The host folders that it saves, and those that it leaves out.
+    pub host_paths: Added<1820, HostPathChoices>,
 }
 
 /// The way in which the data of a deployment is read. Variants are appended only.
@@ -141,7 +143,7 @@ impl fmt::Display for Retention {
 }
 
 /// No message repeats a value: a wrong address may hold a password.
-fn invalid(field: &str, rule: impl Into<String>) -> CheckResult {
+pub(super) fn invalid(field: &str, rule: impl Into<String>) -> CheckResult {
     let rejection = Code::ObjectField.reject(rule).at(format!("spec.{field}"));
     Err(Rejection { remedy: "correct the field; see docs/backups.md".to_owned(), ..rejection })
 }
@@ -202,6 +204,7 @@ impl BackupPolicy {
         if *self.format < Self::FOLDERS && self.deployments.values().any(has_both) {
             return invalid("format", "a deployment in both live and dumps needs `format: 2`");
         }
+        self.host_paths.check(&self.repository)?;
         self.check_repository()
     }
 
@@ -278,6 +281,11 @@ impl State {
         self.missing_backup_secret(tenant, policy)
             .or_else(|| policy.deployments.iter().find_map(problem))
             .or_else(other_user)
+            .or_else(|| {
+                let Rejection { message, remedy, .. } =
+                    self.check_host_paths(tenant, policy).err()?;
+                Some(format!("{message}; {remedy}"))
+            })
     }
 
     /// A volume of an application that another one writes too, and that one. A dump cannot stand for such a volume, and

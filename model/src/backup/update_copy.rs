@@ -203,7 +203,7 @@ impl State {
                     _ => Some(format!("the database {database}")),
                 });
             }
-            let paths = Unprotected::host_paths(name, application, workload);
+            let paths = Unprotected::host_paths(name, application, workload, None);
             all.extend(paths.map(|path| path.to_string()));
         }
         all
@@ -226,7 +226,9 @@ impl State {
         let BackupKey { tenant, deployment, cluster, host } = key;
         !self.is_before(18)
             && self.host(tenant, host).is_some_and(|row| !row.agent_lacks(18))
-            && self.volumes_in(tenant, deployment, cluster).any(|(at, _)| at.host == *host)
+            && self
+                .volumes_in(tenant, deployment, cluster)
+                .any(|(at, _)| at.host == *host && at.id.host_folder().is_none())
     }
 
     /// The copies from before updates that have the data of a volume, the oldest first.
@@ -248,6 +250,7 @@ impl State {
             method: BackupMethod::Pause,
             update: self.update_terms(key).filter(|_| !volumes.is_empty()).into(),
             volumes,
+            host_folders: Added::default(),
             hold: true,
             // The other fields have no meaning without a repository.
             repository: String::new(),

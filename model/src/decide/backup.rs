@@ -115,6 +115,10 @@ impl Decision<'_> {
             let rejection = Code::InUse.reject(message).at(field).with("by", by);
             return Err(Rejection { remedy: remedy.to_owned(), ..rejection });
         }
+        // A policy whose deployment has got a folder since shows a problem, and may be applied again.
+        if !self.state.backup_policies(tenant).any(|(_, stored)| stored == policy) {
+            self.state.check_host_paths(tenant, policy)?;
+        }
         let mut known = self.state.backup_policies(tenant);
         if !known.any(|(_, own)| own.password == policy.password)
             && let Some(user) = self.state.other_user_of_password(tenant, policy)
@@ -200,7 +204,7 @@ impl Decision<'_> {
                 self.check_can_back_up(key, false)?;
                 // After a move, a restore would take the backup of the host that had the data.
                 let loss =
-                    self.state.volumes_to_back_up(key).find_map(|(_, copy)| copy.loss.as_deref());
+                    self.state.data_to_back_up(key).find_map(|(_, copy)| copy.loss.as_deref());
                 let host = loss.map_or(&key.host, |loss| &loss.host).clone();
                 let source = self.state.backups.get(&BackupKey { host, ..key.clone() });
                 let newest = source.and_then(|own| Some(&own.newest.as_ref()?.id));

@@ -99,6 +99,9 @@ impl Decision<'_> {
             && self.has_other_ports(key, host, placement);
         if before != Some(&current) {
             self.store_report(key, assignment, current);
+            if item.phase >= Phase::Starting {
+                self.use_host_folders(key, host);
+            }
         }
         if gone {
             let key = key.clone();

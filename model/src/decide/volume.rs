@@ -107,8 +107,10 @@ impl Decision<'_> {
                 }
                 left_on.iter().for_each(|from| self.take_sharers_along(job, workload, &key, from));
                 let loss = left_on.as_ref().and_then(|from| self.leave_copy(from, &key));
+                let is_fresh = key.id.host_folder().is_some() && loss.is_none();
                 self.store_volume(key, |copy| {
                     (copy.used, copy.left_on, copy.loss.0) = (used, left_on, loss);
+                    copy.is_fresh.0 = is_fresh;
                     (copy.doubt.0, copy.exported.0) = (None, None);
                     copy.awaits_first_use.0 = false;
                 });
@@ -140,6 +142,32 @@ impl Decision<'_> {
         }
     }
 
+    /// Notes that a job may have written to its host folders.
+    pub(super) fn use_host_folders(&mut self, job: &JobKey, host: &Name) {
+        let Some(row) = self.state.jobs.get(job) else { return };
+        for id in self.state.host_folders_of(job, &row.workload) {
+            let key = VolumeKey::of(job, id, host);
+            if self.state.volumes.get(&key).is_some_and(|copy| *copy.is_fresh) {
+                self.store_volume(key, |copy| copy.is_fresh.0 = false);
+            }
+        }
+    }
+
+    /// Adds the rows of the host folders that jobs had below level 18.
+    pub(crate) fn note_host_folders(&mut self) {
+        let mut all = Vec::new();
+        for (key, job) in self.state.jobs.iter() {
+            let host = job.last_host().filter(|host| self.state.host(&key.tenant, host).is_some());
+            let Some(host) = host else { continue };
+            let folders = self.state.host_folders_of(key, &job.workload).into_iter();
+            all.extend(folders.map(|id| VolumeKey::of(key, id, host)));
+        }
+        let used = self.context.revision;
+        for key in all {
+            self.store_volume(key, |copy| copy.used = used);
+        }
+    }
+
     /// Creates or changes a row.
     pub(super) fn store_volume(&mut self, key: VolumeKey, change: impl FnOnce(&mut StoredVolume)) {
         let mut volume = self.state.volumes.get(&key).cloned().unwrap_or(StoredVolume {
@@ -156,10 +184,12 @@ impl Decision<'_> {
             awaits_first_use: Added::default(),
             failed_restore: Added::default(),
             given_up_in: Added::default(),
+            is_fresh: Added::default(),
         });
         let used = volume.used;
         change(&mut volume);
         volume.given_up_in.0.take_if(|_| volume.used != used);
+        volume.is_fresh.0 &= volume.used == used || used == Revision(0);
         volume.failed_restore.0.take_if(|_| volume.restore.is_some() || volume.deleting);
         volume.revision = self.context.revision;
         self.emit(Event::VolumeStored { key, volume });
@@ -179,8 +209,8 @@ impl Decision<'_> {
         if self.state.is_current_copy(&key) {
             self.data_replaced(&key);
         }
-        if self.state.host(&key.tenant, &key.host).is_none() {
-            // No agent could confirm it.
+        if self.state.host(&key.tenant, &key.host).is_none() || key.id.host_folder().is_some() {
+            // No agent could confirm it, and the files of a host folder stay.
             return self.emit(Event::VolumeRemoved { key });
         }
         self.store_volume(key, |copy| (copy.deleting, copy.restore.0) = (true, None));

@@ -74,7 +74,7 @@ impl State {
             self.backup_policy_of(tenant, name).is_some()
                 && records.any(|(key, record)| {
                     record.newest.as_ref().is_some_and(|backup| backup.repository == address)
-                        && (self.volumes_to_back_up(key).next().is_some()
+                        && (self.data_to_back_up(key).next().is_some()
                             || self.may_need_backups(key))
                 })
         })

@@ -69,6 +69,9 @@ impl Decision<'_> {
         if begins(15) {
             self.sync_resumed_tasks();
         }
+        if begins(18) {
+            self.note_host_folders();
+        }
     }
 
     /// Notes the present spec as the origin of the setups that ran below level 16.

@@ -61,8 +61,11 @@ pub(super) fn copy_binds(
     if *copy.awaits_first_use && copy.loss.is_none() {
         return is_held_by(state, key, workload, &at.host);
     }
-    let is_in_use =
-        || state.host(&at.tenant, &at.host).is_some_and(|row| may_write(state, key, row));
+    // The row of a host folder is that of one job, so other jobs on the host do not matter.
+    let is_in_use = || {
+        at.id.host_folder().is_none()
+            && state.host(&at.tenant, &at.host).is_some_and(|row| may_write(state, key, row))
+    };
     binds(state, key, workload, &at.host) && (!state.is_given_up(at, copy) || is_in_use())
 }
 

@@ -17,8 +17,10 @@ impl VolumeId {
 
     /// The name for its data after the restore of a revision. Numbers above 1 give other names.
     pub fn kept_name(&self, revision: Revision, number: usize) -> String {
-        let id = self.to_string().to_ascii_lowercase();
+        let id = self.host_folder().map_or_else(|| self.to_string(), str::to_owned);
+        let id = id.to_ascii_lowercase();
         let words = id.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+        let words = self.host_folder().map(|_| "host").into_iter().chain(words);
         let mut name = format!("replaced-{revision}-{}", Vec::from_iter(words).join("-"));
         let end = if number > 1 { format!("-{number}") } else { String::new() };
         name.truncate(Name::BYTES_MAX - end.len());

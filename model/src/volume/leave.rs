@@ -83,10 +83,15 @@ impl State {
         self.package_of(tenant, &row.spec).into_iter().flat_map(|package| &package.applications)
     }
 
-    /// Whether an operator has accepted that jobs go on without this copy. That lapses when its host returns.
+    /// Whether an operator has accepted that jobs go on without this copy. That lapses when its host returns. A host folder
+    /// needs no consent while its host can tell that no job has used it.
     pub fn is_given_up(&self, key: &VolumeKey, copy: &StoredVolume) -> bool {
-        let session = || self.host(&key.tenant, &key.host).map(|row| row.contact.session());
-        copy.given_up_in.is_some() && *copy.given_up_in == session()
+        let host = || self.host(&key.tenant, &key.host);
+        let session = || host().map(|row| row.contact.session());
+        let is_needed =
+            || key.id.host_folder().is_none() || self.reason_out_of_reach(key).is_some();
+        copy.given_up_in.is_some() && *copy.given_up_in == session() && is_needed()
+            || *copy.is_fresh && host().is_some_and(in_contact)
     }
 
     /// Why the host of a copy can neither run its jobs nor hand it over, to follow "the host is".
@@ -96,6 +101,9 @@ impl State {
             Some("not trusted")
         } else if !in_contact(row) {
             Some(row.absence())
+        } else if key.id.host_folder().is_some() {
+            let is_left = self.sends_data(&key.tenant, &key.cluster, &key.host);
+            is_left.then_some("unable to send a host path")
         } else {
             let is_unable =
                 !row.can_move_data() && self.sends_data(&key.tenant, &key.cluster, &key.host);
@@ -124,8 +132,9 @@ impl State {
     pub fn awaited_data(&self, key: &VolumeKey) -> Option<String> {
         let reason = self.reason_out_of_reach(key)?;
         let mut jobs = self.jobs_of_deployment_cluster(&key.tenant, &key.deployment, &key.cluster);
-        jobs.any(|(job, _)| self.awaited_copies(job).contains(&key))
-            .then(|| format!("its data is on host {}, which is {reason}", key.host))
+        let place = key.id.host_folder().map(|path| format!(" in {path}")).unwrap_or_default();
+        (self.holds_back_move(key) || jobs.any(|(job, _)| self.awaited_copies(job).contains(&key)))
+            .then(|| format!("its data{place} is on host {}, which is {reason}", key.host))
     }
 
     /// The ways out for a job that waits for this copy.
@@ -133,6 +142,9 @@ impl State {
         let VolumeKey { tenant, deployment, cluster, host, .. } = key;
         let first = match self.host(tenant, host) {
             Some(row) if row.state == HostState::Untrusted => String::new(),
+            Some(row) if row.is_connected() && key.id.host_folder().is_some() => {
+                format!("let {host} run its jobs again, ")
+            }
             Some(row) if row.is_connected() => format!("run `muster host upgrade {host}`, "),
             _ => format!("bring {host} back, "),
         };

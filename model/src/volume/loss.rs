@@ -144,7 +144,10 @@ impl State {
         // An outdated agent could not answer, and so would never get its upgrade.
         !self.host(tenant, host).is_some_and(crate::Host::has_outdated_agent)
             && copies.any(|(key, copy)| {
-                copy.doubt.is_none() && copy.restore.is_none() && !self.is_unwritten(key, copy)
+                copy.doubt.is_none()
+                    && copy.restore.is_none()
+                    && !self.is_unwritten(key, copy)
+                    && key.id.host_folder().is_none()
             })
             && (newest == Revision(0) || placements.any(is_forgotten))
     }

@@ -275,7 +275,11 @@ impl State {
         if self.is_before(18) {
             return replay::v17::is_too_old_for(self, host, key, source);
         }
-        self.host(&key.tenant, host).is_some_and(|row| *row.is_outdated)
+        // An agent of 0.17 would leave the host folders out.
+        let mut all = self.volumes_in(&key.tenant, &key.deployment, &key.cluster);
+        let has_folders = !*source.options.is_local && all.any(|(at, _)| self.is_saved_folder(at));
+        let row = self.host(&key.tenant, host);
+        row.is_some_and(|row| *row.is_outdated || has_folders && row.agent_lacks(18))
     }
 
     /// Whether the repository has only backups from before the data of a copy was exchanged. An operator has to choose
@@ -314,7 +318,8 @@ impl State {
             (spare.as_ref().unwrap_or(host), self.cluster_to_take_over(tenant, host));
         let (mut plan, mut unsaved, mut written) = (Vec::new(), Vec::new(), Vec::new());
         for (key, copy) in self.volumes_on(tenant, host) {
-            let source = self.source_of(key, copy).filter(|_| cluster == Some(&key.cluster));
+            let is_restorable = cluster == Some(&key.cluster) && !self.is_unsaved_folder(key);
+            let source = self.source_of(key, copy).filter(|_| is_restorable);
             let successor = self.written_since(key, copy, target);
             let fate = if copy.deleting || !self.has_latest_data(key, copy) {
                 VolumeFate::Dropped
@@ -337,10 +342,7 @@ impl State {
                 }
                 written.extend(successor.filter(|_| !request.overwrite).map(|other| (key, other)));
                 VolumeFate::Restored
-            } else if cluster == Some(&key.cluster)
-                && successor.is_none()
-                && self.has_earlier_backups(key, copy)
-            {
+            } else if is_restorable && successor.is_none() && self.has_earlier_backups(key, copy) {
                 self.check_spare_is_empty(key, target)?;
                 VolumeFate::Lost
             } else {

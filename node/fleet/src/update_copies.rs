@@ -128,6 +128,7 @@ impl<'a> FleetView<'a> {
                 (_, false) => return None,
             };
         let volumes = self.state.volumes_of(self.tenant, Some(&row.meta.name));
+        let volumes = volumes.filter(|(at, _)| at.id.host_folder().is_none());
         let mut used = volumes.filter(|(at, _)| self.state.users_of_volume(at).next().is_some());
         let (at, _) = used.find(|(at, _)| !self.makes_copies(&BackupKey::of(at)))?;
         Some(format!(

@@ -201,7 +201,9 @@ fn dropped_volumes(state: &State, tenant: &Name, row: &Deployment) -> Option<Str
     let name = &row.meta.name;
     let workloads: Vec<_> = state.workloads_of(tenant, name, row.workload_revision).collect();
     let (mut seen, mut dropped) = (BTreeSet::new(), BTreeSet::new());
-    for (key, _) in state.volumes_of(tenant, Some(name)).filter(|(key, _)| !key.id.is_data_folder())
+    for (key, _) in state
+        .volumes_of(tenant, Some(name))
+        .filter(|(key, _)| !key.id.is_data_folder() && key.id.host_folder().is_none())
     {
         let Some(user) = state.users_of_volume(key).next().filter(|_| seen.insert(&key.id)) else {
             continue;

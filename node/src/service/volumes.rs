@@ -192,7 +192,11 @@ impl Volumes {
     /// Adds the sizes that the agents send in time.
     async fn add_sizes(&self, tenant: &Name, volumes: &mut [v1::StoredVolume]) {
         let mut by_host: BTreeMap<Name, Vec<String>> = BTreeMap::new();
-        for volume in volumes.iter().filter(|volume| volume.state() != v1::VolumeState::Lost) {
+        let is_measured = |volume: &&v1::StoredVolume| {
+            volume.state() != v1::VolumeState::Lost
+                && key_of_resource(&volume.resource).is_ok_and(|key| key.id.host_folder().is_none())
+        };
+        for volume in volumes.iter().filter(is_measured) {
             let Ok(host) = Name::new(&volume.host) else { continue };
             by_host.entry(host).or_default().push(volume.name.clone());
         }

@@ -14,6 +14,7 @@ use super::files::Saving;
 use super::{Caller, DiskBackups, key_of, measure, of_volume};
 use crate::backups::{Archive, BackupError, CaptureMethod, CaptureRequest, Captured, LocalArchive};
 use crate::volumes::VolumeError;
+use crate::volumes::host_folder::without_included;
 use crate::volumes::layout::{self, FolderInfo, JobFolders};
 
 /// Most bytes of an archive's name, without its end.
@@ -149,14 +150,17 @@ impl DiskBackups {
         for name in &request.required {
             let key = key_of(owner, name)?;
             // Control also lists the volume of a job that has never started.
-            if store.has_had(&key)? || !matches!(self.source(&key), Err(VolumeError::Missing)) {
+            if key.id.host_folder().is_some()
+                || store.has_had(&key)?
+                || !matches!(self.source(&key), Err(VolumeError::Missing))
+            {
                 keys.insert(key);
             }
         }
         // A job that has started on such data has left a mark.
         keys.retain(|key| !key.id.is_replaced() || store.mark(key).is_some());
         let mut all = Vec::<Source>::new();
-        for key in keys {
+        for key in without_included(&keys) {
             let mut source = self.source(&key).map_err(|error| of_volume(&key, error))?;
             let is_taken =
                 source.name == Dump::FILE && matches!(request.method, CaptureMethod::Dump(..));
@@ -170,8 +174,11 @@ impl DiskBackups {
 
     fn source(&self, key: &VolumeKey) -> Result<Source, VolumeError> {
         self.store.check_disk_of(key)?;
-        let folder = layout::folder_of(self.store.root(), key).filter(|folder| folder.exists());
-        let folder = folder.ok_or(VolumeError::Missing)?;
+        let folder = match key.id.host_folder() {
+            Some(path) => Some(self.store.host_folder(path)?),
+            None => layout::folder_of(self.store.root(), key),
+        };
+        let folder = folder.filter(|folder| folder.exists()).ok_or(VolumeError::Missing)?;
         let is_odd = |c: char| !c.is_ascii_alphanumeric() && c != '-';
         let mut name = key.id.to_string().replace(is_odd, "_");
         name.truncate(NAME_BYTES_MAX);

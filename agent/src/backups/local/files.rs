@@ -291,7 +291,10 @@ impl Saving<'_> {
         let archive = Archive {
             volume: Some(key.to_string()),
             bytes,
-            is_empty: !inventory::has_files(store.root(), key),
+            is_empty: match key.id.host_folder() {
+                Some(_) => !inventory::has_other_files(&source.folder, &Default::default()),
+                None => !inventory::has_files(store.root(), key),
+            },
             digest,
             mark: store.mark(key).unwrap_or_default(),
             driver: self.backups.driver_of(key, &source.folder),

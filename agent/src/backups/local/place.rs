@@ -9,6 +9,7 @@ use model::{BackupCause, DriverKind, VolumeKey};
 use super::{Caller, DiskBackups, key_of, of_volume};
 use crate::backups::{BackupError, KeptData, PlaceRequest, PutBackRequest};
 use crate::volumes::exchange::{Exchange, Filling, Purpose};
+use crate::volumes::host_folder::without_included;
 use crate::volumes::{VolumeInventory, layout};
 
 /// The new folder of each volume, with the driver of its job. A volume without one becomes empty.
@@ -55,6 +56,7 @@ impl DiskBackups {
             };
         let keys = request.volumes.iter().map(|name| key_of(owner, name));
         let keys = keys.collect::<Result<BTreeSet<_>, _>>()?;
+        let keys = without_included(&keys);
         let (keys, mut wanted) = (Vec::from_iter(&keys), NewFolders::new());
         for (position, key) in keys.iter().copied().enumerate() {
             let folder = store.kept_places(key, kept, &keys[..position]).next().unwrap_or_default();

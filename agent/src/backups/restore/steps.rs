@@ -1,15 +1,17 @@
 //! The steps of a restore: download and check a backup, put it in place, and load its dump. A last step can undo them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::v1::{self, RestoreStep};
-use model::{BackupCause, BackupMethod, BackupOrder, Name, Revision, Slot, VolumeId};
+use model::{BackupCause, BackupMethod, BackupOrder, Name, Revision, Slot, VolumeId, VolumeKey};
 
 use super::{Chosen, Downloads};
 use crate::backups::{
     Archive, BackupError, BackupHost, ClosingRecord, DataOwner, JobProgram, KeptData, LocalArchive,
     PlaceRequest, PutBackRequest, RepositoryAccess, journal::Key, operations::not_found,
 };
+use crate::volumes::host_folder::without_included;
 
 /// Interval at which the job of a dump is asked whether it is ready.
 const READY_EVERY: Duration = Duration::from_secs(2);
@@ -143,11 +145,18 @@ impl BackupHost {
         record: &ClosingRecord,
         downloads: &[LocalArchive],
     ) -> Result<(), BackupError> {
+        let named = order.volumes.iter().map(|name| whole_name(order, name));
+        let keys = named.filter_map(|name| VolumeKey::parse(&self.tenant, &name, &self.name));
+        let keys = without_included(&keys.collect::<BTreeSet<_>>());
         let ordered = |name: &String| {
             // The name of a folder does not tell `+` from `/`.
-            let own = self.name_here(record, name)?.replace('+', "/");
-            let found = order.volumes.iter().find(|name| name.replace('+', "/") == own)?;
-            Some(whole_name(order, found))
+            let (id, here) =
+                (record.volume_id(name)?, self.name_here(record, name)?.replace('+', "/"));
+            let found = keys.iter().find(|key| match id.host_folder() {
+                Some(path) => key.id.host_folder() == Some(path),
+                None => key.id.to_string().replace('+', "/") == here,
+            });
+            found.map(ToString::to_string)
         };
         let archives = downloads.iter().filter_map(|local| {
             let volume = Some(ordered(local.archive.volume.as_ref()?)?);
@@ -161,7 +170,7 @@ impl BackupHost {
             emptied: record.dumped_volumes.iter().filter_map(ordered).collect(),
             overwrite: order.overwrite,
         };
-        if request.archives.len() + request.emptied.len() < order.volumes.len() {
+        if request.archives.len() + request.emptied.len() < keys.len() {
             let message = "the backup lacks one of the volumes that wait for it";
             return Err(BackupError::new(BackupCause::NotFound, message));
         }

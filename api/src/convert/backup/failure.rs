@@ -3,7 +3,7 @@
 use crate::v1::{self, backup_failure::Cause};
 use model::{BackupCause, BackupFailure};
 
-const CAUSES: [(BackupCause, Cause); 26] = [
+const CAUSES: [(BackupCause, Cause); 27] = [
     (BackupCause::Other, Cause::Other),
     (BackupCause::NoRestic, Cause::NoRestic),
     (BackupCause::Secret, Cause::Secret),
@@ -30,6 +30,7 @@ const CAUSES: [(BackupCause, Cause); 26] = [
     (BackupCause::Disk, Cause::Disk),
     (BackupCause::Retention, Cause::Retention),
     (BackupCause::OverLimit, Cause::OverLimit),
+    (BackupCause::HostFolder, Cause::HostFolder),
 ];
 
 /// The message of a failure.

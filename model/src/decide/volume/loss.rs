@@ -33,6 +33,7 @@ impl Decision<'_> {
             matches!(*copy.doubt, None | Some(CopyConflict::Unreadable))
                 && is_expected(copy)
                 && !self.state.is_unwritten(key, copy)
+                && key.id.host_folder().is_none()
         });
         let keys: Vec<VolumeKey> = all.map(|(key, _)| key.clone()).collect();
         let changed = !keys.is_empty();

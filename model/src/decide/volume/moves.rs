@@ -52,6 +52,9 @@ impl Decision<'_> {
         let halted: Vec<_> = row.moves.iter().filter(is_halted).cloned().collect();
         let changed =
             (row.cordoned, *row.draining, *row.sends_data) != (cordoned, drain, with_data);
+        if changed && !drain {
+            self.take_back_consent(tenant, host);
+        }
         if changed {
             let (tenant, host) = (tenant.clone(), host.clone());
             let (drain, with_data) = (drain.into(), with_data.into());
@@ -62,6 +65,17 @@ impl Decision<'_> {
             self.end_move(tenant, own);
         }
         done(format!("tenants/{tenant}/hosts/{host}"), changed || !halted.is_empty())
+    }
+
+    /// The consent to leave host folders behind does not outlast its drain.
+    fn take_back_consent(&mut self, tenant: &Name, host: &Name) {
+        let is_drained = self.state.host(tenant, host).is_some_and(|row| *row.draining);
+        let all = self.state.volumes_on(tenant, host).filter(|(key, copy)| {
+            is_drained && key.id.host_folder().is_some() && copy.given_up_in.is_some()
+        });
+        for key in all.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.store_volume(key, |copy| copy.given_up_in.0 = None);
+        }
     }
 
     pub(super) fn move_command(&mut self, command: &MoveCommand) -> Decided {

@@ -378,7 +378,7 @@ impl Decision<'_> {
         if record != before {
             self.emit(Event::BackupStored { key: key.clone(), record: Some(Box::new(record)) });
         }
-        let is_empty = self.state.volumes_to_back_up(&from).next().is_none();
+        let is_empty = self.state.data_to_back_up(&from).next().is_none();
         if from != *key && is_empty && self.state.backups.contains(&from) {
             self.emit(Event::BackupStored { key: from, record: None });
         }

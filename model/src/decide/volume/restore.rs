@@ -124,6 +124,7 @@ impl Decision<'_> {
             volumes.extend(earlier.filter(|id| !id.is_replaced()).map(|id| key.volume(id.clone())));
             volumes.dedup();
         }
+        volumes.retain(|volume| !self.state.is_unsaved_folder(volume));
         if volumes.is_empty() {
             let message = format!("deployment {deployment} has no volume on the cluster {cluster}");
             return no_backup("resource", message, "start it once, and then restore");
@@ -263,13 +264,18 @@ impl Decision<'_> {
         let is_unknown =
             |id: &&VolumeId| self.state.copies_of(key.volume((*id).clone())).next().is_none();
         let unknown = ids.iter().filter(is_unknown).map(|id| key.volume(id.clone()));
-        let unknown: Vec<VolumeKey> = unknown.filter(super::has_valid_path).collect();
-        if unknown.is_empty() && !volumes.iter().any(|volume| ids.contains(&volume.id)) {
+        let is_valid = |at: &VolumeKey| super::has_valid_path(at) || self.state.is_saved_folder(at);
+        let unknown: Vec<VolumeKey> = unknown.filter(is_valid).collect();
+        let is_restored = |id: &&VolumeId| {
+            volumes.iter().chain(&unknown).any(|at| at.id.includes(id) && id.includes(&at.id))
+        };
+        let ids: Vec<&VolumeId> = ids.iter().filter(is_restored).collect();
+        let is_in_backup = |volume: &VolumeKey| ids.iter().any(|id| id.includes(&volume.id));
+        if ids.is_empty() {
             return Err(format!("the backup {backup} has none of these volumes"));
         }
         // A volume that the backup lacks stays as it is, and so does its loss.
-        for volume in volumes.extract_if(.., |volume| !ids.contains(&volume.id)).collect::<Vec<_>>()
-        {
+        for volume in volumes.extract_if(.., |volume| !is_in_backup(volume)).collect::<Vec<_>>() {
             self.leave_restore(volume, restore);
         }
         volumes.extend(unknown);

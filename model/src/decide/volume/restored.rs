@@ -98,6 +98,7 @@ impl Decision<'_> {
             !(found.contains(key) || is_known || copy.used > *self.state.globals.restored_at)
                 && self.runs_on(key, running).is_none()
                 && !was_coming(key)
+                && key.id.host_folder().is_none()
         });
         let missing: Vec<VolumeKey> = missing.map(|(key, _)| key.clone()).collect();
         for key in missing {

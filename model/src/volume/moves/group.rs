@@ -12,8 +12,22 @@ use std::{collections::BTreeSet, sync::Arc};
 pub struct MovedGroup {
     /// At least one, in key order.
     pub jobs: Vec<(JobKey, Arc<Workload>)>,
-    /// At least one.
+    /// At least one, unless it has `folders`.
     pub volumes: Vec<VolumeId>,
+    /// The host folders that keep it from moving, until an operator gives them up.
+    pub folders: Vec<VolumeKey>,
+}
+
+/// The host folders that bind these jobs to a host.
+fn folders_on(state: &State, jobs: &[(JobKey, Arc<Workload>)], host: &Name) -> Vec<VolumeKey> {
+    let all = jobs.iter().flat_map(|(key, workload)| current_copies(state, key, workload));
+    let binding = all.filter(|(at, copy)| {
+        at.host == *host
+            && at.id.host_folder().is_some()
+            && !*copy.awaits_first_use
+            && !state.is_given_up(at, copy)
+    });
+    binding.map(|(at, _)| at.clone()).collect()
 }
 
 impl MovedGroup {
@@ -43,7 +57,13 @@ impl MovedGroup {
                 && workload.driver != DriverKind::Helm;
             volumes.extend(may_have_files.then(|| VolumeId::of_job(key, "")));
         }
-        (!volumes.is_empty()).then(|| Self { jobs, volumes: Vec::from_iter(volumes) })
+        volumes.retain(|id| id.host_folder().is_none());
+        let folders = folders_on(state, &jobs, from);
+        (!volumes.is_empty() || !folders.is_empty()).then(|| Self {
+            jobs,
+            volumes: Vec::from_iter(volumes),
+            folders,
+        })
     }
 
     /// The groups that have to leave a host, with those that wait for a start.

@@ -77,7 +77,8 @@ impl State {
         if self.is_before(18) {
             return belongs(self, key, from).is_ok();
         }
-        self.host(&key.tenant, from).is_some_and(crate::Host::can_move_data)
+        group.folders.is_empty()
+            && self.host(&key.tenant, from).is_some_and(crate::Host::can_move_data)
     }
 
     pub(super) fn group_of_move(&self, own: &DataMove) -> Option<MovedGroup> {

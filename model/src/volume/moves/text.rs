@@ -33,7 +33,8 @@ impl State {
             let (job, target) = (group.jobs[0].0.clone(), group.target(self, from));
             let is_unable = !self.is_before(18) && !self.can_send(&group, from);
             let why = match &target {
-                _ if is_unable => "its agent has to be upgraded to send volumes".to_owned(),
+                _ if is_unable => (group.held_by_folders())
+                    .unwrap_or_else(|| "its agent has to be upgraded to send volumes".to_owned()),
                 Ok(_) if self.host(tenant, from).is_some_and(in_contact) => {
                     "its move begins".into()
                 }

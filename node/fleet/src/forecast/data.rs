@@ -73,6 +73,6 @@ fn text(item: &LostData, fate: DataFate, is_placed: bool) -> String {
 fn own_name(key: &VolumeKey) -> String {
     match &key.id {
         VolumeId::Named(name) => name.to_string(),
-        VolumeId::OfJob { path, .. } => path.clone(),
+        VolumeId::OfJob { path, .. } => key.id.host_folder().unwrap_or(path).to_owned(),
     }
 }

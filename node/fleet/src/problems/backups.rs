@@ -68,6 +68,10 @@ fn trouble(verdict: Verdict, host: &Host) -> Option<Trouble> {
 impl<'a> FleetView<'a> {
     pub(super) fn of_backups(self, only: Option<&'a Deployment>) -> Vec<ProblemGroup<'a>> {
         let (mut all, mut judge) = (Vec::new(), BackupJudge::new(self));
+        let health = |policy| match self.state.check_host_paths(self.tenant, policy) {
+            Ok(()) => Health::Idle,
+            Err(_) => Health::Degraded,
+        };
         for (meta, policy) in self.state.backup_policies(self.tenant) {
             all.extend(self.of_backup_targets(&mut judge, meta, policy, only));
             let text = self.state.backup_policy_problem(self.tenant, policy);
@@ -77,7 +81,7 @@ impl<'a> FleetView<'a> {
                 is_dated: false,
                 ..ProblemGroup::new(
                     format!("backuppolicies/{}/spec", meta.name),
-                    Health::Idle,
+                    health(policy),
                     meta.updated_at,
                 )
             }));
@@ -97,7 +101,7 @@ impl<'a> FleetView<'a> {
         let targets = named.flat_map(|name| self.state.backup_targets_of(self.tenant, name));
         let mut groups = BTreeMap::new();
         let has_other_problem = |target: &BackupTarget<'_>| {
-            let mut all = self.state.volumes_to_back_up(&target.key);
+            let mut all = self.state.data_to_back_up(&target.key);
             all.any(|(_, copy)| copy.loss.is_some() || copy.restore.is_some())
         };
         for target in targets.filter(|target| !has_other_problem(target)) {

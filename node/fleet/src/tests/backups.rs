@@ -44,6 +44,7 @@ fn fleet(third: &str) -> Fleet {
         rate: String::new(),
         format: 0.into(),
         before_update: Default::default(),
+        host_paths: Default::default(),
     };
     let secret =
         Secret { values: [("password".to_owned(), Default::default())].into(), memory_only: false };

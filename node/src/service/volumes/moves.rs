@@ -20,6 +20,7 @@ fn volumes_to_drain(state: &State, (tenant, host): (&Name, &Name)) -> [Vec<Strin
     let groups = MovedGroup::all_on(state, tenant, host);
     let is_current = |key: &&VolumeKey| {
         !key.id.is_replaced()
+            && key.id.host_folder().is_none()
             && state.current_copy((*key).clone()).is_some_and(|(at, _)| at == *key)
     };
     let all = state.volumes_on(tenant, host).map(|(key, _)| key).filter(is_current);
@@ -77,6 +78,10 @@ impl Volumes {
                 if has_peers { "directly between the hosts" } else { "through a control node" };
             let message = format!("this copies {least}{size} MiB {way}: {}", names(&moved));
             all.push(warning("MOVES_DATA", message));
+        }
+        for group in MovedGroup::all_on(&state, tenant, host) {
+            let stays = |why| format!("{} stays on {host}: {why}", group.jobs[0].0);
+            all.extend(group.held_by_folders().map(|why| warning("DATA_STAYS", stays(why))));
         }
         if !others.is_empty() {
             let message = format!(

@@ -34,7 +34,7 @@ fn usual_host(
             let (deployment, cluster) = (deployment.clone(), cluster.clone());
             let key =
                 BackupKey { tenant: tenant.clone(), deployment, cluster, host: (*host).clone() };
-            state.volumes_to_back_up(&key).next().is_some()
+            state.data_to_back_up(&key).next().is_some()
         }));
     }
     if hosts.is_empty() {

@@ -40,6 +40,7 @@ impl Volumes {
         context.linearize(call.deadline).await?;
         let key = context.ledger.read(|state| named_copy(state, &asked.resource, &asked.host));
         let key = key.map_err(rejected)?;
+        check_is_volume(&key).map_err(rejected)?;
         tracing::info!(caller = ?call.caller, tenant = %key.tenant, volume = %key, host = %key.host, "exporting a volume");
         let task = v1::VolumeTask {
             action: Action::Export.into(),
@@ -76,6 +77,7 @@ impl Volumes {
         context.linearize(call.deadline).await?;
         let (key, driver) =
             context.ledger.read(|state| target(state, &asked.resource, host)).map_err(rejected)?;
+        check_is_volume(&key).map_err(rejected)?;
         check_can_import(context, &call.caller, &key).map_err(rejected)?;
 
         let entry = audit::of_volume("volume.import.begin", &key).with("replace", asked.replace);
@@ -190,6 +192,18 @@ pub(super) fn target(
         Some(_) => v1::DriverKind::Exec,
     };
     Ok((key, driver))
+}
+
+/// Rejects a host folder, whose files only backups and restores touch.
+fn check_is_volume(key: &VolumeKey) -> Result<(), Rejection> {
+    key.id.host_folder().map_or(Ok(()), |path| {
+        let message = format!("{key} is a host path, which is neither exported nor imported");
+        Err(bad_field(
+            "resource",
+            message,
+            format!("copy {path} with the tools of host {}", key.host),
+        ))
+    })
 }
 
 /// Rejects a host on which the volume's job would not run.

@@ -49,6 +49,7 @@ fn policy() -> ObjectSpec {
         rate: String::new(),
         format: 0.into(),
         before_update: Default::default(),
+        host_paths: Default::default(),
     })
 }
 

@@ -120,6 +120,7 @@ fn policy() -> Command {
         rate: String::new(),
         format: 0.into(),
         before_update: Default::default(),
+        host_paths: Default::default(),
     });
     Command::ApplyObject { tenant: tenant(), draft: draft(POLICY), spec: Box::new(spec) }
 }

@@ -48,6 +48,7 @@ fn found() -> Vec<Command> {
         rate: String::new(),
         format: 0.into(),
         before_update: Default::default(),
+        host_paths: Default::default(),
     };
     let policy = apply_object("nightly", ObjectSpec::BackupPolicy(policy));
     vec![secret(PASSWORD, BackupPolicy::PASSWORD_KEY, 0), policy]
