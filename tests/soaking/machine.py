@@ -7,7 +7,7 @@ import struct
 import subprocess
 import time
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -123,6 +123,19 @@ class Machine:
     def in_network(self, line: str) -> None:
         assert self._box
         shell(f"nsenter --target {self._box.pid} --net {line}")
+
+    @contextmanager
+    def ports_taken(self, ports: Iterable[int]) -> Iterator[None]:
+        """Another program holds these ports. It does not listen, so the site's client passes over it."""
+        assert self._box
+        code = (
+            "import socket, sys; held = [socket.socket() for _ in sys.argv[1:]]; [s.bind(('', int(p))) for s, p in zip(held, sys.argv[1:])]; print(); input()"
+        )
+        line = ["nsenter", "--target", str(self._box.pid), "--net", "python3", "-uc", code, *map(str, ports)]
+        with subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as holder:
+            assert holder.stdout
+            holder.stdout.readline()
+            yield
 
     @contextmanager
     def disturbed(self) -> Iterator[None]:

@@ -1,4 +1,4 @@
-"""The steps that move data or replace machines and programs."""
+"""The steps that restore data or replace machines and programs."""
 
 import copy
 import re
@@ -11,10 +11,12 @@ from pathlib import Path
 from . import rules, steps
 from .fleet import LOST_AFTER, join_token
 from .intent import SITES, Fate
-from .judge import LAST_REPORT
 from .plan import action_of, step
 from .soak import Soak
-from .waiting import PATIENCE, eventually, until
+from .waiting import eventually, until
+
+AFTER_UNFINISHED_RESTORE = {"restore/shop/failed", "data/", "backuppolicies/"}
+"""A restore may fail, but it must not go on for ever."""
 
 
 @step(1.5, "a|c")
@@ -40,7 +42,7 @@ def restore(soak: Soak, name: str) -> None:
     soak.intent.without_fallback.add(name)
     if answer.code != 0:
         site.saved &= site.required
-        soak.intent.excused |= {"restore/", "data/", "backuppolicies/"}
+        soak.intent.excused |= AFTER_UNFINISHED_RESTORE
     site.required = set(site.saved)
     site.is_moving = answer.code != 0
 
@@ -60,10 +62,10 @@ def restore_amid(soak: Soak, name: str, other: str, seconds: str) -> None:
 
 @step(1, "good|store")
 def undo(soak: Soak, flaw: str) -> None:
-    """An update of the store is rolled back with its data. Its copy must have all writes from before the update."""
+    """An update is rolled back with its data. Its copy must have all writes from before the update."""
     listed = {name: soak.ann.run(f"backup list shop/{name}") for name in SITES}
     before = {name: set(site.required) for name, site in soak.sites.items()}
-    steps.deploy(soak, "image", flaw, "wait")
+    steps.deploy(soak, soak.dice.choice(["image", "none"]) if flaw == "good" else "image", flaw, "wait")
     was_moving = {name: site.is_moving for name, site in soak.sites.items()}
     for site in soak.sites.values():
         site.is_moving = True
@@ -83,7 +85,7 @@ def undo(soak: Soak, flaw: str) -> None:
         site.saved &= site.required
         site.is_moving = answer.code != 0
         if answer.code != 0:
-            soak.intent.excused |= {"restore/", "data/", "backuppolicies/"}
+            soak.intent.excused |= AFTER_UNFINISHED_RESTORE
 
 
 @step(0.7, "c")
@@ -97,43 +99,6 @@ def drain(soak: Soak, name: str) -> None:
     soak.ann.run(f"drain {host} --without-data --yes", soak.seconds("wait"))
     soak.ann.must(f"uncordon {host}")
     restore(soak, name)
-
-
-@step(0.5, "none|deploy|reboot|reboot|kill|cut", "old|new|n1", "0|1|2|4", is_extra=True)
-def move(soak: Soak, other: str, whom: str, seconds: str) -> None:
-    """Drains the stack of site c to its other host with the data, which meets an update or a fault. Every write stays required."""
-    site, ann, intent = soak.sites["c"], soak.ann, soak.intent
-    soak.end_faults()
-    until(soak.fleet.absent_hosts)
-    new, old = sorted(site.hosts, key=lambda host: len(host.containers()))
-    is_held_up = intent.may_fail() or intent.is_frozen or intent.is_paused or site.is_moving or "newer/" in intent.excused
-    must_end = other != "deploy" and not is_held_up and soak.judge.report().is_done
-    # The new host has no version to return to.
-    intent.without_fallback.add("c")
-    soak.harm(["c"])
-    ann.must(f"drain {old.name} --yes --wait=0s")
-    if not ann.read(f"get host {old.name}").get("drains_with_data"):
-        # The lease from before a fault has ended just now, and a host out of contact is drained without its data.
-        site.is_moving, site.required, must_end = True, set(), False
-        intent.excused.add("data/")
-        has_no_excuse = all(machine.is_undisturbed(LAST_REPORT) for machine in (old, *soak.fleet.nodes))
-        soak.judge.check("lost-data", f"the drain of {old.name} leaves its data behind" if has_no_excuse else "")
-    steps.sleep(soak, seconds)
-    if other == "deploy":
-        steps.deploy(soak, "none", "good", "go")
-    elif other != "none":
-        machine = {"old": old.name, "new": new.name}.get(whom, whom)
-        action, words = action_of(f"{other}:{machine}:{soak.dice.choice([1, 6, 20])}")
-        action(soak, *words)
-    soak.end_faults()
-    answer = ann.run(f"drain {old.name} --yes", PATIENCE if must_end else 20)
-    if must_end:
-        left = [name for name in old.containers() if name != "solo"]
-        soak.judge.check("stuck", answer.complaint if answer.code == 3 else "")
-        soak.judge.check("false-success", f"the drain has left {left} on {old.name}" if left and answer.code == 0 else "")
-    # The end of an unfinished move restarts the jobs, so their last reports may be untrue.
-    with old.disturbed():
-        ann.must(f"uncordon {old.name}")
 
 
 @step(0.5, "a|b")
