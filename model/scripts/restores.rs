@@ -96,7 +96,8 @@ fn copy_for_present_spec(state: &model::State, key: BackupKey) -> ParseResult<Re
     let id = copy.map_or("none", |copy| copy.id.as_str()).to_owned();
     let BackupKey { tenant, deployment, cluster, host } = key;
     let copies = vec![(cluster, host, id)];
-    Ok(RestoreCommand::ReturnCopies(model::ReturnCopies { tenant, deployment, copies }))
+    let missed = Vec::new().into();
+    Ok(RestoreCommand::ReturnCopies(model::ReturnCopies { tenant, deployment, copies, missed }))
 }
 
 /// `restores acme`: each restore, with the step that its host may take.
@@ -106,7 +107,8 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
         let volumes: Vec<_> = set.volumes.iter().map(|key| key.id.to_string()).collect();
         let (source, step) = (&set.restore.source, state.allowed_step(&set).as_str());
         let later = if source.or_later.is_some() { " or later" } else { "" };
-        let overwrite = if set.restore.overwrite { ", overwrite" } else { "" };
+        let mut overwrite = if set.restore.overwrite { ", overwrite" } else { "" }.to_owned();
+        set.restore.set_aside.iter().try_for_each(|id| write!(overwrite, ", {id} aside"))?;
         writeln!(
             out,
             "{step} {volumes:?} from {}{later}{overwrite}: {}",

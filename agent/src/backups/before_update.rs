@@ -98,6 +98,10 @@ impl<D: Disk> BackupRunner<D> {
             let jobs = self.users.get(key).into_iter().flat_map(|users| work.jobs(users));
             all.extend(jobs.map(|job| (job.clone(), why.to_owned())));
         }
+        let restored = self.stopped_for_restores().flat_map(|users| &users.jobs);
+        all.extend(
+            restored.map(|job| (job.clone(), "waits for the restore of its data".to_owned())),
+        );
         all
     }
 
@@ -106,11 +110,12 @@ impl<D: Disk> BackupRunner<D> {
         self.users = users;
     }
 
-    /// The jobs whose data this host has just restored by itself.
+    /// The jobs that get other data while they keep their orders.
     pub(crate) fn returned_jobs(&self) -> Vec<JobKey> {
         let is_done = |work: &CopyWork| work.due.is_none() && work.phase == Phase::Saving;
         let done = self.copying.iter().filter(|(_, work)| is_done(work));
-        done.filter_map(|(key, _)| self.users.get(key)).flat_map(|own| own.jobs.clone()).collect()
+        let done = done.filter_map(|(key, _)| self.users.get(key));
+        done.chain(self.stopped_for_restores()).flat_map(|own| own.jobs.clone()).collect()
     }
 
     /// Notes that the disk is short of room, which [`Self::release_copies`] then gives back.
@@ -262,7 +267,8 @@ impl<D: Disk> BackupRunner<D> {
         (work.phase, work.time) = (phase, host.clock.now());
         if work.due.is_none() {
             let Some((copy, revision)) = entry.update.copy_to_return() else { return };
-            let exchange = async move { host.return_copy(owner, &copy, set, revision).await };
+            let data = (owner, entry.order.volumes.clone());
+            let exchange = async move { host.return_copy(data, &copy, set, revision).await };
             // An exchange goes on after its task has ended, so it must not be given up.
             work.until = None;
             work.task = Some(self.spawn(Box::pin(exchange), Finished::Return));

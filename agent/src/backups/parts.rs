@@ -176,7 +176,7 @@ pub struct PlaceRequest {
     pub revision: Revision,
     /// The archives of all volumes.
     pub archives: Vec<LocalArchive>,
-    /// The volumes that become empty, because a dump will fill them.
+    /// The volumes that become empty, because a dump will fill them or because they are younger than the archives.
     pub emptied: Vec<String>,
     /// Whether volumes with files may be replaced. Their data is kept under another name.
     pub overwrite: bool,
@@ -191,6 +191,8 @@ pub struct PutBackRequest {
     pub revision: Revision,
     /// The volumes.
     pub volumes: Vec<String>,
+    /// Those of them that need not have such data.
+    pub emptied: Vec<String>,
     /// The data to put back.
     pub data: KeptData,
 }

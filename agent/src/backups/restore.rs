@@ -132,8 +132,9 @@ impl SavedRestore {
             return kept.map(KeptData::Earlier);
         }
         // If the order has ended once, which forgets its backup, jobs may have written to the present data.
-        // It may also be all that is left of a copy from before an update.
-        let is_kept = self.chosen.as_ref().is_none_or(|chosen| chosen.record.is_local());
+        // So may those that have kept their orders. It may also be all that is left of a copy from before an update.
+        let is_kept =
+            order.keeps_jobs || self.chosen.as_ref().is_none_or(|chosen| chosen.record.is_local());
         let written = is_kept.then_some(Revision(order.id + 1));
         Some(KeptData::Undo(kept.or(written)))
     }

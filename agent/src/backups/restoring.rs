@@ -13,6 +13,7 @@ use super::journal::Key;
 use super::restore::{Chosen, Downloads, SavedRestore, Stage, Step};
 use super::{Attempt, BackupError, BackupRunner, Finished, Kind, LocalArchive, Task};
 use crate::control::{OutboundQueues, message};
+use crate::reconcile::DataUsers;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
 /// Each attempt downloads the backup again, most likely in vain.
@@ -31,6 +32,12 @@ pub(super) struct OpenRestore {
     /// Whether only a complete download shows that the failure has passed.
     is_failure_of_data: bool,
     pub(super) told: Option<v1::RestoreReport>,
+}
+
+impl OpenRestore {
+    fn stops_jobs(&self) -> bool {
+        self.order.keeps_jobs && self.order.step() != v1::RestoreStep::Fetch
+    }
 }
 
 /// A step in progress.
@@ -130,6 +137,12 @@ impl<D: Disk> BackupRunner<D> {
         wake_at.into_iter().min()
     }
 
+    /// The jobs that control leaves to this host to stop for an exchange.
+    pub(super) fn stopped_for_restores(&self) -> impl Iterator<Item = &DataUsers> {
+        let all = self.restores.iter().filter(|(_, open)| open.stops_jobs());
+        all.filter_map(|(key, _)| self.users.get(key))
+    }
+
     fn next_step(&self, key: &Key) -> Option<Step> {
         let open = self.restores.get(key).filter(|open| open.running.is_none())?;
         if open.awaits_journal {
@@ -146,7 +159,9 @@ impl<D: Disk> BackupRunner<D> {
         } else {
             step
         };
-        (!fetches(step) || !is_fetching).then_some(step)
+        let has_users =
+            open.stops_jobs() && self.users.get(key).is_some_and(|users| !users.up.is_empty());
+        (!has_users && (!fetches(step) || !is_fetching)).then_some(step)
     }
 
     fn begin_step(&mut self, key: &Key, step: Step) {

@@ -57,6 +57,8 @@ pub fn order_to_proto(state: &State, set: &RestoreSet<'_>) -> v1::RestoreOrder {
         from: options.from.as_ref().map(Name::to_string).unwrap_or_default(),
         dump: options.uses_dump,
         kept: options.kept.unwrap_or_default().0,
+        set_aside: set.restore.set_aside.iter().map(ToString::to_string).collect(),
+        keeps_jobs: *set.restore.keeps_jobs,
     }
 }
 

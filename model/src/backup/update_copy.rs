@@ -115,6 +115,8 @@ pub struct ReturnCopies {
     pub deployment: Name,
     /// The cluster, the host and the id of each copy.
     pub copies: Vec<(Name, Name, String)>,
+    /// The clusters and hosts on which the update may have run, and that have no copy.
+    pub missed: crate::Added<1872, Vec<(Name, Name)>>,
 }
 
 impl UpdateCopies {

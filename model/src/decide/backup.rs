@@ -236,9 +236,9 @@ impl Decision<'_> {
             }
         }
         if record.update.returned() > before.update.returned() {
-            // The host has restored a copy by itself, so the migrations since then are undone.
-            let all = self.state.volumes_to_back_up(key).map(|(volume, _)| volume.clone());
-            Vec::from_iter(all).iter().for_each(|volume| self.data_replaced(volume));
+            let time = record.update.event.as_ref().map(|event| event.time);
+            let mut copies = record.update.copies.iter().chain(&before.update.copies);
+            self.follow_return(key, copies.find(|copy| Some(copy.time) == time));
         }
         let changed = record != before;
         if changed {

@@ -76,10 +76,12 @@ impl Decision<'_> {
         }
     }
 
-    /// Renews the passed deadline of a job if a download or a slow Kubernetes cluster explains it. Returns whether it does.
+    /// Renews the passed deadline of a job if a download, a restore or a slow Kubernetes cluster explains it. Returns whether it does.
     pub(super) fn excuse_job(&mut self, key: &JobKey) -> bool {
         let error = self.state.jobs.get(key).and_then(worst_error);
-        if !self.is_before(17) && error.is_some_and(|error| error.reason == crate::NO_ANSWER) {
+        if !self.is_before(17) && error.is_some_and(|error| error.reason == crate::NO_ANSWER)
+            || self.update_awaits_restore((&key.tenant, &key.deployment, &key.cluster))
+        {
             self.emit(Event::JobDeadlineRenewed { key: key.clone() });
             return true;
         }
@@ -98,12 +100,25 @@ impl Decision<'_> {
             return;
         };
         let is_due = |row: &TaskTarget| row.due_at.is_some_and(|at| at <= now);
-        if self.state.tasks.get(key).is_some_and(is_due)
-            && self.state.downloads_for((&key.tenant, deployment, &key.cluster), now)
-        {
+        let at = (&key.tenant, deployment, &key.cluster);
+        if !self.state.tasks.get(key).is_some_and(is_due) {
+            return;
+        }
+        if self.state.downloads_for(at, now) {
             self.renew_migration(key);
             self.mark_slow(&key.tenant, deployment, &key.cluster);
+        } else if self.update_awaits_restore(at) {
+            self.renew_migration(key);
         }
+    }
+
+    /// The time of a restore says nothing about an update. The failure of a rollback would even bring the later version
+    /// back, on the data that other sites have restored.
+    fn update_awaits_restore(&self, (tenant, deployment, cluster): (&Name, &Name, &Name)) -> bool {
+        let restores = || self.state.restores_in(tenant, deployment, cluster);
+        !self.is_before(18)
+            && self.state.deployment(tenant, deployment).is_some_and(|row| row.rollout.is_some())
+            && restores().iter().any(|set| set.restore.failure.is_none())
     }
 
     fn renew_migration(&mut self, key: &TaskKey) {

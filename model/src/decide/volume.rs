@@ -6,6 +6,7 @@ pub(super) mod moves;
 mod replace;
 mod restore;
 mod restore_end;
+mod restore_exchange;
 mod restore_source;
 mod restore_undo;
 mod restored;

@@ -3,8 +3,8 @@
 //! Views count them as running. No decision does, because an earlier version proves nothing about the update.
 
 use crate::{
-    CurrentState, Job, JobKey, Name, Phase, Placement, StartCondition, State, Workload,
-    job::counts::{JobHealth, has_failed, job_health, runs_current_order},
+    BackupKey, CurrentState, Job, JobKey, Name, Phase, Placement, StartCondition, State, Workload,
+    job::counts::{JobHealth, failed_for_good, job_health, runs_current_order},
     state::index::in_contact,
 };
 use std::collections::BTreeMap;
@@ -95,12 +95,22 @@ impl State {
             && earlier.iter().all(|(other, copy)| self.is_well_on_standby(other, copy))
     }
 
-    /// Whether the orders of a cluster name a version that has failed, so that only its hosts keep an earlier one running.
-    pub fn relies_on_fallback(&self, tenant: &Name, deployment: &Name, cluster: &Name) -> bool {
-        let jobs =
-            || self.jobs_of_deployment_cluster(tenant, deployment, cluster).map(|(_, job)| job);
-        jobs().any(has_failed)
-            && jobs().flat_map(|job| &job.placements).any(Placement::runs_earlier_version)
+    /// The state of a job on this host that runs an earlier version, because the ordered one or its migration has failed.
+    pub(crate) fn fallback_on(&self, key: &BackupKey) -> Option<&CurrentState> {
+        let BackupKey { tenant, deployment, cluster, host } = key;
+        let at = (tenant.clone(), deployment.clone(), cluster.clone());
+        let row = self.deployment(tenant, deployment)?;
+        let ordered = row.revision_on(self.deployment_clusters.get(&at)?);
+        let jobs = self.jobs_of_deployment_cluster(tenant, deployment, cluster);
+        let copies = jobs.flat_map(|(_, job)| &job.placements).filter(|copy| copy.host == *host);
+        let copies = Vec::from_iter(copies);
+        let has_failed = copies.iter().any(|copy| failed_for_good(copy));
+        let is_blocked = self.blocking_migration(tenant, deployment, Some(cluster)).is_some();
+        let found = copies.into_iter().find(|copy| {
+            let is_held = copy.scheduled.active && copy.scheduled.workload.spec_revision != ordered;
+            has_failed && copy.runs_earlier_version() || is_blocked && is_held
+        });
+        found?.current.as_ref()
     }
 
     /// The number of jobs that serve an earlier version, on all clusters or on one. The stored counts have them as failed or pending.

@@ -59,7 +59,10 @@ pub(crate) fn is_due(state: &State, key: &JobKey, copy: &Placement) -> bool {
 pub(crate) fn must_end(state: &State, key: &JobKey, job: &Job) -> bool {
     let mut copies = job.placements.iter().filter(|copy| *copy.standby);
     copies.any(|copy| {
-        job.active || expected_workload(state, key).is_none() && !is_due(state, key, copy)
+        job.active
+            || expected_workload(state, key).is_none() && !is_due(state, key, copy)
+            // Its successors wait for the restore, so they would never prove healthy.
+            || !state.is_before(18) && state.must_stop_for_restore(key, copy)
     })
 }
 

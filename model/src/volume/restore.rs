@@ -4,13 +4,16 @@
 //! backup, so a wrong password stops no job. Control then stops the jobs, and the host exchanges all volumes at once.
 //! A failure never starts a job on other data. If the jobs had data, the restore ends and they continue on that, which may
 //! take the step [`RestoreStep::Undo`]. Otherwise the host keeps trying.
+//!
+//! Updates, migrations and moves may wait for a restore. A restore waits only for running programs to end, and never for an
+//! update's verdict, so there is no circle.
 
 mod text;
 
 use super::{StoredVolume, VolumeId, VolumeKey, replacement::ReplaceHost};
 use crate::{
-    Added, BackupKey, CopyConflict, DataLoss, DatabaseServer, JobKey, Name, PlantedBug, Revision,
-    Slot, State, Timestamp, Version, Workload,
+    Added, BackupKey, CopyConflict, DataLoss, DatabaseServer, DriverKind, JobKey, Name, Placement,
+    PlantedBug, Revision, Slot, State, Timestamp, Version, Workload,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -102,6 +105,11 @@ pub struct Restore {
     pub failure: Option<String>,
     /// The host's volumes before the exchange; `None` if the restore cannot be undone.
     pub earlier: Added<1724, Option<Vec<EarlierVolume>>>,
+    /// Those of its volumes that are younger than the source. Their data is set aside, and their next job creates them anew.
+    pub set_aside: Added<1870, Vec<VolumeId>>,
+    /// Whether the jobs keep their orders, and the host stops them itself. It would otherwise forget the version to which it
+    /// has fallen back.
+    pub keeps_jobs: Added<1871, bool>,
 }
 
 /// A restore with its volumes.
@@ -193,6 +201,13 @@ pub enum RestoreCommand {
     ),
 }
 
+impl RestoreSet<'_> {
+    /// See [`Restore::keeps_jobs`].
+    pub(crate) fn keeps_jobs_on(&self, host: &Name) -> bool {
+        *self.restore.keeps_jobs && self.key.host == *host
+    }
+}
+
 impl StoredVolume {
     /// Its restore, also if that has failed and ended.
     pub fn shown_restore(&self) -> Option<&Restore> {
@@ -280,7 +295,8 @@ impl State {
     /// The last step that the host may take now.
     pub fn allowed_step(&self, set: &RestoreSet<'_>) -> RestoreStep {
         let is_used = |copy: &VolumeKey| {
-            self.users_of_volume(copy).next().is_some() || self.task_with_volume(copy).is_some()
+            !set.keeps_jobs_on(&copy.host) && self.users_of_volume(copy).next().is_some()
+                || self.task_with_volume(copy).is_some()
         };
         let mut copies = set.volumes.iter().flat_map(|key| self.displaced_copies(key));
         match set.restore.step {
@@ -317,6 +333,17 @@ impl State {
         };
         let own = self.restores_in(&job.tenant, &job.deployment, &job.cluster);
         own.into_iter().find(holds).or_else(|| self.dump_of_provider(job, workload))
+    }
+
+    /// Whether control has to end this copy of a job for a restore.
+    pub(crate) fn must_stop_for_restore(&self, job: &JobKey, copy: &Placement) -> bool {
+        let workload = &copy.scheduled.workload;
+        let obstacle = self.restore_obstacle(job, workload, Some(&copy.host));
+        // That would uninstall a release.
+        workload.driver != DriverKind::Helm
+            && obstacle.is_some_and(|set| {
+                set.restore.step != RestoreStep::Fetch && !set.keeps_jobs_on(&copy.host)
+            })
     }
 
     /// Whether a job is of the application `server`, or of one without which that cannot start.

@@ -4,11 +4,12 @@ mod data;
 mod effect;
 mod target;
 
+pub(crate) use data::{host_with_unrestored_copy, returns};
 pub use effect::effect;
 pub(crate) use target::suggestion;
 
 use api::{convert, v1};
-use model::{BackupKey, Command, Key, Rejection, Revision, State};
+use model::{Command, Key, Rejection, Revision, State};
 use node_core::rows::{deployment_named, unknown};
 
 /// The command that applies the version and settings of an earlier generation again.
@@ -62,19 +63,5 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
         (Some(restore), since) => {
             Command::BatchSince { since: Revision(since), commands: vec![command, restore] }
         }
-    })
-}
-
-/// Warns that a restore of volumes ends a fallback: it removes the jobs from their host, which then forgets their last
-/// good version. Control cannot order that version instead, because it may lack it, and the backup may be of a later one.
-pub fn restore_warning(state: &State, key: &BackupKey) -> Option<v1::Warning> {
-    let BackupKey { tenant, deployment, cluster, .. } = key;
-    state.relies_on_fallback(tenant, deployment, cluster).then(|| v1::Warning {
-        resource: format!("tenants/{tenant}/deployments/{deployment}"),
-        code: "VERSION_FAILED".to_owned(),
-        message: format!(
-            "the update of {deployment} has failed on {cluster}, and after the restore that version starts without a fallback: \
-             first run `muster rollback {deployment}`, or deploy a version that works"
-        ),
     })
 }

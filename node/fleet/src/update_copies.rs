@@ -99,7 +99,7 @@ impl<'a> FleetView<'a> {
         (!all.is_empty()).then(|| all.join("; "))
     }
 
-    /// Waits do not include hosts that are out of contact, so their pending restores are named.
+    /// The waits for later changes do not include hosts that are out of contact, so their pending restores are named.
     fn absent_returns(self, row: &Deployment) -> Option<String> {
         let all = self.state.restores_of(self.tenant, Some(&row.meta.name));
         let mut pending = all.iter().filter(|set| {

@@ -2,10 +2,7 @@
 
 mod replaced;
 
-use crate::{
-    FleetView,
-    health::{awaits_upgrade, takes_orders},
-};
+use crate::{FleetView, health::awaits_upgrade, rollback};
 use api::{
     convert::rollout::progress_to_proto,
     v1::{
@@ -16,8 +13,8 @@ use api::{
     wording::{for_people, shown_status},
 };
 use model::{
-    Deployment, DeploymentState, Name, RolloutPhase, RolloutProgress, RolloutStep, Timestamp,
-    rollout_step, without_retry_note,
+    Deployment, DeploymentState, Name, Revision, RolloutPhase, RolloutProgress, RolloutStep,
+    Timestamp, rollout_step, without_retry_note,
 };
 
 fn verdict(state: VerdictState, reason: Reason, text: String) -> Verdict {
@@ -48,11 +45,13 @@ impl FleetView<'_> {
         };
         let goal = change.goal();
         let is_update = matches!(goal, WaitGoal::Unspecified | WaitGoal::Update | WaitGoal::Canary);
-        let of_data = self.of_returning_data(row).filter(|_| is_update && own.is_none());
+        let has_run = |own: &Verdict| change.with_data && own.state() == Done;
+        let is_open = is_update && own.as_ref().is_none_or(has_run);
+        let of_data = is_open.then(|| self.of_returning_data(row, change)).flatten();
         progress.done &= of_data.is_none();
         progress.data_warning = self.data_warning(row);
         let mut verdict =
-            own.or(of_data).unwrap_or_else(|| self.of_newest_change(row, &progress, is_update));
+            of_data.or(own).unwrap_or_else(|| self.of_newest_change(row, &progress, is_update));
         let has_run = row.rollout.as_ref().is_some_and(|rollout| *rollout.has_run);
         if goal == WaitGoal::Canary && verdict.reason() == Reason::Approval && has_run {
             verdict.set_state(Done);
@@ -85,21 +84,28 @@ impl FleetView<'_> {
     }
 
     /// The verdict while the data of a rollback is not back. The earlier version may well run on the other data.
-    fn of_returning_data(self, row: &Deployment) -> Option<Verdict> {
-        let mut all = self.state.restores_of(self.tenant, Some(&row.meta.name));
-        all.retain(|set| {
-            let host = self.state.host(self.tenant, &set.key.host);
-            *set.restore.source.options.is_local
-                && set.restore.id >= *row.note.revision
-                && (host.is_some_and(takes_orders) || set.restore.failure.is_some())
-        });
-        let failed = all.iter().find(|set| set.restore.failure.is_some());
-        let text = self.state.restore_text(failed.or(all.first())?);
-        let verdict = match failed {
-            Some(_) => verdict(Failed, Reason::JobFailed, text),
-            None => verdict(Working, Reason::Waiting, text),
-        };
-        row.meta.deletion.is_none().then_some(verdict)
+    fn of_returning_data(self, row: &Deployment, change: &AwaitedChange) -> Option<Verdict> {
+        let (state, tenant, mut since) = (self.state, self.tenant, *row.note.revision);
+        if row.meta.deletion.is_some() {
+            return None;
+        }
+        if change.with_data {
+            since = since.min(Revision(change.revision));
+        }
+        let mut all = rollback::returns(state, tenant, row);
+        all.retain(|set| set.restore.id >= since || change.with_data && !set.has_ended);
+        if let Some(failed) = all.iter().find(|set| set.restore.failure.is_some()) {
+            return Some(verdict(Failed, Reason::DataNotBack, state.restore_text(failed)));
+        }
+        if let Some(pending) = all.first() {
+            return Some(verdict(Working, Reason::Waiting, state.restore_text(pending)));
+        }
+        let since = change.with_data.then_some(since)?;
+        let key = rollback::host_with_unrestored_copy(state, tenant, row, since)?;
+        let text = format!(
+            "the data of {key} is not back: its restore was cancelled, or its copy was reported too late"
+        );
+        Some(verdict(Failed, Reason::DataNotBack, text))
     }
 
     /// `is_update` says whether the caller needs the version that was last asked for.

@@ -62,7 +62,10 @@ impl DiskBackups {
             let folder = store.kept_places(key, kept, &keys[..position]).next().unwrap_or_default();
             let is_kept = folder.try_exists()?;
             // A restore keeps nothing of a volume without files.
-            if !is_kept && purpose == Purpose::Restore {
+            if !is_kept
+                && purpose == Purpose::Restore
+                && !request.emptied.contains(&key.to_string())
+            {
                 let message = format!("the earlier data of {key} is gone");
                 return Err(BackupError::new(BackupCause::VolumeMissing, message));
             }

@@ -132,7 +132,13 @@ async fn data_that_was_set_aside_returns_and_only_a_fresh_download_is_deleted() 
     let rows = || NAMES.map(|name| fs::read_to_string(host.folder(name).join("rows")).unwrap());
     let put_back = async |revision, data| {
         let (owner, volumes) = (request("").owner, NAMES.map(String::from).into());
-        let request = PutBackRequest { owner, revision: Revision(revision), volumes, data };
+        let request = PutBackRequest {
+            owner,
+            revision: Revision(revision),
+            volumes,
+            emptied: Vec::new(),
+            data,
+        };
         // Each step may be repeated.
         local.put_back(&request).await.and(local.put_back(&request).await)
     };

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use model::{BackupCause, BackupOrder, BackupPolicy, Revision, UpdateCopy};
+use model::{BackupCause, BackupOrder, BackupPolicy, Revision, UpdateCopy, VolumeId};
 
 use super::{Chosen, Downloads};
 use crate::backups::before_update::SavedCopy;
@@ -89,17 +89,19 @@ impl BackupHost {
         Ok((chosen, Downloads { set, folder, archives }))
     }
 
-    /// Restores a copy without an order. Returns the set whose folders have become the volumes.
+    /// Restores a copy without an order, and sets aside the volumes that it lacks. Returns the set whose folders have become the volumes.
     pub(in crate::backups) async fn return_copy(
         &self,
-        owner: DataOwner,
+        (owner, present): (DataOwner, Vec<VolumeId>),
         copy: &SavedCopy,
         set: String,
         revision: Revision,
     ) -> Result<String, BackupError> {
         let (_, Downloads { set, archives, .. }) = self.fetch_copy(copy, set).await?;
-        let request =
-            PlaceRequest { owner, revision, archives, emptied: Vec::new(), overwrite: true };
+        let later = present.iter().filter(|id| !copy.summary.volumes.contains(id));
+        let emptied =
+            later.map(|id| format!("{}/{}/{id}", owner.deployment, owner.cluster)).collect();
+        let request = PlaceRequest { owner, revision, archives, emptied, overwrite: true };
         self.parts.local.place(&request).await?;
         Ok(set)
     }

@@ -158,8 +158,12 @@ impl BackupHost {
             });
             found.map(ToString::to_string)
         };
+        let mut emptied =
+            Vec::from_iter(order.set_aside.iter().map(|name| whole_name(order, name)));
+        emptied.extend(record.dumped_volumes.iter().filter_map(ordered));
         let archives = downloads.iter().filter_map(|local| {
-            let volume = Some(ordered(local.archive.volume.as_ref()?)?);
+            let volume = ordered(local.archive.volume.as_ref()?)?;
+            let volume = Some((!emptied.contains(&volume)).then_some(volume)?);
             let archive = Archive { volume, ..local.archive.clone() };
             Some(LocalArchive { archive, ..local.clone() })
         });
@@ -167,7 +171,7 @@ impl BackupHost {
             owner: self.owner(policy),
             revision: Revision(order.id),
             archives: archives.collect(),
-            emptied: record.dumped_volumes.iter().filter_map(ordered).collect(),
+            emptied,
             overwrite: order.overwrite,
         };
         if request.archives.len() + request.emptied.len() < keys.len() {
@@ -184,9 +188,10 @@ impl BackupHost {
         data: KeptData,
     ) -> Result<(), BackupError> {
         let owner = DataOwner { tenant: self.tenant.clone(), deployment, cluster };
-        let volumes = order.volumes.iter().map(|name| whole_name(order, name)).collect();
+        let [volumes, emptied] = [&order.volumes, &order.set_aside]
+            .map(|names| Vec::from_iter(names.iter().map(|name| whole_name(order, name))));
         let revision = Revision(order.id);
-        self.parts.local.put_back(&PutBackRequest { owner, revision, volumes, data }).await
+        self.parts.local.put_back(&PutBackRequest { owner, revision, volumes, emptied, data }).await
     }
 
     /// Waits until the dump can be loaded.

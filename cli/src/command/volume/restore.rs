@@ -210,7 +210,7 @@ pub(in crate::command) async fn wait(
             }
         }
         let Some(first) = pending.first() else {
-            return report(session, host, &rows, (&volumes, since));
+            return report(session, host, &rows, (&volumes, since)).await;
         };
         if !poll.again().await {
             let message = format!("after {} s, {}", span.as_secs(), word(&first["text"]));
@@ -221,7 +221,7 @@ pub(in crate::command) async fn wait(
 }
 
 /// Tells how the restores have ended. Only one that succeeds makes a copy the current one anew.
-fn report(
+async fn report(
     session: &Session,
     host: &str,
     rows: &[Value],
@@ -232,13 +232,21 @@ fn report(
             row["name"] == *name && row["loss"].is_null() && number(&row["current_since"]) > since
         })
     };
-    if let Some(name) = volumes.iter().find(|name| !is_restored(name)) {
+    let (restored, others): (Vec<_>, Vec<_>) = volumes.iter().partition(|name| is_restored(name));
+    for name in others {
+        let copies = named(session, ListFilter::default(), name, false).await?;
+        if !restored.is_empty() && copies.iter().all(|row| row["name"] != *name) {
+            session
+                .printer
+                .say(&format!("volume {name} is younger than that data, and was set aside"));
+            continue;
+        }
         let message = format!(
             "volume {name} was not restored: the backup lacks it, or the restore was cancelled"
         );
         let remedy = "`muster get volumes` shows its state";
         return Err(Failure::of(exit::FAILED, "RESTORE_FAILED", message, remedy));
     }
-    session.printer.say(&format!("{} restored on {host}", count(volumes.len() as u64, "volume")));
+    session.printer.say(&format!("{} restored on {host}", count(restored.len() as u64, "volume")));
     Ok(())
 }

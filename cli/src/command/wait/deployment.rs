@@ -26,7 +26,7 @@ pub(in crate::command) struct Awaited {
 
 impl Awaited {
     fn new(resource: &str, (goal, revision): (WaitGoal, u64), excuses: &'static [Reason]) -> Self {
-        let change = v1::AwaitedChange { revision, goal: goal.into(), cluster: String::new() };
+        let change = v1::AwaitedChange { revision, goal: goal.into(), ..Default::default() };
         Self { resource: resource.to_owned(), change, excuses }
     }
 
@@ -52,6 +52,12 @@ impl Awaited {
     /// Limits a start or a stop to one cluster.
     pub(in crate::command) fn on(mut self, cluster: Option<&String>) -> Self {
         self.change.cluster = cluster.cloned().unwrap_or_default();
+        self
+    }
+
+    /// Also waits for the data, if the change is a rollback with data.
+    pub(in crate::command) fn with_data(mut self, with_data: bool) -> Self {
+        self.change.with_data = with_data;
         self
     }
 
@@ -189,6 +195,12 @@ impl Awaited {
             (VerdictState::Failed, Reason::RestartFailed) => {
                 failed(text, format!("correct the cause, and run `muster retry deployment {name}`"))
             }
+            (VerdictState::Failed, Reason::DataNotBack) => failed(
+                text,
+                format!(
+                    "other sites continue; `muster backup list {name}` shows what `muster volume restore` can bring back"
+                ),
+            ),
             (VerdictState::Failed, _) => {
                 failed(text, format!("see the changes with `muster rollout history {name}`"))
             }

@@ -18,6 +18,9 @@ impl Decision<'_> {
         let live = self.state.index.tasks.live.get(&(tenant.clone(), cluster.clone()));
         let databases = live.into_iter().flatten().filter(|key| self.is_stored_in(key, volume));
         let databases: Vec<TaskKey> = databases.cloned().collect();
+        // The site stays on its earlier version, whose restored data a failed migration must not damage again.
+        let restore = self.state.volumes.get(volume).and_then(|copy| copy.restore.as_deref());
+        let keeps_failures = restore.is_some_and(|restore| *restore.keeps_jobs);
         let mut outdated = Vec::new();
         for name in self.state.deployments_on(tenant, cluster) {
             let at = (tenant.clone(), name.clone(), cluster.clone());
@@ -31,7 +34,8 @@ impl Decision<'_> {
                 } else {
                     databases.iter().any(|target| used.contains(target.owner.name()))
                 };
-                outdated.extend((is_concerned && row.state.is_final()).then(|| key.clone()));
+                let is_due = row.state.is_final() && (row.succeeded || !keeps_failures);
+                outdated.extend((is_concerned && is_due).then(|| key.clone()));
             }
         }
         for key in &databases {

@@ -339,6 +339,7 @@ impl Decision<'_> {
             let is_unwanted = wanted.is_none() && !self.keeps_migrations(key, row);
             if is_unwanted
                 || self.is_cancelled(key)
+                || self.blocks_restore(order, &name)
                 || wanted.is_some_and(|wanted| has_other_inputs(row, wanted))
             {
                 row.order = Some(Arc::new(TaskOrder { cancel: order.run, ..order.clone() }));

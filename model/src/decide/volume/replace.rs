@@ -240,6 +240,8 @@ impl Decision<'_> {
             dump_application: before.and_then(|own| own.dump_application.clone()),
             failure: None,
             earlier: None.into(),
+            set_aside: Vec::new().into(),
+            keeps_jobs: false.into(),
         });
         // The spare's own copy is an older one, or the request has named it.
         restore.overwrite |= present.is_some();

@@ -2,9 +2,9 @@
 
 use super::restore_source::no_backup;
 use crate::{
-    Backup, BackupKey, DataLoss, DriverKind, Event, LossCause, Placement, Rejection, Restore,
-    RestoreCommand, RestoreOptions, RestoreProgress, RestoreStep, RetireReason, Revision, Slot,
-    VolumeId, VolumeKey,
+    Backup, BackupKey, DataLoss, LossCause, Name, Rejection, Restore, RestoreCommand,
+    RestoreOptions, RestoreProgress, RestoreSource, RestoreStep, Revision, Slot, VolumeId,
+    VolumeKey,
     decide::{Decided, Decision, check, check::CheckResult, done},
     limits::{HOST_VOLUMES_MAX, TEXT_MAX_BYTES},
     rejection::Code,
@@ -93,7 +93,9 @@ impl Decision<'_> {
     ) -> Decided {
         let BackupKey { tenant, deployment, cluster, host } = key;
         self.check_host_of_restore(key)?;
-        if self.state.backup_policy_of(tenant, deployment).is_none() {
+        let copy = self.state.backups.get(key).and_then(|record| record.update.find(id?));
+        let is_local = copy.is_some() && !self.is_before(18);
+        if !is_local && self.state.backup_policy_of(tenant, deployment).is_none() {
             let message = format!("no backup policy names the deployment {deployment}");
             return no_backup(
                 "resource",
@@ -148,6 +150,8 @@ impl Decision<'_> {
             dump_application: pending.and_then(|(own, _)| own.dump_application),
             failure: None,
             earlier: None.into(),
+            set_aside: Vec::new().into(),
+            keeps_jobs: false.into(),
         };
         self.store_restore(&volumes, restore);
         done(resource(key), true)
@@ -244,23 +248,7 @@ impl Decision<'_> {
                 "{newer}; `{again} --backup {backup} --allow-newer` restores it nevertheless"
             ));
         }
-        let jobs =
-            self.state.jobs_of_deployment_cluster(&key.tenant, &key.deployment, &key.cluster);
-        let loaders = jobs.filter(|(job, row)| {
-            // A job follows its volumes to a spare.
-            let follows = || {
-                let own = self.state.volumes_of_job(job, &row.workload);
-                !matches!(job.slot, Slot::Host(_)) && volumes.iter().any(|at| own.contains(&at.id))
-            };
-            dump_application.as_ref() == Some(&job.application)
-                && row.active
-                && (row.last_host() == Some(&key.host) || follows())
-        });
-        if loaders.count() > 1 {
-            return Err(
-                "the dump is of one job; scale its application to one job on this host".to_owned()
-            );
-        }
+        dump_application.iter().try_for_each(|name| self.check_loader(key, name, volumes))?;
         let is_unknown =
             |id: &&VolumeId| self.state.copies_of(key.volume((*id).clone())).next().is_none();
         let unknown = ids.iter().filter(is_unknown).map(|id| key.volume(id.clone()));
@@ -274,8 +262,19 @@ impl Decision<'_> {
         if ids.is_empty() {
             return Err(format!("the backup {backup} has none of these volumes"));
         }
-        // A volume that the backup lacks stays as it is, and so does its loss.
-        for volume in volumes.extract_if(.., |volume| !is_in_backup(volume)).collect::<Vec<_>>() {
+        let source =
+            RestoreSource { time: Some(*time), version: version.clone(), ..restore.source.clone() };
+        restore.keeps_jobs.0 = self.keeps_jobs(key, &source, dump_application.is_some())?;
+        // The repair of a loss leaves alone what has survived.
+        let has_loss = volumes.iter().any(|volume| self.state.open_loss(volume).is_some());
+        if restore.overwrite && source.options.from.is_none() && !has_loss {
+            let lacking = volumes.iter().filter(|volume| !is_in_backup(volume));
+            let later = lacking.filter(|at| self.may_set_aside(at, *time) && !self.is_declared(at));
+            restore.set_aside.0 = later.map(|volume| volume.id.clone()).collect();
+        }
+        // Any other volume that the backup lacks stays as it is, and so does its loss.
+        let stays = |at: &VolumeKey| !is_in_backup(at) && !restore.set_aside.contains(&at.id);
+        for volume in volumes.extract_if(.., |volume| stays(volume)).collect::<Vec<_>>() {
             self.leave_restore(volume, restore);
         }
         volumes.extend(unknown);
@@ -283,13 +282,44 @@ impl Decision<'_> {
         if restore.dump_application.is_none() {
             restore.earlier.0 = self.earlier_volumes(key, volumes);
         }
-        let source = &mut restore.source;
-        (source.id, source.time, source.version) = (backup.clone(), Some(*time), version.clone());
+        restore.source = RestoreSource { id: backup.clone(), ..source };
         (restore.step, restore.dump_application) =
             (RestoreStep::Exchange, dump_application.clone());
         if dump_application.is_some() {
             // The host is about to empty them, and the load may fail.
             volumes.iter().for_each(|volume| self.open_loss_of(volume));
+        }
+        Ok(())
+    }
+
+    /// Checks that exactly one job is there to load a dump.
+    fn check_loader(
+        &self,
+        key: &BackupKey,
+        application: &Name,
+        volumes: &[VolumeKey],
+    ) -> Result<(), String> {
+        let jobs =
+            || self.state.jobs_of_deployment_cluster(&key.tenant, &key.deployment, &key.cluster);
+        let own = || jobs().filter(|(job, row)| job.application == *application && row.active);
+        let loaders = own().filter(|(job, row)| {
+            // A job follows its volumes to a spare.
+            let follows = || {
+                let own = self.state.volumes_of_job(job, &row.workload);
+                !matches!(job.slot, Slot::Host(_)) && volumes.iter().any(|at| own.contains(&at.id))
+            };
+            row.last_host() == Some(&key.host) || follows()
+        });
+        if loaders.count() > 1 {
+            return Err(
+                "the dump is of one job; scale its application to one job on this host".to_owned()
+            );
+        }
+        // After a rename, the restore would wait for the old application, and the new one for the restore.
+        if !self.is_before(18) && own().next().is_none() && jobs().any(|(_, row)| row.active) {
+            return Err(format!(
+                "the dump is of the application {application}, which this version does not run"
+            ));
         }
         Ok(())
     }
@@ -313,32 +343,6 @@ impl Decision<'_> {
         });
         if restore.earlier.is_none() {
             self.end_other_losses(key);
-        }
-    }
-
-    /// Stops the jobs that have to wait for a restore.
-    pub(super) fn stop_for_restore(&mut self, key: &BackupKey) {
-        let (state, mut all) = (&self.state, Vec::new());
-        for deployment in state.deployments_on(&key.tenant, &key.cluster) {
-            for (job, row) in
-                state.jobs_of_deployment_cluster(&key.tenant, deployment, &key.cluster)
-            {
-                let waits = |copy: &&Placement| {
-                    let workload = &copy.scheduled.workload;
-                    // That would uninstall a release.
-                    copy.scheduled.active
-                        && workload.driver != DriverKind::Helm
-                        && state
-                            .restore_obstacle(job, workload, Some(&copy.host))
-                            .is_some_and(|set| set.restore.step != RestoreStep::Fetch)
-                };
-                all.extend(
-                    row.placements.iter().filter(waits).map(|copy| (job.clone(), copy.assignment)),
-                );
-            }
-        }
-        for (key, assignment) in all {
-            self.emit(Event::PlacementRetired { key, assignment, why: RetireReason::Unfit });
         }
     }
 }

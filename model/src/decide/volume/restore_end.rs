@@ -14,6 +14,10 @@ impl Decision<'_> {
     ) {
         for volume in volumes {
             self.data_replaced(volume);
+            if restore.set_aside.contains(&volume.id) {
+                self.emit(Event::VolumeRemoved { key: volume.clone() });
+                continue;
+            }
             let used = self.context.revision;
             self.store_volume(volume.clone(), |copy| {
                 (copy.used, copy.left_on, copy.restore.0, copy.loss.0) = (used, None, None, None);
@@ -22,7 +26,8 @@ impl Decision<'_> {
             });
             self.end_other_losses(volume);
         }
-        self.record_restored(key, restore, volumes);
+        let filled = volumes.iter().filter(|volume| !restore.set_aside.contains(&volume.id));
+        self.record_restored(key, restore, &Vec::from_iter(filled.cloned()));
     }
 
     /// Ends a restore whose download has failed, if jobs may write to the data that it would replace. Returns whether it has.

@@ -130,7 +130,8 @@ impl Decision<'_> {
         let replaced = self.copies_to_replace(key)?;
         replaced.iter().try_for_each(|volume| self.check_not_restoring(volume))?;
         let volumes = replaced.iter().map(|volume| volume.moved_to(&key.host));
-        let volumes: Vec<VolumeKey> = volumes.filter(is_kept).collect();
+        let volumes = volumes.chain(self.former_volumes(key));
+        let (mut volumes, mut later): (Vec<_>, Vec<_>) = volumes.partition(is_kept);
         if volumes.is_empty() {
             let message = format!("{} no longer has the volume that {kept} was", key.deployment);
             let remedy = "move the data with `muster volume export` and `muster volume import`";
@@ -139,18 +140,13 @@ impl Decision<'_> {
         let mut source = source_with_id(&format!("replaced-{revision}"));
         source.options.kept = Some(revision);
         self.check_agent_restores(key, &source)?;
-        let restore = Restore {
-            id: self.context.revision,
-            since: self.context.time,
-            source,
-            overwrite: true,
-            allow_newer: true,
-            step: RestoreStep::Exchange,
-            dump_application: None,
-            failure: None,
-            earlier: self.earlier_volumes(key, &volumes).into(),
-        };
-        self.store_restore(&volumes, restore);
+        let time = self.state.volumes.get(kept).map(|copy| copy.created_at).unwrap_or_default();
+        later.retain(|volume| self.may_set_aside(volume, time) && !self.is_declared(volume));
+        volumes.extend(later.iter().cloned());
+        let keeps_jobs = self.keeps_jobs(key, &source, false);
+        let keeps_jobs = keeps_jobs.map_err(|text| Code::Conflict.reject(text).at("volume"))?;
+        let restore = self.local_restore(key, source, &volumes, &later);
+        self.store_restore(&volumes, Restore { keeps_jobs: keeps_jobs.into(), ..restore });
         self.stop_for_restore(key);
         done(super::resource(kept), true)
     }

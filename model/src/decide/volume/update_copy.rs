@@ -2,29 +2,32 @@
 
 use super::restore_source::{no_backup, source_with_id};
 use crate::{
-    BackupKey, Event, Name, Rejection, Restore, RestoreStep, ReturnCopies, RolloutPhase,
-    RolloutStep, VolumeKey,
+    BackupKey, Event, Name, Rejection, Restore, RestoreSource, ReturnCopies, RolloutPhase,
+    RolloutStep, UpdateCopy,
     decide::{Decided, Decision, check::CheckResult, done},
     rejection::Code,
 };
+use std::sync::Arc;
 
 impl Decision<'_> {
     pub(super) fn return_copies(&mut self, request: &ReturnCopies) -> Decided {
-        let ReturnCopies { tenant, deployment, copies } = request;
+        let ReturnCopies { tenant, deployment, copies, missed } = request;
         self.need_live_tenant(tenant)?;
         self.skip_waves(request)?;
-        for (cluster, host, id) in copies {
+        let key = |cluster: &Name, host: &Name| {
             let (tenant, deployment) = (tenant.clone(), deployment.clone());
-            let key =
-                BackupKey { tenant, deployment, cluster: cluster.clone(), host: host.clone() };
-            self.return_copy(&key, id)?;
+            BackupKey { tenant, deployment, cluster: cluster.clone(), host: host.clone() }
+        };
+        for (cluster, host, id) in copies {
+            self.return_copy(&key(cluster, host), id)?;
         }
+        missed.iter().for_each(|(cluster, host)| self.note_missed(&key(cluster, host)));
         done(format!("tenants/{tenant}/deployments/{deployment}"), !copies.is_empty())
     }
 
     /// Gives these clusters the present spec. Until their wave, the later version would change the restored data again.
     fn skip_waves(&mut self, request: &ReturnCopies) -> CheckResult {
-        let ReturnCopies { tenant, deployment, copies } = request;
+        let ReturnCopies { tenant, deployment, copies, .. } = request;
         self.finish_steps_of(tenant, deployment);
         let row = self.need_live_deployment(tenant, deployment)?;
         let Some(rollout) = row.rollout.as_deref() else { return Ok(()) };
@@ -64,32 +67,64 @@ impl Decision<'_> {
     fn return_copy(&mut self, key: &BackupKey, id: &str) -> CheckResult {
         self.check_host_of_restore(key)?;
         let copy = self.state.backups.get(key).and_then(|record| record.update.find(id));
-        let present = self.state.volumes_to_back_up(key).map(|(volume, _)| volume);
-        let is_copied = |at: &&VolumeKey| copy.is_some_and(|copy| copy.volumes.contains(&at.id));
-        let volumes: Vec<VolumeKey> = present.filter(is_copied).cloned().collect();
-        if volumes.is_empty() {
+        let present = || self.state.volumes_to_back_up(key);
+        let has_any = |copy: &&UpdateCopy| present().any(|(at, _)| copy.volumes.contains(&at.id));
+        let Some(copy) = copy.filter(has_any) else {
             let message = format!("{key} has no such copy of its present volumes");
             return no_backup("with_data", message, "run the command again for a new plan");
+        };
+        let (mut volumes, mut later) = (Vec::new(), Vec::new());
+        for (volume, row) in present() {
+            let is_copied = copy.volumes.contains(&volume.id);
+            // An application that the update has added may have started before the copy.
+            let is_added = !is_copied || row.used >= copy.before && !self.is_declared(volume);
+            let is_later = is_added && self.may_set_aside(volume, copy.time);
+            later.extend(is_later.then(|| volume.clone()));
+            volumes.extend((is_copied || is_later).then(|| volume.clone()));
         }
-        let mut source = source_with_id(id);
-        source.time = copy.map(|copy| copy.time);
-        source.options.is_local.0 = true;
+        let source = RestoreSource { time: Some(copy.time), ..local_source(id) };
         volumes.iter().try_for_each(|volume| self.check_not_restoring(volume))?;
         self.check_agent_restores(key, &source)?;
         self.cancel_restore(key);
-        let restore = Restore {
-            id: self.context.revision,
-            since: self.context.time,
-            source,
-            overwrite: true,
-            allow_newer: true,
-            step: RestoreStep::Exchange,
-            dump_application: None,
-            failure: None,
-            earlier: self.earlier_volumes(key, &volumes).into(),
-        };
-        self.store_restore(&volumes, restore);
+        self.store_restore(&volumes, self.local_restore(key, source, &volumes, &later));
         self.stop_for_restore(key);
         Ok(())
     }
+
+    /// Notes that the data on a host stays as the update has left it.
+    fn note_missed(&mut self, key: &BackupKey) {
+        let volumes = Vec::from_iter(self.state.volumes_to_back_up(key).map(|(at, _)| at.clone()));
+        let failed = Arc::new(Restore {
+            failure: Some("the host has reported no copy from before the update".to_owned()),
+            ..self.local_restore(key, local_source(""), &[], &[])
+        });
+        for volume in volumes {
+            self.store_volume(volume, |copy| copy.failed_restore.0 = Some(failed.clone()));
+        }
+    }
+
+    /// Follows a host that has restored a copy by itself. That undoes the migrations since then, and sets later volumes aside.
+    pub(in crate::decide) fn follow_return(&mut self, key: &BackupKey, copy: Option<&UpdateCopy>) {
+        let volumes = Vec::from_iter(self.state.volumes_to_back_up(key).map(|(at, _)| at.clone()));
+        for volume in volumes {
+            self.data_replaced(&volume);
+            if copy.is_some_and(|copy| !copy.volumes.contains(&volume.id))
+                && !volume.id.is_data_folder()
+                && self.has_agent_of_18(key)
+                && self
+                    .state
+                    .volumes
+                    .get(&volume)
+                    .is_some_and(|row| row.restore.is_none() && row.loss.is_none())
+            {
+                self.emit(Event::VolumeRemoved { key: volume });
+            }
+        }
+    }
+}
+
+fn local_source(id: &str) -> RestoreSource {
+    let mut source = source_with_id(id);
+    source.options.is_local.0 = true;
+    source
 }

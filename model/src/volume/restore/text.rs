@@ -27,6 +27,7 @@ impl State {
         } else if row.is_some_and(|row| row.agent_lacks(16)) {
             "waits for an upgrade of the agent"
         } else if set.restore.source.options.kept.is_none()
+            && (self.is_before(18) || !*set.restore.source.options.is_local)
             && self.backup_target(tenant, set.key.clone()).is_none()
         {
             "waits for a backup policy that names the deployment"

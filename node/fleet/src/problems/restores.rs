@@ -3,8 +3,25 @@
 use super::ProblemGroup;
 use crate::{FleetView, rows::ListItem};
 use api::v1::Health;
-use model::{BackupKey, Deployment, Name};
+use model::{BackupKey, Deployment, Name, RestoreSet};
 use std::collections::BTreeMap;
+
+/// The ways on from a restore that has failed and ended. They touch no other site.
+fn next_attempt(set: &RestoreSet<'_>) -> String {
+    let (BackupKey { deployment, cluster, host, .. }, source) = (&set.key, &set.restore.source);
+    let command = format!("muster volume restore {deployment}/{cluster} --host {host}");
+    let from = source.options.from.as_ref().map(|name| format!(" --from {name}"));
+    let (from, dump) =
+        (from.unwrap_or_default(), if source.options.uses_dump { " --dump" } else { "" });
+    let again = match source.id.as_str() {
+        _ if source.options.kept.is_some() => "`muster volume use` tries again".to_owned(),
+        "" => format!(
+            "`muster backup list {deployment}/{cluster}` shows the ids for `{command} --backup ID`"
+        ),
+        id => format!("`{command} --backup {id}{from}{dump}` tries again"),
+    };
+    format!("{again}, and `{command} --cancel` ends this problem.")
+}
 
 impl<'a> FleetView<'a> {
     /// For each deployment one problem about its failed restores, and one about the others.
@@ -32,11 +49,7 @@ impl<'a> FleetView<'a> {
             if found.needs_text_of(&first.cluster) {
                 let BackupKey { cluster, host, .. } = &set.key;
                 let remedy = if set.has_ended {
-                    let (command, id) =
-                        (format!("muster volume restore {name}/{cluster}"), &set.restore.source.id);
-                    format!(
-                        "`{command} --backup {id}` tries again, and `{command} --cancel` ends this problem."
-                    )
+                    next_attempt(&set)
                 } else if set.restore.step == model::RestoreStep::Undo {
                     format!(
                         "Its jobs then start again. If the host is away, `muster volume restore {name}/{cluster} --cancel` ends the wait."

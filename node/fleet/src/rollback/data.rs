@@ -3,8 +3,9 @@
 use super::target::{RollbackTarget, before_update};
 use api::{schedule::local_text, v1};
 use model::{
-    BackupKey, Command, CopyState, Deployment, DeploymentSpec, Name, Rejection, RestoreCommand,
-    ReturnCopies, State, UpdateCopy, VolumeCommand, rejection::Code,
+    BackupKey, Command, Contact, CopyEventKind, CopyState, Deployment, DeploymentSpec, Name,
+    Placement, Rejection, RestoreCommand, RestoreSet, ReturnCopies, Revision, State, UpdateCopy,
+    VolumeCommand, rejection::Code,
 };
 
 /// Most hosts that a plan names.
@@ -14,6 +15,65 @@ const NAMED_MAX: usize = 20;
 pub(super) struct DataPlan<'a> {
     copies: Vec<(BackupKey, &'a UpdateCopy)>,
     without_copy: Vec<BackupKey>,
+    /// Those of them on which the update may have run.
+    missed: Vec<(Name, Name)>,
+    /// Whether an earlier request is still restoring a copy.
+    is_under_way: bool,
+    /// Whether the deployment has the target's version and settings already.
+    is_at_target: bool,
+}
+
+/// The restores of copies that are under way or have failed.
+pub(crate) fn returns<'a>(
+    state: &'a State,
+    tenant: &Name,
+    row: &Deployment,
+) -> Vec<RestoreSet<'a>> {
+    let mut all = state.restores_of(tenant, Some(&row.meta.name));
+    all.retain(|set| *set.restore.source.options.is_local);
+    all
+}
+
+/// A host that has a copy for the present spec, and the same data as at this revision.
+pub(crate) fn host_with_unrestored_copy(
+    state: &State,
+    tenant: &Name,
+    row: &Deployment,
+    since: Revision,
+) -> Option<BackupKey> {
+    let mut keys = DataPlan::of(state, tenant, row, &row.spec).copies.into_iter().map(|own| own.0);
+    keys.find(|key| state.volumes_to_back_up(key).all(|(_, copy)| copy.used <= since))
+}
+
+/// Whether a version after `target` may have changed the data on a host that has no copy to restore.
+fn is_missed(state: &State, key: &BackupKey, row: &Deployment, target: &DeploymentSpec) -> bool {
+    let earlier = row.revisions.iter().map(|own| (&**own.note, &own.spec));
+    let all = Vec::from_iter(earlier.chain([(&**row.note, &row.spec)]));
+    let Some(last) = all.iter().rposition(|own| !own.1.runs_like(target)) else { return false };
+    let first = all[..last].iter().rposition(|own| own.1.runs_like(target)).map_or(0, |at| at + 1);
+    let update = all[first].0;
+    let is_later = |revision: Revision| {
+        let found = all[first..].iter().rfind(|own| *own.0.revision <= revision);
+        found.is_some_and(|own| !own.1.runs_like(target))
+    };
+    if let Some(record) = state.backups.get(key) {
+        let mut copies = record.update.copies.iter();
+        if copies.any(|copy| copy.state == CopyState::Restored && is_later(copy.before)) {
+            return false;
+        }
+        if let Some(event) = record.update.event.as_ref().filter(|own| is_later(own.before)) {
+            return !matches!(event.kind, CopyEventKind::Blocked(_) | CopyEventKind::Returned(_));
+        }
+    }
+    let contact = state.host(&key.tenant, &key.host).map(|host| &host.contact);
+    let has_left = matches!(contact, Some(Contact::Lost { since, .. }) if *since >= update.at);
+    let may_have_run = |copy: &Placement| {
+        let current = copy.current.as_ref();
+        has_left && copy.scheduled.revision >= *update.revision
+            || current.is_some_and(|own| is_later(own.spec_revision) && own.since >= update.at)
+    };
+    let jobs = state.jobs_of_deployment_cluster(&key.tenant, &key.deployment, &key.cluster);
+    jobs.flat_map(|(_, job)| &job.placements).filter(|copy| copy.host == key.host).any(may_have_run)
 }
 
 fn some_of(names: impl ExactSizeIterator<Item = String>) -> String {
@@ -39,7 +99,14 @@ pub(super) fn unfinished_rollback<'a>(
             .copies
             .iter()
             .any(|(_, copy)| is_awaited(copy));
-    is_open.then_some(RollbackTarget { generation: row.meta.generation, spec: &row.spec })
+    // A command that is repeated after its wait has failed must not return to the version that it has taken back.
+    let has_begun = || {
+        let alike = row.revisions.iter().rev().take_while(|own| own.spec.runs_like(&row.spec));
+        let since = alike.last().map_or(*row.note.revision, |own| *own.note.revision);
+        is_rollback && returns(state, tenant, row).iter().any(|set| set.restore.id >= since)
+    };
+    (is_open || has_begun())
+        .then_some(RollbackTarget { generation: row.meta.generation, spec: &row.spec })
 }
 
 impl<'a> DataPlan<'a> {
@@ -50,19 +117,33 @@ impl<'a> DataPlan<'a> {
         target: &DeploymentSpec,
     ) -> Self {
         let (name, mut copies, mut without_copy) = (&row.meta.name, Vec::new(), Vec::new());
+        let (mut missed, mut is_under_way) = (Vec::new(), false);
         let has_policy = state.backup_policy_of(tenant, name).is_some();
         for key in state.backup_candidates(tenant, name, None) {
             let present =
                 Vec::from_iter(state.volumes_to_back_up(&key).map(|(at, _)| at.id.clone()));
-            let record = state.backups.get(&key).filter(|_| has_policy);
+            let record = state.backups.get(&key).filter(|_| has_policy || state.keeps_copies(&key));
             let copy = record.and_then(|record| record.update.for_rollback(row, target));
+            let pending = state.restore_at(&key).map(|set| &set.restore.source.id);
             match copy.filter(|copy| present.iter().any(|id| copy.volumes.contains(id))) {
+                Some(copy) if pending == Some(&copy.id) => is_under_way = true,
                 Some(copy) => copies.push((key, copy)),
                 None if present.is_empty() => {}
-                None => without_copy.push(key),
+                None => {
+                    if state.globals.feature_level >= 18 && is_missed(state, &key, row, target) {
+                        missed.push((key.cluster.clone(), key.host.clone()));
+                    }
+                    without_copy.push(key);
+                }
             }
         }
-        Self { copies, without_copy }
+        Self {
+            copies,
+            without_copy,
+            missed,
+            is_under_way,
+            is_at_target: target.runs_like(&row.spec),
+        }
     }
 
     fn hosts_without_copy(&self) -> String {
@@ -71,12 +152,14 @@ impl<'a> DataPlan<'a> {
 
     /// The command that follows the rollback. Without any copy, that could only seem to have brought the data back.
     pub(super) fn command(&self, tenant: &Name, name: &Name) -> Result<Command, Rejection> {
-        if self.copies.is_empty() {
+        if self.copies.is_empty() && !self.is_under_way {
             let hosts = self.hosts_without_copy();
             let place = if hosts.is_empty() { hosts } else { format!(" on {hosts}") };
             let message = format!("there is no copy of {name} from before the update{place}");
+            // A further rollback would leave the version that the caller wants.
+            let plain = if self.is_at_target { "" } else { "roll back without --with-data; " };
             let remedy = format!(
-                "roll back without --with-data; `muster backup list {name}` shows what `muster volume restore` can bring back"
+                "{plain}`muster backup list {name}` shows what `muster volume restore` can bring back"
             );
             return Err(Rejection { remedy, ..Code::NoBackup.reject(message).at("with_data") });
         }
@@ -87,6 +170,7 @@ impl<'a> DataPlan<'a> {
             tenant: tenant.clone(),
             deployment: name.clone(),
             copies: copies.collect(),
+            missed: self.missed.clone().into(),
         };
         let restore = Box::new(RestoreCommand::ReturnCopies(request));
         Ok(Command::Volume(Box::new(VolumeCommand::Restore(restore))))

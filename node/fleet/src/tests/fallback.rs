@@ -220,25 +220,3 @@ fn a_copy_on_standby_does_not_serve_for_an_application_of_its_own_version() {
     fleet.let_pass(61_000);
     assert_eq!(group_site(&fleet), (Health::Failing, 1));
 }
-
-fn restore_warning(fleet: &Fleet) -> Option<v1::Warning> {
-    let (tenant, deployment) = (fleet.tenant.clone(), name("shop"));
-    let key = model::BackupKey { tenant, deployment, cluster: name("c01"), host: name("h01") };
-    crate::rollback::restore_warning(&fleet.state, &key)
-}
-
-#[test]
-fn a_restore_warns_while_a_site_relies_on_its_fallback() {
-    let mut fleet = Fleet::running();
-    let before = fleet.begin_update(OnFailure::Pause);
-    assert_eq!(restore_warning(&fleet), None);
-    // Damaged data, which is the reason for most restores, may keep the earlier version from being ready.
-    fleet.fall_back(before, false);
-    assert!(restore_warning(&fleet).unwrap().message.contains("`muster rollback shop`"));
-
-    let mut fleet = updating_group(["db", "web"]);
-    fleet.report_member("store", Phase::Stopping, true);
-    assert_eq!(restore_warning(&fleet), None);
-    fleet.report_member("db", Phase::Failed, false);
-    assert_eq!(restore_warning(&fleet).unwrap().code, "VERSION_FAILED");
-}

@@ -106,8 +106,6 @@ impl ResourceApi {
         let set = state.restore_at(&key);
         let mut volumes = set.iter().flat_map(|set| &set.volumes).filter(|_| !asked.cancel);
         outcome.warnings.extend(volumes.find_map(|volume| newer_copy(&state, volume)));
-        let fallback = || node_fleet::rollback::restore_warning(&state, &key);
-        outcome.warnings.extend((!asked.cancel).then(fallback).flatten());
         let source = set.as_ref().map(|set| &set.restore.source);
         Ok(v1::VolumesRestore {
             outcome: Some(outcome),
