@@ -193,7 +193,7 @@ function more({ meta: { name, resource: own }, cordoned, contact, declared_lost,
       method: "Hosts/DeclareLost",
       name,
       destroys: () => true,
-      text: "Its jobs may then start on other hosts, without their data. Do this only if the machine will not return. Replacing the host also restores their backups.",
+      text: "Its jobs may then start on other hosts. Those with data wait for a restore, or until you accept the loss. Do this only if the machine will not return. Replacing the host also restores their backups.",
       change: () => ({ calls: [step("Hosts/DeclareLost", { resource: own, lost: true })], command: muster("host", "declare-lost", name) }),
     });
   const values = { reason: "" };

@@ -136,8 +136,6 @@ impl Session {
             Some("this uninstalls Helm releases")
         } else if has("DATA_REPLACED") {
             Some("this sets aside the data that was written since the update")
-        } else if has("STARTS_EMPTY") {
-            Some("this gives up the data on that machine")
         } else if has("MOVES_DATA") {
             Some("this stops each job while its last changes are copied")
         } else if has("UPDATE_CANCELLED") {

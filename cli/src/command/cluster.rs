@@ -64,7 +64,7 @@ pub enum Verb {
         #[command(flatten)]
         wait: WaitFlag,
     },
-    /// Remove hosts from a cluster; their jobs move to other hosts
+    /// Remove hosts from a cluster; their jobs move to other hosts with their data
     #[command(after_help = "Examples:\n  \
         muster cluster remove-host north till-17")]
     RemoveHost {

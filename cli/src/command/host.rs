@@ -124,12 +124,13 @@ pub enum Verb {
     Drain(drain::Arguments),
     /// Replace a dead machine, and restore its volumes from their backups
     Replace(replace::Arguments),
-    /// Declare that a host will not return, so that its jobs can start elsewhere without their data
+    /// Declare that a host will not return, so that its jobs can start elsewhere
     #[command(after_help = "Examples:\n  \
         muster host declare-lost till-17\n  \
         muster host declare-lost till-17 --undo\n\
         \n\
-        To get the data back too, use `muster host replace` instead.")]
+        Jobs with data wait for a restore or `muster volume accept-loss`.\n\
+        `muster host replace` restores the data too.")]
     DeclareLost {
         /// Name of the host
         name: String,

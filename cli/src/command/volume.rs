@@ -52,7 +52,7 @@ pub enum Verb {
     Use(choose::Arguments),
     /// Bring a backup back into the volumes of a deployment
     Restore(restore::Arguments),
-    /// Go on without the data that a volume has lost
+    /// Go on without data that is lost, or on a host that is out of reach
     AcceptLoss(loss::Arguments),
     /// Delete a volume that no job uses
     #[command(after_help = "Examples:\n  \
@@ -92,6 +92,7 @@ fn state(row: &Value) -> String {
     match row["doubt"].as_str().filter(|_| row["state"] == "unused") {
         Some(doubt) => format!("in doubt: {doubt}"),
         None if row["restore"]["failed"] == true => "restore failed".to_owned(),
+        None if row["loss"].is_string() && row["lost_on"].is_null() => "out of reach".to_owned(),
         None if row["loss"].is_string()
             && (row["state"] == "in_use" || row["state"] == "unused") =>
         {

@@ -4,7 +4,7 @@ use super::{TaskKey, TaskOwner, TaskPart, desired::TaskWork};
 use crate::{
     Group, Hold, Name, Obstacle, Resources, State, VolumeId, VolumeKey, bound_hosts, data_doubt,
     expected_workload, is_placeable,
-    job::feasible::{able, fits, gets_orders},
+    job::feasible::{able, belongs, fits, gets_orders},
     limits::HOST_TASKS_MAX,
     replay,
 };
@@ -133,6 +133,14 @@ fn move_of<'a>(state: &'a State, work: &'a TaskWork) -> Option<&'a crate::DataMo
     state.moves_of_volumes(&work.job, &work.workload).find(|own| own.step >= crate::MoveStep::Clear)
 }
 
+/// Whether the volumes of a task are on a former member. Only those of jobs move.
+fn has_left(state: &State, work: &TaskWork, host: &Name) -> bool {
+    !state.is_before(18)
+        && !state.jobs.contains(&work.job)
+        && belongs(state, &work.job, host).is_err()
+        && bound_hosts(state, &work.job, &work.workload).contains(host)
+}
+
 /// Whether a host may keep a schedule. Being out of contact does not matter.
 pub(crate) fn may_keep(state: &State, key: &TaskKey, work: &TaskWork, host: &Name) -> bool {
     let is_drained = state.host(&key.tenant, host).is_some_and(|row| *row.draining);
@@ -157,6 +165,12 @@ pub(crate) fn choose(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Na
         return Err(doubt.to_string().into());
     }
     let (tenant, pinned) = (&key.tenant, pinned(state, key, work)?);
+    if let Some(host) = pinned.as_ref().filter(|host| has_left(state, work, host)) {
+        let way_out = format!("`muster drain {host} --without-data` lets it start empty");
+        return Err(
+            format!("its data is on host {host}, which has left the cluster; {way_out}").into()
+        );
+    }
     let members = state.cluster(tenant, &key.cluster).into_iter().flat_map(|row| &row.spec.members);
     let mut hosts: Vec<&Name> =
         pinned.as_ref().map_or_else(|| members.collect(), |host| vec![host]);

@@ -107,6 +107,7 @@ impl<'a> ListItem<'a> {
             }
             Self::Volume(_, row) if row.restore.is_some() => Health::Updating,
             Self::Volume(key, _) if view.state.open_loss(key).is_some() => Health::Failing,
+            Self::Volume(key, _) if view.state.awaited_data(key).is_some() => Health::Failing,
             Self::Volume(_, row) if row.failed_restore.is_some() => Health::Degraded,
             Self::Volume(key, _) if view.state.users_of_volume(key).next().is_some() => {
                 Health::Healthy

@@ -31,6 +31,7 @@ impl FleetView<'_> {
     ) -> v1::DeploymentProgress {
         let facts = self.state.progress((self.tenant, row), outage_end, self.now);
         let mut progress = progress_to_proto(row, &facts);
+        progress.leaving = self.move_of(row, &facts).or(progress.leaving);
         progress.in_steps = self.state.is_in_steps(self.tenant, &row.meta.name).then_some(true);
         let own = match change.goal() {
             _ if row.meta.deletion.is_some() => None,
@@ -64,6 +65,12 @@ impl FleetView<'_> {
         // A script that reads only `done` must not take the rollback for its update.
         let done = progress.done && !(is_update && row.undone_failure().is_some());
         v1::DeploymentProgress { verdict: Some(verdict), done, ..progress }
+    }
+
+    /// The state of the move that keeps a job on a host that has left its cluster.
+    fn move_of(self, row: &Deployment, facts: &RolloutProgress<'_>) -> Option<String> {
+        let mut all = self.state.move_statuses(self.tenant, facts.leaving.first()?.1).into_iter();
+        all.find(|status| status.job.deployment == row.meta.name).map(|status| status.text)
     }
 
     /// Names the hosts of a deployment that are in contact, but count as absent because their agents are outdated.

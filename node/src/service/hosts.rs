@@ -36,7 +36,7 @@ fn still_runs(state: &State, command: &Command) -> Option<v1::Warning> {
     })
 }
 
-/// Warns if a declaration of loss lets jobs start without data that has a backup.
+/// Warns if a declaration of loss concerns data that has a backup.
 fn has_backups(state: &State, command: &Command) -> Option<v1::Warning> {
     let Command::DeclareHostLost { tenant, host, lost: true } = command else { return None };
     let mut records = state
@@ -239,7 +239,6 @@ impl Service for Hosts {
         let v1::DistrustHostRequest { validate_only, request_id, .. } = &call.request;
         let options = WriteOptions { validate_only: *validate_only, request_id };
         let mut response = self.0.changed(&call, guarded, options).await?;
-        theft::drop_drain_advice(response.get_mut());
         if let Ok(command @ Command::DistrustHost { tenant, host, .. }) = &command {
             // A trial has changed nothing, and this node may be behind the real change.
             let (mut state, now) = self.0.context.fork();

@@ -1,7 +1,7 @@
 //! The data that jobs lose sight of by a change.
 //!
-//! Data follows a job only in a drain. A job loses sight of it when the job leaves its host otherwise, no longer mounts a volume or is
-//! removed, and when the volume is deleted. A job that an operator stops keeps its data.
+//! A job loses sight of its data when its host is given up and cannot send it, when the job no longer mounts a volume or
+//! is removed, and when the volume is deleted. A job that an operator stops keeps its data.
 
 use model::{
     JobKey, Key, Name, Placement, ReplicaMode, RowChange, Slot, State, VolumeId, VolumeKey,
@@ -22,6 +22,8 @@ pub enum DataFate {
     Deleted,
     /// It stays on its host, and its owner starts elsewhere without it.
     LeftBehind,
+    /// It stays on its host, and its owner waits for it.
+    Awaited,
     /// Its job runs on, and no longer mounts it.
     Unmounted,
     /// Its job is removed.
@@ -81,8 +83,14 @@ impl<'a> Losses<'a> {
             self.of_jobs.extend(volumes.iter().cloned());
             // `finish` lists deleted volumes one by one.
             volumes.retain(|volume| !self.is_deleted(volume));
-            let fate = if moves {
-                DataFate::LeftBehind
+            let fate = if let Some(new) = new.as_ref().filter(|_| moves) {
+                let is_reached = after.host(&key.tenant, &copy.host).is_some_and(model::in_contact);
+                if is_reached && after.stays_until_moved(key, &copy.host) {
+                    continue;
+                }
+                // The rows of a deleted host stay, as losses.
+                let waits = bound_hosts(after, key, new).contains(&copy.host);
+                if waits { DataFate::Awaited } else { DataFate::LeftBehind }
             } else if let Some(new) = &new {
                 let kept = after.volumes_of_job(key, new);
                 volumes.retain(|volume| !kept.contains(&volume.id));
@@ -134,7 +142,10 @@ impl<'a> Losses<'a> {
             let fate = if self.is_deleted(key) {
                 DataFate::Deleted
             } else if !self.of_jobs.contains(key) && is_left() {
-                DataFate::LeftBehind
+                let is_kept = !after.is_before(18)
+                    && is_current(after)
+                    && !after.host(&key.tenant, &key.host).is_some_and(leaves_data);
+                if is_kept { DataFate::Awaited } else { DataFate::LeftBehind }
             } else {
                 continue;
             };
@@ -183,10 +194,12 @@ impl<'a> Losses<'a> {
             && self.after.volumes.get(key).is_some_and(|copy| copy.deleting)
     }
 
-    /// Whether the change lets a job start on another host than `host`, now or when one has room.
+    /// Whether the change sends a job away from `host`, now or when another one has room.
     fn moves(&self, key: &JobKey, host: &Name, [old, new]: [&Workload; 2]) -> bool {
         let is_released = || {
-            old.on_disconnect != new.on_disconnect
+            let consents = |state: &State| state.fails_over_without_data(key);
+            (old.on_disconnect != new.on_disconnect
+                || consents(self.before) != consents(self.after))
                 && bound_hosts(self.before, key, old).contains(host)
                 && !bound_hosts(self.after, key, new).contains(host)
         };
@@ -194,7 +207,7 @@ impl<'a> Losses<'a> {
             && (self.is_given_up((&key.tenant, &key.cluster), host) || is_released())
     }
 
-    /// Whether the change adds a reason why the data on a host no longer binds the jobs of a cluster.
+    /// Whether the change adds a reason why the jobs of a cluster cannot stay with the data on a host.
     fn is_given_up(&self, (tenant, cluster): (&Name, &Name), host: &Name) -> bool {
         let reasons = |state: &State| {
             let row = state.host(tenant, host);
@@ -202,12 +215,16 @@ impl<'a> Losses<'a> {
                 state.cluster_of(tenant, host) != Some(cluster),
                 state.cluster(tenant, cluster).is_none_or(|row| row.meta.deletion.is_some()),
                 row.is_none_or(|row| row.meta.deletion.is_some()),
-                row.is_some_and(|row| *row.draining && !row.drains_with_data()),
+                row.is_some_and(leaves_data),
                 row.is_some_and(|row| row.declared_lost),
             ]
         };
         reasons(self.before).into_iter().zip(reasons(self.after)).any(|(was, is)| is && !was)
     }
+}
+
+fn leaves_data(host: &model::Host) -> bool {
+    *host.draining && !*host.sends_data
 }
 
 /// The workload of a job, or the one with which a stopped job would start again.

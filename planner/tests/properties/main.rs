@@ -4,6 +4,7 @@
 
 mod fixture;
 mod groups;
+mod leaving;
 mod placing;
 mod reservations;
 mod sidecars;

@@ -39,6 +39,7 @@ impl ModelSimulation {
             }
             if (self.now - began).is_multiple_of(60_000) {
                 self.end_waits_of_the_restore();
+                self.leave_data_of_deleted_hosts();
             }
         }
         if self.violation.is_none() {
@@ -91,6 +92,18 @@ impl ModelSimulation {
         }
         if let Some(command) = accept_backup(&self.nodes[0].state) {
             self.ask(command, true);
+        }
+    }
+
+    /// These agents move no data, so the deletion of a host with data waits for the consent to go without it.
+    fn leave_data_of_deleted_hosts(&mut self) {
+        let all = self.nodes[0].state.hosts.iter().filter(|(_, row)| row.meta.deletion.is_some());
+        for (tenant, host) in all.map(|(at, _)| at.clone()).collect::<Vec<_>>() {
+            let (drain, without_data) = (true.into(), true.into());
+            self.ask(
+                Command::CordonHost { tenant, host, cordoned: true, drain, without_data },
+                true,
+            );
         }
     }
 

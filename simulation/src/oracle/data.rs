@@ -64,8 +64,9 @@ impl DataHistory {
         for key in newest.chain(state.volumes.iter().map(|(key, _)| key.clone())) {
             let VolumeKey { tenant, deployment, cluster, host, .. } = key.clone();
             let copy = state.volumes.get(&key);
-            let is_decided =
-                copy.is_some_and(|copy| copy.deleting) || decides_on(&key, command, applied);
+            let is_decided = copy
+                .is_some_and(|copy| copy.deleting || state.is_given_up(&key, copy))
+                || decides_on(&key, command, applied);
             // No job misses the data of a deleted host while its deployment is not on the cluster.
             let at = (tenant.clone(), deployment.clone(), cluster.clone());
             let is_unwanted = copy.is_none() && !state.deployment_clusters.contains(&at);

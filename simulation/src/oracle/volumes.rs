@@ -182,7 +182,8 @@ fn stays_with_data(
         else {
             continue;
         };
-        if !is_given_up(state, job, &old, workload.on_disconnect) {
+        let left = VolumeKey { host: old.clone(), ..key.clone() };
+        if !may_leave(state, job, &left, workload.on_disconnect) {
             return Err(format!("{job} goes to {}, and leaves its data on {old}", copy.host));
         }
         if row.left_on.as_ref() != Some(&old) {
@@ -195,7 +196,18 @@ fn stays_with_data(
     Ok(())
 }
 
-/// Whether an operator, or the job's policy, lets a job leave a host.
+/// Whether a job has the consent to go without a copy.
+fn may_leave(state: &State, job: &JobKey, left: &VolumeKey, policy: OnDisconnect) -> bool {
+    let copy = state.volumes.get(left);
+    let needs_none = state.is_before(18)
+        || state.fails_over_without_data(job)
+        || copy.is_none_or(|copy| *copy.awaits_first_use);
+    copy.is_some_and(|copy| copy.given_up_in.is_some())
+        || state.host(&job.tenant, &left.host).is_some_and(|row| *row.draining && !*row.sends_data)
+        || needs_none && is_given_up(state, job, &left.host, policy)
+}
+
+/// Whether an operator, or the job's policy, asks for another host.
 pub(super) fn is_given_up(state: &State, job: &JobKey, host: &Name, policy: OnDisconnect) -> bool {
     let Some(row) = state.host(&job.tenant, host) else { return true };
     let is_member = state

@@ -16,7 +16,7 @@ use api::{rpc, v1};
     muster volume accept-loss shop/north/data\n  \
     muster volume accept-loss cache --yes\n\
     \n\
-    The problem ends, and a job that waits for a lost volume starts with an empty one. No data is deleted.")]
+    The problem ends, and a job that waits for the volume starts with an empty one. No data is deleted.")]
 pub struct Arguments {
     /// Name of the volume, or DEPLOYMENT[/CLUSTER] for all its losses
     name: String,
@@ -70,7 +70,7 @@ pub(super) async fn accept(session: &Session, arguments: Arguments) -> Result<()
     if rows.len() > SHOWN {
         session.printer.say(&format!("  and {} more", rows.len() - SHOWN));
     }
-    if has_older && rows.iter().any(|row| row["state"] == "lost") {
+    if has_older && rows.iter().any(|row| row["state"] == "lost" || row["lost_on"].is_null()) {
         session
             .printer
             .say("a job that gets another host starts on the older copy that it has left there");

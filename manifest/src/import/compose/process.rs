@@ -26,6 +26,7 @@ pub(super) fn add(application: &mut Application<'_>) {
     add_probe(application);
     add_idle_probe(application);
     add_migrations(application);
+    add_failover(application);
     add_resources(application);
     add_limits(application);
     add_privileges(application);
@@ -244,6 +245,14 @@ fn add_migrations(application: &mut Application<'_>) {
         all.push(migration);
     }
     application.put("migrations", list, all);
+}
+
+/// `false` is kept too, because it ends an inherited consent.
+fn add_failover(application: &mut Application<'_>) {
+    let stated = application.service.get(super::schema::EXTENSION).get("failoverWithoutData");
+    if let Content::Bool(value) = stated.content {
+        application.manifest["failoverWithoutData"] = value.into();
+    }
 }
 
 /// CPU and memory. A limit alone would reserve its amount in a manifest, so it gets a reservation of 0.

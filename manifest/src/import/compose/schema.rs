@@ -143,6 +143,7 @@ pub(super) const SERVICE: Shape = Object(&[
         Object(&[
             ("idleProbe", IDLE_PROBE),
             ("maxDefer", Kept(&Duration)),
+            ("failoverWithoutData", Kept(&Bool)),
             ("migrations", List(&MIGRATION)),
         ]),
     ),

@@ -16,7 +16,11 @@ pub(super) fn to_proto((fate, of_jobs): (DataFate, bool), loss: &DataLoss) -> v1
         ),
         (DataFate::LeftBehind, true) => (
             format!("the data of {jobs} stays on {place}"),
-            "on other hosts they start empty, or with an older copy; `muster drain` first moves the data, if both hosts are in contact",
+            "on other hosts they start empty, or with an older copy",
+        ),
+        (DataFate::Awaited, _) => (
+            format!("the data of {} stays on {place}", if of_jobs { &jobs } else { &volumes }),
+            "jobs wait until it has moved or is restored, or until you run `muster volume accept-loss`",
         ),
         (DataFate::LeftBehind, false) => (
             format!(
@@ -33,7 +37,7 @@ pub(super) fn to_proto((fate, of_jobs): (DataFate, bool), loss: &DataLoss) -> v1
             "the jobs are removed, and their data stays on the disk",
         ),
     };
-    let is_placed = fate == DataFate::LeftBehind && host.is_some();
+    let is_placed = matches!(fate, DataFate::LeftBehind | DataFate::Awaited) && host.is_some();
     let item = |item: &LostData| v1::LostData {
         job: item.job.clone().and_then(|key| api::resource::format(&Key::Job(key))),
         host: item.host.to_string(),
@@ -42,7 +46,7 @@ pub(super) fn to_proto((fate, of_jobs): (DataFate, bool), loss: &DataLoss) -> v1
     };
     let fate_in_api = match fate {
         DataFate::Deleted => v1::DataFate::Deleted,
-        DataFate::LeftBehind => v1::DataFate::LeftBehind,
+        DataFate::LeftBehind | DataFate::Awaited => v1::DataFate::LeftBehind,
         DataFate::Unmounted => v1::DataFate::Unmounted,
         DataFate::Unused => v1::DataFate::Unused,
     };

@@ -1,10 +1,11 @@
 //! Volumes that lack the data of their jobs.
 
 use super::ProblemGroup;
-use crate::{FleetView, counted, rows::ListItem};
+use crate::{FleetView, counted, health::takes_orders, rows::ListItem};
 use api::v1::Health;
 use model::{
-    Contact, DataLoss, Deployment, ExpectedData, LossCause, Name, StoredVolume, VolumeKey,
+    Contact, DataLoss, Deployment, ExpectedData, HostState, LossCause, Name, StoredVolume,
+    Timestamp, VolumeKey,
 };
 use std::collections::BTreeMap;
 
@@ -12,8 +13,11 @@ impl<'a> FleetView<'a> {
     /// One problem for each deployment, which need not exist any more.
     pub(super) fn of_losses(self, only: Option<&'a Deployment>) -> Vec<ProblemGroup<'a>> {
         let mut groups: BTreeMap<&Name, ProblemGroup<'a>> = BTreeMap::new();
-        for (key, copy) in self.state.losses(self.tenant) {
-            let (name, Some(loss)) = (&key.deployment, copy.loss.as_deref()) else { continue };
+        let losses = self.state.losses(self.tenant);
+        let losses = losses.filter(|(key, _)| self.state.awaited_data(key).is_none());
+        let losses = losses.filter_map(|(key, copy)| Some((key, copy, copy.loss.as_ref()?.since)));
+        for (key, copy, since) in self.awaited_volumes().chain(losses) {
+            let name = &key.deployment;
             // `of_restores` has the volumes that a backup is about to fill.
             if only.is_some_and(|only| only.meta.name != *name) || copy.restore.is_some() {
                 continue;
@@ -25,9 +29,10 @@ impl<'a> FleetView<'a> {
                     .map(|row| (row, row.workload_revision)),
                 ..ProblemGroup::new(format!("data/{name}"), Health::Failing, self.now)
             });
-            found.add(self, ListItem::Volume(key, copy), loss.since);
+            found.add(self, ListItem::Volume(key, copy), since);
             if found.needs_text_of(&key.cluster) {
-                found.text = self.loss_text(key, copy, loss);
+                let of_loss = || Some(self.loss_text(key, copy, copy.loss.as_deref()?));
+                found.text = self.awaited_text(key).or_else(of_loss).unwrap_or_default();
             }
         }
         let titled = |(name, found): (&Name, ProblemGroup<'a>)| {
@@ -36,6 +41,31 @@ impl<'a> FleetView<'a> {
             ProblemGroup { title, ..found }
         };
         groups.into_iter().filter(|(_, found)| !found.cases.is_empty()).map(titled).collect()
+    }
+
+    /// The volumes for which jobs wait. A site without any contact has its own problem, and could start no job anyway.
+    fn awaited_volumes(self) -> impl Iterator<Item = (&'a VolumeKey, &'a StoredVolume, Timestamp)> {
+        let absent =
+            self.hosts().filter(|row| !takes_orders(row) || row.state == HostState::Untrusted);
+        absent.flat_map(move |row| {
+            let is_awaited = move |(key, _): &(&VolumeKey, &StoredVolume)| {
+                let cluster = self.state.cluster(self.tenant, &key.cluster);
+                cluster.is_some_and(|cluster| self.reach(cluster).connected > 0)
+                    && self.state.awaited_data(key).is_some()
+            };
+            let all = self.state.volumes_on(self.tenant, &row.meta.name).filter(is_awaited);
+            all.map(move |(key, copy)| (key, copy, ListItem::Host(row).since(self)))
+        })
+    }
+
+    fn awaited_text(self, key: &VolumeKey) -> Option<String> {
+        let why = self.state.awaited_data(key)?;
+        let restore = self.state.restores_in(self.tenant, &key.deployment, &key.cluster).pop();
+        let next = match restore {
+            Some(set) => format!("A restore on host {} is under way", set.key.host),
+            None => format!("You can {}", self.state.ways_to_data(key)),
+        };
+        Some(format!("A job waits for the volume {key}: {why}. {next}."))
     }
 
     fn loss_text(self, key: &VolumeKey, copy: &StoredVolume, loss: &DataLoss) -> String {
@@ -74,9 +104,7 @@ impl<'a> FleetView<'a> {
         let records = || self.state.backups_of(self.tenant, Some(deployment), Some(cluster));
         let origin = self.state.host(self.tenant, &loss.host);
         let is_left = self.state.data_left_on(key, copy) == Some(&loss.host)
-            && origin.is_none_or(|row| {
-                row.state != model::HostState::Untrusted && row.replaced.is_none()
-            });
+            && origin.is_none_or(|row| row.state != HostState::Untrusted && row.replaced.is_none());
         let is_reachable =
             origin.is_some_and(|row| matches!(row.contact, Contact::Connected { .. }));
         let has_backup = records().any(|(_, record)| record.newest.is_some());

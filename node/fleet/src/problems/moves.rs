@@ -1,33 +1,43 @@
-//! Jobs that cannot leave a drained host with their data.
+//! Jobs that cannot leave a host with their data.
 
 use super::ProblemGroup;
 use crate::{FleetView, rows::ListItem};
 use api::v1::Health;
+use model::{Host, Name};
 
 impl<'a> FleetView<'a> {
-    /// One problem for each drained host whose moves may need a person.
+    /// Whether a host may have data to send. The members of a cluster rarely have, so their jobs are not read.
+    fn may_send(self, row: &Host) -> bool {
+        let own = self.state.cluster_of(self.tenant, &row.meta.name);
+        let mut volumes = self.state.volumes_on(self.tenant, &row.meta.name);
+        *row.draining
+            || row.meta.deletion.is_some()
+            || own.is_none_or(|own| volumes.any(|(key, _)| key.cluster != *own))
+    }
+
+    /// One problem for each host whose moves may need a person.
     pub(super) fn of_moves(self) -> Vec<ProblemGroup<'a>> {
         let mut all = Vec::new();
-        for row in self.hosts().filter(|row| row.drains_with_data()) {
+        for row in self.hosts().filter(|row| self.may_send(row)) {
             let name = &row.meta.name;
             let mut statuses = self.state.move_statuses(self.tenant, name).into_iter();
             // A host that is alone in its cluster is drained only to cordon it.
-            let has_others = || {
-                let cluster = self.state.cluster_of(self.tenant, name);
-                let cluster = cluster.and_then(|own| self.state.cluster(self.tenant, own));
-                cluster.is_some_and(|cluster| cluster.spec.members.len() > 1)
+            let has_others = |cluster: &Name| {
+                let cluster = self.state.cluster(self.tenant, cluster);
+                cluster.is_some_and(|cluster| cluster.spec.members.iter().any(|own| own != name))
             };
-            let Some(stuck) = statuses.find(|status| status.is_stuck).filter(|_| has_others())
-            else {
-                continue;
-            };
+            let stuck = statuses.find(|status| status.is_stuck && has_others(&status.job.cluster));
+            let Some(stuck) = stuck else { continue };
             let mut found = ProblemGroup::new(format!("drain/{name}"), Health::Degraded, self.now);
             found.add(self, ListItem::Host(row), row.meta.updated_at);
-            found.title = format!("The drain of {name} cannot move its data");
-            found.text = format!(
-                "For now, {}. `muster uncordon {name}` ends the drain.",
-                stuck.text.trim_end_matches('.')
-            );
+            let way_out = if *row.draining {
+                found.title = format!("The drain of {name} cannot move its data");
+                format!("`muster uncordon {name}` ends the drain")
+            } else {
+                found.title = format!("Jobs cannot leave {name} with their data");
+                format!("`muster drain {name} --without-data` lets them start empty")
+            };
+            found.text = format!("For now, {}. {way_out}.", stuck.text.trim_end_matches('.'));
             all.extend((!found.cases.is_empty()).then_some(found));
         }
         all

@@ -118,7 +118,7 @@ fn drain(host: &str) -> Command {
         host: name(host),
         cordoned: true,
         drain: true.into(),
-        without_data: false.into(),
+        without_data: true.into(),
     }
 }
 
@@ -150,13 +150,17 @@ fn every_way_to_give_up_a_host_names_the_job_whose_data_stays() {
         reason: "stolen".into(),
     };
     let delete = Command::DeleteHost { tenant, host: own, force: false };
-    for command in [drain("h01"), members(&["h02"]), distrust, delete.clone()] {
+    for command in [drain("h01"), members(&[]), distrust] {
         assert_eq!(losses(&fleet, &command), [LEFT], "{command:?}");
+    }
+    for command in [members(&["h02"]), delete.clone()] {
+        assert_eq!(losses(&fleet, &command), [""; 0], "the data follows {command:?}");
     }
     assert_eq!(losses(&fleet, &drain("h02")), [""; 0]);
     fleet.lose("h01", 0);
     assert_eq!(losses(&fleet, &declare_lost()), [LEFT]);
-    assert_eq!(plan(&fleet, &declare_lost()).moves, 1);
+    let planned = plan(&fleet, &declare_lost());
+    assert!(planned.moves == 0 && planned.losses[0].effect.starts_with("jobs wait"), "{planned:?}");
     fleet.user(drain("h01"));
     assert_eq!(losses(&fleet, &delete), [LEFT], "the drain has not moved it");
     assert_eq!(losses(&fleet, &drain("h01")), [LEFT], "a second drain names it again");
@@ -220,7 +224,7 @@ fn a_rollback_restarts_only_the_clusters_that_the_update_has_reached() {
 }
 
 #[test]
-fn a_stop_keeps_the_data_and_a_later_drain_does_not() {
+fn a_stop_keeps_the_data_and_a_later_drain_without_it_does_not() {
     let mut fleet = with_data();
     let stop = db(|spec| spec.stopped = true.into());
     assert_eq!(losses(&fleet, &stop), [""; 0]);

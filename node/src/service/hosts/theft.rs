@@ -35,32 +35,19 @@ pub(super) fn of_distrust(state: &State, at: (&Name, &Name), now: Timestamp) -> 
         );
         Some(warning(at, "NEW_REPOSITORY", message))
     }));
-    all.extend(theft.cluster.as_ref().and_then(|cluster| starts_empty(state, at, cluster)));
+    all.extend(theft.cluster.as_ref().and_then(|cluster| lost_data(state, at, cluster)));
     all
 }
 
-/// Warns of the jobs that another host starts without their data: at once, or when one enters the cluster.
-fn starts_empty(state: &State, at: (&Name, &Name), cluster: &Name) -> Option<v1::Warning> {
+/// Warns of the data that jobs lose with the host.
+fn lost_data(state: &State, at: (&Name, &Name), cluster: &Name) -> Option<v1::Warning> {
     let (tenant, host) = at;
     let mut volumes = state.volumes_on(tenant, host);
     let (volume, _) = volumes.find(|(key, copy)| {
         key.cluster == *cluster && !copy.deleting && state.is_current_copy(key)
     })?;
-    let message = if state.cluster(tenant, cluster)?.spec.members.is_empty() {
-        format!(
-            "a host that you add to {cluster} starts without the data, such as {volume}: use `muster host replace {host}`, which restores the backups"
-        )
-    } else {
-        format!(
-            "other hosts of {cluster} start its jobs without their data, such as {volume}: `muster host replace {host} --overwrite` restores the backups"
-        )
-    };
-    Some(warning(at, "STARTS_EMPTY", message))
-}
-
-/// Removes the advice to drain the host, which suits every other way to leave data behind.
-pub(super) fn drop_drain_advice(outcome: &mut v1::Outcome) {
-    for loss in outcome.forecast.iter_mut().flat_map(|forecast| &mut forecast.losses) {
-        loss.effect.truncate(loss.effect.find("; `muster drain`").unwrap_or(loss.effect.len()));
-    }
+    let message = format!(
+        "the data of {cluster} stays on that machine, such as {volume}: `muster host replace {host}` restores the backups"
+    );
+    Some(warning(at, "DATA_STAYS", message))
 }

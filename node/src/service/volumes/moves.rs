@@ -67,7 +67,15 @@ impl Volumes {
         let assumed = planner::context_of(&state);
         model::evolve(&mut state, &assumed, &drained);
         let ([moved, others], mut all) = (volumes_to_drain(&state, (tenant, host)), Vec::new());
-        if !moved.is_empty() {
+        let absent = state.host(tenant, host).filter(|row| !model::in_contact(row));
+        if let Some(row) = absent.filter(|_| !moved.is_empty()) {
+            let message = format!(
+                "these volumes move only later, because {host} is {}: {}",
+                row.absence(),
+                names(&moved)
+            );
+            all.push(warning("MOVES_DATA", message));
+        } else if !moved.is_empty() {
             let deadline = Instant::now() + super::SIZES_WAIT;
             let (_, sizes) = self.sizes((tenant, host.clone()), moved.clone(), deadline).await;
             let size = sizes.values().fold(0_u64, |sum, bytes| sum.saturating_add(*bytes));

@@ -36,9 +36,12 @@ fn usual_host(
                 BackupKey { tenant: tenant.clone(), deployment, cluster, host: (*host).clone() };
             state.data_to_back_up(&key).next().is_some()
         }));
-    }
-    if hosts.is_empty() {
-        hosts.extend(&row.spec.members);
+        // The other members wait for the data of a host that will not return.
+        let is_there =
+            |host: &&Name| state.host(tenant, host).is_some_and(|row| !row.declared_lost);
+        if hosts.is_empty() || !hosts.iter().any(is_there) && row.spec.members.len() > hosts.len() {
+            hosts = row.spec.members.iter().filter(|host| !hosts.contains(host)).collect();
+        }
     }
     match Vec::from_iter(hosts)[..] {
         [only] => Ok(only.clone()),

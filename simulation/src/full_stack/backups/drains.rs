@@ -9,7 +9,7 @@ use crate::{
     rng::Rng,
     scenario::Simulation,
 };
-use model::{ClusterSpec, Command, Contact, MoveStep, Name, State};
+use model::{ClusterSpec, Command, MoveStep, Name, State};
 use std::time::Duration;
 use storage::disk::simulated::CrashLoss;
 use tokio::time::Instant;
@@ -45,13 +45,9 @@ impl FullSimulation {
         }
     }
 
-    /// Drains or uncordons a host. An absent one is not drained, because its data would stay behind.
+    /// Drains or uncordons a host.
     fn set_drain(&self, world: &BackupWorld, host: &Name, drain: bool) {
-        let (tenant, state) = (sites::tenant(), world.state());
-        let contact = state.host(&tenant, host).map(|row| row.contact);
-        if drain && !matches!(contact, Some(Contact::Connected { .. })) {
-            return;
-        }
+        let tenant = sites::tenant();
         self.recorder().line(format_args!("the operator sets the drain of {host} to {drain}"));
         let command = Command::CordonHost {
             tenant,

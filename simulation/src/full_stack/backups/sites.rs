@@ -79,6 +79,7 @@ fn package() -> Vec<Command> {
             ..Volume::default()
         };
         application.process.volumes.extend(VOLUMES.map(volume));
+        application.process.failover_without_data.0 = Some(true);
         Some((Digest([byte; 32]), application))
     };
     let all: Vec<_> = [(CLIENT, 201), (SERVER, 202)].into_iter().filter_map(application).collect();

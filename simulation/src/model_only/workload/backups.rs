@@ -57,8 +57,9 @@ fn found() -> Vec<Command> {
 /// Accepts a loss, or requests a backup, a restore or its end.
 fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
     let tenant = name(TENANT);
-    let lost: Vec<_> = state.losses(&tenant).map(|(key, _)| key).collect();
     let any: Vec<_> = state.volumes_of(&tenant, None).map(|(key, _)| key).collect();
+    let awaited = any.iter().copied().filter(|key| state.awaited_data(key).is_some());
+    let lost: Vec<_> = state.losses(&tenant).map(|(key, _)| key).chain(awaited).collect();
     let lost = rng.pick(&lost).filter(|_| rng.permille(600));
     let key = *lost.or(rng.pick(&any))?;
     let of = BackupKey::of(key);

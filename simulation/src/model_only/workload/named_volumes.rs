@@ -27,6 +27,6 @@ fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
         host,
         cordoned: drain,
         drain: drain.into(),
-        without_data: false.into(),
+        without_data: drain.into(),
     })
 }

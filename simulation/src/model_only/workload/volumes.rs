@@ -9,13 +9,15 @@ pub(super) fn with_volume(mut command: Command) -> Command {
         for application in applications {
             application.driver = DriverKind::Container;
             application.process.volumes.push(Volume { path: "/data".into(), ..Volume::default() });
+            let fails_over = application.on_disconnect != model::OnDisconnect::KeepRunning;
+            application.process.failover_without_data.0 = fails_over.then_some(true);
         }
     }
     command
 }
 
 impl ModelSimulation {
-    /// At times deletes a volume, or a deployment with its volumes, or drains the host of one.
+    /// At times deletes a volume, or a deployment with its volumes, or drains the host of one. These agents move no data.
     pub(super) fn volume_act(&mut self, number: u64) {
         let Some(state) = self.nodes.first().map(|node| &node.state) else { return };
         let keys: Vec<VolumeKey> = state.volumes.iter().map(|(key, _)| key.clone()).collect();
@@ -31,7 +33,7 @@ impl ModelSimulation {
                 host,
                 cordoned: true,
                 drain: true.into(),
-                without_data: false.into(),
+                without_data: true.into(),
             },
             _ => return,
         };

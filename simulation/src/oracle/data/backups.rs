@@ -258,7 +258,7 @@ impl BackupOracle {
             {
                 continue;
             }
-            if std::mem::take(&mut history.is_accepted) || leaves_data_behind(state, &set.1) {
+            if std::mem::take(&mut history.is_accepted) {
                 history.is_released |= history.unexplained.take().is_none();
             }
             let revision = state.globals.revision;
@@ -283,14 +283,6 @@ impl BackupOracle {
 
 fn tenant() -> Name {
     crate::names::name("acme")
-}
-
-/// Whether a host of a cluster is drained without its data, as happens if it loses contact just before the request.
-fn leaves_data_behind(state: &State, cluster: &Name) -> bool {
-    let tenant = tenant();
-    let Some(row) = state.cluster(&tenant, cluster) else { return false };
-    let mut hosts = row.spec.members.iter().filter_map(|host| state.host(&tenant, host));
-    hosts.any(|host| *host.draining && !*host.sends_data)
 }
 
 /// The content of volumes that fit together.

@@ -50,7 +50,7 @@ fn stolen_machine_is_replaced_and_its_backups_move() {
     cluster.kill_agent(0);
 
     let said = muster(&cluster, "host distrust h1 --reason stolen --yes");
-    for part in ["`muster secret set pay key", "new repository", "starts without the data"] {
+    for part in ["`muster secret set pay key", "new repository", "stays on that machine"] {
         assert!(said.code == 0 && said.stderr.contains(part), "{part}: {said:?}");
     }
     let line = until_some("the host is replaced", 60, || {

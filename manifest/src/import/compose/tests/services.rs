@@ -399,6 +399,10 @@ fn extension_of_muster_is_read_and_checked() {
     let web = Files::web(keys).application("web");
     assert_eq!(web["idleProbe"], json!({ "httpGet": { "path": "/idle", "port": "80" } }));
     assert_eq!(web["maxDefer"], "5400000ms");
+    for value in [true, false] {
+        let web = Files::web(&format!("x-muster: {{failoverWithoutData: {value}}}"));
+        assert_eq!(web.application("web")["failoverWithoutData"], value);
+    }
     let web =
         Files::web("x-muster: {idleProbe: {exec: {command: test ! -e /sale}}}").application("web");
     assert_eq!(web["idleProbe"]["exec"]["command"], json!(["test", "!", "-e", "/sale"]));
