@@ -406,7 +406,8 @@ fn process(application: &Name, words: &mut ScriptWords) -> ParseResult<Process> 
         }
     }
     if let Some(host_path) = words.take("mount") {
-        process.volumes.push(Volume { path: "/data".into(), host_path, ..Volume::default() });
+        let (path, read_only) = ("/host".into(), words.flag("read-only"));
+        process.volumes.push(Volume { path, host_path, read_only, ..Volume::default() });
     }
     if let Some(text) = words.take("volume") {
         let (name, path) =

@@ -46,6 +46,7 @@ pub fn to_proto(state: &State, key: &VolumeKey, copy: &StoredVolume) -> v1::Stor
         data_left_on: state.data_left_on(key, copy).map(Name::to_string),
         doubt: copy.doubt.map(|doubt| format!("it {}", doubt.as_str())),
         current_since: copy.used.0,
+        host_path: key.id.host_folder().map(str::to_owned),
         update_copies: state.update_copies_of(key).map(|own| field::time(own.time)).collect(),
         restore: super::restore::pending(state, key, copy),
         loss: state.awaited_data(key).or_else(|| state.open_loss(key).map(ToString::to_string)),

@@ -234,6 +234,7 @@ pub(super) fn say_list(session: &Session, heading: &str, rows: &[Value]) {
         let size =
             if row["size_bytes"].is_null() { String::new() } else { format!(", {}", size(row)) };
         let copies = match copies(row) {
+            None if row["host_path"].is_string() => ", a host path whose files stay".to_owned(),
             None => String::new(),
             Some(1) => ", with its copy from before an update".to_owned(),
             Some(number) => format!(", with its {number} copies from before updates"),

@@ -193,8 +193,7 @@ impl Volumes {
     async fn add_sizes(&self, tenant: &Name, volumes: &mut [v1::StoredVolume]) {
         let mut by_host: BTreeMap<Name, Vec<String>> = BTreeMap::new();
         let is_measured = |volume: &&v1::StoredVolume| {
-            volume.state() != v1::VolumeState::Lost
-                && key_of_resource(&volume.resource).is_ok_and(|key| key.id.host_folder().is_none())
+            volume.state() != v1::VolumeState::Lost && volume.host_path.is_none()
         };
         for volume in volumes.iter().filter(is_measured) {
             let Ok(host) = Name::new(&volume.host) else { continue };

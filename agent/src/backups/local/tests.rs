@@ -210,3 +210,75 @@ async fn last_pass_takes_the_changes_and_a_restore_leaves_the_copy_intact() {
     assert_eq!(fs::read_to_string(folder.join("rows")).unwrap(), "later");
     assert!(!folder.join("gone").exists() && local.is_intact(&copy).await);
 }
+
+const UPLOADS: &str = "srv/uploads";
+
+/// The backups of a host that allows the folder `srv` of `machine`, and the name of a host folder there.
+fn with_host_folder(host: &Host, machine: &Host, path: &str) -> (DiskBackups, String) {
+    let (root, top) = (host.root.path().to_owned(), machine.root.path());
+    let allowed = vec![top.join("srv").display().to_string()];
+    let store = Arc::new(VolumeStore::new(root.clone(), Vec::new()).allowing(allowed));
+    let name = format!("db/north/pg/0:{}", top.join(path).display());
+    (DiskBackups::new(store, &GuardedConfig::new(root)), name)
+}
+
+#[tokio::test]
+async fn host_folder_is_restored_in_place_and_its_present_files_are_set_aside() {
+    let (host, machine) =
+        (Host::with(&[]), Host::with(&["srv/uploads/2026/signed", "private/key"]));
+    let (folder, private) =
+        (machine.root.path().join(UPLOADS), machine.root.path().join("private"));
+    std::os::unix::fs::symlink(&private, folder.join("out")).unwrap();
+    let (local, name) = with_host_folder(&host, &machine, UPLOADS);
+    // Another job has a part of the same folder.
+    let required = vec![name.clone(), name.replace("pg/0", "app/0") + "/2026"];
+    let captured = local
+        .capture(&CaptureRequest { required: required.clone(), ..request("1") })
+        .await
+        .unwrap();
+    assert!(captured.archives.len() == 1 && !captured.archives[0].archive.is_empty);
+    assert!(captured.archives[0].path.join("out").is_symlink());
+
+    guard::files::remove_tree(&folder.join("2026")).unwrap();
+    std::os::unix::fs::symlink(&private, folder.join("2026")).unwrap();
+    fs::write(folder.join("newer"), "tuesday").unwrap();
+    let origin = capture::origin_of(&folder).unwrap();
+    local.place(&PlaceRequest { overwrite: false, ..restore(&captured, 9) }).await.unwrap();
+    assert!(folder.join("2026/signed").exists() && !folder.join("newer").exists());
+    assert_eq!(fs::read_dir(&private).unwrap().count(), 1, "no link is followed");
+    assert_eq!(capture::origin_of(&folder).unwrap(), origin, "it may be a mount point");
+    let [kept] = &host.names()[..] else { panic!("{:?}", host.names()) };
+    assert_eq!(fs::read_to_string(host.folder(kept).join("newer")).unwrap(), "tuesday");
+
+    let (owner, data) = (request("").owner, KeptData::Undo(None));
+    local
+        .put_back(&PutBackRequest { owner, revision: Revision(9), volumes: required, data })
+        .await
+        .unwrap();
+    assert!(folder.join("newer").exists() && folder.join("2026").is_symlink());
+    assert!(host.names().is_empty());
+}
+
+#[tokio::test]
+async fn host_folder_has_to_be_an_allowed_folder_and_only_a_restore_creates_it() {
+    let (host, machine) = (Host::with(&[]), Host::with(&["srv/uploads/signed", "private/key"]));
+    let at = |path: &str| machine.root.path().join(path);
+    std::os::unix::fs::symlink(at("private"), at("srv/out")).unwrap();
+    let (local, name) = with_host_folder(&host, &machine, UPLOADS);
+    let capture = async |name, set| {
+        local.capture(&CaptureRequest { required: vec![name], ..request(set) }).await
+    };
+    let captured = capture(name, "1").await.unwrap();
+    for path in ["private", "srv/out", "srv/uploads/signed", "srv/missing"] {
+        let name = with_host_folder(&host, &machine, path).1;
+        assert_eq!(
+            capture(name.clone(), "2").await.unwrap_err().cause,
+            BackupCause::HostFolder,
+            "{path}"
+        );
+        let mut request = restore(&captured, 9);
+        request.archives[0].archive.volume = Some(name);
+        assert_eq!(local.place(&request).await.is_ok(), path == "srv/missing", "{path}");
+    }
+    assert!(at("private/key").exists() && at("srv/missing/signed").exists());
+}
