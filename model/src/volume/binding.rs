@@ -22,7 +22,10 @@ pub(crate) fn current_copies<'a>(
     if state.volumes.is_empty() || matches!(key.slot, Slot::Host(_)) {
         return Vec::new();
     }
-    let current = |id| state.current_copy(VolumeKey::of(key, id, &Name::first()));
+    let current = |id: VolumeId| {
+        let volume = VolumeKey::of(key, id, &Name::first());
+        state.current_copy(volume.clone()).or_else(|| state.inherited_folder(&volume, workload))
+    };
     let copies = state.volumes_of_job(key, workload).into_iter().filter_map(current);
     copies.filter(|copy| !is_outdated(state, key, *copy)).collect()
 }

@@ -3,9 +3,10 @@
 //! Each has a row like an unnamed volume, named `APPLICATION/SLOT:PATH`, so it binds its job and is lost and restored by the
 //! same rules. Its files belong to the host's owner. Agents do not list it, no move copies it, and a deletion removes only the row.
 
-use super::{VolumeId, VolumeKey};
+use super::{StoredVolume, VolumeId, VolumeKey};
 use crate::{
-    JobKey, MovedGroup, Process, Slot, State, Volume, Workload, catalog::volume::ALWAYS_OFFERED,
+    JobKey, MovedGroup, Name, Process, Slot, State, Volume, Workload,
+    catalog::volume::ALWAYS_OFFERED,
 };
 use std::{collections::BTreeSet, path::Path};
 
@@ -70,6 +71,26 @@ impl State {
         let VolumeId::OfJob { application, slot, .. } = id else { return false };
         let job = JobKey { tenant, deployment, cluster, application, slot };
         MovedGroup::of(self, &job, &host).is_some_and(|group| group.folders.contains(key))
+    }
+
+    /// The row that a host folder had before its application was renamed. The files are still on that host.
+    pub(super) fn inherited_folder(
+        &self,
+        key: &VolumeKey,
+        workload: &Workload,
+    ) -> Option<(&VolumeKey, &StoredVolume)> {
+        key.id.host_folder()?;
+        let VolumeId::OfJob { slot, path, .. } = &key.id else { return None };
+        let is_gone = |name: &Name| {
+            let mut all = self.workloads_of(&key.tenant, &key.deployment, workload.spec_revision);
+            !all.any(|((.., application), _)| application == name)
+        };
+        let all = self.volumes_in(&key.tenant, &key.deployment, &key.cluster);
+        let earlier = all.filter(|(at, _)| {
+            matches!(&at.id, VolumeId::OfJob { application, slot: its_slot, path: its_path }
+                if (its_slot, its_path) == (slot, path) && is_gone(application))
+        });
+        earlier.max_by_key(|(_, copy)| copy.used)
     }
 
     /// The host folders of a job. Those of a task's run bind nothing.

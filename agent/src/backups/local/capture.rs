@@ -71,9 +71,10 @@ impl DiskBackups {
             })
         };
         let (dumped, others): (Vec<&Source>, Vec<&Source>) = all.iter().partition(is_dumped);
+        let folders = Vec::from_iter(all.iter().filter_map(|source| source.key.id.host_folder()));
         let files = match (&dump, &request.method) {
             // An agent of 0.16 would load this dump on top of the files.
-            (Some(dump), _) if !request.has_folders && dump.may_have_other_data() => {
+            (Some(dump), _) if !request.has_folders && dump.may_have_other_data(&folders) => {
                 DumpFiles::Omitted
             }
             (Some(_), CaptureMethod::Dump(_, files)) => *files,
@@ -103,7 +104,11 @@ impl DiskBackups {
         }
         if let Some(dump) = dump {
             let has_files = files == DumpFiles::Paused && captured.omission.is_none();
-            captured.needs_dump = !has_files || dumped.is_empty() || dump.may_have_other_data();
+            let has_folder = |Source { key, .. }: &Source| {
+                key.id.host_folder().is_some() && dump.job.writes(&key.id)
+            };
+            let has_data = !dumped.is_empty() || all.iter().any(has_folder);
+            captured.needs_dump = !has_files || !has_data || dump.may_have_other_data(&folders);
             captured.dumped = dumped.iter().map(|source| source.key.to_string()).collect();
             captured.archives.insert(0, self.describe_dump(dump.path, &dumped, caller)?);
         }

@@ -40,19 +40,10 @@ impl Dump {
     /// Its name in a set.
     pub(super) const FILE: &str = "dump";
 
-    /// Whether its job can write to a folder of the host, which no archive has.
-    pub(super) fn may_have_other_data(&self) -> bool {
-        let is_of_system = |path: &Path| {
-            !path.starts_with("/run/media")
-                && ["/dev", "/proc", "/run", "/sys", "/var/run"]
-                    .iter()
-                    .any(|top| path.starts_with(top))
-        };
-        let mut writable = self.job.spec.process.volumes.iter().filter(|volume| !volume.read_only);
-        writable.any(|volume| {
-            let path = Path::new(&*volume.host_path);
-            path.is_dir() && !is_of_system(path)
-        })
+    /// Whether its job can write to a folder of the host that is not within the `saved` ones.
+    pub(super) fn may_have_other_data(&self, saved: &[&str]) -> bool {
+        let mut folders = self.job.spec.process.host_folders().into_iter().map(Path::new);
+        folders.any(|path| path.is_dir() && !saved.iter().any(|top| path.starts_with(top)))
     }
 }
 
