@@ -295,7 +295,11 @@ impl State {
     /// The last step that the host may take now.
     pub fn allowed_step(&self, set: &RestoreSet<'_>) -> RestoreStep {
         let is_used = |copy: &VolumeKey| {
-            !set.keeps_jobs_on(&copy.host) && self.users_of_volume(copy).next().is_some()
+            // A `replace` job that waits for its data cannot confirm its end, and may run twice.
+            let may_overlap = |job: &JobKey| {
+                !self.is_before(18) && copy.host != set.key.host && crate::is_placeable(self, job)
+            };
+            !set.keeps_jobs_on(&copy.host) && !self.users_of_volume(copy).all(may_overlap)
                 || self.task_with_volume(copy).is_some()
         };
         let mut copies = set.volumes.iter().flat_map(|key| self.displaced_copies(key));

@@ -38,7 +38,12 @@ impl State {
                 Ok(_) if self.host(tenant, from).is_some_and(in_contact) => {
                     "its move begins".into()
                 }
-                Ok(_) => format!("that host is {}", self.absence_of(tenant, from)),
+                Ok(_) if self.host(tenant, from).is_some_and(crate::Host::is_connected) => {
+                    format!("that host is {}", self.absence_of(tenant, from))
+                }
+                Ok(_) => format!(
+                    "that host is out of contact; if it will not return, run `muster host replace {from}` or `declare-lost`"
+                ),
                 Err(None) => "its cluster has no other host".to_owned(),
                 Err(Some((host, misfit))) => format!("no other host fits ({host}: {misfit})"),
             };
