@@ -10,8 +10,8 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 const LINE_BYTES_MAX: u64 = 16 << 10;
 const RETRY: &str = " returned error, retrying after ";
-const ENOENT: i64 = nix::libc::ENOENT as i64;
-const ENOTDIR: i64 = nix::libc::ENOTDIR as i64;
+/// The ends of errors about a file that has vanished. Its name comes earlier, and may have any words.
+const VANISHED: [&str; 3] = ["no such file or directory", "not a directory", "does not exist"];
 
 /// The findings in the messages of one process.
 #[derive(Default)]
@@ -25,6 +25,8 @@ pub(crate) struct Messages {
     pub(crate) has_skipped_snapshots: bool,
     /// A key that restic has listed and then not found, which has ended its run.
     pub(crate) lost_key: Option<String>,
+    /// Whether the process reads volumes in use, so that its errors in plain text are about their files.
+    pub(crate) reads_in_place: bool,
     /// Whether a file could not be saved, although it had not vanished.
     pub(crate) has_unread_files: bool,
     pub(crate) findings: Findings,
@@ -42,12 +44,11 @@ impl Messages {
         let text = json["message"].as_str().or(json["error"]["message"].as_str()).unwrap_or(line);
         let text = text.trim().trim_start_matches("Fatal: ");
         let kind = Kind::of_line(text);
-        if json["message_type"] == "error" && json["during"] != "scan" {
-            // restic 0.14 gives only the number of the error.
-            let has_vanished = matches!(json["error"]["Err"].as_i64(), Some(ENOENT | ENOTDIR))
-                || is_about_absence(text);
+        let is_plain_error = self.reads_in_place && line.starts_with("error: ");
+        if is_plain_error || json["message_type"] == "error" && json["during"] != "scan" {
+            let has_vanished = VANISHED.iter().any(|end| text.ends_with(end));
             self.has_unread_files |= !has_vanished;
-            if has_vanished && json["during"] == "archival" {
+            if has_vanished && (is_plain_error || json["during"] == "archival") {
                 return true;
             }
         }
@@ -101,5 +102,32 @@ impl Messages {
             line.clear();
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_vanished_files_may_be_missing_from_a_live_backup() {
+        let archival = |error: &str| {
+            format!(r#"{{"message_type":"error","error":{error},"during":"archival"}}"#)
+        };
+        for (line, is_unread) in [
+            (
+                "error: NodeFromFileInfo: xattr.list data/a: no such file or directory\n".into(),
+                false,
+            ),
+            ("error: lstat data/a/b: not a directory\n".into(), false),
+            ("error: read data/no such file: input/output error\n".into(), true),
+            (archival(r#"{"message":"lstat data/a: no such file or directory"}"#), false),
+            (archival(r#"{"message":"open data/does not exist: permission denied"}"#), true),
+            (archival("{}"), true),
+        ] {
+            let mut messages = Messages { reads_in_place: true, ..Messages::default() };
+            messages.add(&line);
+            assert_eq!(messages.has_unread_files, is_unread, "{line}");
+        }
     }
 }

@@ -214,6 +214,7 @@ impl Repository {
             return Err(Kind::Failed.because("it has no pipes"));
         };
         let mut kept = Vec::new();
+        messages.reads_in_place = !call.in_place.is_empty();
         let both =
             async { tokio::try_join!(read_output(stdout, to, &mut kept), messages.read(stderr)) };
         let read = tokio::select! {

@@ -110,6 +110,20 @@ struct Summary {
     data_added_packed: Option<u64>,
 }
 
+impl Summary {
+    /// Reads the end of the plain output of a restic before 0.17.
+    fn of_text(output: &str) -> Option<Self> {
+        let after = |start| output.lines().rev().find_map(|line| line.strip_prefix(start));
+        let snapshot_id = after("snapshot ")?.strip_suffix(" saved")?.to_owned();
+        let (number, unit) = after("Added to the repository: ")?.split_once(' ')?;
+        let power = ["B", "K", "M", "G", "T"].iter().position(|first| unit.starts_with(first))?;
+        // All but bytes have three decimals.
+        let digits: u64 = number.replace('.', "").parse().ok()?;
+        let data_added = digits.checked_mul(1 << (10 * power))? / if power > 0 { 1_000 } else { 1 };
+        Some(Self { snapshot_id, data_added, data_added_packed: None })
+    }
+}
+
 pub(crate) fn check_id(id: &str) -> Result<(), Error> {
     let is_valid = id.len() == ID_DIGITS && id.bytes().all(|digit| digit.is_ascii_hexdigit());
     is_valid.then_some(()).ok_or_else(|| Kind::NotFound.because("an id has 8 hexadecimal digits"))
@@ -159,12 +173,16 @@ impl Repository {
     }
 
     async fn backup(&self, source: Call<'_>) -> Result<Summary, Error> {
+        // Before 0.17, errors in JSON lack their cause, so a vanished file looks like an unreadable one.
+        let has_json = source.in_place.is_empty() || self.is_modern().await?;
+        let form = if has_json { "--json" } else { "--json=false" };
         // With `--force`, restic reads every file, instead of trusting its size and time.
-        let arguments = ["backup", "--json", "--force", "--host", &self.settings.writer];
+        let arguments = ["backup", form, "--force", "--host", &self.settings.writer];
         let arguments = [&arguments, source.arguments].concat();
         let call = Call { arguments: &arguments, silence: TRANSFER_SILENCE, ..source };
         let output = self.run_locking(call).await?.text;
         let summary = output.lines().rev().find_map(|line| serde_json::from_str(line).ok());
+        let summary = if has_json { summary } else { Summary::of_text(&output) };
         summary.ok_or_else(|| Kind::Failed.because("it has not named the new snapshot"))
     }
 
