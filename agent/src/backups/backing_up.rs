@@ -65,10 +65,11 @@ type Work = BoxFuture<'static, Result<Progress, BackupError>>;
 fn needs(entry: &Entry, is_restoring: bool, now: Timestamp) -> impl Iterator<Item = Kind> + use<> {
     let is_free = !entry.order.hold && !is_restoring;
     let may_remove = is_free && entry.order.retention.is_some();
+    let is_owed = entry.is_due || entry.is_requested() || entry.first_delay().is_some();
     let all = [
         // Without a retention it only lists the backups.
         (Kind::Retention, is_free && entry.needs_retention),
-        (Kind::Capture, is_free && (entry.is_due || entry.is_requested())),
+        (Kind::Capture, is_free && is_owed),
         (Kind::Upload, !entry.waiting.is_empty()),
         (Kind::Verify, entry.needs_verification()),
         (Kind::Sample, is_free && entry.health.needs_sample),
@@ -119,6 +120,14 @@ impl<D: Disk> BackupRunner<D> {
         for (key, entry) in self.journal.entries.iter().filter(|(_, entry)| entry.is_backed_up()) {
             let is_restoring = self.journal.restores.get(key).is_some_and(|own| own.is_open());
             needed.extend(needs(entry, is_restoring, time).map(|kind| (key.clone(), kind)));
+            let capture = (key.clone(), Kind::Capture);
+            if let Some(delay) = entry.first_delay() {
+                self.attempts.entry(capture).or_insert(Attempt { at: now + delay, failures: 0 });
+            } else if let Some(first @ Attempt { failures: 0, .. }) =
+                self.attempts.get_mut(&capture)
+            {
+                first.at = first.at.min(now);
+            }
         }
         let new = Attempt { at: now, failures: 0 };
         let mut queue = Vec::new();
@@ -321,6 +330,15 @@ impl<D: Disk> BackupRunner<D> {
 
     fn take_failure(&mut self, Running { key, kind, order, .. }: &Running, error: &BackupError) {
         use BackupCause::{CannotPause, Interrupted, Locked, NotRunning, PauseTooLong, Secret};
+        let is_first = self.journal.entries.get(key).and_then(Entry::first_delay).is_some();
+        if is_first
+            && *kind == Kind::Capture
+            && matches!(error.cause, BackupCause::NoVolumes | NotRunning)
+        {
+            // Its jobs have yet to start. The attempt has cost nothing, so the next has the same delay.
+            self.attempts.remove(&(key.clone(), *kind));
+            return;
+        }
         tracing::warn!(deployment = %key.0, work = ?kind, error = %error.failure(), "work on a backup failed");
         let backoff = match (kind, error.cause) {
             (Kind::Capture, _) => CAPTURE_BACKOFF,

@@ -1,6 +1,7 @@
 //! The durable state of this host's backups, and its changes. Nothing here does I/O.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use api::schedule::CronSchedule;
 use model::retry::stable_hash;
@@ -19,6 +20,8 @@ use crate::tasks::schedule::PlannedTimes;
 
 /// The longest delay of a host after a scheduled time. It is also at most a tenth of the interval.
 const SPREAD_MS_MAX: u64 = 30 * 60_000;
+/// The first backup begins after this time, and before twice that.
+const FIRST_DELAY_MS: u64 = 2 * 60_000;
 /// A prune reads and writes much, so it waits this long after the last one, unless the repository is full.
 const PRUNE_EVERY_MS: u64 = 7 * 86_400_000;
 /// Copies that a host remembers. The retention leaves the backups of still earlier ones alone.
@@ -198,6 +201,10 @@ impl Entry {
             (self.needs_retention, self.needs_prune) = (false, false);
             (self.health, self.report.damage) = Default::default();
         }
+        if !was_ordered && let Some(last) = self.report.newest.take() {
+            // A new policy, or a new deployment of this name, gets a first backup. The retention spares the last one.
+            self.restored_id = last.id;
+        }
         if order.retention != self.order.retention {
             self.clear_retention_failure();
         }
@@ -225,6 +232,14 @@ impl Entry {
 
     pub(super) fn clear_retention_failure(&mut self) {
         self.report.failure.take_if(|failure| failure.cause == BackupCause::Retention);
+    }
+
+    /// The delay of the first capture, if only that is owed. It lets new jobs start, and spreads the hosts of a fleet.
+    pub(super) fn first_delay(&self) -> Option<Duration> {
+        let has_tried = self.report.newest.is_some() || self.report.failure.is_some();
+        let is_first =
+            !has_tried && self.waiting.is_empty() && !self.is_due && !self.is_requested();
+        is_first.then(|| Duration::from_millis(FIRST_DELAY_MS + self.spread_ms % FIRST_DELAY_MS))
     }
 
     /// Whether an operator has asked for a backup, and no set answers that.

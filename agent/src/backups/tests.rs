@@ -45,10 +45,10 @@ fn hourly() -> BackupOrder {
     }
 }
 
-/// A site at 01:10 with one backup of `rows 1`.
+/// A site at 00:10 with its first backup of `rows 1`.
 async fn backed_up(order: BackupOrder) -> Site {
     let mut site = Site::new(order).await;
-    site.pass_minutes(70).await;
+    site.pass_minutes(10).await;
     assert_eq!(site.stored(), ["rows 1"]);
     site
 }
@@ -98,6 +98,20 @@ async fn schedule_goes_on_without_control_and_missed_times_are_caught_up_once() 
     site.send_orders();
     site.pass_minutes(1).await;
     assert_eq!(site.report.newest.clone().unwrap().id, site.world().repository[1].0.id);
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_backup_follows_the_first_start_within_five_minutes() {
+    let mut site = Site::new(hourly()).await;
+    site.world().failures.insert("capture", BackupCause::NoVolumes);
+    site.pass_minutes(30).await;
+    assert_eq!(site.cause(), None, "the image is still on its way");
+    site.world().failures.clear();
+    site.pass_minutes(5).await;
+    assert_eq!(site.stored(), ["rows 1"]);
+    site.restart().await;
+    site.pass_minutes(20).await;
+    assert_eq!(site.count("save"), 1);
 }
 
 #[tokio::test(start_paused = true)]
