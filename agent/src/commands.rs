@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::backups::HistoryReader;
+use crate::backups::{DiskBackups, HistoryReader};
 use crate::config::ForwardConfig;
 use crate::driver::{CommandSpec, Driver, DriverError, JobCommand, JobId, LogStream};
 use crate::drivers::guarded::command::start_command;
@@ -29,7 +29,7 @@ use crate::host::naming;
 use crate::logs::{rejection_of, rejection_of_pod, unknown_job};
 use crate::moves::DiskMoves;
 use crate::port_forward::PortForwarder;
-use crate::volumes::VolumeStore;
+use crate::volumes::tasks;
 
 /// Most bytes of output in one message.
 const PART_BYTES: usize = 32 << 10;
@@ -47,7 +47,7 @@ pub(crate) struct CommandRunner {
     driver: Arc<dyn Driver>,
     forwarder: Arc<PortForwarder>,
     pub(crate) backups: Option<HistoryReader>,
-    pub(crate) volumes: Option<Arc<VolumeStore>>,
+    pub(crate) volumes: Option<DiskBackups>,
     pub(crate) moves: Option<DiskMoves>,
     /// With their ids. A node may ask twice for one command, and gives it to the first call.
     tasks: Mutex<Vec<(u64, JoinHandle<()>)>>,
@@ -174,11 +174,27 @@ async fn send_move(
     }
 }
 
+async fn work_on_volumes(
+    local: DiskBackups,
+    asked: v1::ExecInput,
+    input: &mut Streaming<v1::ExecInput>,
+    output: &Output,
+) -> Result<(), Rejection> {
+    let copy = match tasks::exported(&asked) {
+        Some(key) => local.copy_for_export(key).await.map_err(|error| {
+            let message = format!("the volume is in use, and cannot be copied: {error}");
+            tasks::failed(message, "stop its deployment with `muster stop`, and repeat the export")
+        })?,
+        None => None,
+    };
+    tasks::run(local.store, (asked, copy), input, output).await
+}
+
 async fn run(
     driver: &dyn Driver,
     forwarder: &PortForwarder,
     backups: Option<HistoryReader>,
-    volumes: Option<Arc<VolumeStore>>,
+    volumes: Option<DiskBackups>,
     moves: Option<DiskMoves>,
     id: u64,
     calls: RpcChannel,
@@ -206,11 +222,11 @@ async fn run(
             let moves = moves.ok_or_else(gone)?;
             Ok(send_move(&moves, task.revision, &mut input, &output).await.ok_or_else(gone)?)
         }
-        (Some(_), Some(store)) => {
-            crate::volumes::tasks::run(store, asked, &mut input, &output).await.map(|()| 0)
+        (Some(_), Some(local)) => {
+            work_on_volumes(local, asked, &mut input, &output).await.map(|()| 0)
         }
-        (None, Some(store)) if !asked.input_of.is_empty() => {
-            crate::tasks::input::receive(store.root(), &asked.input_of, &mut input)
+        (None, Some(local)) if !asked.input_of.is_empty() => {
+            crate::tasks::input::receive(local.store.root(), &asked.input_of, &mut input)
                 .await
                 .map(|()| 0)
         }

@@ -240,6 +240,7 @@ async fn run_identities(
                 next = operator.run() => handover = Some(next),
             }
         };
+        let volumes = backups.clone();
         let parts = HostParts { notices, link: Some(link), usage: usage.clone(), volumes, moves };
         Box::pin(run_with(renewal.config.clone(), deps, parts, ends)).await?;
         if let Some(usage) = usage {

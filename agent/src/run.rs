@@ -135,7 +135,8 @@ pub(crate) async fn run_with<D: Disk>(
     let secrets = HostSecrets::open(disk, data, deps.secrets.clone()).await;
     let mut agent = AgentLoop::new(config, deps, (log, data_gc, secrets), hello).await?;
     (agent.machine.link, agent.usage.handle) = (link, usage);
-    (agent.tasks.volumes, session.commands.volumes) = (volumes.clone(), volumes);
+    agent.tasks.volumes = volumes.as_ref().map(|local| local.store.clone());
+    session.commands.volumes = volumes;
     (session.commands.backups, session.commands.moves) =
         (Box::pin(agent.open_backups()).await?, moves);
     Box::pin(agent.open_moves()).await?;

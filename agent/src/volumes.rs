@@ -162,11 +162,33 @@ impl VolumeStore {
         spare_bytes_at(&self.root.join("data")).or_else(|_| spare_bytes_at(&self.root))
     }
 
-    /// Writes a volume as a tar archive, and returns its digest.
-    pub(crate) fn export(&self, key: &VolumeKey, to: impl Write) -> Result<Digest, VolumeError> {
+    /// Writes a volume as a tar archive, and returns its digest. Without a `copy` of it, no job may write to it meanwhile.
+    pub(crate) fn export(
+        &self,
+        key: &VolumeKey,
+        copy: Option<&Path>,
+        to: impl Write,
+    ) -> Result<Digest, VolumeError> {
+        if let Some(copy) = copy {
+            return Ok(archive::pack(&[(".".into(), copy.to_owned())], to)?);
+        }
         self.check_disk_of(key)?;
+        let cluster = layout::cluster_of(&self.root, key);
         let folder = layout::folder_of(&self.root, key).filter(|folder| folder.exists());
-        Ok(archive::pack(&[(".".into(), folder.ok_or(VolumeError::Missing)?)], to)?)
+        let unwritten = |users: Vec<users::User>| {
+            let writer = users.into_iter().find(|user| user.writes(&key.id));
+            writer.map_or(Ok(()), |user| Err(VolumeError::InUse(user.key)))
+        };
+        let lock = self.start_lock(&cluster);
+        // The lock for writing waits for the starts in progress.
+        let starts = || lock.blocking_write().load(Ordering::Relaxed);
+        let before = starts();
+        unwritten(self.users(&cluster)?)?;
+        let digest = archive::pack(&[(".".into(), folder.ok_or(VolumeError::Missing)?)], to)?;
+        if starts() != before {
+            unwritten(self.prepared(&cluster)?)?;
+        }
+        Ok(digest)
     }
 
     /// Unpacks an archive beside a volume, and exchanges the two when it is complete. Returns the digest of the plain

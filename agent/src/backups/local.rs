@@ -1,10 +1,11 @@
 //! The machine's part of backups: sets of local archives, made from volumes or a dump, and put back.
 //!
 //! `capture` chooses the volumes, `files` copies them, `pause` stops their writers for the last changes, and `survey`
-//! describes a folder. `command` runs the programs for dumps, and `place` restores.
+//! describes a folder. `command` runs the programs for dumps, `place` restores, and `export` copies a volume for an export.
 
 mod capture;
 mod command;
+mod export;
 mod files;
 mod pause;
 mod place;

@@ -81,6 +81,6 @@ pub(crate) struct HostParts {
     pub(crate) notices: Option<tokio::sync::mpsc::Sender<AcceptanceNotice>>,
     pub(crate) link: Option<crate::machine::OperationHandle>,
     pub(crate) usage: Option<crate::usage::UsageHandle>,
-    pub(crate) volumes: Option<Arc<crate::volumes::VolumeStore>>,
+    pub(crate) volumes: Option<crate::backups::DiskBackups>,
     pub(crate) moves: Option<crate::moves::DiskMoves>,
 }

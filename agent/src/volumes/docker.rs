@@ -14,13 +14,14 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use api::v1;
-use model::{Class, Name, Rejection, Revision, VolumeKey, rejection::Code};
+use model::{Name, Rejection, Revision, VolumeKey, rejection::Code};
 use nix::libc::{O_DIRECTORY, O_PATH};
 
 use self::containers::Container;
 use self::plan::{Filling, Plan};
 use super::exchange::{self, Exchange, Purpose};
-use super::{Temporary, VolumeError, VolumeStore, archive, tasks::rejection_of};
+use super::tasks::{failed, rejection_of};
+use super::{Temporary, VolumeError, VolumeStore, archive};
 use crate::host::mounts::check_folder;
 
 /// Bytes between two reports of progress.
@@ -28,11 +29,6 @@ const PROGRESS_BYTES: u64 = 16 << 20;
 
 /// Tells the operator of the progress, and returns whether to go on. For `copied` that takes a confirmation.
 type Progress<'a> = &'a dyn Fn(v1::DockerImport) -> bool;
-
-fn failed(message: String, remedy: &str) -> Rejection {
-    let (code, remedy) = (api::reason::VOLUME_FAILED.to_owned(), remedy.to_owned());
-    Rejection { class: Class::FailedPrecondition, code, remedy, ..Code::InUse.reject(message) }
-}
 
 fn unreadable(path: &Path, error: &io::Error) -> Rejection {
     let remedy = match error.kind() {
@@ -205,7 +201,7 @@ fn copy(
     let (new, _) = unpacked.map_err(on_disk)?;
     if !filling.content.is_empty() {
         // The site's files then count as a container's changes of the shipped ones, and stay. On a file system without
-        // attributes, the start replaces them and keeps them beside the shipped ones.
+        // attributes, they stay too, but are reported.
         let name = guard::layout::content_attribute(nix::unistd::geteuid().is_root());
         drop(xattr::set(&new.0, name, filling.content.as_bytes()));
     }

@@ -30,7 +30,7 @@ pub(crate) struct Filling {
 /// The reason for an exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Purpose {
-    /// The earlier files are deleted.
+    /// The earlier files are kept as by a restore.
     Import,
     /// The earlier files become a volume of another name, and the revision is noted.
     Restore,
@@ -150,8 +150,7 @@ impl VolumeStore {
         let below = |path: &Path| path.strip_prefix(&self.root).unwrap_or(path).to_owned();
         let mut moves: Vec<Move> = Vec::new();
         let kept_as = match terms.purpose {
-            Purpose::Import => None,
-            Purpose::Restore | Purpose::Move => Some(terms.revision),
+            Purpose::Import | Purpose::Restore | Purpose::Move => Some(terms.revision),
             Purpose::Undo(revision) => revision,
         };
         let keys = Vec::from_iter(all.iter().map(|filling| &filling.key));

@@ -10,18 +10,29 @@ use model::{Class, DriverKind, Name, Rejection, Revision, VolumeKey, rejection::
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
-use super::{VolumeError, VolumeStore, docker};
+use super::{Temporary, VolumeError, VolumeStore, docker};
 use crate::host_files::blocking;
 
 /// Most bytes of an archive in one message.
 const PART_BYTES: usize = 128 << 10;
 
+/// The name of a volume's copy in its temporary folder.
+pub(crate) const COPY: &str = "volume";
+
 type Output = mpsc::Sender<v1::ExecOutput>;
 
-/// Carries out the task of the first message. The work ends when the operator has gone.
+/// The volume that the first message asks to export.
+pub(crate) fn exported(first: &v1::ExecInput) -> Option<VolumeKey> {
+    let tenant = Name::new(&first.job.as_ref()?.tenant).ok()?;
+    let task = first.volume_task.as_ref().filter(|task| task.action() == Action::Export)?;
+    VolumeKey::parse(&tenant, task.volumes.first()?, &tenant)
+}
+
+/// Carries out the task of the first message. An export reads `copy`, if there is one. The work ends when the operator
+/// has gone.
 pub(crate) async fn run(
     store: Arc<VolumeStore>,
-    first: v1::ExecInput,
+    (first, copy): (v1::ExecInput, Option<Temporary>),
     input: &mut Streaming<v1::ExecInput>,
     output: &Output,
 ) -> Result<(), Rejection> {
@@ -36,7 +47,8 @@ pub(crate) async fn run(
             let asked = (tenant, docker, Revision(task.revision));
             return Ok(import_docker(&store, asked, received, &output));
         }
-        let done = carry_out(&store, &task, &keys, Received(received, Bytes::new()), output);
+        let done =
+            carry_out(&store, &task, (&keys, copy), Received(received, Bytes::new()), output);
         Ok(done.map_err(|error| rejection_of(&error)))
     });
     let feed = async move {
@@ -80,7 +92,7 @@ fn import_docker(
 fn carry_out(
     store: &VolumeStore,
     task: &v1::VolumeTask,
-    keys: &[VolumeKey],
+    (keys, copy): (&[VolumeKey], Option<Temporary>),
     archive: Received,
     output: Output,
 ) -> Result<(), VolumeError> {
@@ -92,7 +104,12 @@ fn carry_out(
     };
     let digest = match task.action() {
         Action::Export => {
-            store.export(first, BufWriter::with_capacity(PART_BYTES, Sent(output.clone())))?
+            let copy = copy.as_ref().map(|folder| folder.0.join(COPY));
+            store.export(
+                first,
+                copy.as_deref(),
+                BufWriter::with_capacity(PART_BYTES, Sent(output.clone())),
+            )?
         }
         Action::Import | Action::Replace => store.import(
             (first, Revision(task.revision)),
@@ -151,14 +168,18 @@ impl Write for Sent {
     }
 }
 
+/// The rejection for work that the host could not do.
+pub(crate) fn failed(message: String, remedy: &str) -> Rejection {
+    let (code, remedy) = (api::reason::VOLUME_FAILED.to_owned(), remedy.to_owned());
+    Rejection { class: Class::FailedPrecondition, code, remedy, ..Code::InUse.reject(message) }
+}
+
 pub(super) fn rejection_of(error: &VolumeError) -> Rejection {
     let (code, remedy) = match error {
         VolumeError::InUse(_) => {
             (Code::InUse, "stop the deployment with `muster stop`, and wait until it has stopped")
         }
-        VolumeError::NotEmpty => {
-            (Code::Exists, "add --replace to delete the files of each imported volume")
-        }
+        VolumeError::NotEmpty => (Code::Exists, "add --replace to set the present files aside"),
         VolumeError::Missing => {
             (Code::UnknownVolume, "its job has not started on this host: see `muster get jobs`")
         }
@@ -167,9 +188,7 @@ pub(super) fn rejection_of(error: &VolumeError) -> Rejection {
         }
         VolumeError::Archive(_) | VolumeError::Disk(_) => {
             let remedy = "check the archive and the host's disk; the volume is unchanged";
-            let (code, remedy) = (api::reason::VOLUME_FAILED.to_owned(), remedy.to_owned());
-            let rejection = Code::InUse.reject(error.to_string()).at("volume");
-            return Rejection { class: Class::FailedPrecondition, code, remedy, ..rejection };
+            return failed(error.to_string(), remedy).at("volume");
         }
     };
     Rejection { remedy: remedy.to_owned(), ..code.reject(error.to_string()).at("volume") }

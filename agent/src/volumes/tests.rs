@@ -43,7 +43,7 @@ impl Host {
 
     fn export(&self, name: &str) -> Vec<u8> {
         let mut archive = Vec::new();
-        self.store.export(&key(name), &mut archive).unwrap();
+        self.store.export(&key(name), None, &mut archive).unwrap();
         archive
     }
 
@@ -117,6 +117,8 @@ fn failed_import_leaves_the_volume_as_it_was() {
     assert_eq!(host.export(DB), before);
     import(true, &zstd::encode_all(&archive[..], 1).unwrap()).unwrap();
     assert!(!host.folder(DB).join("newer").exists());
+    let kept = format!("db/north/{}", key(DB).id.kept_name(Revision(9), 1));
+    assert_eq!(host.export(&kept), before);
     assert_eq!(fs::read_dir(layout::temporaries(host.root.path())).unwrap().count(), 0);
 }
 
@@ -141,7 +143,7 @@ fn deletion_removes_one_volume_and_revives_no_older_one() {
 fn mark_lies_beside_its_volume_and_goes_with_it() {
     let (from, to, name) = (Host::with_database(), Host::with(&[]), "db/north/data");
     let (tenant, mut archive) = (Name::new("acme").unwrap(), Vec::new());
-    let exported = from.store.export(&key(DB), &mut archive).unwrap();
+    let exported = from.store.export(&key(DB), None, &mut archive).unwrap();
     let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     packed.write_all(&archive).unwrap();
     let imported =

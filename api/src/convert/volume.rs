@@ -34,7 +34,11 @@ pub fn to_proto(state: &State, key: &VolumeKey, copy: &StoredVolume) -> v1::Stor
     } else {
         v1::VolumeState::LeftBehind
     };
+    let cannot_pause =
+        state.host(&key.tenant, &key.host).is_some_and(|row| row.agent.feature_level < 18);
     v1::StoredVolume {
+        export_warning: (cannot_pause && !used_by.is_empty())
+            .then(|| format!("{key} is in use, and its agent is too old for a consistent export")),
         resource: format!("tenants/{}/volumes/{key}", key.tenant),
         name: key.to_string(),
         deployment: key.deployment.to_string(),

@@ -224,7 +224,7 @@ impl Saving<'_> {
         Ok(is_quiet)
     }
 
-    fn copy_one_instant(
+    pub(super) fn copy_one_instant(
         &self,
         sources: &[&Source],
         copies: &mut [TreeCopy],

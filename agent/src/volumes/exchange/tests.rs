@@ -35,7 +35,7 @@ fn contents(host: &Host) -> String {
 #[tokio::test]
 async fn start_after_a_power_cut_finds_all_new_volumes() {
     let kept = " replaced-9-a:old replaced-9-b:old replaced-9-gone:old";
-    for (purpose, kept) in [(Purpose::Import, ""), (Purpose::Restore, kept)] {
+    for purpose in [Purpose::Import, Purpose::Restore] {
         for renames in 0..=7 {
             let (host, all, terms) = prepare(purpose);
             let (root, mut trash) = (host.root.path(), Vec::new());
@@ -51,7 +51,10 @@ async fn start_after_a_power_cut_finds_all_new_volumes() {
             next.hold(&root.join(CLUSTER).join("pg/0@7-0")).await.unwrap();
             assert_eq!(contents(&host), format!("a:new b:new new:new{kept}"), "{renames} renames");
             assert_eq!(next.mark(&key(NAMES[1])).unwrap().revision, Revision(9));
-            assert_eq!(next.has_restored(&root.join(CLUSTER), Revision(9)), !kept.is_empty());
+            assert_eq!(
+                next.has_restored(&root.join(CLUSTER), Revision(9)),
+                purpose == Purpose::Restore
+            );
             assert!(!root.join(CLUSTER).join(INTENT).exists());
         }
     }

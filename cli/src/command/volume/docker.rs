@@ -43,7 +43,7 @@ pub struct Arguments {
     /// Name of the project under Docker [default: that of the deployment]
     #[arg(long, value_name = "NAME")]
     project: Option<String>,
-    /// Delete the existing files of the volumes
+    /// Fill volumes that have files, and keep those in `replaced-` volumes
     #[arg(long)]
     replace: bool,
 }

@@ -24,7 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
     muster volume export shop/north/data data.tar\n  \
     muster volume export shop/north/data --host edge-1 | zstd > data.tar.zst\n\
     \n\
-    Stop a database first: files that change during an export may be inconsistent.\n\
+    The host copies a volume that is in use, and pauses its jobs briefly for that.\n\
     FILE gets its name only when the archive is complete, and only its owner may read it.")]
 pub struct ExportArguments {
     /// Name of the volume, or DEPLOYMENT[/CLUSTER] if that has only one
@@ -52,7 +52,7 @@ pub struct ImportArguments {
     /// Host for the data [default: the host of the current copy]
     #[arg(long)]
     host: Option<String>,
-    /// Delete the existing files of the copy
+    /// Fill a copy that has files, and keep those in a `replaced-` volume
     #[arg(long)]
     replace: bool,
 }
@@ -82,11 +82,8 @@ pub(super) async fn export(session: &Session, arguments: &ExportArguments) -> Re
     };
     let mut chunks = client.retry(CallKind::Read, None, client.timeout, send).await?;
     let copy = rows.iter().find(|row| request.host.is_empty() || row["host"] == request.host);
-    if let Some(copy) = copy.filter(|row| row["state"] == "in_use") {
-        let name = word(&copy["name"]);
-        session.printer.say(&format!(
-            "warning: {name} is in use; files that change during the export may be inconsistent"
-        ));
+    if let Some(warning) = copy.and_then(|row| row["export_warning"].as_str()) {
+        session.printer.say(&format!("warning: {warning}"));
     }
     let bar = progress("exporting");
     while let Some(chunk) =
@@ -137,6 +134,11 @@ pub(super) async fn import(session: &Session, arguments: &ImportArguments) -> Re
     match (answer, read_error.try_recv()) {
         (Ok(outcome), _) => {
             session.print_changed(&outcome, "imported")?;
+            if replace {
+                session
+                    .printer
+                    .say("any earlier files stay in a `replaced-` volume until you delete it");
+            }
             if let Some(host) = &arguments.host {
                 warn_of_others(session, &outcome.resource, host).await;
             }

@@ -67,7 +67,7 @@ impl Volumes {
         let site = context.ledger.read(|state| Site::of(state, &at, host, asked.replace));
         let site = Arc::new(site.map_err(rejected)?);
         for key in &site.volumes {
-            check_can_import(context, &call.caller, key).map_err(rejected)?;
+            check_can_import(context, &call.caller, key, asked.replace).map_err(rejected)?;
         }
         if !asked.validate_only {
             let entry = audit::Entry::new("volume.import-docker.begin", asked.resource.clone());

@@ -78,7 +78,7 @@ impl Volumes {
         let (key, driver) =
             context.ledger.read(|state| target(state, &asked.resource, host)).map_err(rejected)?;
         check_is_volume(&key).map_err(rejected)?;
-        check_can_import(context, &call.caller, &key).map_err(rejected)?;
+        check_can_import(context, &call.caller, &key, asked.replace).map_err(rejected)?;
 
         let entry = audit::of_volume("volume.import.begin", &key).with("replace", asked.replace);
         Box::pin(audit::record(context, &call.caller, entry)).await;
@@ -121,7 +121,13 @@ pub(super) fn check_can_import(
     context: &NodeContext,
     caller: &Caller,
     key: &VolumeKey,
+    replace: bool,
 ) -> Result<(), Rejection> {
+    if replace && context.ledger.read(|state| has_agent_of_17(state, key)) {
+        let message = format!("the agent of host {} would delete the present files", key.host);
+        let remedy = format!("upgrade it with `muster host upgrade`, or first delete volume {key}");
+        return Err(bad_field("replace", message, remedy));
+    }
     if let Some(job) = context.ledger.read(|state| state.users_of_volume(key).next().cloned()) {
         let message = format!("volume {key} on host {} is in use by job {job}", key.host);
         let remedy = format!(
@@ -132,6 +138,12 @@ pub(super) fn check_can_import(
     }
     let command = Command::Volume(Box::new(VolumeCommand::Imported(key.clone())));
     context.dry_run(caller.clone(), &command).result.map(drop)
+}
+
+/// Whether the agent of a copy would delete the files that an import replaces.
+fn has_agent_of_17(state: &State, key: &VolumeKey) -> bool {
+    state.volumes.contains(key)
+        && state.host(&key.tenant, &key.host).is_some_and(|row| row.agent.feature_level < 18)
 }
 
 pub(super) fn deadline(context: &NodeContext) -> Instant {
