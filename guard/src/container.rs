@@ -54,6 +54,7 @@ mod trial;
 mod ulimits;
 mod volumes;
 
+pub use content::{changed_files, take_shipped};
 pub use folder::ContainerFolder;
 pub(crate) use folder::FOLDER;
 pub(crate) use host_files::HostFiles;

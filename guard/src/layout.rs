@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use artifact::container::ImageProcess;
 use serde::{Deserialize, Serialize};
 
-pub use crate::container::{ContainerFolder, unnamed_volumes};
+pub use crate::container::{ContainerFolder, changed_files, take_shipped, unnamed_volumes};
 
 /// The file in an unpacked image's folder that describes it.
 pub const DESCRIPTION: &str = "container.json";
@@ -43,7 +43,7 @@ pub(crate) fn named_beside(data_dir: &Path) -> PathBuf {
     data_dir.ancestors().nth(2).unwrap_or(data_dir).join(NAMED)
 }
 
-/// The attribute of a volume's folder with the digest of its content. Unlike the record, it is part of an export.
+/// The attribute of a volume's folder or of a shipped file with the digest that was shipped. Unlike the record, it is part of an export.
 pub fn content_attribute(is_root: bool) -> &'static str {
     if is_root { "trusted.muster.content" } else { "user.muster.content" }
 }

@@ -81,7 +81,7 @@ pub(crate) fn command(
         "restart" => {
             let cluster = words.take("cluster").map(|text| parse::name(&text)).transpose()?;
             let (scope, now) =
-                (model::RestartScope { cluster, application: None }, words.flag("now"));
+                (model::RestartScope { cluster, ..Default::default() }, words.flag("now"));
             (operator(), InfrastructureCommand::Restart { tenant, deployment: name, scope, now })
         }
         "readmit" => {

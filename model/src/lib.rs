@@ -201,4 +201,5 @@ pub use volume::restore::{
     EarlierVolume, Restore, RestoreCommand, RestoreOptions, RestoreProgress, RestoreSet,
     RestoreSource, RestoreStep,
 };
+pub use volume::shipped::is_among_paths;
 pub use volume::{DataOwner, StoredVolume, VolumeCommand, VolumeId, VolumeKey};

@@ -144,6 +144,8 @@ pub const CHART_TIMEOUT_MAX_MS: u64 = 6 * 3_600_000;
 pub const VOLUMES_MAX: usize = 64;
 /// Most volumes that the agent of a host can report.
 pub const HOST_VOLUMES_MAX: usize = 65_536;
+/// Most changed files of a volume that control knows by name.
+pub const CHANGED_FILES_MAX: usize = 10;
 /// Longest path in a container, in bytes.
 pub const PATH_MAX_BYTES: usize = 1_024;
 /// Most bytes of certificates of a registry.

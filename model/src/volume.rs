@@ -15,6 +15,7 @@ pub(crate) mod marks;
 pub(crate) mod moves;
 pub(crate) mod replacement;
 pub(crate) mod restore;
+pub(crate) mod shipped;
 
 use crate::{
     Added, CopyConflict, DataReport, Digest, DriverKind, Job, JobKey, Name, Placement, Revision,
@@ -87,6 +88,8 @@ pub struct StoredVolume {
     pub given_up_in: Added<1811, Option<u64>>,
     /// Whether it is a host folder whose job has not been seen to start there.
     pub is_fresh: Added<1822, bool>,
+    /// The first paths at which the site's version has stayed in place of a shipped one.
+    pub changed_files: Added<1850, Vec<String>>,
 }
 
 /// A deployment that was deleted, and whose volumes stay.
@@ -159,6 +162,11 @@ pub enum VolumeCommand {
     Restore(Box<crate::RestoreCommand>),
     /// A step of a move.
     Move(crate::MoveCommand),
+    /// An agent's report of [`StoredVolume::changed_files`].
+    ReportChangedFiles(
+        #[serde(serialize_with = "crate::common::added::added_value::<18, _, _>")] VolumeKey,
+        Vec<String>,
+    ),
 }
 
 impl fmt::Display for VolumeId {
@@ -357,6 +365,10 @@ impl State {
     pub(crate) fn put_volume(&mut self, key: VolumeKey, row: Option<Arc<StoredVolume>>) {
         let on = (key.tenant.clone(), key.host.clone());
         for (index, is_in) in [
+            (
+                &mut self.index.changed_files,
+                row.as_ref().is_some_and(|row| !row.changed_files.is_empty()),
+            ),
             (&mut self.index.losses, row.as_ref().is_some_and(|row| row.loss.is_some())),
             (
                 &mut self.index.restoring,

@@ -78,7 +78,7 @@ struct Part {
 }
 
 impl Part {
-    /// The name for the record of its shipped files, without which the next start would overwrite the job's changes.
+    /// The name for the record of its shipped files, without which the next start may take shipped files for the job's changes.
     fn notes(&self) -> PathBuf {
         guard::layout::notes_beside(&self.top)
     }

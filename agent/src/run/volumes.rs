@@ -55,6 +55,8 @@ pub(super) struct VolumeSync {
     unsent: Vec<String>,
     /// Vanished volumes that the last scan has yet to report. Each scan names them until control confirms.
     missing: Vec<String>,
+    /// The changed files of this session's last scan, and whether control has yet to learn them.
+    changed_files: (Option<BTreeMap<String, Vec<String>>>, bool),
     scan: JoinSet<VolumeWorkResult>,
     deletions: JoinSet<VolumeWorkResult>,
     scan_at: Instant,
@@ -89,6 +91,7 @@ impl VolumeSync {
             sent,
             unsent,
             missing: Vec::new(),
+            changed_files: Default::default(),
             scan,
             deletions,
             scan_at: now,
@@ -100,7 +103,7 @@ impl VolumeSync {
     /// Starts anew, because a session began or ended.
     pub(super) fn reset(&mut self) {
         (self.ordered, self.unconfirmed, self.sent, self.unsent, self.missing) = Default::default();
-        self.scan_at = Instant::now();
+        (self.scan_at, self.changed_files) = (Instant::now(), Default::default());
     }
 
     /// Takes the deletions of current orders.
@@ -223,18 +226,32 @@ impl VolumeSync {
                 )
             });
         }
-        while !(self.unsent.is_empty() && self.unconfirmed.is_empty() && self.missing.is_empty()) {
+        self.report(out) && self.stopped == (false, false)
+    }
+
+    /// Returns whether the queue had room for all that control has to learn.
+    fn report(&mut self, out: &OutboundQueues) -> bool {
+        while !(self.unsent.is_empty() && self.unconfirmed.is_empty() && self.missing.is_empty())
+            || self.changed_files.1
+        {
             let Ok(place) = out.urgent.try_reserve() else { return false };
             let take =
                 |names: &mut Vec<String>| names.split_off(names.len().saturating_sub(NAMES_MAX));
-            let report = v1::VolumeReport {
+            let mut report = v1::VolumeReport {
                 found: take(&mut self.unsent),
                 deleted: take(&mut self.unconfirmed),
                 missing: take(&mut self.missing),
+                ..Default::default()
             };
+            // Control needs the rows of the volumes first.
+            if self.unsent.is_empty() && std::mem::take(&mut self.changed_files.1) {
+                let all = self.changed_files.0.clone().into_iter().flatten().take(NAMES_MAX);
+                let all = all.map(|(volume, paths)| v1::ChangedFiles { volume, paths });
+                (report.changed_files, report.lists_changed_files) = (all.collect(), true);
+            }
             place.send(message(agent_message::Message::VolumeReport(report)));
         }
-        self.stopped == (false, false)
+        true
     }
 
     /// Whether [`Self::advance`] would begin a scan now.
@@ -264,7 +281,10 @@ impl VolumeSync {
 
     pub(super) fn take(&mut self, finished: VolumeWorkResult) {
         match finished {
-            VolumeWorkResult::Scan(Scan { found, missing }) => {
+            VolumeWorkResult::Scan(Scan { found, missing, changed_files }) => {
+                let is_news = self.changed_files.0.as_ref() != Some(&changed_files);
+                self.changed_files.1 |= is_news && !found.is_empty();
+                self.changed_files.0 = Some(changed_files);
                 self.missing = missing;
                 let is_ordered =
                     |name: &&String| self.ordered.iter().any(|(ordered, _)| ordered == *name);

@@ -30,6 +30,8 @@ pub struct Scan {
     pub found: BTreeSet<String>,
     /// The volumes that were on it, and that nobody has deleted.
     pub missing: Vec<String>,
+    /// The first paths of each volume at which the site's version has stayed in place of a shipped one.
+    pub changed_files: BTreeMap<String, Vec<String>>,
 }
 
 fn path(root: &Path) -> PathBuf {
@@ -221,6 +223,15 @@ impl VolumeInventory for VolumeStore {
             tracing::warn!(%error, "could not store the list of volumes");
             scan.found = self.list(tenant, known);
         }
+        let changed = scan.found.iter().filter_map(|name| {
+            let key = VolumeKey::parse(tenant, name, tenant)?;
+            let is_named = matches!(key.id, model::VolumeId::Named(_));
+            let folder = is_named.then(|| layout::folder_of(&self.root, &key))??;
+            let mut paths = guard::layout::changed_files(&folder);
+            paths.truncate(model::limits::CHANGED_FILES_MAX);
+            (!paths.is_empty()).then(|| (name.clone(), paths))
+        });
+        scan.changed_files = changed.collect();
         scan
     }
 

@@ -10,7 +10,7 @@ use model::{Class, DriverKind, Name, Rejection, Revision, VolumeKey, rejection::
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
-use super::{Temporary, VolumeError, VolumeStore, docker};
+use super::{Temporary, VolumeError, VolumeStore, docker, layout};
 use crate::host_files::blocking;
 
 /// Most bytes of an archive in one message.
@@ -117,6 +117,11 @@ fn carry_out(
             task.action() == Action::Replace,
             archive,
         )?,
+        Action::TakeShipped => {
+            let folder = layout::folder_of(store.root(), first).ok_or(VolumeError::Missing)?;
+            let is_wanted = |path: &str| model::is_among_paths(&task.paths, path);
+            return Ok(guard::layout::take_shipped(&folder, is_wanted)?);
+        }
         Action::Measure
         | Action::ImportDocker
         | Action::ListBackups

@@ -146,6 +146,9 @@ pub(crate) async fn update_of_shipped_files_reaches_a_running_container_and_keep
         async |step| fixture.command(&old, &["/job", "job", "try-files", step], None).await.0;
     assert_eq!(in_old("write /etc/a.conf").await, "ok\n");
 
+    let steps = [("read /data/a.conf", "written")];
+    check(&fixture, job(&fixture, "web", vec![named("/data", Some(second), "")]), &steps).await;
+    guard::layout::take_shipped(&fixture.path("data/+named/conf"), |_| true).unwrap();
     let new = name("new");
     fixture.up(&new, job(&fixture, "web", vec![named("/data", Some(second), "")])).await;
     let steps = ["/job", "job", "try-files", "list /data", "stat /data/a.conf", "write /data/own"];

@@ -52,6 +52,7 @@ pub fn to_proto(state: &State, key: &VolumeKey, copy: &StoredVolume) -> v1::Stor
         current_since: copy.used.0,
         host_path: key.id.host_folder().map(str::to_owned),
         update_copies: state.update_copies_of(key).map(|own| field::time(own.time)).collect(),
+        changed_files: copy.changed_files.0.clone(),
         restore: super::restore::pending(state, key, copy),
         loss: state.awaited_data(key).or_else(|| state.open_loss(key).map(ToString::to_string)),
         lost_on: state.open_loss(key).map(|loss| loss.host.to_string()),

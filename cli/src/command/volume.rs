@@ -4,6 +4,7 @@ mod choose;
 mod docker;
 mod loss;
 pub(super) mod restore;
+mod shipped;
 mod transfer;
 
 use crate::{
@@ -54,6 +55,8 @@ pub enum Verb {
     Restore(restore::Arguments),
     /// Go on without data that is lost, or on a host that is out of reach
     AcceptLoss(loss::Arguments),
+    /// Replace the files that sites have changed with those of the package
+    TakeShipped(shipped::Arguments),
     /// Delete a volume that no job uses
     #[command(after_help = "Examples:\n  \
         muster volume delete shop/north/data --host edge-1 --yes")]
@@ -75,6 +78,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Use(arguments) => choose::run(session, arguments).await,
         Verb::Restore(arguments) => restore::run(session, arguments).await,
         Verb::AcceptLoss(arguments) => loss::accept(session, arguments).await,
+        Verb::TakeShipped(arguments) => shipped::take(session, arguments).await,
         Verb::Delete { name, host } => delete(session, &name, host).await,
     }
 }

@@ -24,6 +24,7 @@ use crate::files::{ImageRoot, read_json, remove_tree};
 use crate::layout::{DESCRIPTION, UNPACKED};
 
 pub(super) use notes::Notes;
+pub use notes::{changed_files, take_shipped};
 pub(super) use sync::{ContentSync, NewOwner};
 
 /// The folder with the container's copies of read-only contents, in its folder.

@@ -127,6 +127,9 @@ fn volume_owner(command: &VolumeCommand) -> (Owner<'_>, &'static str) {
         | VolumeCommand::ReportData(crate::DataReport { tenant, host, .. }) => {
             (Owner::Agent(tenant, host), "volumes")
         }
+        VolumeCommand::ReportChangedFiles(key, _) => {
+            (Owner::Agent(&key.tenant, &key.host), "volumes")
+        }
         VolumeCommand::Move(crate::MoveCommand::Advance { .. }) => (Owner::Control, "host.moves"),
         VolumeCommand::Move(crate::MoveCommand::Report { tenant, host, .. }) => {
             (Owner::Agent(tenant, host), "host.moves")

@@ -10,6 +10,7 @@ mod restore_exchange;
 mod restore_source;
 mod restore_undo;
 mod restored;
+mod shipped;
 mod update_copy;
 
 use super::{Decided, Decision, done, package::in_use};
@@ -43,6 +44,7 @@ impl Decision<'_> {
             VolumeCommand::ReportMissing { tenant, host, missing } => {
                 self.report_missing((tenant, host), missing)
             }
+            VolumeCommand::ReportChangedFiles(key, paths) => self.report_changed_files(key, paths),
             VolumeCommand::ReportData(report) => self.report_data(report),
             VolumeCommand::Report { tenant, host, found, deleted } => {
                 self.report_volumes((tenant, host), found, deleted)
@@ -186,6 +188,7 @@ impl Decision<'_> {
             failed_restore: Added::default(),
             given_up_in: Added::default(),
             is_fresh: Added::default(),
+            changed_files: Added::default(),
         });
         let used = volume.used;
         change(&mut volume);

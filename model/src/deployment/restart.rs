@@ -18,7 +18,11 @@ use crate::{
     state::index::DeploymentClusterKey,
 };
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 
 /// The jobs of a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -27,6 +31,8 @@ pub struct RestartScope {
     pub cluster: Option<Name>,
     /// Their application; `None`: any.
     pub application: Option<Name>,
+    /// The clusters that it is limited to; empty: any.
+    pub among: crate::Added<1851, BTreeSet<Name>>,
 }
 
 /// A restart that has not reached all its clusters.
@@ -119,9 +125,10 @@ impl Restart {
         state: &'a State,
         (tenant, deployment, cluster): &DeploymentClusterKey,
     ) -> impl Iterator<Item = (&'a JobKey, &'a Job)> + use<'a> {
-        let RestartScope { cluster: only, application } = &self.scope;
+        let RestartScope { cluster: only, application, among } = &self.scope;
         state.jobs_of_deployment_cluster(tenant, deployment, cluster).filter(move |(key, job)| {
             only.as_ref().is_none_or(|cluster| *cluster == key.cluster)
+                && (among.is_empty() || among.contains(&key.cluster))
                 && application.as_ref().is_none_or(|application| *application == key.application)
                 && job.placements.iter().any(|copy| copy.scheduled.active)
         })

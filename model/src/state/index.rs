@@ -61,6 +61,8 @@ pub(crate) struct Index {
     pub(crate) unsettled: Arc<unsettled::UnsettledJobs>,
     /// Volumes by (tenant, host).
     pub(crate) volumes_by_host: OrdMap<ScopedName, OrdSet<VolumeKey>>,
+    /// Volumes with changed files.
+    pub(crate) changed_files: OrdSet<VolumeKey>,
     /// Volumes with a loss.
     pub(crate) losses: OrdSet<VolumeKey>,
     /// Volumes that a restore is about to fill.

@@ -1,4 +1,4 @@
-//! Reports the problems that the control plane has found in each tenant, and the versions of its agents.
+//! Reports the problems that the control plane has found in each tenant, its data without a backup or a use, and the versions of its agents.
 
 use super::{ports::without_logins, report::Section};
 use crate::text::counted;
@@ -57,7 +57,7 @@ async fn check_tenant(link: &Link, tenant: &str, level: u32) -> Section {
             return section;
         }
         Err(error) => {
-            unread(&mut section, &["hosts", "problems", "versions"], error);
+            unread(&mut section, &["hosts", "problems", "versions", "data"], error);
             return section;
         }
     }
@@ -65,7 +65,25 @@ async fn check_tenant(link: &Link, tenant: &str, level: u32) -> Section {
         Ok(versions) => judge_versions(&mut section, &versions, level),
         Err(error) => unread(&mut section, &["versions"], error),
     }
+    match link.call(rpc::volumes::Review, v1::ReviewDataRequest { tenant: tenant.into() }).await {
+        Ok(review) => judge_data(&mut section, &review),
+        Err(error) => unread(&mut section, &["data"], error),
+    }
     section
+}
+
+fn judge_data(section: &mut Section, review: &v1::DataReview) {
+    if review.without_backup.is_empty() {
+        section.ok("data", "no volume in use lacks a backup");
+    }
+    for found in review.without_backup.iter().chain(&review.unused) {
+        let size = found.size_bytes.map(|bytes| format!(" ({})", cli::bytes_text(bytes)));
+        section.warning(
+            "data",
+            &format!("{}{}", found.text, size.unwrap_or_default()),
+            &found.remedy,
+        );
+    }
 }
 
 fn judge_summary(section: &mut Section, tenant: &str, summary: &v1::FleetSummary) {

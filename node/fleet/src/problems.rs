@@ -14,6 +14,7 @@ mod notifiers;
 mod restores;
 mod routes;
 pub(crate) mod scope;
+mod shipped;
 mod sources;
 mod thefts;
 mod update_copies;
@@ -132,6 +133,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_labels(row));
             all.extend(self.of_rollout(row));
             all.extend(self.of_migrations(row));
+            all.extend(self.of_changed_files(row));
             all.extend(self.of_waiting_update(row));
             all.extend(self.of_update_copies(row));
         }

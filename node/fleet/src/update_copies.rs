@@ -90,6 +90,7 @@ impl<'a> FleetView<'a> {
     /// See `DeploymentProgress.data_warning`.
     pub(crate) fn data_warning(self, row: &Deployment) -> Option<String> {
         let all = [
+            self.changed_files_note(row),
             self.outdated_note(row),
             self.absent_returns(row),
             self.event_warning(row),

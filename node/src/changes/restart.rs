@@ -14,7 +14,7 @@ pub(super) fn of_running_versions(state: &State, command: &Command) -> Option<Co
             counted.restarts_of.insert(key.clone(), *count);
             let part = |text: &str| (text != "*").then(|| Name::new(text)).transpose().ok();
             let (cluster, application) = key.split_once('/')?;
-            scope = RestartScope { cluster: part(cluster)?, application: part(application)? };
+            (scope.cluster, scope.application) = (part(cluster)?, part(application)?);
         }
         None => counted.restarts.0 = counted.restarts.checked_add(1)?,
     }

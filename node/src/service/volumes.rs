@@ -3,6 +3,8 @@
 mod docker;
 mod moves;
 mod restore;
+mod review;
+mod shipped;
 mod transfer;
 
 use super::{ResourceApi, Rows, WriteOptions, exec::work_on, tenant_of};
@@ -132,6 +134,22 @@ impl Service for Volumes {
     ) -> Result<Response<v1::VolumesRestore>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         self.0.restore_volumes(&call).await.map(Response::new)
+    }
+
+    async fn take_shipped(
+        &self,
+        request: Request<v1::TakeShippedRequest>,
+    ) -> Result<Response<v1::TakeShippedResponse>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        Box::pin(self.take_shipped_files(&call)).await.map(Response::new)
+    }
+
+    async fn review(
+        &self,
+        request: Request<v1::ReviewDataRequest>,
+    ) -> Result<Response<v1::DataReview>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        self.review_data(&call).await.map(Response::new)
     }
 
     async fn download(

@@ -182,6 +182,7 @@ fn has_no_other_end(path: &str) -> bool {
         "Volumes/F",
         "Volumes/I",
         "Volumes/R",
+        "Volumes/T",
         "Volumes/U",
     ]
     .iter()

@@ -179,6 +179,11 @@ impl Awaited {
         span: Duration,
     ) -> Failure {
         let (name, text) = (self.name(), verdict.text.clone());
+        if let (VerdictState::Failed, Some(warning)) =
+            (verdict.state(), found["progress"]["data_warning"].as_str())
+        {
+            session.printer.say(&format!("warning: {}", render::visible(warning)));
+        }
         let failed =
             |message, remedy: String| Failure::of(exit::FAILED, "FAILED", message, &remedy);
         let open = |message, remedy: String| {

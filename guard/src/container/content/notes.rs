@@ -11,10 +11,34 @@ use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
 use super::item::Item;
-use crate::files::{read_json, remove_tree, write_whole};
+use crate::files::{read_json, remove_tree, removed, write_whole};
 use crate::layout::notes_beside;
 
 const RECORD: &str = "record.json";
+const CHANGED: &str = "changed.json";
+
+/// The paths at which the site's version has stayed in place of a shipped one, each with whether the next sync replaces it.
+pub(super) type Changed = BTreeMap<String, bool>;
+
+/// The paths of a named volume at which the site's version has stayed in place of a shipped one.
+pub fn changed_files(volume: &Path) -> Vec<String> {
+    Notes::of(volume).changed().into_keys().collect()
+}
+
+/// Has the next start on a volume replace those of its [`changed_files`] that are `wanted`.
+///
+/// # Errors
+/// Those of the disk.
+pub fn take_shipped(volume: &Path, wanted: impl Fn(&str) -> bool) -> io::Result<()> {
+    let all = File::open(volume.parent().unwrap_or(volume))?;
+    let _alone = Flock::lock(all, FlockArg::LockExclusive).map_err(|(_, error)| error)?;
+    let notes = Notes::of(volume);
+    let mut changed = notes.changed();
+    for (path, is_taken) in &mut changed {
+        *is_taken |= wanted(path);
+    }
+    notes.write_changed(&changed)
+}
 
 /// The shipped files of a volume.
 #[derive(Default, Serialize, Deserialize)]
@@ -48,6 +72,18 @@ impl Notes {
     pub(super) fn write(&self, record: &Record) -> io::Result<()> {
         fs::create_dir_all(&self.0)?;
         write_whole(&self.0.join(RECORD), &serde_json::to_vec(record)?, true)
+    }
+
+    /// They have a file of their own, because the agent reads them often, and the record is large.
+    pub(super) fn changed(&self) -> Changed {
+        read_json(&self.0.join(CHANGED)).unwrap_or_default()
+    }
+
+    pub(super) fn write_changed(&self, changed: &Changed) -> io::Result<()> {
+        if changed.is_empty() {
+            return removed(fs::remove_file(self.0.join(CHANGED)));
+        }
+        write_whole(&self.0.join(CHANGED), &serde_json::to_vec(changed)?, true)
     }
 
     /// A free path at which a file or folder is completed before it enters the volume.

@@ -1,4 +1,4 @@
-//! Brings a content into a named volume, and deletes nothing that a container wrote.
+//! Brings a content into a named volume, and replaces nothing that a container wrote, unless an operator asks for that.
 //!
 //! Three states of each path decide: the one shipped last, the one shipped now, and the volume's. Only paths that differ
 //! between the first two are touched. Before that, the record gets both states. So after a crash, a sync to any version
@@ -46,6 +46,24 @@ pub(in crate::container) struct ContentSync<'a> {
     pub(in crate::container) log: &'a dyn Fn(String),
 }
 
+/// The work on one shipped path.
+#[derive(Clone, Copy)]
+struct Step<'a> {
+    path: &'a str,
+    item: &'a Item,
+    /// The states that were shipped before.
+    known: &'a [Item],
+    /// Set if the site's version has stayed at an earlier sync: whether an operator wants it replaced.
+    was_changed: Option<bool>,
+}
+
+enum Put {
+    /// With the name under which the container's version is kept.
+    Done(Option<String>),
+    /// The container's version is in the way.
+    Refused,
+}
+
 fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
@@ -59,11 +77,13 @@ impl ContentSync<'_> {
         let ((folder, digest), notes) = (self.content, self.notes());
         let (applied, record) = (format!("{digest}/{}", self.part), notes.record());
         let is_missing = Opened::below(self.volume, self.part)?.is_none();
-        if !is_missing && record.as_ref().is_some_and(|record| record.applied == applied) {
+        let mut changed = notes.changed();
+        let is_settled = !is_missing && !changed.values().any(|is_taken| *is_taken);
+        if is_settled && record.as_ref().is_some_and(|record| record.applied == applied) {
             return Ok(());
         }
         let wanted = item::list(folder)?;
-        let mut record = record.unwrap_or_else(|| self.first_record(&wanted));
+        let mut record = record.map_or_else(|| self.first_record(&wanted), Ok)?;
         let is_within = |path: &String| Path::new(path).starts_with(self.part);
         // There has to be something to mount.
         record.files.retain(|path, _| !(is_missing && is_within(path)));
@@ -75,7 +95,8 @@ impl ContentSync<'_> {
         let mut steps = Vec::new();
         for (path, item) in changes {
             let known = record.files.entry(path.clone()).or_insert_with(|| vec![Item::Absent]);
-            if *item == Item::Absent || known[..] != *std::slice::from_ref(item) {
+            let differs = known[..] != *std::slice::from_ref(item) || changed.contains_key(path);
+            if *item == Item::Absent || differs {
                 steps.push((path, item, known.clone()));
                 known.extend((!known.contains(item)).then(|| item.clone()));
             }
@@ -85,22 +106,35 @@ impl ContentSync<'_> {
         let _ = removexattr(self.volume, self.attribute());
         notes.write(&record)?;
         for (path, item, known) in steps {
+            let was_changed = changed.remove(path);
             let step = match item {
                 Item::Absent => {
                     self.remove(path, &known).map(|is_gone| (!is_gone).then_some(known))
                 }
-                _ => self
-                    .replace(path, (item, &known), &wanted, &mut record.kept)
-                    .map(|()| Some(vec![item.clone()])),
+                _ => {
+                    let step = Step { path, item, known: &known, was_changed };
+                    let is_placed = self.replace(step, &wanted, &mut record.kept);
+                    if matches!(is_placed, Ok(false)) {
+                        (self.log)(format!(
+                            "{path:?} was changed here, and stays in place of the package's version"
+                        ));
+                        changed.insert(path.clone(), false);
+                    }
+                    is_placed
+                        .map(|is_placed| Some(if is_placed { vec![item.clone()] } else { known }))
+                }
             };
             match step.map_err(trying(format_args!("update {path}")))? {
                 Some(state) => record.files.insert(path.clone(), state),
                 None => record.files.remove(path),
             };
         }
-        // The file system may have no such attributes.
-        let _ = setxattr(self.volume, self.attribute(), digest.as_bytes(), XattrFlags::empty());
+        changed.retain(|path, _| record.files.contains_key(path));
+        if changed.is_empty() {
+            self.stamp(self.volume, digest);
+        }
         syncfs(File::open(self.volume)?)?;
+        notes.write_changed(&changed)?;
         notes.write(&Record { applied, ..record })
     }
 
@@ -112,15 +146,37 @@ impl ContentSync<'_> {
         crate::layout::content_attribute(self.owner != NewOwner::Agent)
     }
 
-    /// An imported volume that had this content keeps the changes of its containers.
-    fn first_record(&self, wanted: &BTreeMap<String, Item>) -> Record {
+    /// Notes the shipped digest on the volume or on a file. The file system may have no such attributes.
+    fn stamp(&self, at: &Path, digest: &str) {
+        let _ = setxattr(at, self.attribute(), digest.as_bytes(), XattrFlags::empty());
+    }
+
+    fn stamp_of(&self, at: &Path) -> Option<String> {
         let mut digest = [0; 128];
-        let bytes = getxattr(self.volume, self.attribute(), &mut digest).unwrap_or(0);
-        if digest[..bytes] != *self.content.1.as_bytes() {
-            return Record::default();
+        let bytes = getxattr(at, self.attribute(), &mut digest).ok()?;
+        String::from_utf8(digest[..bytes].to_vec()).ok()
+    }
+
+    /// An imported or restored volume has no record. Its attributes tell the shipped files from a container's work.
+    fn first_record(&self, wanted: &BTreeMap<String, Item>) -> io::Result<Record> {
+        let has_content = self.stamp_of(self.volume).as_deref() == Some(self.content.1);
+        let mut record = Record::default();
+        for (path, item) in wanted {
+            let mut known = has_content.then(|| item.clone());
+            if let (None, Item::File { mode, .. }) = (&known, item)
+                && let Some(entry) =
+                    Opened::below(self.volume, path)?.filter(|at| at.found.is_file())
+            {
+                let digest = self.stamp_of(&entry.path()).and_then(|text| text.parse().ok());
+                known = digest.map(|digest| Item::File {
+                    digest,
+                    size: entry.found.len(),
+                    mode: *mode,
+                });
+            }
+            record.files.extend(known.map(|known| (path.clone(), vec![known])));
         }
-        let files = wanted.iter().map(|(path, item)| (path.clone(), vec![item.clone()]));
-        Record { applied: String::new(), files: files.collect(), ..Record::default() }
+        Ok(record)
     }
 
     fn owner_like(&self, entry: &Opened) -> Owner {
@@ -150,21 +206,30 @@ impl ContentSync<'_> {
         }
     }
 
-    /// Like [`put`](Self::put), but a rollback gives the container its own version of a file back.
+    /// Like [`put`](Self::put). Returns whether the path has a version that needs no attention.
     fn replace(
         &self,
-        path: &str,
-        (item, known): (&Item, &[Item]),
+        step: Step<'_>,
         wanted: &BTreeMap<String, Item>,
         kept: &mut BTreeMap<String, (Item, String)>,
-    ) -> io::Result<()> {
-        if let Some(name) = self.put(path, item, known, wanted)? {
-            match known {
-                [base @ Item::File { .. }] => kept.insert(path.to_owned(), (base.clone(), name)),
-                _ => kept.remove(path),
-            };
-            return Ok(());
+    ) -> io::Result<bool> {
+        match (self.put(step, wanted)?, step.known) {
+            (Put::Refused, _) => return Ok(false),
+            (Put::Done(None), _) => self.give_back(step, kept)?,
+            (Put::Done(Some(name)), [base @ Item::File { .. }]) => {
+                kept.insert(step.path.to_owned(), (base.clone(), name));
+            }
+            (Put::Done(Some(_)), _) => drop(kept.remove(step.path)),
         }
+        Ok(true)
+    }
+
+    /// A rollback gives the container its own version of a replaced file back.
+    fn give_back(
+        &self,
+        Step { path, item, .. }: Step<'_>,
+        kept: &mut BTreeMap<String, (Item, String)>,
+    ) -> io::Result<()> {
         let Some((_, name)) = kept.get(path).filter(|(base, _)| base == item).cloned() else {
             return Ok(());
         };
@@ -191,31 +256,36 @@ impl ContentSync<'_> {
         Ok(())
     }
 
-    /// Puts a new or changed item in place. Returns the name under which it kept the container's version.
-    fn put(
-        &self,
-        path: &str,
-        item: &Item,
-        known: &[Item],
-        wanted: &BTreeMap<String, Item>,
-    ) -> io::Result<Option<String>> {
+    /// Puts a new or changed item in place.
+    fn put(&self, step: Step<'_>, wanted: &BTreeMap<String, Item>) -> io::Result<Put> {
+        let Step { path, item, known, was_changed } = step;
+        let is_taken = was_changed == Some(true);
+        let stamp = |at: &Path| {
+            if let Item::File { digest, .. } = item {
+                self.stamp(at, &digest.to_string());
+            }
+        };
         let set_mode = |entry: &Opened| match item.mode_for(entry) {
             Some(mode) => fs::set_permissions(entry.path(), PermissionsExt::from_mode(mode)),
             None => Ok(()),
         };
-        if known.iter().all(|before| before.is_like(item)) {
+        if was_changed.is_none() && known.iter().all(|before| before.is_like(item)) {
             return Opened::below(self.volume, path)?
                 .as_ref()
                 .map_or(Ok(()), set_mode)
-                .map(|()| None);
+                .map(|()| Put::Done(None));
         }
         let (above, name) = split(path);
-        let folder = self.folder(above, wanted)?;
+        let Some(folder) = self.folder(above, wanted, is_taken)? else { return Ok(Put::Refused) };
         let (at, source) = (folder.path().join(name), self.content.0.join(path));
         if let Some(entry) = folder.child(name)?
             && item.describes(&entry, &at)?
         {
-            return if entry.found.is_dir() { Ok(None) } else { set_mode(&entry).map(|()| None) };
+            if !entry.found.is_dir() {
+                stamp(&entry.path());
+                set_mode(&entry)?;
+            }
+            return Ok(Put::Done(None));
         }
         // The copy takes long, and comes before the look at the volume, so that a running container has no time to write.
         let spare = self.notes().spare()?;
@@ -224,6 +294,7 @@ impl ContentSync<'_> {
             Item::File { .. } => drop(fs::copy(&source, &spare)?),
             Item::Folder { .. } | Item::Absent => fs::create_dir(&spare)?,
         }
+        stamp(&spare);
         let entry = folder.child(name)?;
         let owner = self.owner_like(entry.as_ref().unwrap_or(&folder));
         match item {
@@ -232,8 +303,16 @@ impl ContentSync<'_> {
             }
             _ => lchown(&spare, owner.map(|ids| ids.0), owner.map(|ids| ids.1))?,
         }
-        let Some(entry) = entry else { return fs::rename(spare, at).map(|()| None) };
+        let Some(entry) = entry else { return fs::rename(spare, at).map(|()| Put::Done(None)) };
         let (is_shipped, is_pinned) = (is_among(known, &entry, &at)?, self.notes().is_pinned(path));
+        let is_own = if entry.found.is_dir() {
+            fs::read_dir(entry.path())?.next().is_some()
+        } else {
+            !is_shipped
+        };
+        if is_own && !is_taken {
+            return self.notes().spare().map(|_| Put::Refused);
+        }
         if is_pinned
             && item.mode_for(&entry).is_some()
             // A program that runs cannot be written.
@@ -241,7 +320,8 @@ impl ContentSync<'_> {
         {
             let kept = (!is_shipped).then(|| self.keep_copy(&folder, path, &entry)).transpose()?;
             let size = io::copy(&mut File::open(source)?, &mut file)?;
-            return file.set_len(size).and_then(|()| set_mode(&entry)).map(|()| kept);
+            stamp(&entry.path());
+            return file.set_len(size).and_then(|()| set_mode(&entry)).map(|()| Put::Done(kept));
         }
         let is_free = is_shipped
             && !is_pinned
@@ -251,23 +331,29 @@ impl ContentSync<'_> {
                 _ => true,
             };
         let kept = (!is_free).then(|| self.keep(&at, &folder, path)).transpose()?;
-        fs::rename(spare, at).map(|()| kept)
+        fs::rename(spare, at).map(|()| Put::Done(kept))
     }
 
-    /// A folder of the volume. If a container has removed or replaced it, it is made again.
-    fn folder(&self, path: &str, wanted: &BTreeMap<String, Item>) -> io::Result<Opened> {
+    /// A folder of the volume. If a container has removed it, it is made again. `None` if a file in its place has to stay.
+    fn folder(
+        &self,
+        path: &str,
+        wanted: &BTreeMap<String, Item>,
+        is_taken: bool,
+    ) -> io::Result<Option<Opened>> {
         if path.is_empty() {
-            return Opened::at(self.volume);
+            return Opened::at(self.volume).map(Some);
         }
         let (above, name) = split(path);
-        let parent = self.folder(above, wanted)?;
+        let Some(parent) = self.folder(above, wanted, is_taken)? else { return Ok(None) };
         match parent.child(name)? {
-            Some(entry) if entry.found.is_dir() => return Ok(entry),
+            Some(entry) if entry.found.is_dir() => return Ok(Some(entry)),
+            Some(_) if !is_taken => return Ok(None),
             Some(_) => _ = self.keep(&parent.path().join(name), &parent, path)?,
             None => {}
         }
         let mode = if let Some(Item::Folder { mode }) = wanted.get(path) { *mode } else { 0o755 };
-        parent.add_folder(name, &self.notes().spare()?, (self.owner_like(&parent), mode))
+        parent.add_folder(name, &self.notes().spare()?, (self.owner_like(&parent), mode)).map(Some)
     }
 
     /// Keeps a copy of a file that has to stay the same file.

@@ -25,7 +25,7 @@ pub(crate) fn target_of(request: &dyn Any) -> Option<String> {
         RetryDeploymentRequest, RetryJobRequest, RetryOperationRequest, RetryValidationRequest,
         RollbackDeploymentRequest, ScaleRequest, SetSecretRequest, SourcePlanRequest,
         SourceRequest, SubmitReleaseRequest, SyncSourceRequest, TaskInput,
-        TaskRequest, TestNotifierRequest, UploadRunFileRequest, UploadVolumeRequest,
+        TakeShippedRequest, TaskRequest, TestNotifierRequest, UploadRunFileRequest, UploadVolumeRequest,
         UsageHistoryRequest, UseVolumeRequest, AcceptLossRequest, AcceptBackupRequest,
         AcceptExposureRequest, RetireRepositoryRequest
     );

@@ -217,6 +217,7 @@ fn volume(command: &VolumeCommand) -> Option<Entry> {
         VolumeCommand::Exported(key, _) => of_volume("volume.export.finish", key),
         VolumeCommand::AcceptLoss(key) => of_volume("volume.accept-loss", key),
         VolumeCommand::Report { .. }
+        | VolumeCommand::ReportChangedFiles(..)
         | VolumeCommand::ReportData(_)
         | VolumeCommand::ReportMissing { .. }
         | VolumeCommand::Move(_)
@@ -308,7 +309,7 @@ fn infrastructure(command: &InfrastructureCommand) -> Option<Entry> {
         }
         InfrastructureCommand::Restart { tenant, deployment, scope, now } => {
             of("deployment.restart", (tenant, "deployments"), deployment)
-                .with_all("cluster", &scope.cluster)
+                .with_all("cluster", scope.cluster.iter().chain(&*scope.among))
                 .with_all("application", &scope.application)
                 .with_flag("now", *now)
         }

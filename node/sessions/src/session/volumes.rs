@@ -6,7 +6,7 @@ use api::v1;
 use consensus::Ledger;
 use model::{
     Caller, Command, CopyConflict, DataReport, Revision, State, VolumeCommand, VolumeKey,
-    limits::HOST_VOLUMES_MAX,
+    limits::{CHANGED_FILES_MAX, HOST_VOLUMES_MAX, PATH_MAX_BYTES},
 };
 use node_core::rows::HostKey;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +21,7 @@ pub(super) struct ReportedVolumes {
     deleted: BTreeSet<VolumeKey>,
     missing: BTreeSet<VolumeKey>,
     all: Option<DataReport>,
+    changed_files: Option<BTreeMap<VolumeKey, Vec<String>>>,
 }
 
 /// The name of a folder does not tell `+` from `/`.
@@ -34,6 +35,7 @@ impl ReportedVolumes {
             && self.deleted.is_empty()
             && self.missing.is_empty()
             && self.all.is_none()
+            && self.changed_files.is_none()
     }
 
     pub(super) fn add_all(&mut self, (tenant, host): &HostKey, mut report: v1::DataReport) {
@@ -52,6 +54,13 @@ impl ReportedVolumes {
         }
         self.found.extend(report.found.iter().filter_map(key).take(room(&self.found)));
         self.missing.extend(report.missing.iter().filter_map(key).take(room(&self.missing)));
+        if report.lists_changed_files {
+            let all = report.changed_files.iter().filter_map(|files| {
+                let paths = files.paths.iter().filter(|path| path.len() <= PATH_MAX_BYTES);
+                Some((key(&files.volume)?, paths.take(CHANGED_FILES_MAX).cloned().collect()))
+            });
+            self.changed_files = Some(all.collect());
+        }
     }
 
     /// Proposes all reports, and returns the confirmation of the missing volumes.
@@ -61,7 +70,11 @@ impl ReportedVolumes {
         host: &HostKey,
     ) -> Option<v1::MissingTaken> {
         let missing = std::mem::take(&mut self.missing);
+        let changed_files = self.changed_files.take();
         self.propose_present(sessions, host).await;
+        if let Some(all) = changed_files {
+            propose_changed_files(sessions, host, all).await;
+        }
         propose_missing(sessions, host, &missing).await;
         let names: Vec<String> = missing.iter().map(ToString::to_string).collect();
         (!names.is_empty()).then_some(v1::MissingTaken { names })
@@ -108,6 +121,27 @@ pub(super) fn deletions(state: &State, (tenant, host): &HostKey) -> Vec<v1::Volu
     });
     due.map(|(key, copy)| v1::VolumeDeletion { name: key.to_string(), revision: copy.revision.0 })
         .collect()
+}
+
+/// Proposes the changed files of the volumes for which the state has others.
+async fn propose_changed_files(
+    sessions: &Sessions,
+    (tenant, host): &HostKey,
+    mut all: BTreeMap<VolumeKey, Vec<String>>,
+) {
+    let reports: Vec<VolumeCommand> = sessions.context().ledger.read(|state| {
+        let rows = state.volumes_on(tenant, host).take_while(|_| !state.is_before(18));
+        let reports = rows.filter_map(|(key, copy)| {
+            let paths = all.remove(key).unwrap_or_default();
+            (paths != *copy.changed_files)
+                .then(|| VolumeCommand::ReportChangedFiles(key.clone(), paths))
+        });
+        reports.collect()
+    });
+    for report in reports {
+        let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+        drop(persist(sessions, caller, Command::Volume(Box::new(report))).await);
+    }
 }
 
 /// Proposes the loss of the volumes that the state takes for present.

@@ -88,7 +88,7 @@ impl Volumes {
             volumes: vec![key.to_string()],
             driver: driver.into(),
             revision: context.ledger.read(|state| state.globals.revision.0) + 1,
-            docker: None,
+            ..Default::default()
         };
         let parts = stream::once(future::ready(Ok(asked.clone()))).chain(further);
         let parts = parts.map_ok(|part| v1::ExecInput { data: part.data, ..Default::default() });
@@ -241,7 +241,7 @@ pub(super) fn check_host(
 }
 
 /// The driver of an application that declares the volume.
-fn driver_of(state: &State, volume: &VolumeKey) -> Option<DriverKind> {
+pub(super) fn driver_of(state: &State, volume: &VolumeKey) -> Option<DriverKind> {
     let VolumeKey { tenant, deployment, cluster, id, .. } = volume;
     let row = state.deployment(tenant, deployment)?;
     state.cluster(tenant, cluster)?;

@@ -211,7 +211,11 @@ impl VolumeInventory for VolumeDisk {
         let mut contents = self.contents();
         let found: BTreeSet<String> = contents.volumes.keys().cloned().collect();
         contents.register.extend(found.iter().cloned());
-        Scan { missing: contents.register.difference(&found).cloned().collect(), found }
+        Scan {
+            missing: contents.register.difference(&found).cloned().collect(),
+            found,
+            ..Scan::default()
+        }
     }
 
     fn copies(

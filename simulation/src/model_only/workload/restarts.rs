@@ -14,7 +14,7 @@ fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
         return Some(Command::Infrastructure(Box::new(restart)));
     }
     let scope =
-        RestartScope { cluster: rng.permille(300).then(|| name("north")), application: None };
+        RestartScope { cluster: rng.permille(300).then(|| name("north")), ..Default::default() };
     let restart =
         InfrastructureCommand::Restart { tenant, deployment, scope, now: rng.permille(300) };
     Some(Command::Infrastructure(Box::new(restart)))

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use proptest::prelude::*;
 
+use super::super::{changed_files, take_shipped};
 use super::*;
 
 struct Site {
@@ -51,6 +52,13 @@ impl Site {
         self.sync_with(entries, "", &|line| self.log.borrow_mut().push(line)).unwrap();
     }
 
+    /// Syncs, and takes every shipped file.
+    fn take(&self, entries: &[&str]) {
+        self.sync(entries);
+        take_shipped(&self.volume(), |_| true).unwrap();
+        self.sync(entries);
+    }
+
     /// The files and links of the volume, as `write` takes them.
     fn files(&self) -> Vec<String> {
         let shown = |(path, item): (String, Item)| match item {
@@ -70,12 +78,17 @@ fn update_and_rollback_keep_what_the_container_wrote() {
     assert_eq!(site.files(), first);
     write(&site.volume(), &["both=c", "edited=c", "old/edited=c", "own=c", "taken=c"]);
     fs::remove_file(site.volume().join("deleted")).unwrap();
-    site.sync(&second);
+    for (version, changed) in [(second, &["both", "taken"][..]), (first, &["both"])] {
+        site.sync(&version);
+        assert_eq!(changed_files(&site.volume()), changed);
+        assert!(["both=c", "taken=c"].iter().all(|file| site.files().contains(&(*file).into())));
+    }
+    site.take(&second);
+    assert_eq!(changed_files(&site.volume()), [""; 0]);
     let kept = [".both.~1~=c", ".taken.~1~=c"];
     let rest = ["both=2", "edited=c", "link>plain", "old/edited=c", "own=c", "plain=2", "taken=2"];
     assert_eq!(site.files(), [&kept[..], &rest].concat());
-    assert_eq!(site.log.borrow().len(), 3, "{:?}", site.log);
-    assert!(site.log.borrow()[1].contains(".both.~1~"));
+    assert!(site.log.borrow().iter().any(|line| line.contains(".both.~1~")));
     site.sync(&first);
     let rest = ["both=c", "edited=c", "old/edited=c", "old/plain=1", "own=c", "plain=1"];
     assert_eq!(site.files(), [&kept[1..], &rest].concat());
@@ -87,6 +100,8 @@ fn files_and_folders_change_places() {
     site.sync(&["a=1", "b/x=1", "c/x=1"]);
     write(&site.volume(), &["c/own=c"]);
     site.sync(&["a/x=2", "b=2", "c=2"]);
+    assert_eq!(site.files(), ["a/x=2", "b=2", "c/own=c"]);
+    site.take(&["a/x=2", "b=2", "c=2"]);
     assert_eq!(site.files(), [".c.~1~/own=c", "a/x=2", "b=2", "c=2"]);
 }
 
@@ -102,6 +117,8 @@ fn links_of_a_container_are_not_followed() {
     let _mounted = Notes::of(&site.volume()).pin("file").unwrap();
     let before = item::list(&outside).unwrap();
     site.sync(&["file=2", "sub/changed=2"]);
+    assert_eq!(changed_files(&site.volume()), ["file", "sub/changed"]);
+    site.take(&["file=2", "sub/changed=2"]);
     assert_eq!(item::list(&outside).unwrap(), before);
     let links = [".file.~1~>../outside/file", ".sub.~1~>../outside"];
     assert_eq!(site.files(), [&links[..], &["file=2", "sub/changed=2"]].concat());
@@ -116,7 +133,7 @@ fn mounted_paths_stay_the_same_files() {
         || ["file", "folder"].map(|path| site.volume().join(path).metadata().unwrap().ino());
     let _mounted = ["file", "folder"].map(|path| Notes::of(&site.volume()).pin(path).unwrap());
     let before = inodes();
-    site.sync(&["file=2"]);
+    site.take(&["file=2"]);
     assert_eq!(site.files(), [".file.~1~=by the container", "file=2"]);
     assert_eq!(inodes(), before);
 }
@@ -140,13 +157,24 @@ fn interrupted_update_is_completed_or_rolled_back() {
         let site = Site::new();
         site.sync(&first);
         write(&site.volume(), &["m=c"]);
-        // The line about `m` comes when its old version has left, and the new one is not there yet.
+        // The only line is about `m`.
         let crash = || site.sync_with(&second, "", &|_| panic!("power cut"));
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(crash)).unwrap_err();
-        assert_eq!(site.files(), [".m.~1~=c", "a=2", "b=2", "z=1"]);
+        assert_eq!(site.files(), ["a=2", "b=2", "m=c", "z=1"]);
         site.sync(&next);
-        assert_eq!(site.files(), [&[".m.~1~=c"][..], &next].concat());
+        assert_eq!(site.files(), next.map(|file| if file.starts_with('m') { "m=c" } else { file }));
     }
+}
+
+#[test]
+fn restored_volume_gets_new_files_only_in_place_of_shipped_ones() {
+    let site = Site::new();
+    site.sync(&["both=1", "edited=1", "plain=1"]);
+    let has_stamp = getxattr(site.volume(), "user.muster.content", &mut [0_u8; 128]).is_ok();
+    write(&site.volume(), &["both=c", "edited=c"]);
+    Notes::of(&site.volume()).remove().unwrap();
+    site.sync(&["both=2", "edited=1", "plain=2"]);
+    assert_eq!(site.files(), ["both=c", "edited=c", if has_stamp { "plain=2" } else { "plain=1" }]);
 }
 
 proptest! {
@@ -165,7 +193,7 @@ proptest! {
                 texts.collect::<std::collections::BTreeSet<_>>()
             };
             let before = own();
-            site.sync(versions[version]);
+            if number % 2 == 0 { site.sync(versions[version]) } else { site.take(versions[version]) }
             prop_assert_eq!(own(), before);
         }
     }

@@ -238,6 +238,15 @@ pub(super) async fn volumes(path: &str, channel: Channel) -> Result<(), Status> 
             let asked = v1::RestoreVolumesRequest { resource, cluster, ..Default::default() };
             ask!(channel, volumes_client::VolumesClient.restore(asked))
         }
+        "/muster.v1.Volumes/Review" => {
+            let asked = v1::ReviewDataRequest { tenant: "acme".to_owned() };
+            ask!(channel, volumes_client::VolumesClient.review(asked))
+        }
+        "/muster.v1.Volumes/TakeShipped" => {
+            let resource = "tenants/acme/deployments/d1".to_owned();
+            let asked = v1::TakeShippedRequest { resource, ..Default::default() };
+            ask!(channel, volumes_client::VolumesClient.take_shipped(asked))
+        }
         "/muster.v1.Volumes/Use" => {
             let asked =
                 v1::UseVolumeRequest { resource, host: "h1".to_owned(), ..Default::default() };

@@ -1,0 +1,119 @@
+//! Finds the data that has no backup, and the data that stays on a disk although no job will use it again.
+
+use super::{Volumes, tenant_of, transfer::driver_of};
+use api::{
+    convert::volume::to_proto,
+    v1::{self, VolumeState, data_review::Finding},
+};
+use model::{BackupKey, Name, State, VolumeKey};
+use node_core::{
+    access::AuthorizedCall, blocking::aside, grpc_status::rejected, limits::QuotaOwner,
+};
+use node_fleet::counted;
+use std::collections::{BTreeMap, BTreeSet};
+use tonic::Status;
+
+const FINDINGS_MAX: usize = 20;
+
+fn finding(text: String, remedy: &str) -> Finding {
+    Finding { text, remedy: remedy.to_owned(), size_bytes: None }
+}
+
+/// Shortens a list, and names the command that shows the rest.
+fn limited(mut all: Vec<Finding>, command: &str) -> Vec<Finding> {
+    if let rest @ 1.. = all.len().saturating_sub(FINDINGS_MAX) {
+        all.truncate(FINDINGS_MAX);
+        all.push(finding(format!("and {rest} more"), &format!("see `muster {command}`")));
+    }
+    all
+}
+
+/// The finding about a copy that no job will use.
+fn unused(state: &State, key: &VolumeKey, row: &v1::StoredVolume) -> Option<Finding> {
+    let VolumeKey { tenant, deployment, host, .. } = key;
+    let why = match row.state() {
+        VolumeState::Unused | VolumeState::LeftBehind if key.id.is_replaced() => "was set aside",
+        VolumeState::LeftBehind => "was left behind",
+        VolumeState::Unused
+            if state.task(tenant, deployment).is_none() && driver_of(state, key).is_none() =>
+        {
+            "belongs to no application any more"
+        }
+        _ => return None,
+    };
+    let mut copies = state.copies_of(key.clone());
+    let remedy = if copies.any(|(at, copy)| copy.doubt.is_some() || state.open_loss(at).is_some()) {
+        format!("keep it, because it may have the newest data: see `muster status -t {tenant}`")
+    } else {
+        format!("if you no longer need it: `muster volume delete {key} --host {host} -t {tenant}`")
+    };
+    Some(finding(format!("{key} on {host} {why}"), &remedy))
+}
+
+/// The findings about data without a backup, and those about unused copies with their rows.
+fn review(state: &State, tenant: &Name) -> (Vec<Finding>, (Vec<Finding>, Vec<v1::StoredVolume>)) {
+    let (mut lacking, mut left) = (BTreeMap::<&Name, Vec<&VolumeKey>>::new(), Vec::new());
+    for (key, copy) in state.volumes_of(tenant, None) {
+        let row = to_proto(state, key, copy);
+        let newest =
+            state.backups.get(&BackupKey::of(key)).and_then(|record| record.newest.as_ref());
+        let is_saved = newest.is_some_and(|backup| backup.has(&key.id))
+            && state.backup_policy_of(tenant, &key.deployment).is_some();
+        if let Some(found) = unused(state, key, &row) {
+            left.push((found, row));
+        } else if !is_saved && matches!(row.state(), VolumeState::InUse | VolumeState::Unused) {
+            lacking.entry(&key.deployment).or_default().push(key);
+        }
+    }
+    let of_volumes = lacking.into_iter().map(|(name, keys)| {
+        let text = format!(
+            "no backup has {} of {name}, such as {}",
+            counted(keys.len(), "volume"),
+            keys[0]
+        );
+        match state.backup_policy_of(tenant, name) {
+            Some(_) => finding(text, &format!("run `muster backup run {name} -t {tenant}`")),
+            None => finding(text, "name the deployment in a BackupPolicy"),
+        }
+    });
+    let hosts = node_core::rows::of_tenant(&state.hosts, tenant, None);
+    let others: BTreeSet<_> =
+        hosts.flat_map(|(_, host)| state.unprotected_on(tenant, &host.meta.name)).collect();
+    let others = others.iter().map(|data| {
+        finding(
+            format!("no backup has {data}"),
+            "let a BackupPolicy save host folders, and save other data yourself",
+        )
+    });
+    (of_volumes.chain(others).collect(), left.into_iter().unzip())
+}
+
+impl Volumes {
+    pub(super) async fn review_data(
+        &self,
+        call: &AuthorizedCall<v1::ReviewDataRequest>,
+    ) -> Result<v1::DataReview, Status> {
+        let context = &self.0.context;
+        context.linearize(call.deadline).await?;
+        let (state, _) = context.fork();
+        let tenant = tenant_of(&state, &call.request.tenant).map_err(rejected)?;
+        let owner = QuotaOwner::Tenant(tenant.clone());
+        let (turn, name) =
+            (context.turns.views.wait(&owner, 1, call.deadline).await?, tenant.clone());
+        let (without_backup, (mut unused, mut rows)) = aside(move || {
+            let _turn = turn;
+            review(&state, &name)
+        })
+        .await?;
+        rows.truncate(FINDINGS_MAX);
+        self.add_sizes(&tenant, &mut rows).await;
+        for (found, row) in unused.iter_mut().zip(rows) {
+            found.size_bytes = row.size_bytes;
+        }
+        let list = format!("get volumes -t {tenant}");
+        Ok(v1::DataReview {
+            without_backup: limited(without_backup, &list),
+            unused: limited(unused, &list),
+        })
+    }
+}
