@@ -330,10 +330,11 @@ impl<D: Disk> BackupRunner<D> {
 
     fn take_failure(&mut self, Running { key, kind, order, .. }: &Running, error: &BackupError) {
         use BackupCause::{CannotPause, Interrupted, Locked, NotRunning, PauseTooLong, Secret};
+        use BackupCause::{NoVolumes, VolumeMissing};
         let is_first = self.journal.entries.get(key).and_then(Entry::first_delay).is_some();
         if is_first
             && *kind == Kind::Capture
-            && matches!(error.cause, BackupCause::NoVolumes | NotRunning)
+            && matches!(error.cause, NoVolumes | VolumeMissing | NotRunning)
         {
             // Its jobs have yet to start. The attempt has cost nothing, so the next has the same delay.
             self.attempts.remove(&(key.clone(), *kind));

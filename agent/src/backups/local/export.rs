@@ -34,6 +34,8 @@ impl DiskBackups {
             is_requested: true,
             has_folders: true,
             pass: CapturePass::Whole,
+            base: None,
+            bytes_max: None,
         };
         let users = self.store.users(&self.cluster(&request.owner))?;
         if !users.iter().any(|user| user.writes(&key.id)) {

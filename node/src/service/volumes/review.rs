@@ -44,6 +44,10 @@ fn unused(state: &State, key: &VolumeKey, row: &v1::StoredVolume) -> Option<Find
     let mut copies = state.copies_of(key.clone());
     let remedy = if copies.any(|(at, copy)| copy.doubt.is_some() || state.open_loss(at).is_some()) {
         format!("keep it, because it may have the newest data: see `muster status -t {tenant}`")
+    } else if let Some(path) = key.id.host_folder() {
+        format!(
+            "if you no longer need it: remove {path} on the host, and run `muster volume delete {key} --host {host} -t {tenant}`"
+        )
     } else {
         format!("if you no longer need it: `muster volume delete {key} --host {host} -t {tenant}`")
     };
@@ -59,9 +63,15 @@ fn review(state: &State, tenant: &Name) -> (Vec<Finding>, (Vec<Finding>, Vec<v1:
             state.backups.get(&BackupKey::of(key)).and_then(|record| record.newest.as_ref());
         let is_saved = newest.is_some_and(|backup| backup.has(&key.id))
             && state.backup_policy_of(tenant, &key.deployment).is_some();
+        // `unprotected_on` has the host folders that no policy saves.
+        let is_elsewhere = key.id.host_folder().is_some()
+            && (newest.is_some() || state.backup_target(tenant, BackupKey::of(key)).is_none());
         if let Some(found) = unused(state, key, &row) {
             left.push((found, row));
-        } else if !is_saved && matches!(row.state(), VolumeState::InUse | VolumeState::Unused) {
+        } else if !is_saved
+            && !is_elsewhere
+            && matches!(row.state(), VolumeState::InUse | VolumeState::Unused)
+        {
             lacking.entry(&key.deployment).or_default().push(key);
         }
     }
