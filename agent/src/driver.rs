@@ -227,6 +227,14 @@ pub trait Driver: Send + Sync + 'static {
         spec: JobSpec,
     ) -> BoxFuture<'a, Result<(), DriverError>>;
 
+    /// Fails if the host lacks a port, a path, a device or a privilege for a job that it does not have yet. Changes nothing.
+    fn check_fit<'a>(
+        &'a self,
+        _workload: &'a model::Workload,
+    ) -> BoxFuture<'a, Result<(), DriverError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Starts a prepared job and waits until all its modules have started (not until they are
     /// healthy). Leaves a running job alone and returns its state. Starts a stopped job again.
     /// Errors: `Unknown` if not prepared; `Lease` transient for a `stop` job without enough lease

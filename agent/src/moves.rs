@@ -20,8 +20,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub(crate) use self::disk::DiskMoves;
-use self::steps::OpenMove;
+use self::steps::{OpenMove, Setback};
 use crate::control::{OutboundQueues, message};
+use crate::driver::Driver;
 use crate::host_files::{read_checked, write_checked};
 
 const SEALS_FILE: &str = "moves";
@@ -116,6 +117,9 @@ impl Versioned for Stored {
 pub(crate) struct HostView<'a> {
     /// Whether a job has no process, and none is about to start.
     pub(crate) is_down: &'a (dyn Fn(&JobKey) -> bool + Sync),
+    /// The failed health check of a running job.
+    pub(crate) ailment: &'a (dyn Fn(&JobKey) -> Option<String> + Sync),
+    pub(crate) driver: &'a Arc<dyn Driver>,
     pub(crate) images: &'a std::collections::BTreeSet<Digest>,
     /// Why the last download of an image without a job has failed.
     pub(crate) download_failure: Option<&'a str>,
@@ -124,7 +128,7 @@ pub(crate) struct HostView<'a> {
 }
 
 /// The result of work in the background, with the step that it belongs to.
-pub(crate) struct MoveResult(u64, Result<(), MoveError>);
+struct MoveResult(u64, Result<(), Setback>);
 
 /// Carries out the orders for moves.
 pub(crate) struct MoveRunner<D: Disk> {
@@ -161,7 +165,8 @@ impl<D: Disk> MoveRunner<D> {
         if self.open.as_ref().is_some_and(|open| open.iter().map(|own| &own.order).eq(&orders)) {
             return;
         }
-        let removal = self.mover.follow(&orders);
+        let with_data = orders.iter().filter(|order| order.step() != MoveStep::Trial);
+        let removal = self.mover.follow(&Vec::from_iter(with_data.cloned()));
         self.tasks.spawn(async move {
             removal.await;
             None
@@ -177,9 +182,10 @@ impl<D: Disk> MoveRunner<D> {
         self.open = Some(orders.into_iter().map(follow).collect());
     }
 
-    /// The orders in force; `None` until this process has had orders.
+    /// The orders with data to copy; `None` until this process has had orders.
     pub(crate) fn orders(&self) -> Option<Vec<&v1::MoveOrder>> {
-        Some(self.open.as_ref()?.iter().map(|open| &open.order).collect())
+        let all = self.open.as_ref()?.iter().map(|open| &open.order);
+        Some(all.filter(|order| order.step() != MoveStep::Trial).collect())
     }
 
     /// The jobs that have to stay down, each with the reason.
@@ -216,7 +222,7 @@ impl<D: Disk> MoveRunner<D> {
             if own.is_ready_to_seal() && !is_sealed {
                 self.seal(own).await;
             }
-            if let Some(work) = own.next_work(&self.mover, &mut may_copy) {
+            if let Some(work) = own.next_work((&self.mover, view.driver), &mut may_copy) {
                 let stepped = own.order.stepped;
                 own.begin(self.tasks.spawn(async move { Some(MoveResult(stepped, work.await)) }));
             }

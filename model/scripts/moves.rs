@@ -6,7 +6,7 @@ use crate::{
 };
 use model::{Caller, Command, MoveCommand, MoveProgress, Revision, VolumeCommand};
 
-/// `moving advance acme/north`, or `moving done|failed acme/h1 [stepped=REVISION]` about the host's first move.
+/// `moving advance acme/north`, or `moving done|failed|unfit acme/h1 [stepped=REVISION]` about the host's first move.
 pub(crate) fn command(
     world: &ScriptRunner,
     words: &mut ScriptWords,
@@ -17,9 +17,10 @@ pub(crate) fn command(
         "advance" => return Ok((control(), wrap(MoveCommand::Advance { tenant, cluster: name }))),
         "done" => MoveProgress::Done(7),
         "failed" => MoveProgress::Failed("it has no room".to_owned()),
+        "unfit" => MoveProgress::Unfit("host port 80 is not available".to_owned()),
         other => return Err(format!("unknown action {other}").into()),
     };
-    let present = world.state.moves_of(&tenant, &name).next().map(|own| own.stepped);
+    let present = world.state.ordered_moves(&tenant, &name).next().map(|own| own.stepped);
     let stepped = words.number("stepped")?.map(Revision).or(present).unwrap_or_default();
     let caller = Caller::Agent { tenant: tenant.clone(), host: name.clone() };
     Ok((caller, wrap(MoveCommand::Report { tenant, host: name, stepped, progress })))

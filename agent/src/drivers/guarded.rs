@@ -195,6 +195,13 @@ impl Driver for GuardedDriver {
         self.put_in_place(job, spec).boxed()
     }
 
+    fn check_fit<'a>(
+        &'a self,
+        workload: &'a model::Workload,
+    ) -> BoxFuture<'a, Result<(), DriverError>> {
+        Box::pin(self.check_newcomer(workload))
+    }
+
     fn start<'a>(
         &'a self,
         job: &'a JobId,

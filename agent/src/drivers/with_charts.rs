@@ -82,6 +82,13 @@ impl Driver for WithCharts {
         self.take(job, spec).boxed()
     }
 
+    fn check_fit<'a>(
+        &'a self,
+        workload: &'a model::Workload,
+    ) -> BoxFuture<'a, Result<(), DriverError>> {
+        self.guards.check_fit(workload)
+    }
+
     fn start<'a>(
         &'a self,
         job: &'a JobId,

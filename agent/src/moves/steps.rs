@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::v1::{self, MoveStep};
+use futures::future::BoxFuture;
 use model::JobKey;
 use model::retry::Backoff;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use super::{CopiedBytes, HostView, MoveError, MoveWork, VolumeMover};
+use super::{CopiedBytes, HostView, MoveError, VolumeMover};
+use crate::driver::Driver;
 
 /// The old host starts the jobs again after this long, unless it has sealed them.
 const STOP_MAX: Duration = Duration::from_secs(300);
@@ -34,6 +36,13 @@ impl Drop for Task {
     }
 }
 
+/// The reason why a step has not succeeded.
+pub(super) enum Setback {
+    /// The jobs could not start on this host.
+    Unfit(String),
+    Failed(MoveError),
+}
+
 pub(super) struct OpenMove {
     pub(super) order: v1::MoveOrder,
     pub(super) jobs: Vec<JobKey>,
@@ -47,6 +56,7 @@ pub(super) struct OpenMove {
     lacks_images: bool,
     /// The failure for control. Only a first copy goes on after one.
     failure: Option<String>,
+    is_unfit: bool,
     failures: u32,
     retry_at: Instant,
     progress: CopiedBytes,
@@ -56,6 +66,15 @@ pub(super) struct OpenMove {
 /// During a stop the hosts look at each file three times, so each adds a millisecond to [`STOP_MAX`].
 pub(super) fn stop_max(mover: &dyn VolumeMover, order: &v1::MoveOrder) -> Duration {
     STOP_MAX + Duration::from_millis(mover.entries(order.id))
+}
+
+async fn check_fit(driver: &dyn Driver, order: &v1::MoveOrder) -> Result<(), Setback> {
+    for workload in &order.checks {
+        let workload = api::convert::job::workload_from_proto(Some(workload.clone()));
+        let Ok(workload) = workload else { continue };
+        driver.check_fit(&workload).await.map_err(|error| Setback::Unfit(error.to_string()))?;
+    }
+    Ok(())
 }
 
 /// Copies until the rest fits well into a stop.
@@ -107,6 +126,7 @@ impl OpenMove {
             is_done: false,
             lacks_images: false,
             failure: None,
+            is_unfit: false,
             failures: 0,
             retry_at: now + REST * rests,
             progress: CopiedBytes::default(),
@@ -141,6 +161,10 @@ impl OpenMove {
             self.failure = failure.map(|why| format!("an image cannot be downloaded: {why}"));
         }
         let (step, from) = (self.order.step(), &self.order.from);
+        if step == MoveStep::Trial && self.failure.is_none() {
+            let of_job = |job| Some(format!("job {job} is unhealthy: {}", (view.ailment)(job)?));
+            self.failure = self.jobs.iter().find_map(of_job);
+        }
         if !self.is_sender
             || self.failure.is_some()
             || matches!(step, MoveStep::Copy | MoveStep::Unspecified)
@@ -168,7 +192,7 @@ impl OpenMove {
             MoveStep::Copy => !self.is_sender,
             MoveStep::Finish | MoveStep::Place => !self.is_sender && self.failure.is_none(),
             MoveStep::Seal => self.is_stopped(),
-            MoveStep::Stop | MoveStep::Unspecified => false,
+            MoveStep::Stop | MoveStep::Trial | MoveStep::Unspecified => false,
         };
         is_own && !self.is_done && self.task.is_none()
     }
@@ -176,9 +200,9 @@ impl OpenMove {
     /// `may_copy` says whether a first copy may begin.
     pub(super) fn next_work(
         &self,
-        mover: &Arc<dyn VolumeMover>,
+        (mover, driver): (&Arc<dyn VolumeMover>, &Arc<dyn Driver>),
         may_copy: &mut bool,
-    ) -> Option<MoveWork<'static>> {
+    ) -> Option<BoxFuture<'static, Result<(), Setback>>> {
         let step = self.order.step();
         if !self.has_work()
             || self.retry_at > Instant::now()
@@ -187,13 +211,18 @@ impl OpenMove {
             return None;
         }
         let (mover, order, progress) = (mover.clone(), self.order.clone(), self.progress.clone());
+        let driver = driver.clone();
         Some(Box::pin(async move {
-            match step {
+            check_fit(&*driver, &order).await?;
+            let done = match step {
                 MoveStep::Copy => approach(&*mover, &order, progress).await,
                 MoveStep::Finish => mover.copy(&order, progress).await,
                 MoveStep::Seal => mover.check_unchanged(&order).await,
                 _ => mover.place(&order).await,
-            }
+            };
+            done.map_err(Setback::Failed)?;
+            // A first copy can take hours.
+            check_fit(&*driver, &order).await
         }))
     }
 
@@ -201,13 +230,18 @@ impl OpenMove {
         self.task = Some(Task(task));
     }
 
-    pub(super) fn take(&mut self, result: Result<(), MoveError>) {
+    pub(super) fn take(&mut self, result: Result<(), Setback>) {
         if self.task.take().is_none() {
             return;
         }
-        let Err(MoveError { message, is_of_link }) = result else {
-            (self.is_done, self.failure) = (true, None);
-            return;
+        self.is_unfit = matches!(result, Err(Setback::Unfit(_)));
+        let (message, is_of_link) = match result {
+            Ok(()) => {
+                (self.is_done, self.failure) = (true, None);
+                return;
+            }
+            Err(Setback::Unfit(message)) => (message, false),
+            Err(Setback::Failed(error)) => (error.message, error.is_of_link),
         };
         let is_first_copy = self.order.step() == MoveStep::Copy;
         if !is_first_copy && !is_of_link {
@@ -248,7 +282,9 @@ impl OpenMove {
         let mut report = v1::MoveReport { stepped: self.order.stepped, ..Default::default() };
         let is_advancing = self.is_copying() && copied_bytes > 0;
         match &self.failure {
-            Some(failure) if !is_advancing => report.failure.clone_from(failure),
+            Some(failure) if !is_advancing => {
+                (report.failure, report.unfit) = (failure.clone(), self.is_unfit);
+            }
             _ if self.is_done => {
                 (report.done, report.lacks_images) = (!self.lacks_images, self.lacks_images);
                 report.stop = self.stop.map_or(0, |(number, _)| number);

@@ -44,10 +44,15 @@ impl<D: Disk> AgentLoop<D> {
             !matches!(busy.get(key), Some(ActiveStep::Starting | ActiveStep::Stopping))
                 && !found.get(key).is_some_and(ObservedJob::is_up)
         };
+        let ailment = |key: &JobKey| {
+            found.get(key).filter(|job| job.is_up() && job.is_unhealthy())?.unready.clone()
+        };
         let has_saved_orders = !self.log.state().is_disk_full();
         let download_failure = self.machine.download_failure.as_deref();
         let view = HostView {
             is_down: &is_down,
+            ailment: &ailment,
+            driver: &self.deps.driver,
             images: &self.images,
             download_failure,
             has_saved_orders,

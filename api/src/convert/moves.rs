@@ -1,10 +1,13 @@
 //! Moves of volumes: their orders, the reports on them, and their state for people.
 
-use super::{host::driver_to_proto, job::key_to_proto};
+use super::{
+    host::driver_to_proto,
+    job::{key_to_proto, workload_to_proto},
+};
 use crate::v1;
 use model::{
     CopyProgress, DataMove, MoveCommand, MoveProgress, MoveStatus, MoveStep, Name, Revision, State,
-    VolumeId, VolumeKey,
+    VolumeKey,
 };
 
 /// The order for one of the move's hosts.
@@ -14,30 +17,32 @@ pub fn order_to_proto(
     own: &DataMove,
 ) -> v1::MoveOrder {
     let volume = |key: VolumeKey| {
-        let owner = own.jobs.iter().find(|job| VolumeId::of_job(job, "") == key.id);
-        let driver = owner.and_then(|job| state.jobs.get(job)).map(|job| job.workload.driver);
+        let driver = state.driver_of_folder(&key);
         let driver = driver.map_or(v1::DriverKind::Unspecified, driver_to_proto);
         v1::MovedVolume { name: key.to_string(), driver: driver.into() }
     };
     let step = match own.step {
         MoveStep::Copy => v1::MoveStep::Copy,
-        MoveStep::Ready | MoveStep::Clear => v1::MoveStep::Unspecified,
+        MoveStep::Ready | MoveStep::Clear | MoveStep::Returned => v1::MoveStep::Unspecified,
         MoveStep::Stop => v1::MoveStep::Stop,
         MoveStep::Finish => v1::MoveStep::Finish,
         MoveStep::Seal => v1::MoveStep::Seal,
         MoveStep::Place => v1::MoveStep::Place,
+        MoveStep::Trial => v1::MoveStep::Trial,
     };
+    let jobs = if own.step == MoveStep::Trial { &own.healthy.0 } else { &own.jobs };
     v1::MoveOrder {
         id: own.id.0,
         from: own.from.to_string(),
         to: own.to.to_string(),
-        jobs: own.jobs.iter().map(key_to_proto).collect(),
+        jobs: jobs.iter().map(key_to_proto).collect(),
         volumes: own.sources(tenant).map(volume).collect(),
         images: state.images_to_move(own, host).iter().map(ToString::to_string).collect(),
         step: step.into(),
         stepped: own.stepped.0,
         stop: own.stop,
         interruptions: own.interruptions,
+        checks: state.workloads_to_check(tenant, own, host).iter().map(workload_to_proto).collect(),
     }
 }
 
@@ -47,7 +52,8 @@ pub fn report_from_proto((tenant, host): (&Name, &Name), report: &v1::MoveReport
         report;
     let plain = report.failure.chars().map(|c| if c.is_control() { ' ' } else { c });
     let progress = if !report.failure.is_empty() {
-        MoveProgress::Failed(plain.take(model::limits::TEXT_MAX_BYTES / 4).collect())
+        let text = plain.take(model::limits::TEXT_MAX_BYTES / 4).collect();
+        if report.unfit { MoveProgress::Unfit(text) } else { MoveProgress::Failed(text) }
     } else if done {
         MoveProgress::Done(stop)
     } else {
@@ -58,7 +64,7 @@ pub fn report_from_proto((tenant, host): (&Name, &Name), report: &v1::MoveReport
 }
 
 pub(super) fn status_to_proto(status: MoveStatus) -> v1::HostMove {
-    let MoveStatus { job, to, text, progress, is_stuck } = status;
+    let MoveStatus { job, to, text, progress, is_stuck, has_failed } = status;
     v1::HostMove {
         deployment: job.deployment.to_string(),
         to: to.map(|host| host.to_string()).unwrap_or_default(),
@@ -66,5 +72,6 @@ pub(super) fn status_to_proto(status: MoveStatus) -> v1::HostMove {
         copied_bytes: progress.copied_bytes,
         total_bytes: progress.total_bytes,
         stuck: is_stuck,
+        failed: has_failed,
     }
 }

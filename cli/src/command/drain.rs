@@ -66,6 +66,12 @@ async fn wait(session: &Session, name: &str, span: Duration) -> Result<(), Failu
             .filter(|line| !said.contains(*line))
             .for_each(|line| session.printer.say(line));
         said = lines;
+        if let Some(first) = said.first().filter(|_| host.moves.iter().all(|own| own.failed)) {
+            let remedy = format!(
+                "correct that, and run `muster drain {name}` again; `muster uncordon {name}` ends the drain"
+            );
+            return Err(Failure::of(exit::FAILED, "MOVE_FAILED", first.clone(), &remedy));
+        }
         let mut jobs = left(session, name).await?;
         if host.drains_with_data {
             let is_broken =

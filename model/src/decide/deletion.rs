@@ -56,7 +56,12 @@ pub(crate) fn waiting_on(state: &State, key: &Key) -> Vec<String> {
                 .volumes_on(tenant, host)
                 .filter(|(_, volume)| volume.deleting && !is_given_up);
             let tasks = state.tasks_on(tenant, host).map(|(key, _)| key.owner.to_string());
+            // Volumes can move without a job, and jobs that have moved may come back.
+            let moves = row.into_iter().flat_map(|row| row.moves.iter());
+            let moves =
+                moves.filter(|own| own.origin() == host && !is_given_up && !state.is_before(18));
             jobs.chain(tasks)
+                .chain(moves.map(|own| format!("deployments/{}", own.deployment)))
                 .chain(volumes.map(|(key, _)| format!("volumes/{key}")))
                 .take(WAITING_ON_MAX)
                 .collect()

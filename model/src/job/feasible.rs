@@ -180,7 +180,11 @@ pub(crate) fn is_open(
 ) -> Result<(), Obstacle> {
     let Some(row) = state.host(&key.tenant, host) else { return Err(Obstacle::UnknownHost) };
     // A job of this host, or of a group on it, has no other place.
-    if row.cordoned && !joins && !matches!(key.slot, Slot::Host(_)) {
+    if row.cordoned
+        && !joins
+        && !matches!(key.slot, Slot::Host(_))
+        && !state.has_taken_back(key, host)
+    {
         return Err(Obstacle::Cordoned);
     }
     gets_orders(row)
@@ -205,6 +209,7 @@ pub(crate) fn able(
 ) -> Result<(), Obstacle> {
     if let Err(obstacle) = belongs(state, key, host)
         && !state.stays_until_moved(key, host)
+        && !state.takes_back(key, host)
     {
         return Err(obstacle);
     }

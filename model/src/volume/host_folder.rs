@@ -67,10 +67,8 @@ impl VolumeId {
 impl State {
     /// Whether this is a host folder that keeps jobs on a host which they should leave.
     pub(super) fn holds_back_move(&self, key: &VolumeKey) -> bool {
-        let VolumeKey { tenant, deployment, cluster, id, host } = key.clone();
-        let VolumeId::OfJob { application, slot, .. } = id else { return false };
-        let job = JobKey { tenant, deployment, cluster, application, slot };
-        MovedGroup::of(self, &job, &host).is_some_and(|group| group.folders.contains(key))
+        let groups = || MovedGroup::all_on(self, &key.tenant, &key.host);
+        key.id.host_folder().is_some() && groups().iter().any(|group| group.folders.contains(key))
     }
 
     /// The row that a host folder had before its application was renamed. The files are still on that host.

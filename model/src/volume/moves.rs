@@ -5,14 +5,17 @@
 //! [`MoveStep::Seal`], and only then may the new host put the data in place. One entry then makes its copies the current ones.
 
 mod group;
+mod idle;
 mod review;
 mod text;
+mod trial;
 
 pub use self::group::MovedGroup;
 pub(crate) use self::review::MoveChange;
 pub use self::text::MoveStatus;
 use crate::{
-    Component, Host, JobKey, Name, Revision, State, Timestamp, VolumeId, VolumeKey, Workload,
+    Added, Component, Host, Job, JobKey, Name, Revision, State, Timestamp, VolumeId, VolumeKey,
+    Workload, job::counts::breakage,
 };
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +39,12 @@ pub enum MoveStep {
     Seal,
     /// The new host puts the copy in place.
     Place,
+    /// The jobs start on the new host, and have to become healthy there.
+    #[serde(serialize_with = "crate::added_variant::<18, _>")]
+    Trial,
+    /// The jobs are back from a host on which they did not become healthy, and stay until the next drain.
+    #[serde(serialize_with = "crate::added_variant::<18, _>")]
+    Returned,
 }
 
 /// The progress of the first copy.
@@ -62,7 +71,7 @@ pub struct DataMove {
     pub from: Name,
     /// The new host.
     pub to: Name,
-    /// The jobs, in key order.
+    /// The jobs, in key order. Volumes that no job mounts can move alone.
     pub jobs: Vec<JobKey>,
     /// Their volumes, with the data folders that may have files.
     pub volumes: Vec<VolumeId>,
@@ -80,6 +89,12 @@ pub struct DataMove {
     pub interruptions: u32,
     /// Why the last attempt has failed.
     pub failure: Option<String>,
+    /// The jobs that were healthy when they stopped. Only they decide whether the move has worked.
+    pub healthy: Added<1830, Vec<JobKey>>,
+    /// If this is the way back of another move: why that one has not worked.
+    pub return_reason: Added<1831, Option<String>>,
+    /// The hosts that have failed their checks. The new host is among them while it does.
+    pub unfit: Added<1832, Vec<Name>>,
 }
 
 /// A host's news about a step. Variants are appended only.
@@ -91,6 +106,8 @@ pub enum MoveProgress {
     Done(u64),
     /// The step has failed for this reason.
     Failed(String),
+    /// The new host lacks a port, a path or a privilege for the jobs.
+    Unfit(#[serde(serialize_with = "crate::common::added::added_value::<18, _, _>")] String),
 }
 
 /// A command about moves. Variants are appended only.
@@ -137,10 +154,27 @@ impl DataMove {
     /// The host that carries out its step; `None` if that is control.
     pub fn actor(&self) -> Option<&Name> {
         match self.step {
-            MoveStep::Copy | MoveStep::Finish | MoveStep::Place => Some(&self.to),
+            MoveStep::Copy | MoveStep::Finish | MoveStep::Place | MoveStep::Trial => Some(&self.to),
             MoveStep::Stop | MoveStep::Seal => Some(&self.from),
-            MoveStep::Ready | MoveStep::Clear => None,
+            MoveStep::Ready | MoveStep::Clear | MoveStep::Returned => None,
         }
+    }
+
+    /// Whether it takes the jobs back to the host that they were to leave.
+    pub fn is_return(&self) -> bool {
+        self.return_reason.is_some()
+    }
+
+    /// The host that the jobs were to leave.
+    pub fn origin(&self) -> &Name {
+        if self.is_return() { &self.to } else { &self.from }
+    }
+
+    /// Whether the jobs stay where they were until a person acts.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.step == MoveStep::Returned
+            || self.interruptions >= INTERRUPTIONS_MAX
+            || self.unfit.contains(&self.to)
     }
 
     /// The copies of its volumes on the old host.
@@ -156,7 +190,7 @@ impl DataMove {
 }
 
 impl State {
-    /// The moves from and to a host. Those whose new host has left their cluster are over.
+    /// The moves from and to a host that have data to hand over. Those whose new host has left their cluster are over.
     pub fn moves_of<'a>(
         &'a self,
         tenant: &'a Name,
@@ -165,8 +199,44 @@ impl State {
         let all = self.host(tenant, host).into_iter().flat_map(|row| row.moves.iter());
         all.map(|own| &**own).filter(move |own| {
             let is_member = |host| self.cluster_of(tenant, host) == Some(&own.cluster);
-            is_member(&own.to) && (!self.is_before(18) || is_member(&own.from))
+            own.step < MoveStep::Trial
+                && (is_member(&own.to) || own.is_return())
+                && (!self.is_before(18) || is_member(&own.from))
         })
+    }
+
+    /// The moves for which a host gets an order.
+    pub fn ordered_moves<'a>(
+        &'a self,
+        tenant: &'a Name,
+        host: &'a Name,
+    ) -> impl Iterator<Item = &'a DataMove> {
+        let all = self.host(tenant, host).into_iter().flat_map(|row| row.moves.iter());
+        let on_trial = all.filter(move |own| own.step == MoveStep::Trial && own.to == *host);
+        self.moves_of(tenant, host).chain(on_trial.map(|own| &**own))
+    }
+
+    /// The workloads that a host checks before the jobs of a move stop. A job that is broken already has nothing to lose.
+    pub fn workloads_to_check(&self, tenant: &Name, own: &DataMove, host: &Name) -> Vec<Workload> {
+        if self.is_before(18) || own.step != MoveStep::Copy || own.to != *host || own.is_return() {
+            return Vec::new();
+        }
+        let addresses =
+            |host| self.host(tenant, host).map_or(&[][..], |row| &row.agent.addresses[..]);
+        // Two agents on one machine would take the port of the running job for another program's.
+        let shares_ports = addresses(&own.from).iter().any(|own| addresses(host).contains(own));
+        let jobs = own.jobs.iter().filter_map(|key| self.jobs.get(key)).filter(|job| {
+            breakage(job).is_none() && job.placements.iter().all(|copy| copy.host != *host)
+        });
+        let to_check = |job: &Job| {
+            let mut workload = Workload::clone(&job.workload);
+            workload.env.clear();
+            workload.process.files.clear();
+            workload.process.file_options.0.clear();
+            workload.serving.ports.retain(|_, _| !shares_ports);
+            workload
+        };
+        jobs.map(to_check).collect()
     }
 
     /// The moves of the volumes that a job or task mounts.

@@ -135,9 +135,12 @@ impl<'a> CandidateHosts<'a> {
             Self { hosts: Vec::new(), classes: Vec::new(), by_name: BTreeMap::new() };
         let members = state.cluster(tenant, cluster).map(|row| &row.spec.members);
         let mut known: BTreeMap<HostClass, usize> = BTreeMap::new();
-        for name in members.into_iter().flatten() {
+        let former = state.former_hosts_with_returns(tenant, cluster);
+        for name in members.into_iter().flatten().chain(former.iter().copied()) {
             let Some(host) = state.host(tenant, name) else { continue };
-            let class = *known.entry(HostClass::of(host)).or_insert_with(|| {
+            let class = HostClass::of(host);
+            let class = HostClass { open: class.open && !former.contains(&name), ..class };
+            let class = *known.entry(class).or_insert_with(|| {
                 candidates.classes.push((host.zone.clone(), BTreeSet::new()));
                 candidates.classes.len() - 1
             });
@@ -153,7 +156,7 @@ impl<'a> CandidateHosts<'a> {
         candidates
     }
 
-    /// The numbers of all hosts, in order of their names.
+    /// The numbers of all hosts, with the members in order of their names.
     pub(super) fn numbers(&self) -> std::ops::Range<usize> {
         0..self.hosts.len()
     }

@@ -35,11 +35,13 @@ fn one(state: &State, key: &JobKey, host: &Name) -> OracleResult {
         .cluster(&key.tenant, &key.cluster)
         .is_some_and(|cluster| cluster.spec.members.contains(host));
     let zone = row.zone.as_ref().is_some_and(|zone| workload.zones.contains(zone));
+    let returns =
+        row.moves.iter().any(|own| own.is_return() && own.to == *host && own.jobs.contains(key));
     let rules = [
-        (member, "it is not in the cluster"),
+        (member || returns, "it is not in the cluster"),
         (matches!(row.contact, Contact::Connected { .. }), "it is out of contact"),
-        (!row.cordoned, "it is cordoned"),
-        (row.meta.deletion.is_none(), "it is being deleted"),
+        (!row.cordoned || returns, "it is cordoned"),
+        (row.meta.deletion.is_none() || returns, "it is being deleted"),
         (row.state != HostState::Untrusted, "it is not trusted"),
         (row.drivers.contains(&workload.driver), "it lacks the driver"),
         (workload.zones.is_empty() || zone, "it is in another zone"),

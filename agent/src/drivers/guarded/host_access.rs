@@ -25,7 +25,7 @@ pub(super) fn check_host_paths(
         offered.iter().filter_map(|path| fs::canonicalize(path).ok()).collect();
     for path in process.guarded_host_paths() {
         let is_device = process.devices.iter().any(|device| device == path);
-        let mark = seen.join(artifact::Digest::of(path.as_bytes()).to_hex());
+        let mark = mark_of(path, seen);
         let is_new = process.group.is_some() && !is_device && !mark.exists();
         let found = match fs::canonicalize(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && is_new => {
@@ -54,6 +54,23 @@ pub(super) fn check_host_paths(
         }
     }
     Ok(())
+}
+
+fn mark_of(path: &str, seen: &Path) -> PathBuf {
+    seen.join(artifact::Digest::of(path.as_bytes()).to_hex())
+}
+
+/// The process for which [`check_host_paths`] creates nothing. A job that moves here may get a new writable folder,
+/// but an empty folder cannot stand in for files that it reads.
+pub(super) fn with_needed_paths(process: &Process, seen: &Path) -> Process {
+    let mut needed = process.clone();
+    if needed.group.0.take().is_some() {
+        needed.volumes.retain(|volume| {
+            let path = &volume.host_path;
+            volume.read_only || Path::new(path).exists() || mark_of(path, seen).exists()
+        });
+    }
+    needed
 }
 
 /// Creates a folder if it lies below an offered one.

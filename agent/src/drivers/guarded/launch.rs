@@ -21,7 +21,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-use super::host_access::{SEEN, check_host_paths, check_privileges};
+use super::host_access::{SEEN, check_host_paths, check_privileges, with_needed_paths};
 use super::{GuardedDriver, POLL_MS, blocking, former, guard_error, private_dir, running};
 use crate::driver::{
     Cause, Driver, DriverError, DriverKind, ExitReason, GuardPhase, JobId, JobSpec, JobState,
@@ -150,6 +150,25 @@ impl GuardedDriver {
         let edits = blocking("check the host paths", move || Ok(check())).await??;
         check_ports(&spec.ports)?;
         check_published(&spec.published).await.map(|()| edits)
+    }
+
+    /// The checks of a start, without the folders that it creates.
+    pub(super) async fn check_newcomer(
+        &self,
+        workload: &model::Workload,
+    ) -> Result<(), DriverError> {
+        let (containers, seen) = (self.config.containers.clone(), self.config.root.join(SEEN));
+        check_privileges(&containers.privileges(), &workload.process)?;
+        let process = Box::new(workload.process.0.clone());
+        let check = move || {
+            check_host_paths(&containers.host_paths, &with_needed_paths(&process, &seen), &seen)?;
+            cdi_edits(&containers.cdi_spec_dirs, &process).map(drop)
+        };
+        blocking("check the host paths", move || Ok(check())).await??;
+        if workload.process.network.is_none() {
+            check_ports(&Vec::from_iter(workload.serving.ports.values().copied().flatten()))?;
+        }
+        check_published(&HostPort::all_of(&workload.serving, &workload.process)).await
     }
 
     #[cfg(not(feature = "driver-wasm"))]

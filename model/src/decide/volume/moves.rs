@@ -1,8 +1,8 @@
 //! Drains hosts, and carries out the changes of moves. `volume::moves` has the rules.
 
 use crate::{
-    CopyProgress, DataMove, Event, JobKey, MoveCommand, MoveProgress, MoveStep, MovedGroup, Name,
-    PlantedBug, RemovalReason, Revision, VolumeKey,
+    Added, CopyProgress, DataMove, Event, JobKey, MoveCommand, MoveProgress, MoveStep, MovedGroup,
+    Name, PlantedBug, RemovalReason, Revision, VolumeKey,
     decide::{Decided, Decision, check, done},
     limits::TEXT_MAX_BYTES,
     state::index::in_contact,
@@ -38,6 +38,10 @@ impl crate::State {
     }
 }
 
+fn cut(text: &str) -> String {
+    check::cut(text, TEXT_MAX_BYTES / 2).to_owned()
+}
+
 impl Decision<'_> {
     pub(in crate::decide) fn cordon_host(
         &mut self,
@@ -48,7 +52,9 @@ impl Decision<'_> {
         let (Cordon { cordoned, drain, without_data }, row) =
             (terms, self.need_host(tenant, host)?);
         let with_data = drain && !without_data && self.state.can_drain_with_data(tenant, host);
-        let is_halted = |own: &&Arc<DataMove>| with_data && own.interruptions >= INTERRUPTIONS_MAX;
+        let is_halted = |own: &&Arc<DataMove>| {
+            with_data && own.has_failed() && (!own.is_return() || own.to == *host)
+        };
         let halted: Vec<_> = row.moves.iter().filter(is_halted).cloned().collect();
         let changed =
             (row.cordoned, *row.draining, *row.sends_data) != (cordoned, drain, with_data);
@@ -61,8 +67,13 @@ impl Decision<'_> {
             self.emit(Event::HostCordoned { tenant, host, cordoned, drain, with_data });
         }
         for own in &halted {
-            // Two moves must not begin a step at one revision.
-            self.end_move(tenant, own);
+            if own.is_return() && own.step != MoveStep::Returned {
+                let next = DataMove { interruptions: 0, failure: None, ..DataMove::clone(own) };
+                self.store_move(tenant, own, next);
+            } else {
+                // Two moves must not begin a step at one revision.
+                self.end_move(tenant, own);
+            }
         }
         done(format!("tenants/{tenant}/hosts/{host}"), changed || !halted.is_empty())
     }
@@ -75,6 +86,25 @@ impl Decision<'_> {
         });
         for key in all.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.store_volume(key, |copy| copy.given_up_in.0 = None);
+        }
+    }
+
+    /// Keeps a host that is being deleted until the volumes of its stopped deployments have left. The planner begins the
+    /// further moves meanwhile.
+    pub(in crate::decide) fn begin_idle_move(&mut self, tenant: &Name, host: &Name) {
+        let (state, now) = (crate::State::clone(&self.state), self.context.revision);
+        let mut groups = MovedGroup::all_on(&state, tenant, host);
+        groups.retain(|group| group.jobs.is_empty());
+        // A batch has one revision, and two moves must not begin a step at it.
+        let is_first = |change: &MoveChange<'_>| {
+            let MoveChange::Begin { to, .. } = change else { return false };
+            state.moves_of(tenant, to).all(|own| own.stepped != now)
+        };
+        let Some(from) = state.host(tenant, host).map(|row| &row.meta.name) else { return };
+        if let Some(change) =
+            groups.into_iter().filter_map(|group| state.begin_move(group, from)).find(is_first)
+        {
+            self.change_move(tenant, change);
         }
     }
 
@@ -102,32 +132,54 @@ impl Decision<'_> {
         done(resource, self.events.len() > events)
     }
 
+    fn new_move(&self, group: MovedGroup, from: &Name, to: &Name) -> DataMove {
+        DataMove {
+            id: self.context.revision,
+            jobs: group.keys().cloned().collect(),
+            deployment: group.key.deployment,
+            cluster: group.key.cluster,
+            from: from.clone(),
+            to: to.clone(),
+            volumes: group.volumes,
+            step: MoveStep::Copy,
+            stepped: Revision(0),
+            since: self.context.time,
+            stop: 0,
+            progress: CopyProgress::default(),
+            interruptions: 0,
+            failure: None,
+            healthy: Added::default(),
+            return_reason: Added::default(),
+            unfit: Added::default(),
+        }
+    }
+
     fn change_move(&mut self, tenant: &Name, change: MoveChange<'_>) {
         let keys = |group: &MovedGroup| group.keys().cloned().collect::<Vec<JobKey>>();
         match change {
             MoveChange::Begin { group, from, to } => {
-                let JobKey { deployment, cluster, .. } = group.jobs[0].0.clone();
-                let own = DataMove {
-                    id: self.context.revision,
-                    deployment,
-                    cluster,
-                    from: from.clone(),
-                    to: to.clone(),
-                    jobs: keys(&group),
-                    volumes: group.volumes,
-                    step: MoveStep::Copy,
-                    stepped: Revision(0),
-                    since: self.context.time,
-                    stop: 0,
-                    progress: CopyProgress::default(),
-                    interruptions: 0,
-                    failure: None,
-                };
-                self.step_move(tenant, own, MoveStep::Copy);
+                self.step_move(tenant, self.new_move(group, from, to), MoveStep::Copy);
             }
             MoveChange::Revise(own, group) => {
                 let own = DataMove { jobs: keys(&group), volumes: group.volumes, ..own.clone() };
                 self.step_move(tenant, own, MoveStep::Copy);
+            }
+            MoveChange::Redirect(own, group, to) => {
+                self.end_move(tenant, own);
+                let unfit = own.unfit.clone();
+                let next = DataMove { unfit, ..self.new_move(group, &own.from, &to) };
+                self.step_move(tenant, next, MoveStep::Copy);
+            }
+            MoveChange::Return(own, group, why) => {
+                self.end_move(tenant, own);
+                let (healthy, return_reason) = (own.healthy.clone(), Added(Some(cut(&why))));
+                let back = self.new_move(group, &own.to, &own.from);
+                self.step_move(tenant, DataMove { healthy, return_reason, ..back }, MoveStep::Copy);
+            }
+            MoveChange::Step(own, MoveStep::Stop) if !self.is_before(18) && !own.is_return() => {
+                let healthy = own.jobs.iter().filter(|key| self.state.is_healthy(key)).cloned();
+                let next = DataMove { healthy: Added(healthy.collect()), ..own.clone() };
+                self.step_move(tenant, next, MoveStep::Stop);
             }
             MoveChange::Step(own, step) => self.step_move(tenant, own.clone(), step),
             MoveChange::GiveBack(own) => {
@@ -146,8 +198,16 @@ impl Decision<'_> {
         let (is_actor, mut next) = (own.actor() == Some(host), own.clone());
         // A move that has given up goes on naming the reason.
         next.failure.take_if(|_| own.interruptions < INTERRUPTIONS_MAX);
-        let cut = |text: &str| check::cut(text, TEXT_MAX_BYTES / 2).to_owned();
+        next.unfit.0.retain(|unfit| *unfit != own.to);
         match (progress, own.step) {
+            (MoveProgress::Failed(text), MoveStep::Trial) if is_actor => {
+                self.store_move(tenant, own, DataMove { failure: Some(cut(text)), ..next });
+            }
+            (MoveProgress::Unfit(text), MoveStep::Copy) if is_actor => {
+                next.unfit.0.push(own.to.clone());
+                self.store_move(tenant, own, DataMove { failure: Some(cut(text)), ..next });
+            }
+            (MoveProgress::Unfit(_), _) | (_, MoveStep::Trial | MoveStep::Returned) => {}
             (MoveProgress::Failed(text), step) if step >= MoveStep::Stop => {
                 self.interrupt_move(tenant, own, cut(text));
             }
@@ -203,6 +263,24 @@ impl Decision<'_> {
         self.emit(Event::MoveEnded { tenant, hosts, id: own.id });
     }
 
+    /// Gives a job that returns its earlier host folders. Files that it has written on the other host count as a loss.
+    fn return_to_folders(&mut self, job: &JobKey, own: &DataMove) {
+        let Some(row) = self.state.jobs.get(job) else { return };
+        for id in self.state.host_folders_of(job, &row.workload) {
+            let (left, key) =
+                (VolumeKey::of(job, id.clone(), &own.from), VolumeKey::of(job, id, &own.to));
+            if !self.state.is_current_copy(&left) {
+                continue;
+            }
+            let is_used = self.state.volumes.get(&left).is_some_and(|copy| !*copy.is_fresh);
+            let loss = self.leave_copy(&own.from, &key).filter(|_| is_used);
+            let (used, left_on) = (self.context.revision, is_used.then(|| own.from.clone()));
+            self.store_volume(key, |copy| {
+                (copy.used, copy.left_on, copy.loss.0) = (used, left_on, loss);
+            });
+        }
+    }
+
     /// Gives the data to the new host. The old one has sealed its jobs, so it need not confirm their end.
     fn hand_over(&mut self, tenant: &Name, own: &DataMove) {
         for from in own.sources(tenant) {
@@ -219,6 +297,9 @@ impl Decision<'_> {
             });
             self.end_other_losses(&to);
         }
+        if own.is_return() {
+            own.jobs.iter().for_each(|job| self.return_to_folders(job, own));
+        }
         for key in &own.jobs {
             let copies = self.state.jobs.get(key).into_iter().flat_map(|job| &job.placements);
             let sealed = copies.filter(|copy| copy.host == own.from).map(|copy| copy.assignment);
@@ -231,6 +312,10 @@ impl Decision<'_> {
                 self.remove_if_empty(key);
             }
         }
-        self.end_move(tenant, own);
+        if own.healthy.is_empty() {
+            return self.end_move(tenant, own);
+        }
+        let next = DataMove { interruptions: 0, failure: None, ..own.clone() };
+        self.step_move(tenant, next, MoveStep::Trial);
     }
 }

@@ -3,7 +3,7 @@
 use super::{DataMove, INTERRUPTIONS_MAX, MoveStep, MovedGroup};
 use crate::{
     Group, Job, JobKey, Name, Obstacle, Placement, State, VolumeKey, Workload,
-    job::counts::{JobHealth, breakage, job_health, runs_current_order},
+    job::counts::{breakage, runs_current_order},
     job::feasible::belongs,
     rollout_allowance,
     state::index::{in_contact, is_replaceable},
@@ -26,6 +26,10 @@ pub(crate) enum MoveChange<'a> {
     Step(&'a DataMove, MoveStep),
     /// The new host is out of contact, so the jobs start again on the old one.
     GiveBack(&'a DataMove),
+    /// The new host has failed its checks, so this one gets the jobs.
+    Redirect(&'a DataMove, MovedGroup, Name),
+    /// The jobs go back for this reason, with the data that they have now.
+    Return(&'a DataMove, MovedGroup, String),
     End(&'a DataMove),
 }
 
@@ -57,23 +61,28 @@ impl State {
         self.hosts_with_data_of(tenant, cluster).into_iter().find_map(|from| {
             let row = self.host(tenant, from)?;
             let begin = |group: MovedGroup| {
-                let has_begun = |own: &DataMove| group.keys().any(|key| own.jobs.contains(key));
-                if row.moves.iter().any(|own| has_begun(own)) || !in_contact(row) {
-                    return None;
-                }
-                if group.jobs[0].0.cluster != *cluster || !self.can_send(&group, from) {
-                    return None;
-                }
-                let to = group.target(self, from).ok()?;
-                Some(MoveChange::Begin { group, from, to })
+                (group.key.cluster == *cluster).then(|| self.begin_move(group, from))?
             };
             (row.moves.iter().find_map(|own| self.review_move(tenant, own)))
                 .or_else(|| MovedGroup::all_on(self, tenant, from).into_iter().find_map(begin))
         })
     }
 
+    pub(crate) fn begin_move<'a>(
+        &'a self,
+        group: MovedGroup,
+        from: &'a Name,
+    ) -> Option<MoveChange<'a>> {
+        let row = self.host(&group.key.tenant, from).filter(|row| in_contact(row))?;
+        if row.moves.iter().any(|own| group.is_in(self, own)) || !self.can_send(&group, from) {
+            return None;
+        }
+        let to = group.target(self, from).ok()?;
+        Some(MoveChange::Begin { group, from, to })
+    }
+
     pub(super) fn can_send(&self, group: &MovedGroup, from: &Name) -> bool {
-        let key = &group.jobs[0].0;
+        let key = &group.key;
         if self.is_before(18) {
             return belongs(self, key, from).is_ok();
         }
@@ -81,8 +90,21 @@ impl State {
             && self.host(&key.tenant, from).is_some_and(crate::Host::can_move_data)
     }
 
-    pub(super) fn group_of_move(&self, own: &DataMove) -> Option<MovedGroup> {
-        own.jobs.iter().find_map(|key| MovedGroup::of(self, key, &own.from))
+    pub(super) fn group_of_move(&self, tenant: &Name, own: &DataMove) -> Option<MovedGroup> {
+        if self.is_before(18) {
+            return own.jobs.iter().find_map(|key| MovedGroup::of(self, key, &own.from));
+        }
+        let is_wanted = if own.is_return() {
+            // The reason may pass while the jobs still run.
+            own.jobs.iter().all(|key| self.takes_back(key, &own.to))
+                && (own.step >= MoveStep::Stop || !self.has_recovered(own))
+        } else {
+            self.sends_data(tenant, &own.cluster, &own.from)
+        };
+        let mut group = is_wanted.then(|| MovedGroup::of_move(self, tenant, own, &own.from))??;
+        // The consent to go without the host folders covers the way back to them.
+        group.folders.retain(|_| !own.is_return());
+        Some(group)
     }
 
     /// The change that a move needs before anything else.
@@ -91,21 +113,32 @@ impl State {
         tenant: &Name,
         own: &'a DataMove,
     ) -> Option<MoveChange<'a>> {
-        let Some(group) = self.group_of_move(own) else { return Some(MoveChange::End(own)) };
-        let obstacle = group.misfit(self, &own.to, own.id).map(|misfit| misfit.obstacle);
+        if own.step >= MoveStep::Trial {
+            return self.review_trial(tenant, own);
+        }
+        let Some(group) = self.group_of_move(tenant, own) else {
+            return Some(MoveChange::End(own));
+        };
+        let obstacle =
+            group.misfit(self, (&own.from, &own.to), own.id).map(|misfit| misfit.obstacle);
         // The copy of an absent host is worth keeping, unless another host could begin.
         let target = self.host(tenant, &own.to);
         let is_away = obstacle == Some(Obstacle::NotConnected)
             && target.is_some_and(|row| !row.declared_lost)
-            && !(is_replaceable(target) && group.target(self, &own.from).is_ok());
-        let overlaps = |other: &DataMove| {
-            other.id < own.id && group.keys().any(|key| other.jobs.contains(key))
-        };
+            && !(is_replaceable(target)
+                && !own.is_return()
+                && group.target(self, &own.from).is_ok());
+        let overlaps = |other: &DataMove| other.id < own.id && group.is_in(self, other);
         if obstacle.is_some() && !is_away
             || !self.can_send(&group, &own.from)
             || self.moves_of(tenant, &own.from).any(overlaps)
         {
             return Some(MoveChange::End(own));
+        }
+        if own.unfit.contains(&own.to)
+            && let Ok(next) = group.target_except(self, &own.from, &own.unfit)
+        {
+            return Some(MoveChange::Redirect(own, group, next.clone()));
         }
         // An import may have replaced data that is sealed.
         let is_replaced = |key: VolumeKey| {
@@ -150,7 +183,8 @@ impl State {
             self.jobs.get(key).is_some_and(|job| {
                 let is_on_trial = |copy: &Placement| {
                     let is_stable = runs_current_order(copy);
-                    copy.runs_earlier_version() || !is_stable && breakage(job).is_none()
+                    copy.runs_earlier_version()
+                        || !is_stable && breakage(job).is_none() && !own.is_return()
                 };
                 awaits_order(job, next)
                     || job.placements.iter().any(|copy| copy.host == own.from && is_on_trial(copy))
@@ -168,7 +202,7 @@ impl State {
             (own.interruptions >= INTERRUPTIONS_MAX, MoveWait::Interruptions),
             ([&own.from, &own.to].iter().any(is_away), MoveWait::Contact),
             (is_updating, MoveWait::Update),
-            (would_wait, MoveWait::Dependency),
+            (would_wait && !own.is_return(), MoveWait::Dependency),
             (!self.has_turn(tenant, own, group), MoveWait::Turn),
         ]
         .into_iter()
@@ -177,13 +211,12 @@ impl State {
 
     /// The counts learn of a stop only from its report, so the moves of a deployment stop their jobs one after the other.
     fn has_turn(&self, tenant: &Name, own: &DataMove, group: &MovedGroup) -> bool {
-        let (key, workload) = &group.jobs[0];
+        let Some((key, workload)) = group.jobs.first().filter(|_| !own.is_return()) else {
+            return true;
+        };
         let is_one_partition = group.jobs.len() == 1
             || Group::of(self, key, workload).is_some_and(|group| group.is_one_partition());
-        let is_needed = |key: &JobKey| {
-            let health = self.jobs.get(key).map(|job| job_health(self, tenant, job));
-            matches!(health, Some(JobHealth::Running(_))) && rollout_allowance(self, key) == 0
-        };
+        let is_needed = |key: &JobKey| self.is_healthy(key) && rollout_allowance(self, key) == 0;
         let members =
             self.cluster(tenant, &own.cluster).into_iter().flat_map(|row| &row.spec.members);
         let is_stopping = |other: &DataMove| {

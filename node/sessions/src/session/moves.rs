@@ -28,6 +28,6 @@ impl SessionMoves {
 }
 
 pub(super) fn orders(state: &State, (tenant, host): &HostKey) -> Vec<v1::MoveOrder> {
-    let all = state.moves_of(tenant, host);
+    let all = state.ordered_moves(tenant, host);
     all.map(|own| moves::order_to_proto(state, (tenant, host), own)).collect()
 }

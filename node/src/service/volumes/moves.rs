@@ -15,7 +15,7 @@ use tonic::Status;
 /// Volumes that a warning names.
 const NAMED_MAX: usize = 5;
 
-/// The volumes of a drained host that move now, and those that no running job has.
+/// The volumes of a drained host that move now, and those that no deployment of its cluster would use.
 fn volumes_to_drain(state: &State, (tenant, host): (&Name, &Name)) -> [Vec<String>; 2] {
     let groups = MovedGroup::all_on(state, tenant, host);
     let is_current = |key: &&VolumeKey| {
@@ -88,12 +88,12 @@ impl Volumes {
             all.push(warning("MOVES_DATA", message));
         }
         for group in MovedGroup::all_on(&state, tenant, host) {
-            let stays = |why| format!("{} stays on {host}: {why}", group.jobs[0].0);
+            let stays = |why| format!("{} stays on {host}: {why}", group.subject());
             all.extend(group.held_by_folders().map(|why| warning("DATA_STAYS", stays(why))));
         }
         if !others.is_empty() {
             let message = format!(
-                "volumes without a running job stay on {host}: {}; a stopped deployment takes its own along when it starts",
+                "volumes that no deployment on this cluster would use stay on {host}: {}",
                 names(&others)
             );
             all.push(warning("DATA_STAYS", message));

@@ -24,6 +24,9 @@ fn state_with_move(node: &TestNode) -> State {
         progress: CopyProgress::default(),
         interruptions: 0,
         failure: None,
+        healthy: Vec::new().into(),
+        return_reason: None.into(),
+        unfit: Vec::new().into(),
     });
     let mut state = node.context.ledger.read(State::clone);
     let context = planner::context_of(&state);
