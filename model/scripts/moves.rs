@@ -26,9 +26,41 @@ pub(crate) fn command(
     Ok((caller, wrap(MoveCommand::Report { tenant, host: name, stepped, progress })))
 }
 
+/// `carry acme/north acme/h1`: control and the hosts do all steps of the moves of that host. Shows their beginnings and ends.
+pub(crate) fn carry(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseResult<String> {
+    let ((tenant, cluster), (_, host), mut out) = (words.pair()?, words.pair()?, String::new());
+    for _ in 0..100 {
+        let actor = world.state.moves_of(&tenant, &host).find_map(|own| own.actor());
+        let line = match actor {
+            _ if world.state.has_move_to_advance(&tenant, &cluster) => {
+                format!("moving advance {tenant}/{cluster}")
+            }
+            Some(actor) => format!("moving done {tenant}/{actor}"),
+            None => {
+                let is_shown = |line: &&str| {
+                    [": Copy", ": Trial", ": Returned", " ended"]
+                        .iter()
+                        .any(|end| line.ends_with(end))
+                        || line.contains(": volume ")
+                };
+                return Ok(out
+                    .lines()
+                    .filter(is_shown)
+                    .map(|line| line.to_owned() + "\n")
+                    .collect());
+            }
+        };
+        out += &crate::verbs::run(world, &mut ScriptWords::of_line(&line))?;
+    }
+    Err("the moves do not end".into())
+}
+
 /// `moves acme/h1`
 pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<String> {
     let (tenant, host) = words.pair()?;
     let all = world.state.move_statuses(&tenant, &host);
-    Ok(all.into_iter().map(|status| status.text + "\n").collect())
+    Ok(all
+        .into_iter()
+        .map(|status| status.text + if status.has_failed { " [failed]\n" } else { "\n" })
+        .collect())
 }

@@ -48,6 +48,7 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         "doubt" => return crate::volume::doubt(world, words),
         "replace" | "recover" | "successor" => crate::restores::command(world, words)?,
         "moving" => crate::moves::command(world, words)?,
+        "carry" => return crate::moves::carry(world, words),
         "moves" => return crate::moves::show(world, words),
         "restores" => return crate::restores::show(world, words),
         "expire" | "prune" => content::removal(world, words)?,

@@ -142,6 +142,10 @@ impl Driver for CheckedDriver {
         }
     }
 
+    fn check_fit<'a>(&'a self, _: &'a model::Workload) -> BoxFuture<'a, Result<(), DriverError>> {
+        std::future::ready(self.volumes.as_ref().map_or(Ok(()), VolumeDisk::check_fit)).boxed()
+    }
+
     fn start<'a>(
         &'a self,
         job: &'a JobId,

@@ -100,3 +100,25 @@ pub(super) fn check_privileges(allowed: &Privileges, process: &Process) -> Resul
     };
     Err(DriverError::transient(Cause::Spec, message))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moved_job_needs_the_paths_that_it_reads_and_its_check_creates_nothing() {
+        let root = tempfile::tempdir().unwrap();
+        let (offered, seen) = ([root.path().display().to_string()], root.path().join(SEEN));
+        let check = |read_only| {
+            let host_path = format!("{}/shop", offered[0]);
+            let volume = model::Volume { host_path, read_only, ..model::Volume::default() };
+            let (group, volumes) = (model::Name::new("stack").ok().into(), vec![volume].into());
+            let process = Process { group, volumes, ..Process::default() };
+            check_host_paths(&offered, &with_needed_paths(&process, &seen), &seen)
+        };
+        check(false).unwrap();
+        let error = check(true).unwrap_err().to_string();
+        assert!(error.contains("/shop: No such file"), "{error}");
+        assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
+    }
+}

@@ -91,6 +91,10 @@ impl FullSimulation {
         }
         match (kind, self.edges[number].volumes.clone()) {
             (1..=4, _) => self.edges[number].reboot(&self.common, CrashLoss::Unsynced),
+            // The checks find it before the stop. Afterwards the jobs have to come back.
+            (5 | 6, Some(disk)) if *host == own.to && lasts.as_millis() % 2 == 0 => {
+                disk.contents().unfit_until = Some(Instant::now() + 30 * lasts);
+            }
             (5, _) => self.edges[number].crash(&self.common),
             (6, Some(disk)) => disk.fill_until(Instant::now() + lasts),
             (7, _) => self.set_drain(world, &own.from, false),

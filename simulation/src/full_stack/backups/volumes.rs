@@ -43,6 +43,8 @@ pub(super) struct Contents {
     /// Only the oracle reads it.
     pub(super) updates: BTreeMap<DataSet, UpdateHistory>,
     pub(super) full_until: Option<Instant>,
+    /// Until then no client can start on this machine, as if another program had its port.
+    pub(super) unfit_until: Option<Instant>,
     /// The number of steps before a power cut.
     steps_left: Option<u64>,
     has_lost_power: bool,
@@ -98,6 +100,9 @@ impl VolumeDisk {
     /// Creates and marks the volumes of a job, as the real driver does. It refuses if one has vanished.
     pub(in crate::full_stack) fn prepare(&self, spec: &JobSpec) -> Result<(), DriverError> {
         let Some(set) = set_of(spec) else { return Ok(()) };
+        if spec.app == sites::CLIENT {
+            self.check_fit()?;
+        }
         let (new, mut contents) = (self.new_volume(), self.contents());
         let is_gone = |name: &String| {
             contents.register.contains(name) && !contents.volumes.contains_key(name)
@@ -190,6 +195,15 @@ impl VolumeDisk {
     pub(super) fn calm(&self) {
         self.cut_power_at(None);
         self.contents().full_until = None;
+        self.contents().unfit_until = None;
+    }
+
+    /// Fails while the machine cannot start clients.
+    pub(in crate::full_stack) fn check_fit(&self) -> Result<(), DriverError> {
+        if self.contents().unfit_until.is_some_and(|until| Instant::now() < until) {
+            return Err(DriverError::transient(Cause::Port, "simulated: the port is taken"));
+        }
+        Ok(())
     }
 
     /// Replaces the disk with an empty one. The agent keeps its key and its orders.
