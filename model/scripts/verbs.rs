@@ -497,6 +497,9 @@ fn strategy(words: &mut ScriptWords) -> ParseResult<Strategy> {
     strategy.max_surge.0 = u32::try_from(words.number("surge")?.unwrap_or(0))?;
     strategy.progress_deadline_ms.0 = words.take("deadline").map(parse::duration_ms).transpose()?;
     strategy.respect_maintenance.0 = words.flag("in-window");
+    if let Some(word) = words.take("before-update") {
+        strategy.before_update.0 = serde_json::from_value(word.into())?;
+    }
     if words.take("on-failure").is_some_and(|action| action == "pause") {
         strategy.on_failure.0 = OnFailure::Pause;
     }

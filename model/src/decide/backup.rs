@@ -300,7 +300,7 @@ impl Decision<'_> {
         // An agent cannot make records up, and the report of an order that has ended is late.
         let Some(target) = self.state.backup_target(&key.tenant, key.clone()) else {
             if self.state.keeps_copies(key) {
-                record.update.clone_from(&report.update);
+                record.update.0.clone_from(&report.update.0);
             }
             return Ok(());
         };

@@ -282,3 +282,30 @@ async fn host_folder_has_to_be_an_allowed_folder_and_only_a_restore_creates_it()
     }
     assert!(at("private/key").exists() && at("srv/missing/signed").exists());
 }
+
+#[tokio::test]
+async fn copy_writes_only_the_changes_since_its_base_and_keeps_to_its_limit() {
+    let host = Host::with(&FILES[..3]);
+    let (local, rows) = (backups(&host), host.folder(NAMES[0]).join("rows"));
+    let pass = |set, pass| CaptureRequest { pass, base: Some("1".to_owned()), ..request(set) };
+    let mut data = vec![1; 1 << 20];
+    fs::write(&rows, &data).unwrap();
+    local.capture(&request("1")).await.unwrap();
+    data[9_000] = 2;
+    fs::write(&rows, &data).unwrap();
+    host.store.delete(&key_of(&request("").owner, NAMES[2]).unwrap()).unwrap();
+    local.capture(&pass("2", CapturePass::First)).await.unwrap();
+    let written = |copy: &TreeCopy| copy.written.load(Ordering::Relaxed);
+    assert!(storage::lock(&local.drafts).values().map(written).sum::<u64>() <= 4_096);
+    let archives = local.capture(&pass("2", CapturePass::Last)).await.unwrap().archives;
+    assert_eq!(fs::read(archives[0].path.join("rows")).unwrap(), data);
+    for archive in &archives {
+        local.remove(archive).await.unwrap();
+    }
+    let set = local.folder_of_set("2").unwrap();
+    assert_eq!(fs::read_dir(&set).unwrap().count(), 0, "nothing is left of any volume");
+
+    let limited = CaptureRequest { bytes_max: Some(4_096), ..pass("3", CapturePass::First) };
+    let cause = local.capture(&limited).await.err().map(|error| error.cause);
+    assert!(cause == Some(BackupCause::OverLimit) || can_clone(&set), "{cause:?}");
+}

@@ -247,3 +247,37 @@ async fn copy_follows_its_volume_across_a_restart_and_expires_on_the_old_host() 
     old.pass_minutes(1).await;
     assert!(old.copies().is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn copy_without_a_policy_is_limited_unless_required_and_builds_on_no_needed_one() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    site.order.repository.clear();
+    assert!(site.update(20, 20).await && site.runner.secret_keys().is_empty());
+    let first = site.world().request.clone().unwrap();
+    assert_eq!((first.base, first.bytes_max), (None, Some(5 << 30)));
+    site.succeed(20).await;
+    site.set_terms(|terms| terms.mode = BeforeUpdate::Required);
+    assert!(site.update(30, 30).await);
+    let second = site.world().request.clone().unwrap();
+    assert_eq!((second.base, second.bytes_max), (Some(first.set), None));
+    site.fail().await;
+    assert!(site.update(40, 40).await);
+    assert_eq!(site.world().request.clone().unwrap().base, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_of_a_volume_waits_until_even_a_needed_copy_of_it_is_gone() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    assert!(site.update(20, 20).await);
+    site.fail().await;
+    let [own, other] = ["data", "cache"].map(|name| BTreeSet::from([format!("shop/north/{name}")]));
+    assert!(site.runner.delete_copies_of(&other).is_empty());
+    site.world().failures.insert("remove", BackupCause::Disk);
+    for _ in 0..2 {
+        assert_eq!(site.runner.delete_copies_of(&own), own);
+        site.pass_minutes(1).await;
+        site.world().failures.clear();
+    }
+    assert!(site.runner.delete_copies_of(&own).is_empty());
+    assert!(site.copies().is_empty() && site.report.update.copies.is_empty());
+}

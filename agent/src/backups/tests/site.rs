@@ -31,6 +31,8 @@ pub(super) struct World {
     pub(super) calls: Vec<&'static str>,
     pub(super) failures: BTreeMap<&'static str, BackupCause>,
     pub(super) minutes: BTreeMap<&'static str, u64>,
+    /// That of the last first pass.
+    pub(super) request: Option<CaptureRequest>,
     pub(super) clock_error_ms: i64,
     /// The packs with wrong content, and whether a repair removes them.
     pub(super) corrupt: (Packs, bool),
@@ -93,6 +95,9 @@ impl LocalBackups for Fake {
                 driver: None,
                 is_folder: false.into(),
             };
+            if request.pass == CapturePass::First {
+                world.request = Some(request.clone());
+            }
             let path = Path::new(&request.set).join("data.tar");
             world.files.insert(path.clone(), world.data.clone());
             let origins = [(VOLUME.to_owned(), world.origin.to_string())].into();

@@ -412,3 +412,20 @@ fn extension_of_muster_is_read_and_checked() {
         assert!(Files::web(&format!("x-muster: {keys}")).errors()[0].contains(words), "{keys}");
     }
 }
+
+#[test]
+fn service_declares_migrations() {
+    let with = |list: &str| Files::web(&format!("x-muster: {{migrations: [{list}]}}"));
+    let all =
+        &with("{name: schema, command: migrate up, timeout: 30m}").application("web")["migrations"];
+    assert_eq!(
+        (&all[0]["args"], &all[0]["timeout"]),
+        (&json!(["migrate", "up"]), &json!("1800000ms"))
+    );
+    let all =
+        &with("{name: schema, entrypoint: '', command: [up]}").application("web")["migrations"];
+    assert_eq!((&all[0]["command"], &all[0]["args"]), (&json!(["up"]), &json!([])));
+    for list in ["{name: schema}", "{command: up}"] {
+        assert!(with(list).errors()[0].contains("needs a `name` and a `command`"), "{list}");
+    }
+}
