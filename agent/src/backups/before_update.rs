@@ -179,19 +179,7 @@ impl<D: Disk> BackupRunner<D> {
                     // An open restore may be reading that set.
                     let base =
                         due.and_then(|due| entry.update.make_room(due)).filter(|_| !is_restoring);
-                    let work = CopyWork {
-                        due: due.cloned(),
-                        phase: Phase::Waiting,
-                        until: None,
-                        give_up_at: due.map(give_up_at),
-                        failures: 0,
-                        stops: 0,
-                        was_well: !users.is_shaky,
-                        time: now,
-                        set: None,
-                        base,
-                        task: None,
-                    };
+                    let work = CopyWork::new(due, base, !users.is_shaky, now);
                     self.copying.insert(key.clone(), work);
                 }
                 None => {}

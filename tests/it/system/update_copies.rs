@@ -42,8 +42,8 @@ fn apply(cluster: &Cluster, kind: &str, name: &str, spec: &serde_json::Value) {
     muster(cluster, &format!("apply -f {}", file.display())).ok();
 }
 
-/// A shop with sales, whose repository does not answer.
-fn shop() -> Cluster {
+/// A shop with sales and no backup policy. Its copy is required, so that the free space of the disk does not matter.
+fn shop(restores_data: bool) -> Cluster {
     let mut cluster = Cluster::start(BINARY, ClusterSettings::new(1));
     cluster.cli(&["tenant", "create", "acme"]).ok();
     cluster.add_agent("acme", "h1", &[]);
@@ -52,10 +52,10 @@ fn shop() -> Cluster {
     muster(&cluster, &format!("deploy {} --name shop --cluster north", image.display())).ok();
     let file = until_some("the job has a data folder", 60, || sales_file(&cluster));
     fs::write(file, "monday").unwrap();
-    muster(&cluster, "secret set backups password=correct-horse-battery").ok();
-    let repository = cluster.root().join("absent");
-    let spec = json!({ "deployments": ["shop"], "schedule": "30 2 29 2 *", "repository": repository, "password": "backups" });
-    apply(&cluster, "BackupPolicy", "nightly", &spec);
+    let present = muster(&cluster, "get deployment shop -o json").json()["spec"].take();
+    let strategy = json!({ "beforeUpdate": "required", "restoreData": restores_data });
+    let spec = json!({ "package": present["package"], "version": present["version"], "targets": { "clusters": ["north"] }, "strategy": strategy });
+    apply(&cluster, "Deployment", "shop", &spec);
     muster(&cluster, "status shop --wait=2m").ok();
     until("the volume is listed", 60, || muster(&cluster, "get volumes").ok().contains("in use"));
     cluster
@@ -68,7 +68,7 @@ fn deploy_ruinous_update(cluster: &Cluster, flags: &str) -> i32 {
 
 #[test]
 fn rollback_returns_the_version_together_with_its_data() {
-    let cluster = shop();
+    let cluster = shop(false);
     assert_eq!(deploy_ruinous_update(&cluster, "--wait=2m"), 4);
     until("the status names the way out", 60, || {
         muster(&cluster, "status").stdout.contains("--with-data")
@@ -83,14 +83,17 @@ fn rollback_returns_the_version_together_with_its_data() {
     assert_eq!(sales(&cluster), "monday closed");
     assert!(muster(&cluster, "get volumes").ok().contains("/replaced-"));
     assert_ne!(muster(&cluster, "rollback shop --with-data --yes").code, 0);
+
+    let deleted = muster(&cluster, "delete deployment shop --volumes --yes --wait=2m");
+    assert!(deleted.code == 0 && deleted.stderr.contains("before an update"), "{deleted:?}");
+    until("no copy is left", 60, || {
+        fs::read_dir(cluster.agents[0].folder.join("data/+backups")).unwrap().next().is_none()
+    });
 }
 
 #[test]
 fn host_restores_the_data_without_the_control_plane() {
-    let mut cluster = shop();
-    let present = muster(&cluster, "get deployment shop -o json").json()["spec"].take();
-    let spec = json!({ "package": present["package"], "version": present["version"], "targets": { "clusters": ["north"] }, "strategy": { "restoreData": true } });
-    apply(&cluster, "Deployment", "shop", &spec);
+    let mut cluster = shop(true);
     assert_eq!(deploy_ruinous_update(&cluster, ""), 0);
     until("the update has run", 60, || sales(&cluster) == "converted\n");
     cluster.kill_node(0);

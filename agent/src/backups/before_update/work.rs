@@ -42,6 +42,27 @@ pub(in crate::backups) struct CopyWork {
 }
 
 impl CopyWork {
+    pub(super) fn new(
+        due: Option<&DueCopy>,
+        base: Option<String>,
+        was_well: bool,
+        time: Timestamp,
+    ) -> Self {
+        Self {
+            due: due.cloned(),
+            phase: Phase::Waiting,
+            until: None,
+            give_up_at: due.map(give_up_at),
+            failures: 0,
+            stops: 0,
+            was_well,
+            time,
+            set: None,
+            base,
+            task: None,
+        }
+    }
+
     pub(super) fn enter(&mut self, phase: Phase, until: Option<Instant>) {
         (self.phase, self.until, self.task) = (phase, until, None);
     }
