@@ -139,7 +139,8 @@ fn report(
 }
 
 /// `copies="a:1:2:Needed"` is the copy `a`, written by generation 1 and made before generation 2. With `returned` the
-/// host has restored a copy by itself.
+/// host has restored a copy by itself, with `blocked=2` it cannot make the copy that generation 2 requires, and with
+/// `lacks=store` its copies lack that volume.
 fn copies(
     state: &State,
     key: &BackupKey,
@@ -151,14 +152,16 @@ fn copies(
         let found = all.find(|(number, ..)| number.to_string() == generation);
         Ok(*found.ok_or("no such generation")?.2.revision)
     };
-    let mut all = model::UpdateCopies::default();
+    let (mut all, lacks) = (model::UpdateCopies::default(), words.take("lacks"));
+    let mut volumes = Vec::from_iter(state.volumes_to_back_up(key).map(|(at, _)| at.id.clone()));
+    volumes.retain(|id| Some(id.to_string()) != lacks);
     for text in words.take("copies").unwrap_or_default().split_terminator(',') {
         let [id, written_by, before, word] = text.split(':').collect::<Vec<_>>()[..] else {
             return Err("a copy has four parts".into());
         };
         all.copies.push(model::UpdateCopy {
             id: id.to_owned(),
-            volumes: state.volumes_to_back_up(key).map(|(volume, _)| volume.id.clone()).collect(),
+            volumes: volumes.clone(),
             written_by: revision(written_by)?,
             before: revision(before)?,
             state: serde_json::from_value(word.into())?,
@@ -168,8 +171,13 @@ fn copies(
     all.event = words.flag("returned").then_some(model::CopyEvent {
         kind: model::CopyEventKind::Returned(Revision(1)),
         before: Revision(1),
-        time: state.globals.time,
+        time: all.copies.last().map_or(state.globals.time, |copy| copy.time),
     });
+    if let Some(generation) = words.take("blocked") {
+        let failure = BackupFailure { cause: model::BackupCause::NoSpace, detail: String::new() };
+        let (kind, time) = (model::CopyEventKind::Blocked(failure), state.globals.time);
+        all.event = Some(model::CopyEvent { kind, before: revision(&generation)?, time });
+    }
     Ok(all)
 }
 

@@ -97,6 +97,12 @@ pub(crate) fn report(
     let scheduled = placement.map(|placement| &placement.scheduled);
     let order = scheduled.map_or(Revision(0), |scheduled| scheduled.revision);
     let spec = scheduled.map_or(Revision(0), |scheduled| scheduled.workload.spec_revision);
+    // `generation=1`: the host runs the spec of that generation.
+    let (row, asked) =
+        (world.state.deployment(&tenant, &key.deployment), words.number("generation")?);
+    let earlier =
+        row.and_then(|row| row.revisions.iter().find(|own| Some(own.generation) == asked));
+    let spec = earlier.map_or(spec, |own| *own.note.revision);
     let item = Report {
         key,
         assignment: match words.number("assignment")? {

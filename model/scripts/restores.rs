@@ -68,10 +68,11 @@ pub(crate) fn command(
                 .into_iter()
                 .map(|name| Ok(VolumeId::Named(parse::name(&name)?)));
             let named = named.collect::<ParseResult<Vec<_>>>()?;
+            let taken_at = set.restore.source.time.filter(|_| words.flag("as-known"));
             let waiting = || set.volumes.iter().map(|key| key.id.clone()).collect();
             RestoreProgress::Fetched {
                 backup: words.take("backup").unwrap_or_else(|| set.restore.source.id.clone()),
-                time: world.state.globals.time,
+                time: taken_at.unwrap_or(world.state.globals.time),
                 version: words.take("version").unwrap_or_default(),
                 volumes: if named.is_empty() { waiting() } else { named },
                 dump_application: words.take("dump").and_then(|name| Name::new(&name).ok()),

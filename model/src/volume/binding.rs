@@ -219,8 +219,13 @@ pub(crate) fn is_usable(
     let is_here = |job: &Job| {
         job.placements.iter().any(|placement| placement.host == *host && placement.scheduled.active)
     };
+    // A copy on standby still serves, and a rollback must not stop it for the rest of a download.
+    let is_on_standby = |job: &Job| {
+        !state.is_before(18)
+            && job.placements.iter().any(|copy| copy.host == *host && *copy.standby)
+    };
     if state.restore_obstacle(key, workload, Some(host)).is_some()
-        && !state.jobs.get(key).is_some_and(is_here)
+        && !state.jobs.get(key).is_some_and(|job| is_here(job) || is_on_standby(job))
     {
         return Err(Obstacle::Restoring);
     }

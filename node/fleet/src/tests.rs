@@ -11,6 +11,7 @@ mod plans;
 mod recurring;
 mod reservations;
 mod rollback;
+mod rollback_data;
 mod usage;
 mod verdict;
 mod versions;

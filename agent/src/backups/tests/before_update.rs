@@ -1,6 +1,6 @@
 //! Copies before updates through retries, full disks and kills.
 
-use model::{BeforeUpdate, CopyEventKind, CopyState, JobKey, Slot, UpdateTerms};
+use model::{BeforeUpdate, CopyEventKind, CopyState, JobKey, Slot, UpdateTerms, VolumeId};
 
 use super::*;
 use crate::reconcile::{DueCopy, Programs};
@@ -280,4 +280,40 @@ async fn deletion_of_a_volume_waits_until_even_a_needed_copy_of_it_is_gone() {
     }
     assert!(site.runner.delete_copies_of(&own).is_empty());
     assert!(site.copies().is_empty() && site.report.update.copies.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn host_sets_aside_the_volume_that_the_update_has_created() {
+    let mut site = shop(BeforeUpdate::Optional, true).await;
+    site.order.volumes =
+        ["data", "store"].map(|name| VolumeId::Named(Name::new(name).unwrap())).into();
+    assert!(site.update(20, 20).await);
+    site.fail().await;
+    assert_eq!(site.world().emptied, ["shop/north/store"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_that_keep_their_orders_are_down_from_the_exchange_until_the_restore_ends() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    assert!(site.update(20, 20).await);
+    site.fail().await;
+    let order = v1::RestoreOrder {
+        id: 50,
+        deployment: "shop".to_owned(),
+        cluster: "north".to_owned(),
+        backup: site.report.update.copies[0].id.clone(),
+        volumes: vec!["data".to_owned(), "store".to_owned()],
+        set_aside: vec!["store".to_owned()],
+        overwrite: true,
+        keeps_jobs: true,
+        ..Default::default()
+    };
+    assert_eq!(site.allow(&order, RestoreStep::Fetch).await, State::Fetched);
+    assert!(site.runner.suspended().is_empty());
+    assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Done);
+    assert_eq!(site.runner.suspended().len(), 1);
+    assert_eq!(site.world().emptied, ["shop/north/store"]);
+    site.restore = None;
+    site.send_orders();
+    assert!(site.runner.suspended().is_empty());
 }

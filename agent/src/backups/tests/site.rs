@@ -36,6 +36,8 @@ pub(super) struct World {
     pub(super) clock_error_ms: i64,
     /// The packs with wrong content, and whether a repair removes them.
     pub(super) corrupt: (Packs, bool),
+    /// The volumes that the last restore has left empty.
+    pub(super) emptied: Vec<String>,
     placed: Revision,
     /// The data that the last restore has set aside.
     kept: String,
@@ -147,6 +149,7 @@ impl LocalBackups for Fake {
                 let new = request.archives.first().map(|local| world.files[&local.path].clone());
                 world.kept = std::mem::replace(&mut world.data, new.unwrap_or_default());
                 (world.placed, world.origin) = (request.revision, world.origin + 1);
+                world.emptied.clone_from(&request.emptied);
             }
         })
     }
