@@ -19,7 +19,7 @@ impl State {
         let is_shipped = move |key: &VolumeKey| {
             let VolumeId::Named(volume) = &key.id else { return false };
             let jobs = self.jobs_of_deployment_cluster(tenant, name, &key.cluster);
-            let mut mounts = jobs.flat_map(|(_, job)| &job.workload.process.volumes);
+            let mut mounts = jobs.flat_map(|(_, job)| job.workload.process.volumes.iter());
             mounts.any(|mount| mount.name.as_ref() == Some(volume) && mount.content.is_some())
         };
         let keys = self.index.changed_files.range(VolumeKey::first(tenant, Some(name))..);

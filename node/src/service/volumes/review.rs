@@ -127,3 +127,28 @@ impl Volumes {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::{Command, VolumeCommand};
+    use node_core::testing::name;
+
+    #[test]
+    fn each_volume_lacks_a_backup_or_a_use() {
+        let mut fleet = node_fleet::testing::Fleet::running();
+        for volume in ["shop/c01/web/0", "shop/c01/replaced-9-web-0", "gone/c01/data"] {
+            let key = VolumeKey::parse(&fleet.tenant, volume, &name("h01")).unwrap();
+            fleet.user(Command::Volume(Box::new(VolumeCommand::Imported(key))));
+        }
+        let (lacking, (unused, _)) = review(&fleet.state, &fleet.tenant);
+        let texts = Vec::from_iter(lacking.iter().chain(&unused).map(|found| found.text.as_str()));
+        let expected = [
+            "no backup has 1 volume of shop, such as shop/c01/web/0",
+            "gone/c01/data on h01 belongs to no application any more",
+            "shop/c01/replaced-9-web-0 on h01 was set aside",
+        ];
+        assert_eq!(texts, expected);
+        assert!(unused[0].remedy.contains("muster volume delete gone/c01/data --host h01"));
+    }
+}
