@@ -50,7 +50,7 @@ kinds! {
         Window Operation Notifier Silence LogSink GitSource BackupPolicy;
     ReleaseCommand: Submit Retire Certify Revoke Retry IssueToken Begin Append Report;
     VolumeCommand: Delete DeleteWithDeployment Imported ImportedArchive Exported Choose Backup Report
-        ReportData Restore Move ReportMissing Recheck AcceptLoss;
+        ReportData Restore Move ReportMissing Recheck AcceptLoss ReportChangedFiles;
     CatalogCommand: SetSource Sync ReplaceContent Expire Prune;
     TaskCommand: Cancel Retry DropDatabase Report Repeat;
     InfrastructureCommand: SetCalendar UpdateNow AdvanceOperation RetryOperation Report Restart
