@@ -226,11 +226,11 @@ impl VolumeSync {
                 )
             });
         }
-        self.report(out) && self.stopped == (false, false)
+        self.send_news(out) && self.stopped == (false, false)
     }
 
     /// Returns whether the queue had room for all that control has to learn.
-    fn report(&mut self, out: &OutboundQueues) -> bool {
+    fn send_news(&mut self, out: &OutboundQueues) -> bool {
         while !(self.unsent.is_empty() && self.unconfirmed.is_empty() && self.missing.is_empty())
             || self.changed_files.1
         {

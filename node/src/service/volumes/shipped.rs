@@ -96,14 +96,16 @@ impl Volumes {
         paths: &[String],
         until: Instant,
     ) -> (VolumeKey, bool) {
+        if Instant::now() >= until {
+            return (key, false);
+        }
         let (action, volumes) = (Action::TakeShipped.into(), vec![key.to_string()]);
         let task = v1::VolumeTask { action, volumes, paths: paths.to_vec(), ..Default::default() };
         let ask = async {
             let output = self.task((&key.tenant, &key.host), task, end_of_input()).await?;
             transfer::until_done(output).try_for_each(|_| future::ready(Ok(()))).await
         };
-        let has_noted =
-            Instant::now() < until && matches!(timeout_at(until, ask).await, Ok(Ok(())));
+        let has_noted = matches!(timeout_at(until, ask).await, Ok(Ok(())));
         (key, has_noted)
     }
 }
