@@ -144,11 +144,13 @@ impl State {
         policy.deployments.keys().flat_map(move |name| {
             let specs = self.deployment(tenant, name).into_iter().flat_map(|row| row.specs());
             let specs = specs.flat_map(move |(at, ..)| self.workloads_of(tenant, name, at));
-            // The overrides of clusters show only in their jobs.
-            let jobs = self.jobs_of(tenant, name);
+            let first = (tenant.clone(), name.clone(), Name::first(), Name::first());
+            let of_clusters = self.index.overridden.range(first..);
+            let of_clusters =
+                of_clusters.take_while(move |(at, _)| at.0 == *tenant && at.1 == *name);
             specs
                 .map(move |((.., application), workload)| (name, application, &**workload))
-                .chain(jobs.map(move |(key, job)| (name, &key.application, &*job.workload)))
+                .chain(of_clusters.map(move |(at, workload)| (name, &at.3, &**workload)))
         })
     }
 

@@ -252,7 +252,13 @@ async fn host_folder_is_restored_in_place_and_its_present_files_are_set_aside() 
 
     let (owner, data) = (request("").owner, KeptData::Undo(None));
     local
-        .put_back(&PutBackRequest { owner, revision: Revision(9), volumes: required, data })
+        .put_back(&PutBackRequest {
+            owner,
+            revision: Revision(9),
+            volumes: required,
+            emptied: Vec::new(),
+            data,
+        })
         .await
         .unwrap();
     assert!(folder.join("newer").exists() && folder.join("2026").is_symlink());
