@@ -234,10 +234,12 @@ fn golden_scripts_say_what_happens() {
     }
     files.sort();
     assert!(files.len() >= 15, "only {} scripts found", files.len());
-    for file in files {
+    files.retain(|file| {
         println!("{}", file.display());
-        goldenscript::run(&mut ScriptRunner::new(), file).unwrap();
-    }
+        std::panic::catch_unwind(|| goldenscript::run(&mut ScriptRunner::new(), file).unwrap())
+            .is_err()
+    });
+    assert!(files.is_empty(), "these scripts fail: {files:#?}");
 }
 
 #[test]
