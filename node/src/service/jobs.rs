@@ -215,7 +215,10 @@ fn volumes_left_on(state: &State, key: &JobKey) -> Vec<String> {
     };
     let hosts = state.volumes_of_job(key, &copy.scheduled.workload).into_iter().filter_map(|id| {
         let volume = VolumeKey::of(key, id, &copy.host);
-        state.data_left_on(&volume, state.volumes.get(&volume)?).map(Name::to_string)
+        // A host folder never moves, so it counts only without an operator's consent.
+        let is_missed = volume.id.host_folder().is_none() || state.open_loss(&volume).is_some();
+        let row = state.volumes.get(&volume).filter(|_| is_missed)?;
+        state.data_left_on(&volume, row).map(Name::to_string)
     });
     hosts.collect::<BTreeSet<_>>().into_iter().collect()
 }
