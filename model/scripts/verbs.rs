@@ -414,7 +414,7 @@ fn process(application: &Name, words: &mut ScriptWords) -> ParseResult<Process> 
         let (name, path) =
             text.split_once(':').map_or((None, text.as_str()), |(name, path)| (Some(name), path));
         let name = name.map(parse::name).transpose()?.into();
-        let external = words.flag("external").into();
+        let external = words.take("external").is_some().into();
         process.volumes.push(Volume { path: path.into(), name, external, ..Volume::default() });
     }
     crate::task::add_to(&mut process, words)?;
