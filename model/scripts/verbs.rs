@@ -407,7 +407,8 @@ fn process(application: &Name, words: &mut ScriptWords) -> ParseResult<Process> 
         }
     }
     if let Some(host_path) = words.take("mount") {
-        let (path, read_only) = ("/host".into(), words.flag("read-only"));
+        let (path, read_only) =
+            ("/host".into(), words.take("mode").is_some_and(|mode| mode == "ro"));
         process.volumes.push(Volume { path, host_path, read_only, ..Volume::default() });
     }
     if let Some(text) = words.take("volume") {
