@@ -172,7 +172,24 @@ fn plain_name(name: &str) -> &str {
 
 /// The resource name for `name` with the known copies. Control rejects an unknown one.
 async fn find(session: &Session, name: &str, sizes: bool) -> Result<(String, Vec<Value>), Failure> {
-    let mut rows = named(session, ListFilter::default(), name, sizes).await?;
+    complete(session, name, named(session, ListFilter::default(), name, sizes).await?).await
+}
+
+/// Like [`find`], but a short name still stands for its volume after an import has set data aside.
+async fn find_present(session: &Session, name: &str) -> Result<(String, Vec<Value>), Failure> {
+    let mut rows = named(session, ListFilter::default(), name, false).await?;
+    let is_present = |row: &Value| !word(&row["name"]).contains("/replaced-");
+    if rows.iter().any(is_present) {
+        rows.retain(is_present);
+    }
+    complete(session, name, rows).await
+}
+
+async fn complete(
+    session: &Session,
+    name: &str,
+    mut rows: Vec<Value>,
+) -> Result<(String, Vec<Value>), Failure> {
     // A name of three parts is never completed: `shop/north/db` may be a volume that has no copy yet.
     if plain_name(name).split('/').count() >= 3 {
         rows.retain(|row| row["name"] == plain_name(name));

@@ -1,6 +1,6 @@
 //! `muster volume export` and `import`: the files of a volume as a tar archive.
 
-use super::{find, list, say_list};
+use super::{find_present, list, say_list};
 use crate::{
     archive_file::{ExportFile, file_failure, progress, read_parts},
     command::Session,
@@ -68,7 +68,7 @@ pub(super) async fn export(session: &Session, arguments: &ExportArguments) -> Re
         return Err(Failure::usage("cannot write an archive to a terminal".into(), "name a file")
             .at("file"));
     }
-    let (resource, rows) = find(session, &arguments.name, false).await?;
+    let (resource, rows) = find_present(session, &arguments.name).await?;
     let mut file = path
         .map(|path| ExportFile::create(path).map_err(|error| file_failure(path, &error)))
         .transpose()?;
@@ -117,7 +117,7 @@ pub(super) async fn import(session: &Session, arguments: &ImportArguments) -> Re
         }
         None => Box::new(io::stdin()),
     };
-    let (resource, _) = find(session, &arguments.name, false).await?;
+    let (resource, _) = find_present(session, &arguments.name).await?;
     let (host, replace) = (arguments.host.clone().unwrap_or_default(), arguments.replace);
     let first = v1::UploadVolumeRequest { resource, host, replace, ..Default::default() };
     let (parts, to_send) = mpsc::channel(2);
