@@ -91,7 +91,12 @@ impl State {
             let is_over = has_recovered || complaint.is_some();
             return is_over.then_some(MoveChange::Step(own, MoveStep::Returned));
         }
-        if has_recovered || !own.jobs.iter().all(|key| self.could_take_back(key, &own.from)) {
+        // Jobs that have to leave the new host too could not start there, and their next move would wait for this one.
+        let moves_on = self.sends_data(tenant, &own.cluster, &own.to);
+        if has_recovered
+            || moves_on
+            || !own.jobs.iter().all(|key| self.could_take_back(key, &own.from))
+        {
             return Some(MoveChange::End(own));
         }
         let why = complaint?;

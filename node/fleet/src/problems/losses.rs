@@ -14,7 +14,6 @@ impl<'a> FleetView<'a> {
     pub(super) fn of_losses(self, only: Option<&'a Deployment>) -> Vec<ProblemGroup<'a>> {
         let mut groups: BTreeMap<&Name, ProblemGroup<'a>> = BTreeMap::new();
         let losses = self.state.losses(self.tenant);
-        let losses = losses.filter(|(key, _)| self.state.awaited_data(key).is_none());
         let losses = losses.filter_map(|(key, copy)| Some((key, copy, copy.loss.as_ref()?.since)));
         for (key, copy, since) in self.awaited_volumes().chain(losses) {
             let name = &key.deployment;
@@ -43,7 +42,8 @@ impl<'a> FleetView<'a> {
         groups.into_iter().filter(|(_, found)| !found.cases.is_empty()).map(titled).collect()
     }
 
-    /// The volumes for which jobs wait. A site without any contact has its own problem, and could start no job anyway.
+    /// The volumes for which `replace` jobs wait. Other jobs have lost their host, and say so themselves. A site without
+    /// any contact could start no job anyway.
     fn awaited_volumes(self) -> impl Iterator<Item = (&'a VolumeKey, &'a StoredVolume, Timestamp)> {
         let absent =
             self.hosts().filter(|row| !takes_orders(row) || row.state == HostState::Untrusted);
@@ -51,6 +51,8 @@ impl<'a> FleetView<'a> {
             let is_awaited = move |(key, _): &(&VolumeKey, &StoredVolume)| {
                 let cluster = self.state.cluster(self.tenant, &key.cluster);
                 cluster.is_some_and(|cluster| self.reach(cluster).connected > 0)
+                    && self.state.users_of_volume(key).next().is_some()
+                    && self.state.open_loss(key).is_none()
                     && self.state.awaited_data(key).is_some()
             };
             let all = self.state.volumes_on(self.tenant, &row.meta.name).filter(is_awaited);
