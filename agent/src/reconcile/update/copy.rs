@@ -268,7 +268,9 @@ pub(super) fn describe_users(
         users.well_ms = last_start.map(|start| input.now_boot_ms.saturating_sub(start));
         let has_settled = users.well_ms.is_some_and(|ms| ms >= input.tuning.settle_ms);
         let oldest = all.iter().map(Launched::settled_at).min().flatten();
-        users.settled_at = oldest.filter(|_| has_settled);
+        // An update that only adds a service has reached all the others before it begins.
+        let has_begun = |at: &Revision| users.due.as_ref().is_none_or(|due| *at < due.revision);
+        users.settled_at = oldest.filter(|at| has_settled && has_begun(at));
         users.is_shaky = !has_settled
             && all.iter().any(|job| job.well_since().is_none() || job.crashes().0 >= CRASHES);
         users.is_failing = all.iter().any(|job| job.is_failing(input, &all));
