@@ -299,7 +299,7 @@ async fn copy_writes_only_the_changes_since_its_base_and_keeps_to_its_limit() {
     local.capture(&request("1")).await.unwrap();
     data[9_000] = 2;
     fs::write(&rows, &data).unwrap();
-    host.store.delete(&key_of(&request("").owner, NAMES[2]).unwrap()).unwrap();
+    fs::remove_dir_all(host.folder(NAMES[2])).unwrap();
     local.capture(&pass("2", CapturePass::First)).await.unwrap();
     let written = |copy: &TreeCopy| copy.written.load(Ordering::Relaxed);
     assert!(storage::lock(&local.drafts).values().map(written).sum::<u64>() <= 4_096);
