@@ -31,7 +31,8 @@ impl FleetView<'_> {
     ) -> v1::DeploymentProgress {
         let facts = self.state.progress((self.tenant, row), outage_end, self.now);
         let mut progress = progress_to_proto(row, &facts);
-        progress.leaving = self.move_of(row, &facts).or(progress.leaving);
+        let moving = self.move_of(row, &facts);
+        progress.leaving = moving.as_ref().map(|status| status.text.clone()).or(progress.leaving);
         progress.in_steps = self.state.is_in_steps(self.tenant, &row.meta.name).then_some(true);
         let own = match change.goal() {
             _ if row.meta.deletion.is_some() => None,
@@ -57,6 +58,9 @@ impl FleetView<'_> {
         if goal == WaitGoal::Canary && verdict.reason() == Reason::Approval && has_run {
             verdict.set_state(Done);
         }
+        if verdict.reason() == Reason::Leaving && moving.is_some_and(|status| status.has_failed) {
+            verdict.set_state(NeedsPerson);
+        }
         if verdict.state() == Working
             && let Some(note) = self.outdated_note(row)
         {
@@ -68,9 +72,9 @@ impl FleetView<'_> {
     }
 
     /// The state of the move that keeps a job on a host that has left its cluster.
-    fn move_of(self, row: &Deployment, facts: &RolloutProgress<'_>) -> Option<String> {
+    fn move_of(self, row: &Deployment, facts: &RolloutProgress<'_>) -> Option<model::MoveStatus> {
         let mut all = self.state.move_statuses(self.tenant, facts.leaving.first()?.1).into_iter();
-        all.find(|status| status.job.deployment == row.meta.name).map(|status| status.text)
+        all.find(|status| status.job.deployment == row.meta.name)
     }
 
     /// Names the hosts of a deployment that are in contact, but count as absent because their agents are outdated.

@@ -218,6 +218,10 @@ impl Awaited {
                     "continue with `muster rollout resume {name}`, or undo it with `muster rollback {name}`"
                 ),
             ),
+            (VerdictState::NeedsPerson, Reason::Leaving) => {
+                let remedy = "correct that, and run `muster drain` for the old host";
+                Failure::of(exit::FAILED, "MOVE_FAILED", text, remedy)
+            }
             (VerdictState::NeedsPerson, Reason::Stopped) => {
                 open(text, format!("continue with `muster start {name}`"))
             }

@@ -69,7 +69,9 @@ impl State {
             JobHealth::Retrying(_, attempts) => attempts >= TRIAL_ATTEMPTS,
             _ => false,
         };
-        breakage(job).filter(|_| is_broken).map(|text| format!("job {key}: {text}"))
+        breakage(job)
+            .filter(|_| is_broken)
+            .map(|text| format!("job {key}: {}", crate::without_retry_note(&text)))
     }
 
     /// The change of a move whose jobs have their new host.
