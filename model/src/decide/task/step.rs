@@ -197,10 +197,8 @@ impl Decision<'_> {
                     return row.set(TaskState::Waiting, &reason.text);
                 }
             };
-        if matches!(key.part, crate::TaskPart::Migration { .. })
-            && self.await_data(&work.job, &work.workload, &host)
-        {
-            // The next step finds the reason.
+        let is_migration = matches!(key.part, crate::TaskPart::Migration { .. });
+        if is_migration && self.await_data(&work.job, &work.workload, &host) {
             return row.set(TaskState::Waiting, "its volumes have no data yet");
         }
         if self.task_of(key).is_some_and(|task| self.is_full(&key.tenant, &key.owner, task)) {
