@@ -40,3 +40,13 @@ pub use crate::rng::Rng;
 pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+/// Returns freed memory to the system, which the GNU allocator would keep for the thread that used it. Takes a few
+/// milliseconds, so it belongs on a thread that may wait.
+pub fn release_free_memory() {
+    #[cfg(target_env = "gnu")]
+    #[expect(unsafe_code, reason = "the function takes no pointer, and is safe on any thread")]
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}

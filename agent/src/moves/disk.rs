@@ -90,6 +90,13 @@ impl From<io::Error> for MoveError {
     }
 }
 
+/// Each request may get another thread, and each thread would keep the memory of an index.
+fn releasing<T>(work: impl FnOnce() -> T) -> T {
+    let result = work();
+    storage::release_free_memory();
+    result
+}
+
 fn not_connected(message: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::NotConnected, message.into())
 }
@@ -140,7 +147,7 @@ impl DiskMoves {
         work: impl FnOnce(&Self, &v1::MoveOrder) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let (own, order) = (self.clone(), order.clone());
-        blocking(move || work(&own, &order)).await
+        blocking(move || releasing(|| work(&own, &order))).await
     }
 
     fn remove_other_copies(&self, ended: &BTreeMap<u64, OpenCopy>) -> io::Result<()> {
@@ -168,7 +175,9 @@ impl VolumeMover for DiskMoves {
         }
         let own = self.clone();
         Box::pin(async move {
-            if let Err(error) = blocking(move || own.remove_other_copies(&ended)).await {
+            if let Err(error) =
+                blocking(|| releasing(move || own.remove_other_copies(&ended))).await
+            {
                 tracing::warn!(%error, "could not remove the copy of a move");
             }
         })

@@ -160,10 +160,11 @@ impl<'a> Scan<'a> {
         while self.before.next_if(|(old, _)| old.as_path() < top).is_some() {}
         if let Some(folder) = folder {
             walk_and_return(top, folder, &mut |entry| {
-                self.sink.passed(0)?;
                 if entry.children.is_some() {
                     return self.leave(entry.path);
                 }
+                // Small files count with their room, as in the size of the volumes.
+                self.sink.passed(entry.disk_bytes().saturating_sub(entry.found.len()))?;
                 self.fingerprint.note(entry);
                 self.after.disk_bytes += entry.disk_bytes();
                 self.remove_while(|old| old < entry.path)?;

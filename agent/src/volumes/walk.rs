@@ -14,6 +14,8 @@ use nix::libc::{ELOOP, O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK};
 
 /// Most folders within each other.
 const DEPTH_MAX: usize = 256;
+/// The memory of this many names is released after their folder, because the next walk may have another thread.
+const MANY_NAMES: usize = 20_000;
 
 /// An entry of a volume. `at` leads to it through its folder's descriptor.
 pub(crate) struct Entry<'a> {
@@ -81,11 +83,18 @@ pub(crate) fn walk_and_return(
         Err(error) => return named(error),
     };
     let inside = path_of(&folder);
-    names
+    let visited = names
         .iter()
-        .try_for_each(|name| walk_and_return(&path.join(name), &inside.join(name), visit))?;
-    visit(&Entry { path, at: &inside.join("."), found: &found, children: Some(&names) })
-        .or_else(named)
+        .try_for_each(|name| walk_and_return(&path.join(name), &inside.join(name), visit))
+        .and_then(|()| {
+            visit(&Entry { path, at: &inside.join("."), found: &found, children: Some(&names) })
+                .or_else(named)
+        });
+    if names.len() >= MANY_NAMES {
+        drop(names);
+        storage::release_free_memory();
+    }
+    visited
 }
 
 fn path_of(folder: &File) -> PathBuf {

@@ -6,6 +6,7 @@
 use crate::blocking::aside;
 use consensus::Ledger;
 use std::time::Duration;
+use storage::release_free_memory;
 use tokio::time::sleep;
 
 /// Shortest time between two releases.
@@ -30,17 +31,8 @@ pub async fn release_after_changes(ledger: consensus::AnyLedger) {
                 break;
             }
         }
-        if aside(release_free).await.is_err() {
+        if aside(release_free_memory).await.is_err() {
             return;
         }
-    }
-}
-
-/// Takes a few milliseconds, so it belongs on a thread that may wait.
-pub(crate) fn release_free() {
-    #[cfg(target_env = "gnu")]
-    #[expect(unsafe_code, reason = "the function takes no pointer, and is safe on any thread")]
-    unsafe {
-        libc::malloc_trim(0);
     }
 }

@@ -17,7 +17,7 @@ use storage::lock;
 use tokio::sync::mpsc;
 
 use super::wire::{Answer, PART_BYTES, Request, WITH_COPIES, read_frame, write_frame};
-use super::{DiskMoves, not_connected, top_of};
+use super::{DiskMoves, not_connected, releasing, top_of};
 use crate::host_files::blocking;
 use crate::volumes::copy::Flush;
 use crate::volumes::mirror::{Change, Checksum, Fingerprint, Index, Scan, Sink};
@@ -170,7 +170,7 @@ impl DiskMoves {
         tokio::spawn(blocking(move || {
             let answers = Answers::new(parts);
             let mut from = DeflateDecoder::new(Received(received, Bytes::new()));
-            let last = match own.answer(id, caller.as_ref(), &mut from, &answers) {
+            let last = match releasing(|| own.answer(id, caller.as_ref(), &mut from, &answers)) {
                 Ok(digest) => Answer::End(digest),
                 Err(error) if error.kind() == ErrorKind::NotConnected => {
                     Answer::Again(error.to_string())

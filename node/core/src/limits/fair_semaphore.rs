@@ -132,7 +132,7 @@ impl FairSemaphore {
         };
         let turn = timeout_at(deadline, turn).await.ok().flatten();
         if turn.is_some() && amount as usize >= MEMORY_SHARE / 2 {
-            crate::blocking::aside(crate::memory::release_free).await?;
+            crate::blocking::aside(storage::release_free_memory).await?;
         }
         turn.ok_or_else(api::status::overloaded)
     }

@@ -177,7 +177,7 @@ impl NodeContext {
         while self.stop.run_until_cancelled(sleep(KEEP)).await.is_some() {
             let turns = self.turns.clone();
             if !aside(move || turns.past.sweep()).await.unwrap_or(false) {
-                drop(aside(crate::memory::release_free).await);
+                drop(aside(storage::release_free_memory).await);
                 return;
             }
         }
