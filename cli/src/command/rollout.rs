@@ -7,10 +7,7 @@ mod promote;
 
 use crate::{
     client::request_id,
-    command::{
-        Session, get, print_outcome, status,
-        wait::{Awaited, WaitFlag},
-    },
+    command::{Session, get, print_outcome, status, wait::WaitFlag},
     failure::Failure,
     pages::all_pages,
     parse,
@@ -363,9 +360,7 @@ pub(super) async fn rollback(
         let now = get::read(session, ResourceKind::Deployment, &name).await?;
         session.printer.say(&after_rollback(&name, &now));
     }
-    let Some(span) = wait.span(session) else { return Ok(()) };
-    let awaited = Awaited::named(session, &name, (WaitGoal::Update, revision)).await?;
-    super::wait::for_all(session, vec![awaited.with_data(with_data)], span).await
+    wait.for_rollback(session, &name, revision, with_data).await
 }
 
 /// Prints the ports of jobs with their addresses.

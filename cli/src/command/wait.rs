@@ -46,6 +46,19 @@ impl WaitFlag {
         for_all(session, vec![Awaited::named(session, name, (goal, revision)).await?], span).await
     }
 
+    /// Waits for the rollback of this revision.
+    pub(super) async fn for_rollback(
+        self,
+        session: &Session,
+        name: &str,
+        revision: u64,
+        with_data: bool,
+    ) -> Result<(), Failure> {
+        let Some(span) = self.span(session) else { return Ok(()) };
+        let awaited = Awaited::named(session, name, (WaitGoal::Update, revision)).await?;
+        for_all(session, vec![awaited.with_data(with_data)], span).await
+    }
+
     /// Waits for the deployments that a change names or affects. A change that has changed nothing waits too, or a
     /// repeated command would succeed while its first rollout fails.
     pub(super) async fn for_change(
