@@ -31,7 +31,7 @@ impl<'a> FleetView<'a> {
         found.title =
             format!("{name} has changed files in place of shipped ones on {}", found.places());
         found.text = format!(
-            "the site's own version of {} stays on {}; `muster volume take-shipped {name}` replaces it",
+            "the site's own version of {} stays on {}; if you want the shipped one, run `muster volume take-shipped {name}`",
             listed(paths.iter().map(|path| cut(path, 40))),
             listed(found.clusters.iter().map(ToString::to_string)),
         );

@@ -32,7 +32,7 @@ fn wanted(state: &State, asked: &v1::TakeShippedRequest) -> Result<Vec<VolumeKey
     });
     let all = Vec::from_iter(all.map(|(key, _)| key.clone()));
     if all.is_empty() {
-        let message = format!("no such site of {name} has such a file in place of a shipped one");
+        let message = format!("{name} has no changed file that matches");
         let remedy = format!("`muster status {name}` names the sites and the paths");
         return Err(bad_field("paths", message, remedy));
     }
