@@ -15,6 +15,7 @@ use guard::logs::{self, LogStream};
 use guard::network::HostPort;
 use guard::spec::OnDisconnect;
 use identity::Secret;
+use model::Workload;
 use nix::errno::Errno;
 use storage::Replacement;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -153,10 +154,7 @@ impl GuardedDriver {
     }
 
     /// The checks of a start, without the folders that it creates.
-    pub(super) async fn check_newcomer(
-        &self,
-        workload: &model::Workload,
-    ) -> Result<(), DriverError> {
+    pub(super) async fn check_newcomer(&self, workload: &Workload) -> Result<(), DriverError> {
         let (containers, seen) = (self.config.containers.clone(), self.config.root.join(SEEN));
         check_privileges(&containers.privileges(), &workload.process)?;
         let process = Box::new(workload.process.0.clone());
