@@ -5,7 +5,7 @@
 use super::{BackupFailure, BackupKey, BackupMethod, BackupMode, BackupOrder, Unprotected};
 use crate::{
     Added, ConcurrencyPolicy, DatabaseServer, Deployment, DeploymentSpec, Name, Revision, Schedule,
-    State, Timestamp, Value, VolumeId, VolumeKey, Workload, state::hash::portable_hash,
+    State, Timestamp, Value, ValuePart, VolumeId, VolumeKey, Workload, state::hash::portable_hash,
     task::database::named_databases,
 };
 use serde::{Deserialize, Serialize};
@@ -177,13 +177,34 @@ fn position(specs: &[(Revision, &DeploymentSpec)], revision: Revision) -> usize 
     specs.iter().rposition(|(since, _)| *since <= revision).unwrap_or(0)
 }
 
+/// The keys in the secret of a Compose project end with a digest, so a new password has another key.
+fn without_digests(mut value: Value) -> Value {
+    let shorten = |name: &Name, key: &mut String| {
+        if name.as_str().rsplit_once('-').is_some_and(|(stem, _)| stem.ends_with("-compose")) {
+            key.truncate(key.rfind('-').unwrap_or(key.len()));
+        }
+    };
+    match &mut value {
+        Value::SecretRef { name, key, .. } => shorten(name, key),
+        Value::Joined(parts) => {
+            for part in parts {
+                if let ValuePart::Secret { name, key } = part {
+                    shorten(name, key);
+                }
+            }
+        }
+        Value::Literal(_) | Value::DatabaseRef { .. } => {}
+    }
+    value
+}
+
 impl Workload {
     /// Differs if the image, the command or the environment does. Restarts and new passwords do not count.
     pub fn program_mark(&self) -> u64 {
         let env = self.env.iter().filter(|(name, _)| !name.starts_with("MUSTER_RESTARTS"));
         let env = env.map(|(name, value)| {
             let login = value.database_login().map(|login| Value::Literal(login.to_owned()));
-            (name, login.unwrap_or_else(|| value.clone()))
+            (name, login.unwrap_or_else(|| without_digests(value.clone())))
         });
         portable_hash(&(self.image, &self.process.command, &self.process.args, Vec::from_iter(env)))
     }
@@ -294,5 +315,21 @@ impl State {
             stable: if is_undone { Revision(0) } else { stable },
             is_settled: row.rollout.is_none() && !is_undone,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_compose_password_is_the_same_variable_under_another_key() {
+        for (secret, is_same) in [("shop-compose-0a1b2c3d", true), ("shop-passwords", false)] {
+            let [one, other] = ["db.PASSWORD-11aa", "db.PASSWORD-22bb"].map(|key| {
+                let (name, key) = (Name::new(secret).unwrap(), key.to_owned());
+                without_digests(Value::Joined(vec![ValuePart::Secret { name, key }]))
+            });
+            assert_eq!(one == other, is_same, "{secret}");
+        }
     }
 }

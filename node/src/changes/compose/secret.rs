@@ -40,7 +40,7 @@ pub(super) struct ProjectSecret {
     stand_ins: BTreeMap<String, String>,
 }
 
-/// The name of the secret with the passwords of a Compose deployment.
+/// The name of the secret with the passwords of a Compose deployment. [`model::Workload::program_mark`] relies on its form.
 fn secret_name(deployment: &Name) -> Result<Name, Status> {
     owned_secret_name(deployment, "compose")
 }
