@@ -92,6 +92,10 @@ impl<D: Disk> AgentLoop<D> {
             self.volumes.job_stopped();
             self.check_for_data(&key).await;
         }
+        if busy == ActiveStep::Starting && self.ships_to_volume(&key) {
+            // A site's changed file may be the reason for a failure, so control has to learn of it first.
+            self.volumes.job_stopped();
+        }
         let Err(failure) = result else { return Ok(()) };
         if busy == ActiveStep::Stopping {
             return Ok(());
@@ -104,6 +108,12 @@ impl<D: Disk> AgentLoop<D> {
         let now = self.deps.driver.boottime_ms();
         let records = failed(self.log.state(), &key, busy, &failure, now, &self.config.tuning);
         Ok(self.log.remember(&records).await?)
+    }
+
+    fn ships_to_volume(&self, key: &JobKey) -> bool {
+        let launch = self.log.state().job(key).and_then(|job| job.launch.as_ref());
+        let mut mounts = launch.into_iter().flat_map(|last| last.workload.process.volumes.iter());
+        mounts.any(|mount| mount.name.is_some() && mount.content.is_some())
     }
 
     pub(super) fn bump_version(&mut self, key: &JobKey) {

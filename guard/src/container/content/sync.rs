@@ -151,6 +151,12 @@ impl ContentSync<'_> {
         let _ = setxattr(at, self.attribute(), digest.as_bytes(), XattrFlags::empty());
     }
 
+    fn stamp_file(&self, at: &Path, item: &Item) {
+        if let Item::File { digest, .. } = item {
+            self.stamp(at, &digest.to_string());
+        }
+    }
+
     fn stamp_of(&self, at: &Path) -> Option<String> {
         let mut digest = [0; 128];
         let bytes = getxattr(at, self.attribute(), &mut digest).ok()?;
@@ -260,11 +266,6 @@ impl ContentSync<'_> {
     fn put(&self, step: Step<'_>, wanted: &BTreeMap<String, Item>) -> io::Result<Put> {
         let Step { path, item, known, was_changed } = step;
         let is_taken = was_changed == Some(true);
-        let stamp = |at: &Path| {
-            if let Item::File { digest, .. } = item {
-                self.stamp(at, &digest.to_string());
-            }
-        };
         let set_mode = |entry: &Opened| match item.mode_for(entry) {
             Some(mode) => fs::set_permissions(entry.path(), PermissionsExt::from_mode(mode)),
             None => Ok(()),
@@ -282,7 +283,7 @@ impl ContentSync<'_> {
             && item.describes(&entry, &at)?
         {
             if !entry.found.is_dir() {
-                stamp(&entry.path());
+                self.stamp_file(&entry.path(), item);
                 set_mode(&entry)?;
             }
             return Ok(Put::Done(None));
@@ -294,7 +295,7 @@ impl ContentSync<'_> {
             Item::File { .. } => drop(fs::copy(&source, &spare)?),
             Item::Folder { .. } | Item::Absent => fs::create_dir(&spare)?,
         }
-        stamp(&spare);
+        self.stamp_file(&spare, item);
         let entry = folder.child(name)?;
         let owner = self.owner_like(entry.as_ref().unwrap_or(&folder));
         match item {
@@ -320,7 +321,7 @@ impl ContentSync<'_> {
         {
             let kept = (!is_shipped).then(|| self.keep_copy(&folder, path, &entry)).transpose()?;
             let size = io::copy(&mut File::open(source)?, &mut file)?;
-            stamp(&entry.path());
+            self.stamp_file(&entry.path(), item);
             return file.set_len(size).and_then(|()| set_mode(&entry)).map(|()| Put::Done(kept));
         }
         let is_free = is_shipped
