@@ -204,7 +204,12 @@ impl StateWriter<'_> {
         // A rollback would give newer jobs the spec of a restored backup. Their hosts fall back by themselves.
         let has_newer =
             *rollout.replaces_newer || self.state.has_newer_jobs(tenant, deployment, None);
-        if *row.spec.strategy.on_failure != OnFailure::Rollback || has_newer {
+        // One site that lacks its earlier data must not bring the later version back to those that have restored theirs.
+        let returns_data = !self.is_before(18)
+            && self.state.restores_of(tenant, Some(deployment)).iter().any(|set| {
+                *set.restore.source.options.is_local && set.restore.id >= *row.note.revision
+            });
+        if *row.spec.strategy.on_failure != OnFailure::Rollback || has_newer || returns_data {
             return Changes::new();
         }
         rollout.phase = RolloutPhase::Held;
