@@ -55,7 +55,13 @@ pub(super) fn text(
             );
         }
         if let Some(obstacle) = misfit(first) {
-            return format!("host {first} has its data and cannot take it: {obstacle}");
+            let text = format!("host {first} has its data and cannot take it: {obstacle}");
+            if !state.sends_data(&key.tenant, &key.cluster, first) {
+                return text;
+            }
+            return format!(
+                "{text}; the data moves once another host can take it, unless you run `muster drain {first} --without-data`"
+            );
         }
     }
     let mut failing: BTreeMap<Option<Misfit>, (usize, Vec<&str>)> = BTreeMap::new();
