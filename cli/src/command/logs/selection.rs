@@ -124,6 +124,8 @@ impl JobSelection {
         for job in &mut running {
             if let Some(copies) = job["placements"].as_array_mut() {
                 copies.retain(|copy| copy["current"]["phase"] == "RUNNING");
+                // An older copy may be on a lost host, with data that the job has left behind.
+                copies.reverse();
             }
         }
         self.copies(&running).into_iter().next()
