@@ -2,11 +2,11 @@
 
 use model::{
     AgentCapabilities, Application, Assignment, Class, ClusterOverride, ClusterSpec, Command,
-    Component, DeploymentSpec, Digest, Draft, DriverKind, Facts, HostProfile, JobError, JobKey,
-    Key, Name, NodeId, OnDisconnect, OnFailure, Order, Override, Phase, PortNumbers, Probe,
-    ProbeCheck, ProbePort, Probes, Process, Rejection, ReplicaMode, Report, Resources, Revision,
-    Role, ScheduledState, Scope, ServiceSpec, Slot, Strategy as UpdateStrategy, Targets, Uid,
-    Value, Volume, Wave, WaveClusters, Workload,
+    Component, DeploymentSpec, Digest, Draft, DriverKind, Facts, FileOptions, HostProfile,
+    JobError, JobKey, Key, Name, NodeId, OnDisconnect, OnFailure, Order, Override, Phase,
+    PortNumbers, Probe, ProbeCheck, ProbePort, Probes, Process, Rejection, ReplicaMode, Report,
+    Resources, Revision, Role, ScheduledState, Scope, ServiceSpec, Slot,
+    Strategy as UpdateStrategy, Targets, Uid, Value, Volume, Wave, WaveClusters, Workload,
 };
 use proptest::{
     collection::{btree_map, btree_set, vec},
@@ -154,8 +154,7 @@ fn process() -> BoxedStrategy<Process> {
                 stdin_open: user.is_empty().into(),
                 ..Default::default()
             };
-            let options =
-                model::FileOptions { executable: correct_drift, template: !correct_drift };
+            let options = FileOptions { executable: correct_drift, template: !correct_drift };
             let secret = |name: &Name| {
                 (user.clone(), model::SecretKey { name: name.clone(), key: stop_signal.clone() })
             };

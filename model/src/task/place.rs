@@ -133,12 +133,17 @@ fn move_of<'a>(state: &'a State, work: &'a TaskWork) -> Option<&'a crate::DataMo
     state.moves_of_volumes(&work.job, &work.workload).find(|own| own.step >= crate::MoveStep::Clear)
 }
 
-/// Whether the volumes of a task are on a former member. Only those of jobs move.
-fn has_left(state: &State, work: &TaskWork, host: &Name) -> bool {
-    !state.is_before(18)
+/// Fails if the volumes of a task are on a former member. Only those of jobs move.
+fn check_not_left(state: &State, work: &TaskWork, host: &Name) -> Result<(), String> {
+    let has_left = !state.is_before(18)
         && !state.jobs.contains(&work.job)
         && belongs(state, &work.job, host).is_err()
-        && bound_hosts(state, &work.job, &work.workload).contains(host)
+        && bound_hosts(state, &work.job, &work.workload).contains(host);
+    if !has_left {
+        return Ok(());
+    }
+    let way_out = format!("`muster drain {host} --without-data` lets it start empty");
+    Err(format!("its data is on host {host}, which has left the cluster; {way_out}"))
 }
 
 /// Whether a host may keep a schedule. Being out of contact does not matter.
@@ -165,12 +170,7 @@ pub(crate) fn choose(state: &State, key: &TaskKey, work: &TaskWork) -> Result<Na
         return Err(doubt.to_string().into());
     }
     let (tenant, pinned) = (&key.tenant, pinned(state, key, work)?);
-    if let Some(host) = pinned.as_ref().filter(|host| has_left(state, work, host)) {
-        let way_out = format!("`muster drain {host} --without-data` lets it start empty");
-        return Err(
-            format!("its data is on host {host}, which has left the cluster; {way_out}").into()
-        );
-    }
+    pinned.iter().try_for_each(|host| check_not_left(state, work, host))?;
     let members = state.cluster(tenant, &key.cluster).into_iter().flat_map(|row| &row.spec.members);
     let mut hosts: Vec<&Name> =
         pinned.as_ref().map_or_else(|| members.collect(), |host| vec![host]);
