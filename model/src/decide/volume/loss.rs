@@ -243,7 +243,9 @@ impl Decision<'_> {
         let is_unused = (self.state.volumes.get(&left))
             .is_some_and(|copy| *copy.awaits_first_use || self.state.is_given_up(&left, copy));
         self.end_loss(&left);
-        if is_unused && open.is_none() && !self.state.volumes.contains(to) {
+        // The consent to leave a host folder is for whatever the next host has there.
+        let is_older = to.id.host_folder().is_none() && self.state.volumes.contains(to);
+        if is_unused && open.is_none() && !is_older {
             return None;
         }
         let moved =

@@ -111,7 +111,10 @@ impl<'a> FleetView<'a> {
             origin.is_some_and(|row| matches!(row.contact, Contact::Connected { .. }));
         let has_backup = records().any(|(_, record)| record.newest.is_some());
         // A copy that was left behind is newer than its backup.
-        let way_back = if is_left && (is_reachable || !has_backup) {
+        let folder = key.id.host_folder().filter(|_| is_reachable || !has_backup);
+        let way_back = if let Some(path) = folder {
+            format!("Copy the files to {path} on {host} yourself and accept the loss")
+        } else if is_left && (is_reachable || !has_backup) {
             "Move it with `muster volume export` and `import`, return to it with `muster volume use`"
                 .to_owned()
         } else if has_backup {
