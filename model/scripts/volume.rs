@@ -11,7 +11,7 @@ use model::{
 };
 
 /// `volume delete|import|use|accept|found|deleted|missing acme/h1 shop/north/data`, the same with `export|unpack` and the name of an
-/// archive, `volume purge acme/shop` and `volume recheck acme/h1`.
+/// archive or with `changed` and a path, `volume purge acme/shop` and `volume recheck acme/h1`.
 pub(crate) fn command(words: &mut ScriptWords) -> ParseResult<(Caller, Command)> {
     let action = words.next()?;
     let (tenant, host) = words.pair()?;
@@ -30,6 +30,10 @@ pub(crate) fn command(words: &mut ScriptWords) -> ParseResult<(Caller, Command)>
                 Some(key) => VolumeCommand::ReportMissing { tenant, host, missing: vec![key] },
                 None => VolumeCommand::Recheck { tenant, host },
             }
+        }
+        "changed" => {
+            caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+            VolumeCommand::ReportChangedFiles(key()?, vec![words.next()?])
         }
         "export" => VolumeCommand::Exported(key()?, parse::digest(&words.next()?)),
         "unpack" => VolumeCommand::ImportedArchive(key()?, parse::digest(&words.next()?)),

@@ -159,7 +159,7 @@ async fn upload_that_outlasts_the_interval_completes() {
 async fn set_that_was_damaged_while_the_agent_was_away_is_made_again() {
     let mut site = Site::new(hourly()).await;
     site.world().minutes.insert("save", 30);
-    site.pass_minutes(70).await;
+    site.pass_minutes(10).await;
     site.world().files.values_mut().for_each(|data| data.push('!'));
     site.world().files.insert("stray/data.tar".into(), String::new());
     site.restart().await;
@@ -172,7 +172,7 @@ async fn set_that_was_damaged_while_the_agent_was_away_is_made_again() {
 async fn request_is_answered_only_by_a_capture_that_began_after_it() {
     let mut site = Site::new(hourly()).await;
     site.world().minutes.insert("save", 15);
-    site.pass_minutes(70).await;
+    site.pass_minutes(10).await;
     site.order.run = Revision(7);
     site.world().data = "rows 2".to_owned();
     site.send_orders();
