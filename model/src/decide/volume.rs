@@ -1,6 +1,7 @@
 //! Volumes: rows for the volumes that jobs get, reports of agents, imports and deletions.
 
 mod expected;
+mod host_folder;
 mod loss;
 pub(super) mod moves;
 mod replace;
@@ -123,51 +124,6 @@ impl Decision<'_> {
             } else if self.state.volumes.get(&key).is_some_and(|copy| copy.exported.is_some()) {
                 self.store_volume(key, |copy| copy.exported.0 = None);
             }
-        }
-    }
-
-    /// Stops the users of a shared volume on the host that `job` leaves for the copy `to`. They would otherwise go on
-    /// writing to the old copy, for good if the host returns or its drain ends. A group has its own rules for this.
-    fn take_sharers_along(
-        &mut self,
-        job: &JobKey,
-        workload: &crate::Workload,
-        to: &VolumeKey,
-        from: &Name,
-    ) {
-        if self.state.is_before(18) {
-            return;
-        }
-        let left = VolumeKey { host: from.clone(), ..to.clone() };
-        let is_shared = self.state.users_of_volume(&left).any(|user| user != job);
-        if is_shared && crate::Group::of(&self.state, job, workload).is_none() {
-            self.retire_users(&left);
-        }
-    }
-
-    /// Notes that a job may have written to its host folders.
-    pub(super) fn use_host_folders(&mut self, job: &JobKey, host: &Name) {
-        let Some(row) = self.state.jobs.get(job) else { return };
-        for id in self.state.host_folders_of(job, &row.workload) {
-            let key = VolumeKey::of(job, id, host);
-            if self.state.volumes.get(&key).is_some_and(|copy| *copy.is_fresh) {
-                self.store_volume(key, |copy| copy.is_fresh.0 = false);
-            }
-        }
-    }
-
-    /// Adds the rows of the host folders that jobs had below level 18.
-    pub(crate) fn note_host_folders(&mut self) {
-        let mut all = Vec::new();
-        for (key, job) in self.state.jobs.iter() {
-            let host = job.last_host().filter(|host| self.state.host(&key.tenant, host).is_some());
-            let Some(host) = host else { continue };
-            let folders = self.state.host_folders_of(key, &job.workload).into_iter();
-            all.extend(folders.map(|id| VolumeKey::of(key, id, host)));
-        }
-        let used = self.context.revision;
-        for key in all {
-            self.store_volume(key, |copy| copy.used = used);
         }
     }
 

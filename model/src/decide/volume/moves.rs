@@ -78,17 +78,6 @@ impl Decision<'_> {
         done(format!("tenants/{tenant}/hosts/{host}"), changed || !halted.is_empty())
     }
 
-    /// The consent to leave host folders behind does not outlast its drain.
-    fn take_back_consent(&mut self, tenant: &Name, host: &Name) {
-        let is_drained = self.state.host(tenant, host).is_some_and(|row| *row.draining);
-        let all = self.state.volumes_on(tenant, host).filter(|(key, copy)| {
-            is_drained && key.id.host_folder().is_some() && copy.given_up_in.is_some()
-        });
-        for key in all.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            self.store_volume(key, |copy| copy.given_up_in.0 = None);
-        }
-    }
-
     /// Keeps a host that is being deleted until the volumes of its stopped deployments have left. The planner begins the
     /// further moves meanwhile.
     pub(in crate::decide) fn begin_idle_move(&mut self, tenant: &Name, host: &Name) {
@@ -105,6 +94,25 @@ impl Decision<'_> {
             groups.into_iter().filter_map(|group| state.begin_move(group, from)).find(is_first)
         {
             self.change_move(tenant, change);
+        }
+    }
+
+    /// Stops the users of a shared volume on the host that `job` leaves for the copy `to`. They would otherwise go on
+    /// writing to the old copy, for good if the host returns or its drain ends. A group has its own rules for this.
+    pub(super) fn take_sharers_along(
+        &mut self,
+        job: &JobKey,
+        workload: &crate::Workload,
+        to: &VolumeKey,
+        from: &Name,
+    ) {
+        if self.state.is_before(18) {
+            return;
+        }
+        let left = VolumeKey { host: from.clone(), ..to.clone() };
+        let is_shared = self.state.users_of_volume(&left).any(|user| user != job);
+        if is_shared && crate::Group::of(&self.state, job, workload).is_none() {
+            self.retire_users(&left);
         }
     }
 
