@@ -59,8 +59,8 @@ pub(crate) struct Node {
 impl Node {
     /// Takes the stamp that this host has for the same path, if the file is the same.
     pub(crate) fn with_stamp_of(self, own: Option<Self>) -> Self {
-        let same =
-            own.filter(|it| (&it.content, it.properties) == (&self.content, self.properties));
+        let same = own
+            .filter(|found| (&found.content, found.properties) == (&self.content, self.properties));
         Self { stamp: same.and_then(|same| same.stamp), ..self }
     }
 }

@@ -88,9 +88,8 @@ impl Replica {
                 }
                 Change::Create(_) => !is_top,
                 Change::Resize(_) | Change::Write(_) => kind(path) == Some(Kind::File),
-                Change::Properties(properties) => {
-                    kind(path).is_some_and(|it| (it == Kind::Symlink) == properties.is_of_link())
-                }
+                Change::Properties(properties) => kind(path)
+                    .is_some_and(|found| (found == Kind::Symlink) == properties.is_of_link()),
             }
     }
 

@@ -104,7 +104,8 @@ impl<D: Disk> BackupRunner<D> {
     pub(in crate::backups) fn copies_to_move(&self, order: &v1::MoveOrder) -> MovedCopies {
         let (key, volumes) = self.volumes_of_move(order);
         let all = self.saved_copies(key.as_ref());
-        let parts = Vec::from_iter(all.filter_map(|all| all.part(|it| is_among(&volumes, it))));
+        let parts =
+            Vec::from_iter(all.filter_map(|all| all.part(|local| is_among(&volumes, local))));
         let mut folders = Vec::new();
         for part in &parts {
             folders.extend(part.archives.iter().map(|local| CopyFolder {
