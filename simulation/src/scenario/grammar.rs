@@ -9,7 +9,7 @@
 //! | `sites` | makes each host a cluster of its own, in the environment `site` |
 //! | `tenant gamma` | creates a tenant |
 //! | `delete deployment shop-1`, `delete cluster azure force`, `delete tenant beta`, `delete host edge-2` | deletes a resource |
-//! | `delete host old=shop-1 force` | deletes the host of a copy that is not at the newest spec |
+//! | `delete host old=shop-1 force` | deletes the host of a copy that is not at the newest spec, and gives up its data |
 //! | `cordon edge-2`, `uncordon edge-2`, `distrust edge-2` | |
 //!
 //! | assertion | holds if |

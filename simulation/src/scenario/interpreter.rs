@@ -265,7 +265,15 @@ impl<S: Simulation> Interpreter<'_, S> {
                 let host = old_copy(&self.snapshot()?.state, &shop);
                 let host = host.ok_or_else(|| format!("{shop} has no old copy"))?;
                 self.baseline.faulted.insert(Target::Host(host.clone()));
-                Command::DeleteHost { tenant, host, force }
+                // The agents of the model move no data, so the deletion would wait for it.
+                let drain = Command::CordonHost {
+                    tenant: tenant.clone(),
+                    host: host.clone(),
+                    cordoned: true,
+                    drain: true.into(),
+                    without_data: true.into(),
+                };
+                Command::Batch(vec![drain, Command::DeleteHost { tenant, host, force }])
             }
             UserCommand::Cordon(host, cordoned) => Command::CordonHost {
                 tenant,

@@ -28,6 +28,11 @@ fn restore_on_the_successor_continues_when_the_job_has_stopped_on_a_peer() {
     muster(&cluster, "cluster add-host north peer").ok();
     cluster.kill_agent(0);
     muster(&cluster, "host distrust h1 --reason stolen --yes").ok();
+    until("the job waits for its data", 90, || {
+        muster(&cluster, "get volumes").ok().contains("out of reach")
+    });
+    // An accepted loss would end the claim to the backup.
+    muster(&cluster, "drain h1 --without-data --yes --wait=0s").ok();
     until("the peer has taken over", 90, || muster(&cluster, "get volumes").ok().contains("peer"));
     muster(&cluster, "host replace h1 --with spare --overwrite --yes --wait=1m").ok();
     assert_eq!(orders(&cluster, 2), "1 loaf");
