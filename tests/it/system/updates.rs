@@ -13,7 +13,8 @@ use tests::{Cluster, until};
 /// The current counts in the data directories of the example's partitions.
 fn counts(cluster: &Cluster) -> BTreeMap<PathBuf, u64> {
     let mut found = BTreeMap::new();
-    let mut open: Vec<PathBuf> = cluster.agents.iter().map(|agent| agent.folder.clone()).collect();
+    let mut open: Vec<PathBuf> =
+        cluster.agents.iter().map(|agent| agent.folder.join("data/acme")).collect();
     while let Some(folder) = open.pop() {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
             let path = entry.path();

@@ -28,7 +28,9 @@ async fn news(session: &mut RawSession) -> Vec<String> {
             }
             control_message::Message::Orders(v1::Orders { backups: Some(sent), .. }) => {
                 let runs = sent.orders.iter().filter(|order| order.run > 0).count();
-                all.push(format!("{} orders, {runs} to run", sent.orders.len()));
+                // An order without a repository is only about copies before updates.
+                let orders = sent.orders.iter().filter(|order| !order.repository.is_empty());
+                all.push(format!("{} orders, {runs} to run", orders.count()));
             }
             _ => {}
         }
