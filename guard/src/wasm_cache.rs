@@ -18,7 +18,7 @@ use crate::{exit_with, files};
 
 /// The version of cached machine code. Change it with the engine's version or with `engine`. If you
 /// forget, loading fails and the module is compiled again.
-const ENGINE: &str = "wasmtime-48.0.8-a";
+const ENGINE: &str = "wasmtime-52.0.1-a";
 
 /// The engine for guards and for the compiler. Both need the same settings.
 pub(crate) fn engine() -> wasmtime::Result<Engine> {

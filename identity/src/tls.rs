@@ -365,6 +365,7 @@ fn dialling_config(
 }
 
 /// Passed to every builder, so that none is installed for the whole process.
+#[expect(deprecated, reason = "the post-quantum provider would bring a second crypto library")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

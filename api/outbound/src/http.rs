@@ -67,7 +67,7 @@ impl Client {
     ) -> Result<Self, Error> {
         let builder = || {
             let builder = reqwest::Client::builder()
-                .use_preconfigured_tls(identity::ClientConfig::clone(&tls.0))
+                .tls_backend_preconfigured(identity::ClientConfig::clone(&tls.0))
                 .redirect(if follows { Policy::default() } else { Policy::none() })
                 .user_agent(PRODUCT);
             let (builder, connect) = match limits {

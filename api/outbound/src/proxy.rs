@@ -312,7 +312,7 @@ mod tests {
         let through = reqwest::Proxy::all(format!("http://{}", listener.local_addr().unwrap()));
         let tls = identity::service_config("").unwrap();
         let plain = reqwest::Client::builder()
-            .use_preconfigured_tls(tls)
+            .tls_backend_preconfigured(tls)
             .proxy(through.unwrap())
             .build()
             .unwrap();

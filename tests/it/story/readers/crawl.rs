@@ -82,8 +82,8 @@ fn options(field: &str, past: &str) -> Option<(String, String)> {
 
 impl Reader {
     pub(super) fn new(url: &str, authority: &Path, token: String) -> Self {
-        let authority = reqwest::Certificate::from_pem(&fs::read(authority).unwrap()).unwrap();
-        let client = reqwest::Client::builder().no_proxy().add_root_certificate(authority).build();
+        let tls = identity::service_config(&fs::read_to_string(authority).unwrap()).unwrap();
+        let client = reqwest::Client::builder().no_proxy().tls_backend_preconfigured(tls).build();
         let (runtime, client) = (Runtime::new().unwrap(), client.unwrap());
         Self { runtime, client, url: url.to_owned(), token: token.trim().to_owned() }
     }
