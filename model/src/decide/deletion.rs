@@ -58,8 +58,14 @@ pub(crate) fn waiting_on(state: &State, key: &Key) -> Vec<String> {
             let tasks = state.tasks_on(tenant, host).map(|(key, _)| key.owner.to_string());
             // Volumes can move without a job, and jobs that have moved may come back.
             let moves = row.into_iter().flat_map(|row| row.moves.iter());
-            let moves =
-                moves.filter(|own| own.origin() == host && !is_given_up && !state.is_before(18));
+            let moves = moves.filter(|open| {
+                // A move from below level 18 may have outlasted its cluster.
+                let part = (tenant.clone(), open.deployment.clone(), open.cluster.clone());
+                open.origin() == host
+                    && !is_given_up
+                    && !state.is_before(18)
+                    && state.deployment_clusters.contains(&part)
+            });
             jobs.chain(tasks)
                 .chain(moves.map(|own| format!("deployments/{}", own.deployment)))
                 .chain(volumes.map(|(key, _)| format!("volumes/{key}")))

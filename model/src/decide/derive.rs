@@ -126,6 +126,7 @@ impl Decision<'_> {
                 row.iter().flat_map(|row| row.links.providers.values().cloned()).collect();
             self.emit(Event::DeploymentClusterRemoved { tenant, deployment, cluster });
             self.drop_losses_in(&at);
+            self.end_moves_in(&at);
             return self.retarget_providers(&at.0, providers, &at.2);
         }
         let note = self.state.due_label_note(&at).map(Box::new);

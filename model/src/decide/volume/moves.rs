@@ -8,7 +8,7 @@ use crate::{
     state::index::in_contact,
     volume::moves::{INTERRUPTIONS_MAX, MoveChange},
 };
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The ways to take a host out of service.
 #[derive(Clone, Copy)]
@@ -269,6 +269,26 @@ impl Decision<'_> {
     fn end_move(&mut self, tenant: &Name, own: &DataMove) {
         let (tenant, hosts) = (tenant.clone(), [own.from.clone(), own.to.clone()]);
         self.emit(Event::MoveEnded { tenant, hosts, id: own.id });
+    }
+
+    /// Ends the moves of a deployment that has left a cluster. The cluster may be gone before its planner does so.
+    pub(in crate::decide) fn end_moves_in(&mut self, at: &(Name, Name, Name)) {
+        if self.is_before(18) {
+            return;
+        }
+        let (tenant, deployment, cluster) = at;
+        let members = self.state.cluster(tenant, cluster).into_iter();
+        let members = members.flat_map(|row| &row.spec.members);
+        let others = self.state.volumes_in(tenant, deployment, cluster).map(|(key, _)| &key.host);
+        let hosts = members.chain(others).filter_map(|host| self.state.host(tenant, host));
+        let all: BTreeMap<Revision, Arc<DataMove>> = hosts
+            .flat_map(|row| row.moves.iter())
+            .filter(|open| open.deployment == *deployment && open.cluster == *cluster)
+            .map(|open| (open.id, Arc::clone(open)))
+            .collect();
+        for open in all.values() {
+            self.end_move(tenant, open);
+        }
     }
 
     /// Gives a job that returns its earlier host folders. Files that it has written on the other host count as a loss.
