@@ -2,7 +2,7 @@
 
 use super::{DataMove, INTERRUPTIONS_MAX, MoveStep, MovedGroup};
 use crate::{
-    Group, Job, JobKey, Name, Obstacle, Placement, State, VolumeKey, Workload,
+    Group, HostState, Job, JobKey, Name, Obstacle, Placement, State, VolumeKey, Workload,
     job::counts::{breakage, runs_current_order},
     job::feasible::belongs,
     rollout_allowance,
@@ -95,8 +95,10 @@ impl State {
             return own.jobs.iter().find_map(|key| MovedGroup::of(self, key, &own.from));
         }
         let is_wanted = if own.is_return() {
-            // The reason may pass while the jobs still run.
-            own.jobs.iter().all(|key| self.takes_back(key, &own.to))
+            let source = self.host(tenant, &own.from);
+            source.is_some_and(|row| row.state != HostState::Untrusted)
+                && own.jobs.iter().all(|key| self.takes_back(key, &own.to))
+                // The reason may pass while the jobs still run.
                 && (own.step >= MoveStep::Stop || !self.has_recovered(own))
         } else {
             self.sends_data(tenant, &own.cluster, &own.from)

@@ -94,7 +94,8 @@ impl State {
             return is_over.then_some(MoveChange::Step(own, MoveStep::Returned));
         }
         // Jobs that have to leave the new host too could not start there, and their next move would wait for this one.
-        let moves_on = self.sends_data(tenant, &own.cluster, &own.to);
+        let moves_on = self.sends_data(tenant, &own.cluster, &own.to)
+            || own.jobs.iter().any(|key| belongs(self, key, &own.to).is_err());
         if has_recovered
             || moves_on
             || !own.jobs.iter().all(|key| self.could_take_back(key, &own.from))
