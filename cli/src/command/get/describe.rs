@@ -200,8 +200,8 @@ fn next_of_deployment(deployment: &Value) -> Option<String> {
         "ERROR" if status["retryable"] != true => {
             format!("waits for another version, or for `muster retry deployment {name}`")
         }
-        "UNKNOWN" => "waits for the hosts; `muster host declare-lost HOST` moves the jobs of a host that will not \
-                      return"
+        "UNKNOWN" => "waits for the hosts; `muster host declare-lost HOST` releases the jobs of a host that will not \
+                      return, and those with data then wait for a restore"
             .to_owned(),
         "STOPPED" => format!("`muster start {name}` starts it again"),
         "UPDATING" => {
@@ -258,7 +258,7 @@ fn host_state(host: &Value) -> Vec<Fact> {
         }
         (false, Some("LOST")) if host["declared_lost"] != true => {
             format!(
-                "if it will not return, `muster host replace {name}` restores its data on another machine, and `muster host declare-lost {name}` moves its jobs without it"
+                "if it will not return, `muster host replace {name}` restores its data on another machine, and `muster host declare-lost {name}` moves only its jobs without data"
             )
         }
         _ => String::new(),
