@@ -240,6 +240,12 @@ impl SavedCopies {
     pub(in crate::backups) fn restored(&mut self, id: &str, set: Option<&String>) {
         self.forgo_return();
         self.good.clear();
+        if let Some((programs, before)) =
+            self.find(id).map(|copy| (copy.programs.clone(), copy.summary.before))
+        {
+            // Retries have copied the data that is now set aside. A repeated rollback would bring it back.
+            self.copies.retain(|copy| copy.programs != programs || copy.summary.before <= before);
+        }
         self.copies.retain(|copy| Some(&copy.set) != set);
         for copy in self.copies.iter_mut().filter(|copy| copy.summary.id == id) {
             copy.summary.state = CopyState::Restored;

@@ -215,6 +215,28 @@ async fn copy_is_verified_and_restored_without_the_repository() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn restore_of_the_first_copy_leaves_none_of_a_retry_for_a_repeated_rollback() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    for attempt in [20, 30] {
+        assert!(site.update(attempt, attempt).await);
+        site.fail().await;
+    }
+    assert_eq!(site.copies(), ["rows 1", "ruined"]);
+    let order = v1::RestoreOrder {
+        id: 50,
+        deployment: "shop".to_owned(),
+        cluster: "north".to_owned(),
+        backup: site.report.update.copies[0].id.clone(),
+        volumes: vec!["data".to_owned()],
+        overwrite: true,
+        ..Default::default()
+    };
+    assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Done);
+    let states = Vec::from_iter(site.report.update.copies.iter().map(|copy| copy.state));
+    assert_eq!(states, [CopyState::Restored]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn copy_follows_its_volume_across_a_restart_and_expires_on_the_old_host() {
     let mut old = shop(BeforeUpdate::Optional, false).await;
     let mut new = shop(BeforeUpdate::Optional, false).await;
