@@ -52,6 +52,8 @@ impl SavedCopies {
         let stale = self.archives().filter(|local| is_among(&arrival.volumes, local));
         let stale = Vec::from_iter(stale.map(|local| local.path.clone()));
         self.forget(&stale);
+        // This host's copy lacks the volumes that have come, so its return would set them aside.
+        self.forgo_return();
         for mut new in arrival.copies.iter().cloned() {
             if let Some(old) = self.copies.extract_if(.., |old| old.set == new.set).next() {
                 new.archives.extend(old.archives);
