@@ -73,11 +73,16 @@ impl Decision<'_> {
             let message = format!("{key} has no such copy of its present volumes");
             return no_backup("with_data", message, "run the command again for a new plan");
         };
+        let deployment = self.state.deployment(&key.tenant, &key.deployment);
+        let mut earlier = deployment.into_iter().flat_map(|row| &row.revisions);
+        let update = earlier.rfind(|known| *known.note.revision <= copy.before);
+        let updated_at = update.map(|known| known.note.at).unwrap_or_default();
         let (mut volumes, mut later) = (Vec::new(), Vec::new());
         for (volume, row) in present() {
             let is_copied = copy.volumes.contains(&volume.id);
             // An application that the update has added may have started before the copy.
-            let is_added = !is_copied || row.used >= copy.before && !self.is_declared(volume);
+            let is_new = row.used >= copy.before && row.created_at >= updated_at;
+            let is_added = !is_copied || is_new && !self.is_declared(volume);
             let is_later = is_added && self.may_set_aside(volume, copy.time);
             later.extend(is_later.then(|| volume.clone()));
             volumes.extend((is_copied || is_later).then(|| volume.clone()));
