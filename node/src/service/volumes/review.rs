@@ -46,7 +46,7 @@ fn unused(state: &State, key: &VolumeKey, row: &v1::StoredVolume) -> Option<Find
         format!("keep it, because it may have the newest data: see `muster status -t {tenant}`")
     } else if let Some(path) = key.id.host_folder() {
         format!(
-            "if you no longer need it: remove {path} on the host, and run `muster volume delete {key} --host {host} -t {tenant}`"
+            "`muster volume delete {key} --host {host} -t {tenant}` takes it off this list; its files stay in {path}, where other applications may use them"
         )
     } else {
         format!("if you no longer need it: `muster volume delete {key} --host {host} -t {tenant}`")
