@@ -207,7 +207,7 @@ impl State {
     }
 
     /// Whether this is a host folder that backups and restores leave alone.
-    pub(crate) fn is_unsaved_folder(&self, key: &VolumeKey) -> bool {
+    pub fn is_unsaved_folder(&self, key: &VolumeKey) -> bool {
         key.id.host_folder().is_some() && !self.is_saved_folder(key)
     }
 }

@@ -64,8 +64,7 @@ fn review(state: &State, tenant: &Name) -> (Vec<Finding>, (Vec<Finding>, Vec<v1:
         let is_saved = newest.is_some_and(|backup| backup.has(&key.id))
             && state.backup_policy_of(tenant, &key.deployment).is_some();
         // `unprotected_on` has the host folders that no policy saves.
-        let is_elsewhere = key.id.host_folder().is_some()
-            && (newest.is_some() || state.backup_target(tenant, BackupKey::of(key)).is_none());
+        let is_elsewhere = state.is_unsaved_folder(key);
         if let Some(found) = unused(state, key, &row) {
             left.push((found, row));
         } else if !is_saved
