@@ -13,12 +13,13 @@ fn awaits_data(state: &State, (tenant, row): (&Name, &Deployment), cluster: &Nam
         return false;
     };
     let keeps_data = || {
-        state.workloads_on(&at, row, row.revision_on(part)).into_iter().any(|(application, own)| {
+        let workloads = state.workloads_on(&at, row, row.revision_on(part));
+        workloads.into_iter().any(|(application, workload)| {
             let (tenant, deployment, cluster) = at.clone();
             let slot = model::Slot::Partition(0);
             let job = model::JobKey { tenant, deployment, cluster, application, slot };
-            own.process.volumes.iter().any(|volume| !volume.read_only)
-                || !state.declared_volumes(&job, &own).is_empty()
+            !workload.process.host_folders().is_empty()
+                || !state.declared_volumes(&job, &workload).is_empty()
         })
     };
     state.jobs_of_deployment_cluster(tenant, name, cluster).next().is_none()
@@ -73,7 +74,7 @@ impl Document {
             .spec
             .get_or_insert_default()
             .stopped_on
-            .extend(kept.map(|own| (own.to_owned(), true)));
+            .extend(kept.map(|cluster| (cluster.to_owned(), true)));
         let (resource, code) = (draft.resource.clone(), "AWAITS_IMPORT".to_owned());
         Ok(Some(v1::Warning { resource, code, message: format!("{message}; {remedy}") }))
     }
