@@ -24,6 +24,22 @@ impl State {
             && if *row.draining { *row.sends_data } else { has_left() }
     }
 
+    /// The groups that a host in contact has yet to hand to another member of their cluster. Until then it must stay on.
+    pub fn unsent_data(&self, tenant: &Name, host: &Name) -> Vec<MovedGroup> {
+        if self.is_before(18) || !self.host(tenant, host).is_some_and(in_contact) {
+            return Vec::new();
+        }
+        let has_other_host = |key: &JobKey| {
+            let cluster =
+                self.cluster(tenant, &key.cluster).filter(|row| row.meta.deletion.is_none());
+            let mut members = cluster.into_iter().flat_map(|row| &row.spec.members);
+            members.any(|other| other != host && belongs(self, key, other).is_ok())
+        };
+        let mut all = MovedGroup::all_on(self, tenant, host);
+        all.retain(|group| has_other_host(&group.key));
+        all
+    }
+
     /// The hosts that may have data of a cluster's jobs: its members, and the former ones.
     pub(crate) fn hosts_with_data_of<'a>(
         &'a self,

@@ -43,6 +43,10 @@ impl FleetView<'_> {
             }
             WaitGoal::Stop => Some(self.of_stop(row, &facts, &change.cluster)),
             WaitGoal::Restart => self.of_restart(row, &progress, change.revision),
+            WaitGoal::Run if facts.leaving.is_empty() => self
+                .of_unsent_data(row)
+                .inspect(|_| progress.done = false)
+                .or_else(|| replaced::verdict(self, row, change)),
             _ => replaced::verdict(self, row, change),
         };
         let goal = change.goal();
@@ -75,6 +79,20 @@ impl FleetView<'_> {
     fn move_of(self, row: &Deployment, facts: &RolloutProgress<'_>) -> Option<model::MoveStatus> {
         let mut all = self.state.move_statuses(self.tenant, facts.leaving.first()?.1).into_iter();
         all.find(|status| status.job.deployment == row.meta.name)
+    }
+
+    /// The verdict while a former member of a cluster still has volumes that no job mounts.
+    fn of_unsent_data(self, row: &Deployment) -> Option<Verdict> {
+        let (state, tenant, name) = (self.state, self.tenant, &row.meta.name);
+        let mut volumes = state.volumes_of(tenant, Some(name)).map(|(key, _)| key);
+        let left = volumes.find(|key| {
+            state.cluster_of(tenant, &key.host) != Some(&key.cluster)
+                && state.unsent_data(tenant, &key.host).iter().any(|group| group.has(key))
+        })?;
+        let mut statuses = state.move_statuses(tenant, &left.host).into_iter();
+        let status = statuses.find(|status| status.job.deployment == *name)?;
+        let outcome = if status.has_failed { NeedsPerson } else { Working };
+        Some(verdict(outcome, Reason::Leaving, status.text))
     }
 
     /// Names the hosts of a deployment that are in contact, but count as absent because their agents are outdated.

@@ -56,7 +56,7 @@ impl State {
                     format!("that host is {}", self.absence_of(tenant, from))
                 }
                 Ok(_) => format!(
-                    "that host is out of contact; if it will not return, run `muster host replace {from}` or `declare-lost`"
+                    "that host is out of contact; if it will not return, run `muster host replace {from}`"
                 ),
                 Err(None) => "its cluster has no other host".to_owned(),
                 Err(Some((host, misfit))) => format!("no other host fits ({host}: {misfit})"),
