@@ -115,6 +115,17 @@ async fn first_backup_follows_the_first_start_within_five_minutes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn deployment_that_is_created_again_keeps_its_last_backup_as_the_newest() {
+    let mut site = backed_up(hourly()).await;
+    for order in [BackupOrder { repository: String::new(), ..hourly() }, hourly()] {
+        site.order = order;
+        site.send_orders();
+        site.pass_minutes(10).await;
+    }
+    assert_eq!(site.count("save"), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn backups_go_on_after_the_clock_has_jumped_either_way() {
     let mut site = backed_up(hourly()).await;
     for (years, data) in [(9, "rows 2"), (-40, "rows 3"), (0, "rows 4")] {
