@@ -94,31 +94,31 @@ impl Builder<'_> {
             self.open.push(Open { tree, anchor, key: None });
         };
         match event {
-            Event::SequenceStart(_, anchor, tag) => {
+            Event::SequenceStart { anchor_id: anchor, tag, .. } => {
                 begin(Content::List(Vec::new()), anchor, tag.as_deref());
             }
-            Event::MappingStart(_, anchor, tag) => {
+            Event::MappingStart { anchor_id: anchor, tag, .. } => {
                 begin(Content::Map(Map::new()), anchor, tag.as_deref());
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let Open { mut tree, anchor, .. } = self.open.pop()?;
                 self.merge_keys(&mut tree);
                 return self.close(tree, anchor);
             }
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 let is_key = self.open.last().is_some_and(|open| {
                     open.key.is_none() && matches!(open.tree.content, Content::Map(_))
                 });
                 let is_text = tag.as_ref().is_some_and(|tag| tag.is_yaml_core_schema_tag("str"));
                 tree.tag = merge_tag(tag.as_deref());
                 tree.content = match style {
-                    ScalarStyle::Plain if !is_key && !is_text => plain(&text),
+                    ScalarStyle::Plain { .. } if !is_key && !is_text => plain(&text),
                     _ => Content::Text(text.into_owned()),
                 };
                 self.report.afford(&tree, tree.size()).then_some(())?;
                 return self.close(tree, anchor);
             }
-            Event::Alias(anchor) => {
+            Event::Alias { anchor_id: anchor, .. } => {
                 let Some(value) = self.anchors.get(&anchor) else {
                     self.report.fail(&tree, "an alias is inside its own anchor", "remove it");
                     return None;
