@@ -78,6 +78,25 @@ impl Decision<'_> {
         done(format!("tenants/{tenant}/hosts/{host}"), changed || !halted.is_empty())
     }
 
+    /// Stops the users of a shared volume on the host that `job` leaves for the copy `to`. They would otherwise go on
+    /// writing to the old copy, for good if the host returns or its drain ends. A group has its own rules for this.
+    pub(super) fn take_sharers_along(
+        &mut self,
+        job: &JobKey,
+        workload: &crate::Workload,
+        to: &VolumeKey,
+        from: &Name,
+    ) {
+        if self.state.is_before(18) {
+            return;
+        }
+        let left = VolumeKey { host: from.clone(), ..to.clone() };
+        let is_shared = self.state.users_of_volume(&left).any(|user| user != job);
+        if is_shared && crate::Group::of(&self.state, job, workload).is_none() {
+            self.retire_users(&left);
+        }
+    }
+
     pub(super) fn move_command(&mut self, command: &MoveCommand) -> Decided {
         let events = self.events.len();
         let resource = match command {
