@@ -172,6 +172,8 @@ export type Methods = {
   "Volumes/ImportDocker": { request: ImportDockerRequest; stream: DockerImport };
   "Volumes/List": { request: ListVolumesRequest; response: ListVolumesResponse };
   "Volumes/Restore": { request: RestoreVolumesRequest; response: VolumesRestore };
+  "Volumes/Review": { request: ReviewDataRequest; response: DataReview };
+  "Volumes/TakeShipped": { request: TakeShippedRequest; response: TakeShippedResponse };
   "Volumes/Upload": { request: UploadVolumeRequest; response: Outcome };
   "Volumes/Use": { request: UseVolumeRequest; response: Outcome };
   "Watch/Watch": { request: WatchRequest; stream: WatchEvent };
@@ -299,6 +301,7 @@ export type ApplicationSettings = {
   idle_probe?: Probe;
   max_defer_ms?: number;
   publish: { [key: string]: PublishedPort };
+  failover_without_data?: boolean;
 };
 
 export type ApplyClusterRequest = {
@@ -431,6 +434,7 @@ export type AwaitedChange = {
   revision: number;
   goal?: WaitGoal;
   cluster: string;
+  with_data: boolean;
 };
 
 export type BackedUpVolume = {
@@ -480,7 +484,7 @@ export type BackupFailure = {
   remedy: string;
 };
 
-export type BackupFailureCause = "other" | "no_restic" | "secret" | "not_allowed" | "unreachable" | "untrusted" | "denied" | "wrong_password" | "no_repository" | "repository_full" | "locked" | "damaged" | "not_found" | "no_space" | "pause_too_long" | "cannot_pause" | "interrupted" | "not_running" | "command" | "in_use" | "not_empty" | "no_volumes" | "volume_missing" | "disk" | "retention";
+export type BackupFailureCause = "other" | "no_restic" | "secret" | "not_allowed" | "unreachable" | "untrusted" | "denied" | "wrong_password" | "no_repository" | "repository_full" | "locked" | "damaged" | "not_found" | "no_space" | "pause_too_long" | "cannot_pause" | "interrupted" | "not_running" | "command" | "in_use" | "not_empty" | "no_volumes" | "volume_missing" | "disk" | "retention" | "over_limit" | "host_folder";
 
 export type BackupHistory = {
   backups: VolumeBackup[];
@@ -503,6 +507,8 @@ export type BackupPolicySpec = {
   dumps: { [key: string]: BackupDump };
   format?: number;
   before_update?: BeforeUpdate;
+  saved_host_paths: string[];
+  omitted_host_paths: string[];
 };
 
 export type BackupRequest = {
@@ -802,6 +808,17 @@ export type DataLoss = {
   total: number;
 };
 
+export type DataReview = {
+  without_backup: DataReviewFinding[];
+  unused: DataReviewFinding[];
+};
+
+export type DataReviewFinding = {
+  text: string;
+  remedy: string;
+  size_bytes?: number;
+};
+
 export type DatabaseAdmin = {
   secret: string;
   key: string;
@@ -947,6 +964,7 @@ export type Deployment = {
   note?: GenerationNote;
   progress?: DeploymentProgress;
   shown_state?: string;
+  inherited_failover: string[];
 };
 
 export type DeploymentCluster = {
@@ -1514,6 +1532,7 @@ export type HostMove = {
   copied_bytes: number;
   total_bytes: number;
   stuck: boolean;
+  failed: boolean;
 };
 
 export type HostProgram = {
@@ -2718,6 +2737,7 @@ export type Process = {
   reservations?: Reservations;
   tty: boolean;
   stdin_open: boolean;
+  failover_without_data?: boolean;
 };
 
 export type ProductHistory = {
@@ -3132,6 +3152,10 @@ export type RetryValidationRequest = {
   request_id: string;
 };
 
+export type ReviewDataRequest = {
+  tenant: string;
+};
+
 export type RevokePersonRequest = {
   person: string;
   provider?: string;
@@ -3499,6 +3523,9 @@ export type StoredVolume = {
   restore?: PendingRestore;
   current_since: number;
   update_copies: string[];
+  host_path?: string;
+  changed_files: string[];
+  export_warning?: string;
 };
 
 export type Strategy = {
@@ -3534,6 +3561,19 @@ export type SyncSourceRequest = {
   reset: boolean;
   validate_only: boolean;
   request_id: string;
+};
+
+export type TakeShippedRequest = {
+  resource: string;
+  cluster: string;
+  paths: string[];
+  validate_only: boolean;
+};
+
+export type TakeShippedResponse = {
+  taken: string[];
+  unreached: string[];
+  revision: number;
 };
 
 export type Targets = {
@@ -3894,7 +3934,7 @@ export type Verdict = {
   text: string;
 };
 
-export type VerdictReason = "running" | "updating" | "in_steps" | "leaving" | "waiting" | "restarting" | "uncertified" | "no_clusters" | "paused" | "stopped" | "unreconciled" | "held" | "job_failed" | "restart_failed" | "replaced" | "deleted" | "approval";
+export type VerdictReason = "running" | "updating" | "in_steps" | "leaving" | "waiting" | "restarting" | "uncertified" | "no_clusters" | "paused" | "stopped" | "unreconciled" | "held" | "job_failed" | "restart_failed" | "replaced" | "deleted" | "approval" | "data_not_back";
 
 export type VerdictState = "done" | "working" | "needs_person" | "failed";
 
@@ -3946,9 +3986,10 @@ export type VolumeTask = {
   driver?: DriverKind;
   revision: number;
   docker?: DockerTask;
+  paths: string[];
 };
 
-export type VolumeTaskAction = "MEASURE" | "EXPORT" | "IMPORT" | "REPLACE" | "IMPORT_DOCKER" | "LIST_BACKUPS" | "SEND_MOVE";
+export type VolumeTaskAction = "MEASURE" | "EXPORT" | "IMPORT" | "REPLACE" | "IMPORT_DOCKER" | "LIST_BACKUPS" | "SEND_MOVE" | "TAKE_SHIPPED";
 
 export type VolumesRestore = {
   outcome?: Outcome;
