@@ -209,7 +209,7 @@ impl Peers {
     }
 
     /// Keeps one task for each listed peer.
-    async fn watch_all(&self, network: &PeerNetwork) -> std::convert::Infallible {
+    async fn watch_all(&self, network: &PeerNetwork) -> ! {
         let mut lists = self.0.list.subscribe();
         // Dropping a set ends its task.
         let mut tasks: BTreeMap<(Name, PeerKey), JoinSet<()>> = BTreeMap::new();

@@ -19,7 +19,7 @@ pub use tcp::{Tcp, TcpConfig, connect_to_any, poll_on_this_runtime, raise_open_f
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};
 use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
-use std::{any::Any, convert::Infallible, future::Future, io, pin::Pin, sync::Arc, time::Duration};
+use std::{any::Any, future::Future, io, pin::Pin, sync::Arc, time::Duration};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::{
     body::Body,
@@ -226,14 +226,14 @@ pub fn noting_data(
 /// Wraps a server in this process; no bytes are sent.
 pub fn in_process_channel<S>(server: S) -> RpcChannel
 where
-    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>
+    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = !>
         + Clone
         + Send
         + Sync
         + 'static,
     S::Future: Send + 'static,
 {
-    RpcChannel::new(server.map_err(|never: Infallible| -> CallError { match never {} }))
+    RpcChannel::new(server.map_err(|never: !| -> CallError { match never {} }))
 }
 
 fn endpoint(addr: &str, config: GrpcConfig) -> Result<Endpoint, AddressError> {

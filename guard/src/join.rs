@@ -94,7 +94,7 @@ pub(crate) fn other_namespace(pid: u32, name: &str) -> io::Result<Option<File>> 
     let open = |process: &str| File::open(format!("/proc/{process}/ns/{name}"));
     let (theirs, own) = (open(&pid.to_string())?, open("self")?);
     let is_same = theirs.metadata()?.ino() == own.metadata()?.ino();
-    Ok(Some(theirs).filter(|_| !is_same))
+    Ok((!is_same).then_some(theirs))
 }
 
 fn become_command(dir: &Path, command: &str) -> io::Result<io::Error> {

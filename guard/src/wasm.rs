@@ -317,7 +317,7 @@ impl ResourceLimiter for ModuleHost {
         let wanted = (desired as u64).saturating_sub(current as u64);
         let fits =
             |used: u64| used.checked_add(wanted).filter(|after| *after <= self.memory.bytes_max);
-        if self.memory.used.fetch_update(Ordering::SeqCst, Ordering::SeqCst, fits).is_ok() {
+        if self.memory.used.try_update(Ordering::SeqCst, Ordering::SeqCst, fits).is_ok() {
             return Ok(true);
         }
         self.oom = true;

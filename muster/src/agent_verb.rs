@@ -217,7 +217,7 @@ pub(crate) fn run(arguments: Arguments, global: &cli::GlobalFlags) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         // After exit code 2 the service manager gives up, and the previous program could not take over.
         Err(error) if agent::machine::is_upgraded() => {
-            report(&error, global);
+            let _ = report(&error, global);
             ExitCode::FAILURE
         }
         Err(error) => report(&error, global),

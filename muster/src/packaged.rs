@@ -18,7 +18,7 @@ pub(crate) fn has_unit(name: &str) -> bool {
 
 /// The settings file of the node in `data`, if that is the unit's and the file exists.
 pub(crate) fn node_settings(data: &Path) -> Option<&'static Path> {
-    let file = Some(Path::new(NODE_SETTINGS)).filter(|_| data == Path::new(NODE_DATA))?;
+    let file = (data == Path::new(NODE_DATA)).then(|| Path::new(NODE_SETTINGS))?;
     // An admin may have closed the folder, which only systemd had to read before 0.17.
     let exists = file.try_exists().inspect_err(|error| {
         let _ = writeln!(io::stderr(), "warning: {NODE_SETTINGS} is ignored: {error}");

@@ -14,7 +14,7 @@ use node_core::{
     NodeContext, RaftGroup,
     access::{AccessLayer, ConnectionInfo},
 };
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::Semaphore,
@@ -30,7 +30,7 @@ use tower::{Layer as _, ServiceExt as _, layer::layer_fn, util::BoxCloneSyncServ
 /// The services of one node, including agent sessions. Clones share them.
 #[derive(Clone)]
 pub struct LocalPort {
-    services: BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>,
+    services: BoxCloneSyncService<Request<Body>, Response<Body>, !>,
     slots: Arc<Semaphore>,
 }
 

@@ -3,7 +3,6 @@
 //!
 //! These are no unit tests of the decoders, because those would compile all decoders, and so most of the
 //! product, twice.
-#![expect(clippy::expect_used, reason = "a test may panic")]
 
 mod mutate;
 

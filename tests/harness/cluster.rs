@@ -474,7 +474,7 @@ impl Cluster {
         let contact = |host: &serde_json::Value| {
             let connected = host["contact"]["state"] == "CONNECTED";
             let name = host["meta"]["name"].as_str()?.to_owned();
-            Some((name, number(&host["contact"]["node"])?)).filter(|_| connected)
+            connected.then_some((name, number(&host["contact"]["node"])?))
         };
         hosts["items"].as_array().into_iter().flatten().filter_map(contact).collect()
     }
@@ -604,7 +604,7 @@ pub fn number(value: &serde_json::Value) -> Option<u64> {
 }
 
 /// Prints the ends of all logs when a test fails.
-#[expect(clippy::print_stderr, reason = "a failing test talks to a person")]
+#[cfg_attr(not(test), expect(clippy::print_stderr, reason = "a failing test talks to a person"))]
 fn show_logs(folder: &Path) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         if entry.path().extension().is_some_and(|end| end == "log") {

@@ -2,7 +2,10 @@
 //!
 //! Tests wait for conditions with a deadline, never for a fixed time. Dropping a handle stops its process
 //! by pid, with its guards and jobs.
-#![expect(clippy::unwrap_used, clippy::expect_used, reason = "a failing harness fails its test")]
+#![cfg_attr(
+    not(test),
+    expect(clippy::unwrap_used, clippy::expect_used, reason = "a failing harness fails its test")
+)]
 
 mod certificate_text;
 mod cluster;

@@ -1,6 +1,5 @@
 //! Project rules that no compiler checks, as tests. Each rule has a list of known exceptions. The list may
 //! only shrink, and an entry that is no exception any more fails too.
-#![expect(clippy::unwrap_used, reason = "a test binary may panic")]
 
 mod code;
 mod files;

@@ -259,7 +259,7 @@ impl Driver for FakeDriver {
             let mut machine = self.host.machine();
             let bytes = machine.job(job)?.output.len() as u64;
             let end = LogPosition { file: 0, offset: bytes };
-            Ok(Some(end).filter(|_| stream == LogStream::Stdout).into_iter().collect())
+            Ok((stream == LogStream::Stdout).then_some(end).into_iter().collect())
         }
         .boxed()
     }

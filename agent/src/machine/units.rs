@@ -7,7 +7,6 @@ use super::{OperationInput, OperationOutput, journal, probation, programs};
 use crate::credentials::enrol::EnrolError;
 use std::{
     collections::BTreeSet,
-    convert::Infallible,
     fs, io,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
@@ -64,8 +63,8 @@ pub(super) async fn maintain(
     data: PathBuf,
     mut situation: watch::Receiver<OperationInput>,
     findings: watch::Sender<OperationOutput>,
-) -> Infallible {
-    let Some(service) = own_service() else { return std::future::pending().await };
+) -> ! {
+    let Some(service) = own_service() else { std::future::pending::<!>().await };
     let report = |name: &'static str, detail: Option<String>| {
         findings.send_if_modified(|found| match detail {
             Some(detail) => found.problems.insert(name, detail.clone()) != Some(detail),
@@ -78,7 +77,7 @@ pub(super) async fn maintain(
         report(NO_ORDERLY_STOP, error.map(|error| format!("let the agent run systemctl: {error}")));
         match shown.map(|shown| unit_file_of(&shown, std::process::id())) {
             Ok(Some(file)) => break file,
-            Ok(None) => return std::future::pending().await,
+            Ok(None) => std::future::pending().await,
             Err(_) => sleep(CHECK_EVERY).await,
         }
     };
@@ -100,7 +99,7 @@ pub(super) async fn maintain(
             report(OUTDATED, Some(format!("{remedy}: {error}")));
             sleep(CHECK_EVERY).await;
         }
-        std::future::pending::<Infallible>().await
+        std::future::pending::<!>().await
     };
     tokio::select! {
         biased;

@@ -139,7 +139,7 @@ impl JobReconciler<'_> {
     fn prepare(&mut self, order: &AcceptedOrder, part: &Part) -> Option<Step> {
         let (input, key, active) = (self.input, self.key.clone(), order.scheduled.active);
         let has_failed = self.retry(order).is_some_and(|retry| retry.fell_back);
-        let ordered = Some(&order.scheduled.workload).filter(|_| active && !has_failed);
+        let ordered = (active && !has_failed).then_some(&order.scheduled.workload);
         // The earlier image comes second, because control may have deleted it.
         let due = ordered.into_iter().chain(&part.goal).filter(|own| !self.has_arrived(order, own));
         let late = part.images.iter().copied().filter(|_| !has_failed);

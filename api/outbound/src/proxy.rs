@@ -42,7 +42,7 @@ impl ProxiedTcp {
 
     #[cfg(test)]
     pub(crate) fn with(proxy: &str, bypassed: &str) -> Self {
-        Self { proxies: Arc::new(Matcher::builder().https(proxy).no(bypassed).build()) }
+        Self { proxies: Arc::new(Matcher::builder().https(proxy).no(bypassed).build_lossy()) }
     }
 
     pub(crate) fn has_proxy_for(&self, url: &str) -> bool {

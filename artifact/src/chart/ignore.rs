@@ -78,10 +78,11 @@ impl Rule {
         let mut letters = path.strip_prefix('/').unwrap_or(path).chars();
         let mut pattern = Vec::new();
         while let Some(letter) = letters.next() {
-            let only = |letter| Token::One(false, vec![letter..=letter]);
+            let just = |letter| std::iter::once(letter..=letter).collect();
+            let only = |letter| Token::One(false, just(letter));
             pattern.push(match letter {
                 '*' => Token::Star,
-                '?' => Token::One(true, vec!['/'..='/']),
+                '?' => Token::One(true, just('/')),
                 '[' => class(&mut letters)?,
                 '\\' => only(letters.next()?),
                 letter => only(letter),

@@ -15,7 +15,6 @@ use api::{rpc, v1};
 use futures::{Stream, StreamExt as _};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use std::{
-    convert::Infallible,
     io::{IsTerminal, Read, Write, stderr, stdin, stdout},
     process::ExitCode,
 };
@@ -172,7 +171,7 @@ fn read_input(to: mpsc::Sender<v1::ExecInput>) {
 }
 
 /// Sends the terminal's size whenever it changes.
-async fn send_sizes(to: &mpsc::Sender<v1::ExecInput>) -> Infallible {
+async fn send_sizes(to: &mpsc::Sender<v1::ExecInput>) -> ! {
     if let Ok(mut changes) = signal(SignalKind::window_change()) {
         while changes.recv().await.is_some() {
             // Fails if the command has just ended.

@@ -17,7 +17,6 @@ use crate::{
 };
 use openraft::{errors::Fatal, metrics::RaftServerMetrics, raft::TransferLeaderRequest};
 use std::{
-    convert::Infallible,
     hash::{DefaultHasher, Hash, Hasher},
     sync::atomic::Ordering,
     time::Duration,
@@ -37,7 +36,7 @@ pub(super) async fn campaign(
     role: &RaftServerMetrics<RaftTypes>,
     beats: Beats,
     leaderless_terms: u64,
-) -> Result<Infallible, Fatal<RaftTypes>> {
+) -> Result<!, Fatal<RaftTypes>> {
     let (config, me) = (&*core.config, role.id);
     // The election of the present term may still succeed.
     let failed_terms = leaderless_terms.saturating_sub(1);

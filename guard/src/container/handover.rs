@@ -87,7 +87,7 @@ impl Container {
         if let Some(like) = in_image.map(fs::metadata).transpose()? {
             let now = fs::metadata(volume)?;
             if (now.uid(), now.mode()) == (creator.owner, creator.mode) {
-                chown(volume, None, Some(like.gid()).filter(|_| !self.rootless))?;
+                chown(volume, None, (!self.rootless).then(|| like.gid()))?;
                 let mode = (now.mode() | like.mode()) & 0o7777;
                 fs::set_permissions(volume, PermissionsExt::from_mode(mode))?;
             }

@@ -203,7 +203,7 @@ async fn admit(network: &Arc<Network>, request: &JoinRequest, number: u64) -> io
         peer.note("raw", || format!("{text}: the relay has no raw sockets: {error}"));
     }
     // An internal container needs a route to the clients of its ports. The relay rejects whatever else it sends there.
-    let gateway = Some(gateway).filter(|_| !request.is_internal || !ports.is_empty());
+    let gateway = (!request.is_internal || !ports.is_empty()).then_some(gateway);
     let wired = peer.clone();
     let connect = move || {
         wiring.set_gateways(gateways)?;

@@ -151,7 +151,7 @@ fn parameter(reader: Reader<'_>, field: &Field<'_>, application: &str, values: &
     let own = values::at(values, &name).filter(|_| !mandatory && !secret);
     let default = match own {
         Some(Value::String(text)) => Some(text.clone()),
-        Some(value) => Some(value.to_string()).filter(|_| value.is_number() || value.is_boolean()),
+        Some(value) => (value.is_number() || value.is_boolean()).then(|| value.to_string()),
         None => fields.get("default").optional_text().filter(|text| !text.is_empty()),
     };
     json!({

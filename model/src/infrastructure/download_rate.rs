@@ -35,7 +35,7 @@ pub(crate) fn parse(text: &str) -> Result<u64, &'static str> {
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         let scale = 10_u64.checked_pow(u32::try_from(fraction.len()).ok()?)?;
         let scaled: u64 = format!("{whole}{fraction}").parse().ok()?;
-        Some(scaled.checked_mul(bits)? / scale / 8).filter(|_| text.len() <= 32)
+        (text.len() <= 32).then_some(scaled.checked_mul(bits)? / scale / 8)
     };
     match read() {
         None => Err(

@@ -22,7 +22,7 @@ mod tests {
                 "muster agent run --data unused --print-config".split(' '),
             );
             let crate::Verb::Agent(arguments) = muster.verb else { return };
-            crate::agent_verb::run(arguments, &muster.global);
+            let _ = crate::agent_verb::run(arguments, &muster.global);
             return drop(tokio::spawn(async { panic!("a bug") }).await);
         }
         let mut agent = Command::new(env::current_exe().unwrap());

@@ -88,7 +88,7 @@ pub(super) async fn check(
     certificates::of_own(&mut section, &node.certificate, (renew, replace));
     let dialer = Dialer::new(certificate, limit);
     let is_stopped = matches!(node.process, Ok(None));
-    let own = Some(node.client_addr()).filter(|_| !is_stopped);
+    let own = (!is_stopped).then(|| node.client_addr());
     let known: Vec<_> = own.into_iter().chain(named).cloned().collect();
     let seeds = [&known[..], &node.others].concat();
     let (mut probes, status) =

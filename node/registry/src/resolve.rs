@@ -229,7 +229,7 @@ impl Artifacts {
         // A pushed name begins with the tenant.
         let own = reference.repository.strip_prefix(tenant.as_str());
         let inner = own.and_then(|rest| rest.strip_prefix('/'));
-        let whole = Some(reference.repository.as_str()).filter(|_| reference.registry.is_none());
+        let whole = reference.registry.is_none().then_some(reference.repository.as_str());
         let names = [whole, inner].into_iter().flatten();
         names.filter_map(|name| Repository::new(name).ok()).collect()
     }

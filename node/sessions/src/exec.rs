@@ -9,7 +9,7 @@ use consensus::Ledger;
 use futures::{StreamExt, TryStreamExt, future, stream};
 use model::{HostState, State};
 use node_core::{limits::PoolShare, rows::HostKey};
-use std::{collections::BTreeMap, convert::Infallible, sync::Mutex};
+use std::{collections::BTreeMap, sync::Mutex};
 use storage::lock;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -118,7 +118,7 @@ impl Sessions {
         host: &HostKey,
         id: u64,
         mut commands: mpsc::Sender<SessionCommand>,
-    ) -> Infallible {
+    ) -> ! {
         loop {
             if commands.send(SessionCommand::Exec(id)).await.is_ok() {
                 commands.closed().await;

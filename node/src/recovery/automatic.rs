@@ -117,16 +117,17 @@ async fn run(context: NodeContext) {
     let (path, every_ms) = (context.folders.data().join(&config.folder), config.every_ms);
     let folder = Folder { path, cluster_id: context.cluster_id.to_string(), config };
     let pause = LOOK_EVERY.min(Duration::from_millis(every_ms));
-    for round in 0_u64.. {
+    let mut is_first = true;
+    loop {
         let (own, now) = (folder.clone(), context.clock.now());
         let mut last = aside(move || Ok(own.newest(now))).await.unwrap_or_default();
         let mut problem = String::new();
-        if last.map_or(round > 0, |at| at.plus_ms(every_ms) <= now) {
+        if last.map_or(!is_first, |at| at.plus_ms(every_ms) <= now) {
             context.backups.lock().0 = last;
-            while round == 0 && !context.has_leader() {
+            while is_first && !context.has_leader() {
                 sleep(Duration::from_secs(1)).await;
             }
-            let now = if round == 0 { context.clock.now() } else { now };
+            let now = if is_first { context.clock.now() } else { now };
             match make(&context, folder.clone(), now).await {
                 Ok(()) => last = Some(now),
                 Err(error) => problem = error.to_string(),
@@ -136,6 +137,7 @@ async fn run(context: NodeContext) {
             tracing::warn!(problem, "skipped an automatic backup");
         }
         *context.backups.lock() = (last, problem);
+        is_first = false;
         sleep(pause).await;
     }
 }

@@ -12,7 +12,6 @@ use futures::{StreamExt, future, stream};
 use model::{Command, NodeId};
 use node_core::{grpc_status::rejected, rows::HostKey};
 use node_sessions::{ExecInputs, Sessions};
-use std::convert::Infallible;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming, transport::Channel};
@@ -71,7 +70,7 @@ impl Service for Exec {
         context.decided(call.caller.clone(), None, command, call.deadline).await?;
         asked.host = Some(host.1.to_string());
         // The input ends with the output, so that nobody types on who may not any more.
-        let (over, ended) = oneshot::channel::<Infallible>();
+        let (over, ended) = oneshot::channel::<!>();
         let input = stream::once(future::ready(Ok(asked))).chain(further).take_until(ended);
         let output = run_on(&self.0, (&host, node), Box::pin(input)).await?;
         let output = output.map(move |message| {

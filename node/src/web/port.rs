@@ -16,7 +16,6 @@ use model::Clock;
 use node_core::{WebConfig, clock::time, vitals::Vitals};
 use socket::{OpenEnded, Socket};
 use std::{
-    convert::Infallible,
     io,
     net::SocketAddr,
     path::PathBuf,
@@ -208,7 +207,7 @@ async fn serve_connection(
             let version = request.version();
             let response = service.answer(with_host(request)).await;
             open_ended.note(version, &response);
-            Ok::<_, Infallible>(response.map(|body| holding(body, held)))
+            Ok::<_, !>(response.map(|body| holding(body, held)))
         }
     });
     // HTTP/2 offers no WebSockets here, so a browser opens a connection of HTTP/1 for each.

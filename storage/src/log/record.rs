@@ -254,7 +254,7 @@ impl<'a> Checksums<'a> {
     fn note(&mut self) {
         let mut hasher = crc32fast::Hasher::new();
         self.beginnings.push(0);
-        for piece in self.bytes.chunks_exact(ALIGN) {
+        for piece in self.bytes.as_chunks::<ALIGN>().0 {
             hasher.update(piece);
             self.beginnings.push(hasher.clone().finalize());
         }

@@ -62,7 +62,7 @@ impl HelmDriver {
         for foreign in self.foreign_revisions(wanted.job, history) {
             let record = wanted.release.record(&self.kubernetes, foreign).await?;
             check_values(wanted, &record["config"])?;
-            revision = Some(foreign.number).filter(|_| foreign.was_deployed()).or(revision);
+            revision = foreign.was_deployed().then_some(foreign.number).or(revision);
         }
         let Some(revision) = revision else { return Ok(()) };
         let until_ms = files::wall_ms().saturating_add(wanted.step.deadline_ms);

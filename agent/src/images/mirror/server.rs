@@ -1,6 +1,5 @@
 //! The pulling part of the OCI distribution protocol. All else is not found, so containerd asks the image's registry.
 
-use std::convert::Infallible;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
@@ -67,7 +66,7 @@ impl<D: Disk> StoredImages<D> {
             let images = self.clone();
             let service = hyper::service::service_fn(move |request: Request<_>| {
                 let (images, request) = (images.clone(), request.map(drop));
-                async move { Ok::<_, Infallible>(images.answer(&request).await) }
+                async move { Ok::<_, !>(images.answer(&request).await) }
             });
             // The timer closes idle connections.
             let mut server = hyper::server::conn::http1::Builder::new();

@@ -42,7 +42,7 @@ const ALLOWED: &[&str] = &[
 
 /// The Compose project that the arguments name, if any. Rejects the flags that are for other sources.
 pub(super) fn named_by(arguments: &Arguments) -> Result<Option<Selection>, Failure> {
-    let what = Some(PathBuf::from(&arguments.what)).filter(|_| !arguments.what.is_empty());
+    let what = (!arguments.what.is_empty()).then(|| PathBuf::from(&arguments.what));
     let files: Vec<_> = arguments.chart.values.iter().map(PathBuf::from).collect();
     // In `RELEASE CHART` the first word is a name, even if a folder has it.
     if arguments.second.is_some()

@@ -21,7 +21,6 @@ use consensus::Ledger;
 use identity::Principal;
 use model::{Caller, Digest, Name};
 use std::{
-    convert::Infallible,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -150,15 +149,15 @@ pub struct AccessService<S> {
 
 impl<S> Service<Request<Body>> for AccessService<S>
 where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send,
+    S: Service<Request<Body>, Response = Response<Body>, Error = !> + Clone + Send,
     S: 'static,
     S::Future: Send,
 {
     type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<Response<Body>, Infallible>;
+    type Error = !;
+    type Future = BoxFuture<Response<Body>, !>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), !>> {
         self.inner.poll_ready(cx)
     }
 

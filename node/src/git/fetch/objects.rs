@@ -164,7 +164,7 @@ impl Reader {
             ));
         }
         let stored = files.iter().filter(|file| file.mode != Mode::Submodule);
-        let ids = stored.flat_map(|file| file.id.iter().copied().chain([b'\n'])).collect();
+        let ids = stored.flat_map(|file| file.id.iter().copied().chain(*b"\n")).collect();
         let bytes_max = bytes + HEAD_BYTES_MAX * files.len() as u64;
         self.wanted = (paths, files);
         Ok(Next::Load { ids, bytes_max })

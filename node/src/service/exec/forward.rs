@@ -12,7 +12,6 @@ use node_core::{
     rows::{name_in, node_of_agent},
 };
 use node_sessions::{ExecInputs, Sessions};
-use std::convert::Infallible;
 use tokio::sync::oneshot;
 use tonic::Status;
 
@@ -80,7 +79,7 @@ pub(super) async fn open(
     };
     // The input stays open after its last message: the agent would reset its call, and with it the data that is on its way.
     let data = input_data(call.request.clone(), further);
-    let (over, ended) = oneshot::channel::<Infallible>();
+    let (over, ended) = oneshot::channel::<!>();
     let input = stream::once(future::ready(Ok(first))).chain(data).chain(stream::pending());
     let input: ExecInputs = Box::pin(input.take_until(ended));
     let output = if is_relayed {

@@ -194,7 +194,7 @@ fn newer_copy(state: &State, volume: &model::VolumeKey) -> Option<v1::Warning> {
 
 /// Warns of a backup in a folder, which may have died with the machine.
 fn in_folder(state: &State, resource: &str, volume: &model::ReplacedVolume) -> Option<v1::Warning> {
-    let key = Some(&volume.key).filter(|_| volume.fate == model::VolumeFate::Restored)?;
+    let key = (volume.fate == model::VolumeFate::Restored).then_some(&volume.key)?;
     let folder = &state.backup_policy_of(&key.tenant, &key.deployment)?.1.repository;
     folder.starts_with('/').then(|| v1::Warning {
         resource: resource.to_owned(),

@@ -87,7 +87,7 @@ async fn ledger_files(dir: &str, commands_max: usize) -> Vec<Bytes> {
     let here = Peer { client_addr: addr(), peer_addr: addr() };
     ledger.bootstrap(here).await.expect("a cluster of one");
     for command in fleet::commands().into_iter().take(commands_max) {
-        take(&ledger, command, Some(request_id()).filter(|_| commands_max < 4)).await;
+        take(&ledger, command, (commands_max < 4).then(request_id)).await;
     }
     tokio::time::sleep(Duration::from_secs(5)).await;
     ledger.shutdown().await;

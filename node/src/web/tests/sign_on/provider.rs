@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     sync::{Arc, Mutex, MutexGuard},
 };
 use tokio::{net::TcpListener, sync::Notify};
@@ -104,7 +103,7 @@ impl Provider {
         code
     }
 
-    async fn answer(self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+    async fn answer(self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, !> {
         let (head, body) = request.into_parts();
         if head.uri.path() == "/authorize" {
             let asked = fields(head.uri.query().unwrap());
