@@ -91,7 +91,7 @@ pub fn certificate_fault(
 pub fn self_signed_server(name: &str) -> Option<(String, Arc<rustls::ServerConfig>)> {
     let mut params = rcgen::CertificateParams::new([name.to_owned()]).ok()?;
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    let key = rcgen::KeyPair::generate().ok()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     let own = params.self_signed(&key).ok()?;
     let key = rustls::pki_types::PrivateKeyDer::Pkcs8(key.serialize_der().into());
     let builder = rustls::ServerConfig::builder_with_provider(provider());
@@ -180,7 +180,7 @@ mod tests {
         let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
             .build()
             .unwrap();
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let nameless = rcgen::CertificateParams::default().self_signed(&key).unwrap().der().clone();
         let verifier = Verifier { chains, trusted: vec![own.clone(), nameless.clone()] };
         let fault = |certificate, name: &'static str, year: u64| {

@@ -118,7 +118,9 @@ mod tests {
         let first = presented();
         assert!(certificate.replace(&next_chain, &key).is_err());
         assert!(certificate.replace("", &next_key).is_err());
-        let other_key = Secret::new(KeyPair::generate().unwrap().serialize_pem());
+        let other_key = Secret::new(
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem(),
+        );
         assert!(certificate.replace(&next_chain, &other_key).is_err());
         assert_eq!(presented(), first);
         certificate.replace(&next_chain, &next_key).unwrap();

@@ -80,7 +80,7 @@ fn the_pem_we_write_is_the_pem_the_library_writes() {
 
 #[test]
 fn a_certificate_names_whom_the_issuer_says_not_whom_the_request_says() {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut wish = CertificateParams::new(vec!["evil.example".to_owned()]).unwrap();
     wish.subject_alt_names.push(SanType::URI("spiffe://c1/node/1".try_into().unwrap()));
     wish.distinguished_name.push(DnType::CommonName, "system:node:1");
@@ -108,7 +108,7 @@ fn only_sound_requests_with_p256_keys_are_signed() {
         let key = KeyPair::generate_for(algorithm).unwrap();
         assert!(matches!(sign(&request(&params, &key)), Err(Error::KeyKind)));
     }
-    let good = request(&params, &KeyPair::generate().unwrap());
+    let good = request(&params, &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
     assert!(sign(&good).is_ok());
     assert!(matches!(sign(&format!("{good}{good}")), Err(Error::Pem { .. })));
     assert!(matches!(sign(&made.certificate_pem()), Err(Error::Pem { .. })));
@@ -122,7 +122,10 @@ fn only_sound_requests_with_p256_keys_are_signed() {
 #[test]
 fn a_request_with_one_byte_turned_over_never_certifies_another_key() {
     let made = authority("c1");
-    let good = request(&CertificateParams::default(), &KeyPair::generate().unwrap());
+    let good = request(
+        &CertificateParams::default(),
+        &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    );
     let der = x509::only_block(&good, SectionKind::Csr, "request").unwrap();
     let (_, parsed) = X509CertificationRequest::from_der(&der).unwrap();
     let signed = parsed.certification_request_info.raw;

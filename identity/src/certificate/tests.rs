@@ -17,7 +17,11 @@ fn certificate(common_names: &[&str], names: Vec<SanType>, is_ca: IsCa) -> Vec<u
     }
     params.subject_alt_names = names;
     params.is_ca = is_ca;
-    params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().to_vec()
+    params
+        .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+        .unwrap()
+        .der()
+        .to_vec()
 }
 
 fn uri(text: &str) -> SanType {

@@ -360,7 +360,7 @@ fn foreign_certificate(
     principal: &Principal,
     cluster: &str,
 ) -> (CertificateDer<'static>, rcgen::KeyPair) {
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let cluster = crate::testing::name(cluster);
     let uri = Identity { cluster, principal: principal.clone() }.to_string();
     let mut params = rcgen::CertificateParams::default();
