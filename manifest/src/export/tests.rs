@@ -106,7 +106,7 @@ fn valid(message: &str, mut json: Value) -> Value {
                 ["after", "namespace", "correct_drift", "chart", "migrations", "stop_after_ms"]
                     .into_iter()
                     .chain(of_groups)
-                    .chain(["reservations"])
+                    .chain(["reservations", "failover_without_data"])
             {
                 json["process"][key] = Value::Null;
             }

@@ -66,13 +66,8 @@ pub(crate) fn waiting_on(state: &State, key: &Key) -> Vec<String> {
                     && !state.is_before(18)
                     && state.deployment_clusters.contains(&part)
             });
-            let unsent = state.unsent_data(tenant, host).into_iter().filter(|_| !is_given_up);
-            let unsent =
-                unsent.filter(|group| group.jobs.is_empty()).map(|group| group.key.deployment);
-            let senders: std::collections::BTreeSet<Name> =
-                moves.map(|sent| sent.deployment.clone()).chain(unsent).collect();
             jobs.chain(tasks)
-                .chain(senders.iter().map(|name| format!("deployments/{name}")))
+                .chain(moves.map(|own| format!("deployments/{}", own.deployment)))
                 .chain(volumes.map(|(key, _)| format!("volumes/{key}")))
                 .take(WAITING_ON_MAX)
                 .collect()

@@ -25,7 +25,6 @@ impl Decision<'_> {
             for (tenant, deployment) in std::mem::take(&mut self.state.dirty.all_clusters_of) {
                 self.mark_clusters_of(&tenant, &deployment);
             }
-            self.mark_deleted_senders();
             let dirty = std::mem::take(&mut self.state.dirty);
             if dirty.is_empty() {
                 return;
@@ -71,24 +70,6 @@ impl Decision<'_> {
         let parts = self.state.deployment_clusters_of(tenant, deployment);
         let parts: Vec<_> = parts.map(|(at, _)| at.clone()).collect();
         self.state.dirty.deployment_clusters.extend(parts);
-    }
-
-    /// The deletion of a host may wait for volumes that their deployment no longer needs.
-    fn mark_deleted_senders(&mut self) {
-        if self.is_before(18) {
-            return;
-        }
-        let state = &self.state;
-        let parts = state.dirty.deployment_clusters.iter();
-        let left =
-            parts.filter(|at| !state.deployment_clusters.get(at).is_some_and(|part| part.targeted));
-        let volumes =
-            left.flat_map(|(tenant, name, cluster)| state.volumes_in(tenant, name, cluster));
-        let hosts = volumes.map(|(key, _)| (key.tenant.clone(), key.host.clone()));
-        let deleted =
-            hosts.filter(|at| state.hosts.get(at).is_some_and(|row| row.meta.deletion.is_some()));
-        let deleted = Vec::from_iter(deleted);
-        self.state.dirty.hosts.extend(deleted);
     }
 
     /// Lets tasks follow the rows that they depend on.

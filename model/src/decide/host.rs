@@ -86,6 +86,9 @@ impl Decision<'_> {
     pub(super) fn delete_host(&mut self, tenant: &Name, host: &Name, force: bool) -> Decided {
         self.need_host(tenant, host)?;
         let changed = self.request_deletion(Key::Host(tenant.clone(), host.clone()), force);
+        if changed && !self.is_before(18) {
+            self.begin_idle_move(tenant, host);
+        }
         done(resource(tenant, host), changed)
     }
 

@@ -78,6 +78,25 @@ impl Decision<'_> {
         done(format!("tenants/{tenant}/hosts/{host}"), changed || !halted.is_empty())
     }
 
+    /// Keeps a host that is being deleted until the volumes of its stopped deployments have left. The planner begins the
+    /// further moves meanwhile.
+    pub(in crate::decide) fn begin_idle_move(&mut self, tenant: &Name, host: &Name) {
+        let (state, now) = (crate::State::clone(&self.state), self.context.revision);
+        let mut groups = MovedGroup::all_on(&state, tenant, host);
+        groups.retain(|group| group.jobs.is_empty());
+        // A batch has one revision, and two moves must not begin a step at it.
+        let is_first = |change: &MoveChange<'_>| {
+            let MoveChange::Begin { to, .. } = change else { return false };
+            state.moves_of(tenant, to).all(|own| own.stepped != now)
+        };
+        let Some(from) = state.host(tenant, host).map(|row| &row.meta.name) else { return };
+        if let Some(change) =
+            groups.into_iter().filter_map(|group| state.begin_move(group, from)).find(is_first)
+        {
+            self.change_move(tenant, change);
+        }
+    }
+
     /// Stops the users of a shared volume on the host that `job` leaves for the copy `to`. They would otherwise go on
     /// writing to the old copy, for good if the host returns or its drain ends. A group has its own rules for this.
     pub(super) fn take_sharers_along(
