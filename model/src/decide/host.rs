@@ -87,7 +87,7 @@ impl Decision<'_> {
         self.need_host(tenant, host)?;
         let changed = self.request_deletion(Key::Host(tenant.clone(), host.clone()), force);
         if changed && !self.is_before(18) {
-            self.begin_idle_move(tenant, host);
+            self.begin_idle_move(tenant, host, force)?;
         }
         done(resource(tenant, host), changed)
     }

@@ -2,9 +2,10 @@
 
 use crate::{
     Added, CopyProgress, DataMove, Event, JobKey, MoveCommand, MoveProgress, MoveStep, MovedGroup,
-    Name, PlantedBug, RemovalReason, Revision, VolumeKey,
+    Name, PlantedBug, Rejection, RemovalReason, Revision, VolumeKey,
     decide::{Decided, Decision, check, done},
     limits::TEXT_MAX_BYTES,
+    rejection::Code,
     state::index::in_contact,
     volume::moves::{INTERRUPTIONS_MAX, MoveChange},
 };
@@ -78,23 +79,41 @@ impl Decision<'_> {
         done(format!("tenants/{tenant}/hosts/{host}"), changed || !halted.is_empty())
     }
 
-    /// Keeps a host that is being deleted until the volumes of its stopped deployments have left. The planner begins the
-    /// further moves meanwhile.
-    pub(in crate::decide) fn begin_idle_move(&mut self, tenant: &Name, host: &Name) {
+    /// Keeps a host that is being deleted until its volumes without a job have left. The planner begins the further moves
+    /// meanwhile. Only a move holds the deletion up, so it is rejected if one cannot begin.
+    pub(in crate::decide) fn begin_idle_move(
+        &mut self,
+        tenant: &Name,
+        host: &Name,
+        force: bool,
+    ) -> check::CheckResult {
         let (state, now) = (crate::State::clone(&self.state), self.context.revision);
-        let mut groups = MovedGroup::all_on(&state, tenant, host);
-        groups.retain(|group| group.jobs.is_empty());
-        // A batch has one revision, and two moves must not begin a step at it.
-        let is_first = |change: &MoveChange<'_>| {
-            let MoveChange::Begin { to, .. } = change else { return false };
-            state.moves_of(tenant, to).all(|own| own.stepped != now)
-        };
-        let Some(from) = state.host(tenant, host).map(|row| &row.meta.name) else { return };
-        if let Some(change) =
-            groups.into_iter().filter_map(|group| state.begin_move(group, from)).find(is_first)
-        {
+        let Some(from) = state.host(tenant, host).map(|row| &row.meta.name) else { return Ok(()) };
+        let mut groups = state.unsent_data(tenant, host);
+        groups.retain(|group| group.jobs.is_empty() && !state.is_moving_group(group, host));
+        let mut first = None;
+        for group in groups {
+            let subject = group.subject();
+            match state.begin_move(group, from) {
+                // A batch has one revision, and two moves must not begin a step at it.
+                Some(change @ MoveChange::Begin { to, .. }) => {
+                    let is_free = state.moves_of(tenant, to).all(|other| other.stepped != now);
+                    first = first.or(is_free.then_some(change));
+                }
+                _ if force => {}
+                _ => {
+                    let message = format!("the data of {subject} cannot leave host {host} now");
+                    let remedy = format!(
+                        "run `muster drain {host} --wait` first, or add --force to leave the data behind"
+                    );
+                    return Err(Rejection { remedy, ..Code::InUse.reject(message).at("name") });
+                }
+            }
+        }
+        if let Some(change) = first {
             self.change_move(tenant, change);
         }
+        Ok(())
     }
 
     /// Stops the users of a shared volume on the host that `job` leaves for the copy `to`. They would otherwise go on

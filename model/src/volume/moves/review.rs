@@ -68,13 +68,18 @@ impl State {
         })
     }
 
+    pub(crate) fn is_moving_group(&self, group: &MovedGroup, from: &Name) -> bool {
+        let row = self.host(&group.key.tenant, from);
+        row.is_some_and(|row| row.moves.iter().any(|known| group.is_in(self, known)))
+    }
+
     pub(crate) fn begin_move<'a>(
         &'a self,
         group: MovedGroup,
         from: &'a Name,
     ) -> Option<MoveChange<'a>> {
-        let row = self.host(&group.key.tenant, from).filter(|row| in_contact(row))?;
-        if row.moves.iter().any(|own| group.is_in(self, own)) || !self.can_send(&group, from) {
+        self.host(&group.key.tenant, from).filter(|row| in_contact(row))?;
+        if self.is_moving_group(&group, from) || !self.can_send(&group, from) {
             return None;
         }
         let to = group.target(self, from).ok()?;
