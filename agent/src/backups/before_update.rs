@@ -154,17 +154,17 @@ impl<D: Disk> BackupRunner<D> {
                 entry.update.forgo_return();
             }
             entry.update.follow(terms, users, now);
-            // A rollback with data sets the present data aside, so its own version needs no copy.
-            let source =
-                self.restores.get(key).filter(|_| is_restoring).map(|open| &open.order.backup);
-            let is_returning = source.is_some_and(|id| entry.update.find(id).is_some());
-            if let Some(terms) = terms.filter(|_| is_returning) {
+            // A rollback with data sets the present data aside, so its own version needs no copy. A later update gets
+            // one of the restored data.
+            let restore = self.restores.get(key).filter(|_| is_restoring).map(|open| &open.order);
+            let restore = restore.filter(|order| entry.update.find(&order.backup).is_some());
+            if let Some((terms, order)) = terms.zip(restore)
+                && terms.revision.0 <= order.id
+            {
                 entry.update.cleared = terms.revision;
             }
-            let due = users.due.as_ref().filter(|due| {
-                entry.update.returning.is_none()
-                    && !(is_returning && due.revision == entry.update.cleared)
-            });
+            let is_returning = restore.is_some() || entry.update.returning.is_some();
+            let due = users.due.as_ref().filter(|_| !is_returning);
             let is_wanted = due.is_some() || entry.update.returning.is_some() && terms.is_some();
             let revision = due.map(|due| due.revision);
             match self.copying.get_mut(key) {

@@ -240,9 +240,11 @@ impl SavedCopies {
     pub(in crate::backups) fn restored(&mut self, id: &str, set: Option<&String>) {
         self.forgo_return();
         self.good.clear();
-        if let Some((programs, before)) =
-            self.find(id).map(|copy| (copy.programs.clone(), copy.summary.before))
-        {
+        if let Some(SavedCopy { programs, summary, .. }) = self.find(id).cloned() {
+            let UpdateCopy { before, written_by, .. } = summary;
+            // A later update may be ordered already, and needs a copy of this data.
+            let good = programs.iter().map(|(name, mark)| (name.clone(), (*mark, written_by)));
+            self.good.extend(good);
             // Retries have copied the data that is now set aside. A repeated rollback would bring it back.
             self.copies.retain(|copy| copy.programs != programs || copy.summary.before <= before);
         }

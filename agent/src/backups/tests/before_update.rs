@@ -237,6 +237,28 @@ async fn restore_of_the_first_copy_leaves_none_of_a_retry_for_a_repeated_rollbac
 }
 
 #[tokio::test(start_paused = true)]
+async fn update_that_overtakes_a_rollback_with_data_waits_for_a_copy_of_the_restored_data() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    assert!(site.update(20, 20).await);
+    site.fail().await;
+    let order = v1::RestoreOrder {
+        id: 30,
+        deployment: "shop".to_owned(),
+        cluster: "north".to_owned(),
+        backup: site.report.update.copies[0].id.clone(),
+        volumes: vec!["data".to_owned()],
+        overwrite: true,
+        ..Default::default()
+    };
+    site.allow(&order, RestoreStep::Fetch).await;
+    assert!(!site.update(40, 40).await);
+    assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Done);
+    assert!(site.update(40, 40).await);
+    assert_eq!(site.report.update.copies.last().unwrap().before, Revision(40));
+    assert_eq!(site.copies().last().unwrap(), "rows 1");
+}
+
+#[tokio::test(start_paused = true)]
 async fn copy_follows_its_volume_across_a_restart_and_expires_on_the_old_host() {
     let mut old = shop(BeforeUpdate::Optional, false).await;
     let mut new = shop(BeforeUpdate::Optional, false).await;
