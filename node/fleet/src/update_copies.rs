@@ -93,11 +93,26 @@ impl<'a> FleetView<'a> {
             self.changed_files_note(row),
             self.outdated_note(row),
             self.absent_returns(row),
-            self.event_warning(row),
+            self.event_warning(row).or_else(|| self.failed_update_advice(row)),
             self.unmet_terms(row),
         ];
         let all: Vec<String> = all.into_iter().flatten().collect();
         (!all.is_empty()).then(|| all.join("; "))
+    }
+
+    /// The earlier version may look well on damaged data, and a correction would then build on that.
+    fn failed_update_advice(self, row: &Deployment) -> Option<String> {
+        let (name, rollout) = (&row.meta.name, row.rollout.as_deref());
+        let is_held = rollout.is_some_and(|rollout| rollout.phase == model::RolloutPhase::Held);
+        let is_awaited = |copy: &model::UpdateCopy| {
+            matches!(copy.state, CopyState::Needed | CopyState::Outlived)
+        };
+        let mut records = self.state.backups_of(self.tenant, Some(name), None);
+        let has_copy = (is_held || row.undone_failure().is_some())
+            && records.any(|(_, record)| record.update.copies.iter().any(is_awaited));
+        has_copy.then(|| {
+            format!("the failed update may have changed the data; `muster rollback {name} --with-data` brings back the copy from before it")
+        })
     }
 
     /// The waits for later changes do not include hosts that are out of contact, so their pending restores are named.

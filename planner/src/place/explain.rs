@@ -60,7 +60,8 @@ pub(super) fn text(
                 return text;
             }
             return format!(
-                "{text}; the data moves once another host can take it, unless you run `muster drain {first} --without-data`"
+                "{text}; the data moves once the cluster has a host for it, which `muster cluster add-host` can add; \
+                 `muster drain {first} --without-data` leaves it behind"
             );
         }
     }

@@ -114,6 +114,11 @@ impl<'a> FleetView<'a> {
         let folder = key.id.host_folder().filter(|_| is_reachable || !has_backup);
         let way_back = if let Some(path) = folder {
             format!("Copy the files to {path} on {host} yourself and accept the loss")
+        } else if origin.is_none() && loss.cause == LossCause::HostDeleted && !has_backup {
+            format!(
+                "Let {0} join again with its disk and run `muster cluster add-host {cluster} {0}`",
+                loss.host
+            )
         } else if is_left && (is_reachable || !has_backup) {
             "Move it with `muster volume export` and `import`, return to it with `muster volume use`"
                 .to_owned()

@@ -35,7 +35,12 @@ impl<'a> FleetView<'a> {
                 format!("`muster uncordon {name}` ends the drain")
             } else {
                 found.title = format!("Jobs cannot leave {name} with their data");
-                format!("`muster drain {name} --without-data` lets them start empty")
+                // Jobs that have failed on the other host would fail there without their data too.
+                if stuck.has_failed {
+                    format!("They keep running on {name} until then")
+                } else {
+                    format!("`muster drain {name} --without-data` lets them start empty")
+                }
             };
             found.text = format!("For now, {}. {way_out}.", stuck.text.trim_end_matches('.'));
             all.extend((!found.cases.is_empty()).then_some(found));

@@ -19,8 +19,8 @@ pub(super) struct DataPlan<'a> {
     missed: Vec<(Name, Name)>,
     /// Whether an earlier request is still restoring a copy.
     is_under_way: bool,
-    /// Whether the deployment has the target's version and settings already.
-    is_at_target: bool,
+    /// Whether a rollback without data would do nothing, or return to a version that was taken back.
+    is_rolled_back: bool,
 }
 
 /// The restores of copies that are under way or have failed.
@@ -82,14 +82,19 @@ fn some_of(names: impl ExactSizeIterator<Item = String>) -> String {
     if more > 0 { format!("{named} and {more} more") } else { named }
 }
 
+/// Whether the present version and settings have run before another one.
+fn is_rollback(row: &Deployment) -> bool {
+    let mut earlier = row.revisions.iter().rev().map(|past| past.spec.runs_like(&row.spec));
+    earlier.any(|is_alike| !is_alike) && earlier.any(|is_alike| is_alike)
+}
+
 /// The present spec, if it has taken an update back without the data. Only that is left to do then.
 pub(super) fn unfinished_rollback<'a>(
     state: &State,
     tenant: &Name,
     row: &'a Deployment,
 ) -> Option<RollbackTarget<'a>> {
-    let mut earlier = row.revisions.iter().rev().map(|own| own.spec.runs_like(&row.spec));
-    let is_rollback = earlier.any(|is_alike| !is_alike) && earlier.any(|is_alike| is_alike);
+    let is_rollback = is_rollback(row);
     // A second update to a version looks like a rollback too, but its copies are proved.
     let is_awaited =
         |copy: &UpdateCopy| matches!(copy.state, CopyState::Needed | CopyState::Outlived);
@@ -142,7 +147,7 @@ impl<'a> DataPlan<'a> {
             without_copy,
             missed,
             is_under_way,
-            is_at_target: target.runs_like(&row.spec),
+            is_rolled_back: target.runs_like(&row.spec) || is_rollback(row),
         }
     }
 
@@ -156,8 +161,7 @@ impl<'a> DataPlan<'a> {
             let hosts = self.hosts_without_copy();
             let place = if hosts.is_empty() { hosts } else { format!(" on {hosts}") };
             let message = format!("there is no copy of {name} from before the update{place}");
-            // A further rollback would leave the version that the caller wants.
-            let plain = if self.is_at_target { "" } else { "roll back without --with-data; " };
+            let plain = if self.is_rolled_back { "" } else { "roll back without --with-data; " };
             let remedy = format!(
                 "{plain}`muster backup list {name}` shows what `muster volume restore` can bring back"
             );

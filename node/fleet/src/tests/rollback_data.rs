@@ -86,6 +86,18 @@ fn the_wait_lasts_until_an_absent_site_has_its_data_and_a_repeated_command_chang
 }
 
 #[test]
+fn a_second_rollback_with_data_does_not_advise_a_return_to_the_bad_version() {
+    let mut fleet = Fleet::with_copies(&[1], &[1], 5);
+    fleet.roll_back_with_data();
+    fleet.restore_copy(1);
+    (0..5).for_each(|_| fleet.settle(|_| false));
+    let resource = "tenants/acme/deployments/shop".to_owned();
+    let asked = v1::RollbackDeploymentRequest { resource, with_data: true, ..Default::default() };
+    let remedy = rollback::command(&fleet.state, &asked).unwrap_err().remedy;
+    assert!(remedy.starts_with("`muster backup list shop`"), "{remedy}");
+}
+
+#[test]
 fn the_wait_fails_for_a_cancelled_restore() {
     let mut fleet = Fleet::with_copies(&[1], &[1], 5);
     let revision = fleet.roll_back_with_data();

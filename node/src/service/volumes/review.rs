@@ -42,7 +42,11 @@ fn unused(state: &State, key: &VolumeKey, row: &v1::StoredVolume) -> Option<Find
         _ => return None,
     };
     let mut copies = state.copies_of(key.clone());
-    let remedy = if copies.any(|(at, copy)| copy.doubt.is_some() || state.open_loss(at).is_some()) {
+    // A renamed or restored volume has its data under another name.
+    let mut neighbours = state.volumes_in(tenant, deployment, &key.cluster);
+    let remedy = if copies.any(|(_, copy)| copy.doubt.is_some())
+        || neighbours.any(|(at, _)| state.open_loss(at).is_some())
+    {
         format!("keep it, because it may have the newest data: see `muster status -t {tenant}`")
     } else if let Some(path) = key.id.host_folder() {
         format!(
