@@ -18,6 +18,14 @@ from .waiting import PATIENCE, until
 
 DISK_SIZE = "4G"
 
+PORT_HOLDER = """
+import select, socket, sys
+held = [socket.create_server(("", int(port))) for port in sys.argv[1:]]
+print()
+while (ready := select.select([sys.stdin, *held], [], [])[0][0]) is not sys.stdin:
+    ready.accept()[0].close()
+"""
+
 
 def shell(line: str) -> str:
     done = subprocess.run(line, shell=True, capture_output=True, text=True, timeout=PATIENCE, check=False)
@@ -125,17 +133,13 @@ class Machine:
         shell(f"nsenter --target {self._box.pid} --net {line}")
 
     @contextmanager
-    def ports_taken(self, ports: Iterable[int]) -> Iterator[None]:
-        """Another program holds these ports. It does not listen, so the site's client passes over it."""
+    def ports_taken(self, ports: Iterable[int]) -> Iterator[bool]:
+        """Another program holds these ports. It hangs up at once, so the site's client passes over it. Yields whether they were free."""
         assert self._box
-        code = (
-            "import socket, sys; held = [socket.socket() for _ in sys.argv[1:]]; [s.bind(('', int(p))) for s, p in zip(held, sys.argv[1:])]; print(); input()"
-        )
-        line = ["nsenter", "--target", str(self._box.pid), "--net", "python3", "-uc", code, *map(str, ports)]
+        line = ["nsenter", "--target", str(self._box.pid), "--net", "python3", "-uc", PORT_HOLDER, *map(str, ports)]
         with subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as holder:
             assert holder.stdout
-            holder.stdout.readline()
-            yield
+            yield bool(holder.stdout.readline())
 
     @contextmanager
     def disturbed(self) -> Iterator[None]:

@@ -85,9 +85,9 @@ def leave(soak: Soak, how: str) -> None:
         moving.take_back(f"cluster add-host c {old}")
     elif how == "blocked":
         had_stack = bool(stack_on(moving.old)) and not stack_on(moving.new)
-        with moving.new.ports_taken(PORTS):
+        with moving.new.ports_taken(PORTS) as are_taken:
             answer = ann.run(f"drain {old} --yes", 20)
-            is_false = moving.must_end and had_stack and answer.code == 0
+            is_false = moving.must_end and had_stack and are_taken and answer.code == 0
             soak.judge.check("false-success", f"the drain has succeeded, although the ports of {moving.new.name} are taken" if is_false else "")
             moving.take_back(f"uncordon {old}")
     else:
