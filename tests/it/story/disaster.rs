@@ -128,9 +128,13 @@ fn replace_after_undo(cluster: &mut Cluster, flags: &[&str]) {
         let listed = muster(cluster, "get volumes --host h2").stdout;
         listed.split_whitespace().find(|name| name.contains("replaced-")).map(str::to_owned)
     });
+    // The host would back the data up soon after its return.
+    let (repository, away) = (cluster.root().join("repository"), cluster.root().join("away"));
+    fs::rename(&repository, &away).unwrap();
     muster(cluster, &format!("volume use {aside} --host h2 --yes --wait=2m")).ok();
     has_sales(cluster, "friday");
     cluster.lose_host(2);
+    fs::rename(&away, &repository).unwrap();
     until("the host is lost", 120, || muster(cluster, "get host h2").stdout.contains("LOST"));
     cluster.add_agent("acme", "h3", flags);
     for _ in 0..2 {
