@@ -154,8 +154,13 @@ fn repair(world: &BackupWorld, state: &State, set: &DataSet, rng: &mut Rng) -> O
         };
     }
     let own = || state.volumes_of(&tenant, Some(&set.0)).filter(|(key, _)| key.cluster == set.1);
-    let lost: Vec<_> =
-        own().map(|(key, _)| key).filter(|key| state.open_loss(key).is_some()).collect();
+    // After a restore of the control plane, a spare may have the data, and these agents cannot send it.
+    let is_stranded = |key: &VolumeKey| {
+        state.host(&tenant, &key.host).is_some_and(is_connected)
+            && state.awaited_data(key).is_some()
+    };
+    let is_lost = |key: &&VolumeKey| state.open_loss(key).is_some() || is_stranded(key);
+    let lost: Vec<_> = own().map(|(key, _)| key).filter(is_lost).collect();
     let in_doubt = own()
         .filter(|(_, copy)| copy.doubt.is_some_and(|doubt| doubt != CopyConflict::Unconfirmed));
     let ways: Vec<_> = match (lost.first(), rng.below(8)) {
