@@ -141,7 +141,8 @@ fn replace_after_undo(cluster: &mut Cluster, flags: &[&str]) {
         let replaced = muster(cluster, "host replace h2 --with h3 --yes --wait=2m");
         assert_eq!(replaced.code, 3, "{replaced:?}");
     }
-    assert!(muster(cluster, "status").stdout.contains("muster backup list shop/north"));
+    let status = muster(cluster, "status").stdout;
+    assert!(status.contains("muster backup list shop/north"), "{status}");
     assert!(muster(cluster, "backup list shop/north").ok().contains(backup));
     assert!(data_folder(cluster, 3).is_none(), "the job has started without its data");
     muster(cluster, &format!("volume restore shop/north --backup {backup} --yes --wait=2m")).ok();

@@ -109,7 +109,10 @@ impl<'a> FleetView<'a> {
             && origin.is_none_or(|row| row.state != HostState::Untrusted && row.replaced.is_none());
         let is_reachable =
             origin.is_some_and(|row| matches!(row.contact, Contact::Connected { .. }));
-        let has_backup = records().any(|(_, record)| record.newest.is_some());
+        // A restore takes the backup of an earlier host only by its id.
+        let has_backup = records().any(|(at, record)| {
+            record.newest.is_some() && (at.host == loss.host || at.host == *host)
+        });
         // A copy that was left behind is newer than its backup.
         let folder = key.id.host_folder().filter(|_| is_reachable || !has_backup);
         let way_back = if let Some(path) = folder {
