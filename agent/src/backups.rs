@@ -337,6 +337,7 @@ impl<D: Disk> BackupRunner<D> {
             Finished::Return(number, result) => self.take_return(number, result),
             Finished::Removed(paths) => {
                 self.journal.entries.values_mut().for_each(|entry| entry.update.forget(&paths));
+                self.journal.arrivals.0.values_mut().for_each(|arrival| arrival.forget(&paths));
             }
             Finished::Nothing => {}
         }

@@ -136,7 +136,7 @@ impl<D: Disk> AgentLoop<D> {
         self.last_lines.send(out, &*self.deps.driver, &*self.deps.clock);
         self.backups.iter_mut().for_each(|backups| backups.report(out));
         if let Some(backups) = &mut self.backups {
-            self.volumes.hold_deletions(|volumes| backups.delete_copies_of(volumes));
+            self.volumes.hold_deletions(|due, present| backups.delete_copies_of(due, present));
         }
         let has_volumes = self.orders_received;
         let is_behind = has_volumes && !self.volumes.advance(self.log.state(), out);

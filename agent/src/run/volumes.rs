@@ -120,13 +120,14 @@ impl VolumeSync {
         self.ordered = ordered;
     }
 
-    /// Shows `hold` the volumes that are yet to be deleted. Those that it returns have to wait.
+    /// Shows `hold` the volumes that are yet to be deleted, and after a scan those on the disk. Those that it returns have to wait.
     pub(super) fn hold_deletions(
         &mut self,
-        hold: impl FnOnce(&BTreeSet<String>) -> BTreeSet<String>,
+        hold: impl FnOnce(&BTreeSet<String>, Option<&BTreeSet<String>>) -> BTreeSet<String>,
     ) {
-        let held =
-            hold(&self.ordered.difference(&self.deleted).map(|(name, _)| name.clone()).collect());
+        let due = self.ordered.difference(&self.deleted).map(|(name, _)| name.clone()).collect();
+        let has_scanned = self.changed_files.0.is_some();
+        let held = hold(&due, has_scanned.then_some(&self.sent));
         if !self.held.is_subset(&held) {
             self.delete_at = Instant::now();
         }

@@ -65,6 +65,42 @@ impl Site {
         self.pass_minutes(1).await;
     }
 
+    fn restore_of_first_copy(&self, id: u64) -> v1::RestoreOrder {
+        v1::RestoreOrder {
+            id,
+            deployment: "shop".to_owned(),
+            cluster: "north".to_owned(),
+            backup: self.report.update.copies[0].id.clone(),
+            volumes: vec!["data".to_owned()],
+            overwrite: true,
+            ..Default::default()
+        }
+    }
+
+    /// Gets the copies of the volume `data` by a move, whose order it returns.
+    async fn receive_from(&mut self, old: &Self) -> v1::MoveOrder {
+        let volume = v1::MovedVolume { name: "shop/north/data".to_owned(), driver: 0 };
+        let order =
+            v1::MoveOrder { id: 5, stepped: 6, volumes: vec![volume], ..Default::default() };
+        let mut moved = old.runner.copies_to_move(&order);
+        let staged = std::path::PathBuf::from("staged/data");
+        let path = std::mem::replace(&mut moved.folders[0].path, staged.clone());
+        let data = old.world().files[&path].clone();
+        self.world().files.insert(staged.clone(), data);
+        self.runner.receive_copies(&order, &moved).await;
+        self.world().files.remove(&staged);
+        order
+    }
+
+    /// Begins to delete a volume of a host that has these. Returns whether that waits for its copies.
+    async fn delete(&mut self, volume: &str, present: Option<&[&str]>) -> bool {
+        let names =
+            |all: &[&str]| BTreeSet::from_iter(all.iter().map(|name| format!("shop/north/{name}")));
+        let waiting = self.runner.delete_copies_of(&names(&[volume]), present.map(names).as_ref());
+        self.pass_minutes(1).await;
+        !waiting.is_empty()
+    }
+
     /// The contents of the local sets, the oldest first.
     fn copies(&self) -> Vec<String> {
         self.world().files.values().cloned().collect()
@@ -196,17 +232,8 @@ async fn copy_is_verified_and_restored_without_the_repository() {
     let mut site = shop(BeforeUpdate::Optional, false).await;
     assert!(site.update(20, 20).await);
     site.fail().await;
-    let backup = site.report.update.copies[0].id.clone();
-    (site.order.verify, site.order.verify_id) = (Revision(30), backup.clone());
-    let order = v1::RestoreOrder {
-        id: 50,
-        deployment: "shop".to_owned(),
-        cluster: "north".to_owned(),
-        backup,
-        volumes: vec!["data".to_owned()],
-        overwrite: true,
-        ..Default::default()
-    };
+    let order = site.restore_of_first_copy(50);
+    (site.order.verify, site.order.verify_id) = (Revision(30), order.backup.clone());
     assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Done);
     assert!(site.report.verification.as_ref().is_some_and(|own| own.failure.is_none()));
     assert_eq!(site.count("list"), 0);
@@ -222,15 +249,7 @@ async fn restore_of_the_first_copy_leaves_none_of_a_retry_for_a_repeated_rollbac
         site.fail().await;
     }
     assert_eq!(site.copies(), ["rows 1", "ruined"]);
-    let order = v1::RestoreOrder {
-        id: 50,
-        deployment: "shop".to_owned(),
-        cluster: "north".to_owned(),
-        backup: site.report.update.copies[0].id.clone(),
-        volumes: vec!["data".to_owned()],
-        overwrite: true,
-        ..Default::default()
-    };
+    let order = site.restore_of_first_copy(50);
     assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Done);
     let states = Vec::from_iter(site.report.update.copies.iter().map(|copy| copy.state));
     assert_eq!(states, [CopyState::Restored]);
@@ -241,15 +260,7 @@ async fn update_that_overtakes_a_rollback_with_data_waits_for_a_copy_of_the_rest
     let mut site = shop(BeforeUpdate::Optional, false).await;
     assert!(site.update(20, 20).await);
     site.fail().await;
-    let order = v1::RestoreOrder {
-        id: 30,
-        deployment: "shop".to_owned(),
-        cluster: "north".to_owned(),
-        backup: site.report.update.copies[0].id.clone(),
-        volumes: vec!["data".to_owned()],
-        overwrite: true,
-        ..Default::default()
-    };
+    let order = site.restore_of_first_copy(30);
     site.allow(&order, RestoreStep::Fetch).await;
     assert!(!site.update(40, 40).await);
     assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Done);
@@ -267,15 +278,7 @@ async fn copy_follows_its_volume_across_a_restart_and_expires_on_the_old_host() 
     new.users.due = None;
     old.fail().await;
 
-    let volume = api::v1::MovedVolume { name: "shop/north/data".to_owned(), driver: 0 };
-    let order =
-        api::v1::MoveOrder { id: 5, stepped: 6, volumes: vec![volume], ..Default::default() };
-    let mut moved = old.runner.copies_to_move(&order);
-    let staged = std::path::PathBuf::from("staged/data");
-    let data =
-        old.world().files[&std::mem::replace(&mut moved.folders[0].path, staged.clone())].clone();
-    new.world().files.insert(staged, data);
-    new.runner.receive_copies(&order, &moved).await;
+    let order = new.receive_from(&old).await;
     new.restart().await;
     new.send_orders();
     new.runner.adopt_copies(&[&order]);
@@ -314,16 +317,40 @@ async fn deletion_of_a_volume_waits_until_even_a_needed_copy_of_it_is_gone() {
     let mut site = shop(BeforeUpdate::Optional, false).await;
     assert!(site.update(20, 20).await);
     site.fail().await;
-    let [own, other] = ["data", "cache"].map(|name| BTreeSet::from([format!("shop/north/{name}")]));
-    assert!(site.runner.delete_copies_of(&other).is_empty());
+    assert!(!site.delete("cache", None).await);
     site.world().failures.insert("remove", BackupCause::Disk);
     for _ in 0..2 {
-        assert_eq!(site.runner.delete_copies_of(&own), own);
-        site.pass_minutes(1).await;
+        assert!(site.delete("data", None).await);
         site.world().failures.clear();
     }
-    assert!(site.runner.delete_copies_of(&own).is_empty());
+    assert!(!site.delete("data", None).await);
     assert!(site.copies().is_empty() && site.report.update.copies.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn drained_host_keeps_the_copies_of_other_volumes_until_the_last_one_is_deleted() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    assert!(site.update(20, 20).await);
+    (site.order.volumes, site.order.update.0) = (Vec::new(), None);
+    site.send_orders();
+    assert!(site.delete("cache", None).await, "it may be the last one");
+    assert!(!site.delete("cache", Some(&["cache", "data"])).await);
+    assert_eq!(site.copies(), ["rows 1"]);
+    assert!(site.delete("cache", Some(&["cache"])).await);
+    assert!(site.copies().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_that_waits_for_its_adoption_is_deleted_with_its_volume() {
+    let mut old = shop(BeforeUpdate::Optional, false).await;
+    let mut new = shop(BeforeUpdate::Optional, false).await;
+    assert!(old.update(20, 20).await);
+    new.receive_from(&old).await;
+    assert!(!new.delete("cache", None).await && new.copies() == ["rows 1"]);
+    assert!(new.delete("data", None).await && !new.delete("data", None).await);
+    new.runner.adopt_copies(&[]);
+    new.pass_minutes(1).await;
+    assert!(new.copies().is_empty() && new.report.update.copies.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -342,15 +369,10 @@ async fn jobs_that_keep_their_orders_are_down_from_the_exchange_until_the_restor
     assert!(site.update(20, 20).await);
     site.fail().await;
     let order = v1::RestoreOrder {
-        id: 50,
-        deployment: "shop".to_owned(),
-        cluster: "north".to_owned(),
-        backup: site.report.update.copies[0].id.clone(),
         volumes: vec!["data".to_owned(), "store".to_owned()],
         set_aside: vec!["store".to_owned()],
-        overwrite: true,
         keeps_jobs: true,
-        ..Default::default()
+        ..site.restore_of_first_copy(50)
     };
     assert_eq!(site.allow(&order, RestoreStep::Fetch).await, State::Fetched);
     assert!(site.runner.suspended().is_empty());

@@ -30,6 +30,21 @@ fn volumes_to_drain(state: &State, (tenant, host): (&Name, &Name)) -> [Vec<Strin
     [moved, others].map(|keys| keys.iter().map(ToString::to_string).collect())
 }
 
+/// Says that a move leaves the copies from before updates behind, if an agent is too old to take them along.
+fn copies_that_stay(state: &State, group: &MovedGroup, from: &Name) -> Option<String> {
+    let tenant = &group.key.tenant;
+    let mut volumes = state.volumes_on(tenant, from).filter(|(key, _)| group.has(key));
+    volumes.find(|(key, _)| state.update_copies_of(key).next().is_some())?;
+    let is_old =
+        |host: &&Name| state.host(tenant, host).is_some_and(|row| row.agent.feature_level < 18);
+    let old = [from].into_iter().chain(group.target(state, from).ok()).find(is_old)?;
+    Some(format!(
+        "the copies from before the updates of {} stay on {from}, where `rollback --with-data` cannot use them: \
+         to take them along, first run `muster host upgrade {old}`",
+        group.subject()
+    ))
+}
+
 fn names(all: &[String]) -> String {
     let more = if all.len() > NAMED_MAX { ", ..." } else { "" };
     all[..all.len().min(NAMED_MAX)].join(", ") + more
@@ -90,6 +105,9 @@ impl Volumes {
         for group in MovedGroup::all_on(&state, tenant, host) {
             let stays = |why| format!("{} stays on {host}: {why}", group.subject());
             all.extend(group.held_by_folders().map(|why| warning("DATA_STAYS", stays(why))));
+            all.extend(
+                copies_that_stay(&state, &group, host).map(|text| warning("DATA_STAYS", text)),
+            );
         }
         if !others.is_empty() {
             let message = format!(
@@ -124,5 +142,43 @@ impl Volumes {
             self.task((tenant, &from), task, Box::pin(parts.chain(super::end_of_input()))).await?;
         let chunks = until_done(output).map_ok(|part| v1::VolumeChunk { data: part.data });
         Ok(context.while_granted(&call, Box::pin(chunks)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::{
+        BackupCommand, BackupKey, BackupReport, JobKey, NodeId, Slot, UpdateCopies, UpdateCopy,
+        VolumeCommand, VolumeId,
+    };
+    use node_core::testing::{digest, name, profile};
+    use node_fleet::testing::Fleet;
+
+    #[test]
+    fn plan_of_a_drain_names_the_copies_that_an_earlier_agent_leaves_behind() {
+        let mut fleet = Fleet::running();
+        let [tenant, deployment, cluster, application, host] =
+            ["acme", "shop", "c01", "web", "h01"].map(name);
+        let key = JobKey { tenant, deployment, cluster, application, slot: Slot::Partition(0) };
+        let volume = VolumeKey::of(&key, VolumeId::Named(name("data")), &host);
+        let (volumes, id) = (vec![volume.id.clone()], "a".to_owned());
+        let copies = vec![UpdateCopy { id, volumes: volumes.clone(), ..Default::default() }];
+        let update = UpdateCopies { copies, event: None }.into();
+        let report = BackupCommand::Report(Box::new(BackupReport { update, ..Default::default() }));
+        let report = VolumeCommand::Backup(BackupKey::of(&volume), report);
+        for command in [VolumeCommand::Imported(volume), report] {
+            fleet.must(Caller::System, Command::Volume(Box::new(command)));
+        }
+        let group = MovedGroup { key, jobs: Vec::new(), volumes, folders: Vec::new() };
+        assert_eq!(copies_that_stay(&fleet.state, &group, &host), None);
+
+        let (mut profile, node) = (Box::new(profile()), NodeId(1));
+        profile.agent.feature_level = 17;
+        let (tenant, agent_key) = (name("acme"), digest(1));
+        let connect = Command::ConnectHost { tenant, host: host.clone(), node, agent_key, profile };
+        fleet.must(Caller::Node(node), connect);
+        let text = copies_that_stay(&fleet.state, &group, &host).unwrap();
+        assert!(text.ends_with("`muster host upgrade h01`"), "{text}");
     }
 }

@@ -3,7 +3,7 @@
 //! Volumes may go to different hosts, so a move takes only the part of each copy that has its volumes, and the new host joins
 //! the parts by their id. The copies of the old host stay with the volumes that are left behind, and expire as usual.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use api::v1::{self, MoveStep};
 use model::{BackupCause, Timestamp, UpdateCopies, VolumeKey};
@@ -22,7 +22,7 @@ const WAIT_MS_MAX: u64 = 86_400_000;
 /// Copies that wait until the orders of this host have their volumes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in crate::backups) struct Arrival {
-    key: Key,
+    pub(in crate::backups) key: Key,
     /// [`v1::MoveOrder::stepped`] of the step that puts the volumes in place.
     stepped: u64,
     time: Timestamp,
@@ -33,6 +33,16 @@ pub(in crate::backups) struct Arrival {
 impl Arrival {
     pub(in crate::backups) fn sets(&self) -> impl Iterator<Item = &String> {
         self.copies.iter().map(|copy| &copy.set)
+    }
+
+    pub(in crate::backups) fn archives(&self) -> impl Iterator<Item = &LocalArchive> {
+        self.copies.iter().flat_map(|copy| &copy.archives)
+    }
+
+    /// See [`SavedCopies::forget`].
+    pub(in crate::backups) fn forget(&mut self, paths: &[PathBuf]) {
+        let rest = |copy: &SavedCopy| copy.part(|local| !paths.contains(&local.path));
+        self.copies = self.copies.iter().filter_map(rest).collect();
     }
 }
 
@@ -94,7 +104,7 @@ impl<D: Disk> BackupRunner<D> {
         (first.map(|key| (key.deployment, key.cluster)), names)
     }
 
-    fn key_of_volume(&self, name: &str) -> Option<VolumeKey> {
+    pub(in crate::backups) fn key_of_volume(&self, name: &str) -> Option<VolumeKey> {
         VolumeKey::parse(&self.host.tenant, name, &self.host.name)
     }
 
