@@ -149,6 +149,8 @@ pub struct BackupRecord {
     pub update: Added<1752, UpdateCopies>,
     /// See [`BackupReport::versions`].
     pub versions: Added<1733, Option<Vec<Version>>>,
+    /// The ids of the last backups of data that was deleted, until a backup is restored. Newer ones may be of empty volumes.
+    pub before_deletions: Added<1882, Vec<String>>,
 }
 
 /// A command about the record of a [`BackupKey`]. Variants are appended only.

@@ -197,11 +197,15 @@ impl Entry {
             self.times.begin_at(times, order.since);
         }
         if order.has_repository() && order.repository != self.order.repository {
-            // After a deletion by mistake, a first backup of the new, empty data would be the one that a restore takes.
             let elsewhere = self.report.newest.take_if(|last| last.repository != order.repository);
             self.is_due |= elsewhere.is_some();
             (self.needs_retention, self.needs_prune) = (false, false);
             (self.health, self.report.damage) = Default::default();
+        }
+        let is_new = !was_ordered && order.has_repository();
+        if let Some(last) = self.report.newest.take_if(|_| is_new) {
+            // A new policy, or a new deployment of this name, gets a first backup. The retention spares the last one.
+            self.restored_id = last.id;
         }
         if order.retention != self.order.retention {
             self.clear_retention_failure();

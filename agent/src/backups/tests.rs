@@ -115,14 +115,18 @@ async fn first_backup_follows_the_first_start_within_five_minutes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deployment_that_is_created_again_keeps_its_last_backup_as_the_newest() {
-    let mut site = backed_up(hourly()).await;
-    for order in [BackupOrder { repository: String::new(), ..hourly() }, hourly()] {
+async fn deployment_that_is_created_again_gets_a_first_backup_and_keeps_the_earlier_one() {
+    let mut site =
+        backed_up(BackupOrder { retention: Retention::parse("last=1"), ..hourly() }).await;
+    site.world().data = "rows 0".to_owned();
+    site.world().origin += 1;
+    let again = site.order.clone();
+    for order in [BackupOrder { repository: String::new(), ..hourly() }, again] {
         site.order = order;
         site.send_orders();
-        site.pass_minutes(10).await;
+        site.pass_minutes(5).await;
     }
-    assert_eq!(site.count("save"), 1);
+    assert_eq!(site.stored(), ["rows 1", "rows 0"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! Volumes: rows for the volumes that jobs get, reports of agents, imports and deletions.
 
+mod deleted_data;
 mod expected;
 mod host_folder;
 mod loss;
@@ -166,6 +167,7 @@ impl Decision<'_> {
     }
 
     pub(super) fn request_volume_deletion(&mut self, key: VolumeKey) {
+        self.note_backup_before_deletion(&key);
         if self.state.is_current_copy(&key) {
             self.data_replaced(&key);
         }

@@ -26,6 +26,9 @@ impl Decision<'_> {
             });
             self.end_other_losses(volume);
         }
+        if restore.source.options.kept.is_none() && !*restore.source.options.is_local {
+            self.forget_deletions(key, volumes);
+        }
         let filled = volumes.iter().filter(|volume| !restore.set_aside.contains(&volume.id));
         self.record_restored(key, restore, &Vec::from_iter(filled.cloned()));
     }

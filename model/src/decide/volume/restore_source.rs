@@ -78,6 +78,9 @@ impl Decision<'_> {
             self.state.check_repository(key, &source)?;
         }
         let mut source = RestoreSource { options: options.clone().into(), ..source };
+        if id.is_none() {
+            self.check_hides_no_deleted_data(key, replaced, &source)?;
+        }
         let record = self.state.backups.get(key).filter(|_| options.from.is_none());
         if let Some(copy) = record.and_then(|record| record.update.find(&source.id)) {
             source.time = Some(copy.time);
