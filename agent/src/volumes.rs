@@ -66,6 +66,8 @@ pub struct VolumeStore {
     host_paths: Vec<String>,
     /// The locks that are in use, by the folder of their deployment and cluster.
     start_locks: Mutex<BTreeMap<PathBuf, Arc<users::StartLock>>>,
+    /// The same for host folders, by their real paths.
+    folder_locks: Mutex<BTreeMap<PathBuf, Arc<users::StartLock>>>,
     /// Held during the renames of an exchange, between which a volume seems to be gone.
     exchanging: Mutex<()>,
     temporaries: AtomicU64,
@@ -100,6 +102,7 @@ impl VolumeStore {
             docker_paths,
             host_paths: Vec::new(),
             start_locks: Mutex::default(),
+            folder_locks: Mutex::default(),
             exchanging: Mutex::default(),
             temporaries: AtomicU64::default(),
             marking: Mutex::default(),

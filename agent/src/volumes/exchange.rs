@@ -112,14 +112,17 @@ impl VolumeStore {
             nix::unistd::syncfs(File::open(new)?).map_err(io::Error::from)?;
         }
         // The trash is dropped after the lock: removing its files may take long, and must not delay a start.
-        let lock = self.start_lock(&cluster);
-        let _no_starts = lock.blocking_write();
+        let ids = Vec::from_iter(all.iter().map(|filling| &filling.key.id));
+        let locks = self.start_locks_of(&cluster, &ids);
+        let _no_starts = Vec::from_iter(locks.iter().map(|lock| lock.blocking_write()));
         self.settle(&cluster)?;
         if terms.purpose == Purpose::Restore && self.has_restored(&cluster, terms.revision) {
             return Ok(());
         }
         all.iter().try_for_each(|filling| self.check_can_fill(&filling.key, terms.replace))?;
-        let planned = self.make_stand_ins(&all).and_then(|()| self.plan(&all, terms, &mut trash));
+        let copied = all.iter().try_for_each(|filling| self.make_stand_in(&filling.key));
+        let planned =
+            copied.map_err(VolumeError::from).and_then(|()| self.plan(&all, terms, &mut trash));
         let intent = planned.inspect_err(|_| Self::remove_stand_ins(&cluster))?;
         let _unseen = storage::lock(&self.exchanging);
         let file = cluster.join(INTENT);
@@ -132,13 +135,6 @@ impl VolumeStore {
             std::mem::forget(trash);
         }
         Ok(done?)
-    }
-
-    fn make_stand_ins(&self, all: &[Filling]) -> Result<(), VolumeError> {
-        let mut folders = all.iter().filter(|filling| filling.key.id.host_folder().is_some());
-        folders.clone().try_for_each(|filling| self.make_stand_in(&filling.key))?;
-        // A job of another deployment may have started during the copies.
-        folders.try_for_each(|filling| self.check_unused(&filling.key))
     }
 
     fn plan(

@@ -107,6 +107,7 @@ const TESTS: &[Test] = &tests![
     pause::pause_ends_by_itself_and_fails_no_probe,
     pause::stop_lease_and_kill_outrank_a_pause,
     pause::backup_is_of_one_instant_or_none,
+    pause::backup_of_a_host_folder_pauses_the_writers_of_other_deployments,
     pause::dump_stands_only_for_the_volumes_of_its_application,
     pause::dump_counts_only_if_its_command_succeeds,
     relay::outward_connection_fails_as_the_real_one,

@@ -214,6 +214,31 @@ pub(crate) async fn backup_is_of_one_instant_or_none() {
     all_grow(&fixture.path(DATA), 2).await;
 }
 
+pub(crate) async fn backup_of_a_host_folder_pauses_the_writers_of_other_deployments() {
+    let Some(mut fixture) = container::open().await else { return };
+    fixture.offer_all().await;
+    let top = tempfile::tempdir().unwrap();
+    let folder = top.path().join("uploads");
+    fs::create_dir(&folder).and_then(|()| fs::write(folder.join("m"), vec![1; 32 << 20])).unwrap();
+    let required = vec![format!("shop/north/till/2:{}", folder.display())];
+    let request = CaptureRequest { required, ..request(CaptureMethod::Pause) };
+    for (job, read_only) in [("reader", true), ("writer", false)] {
+        let mut spec = container::job(&fixture, &["run"], serde_json::Value::Null);
+        spec.data_dir = fixture.path(&DATA.replace("shop", job));
+        let (path, host_path) = ("/www".to_owned(), top.path().display().to_string());
+        spec.process.volumes.push(model::Volume {
+            path,
+            host_path,
+            read_only,
+            ..Default::default()
+        });
+        fixture.up(&name(job), spec).await;
+        let request = CaptureRequest { set: job.to_owned(), ..request.clone() };
+        let captured = DiskBackups::of(&fixture.driver).capture(&request).await.unwrap();
+        assert_eq!(captured.paused_ms == 0, read_only, "{captured:?}");
+    }
+}
+
 pub(crate) async fn dump_stands_only_for_the_volumes_of_its_application() {
     let Some(fixture) = container::open().await else { return };
     for (application, volumes) in [("db", ["rows", "uploads"]), ("web", ["uploads", "pages"])] {

@@ -301,6 +301,9 @@ impl State {
             };
             !set.keeps_jobs_on(&copy.host) && !self.users_of_volume(copy).all(may_overlap)
                 || self.task_with_volume(copy).is_some()
+                // An update has given it the folder during the download, and it is being stopped.
+                || copy.host == set.key.host
+                    && self.other_users_of_folder(copy).any(|(_, user)| !user.scheduled.active)
         };
         let mut copies = set.volumes.iter().flat_map(|key| self.displaced_copies(key));
         match set.restore.step {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use guard::control::{GuardRequest, ask};
 use guard::files::boottime_ms;
 use guard::pause::{JobPause, PauseError};
-use model::BackupCause;
+use model::{BackupCause, VolumeId};
 
 use super::capture::{Source, interrupted};
 use super::{DiskBackups, of_volume};
@@ -46,6 +46,10 @@ pub(super) type Check<'a> = &'a mut dyn FnMut(u64) -> Result<(), BackupError>;
 /// Copies the volumes, and makes a check before each write.
 type CopyAll<'a> = &'a mut dyn FnMut(Check<'_>) -> Result<(), BackupError>;
 
+fn ids_of<'a>(sources: &[&'a Source]) -> Vec<&'a VolumeId> {
+    sources.iter().map(|source| &source.key.id).collect()
+}
+
 fn job_name(user: &User) -> String {
     if user.spec.is_task() {
         format!("a task of {}", user.spec.deployment)
@@ -81,19 +85,21 @@ impl DiskBackups {
         copy: CopyAll<'_>,
     ) -> Result<u64, BackupError> {
         let cluster = &self.cluster(&request.owner);
-        let lock = self.store.start_lock(cluster);
-        let no_starts = lock.blocking_write();
+        let locks = self.store.start_locks_of(cluster, &ids_of(sources));
+        let no_starts = Vec::from_iter(locks.iter().map(|lock| lock.blocking_write()));
         let writers = self.writers(cluster, sources)?;
         let since_ms = boottime_ms();
         let is_late = || boottime_ms().saturating_sub(since_ms) >= self.pause_ms_max;
         if writers.is_empty() {
             // This copy may take any time, but delays a start no longer than a pause would.
-            let (starts, mut no_starts) = (no_starts.load(Ordering::Relaxed), Some(no_starts));
+            let starts: u64 = no_starts.iter().map(|count| count.load(Ordering::Relaxed)).sum();
+            let mut no_starts = Some(no_starts);
             copy(&mut |_| {
                 no_starts.take_if(|_| is_late());
                 Ok(())
             })?;
-            if no_starts.is_none() && lock.blocking_read().load(Ordering::Relaxed) != starts {
+            let counts = locks.iter().map(|lock| lock.blocking_read().load(Ordering::Relaxed));
+            if no_starts.is_none() && counts.sum::<u64>() != starts {
                 return Err(interrupted("a job has started during the copy"));
             }
             return Ok(0);
@@ -116,8 +122,7 @@ impl DiskBackups {
 
     /// The jobs and tasks that may change the sources. Fails unless all can be paused.
     fn writers(&self, cluster: &Path, sources: &[&Source]) -> Result<Vec<User>, BackupError> {
-        let mut users = self.store.users(cluster)?;
-        users.retain(|user| sources.iter().any(|source| user.writes(&source.key.id)));
+        let users = self.store.writers(cluster, &ids_of(sources))?;
         for user in &users {
             let state = ask::<JobState>(&user.dir, GuardRequest::Status).ok();
             match state.filter(|state| state.phase == GuardPhase::Running) {

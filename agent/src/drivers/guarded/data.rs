@@ -55,9 +55,18 @@ impl GuardedDriver {
 
     /// Like [`Self::hold_volumes`], for the last step of a start. Control may have moved a `stop` job during a long wait,
     /// so its start has to be planned again.
-    pub(super) async fn hold_for_launch(&self, spec: &JobSpec) -> Result<StartHold, DriverError> {
+    pub(super) async fn hold_for_launch(
+        &self,
+        spec: &JobSpec,
+    ) -> Result<Vec<StartHold>, DriverError> {
         let since_ms = boottime_ms();
-        let held = self.hold_volumes(&spec.data_dir).await?;
+        let mut held = vec![self.hold_volumes(&spec.data_dir).await?];
+        let folders = self.volumes.hold_folders(&spec.process).await;
+        held.extend(
+            folders.map_err(|error| {
+                DriverError::disk("cannot wait for the job's host paths", error)
+            })?,
+        );
         let has_waited = boottime_ms().saturating_sub(since_ms) > WAIT_MS_MAX;
         if has_waited && spec.on_disconnect == OnDisconnect::Stop && !spec.is_task() {
             return Err(DriverError::transient(

@@ -2,7 +2,7 @@
 
 use super::restore_source::no_backup;
 use crate::{
-    Backup, BackupKey, DataLoss, LossCause, Name, Rejection, Restore, RestoreCommand,
+    Backup, BackupKey, DataLoss, JobKey, LossCause, Name, Rejection, Restore, RestoreCommand,
     RestoreOptions, RestoreProgress, RestoreSource, RestoreStep, Revision, Slot, VolumeId,
     VolumeKey,
     decide::{Decided, Decision, check, check::CheckResult, done},
@@ -54,6 +54,22 @@ impl Decision<'_> {
             format!("wait, or end that with `{} --cancel`", command_for(&BackupKey::of(at)));
         let message = format!("volume {key} is being restored on host {}", at.host);
         Err(Rejection { remedy, ..Code::Restoring.reject(message).at("volume") })
+    }
+
+    /// Rejects the restore of a host folder to which a job of another deployment may be writing.
+    pub(super) fn check_folders_unshared(&self, volumes: &[VolumeKey]) -> CheckResult {
+        for key in volumes {
+            let Some((job, _)) = self.state.other_users_of_folder(key).next() else { continue };
+            let (path, JobKey { deployment, cluster, .. }) =
+                (key.id.host_folder().unwrap_or_default(), job);
+            let message = format!("job {job} can write to the host path {path} on {}", key.host);
+            let remedy = format!(
+                "run `muster stop {deployment} --cluster {cluster} --wait` first, and start it after the restore"
+            );
+            let rejection = Code::InUse.reject(message).with("by", format!("jobs/{job}"));
+            return Err(Rejection { remedy, ..rejection.at("resource") });
+        }
+        Ok(())
     }
 
     pub(super) fn restore_with_volumes(
@@ -131,6 +147,7 @@ impl Decision<'_> {
             let message = format!("deployment {deployment} has no volume on the cluster {cluster}");
             return no_backup("resource", message, "start it once, and then restore");
         }
+        self.check_folders_unshared(&volumes)?;
         self.cancel_restore(key);
         for volume in &volumes {
             self.check_not_restoring(volume)?;

@@ -137,6 +137,7 @@ impl Decision<'_> {
             let remedy = "move the data with `muster volume export` and `muster volume import`";
             return no_backup("volume", message, remedy);
         }
+        self.check_folders_unshared(&volumes)?;
         let mut source = source_with_id(&format!("replaced-{revision}"));
         source.options.kept = Some(revision);
         self.check_agent_restores(key, &source)?;

@@ -2,8 +2,18 @@
 
 use super::{RestoreSet, RestoreStep};
 use crate::{
-    DatabaseServer, DriverKind, JobKey, Name, Placement, PlantedBug, Slot, State, Workload,
+    DatabaseServer, DriverKind, Job, JobKey, Name, Placement, PlantedBug, Slot, State, VolumeKey,
+    Workload, has_stopped, volume::host_folder::is_within,
 };
+
+/// Whether a job of another deployment can write to this host folder, through it or a folder above or below it.
+fn shares_folder(job: &JobKey, workload: &Workload, key: &VolumeKey) -> bool {
+    let Some(path) = key.id.host_folder().filter(|_| job.deployment != key.deployment) else {
+        return false;
+    };
+    let mut mounted = workload.process.host_folders().into_iter();
+    mounted.any(|other| is_within(other, path) || is_within(path, other))
+}
 
 impl State {
     /// The restore for which a job or task has to wait, on every host or on this one.
@@ -33,7 +43,48 @@ impl State {
             is_here || set.volumes.iter().any(|key| own.contains(&key.id) && !self.is_per_host(key))
         };
         let own = self.restores_in(&job.tenant, &job.deployment, &job.cluster);
-        own.into_iter().find(holds).or_else(|| self.dump_of_provider(job, workload))
+        (own.into_iter().find(holds))
+            .or_else(|| self.dump_of_provider(job, workload))
+            .or_else(|| self.restore_of_shared_folder(job, workload, host))
+    }
+
+    /// The restore of another deployment that fills a host folder in which the job can write.
+    fn restore_of_shared_folder(
+        &self,
+        job: &JobKey,
+        workload: &Workload,
+        host: Option<&Name>,
+    ) -> Option<RestoreSet<'_>> {
+        workload.process.host_folders().first()?;
+        let host = host.or_else(|| self.jobs.get(job).and_then(Job::last_host))?;
+        let all = self.restores_on(&job.tenant, host);
+        let is_loading = |set: &RestoreSet<'_>| set.restore.step == RestoreStep::Load;
+        let has_load =
+            all.iter().any(|set| is_loading(set) && set.key.deployment == job.deployment);
+        // A load comes after the exchange and waits for jobs, which must not wait for it in turn.
+        let may_need_job = |set: &RestoreSet<'_>| {
+            let row = self.deployment(&job.tenant, &set.key.deployment);
+            let mut providers = row.into_iter().flat_map(|row| row.links.providers.values());
+            is_loading(set) && (has_load || providers.any(|name| *name == job.deployment))
+        };
+        all.into_iter().find(|set| {
+            set.volumes.iter().any(|key| shares_folder(job, workload, key)) && !may_need_job(set)
+        })
+    }
+
+    /// The copies of other deployments' jobs that may be writing to this host folder.
+    pub(crate) fn other_users_of_folder<'a>(
+        &'a self,
+        key: &'a VolumeKey,
+    ) -> impl Iterator<Item = (&'a JobKey, &'a Placement)> {
+        let jobs = self.jobs_on(&key.tenant, &key.host);
+        let jobs = jobs.take_while(|_| key.id.host_folder().is_some());
+        let copies = jobs.flat_map(|(job, row)| row.placements.iter().map(move |copy| (job, copy)));
+        copies.filter(|(job, copy)| {
+            copy.host == key.host
+                && !has_stopped(copy)
+                && shares_folder(job, &copy.scheduled.workload, key)
+        })
     }
 
     /// Whether control has to end this copy of a job for a restore.
@@ -43,7 +94,8 @@ impl State {
         // That would uninstall a release.
         workload.driver != DriverKind::Helm
             && obstacle.is_some_and(|set| {
-                set.restore.step != RestoreStep::Fetch && !set.keeps_jobs_on(&copy.host)
+                let is_kept = set.keeps_jobs_on(&copy.host) && set.key.deployment == job.deployment;
+                set.restore.step != RestoreStep::Fetch && !is_kept
             })
     }
 
