@@ -3,8 +3,8 @@
 use crate::FleetView;
 use api::{schedule::local_text, v1::Health};
 use model::{
-    BackupKey, BeforeUpdate, CopyEvent, CopyEventKind, CopyState, Deployment, Job, JobKey, Phase,
-    Timestamp,
+    BackupKey, BeforeUpdate, CopyEvent, CopyEventKind, CopyState, Deployment, Job, JobKey, Name,
+    Phase, Timestamp,
 };
 
 /// An event on one host.
@@ -52,6 +52,12 @@ fn note<'a>(key: &'a BackupKey, event: &CopyEvent) -> CopyNote<'a> {
     CopyNote { key, kind, health, since: event.time, title, text }
 }
 
+fn way_back(deployment: &Name) -> String {
+    format!(
+        "if the update has changed the data, `muster rollback {deployment} --with-data` restores the copy from before it"
+    )
+}
+
 impl<'a> FleetView<'a> {
     /// The events about the present update of a deployment. Its acceptance or correction ends them.
     pub(crate) fn copy_notes(self, row: &'a Deployment) -> impl Iterator<Item = CopyNote<'a>> {
@@ -79,12 +85,8 @@ impl<'a> FleetView<'a> {
         let mut copies = self.state.backups.get(&at)?.update.copies.iter();
         let has_copy = copies
             .any(|copy| copy.state == CopyState::Needed && current.spec_revision < copy.before);
-        (has_copy && !self.state.is_covered_by_earlier_version(key, job)).then(|| {
-            format!(
-                "if the update has changed the data, `muster rollback {} --with-data` restores the copy from before it",
-                key.deployment
-            )
-        })
+        (has_copy && !self.state.is_covered_by_earlier_version(key, job))
+            .then(|| way_back(&key.deployment))
     }
 
     /// See `DeploymentProgress.data_warning`.
@@ -108,11 +110,14 @@ impl<'a> FleetView<'a> {
             matches!(copy.state, CopyState::Needed | CopyState::Outlived)
         };
         let mut records = self.state.backups_of(self.tenant, Some(name), None);
-        let has_copy = (is_held || row.undone_failure().is_some())
-            && records.any(|(_, record)| record.update.copies.iter().any(is_awaited));
-        has_copy.then(|| {
-            format!("the failed update may have changed the data; `muster rollback {name} --with-data` brings back the copy from before it")
-        })
+        let has_failed = || {
+            let mut jobs = self.state.jobs_with_errors(self.tenant, name, None);
+            is_held
+                || row.undone_failure().is_some()
+                || jobs.any(|(key, job)| self.data_advice(key, job).is_some())
+        };
+        let has_copy = records.any(|(_, record)| record.update.copies.iter().any(is_awaited));
+        (has_copy && has_failed()).then(|| way_back(name))
     }
 
     /// The waits for later changes do not include hosts that are out of contact, so their pending restores are named.
@@ -156,13 +161,7 @@ impl<'a> FleetView<'a> {
     fn event_warning(self, row: &Deployment) -> Option<String> {
         let view = FleetView::new(self.state, self.tenant, self.now);
         let mut notes = view.copy_notes(row);
-        let Some(first) = notes.next() else {
-            self.state.backups_of(self.tenant, Some(&row.meta.name), None).next()?;
-            let mut jobs = self.state.jobs_with_errors(self.tenant, &row.meta.name, None);
-            return jobs.find_map(|(key, job)| {
-                Some(format!("on {}, {}", key.cluster, self.data_advice(key, job)?))
-            });
-        };
+        let first = notes.next()?;
         Some(match notes.count() {
             0 => first.text,
             more => format!("{}; `muster status` shows {more} more", first.text),

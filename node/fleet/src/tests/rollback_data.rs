@@ -121,3 +121,25 @@ fn a_site_without_a_copy_fails_the_wait_only_if_the_update_has_reached_it() {
         assert_eq!(verdict.text.contains("shop/c12"), has_failed, "{}", verdict.text);
     }
 }
+
+#[test]
+fn a_failed_update_names_the_way_back_only_if_a_host_has_a_copy_for_it() {
+    for (state, is_named) in
+        [(CopyState::Needed, true), (CopyState::Outlived, true), (CopyState::Restored, false)]
+    {
+        let mut fleet = Fleet::with_copies(&[1], &[1], 0);
+        let mut update = fleet.state.backups.get(&key(1)).unwrap().update.0.clone();
+        update.copies[0].state = state;
+        let report = Box::new(BackupReport { update: update.into(), ..Default::default() });
+        fleet.volume_command(VolumeCommand::Backup(key(1), BackupCommand::Report(report)));
+        let names_way_back = |fleet: &Fleet| {
+            let row = fleet.state.deployment(&fleet.tenant, &name("shop")).unwrap();
+            let warning = fleet.view().data_warning(row).unwrap_or_default();
+            warning.contains("`muster rollback shop --with-data`")
+        };
+        assert!(!names_way_back(&fleet));
+        fleet.crashed = model::Phase::Failed;
+        (0..2).for_each(|_| fleet.settle(|_| true));
+        assert_eq!(names_way_back(&fleet), is_named, "{state:?}");
+    }
+}
