@@ -3978,7 +3978,7 @@ export type VolumeChunk = {
   data: string;
 };
 
-export type VolumeState = "in_use" | "unused" | "left_behind" | "deleting" | "lost" | "restoring";
+export type VolumeState = "in_use" | "unused" | "left_behind" | "deleting" | "lost" | "restoring" | "awaiting_data";
 
 export type VolumeTask = {
   action?: VolumeTaskAction;

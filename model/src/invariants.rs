@@ -253,7 +253,10 @@ impl Violations {
         for (key, meta) in tenants.chain(hosts).chain(clusters).chain(deployments) {
             let Some(deletion) = &meta.deletion else { continue };
             let waiting_on = decide::waiting_on(state, &key);
-            let right = !waiting_on.is_empty() && deletion.waiting_on == waiting_on;
+            // The list of a host's unmoved volumes depends on too many rows to follow each change at once.
+            let is_for_data = waiting_on.is_empty() && *deletion.moves_data && !deletion.force;
+            let right = !deletion.waiting_on.is_empty()
+                && (is_for_data || deletion.waiting_on == waiting_on);
             self.expect(right, "deletion", format!("{key} waits for {waiting_on:?}"));
         }
     }

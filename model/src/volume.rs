@@ -364,6 +364,7 @@ impl State {
     /// Writes or removes a volume.
     pub(crate) fn put_volume(&mut self, key: VolumeKey, row: Option<Arc<StoredVolume>>) {
         let on = (key.tenant.clone(), key.host.clone());
+        self.mark_hosts_of(&key);
         for (index, is_in) in [
             (
                 &mut self.index.changed_files,
@@ -395,6 +396,5 @@ impl State {
                 self.volumes.remove(&key);
             }
         }
-        self.dirty.hosts.insert(on);
     }
 }

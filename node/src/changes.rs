@@ -18,6 +18,7 @@ pub(crate) mod drift;
 mod dry_run;
 pub(crate) mod folder;
 mod images;
+pub(crate) mod last_host;
 mod lookup;
 mod manifests;
 pub(crate) mod people;

@@ -178,6 +178,7 @@ impl ResourceApi {
                     .into_iter()
                     .chain(of_required)
                     .chain(of_people)
+                    .chain(crate::changes::last_host::of_deletion(state, &call.request))
                     .chain(crate::changes::backups::of_deletion(state, &call.request.resource))
                     .chain(crate::changes::drift::warning(state, &call.request.resource)),
             )

@@ -216,7 +216,7 @@ function more({ meta: { name, resource: own }, cordoned, contact, declared_lost,
       name,
       destroys: () => true,
       next: link("hosts"),
-      text: "Its jobs stop, and muster no longer tracks its volumes.",
+      text: "Its jobs move to other hosts of its cluster with their data. If there is none, they stop, and the data stays on its disk. This cannot be undone.",
       change: () => ({ calls: [step("Hosts/Delete", { resource: own })], command: muster("host", "delete", name) }),
     });
   offer(name, [

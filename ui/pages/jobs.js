@@ -137,7 +137,7 @@ const accept = ({ name, host, deployment, state, resource: own }) =>
     method: "Volumes/AcceptLoss",
     name: deployment,
     destroys: () => true,
-    text: `Its job ${state === "lost" ? "starts" : "continues"} without the data, and backups resume. If it has a backup, restore that instead.`,
+    text: `Its job ${["lost", "awaiting data"].includes(state) ? "starts" : "continues"} without the data, and backups resume. If it has a backup, restore that instead.`,
     change: () => ({ calls: [step("Volumes/AcceptLoss", { resource: own, host })], command: muster("volume", "accept-loss", name, `--host=${host}`) }),
   });
 

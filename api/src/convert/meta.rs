@@ -41,7 +41,7 @@ pub(crate) fn to_proto(key: &Key, meta: &Meta) -> v1::Meta {
 }
 
 fn deletion_to_proto(deletion: &Deletion) -> v1::Deletion {
-    let Deletion { requested_at, force, waiting_on, keep_releases } = deletion.clone();
+    let Deletion { requested_at, force, waiting_on, keep_releases, .. } = deletion.clone();
     let requested_at = Some(field::time(requested_at));
     v1::Deletion { requested_at, force, waiting_on, keep_releases: *keep_releases }
 }

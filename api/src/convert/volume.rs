@@ -25,6 +25,8 @@ pub fn to_proto(state: &State, key: &VolumeKey, copy: &StoredVolume) -> v1::Stor
         v1::VolumeState::Deleting
     } else if copy.restore.is_some() {
         v1::VolumeState::Restoring
+    } else if copy.is_lost() && copy.is_awaited() {
+        v1::VolumeState::AwaitingData
     } else if copy.is_lost() {
         v1::VolumeState::Lost
     } else if !used_by.is_empty() && copy.doubt.is_none() {

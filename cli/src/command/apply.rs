@@ -4,21 +4,21 @@ mod contents;
 mod export;
 mod import;
 mod plan;
+mod send;
 mod sources;
 
 pub(super) use plan::{Arguments as PlanArguments, run as plan};
+pub(super) use send::{send, send_manifests, send_patch};
 
 use crate::{
-    client::request_id,
     command::{Session, image, wait::WaitFlag},
     failure::{Failure, exit},
     manifest_files::{ManifestFiles, joined, read_bytes},
     render::short,
     resource_kind::ResourceKind,
-    retry::CallKind,
 };
 use api::{
-    reason::{IMAGE_FETCHING, INVALID_MANIFEST},
+    reason::INVALID_MANIFEST,
     rpc,
     v1::{self, document::Draft},
 };
@@ -276,61 +276,6 @@ async fn with_other_errors(
     errors.sort_by_key(place);
     errors.dedup_by_key(|error| place(error));
     Failure::from_status(&api::status::manifest_errors::status(errors, None))
-}
-
-/// Applies all manifests, or none.
-pub(super) async fn send_manifests(
-    session: &Session,
-    request: v1::ApplyManifestsRequest,
-) -> Result<v1::ApplyResponse, Failure> {
-    // The control nodes fetch the charts of an import themselves, which may take long.
-    let is_slow = !request.data.is_empty()
-        || request.files.iter().any(|file| manifest::import::is_foreign(&file.text));
-    let sent = session.guarded_change(async |validate_only, confirmed| {
-        let request = v1::ApplyManifestsRequest {
-            validate_only,
-            request_id: request_id()?,
-            at_revision: if request.at_revision == 0 { confirmed } else { request.at_revision },
-            ..request.clone()
-        };
-        loop {
-            match call(session, &request, is_slow).await {
-                Err(failure) if failure.reason == IMAGE_FETCHING && !validate_only => {
-                    session.printer.say(&failure.message)
-                }
-                answer => return answer,
-            }
-        }
-    });
-    sent.await
-}
-
-async fn call(
-    session: &Session,
-    request: &v1::ApplyManifestsRequest,
-    is_slow: bool,
-) -> Result<v1::ApplyResponse, Failure> {
-    let (method, request) = (rpc::apply::ApplyManifests, request.clone());
-    if is_slow {
-        session.client.call_as(CallKind::Idempotent, method, request).await
-    } else {
-        session.client.computed_change(method, request).await
-    }
-}
-
-/// Applies one complete resource.
-pub(super) async fn send(session: &Session, draft: Draft) -> Result<v1::ApplyResponse, Failure> {
-    let sent = session.guarded_change(async |validate_only, confirmed| {
-        let documents = vec![v1::Document { draft: Some(draft.clone()) }];
-        let request = v1::ApplyRequest {
-            documents,
-            validate_only,
-            request_id: request_id()?,
-            at_revision: confirmed,
-        };
-        session.client.change(rpc::apply::Apply, request).await
-    });
-    sent.await
 }
 
 /// Prints the outcome of each resource; after a dry run also the changed fields and the effect on jobs.

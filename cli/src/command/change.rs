@@ -89,6 +89,16 @@ impl Session {
         self.send_change(self.may_ask(), send).await
     }
 
+    /// Like [`Session::guarded_change`]. One that `removes_hosts` is also tried without a terminal, because it needs
+    /// consent if it stops a cluster.
+    pub(super) async fn change_of_hosts<A: ChangeResponse>(
+        &self,
+        removes_hosts: bool,
+        send: impl AsyncFn(bool, u64) -> Result<A, Failure>,
+    ) -> Result<A, Failure> {
+        self.send_change(self.may_ask() || removes_hosts && !self.yes, send).await
+    }
+
     /// Like [`Session::guarded_change`], but it names the data that jobs lose even if it does not ask.
     pub(super) async fn change_naming_data<A: ChangeResponse>(
         &self,
@@ -131,8 +141,14 @@ impl Session {
 
     /// Shows what a tried change costs, and asks if it can. Returns the revision of the confirmed plan; 0 without a question.
     fn review(&self, tried: &impl ChangeResponse) -> Result<u64, Failure> {
-        let has = |code: &str| tried.warnings().iter().any(|warning| warning.code == code);
-        let of_warning = if has("DELETES_CLAIMS") || has("UNINSTALLS") {
+        let find = |code: &str| tried.warnings().iter().find(|warning| warning.code == code);
+        let has = |code: &str| find(code).is_some();
+        if let Some(stop) = find("STOPS_CLUSTER").filter(|_| !self.yes && !self.may_ask()) {
+            require_consent(&stop.message)?;
+        }
+        let of_warning = if has("STOPS_CLUSTER") {
+            Some("this leaves a cluster without a host")
+        } else if has("DELETES_CLAIMS") || has("UNINSTALLS") {
             Some("this uninstalls Helm releases")
         } else if has("DATA_REPLACED") {
             Some("this sets aside the data that was written since the update")

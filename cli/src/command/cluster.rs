@@ -66,7 +66,9 @@ pub enum Verb {
     },
     /// Remove hosts from a cluster; their jobs move to other hosts with their data
     #[command(after_help = "Examples:\n  \
-        muster cluster remove-host north till-17")]
+        muster cluster remove-host north till-17\n\
+        \n\
+        Removing the last host stops the cluster's jobs, and needs a confirmation or --yes.")]
     RemoveHost {
         /// Name of the cluster
         name: String,

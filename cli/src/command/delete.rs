@@ -309,7 +309,7 @@ async fn ask(
             }
         }
     };
-    session.guarded_change(send).await
+    session.change_of_hosts(kind == ResourceKind::Host, send).await
 }
 
 #[cfg(test)]

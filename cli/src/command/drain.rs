@@ -59,7 +59,14 @@ async fn wait(session: &Session, name: &str, span: Duration) -> Result<(), Failu
     let (mut poll, mut said, mut moved) = (Poll::new(session, span), Vec::new(), BTreeMap::new());
     loop {
         let asked = v1::GetRequest { resource: resource.clone(), ..Default::default() };
-        let host = session.client.call(rpc::hosts::Get, asked).await?;
+        let host = match session.client.call(rpc::hosts::Get, asked).await {
+            // Its deletion has waited for this drain.
+            Err(missing) if missing.code == "NOT_FOUND" => {
+                session.printer.say(&format!("host {name} is deleted"));
+                return Ok(());
+            }
+            found => found?,
+        };
         let lines: Vec<String> = host.moves.iter().map(progress).collect();
         lines
             .iter()

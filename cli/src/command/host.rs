@@ -145,7 +145,10 @@ pub enum Verb {
     /// Delete a host
     #[command(after_help = "Examples:\n  \
         muster host delete till-17\n  \
-        muster host delete till-17 --force")]
+        muster host delete till-17 --force\n\
+        \n\
+        Its jobs first move with their data. Deleting the last host of a cluster stops them,\n\
+        and needs a confirmation or --yes.")]
     Delete {
         /// Name of the host
         name: String,

@@ -60,6 +60,8 @@ pub struct Deletion {
     pub waiting_on: Vec<String>,
     /// Whether the Helm releases of a cluster stay installed.
     pub keep_releases: Added<1015, bool>,
+    /// Whether another host could succeed this one at the time of the request, so that its data is to move.
+    pub moves_data: Added<1871, bool>,
 }
 
 /// A reference to an owner.

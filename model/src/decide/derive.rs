@@ -100,7 +100,10 @@ impl Decision<'_> {
     fn is_done(&mut self, key: &Key) -> bool {
         let meta = super::deletion::meta(&self.state, key);
         let Some(deletion) = meta.and_then(|meta| meta.deletion.as_ref()) else { return false };
-        let waiting_on = waiting_on(&self.state, key);
+        let mut waiting_on = waiting_on(&self.state, key);
+        if let (Key::Host(tenant, host), true) = (key, waiting_on.is_empty()) {
+            waiting_on = self.state.unmoved_volumes(tenant, host);
+        }
         if waiting_on.is_empty() || PlantedBug::DeleteTooEarly.is_planted() {
             return true;
         }
@@ -127,6 +130,8 @@ impl Decision<'_> {
             self.emit(Event::DeploymentClusterRemoved { tenant, deployment, cluster });
             self.drop_losses_in(&at);
             self.end_moves_in(&at);
+            let hosts = self.state.hosts_that_stay_for(self.state.volumes_in(&at.0, &at.1, &at.2));
+            self.state.dirty.hosts.extend(hosts);
             return self.retarget_providers(&at.0, providers, &at.2);
         }
         let note = self.state.due_label_note(&at).map(Box::new);

@@ -6,11 +6,15 @@ use crate::{Deletion, Key, Meta, Name};
 impl StateWriter<'_> {
     pub(super) fn deletion_requested(&mut self, key: &Key, force: bool) {
         let requested_at = self.context.time;
+        let moves_data = !self.is_before(18)
+            && matches!(key, Key::Host(tenant, host) if self.state.has_successor(tenant, host));
         self.change_meta(key, |meta| match &mut meta.deletion {
             Some(deletion) => deletion.force |= force,
             None => {
                 let (waiting_on, keep_releases) = Default::default();
-                let deletion = Deletion { requested_at, force, waiting_on, keep_releases };
+                let moves_data = moves_data.into();
+                let deletion =
+                    Deletion { requested_at, force, waiting_on, keep_releases, moves_data };
                 meta.deletion = Some(Box::new(deletion));
             }
         });

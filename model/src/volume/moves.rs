@@ -4,6 +4,7 @@
 //! jobs keep their orders until the end, so the old host can start them again alone. It gives that right up in
 //! [`MoveStep::Seal`], and only then may the new host put the data in place. One entry then makes its copies the current ones.
 
+mod deletion;
 mod group;
 mod idle;
 mod review;

@@ -166,4 +166,25 @@ mod tests {
         let found: Vec<_> = section.findings.iter().map(|finding| finding.status).collect();
         assert_eq!(found, [Status::Warning, Status::Ok, Status::Ok, Status::Warning]);
     }
+
+    #[test]
+    fn unused_data_is_named_with_its_size_although_all_volumes_have_a_backup() {
+        let left = v1::data_review::Finding {
+            text: "pg/north/data on h1 was left behind".to_owned(),
+            remedy: "delete it".to_owned(),
+            size_bytes: Some(3 << 20),
+        };
+        let mut review = v1::DataReview { unused: vec![left.clone()], ..Default::default() };
+        let judged = |review: &v1::DataReview| {
+            let mut section = Section::new("");
+            judge_data(&mut section, review);
+            section.findings
+        };
+        let found = judged(&review);
+        assert_eq!([found[0].status, found[1].status], [Status::Ok, Status::Warning]);
+        let size = cli::bytes_text(3 << 20);
+        assert_eq!(found[1].message, format!("{} ({size})", left.text));
+        review.without_backup.push(left);
+        assert!(judged(&review).iter().all(|finding| finding.status == Status::Warning));
+    }
 }

@@ -6,6 +6,7 @@ mod fallback;
 mod grants;
 mod intent;
 mod kept;
+mod leaving;
 mod outdated;
 mod plans;
 mod recurring;

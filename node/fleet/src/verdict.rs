@@ -45,7 +45,9 @@ impl FleetView<'_> {
             WaitGoal::Restart => self.of_restart(row, &progress, change.revision),
             WaitGoal::Run if facts.leaving.is_empty() => self
                 .of_unsent_data(row)
-                .inspect(|_| progress.done = false)
+                .inspect(|unsent| {
+                    (progress.done, progress.leaving) = (false, Some(unsent.text.clone()));
+                })
                 .or_else(|| replaced::verdict(self, row, change)),
             _ => replaced::verdict(self, row, change),
         };
@@ -288,7 +290,8 @@ impl FleetView<'_> {
         if copies.peek().is_some() && !copies.any(model::has_stopped) {
             return working("its hosts are out of contact");
         }
-        verdict(Done, Reason::Stopped, format!("deployment {name} has stopped"))
+        let place = only.as_ref().map(|only| format!(" on {only}")).unwrap_or_default();
+        verdict(Done, Reason::Stopped, format!("deployment {name} has stopped{place}"))
     }
 }
 

@@ -211,7 +211,8 @@ impl Volumes {
     async fn add_sizes(&self, tenant: &Name, volumes: &mut [v1::StoredVolume]) {
         let mut by_host: BTreeMap<Name, Vec<String>> = BTreeMap::new();
         let is_measured = |volume: &&v1::StoredVolume| {
-            volume.state() != v1::VolumeState::Lost && volume.host_path.is_none()
+            !matches!(volume.state(), v1::VolumeState::Lost | v1::VolumeState::AwaitingData)
+                && volume.host_path.is_none()
         };
         for volume in volumes.iter().filter(is_measured) {
             let Ok(host) = Name::new(&volume.host) else { continue };

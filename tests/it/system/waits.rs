@@ -180,7 +180,13 @@ fn change_of_members_waits_until_the_jobs_run_on_them() {
     muster(&cluster, &format!("cluster remove-host north {first} --wait 2m")).ok();
     let second = host();
     assert_ne!(first, second);
-    let nowhere = muster(&cluster, &format!("cluster remove-host north {second} --wait 1s"));
+    for verb in ["cluster remove-host north", "delete host"] {
+        let unasked = muster(&cluster, &format!("{verb} {second}"));
+        let says = |words: &str| unasked.stderr.contains(words);
+        assert!(unasked.code == 1 && says("stops 1 job of till") && says("--yes"), "{unasked:?}");
+    }
+    assert_eq!(host(), second);
+    let nowhere = muster(&cluster, &format!("cluster remove-host north {second} --yes --wait 1s"));
     assert!(nowhere.code == 3 && nowhere.stderr.contains("deployment till is"), "{nowhere:?}");
     muster(&cluster, &format!("cluster add-host north {first} --wait 2m")).ok();
     assert_eq!(host(), first);

@@ -32,7 +32,7 @@ pub(super) async fn push_exports(
         return Ok(described);
     }
     let trial = v1::ApplyManifestsRequest { validate_only: true, ..described };
-    super::call(session, &trial, true).await?;
+    super::send::call(session, &trial, true).await?;
     for (export, entries) in exports {
         for entry in entries {
             export.push(session, &request.tenant, entry).await?;

@@ -57,7 +57,9 @@ pub(super) fn after(session: &Session, kind: ResourceKind, resource: &str, rows:
             "its volumes stay on their hosts, until `muster delete volume`".to_owned()
         }
         ResourceKind::Host => {
-            "these volumes stay on its disk, and are listed again if it joins again".to_owned()
+            "the data of its deployments first moves to another host of the cluster, if one can get it; \
+             these copies stay on its disk, and are listed again if it joins again"
+                .to_owned()
         }
         _ => return,
     };

@@ -22,12 +22,14 @@ pub(in crate::command) struct Awaited {
     change: v1::AwaitedChange,
     /// The reasons for which the deployment is not meant to run.
     excuses: &'static [Reason],
+    /// Whether the wait has seen jobs or data that had yet to leave a host.
+    was_leaving: bool,
 }
 
 impl Awaited {
     fn new(resource: &str, (goal, revision): (WaitGoal, u64), excuses: &'static [Reason]) -> Self {
         let change = v1::AwaitedChange { revision, goal: goal.into(), ..Default::default() };
-        Self { resource: resource.to_owned(), change, excuses }
+        Self { resource: resource.to_owned(), change, excuses, was_leaving: false }
     }
 
     /// The change of this revision; 0 is the newest at the first read.
@@ -106,9 +108,8 @@ impl Awaited {
         if !is_done && !self.is_excused(&found, &verdict) {
             return Err(self.failure(session, (&found, verdict), span).await);
         }
-        if !is_done {
-            session.printer.say(&format!("not waiting: {}", verdict.text));
-        }
+        closing_line(self.name(), &verdict, self.was_leaving)
+            .inspect(|text| session.printer.say(text));
         status::absent(&found).inspect(|text| session.printer.say(text));
         if let Some(text) = found["progress"]["data_warning"].as_str() {
             session.printer.say(&format!("warning: {}", render::visible(text)));
@@ -164,6 +165,7 @@ impl Awaited {
             let has_ended = matches!(verdict.state(), VerdictState::Done | VerdictState::Failed)
                 || is_halted(&verdict)
                 || self.is_excused(&found, &verdict);
+            self.was_leaving |= verdict.reason() == Reason::Leaving;
             bar.show(&found);
             bar.log_downloads(session, &found);
             if has_ended || !poll.again().await {
@@ -248,6 +250,18 @@ impl Awaited {
     }
 }
 
+/// The last line of a wait that has not failed, unless the deployment runs and its row says so.
+fn closing_line(name: &str, verdict: &v1::Verdict, was_leaving: bool) -> Option<String> {
+    match (verdict.state(), verdict.reason()) {
+        (VerdictState::Done, Reason::Stopped) => Some(verdict.text.clone()),
+        (VerdictState::Done, _) => None,
+        (_, Reason::Stopped) if was_leaving => {
+            Some(format!("deployment {name} is stopped, and has nothing more to move"))
+        }
+        _ => Some(format!("not waiting: {}", verdict.text)),
+    }
+}
+
 /// Whether an operator has to let the change continue. Other obstacles may end during the wait, as when a cluster joins.
 fn is_halted(verdict: &v1::Verdict) -> bool {
     verdict.state() == VerdictState::NeedsPerson
@@ -272,4 +286,23 @@ pub(in crate::command) fn say_waiting(session: &Session, name: &str, span: Durat
         "waiting up to {} until deployment {name} runs",
         render::duration(parse::ms(span)).replace("m0s", "m")
     ));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_for_a_stopped_deployment_ends_on_its_result() {
+        let line = |state: VerdictState, reason: Reason, was_leaving| {
+            let (state, reason) = (state.into(), reason.into());
+            let verdict = v1::Verdict { state, reason, text: "the verdict".to_owned() };
+            closing_line("shop", &verdict, was_leaving).unwrap_or_default()
+        };
+        assert_eq!(line(VerdictState::Done, Reason::Stopped, true), "the verdict");
+        assert_eq!(line(VerdictState::Done, Reason::Running, true), "");
+        let stopped = |was_leaving| line(VerdictState::NeedsPerson, Reason::Stopped, was_leaving);
+        assert_eq!(stopped(true), "deployment shop is stopped, and has nothing more to move");
+        assert_eq!(stopped(false), "not waiting: the verdict");
+    }
 }

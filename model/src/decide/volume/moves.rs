@@ -79,8 +79,8 @@ impl Decision<'_> {
         done(format!("tenants/{tenant}/hosts/{host}"), changed || !halted.is_empty())
     }
 
-    /// Keeps a host that is being deleted until its volumes without a job have left. The planner begins the further moves
-    /// meanwhile. Only a move holds the deletion up, so it is rejected if one cannot begin.
+    /// Begins to move the volumes without a job from a host that is being deleted, and the planner begins the further
+    /// moves. A deletion cannot be taken back, so it is rejected if one cannot begin.
     pub(in crate::decide) fn begin_idle_move(
         &mut self,
         tenant: &Name,

@@ -3,7 +3,24 @@
 use super::ProblemGroup;
 use crate::{FleetView, rows::ListItem};
 use api::v1::Health;
-use model::{Host, Name};
+use model::{Host, JobKey, MoveStatus, Name};
+
+/// The ways to end the deletion of a host, which cannot be cancelled.
+fn ways_to_delete(row: &Host, stuck: &MoveStatus) -> String {
+    let (name, JobKey { deployment, cluster, .. }) = (&row.meta.name, &stuck.job);
+    let drain = format!("drain {name} --without-data");
+    let (first, consent) = if !row.is_connected() {
+        (format!("Bring {name} back"), format!("host delete {name} --force"))
+    } else if stuck.has_failed {
+        (format!("Correct that and run `muster drain {name}`"), drain)
+    } else {
+        (format!("Correct that, or run `muster cluster add-host {cluster} HOST`"), drain)
+    };
+    format!(
+        "{first}. To leave the data on its disk and start empty, run `muster {consent}` \
+         and then `muster volume accept-loss {deployment}/{cluster}`"
+    )
+}
 
 impl<'a> FleetView<'a> {
     /// Whether a host may have data to send. The members of a cluster rarely have, so their jobs are not read.
@@ -26,11 +43,17 @@ impl<'a> FleetView<'a> {
                 let cluster = self.state.cluster(self.tenant, cluster);
                 cluster.is_some_and(|cluster| cluster.spec.members.iter().any(|own| own != name))
             };
-            let stuck = statuses.find(|status| status.is_stuck && has_others(&status.job.cluster));
+            let stuck = statuses.find(|status| {
+                status.is_stuck && has_others(&status.job.cluster)
+                    || row.stays_for_its_data() && (status.is_stuck || !row.is_connected())
+            });
             let Some(stuck) = stuck else { continue };
             let mut found = ProblemGroup::new(format!("drain/{name}"), Health::Degraded, self.now);
             found.add(self, ListItem::Host(row), row.meta.updated_at);
-            let way_out = if *row.draining {
+            let way_out = if row.meta.deletion.is_some() {
+                found.title = format!("The deletion of {name} waits for its data to move");
+                ways_to_delete(row, &stuck)
+            } else if *row.draining {
                 found.title = format!("The drain of {name} cannot move its data");
                 format!("`muster uncordon {name}` ends the drain")
             } else {

@@ -30,12 +30,12 @@ pub(super) fn newest() -> Fleet {
     fleet
 }
 
-fn members(hosts: &[&str]) -> Command {
+pub(super) fn members(hosts: &[&str]) -> Command {
     let spec = ClusterSpec::of(hosts.iter().map(|own| name(own)).collect());
     Command::ApplyCluster { tenant: name("acme"), draft: draft("data"), spec }
 }
 
-fn db(change: impl FnOnce(&mut DeploymentSpec)) -> Command {
+pub(super) fn db(change: impl FnOnce(&mut DeploymentSpec)) -> Command {
     let mut wanted = spec("db", "data");
     change(&mut wanted);
     deployment("acme", "db", wanted)
@@ -50,7 +50,7 @@ fn place(fleet: &mut Fleet) {
 
 /// The cluster `data` has h01 and h02, and the deployment `db` waits for its host. Version 1 has the application `web` with
 /// the volume `rows`, version 2 renames that volume, and version 3 renames the application.
-fn before_placing() -> Fleet {
+pub(super) fn before_placing() -> Fleet {
     let mut fleet = newest();
     for cluster in ["c01", "c02"] {
         let spec = ClusterSpec::of([].into());
@@ -112,7 +112,7 @@ fn losses(fleet: &Fleet, command: &Command) -> Vec<String> {
     own.map(|(loss, item)| format!("{}: {}", loss.summary, item.text)).collect()
 }
 
-fn drain(host: &str) -> Command {
+pub(super) fn drain(host: &str) -> Command {
     Command::CordonHost {
         tenant: name("acme"),
         host: name(host),

@@ -154,4 +154,27 @@ mod tests {
         assert_eq!(texts, expected);
         assert!(unused[0].remedy.contains("muster volume delete gone/c01/data --host h01"));
     }
+
+    #[test]
+    fn unused_data_is_to_be_kept_while_its_deployment_lacks_some() {
+        let mut fleet = node_fleet::testing::Fleet::running();
+        let key = |volume| VolumeKey::parse(&name("acme"), volume, &name("h01")).unwrap();
+        for volume in ["shop/c01/web/0", "shop/c01/replaced-9-web-0"] {
+            fleet.user(Command::Volume(Box::new(VolumeCommand::Imported(key(volume)))));
+        }
+        let (tenant, host) = (name("acme"), name("h01"));
+        let agent = model::Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+        let missing =
+            VolumeCommand::ReportMissing { tenant, host, missing: vec![key("shop/c01/web/0")] };
+        fleet.must(agent, Command::Volume(Box::new(missing)));
+        let (lacking, (unused, _)) = review(&fleet.state, &fleet.tenant);
+        assert!(lacking.is_empty(), "a lost volume has nothing to back up: {lacking:?}");
+        assert!(unused[0].remedy.starts_with("keep it"), "{unused:?}");
+    }
+
+    #[test]
+    fn a_long_list_names_the_command_for_the_rest() {
+        let all = limited(vec![Finding::default(); FINDINGS_MAX + 3], "get volumes");
+        assert_eq!(all[FINDINGS_MAX..], [finding("and 3 more".into(), "see `muster get volumes`")]);
+    }
 }
