@@ -67,6 +67,13 @@ async fn watch(operator: OperatorClient, after: u64, seen: Arc<WatcherStats>) {
     }
 }
 
+/// The test prints times and judges none, so a busy machine must not end a call.
+fn patient_operator(cluster: &Cluster) -> OperatorClient {
+    let mut operator = OperatorClient::open(cluster);
+    operator.limit = Duration::from_secs(120);
+    operator
+}
+
 async fn write(operator: &OperatorClient, number: u64, value: &str) -> (u64, Duration) {
     let began = Instant::now();
     match operator.write(0, "watched", value, &request_id(u128::from(number))).await {
@@ -103,7 +110,7 @@ fn ten_thousand_watchers_of_one_node_see_every_write_once() {
     let cluster = Cluster::start(BINARY, ClusterSettings::new(1));
     let pid = cluster.nodes[0].process.as_ref().map(Process::pid).unwrap();
     runtime.block_on(async {
-        let operator = OperatorClient::open(&cluster);
+        let operator = patient_operator(&cluster);
         let (after, alone) = usual(&operator, 1..51).await;
         let seen = Arc::new(WatcherStats {
             began: AtomicUsize::new(0),
@@ -117,8 +124,7 @@ fn ten_thousand_watchers_of_one_node_see_every_write_once() {
         let opening = Instant::now();
         let mut tasks = Vec::new();
         for _ in 0..watchers.div_ceil(WATCHES) {
-            let mut operator = OperatorClient::open(&cluster);
-            operator.limit = Duration::from_secs(60);
+            let operator = patient_operator(&cluster);
             for _ in 0..WATCHES.min(watchers - tasks.len()) {
                 tasks.push(tokio::spawn(watch(operator.clone(), after, seen.clone())));
             }
