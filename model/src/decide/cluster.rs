@@ -36,6 +36,11 @@ impl Decision<'_> {
             return done(resource, false);
         };
         self.emit(Event::ClusterApplied { tenant: tenant.clone(), written, spec: spec.clone() });
+        let is_added =
+            |host: &&Name| before.as_ref().is_none_or(|row| !row.spec.members.contains(*host));
+        for host in spec.members.iter().filter(is_added) {
+            self.take_back_consent(tenant, host);
+        }
         self.inherit_from_sites(tenant, &draft.name);
         self.cluster_relabelled(tenant, &draft.name, before)?;
         done(resource, true)

@@ -112,7 +112,9 @@ impl Decision<'_> {
                 }
                 left_on.iter().for_each(|from| self.take_sharers_along(job, workload, &key, from));
                 let loss = left_on.as_ref().and_then(|from| self.leave_copy(from, &key));
-                let is_fresh = key.id.host_folder().is_some() && loss.is_none();
+                let is_inherited = (self.state.inherited_folder(&key, workload))
+                    .is_some_and(|(at, copy)| at.host == host && !*copy.is_fresh);
+                let is_fresh = key.id.host_folder().is_some() && loss.is_none() && !is_inherited;
                 self.store_volume(key, |copy| {
                     (copy.used, copy.left_on, copy.loss.0) = (used, left_on, loss);
                     copy.is_fresh.0 = is_fresh;

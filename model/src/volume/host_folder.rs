@@ -72,7 +72,7 @@ impl State {
     }
 
     /// The row that a host folder had before its application was renamed. The files are still on that host.
-    pub(super) fn inherited_folder(
+    pub(crate) fn inherited_folder(
         &self,
         key: &VolumeKey,
         workload: &Workload,

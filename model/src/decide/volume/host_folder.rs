@@ -29,11 +29,12 @@ impl Decision<'_> {
         }
     }
 
-    /// The consent to leave host folders behind does not outlast its drain.
-    pub(super) fn take_back_consent(&mut self, tenant: &Name, host: &Name) {
-        let is_drained = self.state.host(tenant, host).is_some_and(|row| *row.draining);
+    /// The consent to leave host folders behind ends when their host may keep its jobs again.
+    pub(in crate::decide) fn take_back_consent(&mut self, tenant: &Name, host: &Name) {
         let all = self.state.volumes_on(tenant, host).filter(|(key, copy)| {
-            is_drained && key.id.host_folder().is_some() && copy.given_up_in.is_some()
+            key.id.host_folder().is_some()
+                && copy.given_up_in.is_some()
+                && self.state.reason_out_of_reach(key).is_none()
         });
         for key in all.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.store_volume(key, |copy| copy.given_up_in.0 = None);

@@ -59,13 +59,13 @@ impl Decision<'_> {
         let halted: Vec<_> = row.moves.iter().filter(is_halted).cloned().collect();
         let changed =
             (row.cordoned, *row.draining, *row.sends_data) != (cordoned, drain, with_data);
-        if changed && !drain {
-            self.take_back_consent(tenant, host);
-        }
         if changed {
             let (tenant, host) = (tenant.clone(), host.clone());
             let (drain, with_data) = (drain.into(), with_data.into());
             self.emit(Event::HostCordoned { tenant, host, cordoned, drain, with_data });
+        }
+        if changed && !drain {
+            self.take_back_consent(tenant, host);
         }
         for own in &halted {
             if own.is_return() && own.step != MoveStep::Returned {
