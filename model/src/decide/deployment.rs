@@ -76,7 +76,7 @@ impl Decision<'_> {
             written,
             spec: Box::new(spec.clone()),
         });
-        self.check_volumes_stay(tenant, name, &earlier)?;
+        self.follow_renamed_volumes(tenant, name, &earlier)?;
         self.link_providers(tenant, name, &earlier)?;
         self.retarget_deployment(tenant, name);
         self.retarget_for_checks(tenant, name);

@@ -27,6 +27,8 @@ pub enum Hold<'a> {
     Migration(Name),
     /// The volume of this name must not begin empty.
     Volume(String),
+    /// The volume of this name lacks the data of the one that was mounted in its place.
+    OutdatedVolume(String),
 }
 
 impl fmt::Display for Hold<'_> {
@@ -57,6 +59,11 @@ impl fmt::Display for Hold<'_> {
                 f,
                 "volume {name} has no data yet; fill it with `muster volume import`, `import-docker` or `restore`, \
                  or start empty with `muster volume accept-loss {name}`"
+            ),
+            Self::OutdatedVolume(name) => write!(
+                f,
+                "volume {name} lacks the data of the volume that was last mounted in its place; copy that with \
+                 `muster volume export` and `import --replace`, or start without it by `muster volume accept-loss {name}`"
             ),
         }
     }

@@ -1,7 +1,8 @@
 //! Volumes that must not begin empty: external ones, and those that take the place of an unnamed volume with data.
 //!
 //! In place of its first copy, such a volume gets a row that counts as lost. Its jobs wait as after any other loss, until
-//! an import or a restore fills it, or an operator accepts that it is empty.
+//! an import or a restore fills it, or an operator accepts that it is empty. They wait in the same way for a volume that
+//! is mounted again after a rename, because its data is outdated.
 
 use super::{StoredVolume, VolumeId, VolumeKey};
 use crate::{Hold, JobKey, LossCause, Name, Revision, Slot, State, Workload};
@@ -46,6 +47,11 @@ impl StoredVolume {
     pub fn is_awaited(&self) -> bool {
         let is_first = |cause| matches!(cause, LossCause::External | LossCause::Renamed);
         self.doubt.is_some() && self.loss.as_ref().is_some_and(|loss| is_first(loss.cause))
+    }
+
+    /// Whether the volume that was mounted in its place has newer data.
+    pub fn is_outdated(&self) -> bool {
+        self.loss.as_ref().is_some_and(|loss| loss.cause == LossCause::Outdated)
     }
 }
 
@@ -119,7 +125,9 @@ impl State {
     pub(crate) fn awaits_data(&self, tenant: &Name, deployment: &Name) -> bool {
         let all = self.index.losses.range(VolumeKey::first(tenant, Some(deployment))..);
         let mut own = all.take_while(|key| key.tenant == *tenant && key.deployment == *deployment);
-        own.any(|key| self.volumes.get(key).is_some_and(StoredVolume::is_awaited))
+        own.any(|key| {
+            self.volumes.get(key).is_some_and(|copy| copy.is_awaited() || copy.is_outdated())
+        })
     }
 
     /// The first volume of a workload whose data has yet to arrive.
@@ -129,10 +137,13 @@ impl State {
         }
         let host = if let Slot::Host(host) = &job.slot { host.clone() } else { Name::first() };
         let all = self.declared_volumes(job, workload).into_iter();
-        let mut all = all.map(|id| VolumeKey::of(job, id, &host));
-        let awaited = all.find(|key| {
-            self.copies_for(key).any(StoredVolume::is_awaited) && self.expected_data(key).is_some()
-        });
-        awaited.map(|key| Hold::Volume(key.to_string()))
+        all.map(|id| VolumeKey::of(job, id, &host)).find_map(|key| {
+            if self.copies_for(&key).any(StoredVolume::is_outdated) {
+                return Some(Hold::OutdatedVolume(key.to_string()));
+            }
+            let is_awaited = self.copies_for(&key).any(StoredVolume::is_awaited);
+            (is_awaited && self.expected_data(&key).is_some())
+                .then(|| Hold::Volume(key.to_string()))
+        })
     }
 }

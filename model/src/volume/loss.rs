@@ -35,6 +35,9 @@ pub enum LossCause {
     /// The volume takes the place of an unnamed one, which has the data.
     #[serde(serialize_with = "crate::added_variant::<18, _>")]
     Renamed,
+    /// Another volume was mounted in its place, and has the newer data. Its jobs wait, although the copy may exist.
+    #[serde(serialize_with = "crate::added_variant::<18, _>")]
+    Outdated,
 }
 
 impl std::fmt::Display for DataLoss {
@@ -46,6 +49,12 @@ impl std::fmt::Display for DataLoss {
             LossCause::HostDeleted => write!(f, "its data was on the deleted host {host}"),
             LossCause::External => f.write_str("it is external, and has no data yet"),
             LossCause::Renamed => write!(f, "its data is in an earlier volume on host {host}"),
+            LossCause::Outdated => {
+                write!(
+                    f,
+                    "the volume that was last mounted in its place has the data, on host {host}"
+                )
+            }
             LossCause::Displaced => write!(
                 f,
                 "after the restore of the control plane, its job ran on the replaced machine of host {host}"

@@ -1,7 +1,7 @@
 //! Keeps new volumes from beginning empty. `volume::expected` has the rules.
 
 use crate::{
-    CopyConflict, DataLoss, Event, ExpectedData, JobKey, LossCause, Name, Rejection, State,
+    CopyConflict, DataLoss, Event, ExpectedData, JobKey, LossCause, Name, Rejection, Slot, State,
     VolumeId, VolumeKey, Workload,
     decide::{Decision, check::CheckResult},
     rejection::Code,
@@ -60,19 +60,19 @@ impl Decision<'_> {
         }
     }
 
-    /// Rejects an update that would stop a job with an unnamed volume, and mount a new one in its place, or the reverse.
-    pub(in crate::decide) fn check_volumes_stay(
-        &self,
+    /// Follows an update that mounts another volume in place of an unnamed one, or the reverse. If the other volume lacks
+    /// the data, that is rejected while a job runs on it. Otherwise the job will wait.
+    pub(in crate::decide) fn follow_renamed_volumes(
+        &mut self,
         tenant: &Name,
         name: &Name,
         earlier: &State,
     ) -> CheckResult {
-        let state = &self.state;
-        let rows = earlier.deployment(tenant, name).zip(state.deployment(tenant, name));
+        let rows = earlier.deployment(tenant, name).zip(self.state.deployment(tenant, name));
         let Some((was, is)) = rows.filter(|_| !self.is_before(18)) else { return Ok(()) };
         let had = earlier.mounts(tenant, name, was.workload_revision);
-        let has = state.mounts(tenant, name, is.workload_revision);
-        let lacks = |all: &[Mount], own: &Mount| all.iter().all(|other| other.id != own.id);
+        let has = self.state.mounts(tenant, name, is.workload_revision);
+        let lacks = |all: &[Mount], mount: &Mount| all.iter().all(|other| other.id != mount.id);
         let is_unnamed = |mount: &Mount| matches!(mount.id, VolumeId::OfJob { .. });
         for old in had.iter().filter(|old| lacks(&has, old)) {
             let replaces = |new: &&Mount| {
@@ -82,26 +82,80 @@ impl Decision<'_> {
             let Some(new) = has.iter().filter(replaces).find(|new| lacks(&had, new)) else {
                 continue;
             };
-            for (key, _) in state.volumes_of(tenant, Some(name)).filter(|(key, _)| old.is(&key.id))
-            {
-                let Some(user) = state.users_of_volume(key).next() else { continue };
-                let successor = VolumeKey { id: new.id.in_slot(&user.slot), ..key.clone() };
-                if !is.spec.is_stopped_on(&key.cluster) && !state.is_known(&successor) {
-                    return Err(would_start_empty(key, &successor, new));
-                }
+            let copies = earlier.volumes_of(tenant, Some(name)).map(|(key, _)| key);
+            for key in copies.filter(|key| old.is(&key.id) && earlier.is_live_copy(key)) {
+                let slot = match &key.id {
+                    VolumeId::OfJob { slot, .. } => slot.clone(),
+                    VolumeId::Named(_) if earlier.is_per_host(key) => Slot::Host(key.host.clone()),
+                    VolumeId::Named(_) => Slot::Partition(0),
+                };
+                self.follow_renamed(
+                    key,
+                    &VolumeKey { id: new.id.in_slot(&slot), ..key.clone() },
+                    new,
+                )?;
             }
         }
         Ok(())
     }
+
+    fn follow_renamed(&mut self, old: &VolumeKey, new: &VolumeKey, mount: &Mount) -> CheckResult {
+        let state = &self.state;
+        let Some(data) = state.volumes.get(old).filter(|copy| !copy.is_lost()) else {
+            return Ok(());
+        };
+        if data.is_outdated() {
+            // The rename is taken back before any job has started.
+            if *data.awaits_first_use {
+                self.emit(Event::VolumeRemoved { key: old.clone() });
+            } else {
+                self.store_volume(old.clone(), |copy| copy.loss.0 = None);
+            }
+            return Ok(());
+        }
+        let copies = state.copies_of(new.clone());
+        let mut live = copies.filter(|(at, _)| {
+            state.is_live_copy(at) && (at.host == new.host || !state.is_per_host(at))
+        });
+        let successor = live.next().filter(|_| state.is_known(new));
+        drop(live);
+        // A move or a restore gives both the same revision. After a fallback, the job has the successor already.
+        if successor.is_some_and(|(at, copy)| {
+            copy.used > data.used || copy.is_lost() || state.users_of_volume(at).next().is_some()
+        }) {
+            return Ok(());
+        }
+        let row = state.deployment(&old.tenant, &old.deployment);
+        if state.users_of_volume(old).next().is_some()
+            && row.is_some_and(|row| !row.spec.is_stopped_on(&old.cluster))
+        {
+            return Err(would_lack_data(old, new, mount, successor.is_some()));
+        }
+        let is_first = successor.is_none();
+        if is_first && matches!(old.id, VolumeId::OfJob { .. }) {
+            // `await_data` finds an unnamed volume by its path.
+            return Ok(());
+        }
+        let key = successor.map_or(new, |(at, _)| at).clone();
+        let (since, host, used) = (self.context.time, old.host.clone(), self.context.revision);
+        self.store_volume(key, |copy| {
+            if is_first {
+                (copy.used, copy.awaits_first_use.0) = (used, true);
+            }
+            copy.loss.0 = Some(Box::new(DataLoss { since, host, cause: LossCause::Outdated }));
+        });
+        Ok(())
+    }
 }
 
-fn would_start_empty(old: &VolumeKey, new: &VolumeKey, mount: &Mount) -> Rejection {
+fn would_lack_data(old: &VolumeKey, new: &VolumeKey, mount: &Mount, is_older: bool) -> Rejection {
     let (Mount { application, path, .. }, name) = (mount, &old.deployment);
+    let state = if is_older { "older" } else { "empty" };
     let message = format!(
-        "{application} would start with an empty {path}: the data is in the volume {old}, which this version replaces with {new}"
+        "{application} would start with an {state} {path}: the data is in the volume {old}, which this version replaces with {new}"
     );
     let remedy = format!(
-        "keep the earlier names, or run `muster stop {name} --wait`, deploy again, and copy the data with \
+        "keep the earlier names, or run `muster stop {name} --wait`, repeat this command, and copy the data with \
          `muster volume export` and `import` before you start it; docs/volumes.md#rename-a-volume"
     );
     Rejection { remedy, ..Code::InUse.reject(message).at("spec.version") }

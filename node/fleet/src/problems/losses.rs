@@ -89,6 +89,13 @@ impl<'a> FleetView<'a> {
                 set.key.host
             );
         }
+        if copy.is_outdated() {
+            return format!(
+                "Jobs wait for the volume {key}: {loss}. `muster get volumes` lists that one as unused. Copy it with \
+                 `muster volume export` and `muster volume import {key} FILE --replace`. To start without its data, run \
+                 `muster volume accept-loss {key}`."
+            );
+        }
         if copy.is_awaited() {
             let way = match self.state.expected_data(key) {
                 Some(ExpectedData::Earlier(at)) => format!(
