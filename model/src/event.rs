@@ -364,4 +364,6 @@ pub enum Event {
     TheftsStored { tenant: Name, thefts: std::sync::Arc<crate::Thefts> },
     /// The next update of a deployment goes to these clusters, and then waits for approval.
     CanarySet { tenant: Name, deployment: Name, clusters: std::collections::BTreeSet<Name> },
+    /// The rollback of a deployment restores its data too.
+    DataReturns { tenant: Name, deployment: Name },
 }

@@ -152,6 +152,11 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::RollbackNoted { tenant, deployment, since } => {
             write.rollback_noted(tenant, deployment, *since);
         }
+        Event::DataReturns { tenant, deployment } => {
+            write.change_deployment(tenant, deployment, |row| {
+                row.rollout.iter_mut().for_each(|rollout| rollout.returns_data.0 = true);
+            });
+        }
         Event::CanarySet { tenant, deployment, clusters } => {
             write.canary_set(tenant, deployment, clusters);
         }

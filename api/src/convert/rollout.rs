@@ -160,6 +160,7 @@ pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
         promoted: _,
         is_unused: _,
         unproven_renewal: _,
+        returns_data: _,
     } = rollout;
     let awaits_approval = rollout.awaits_approval();
     let (phase, soaks_until) = match *phase {

@@ -46,7 +46,7 @@ pub enum CopyState {
     Needed,
     /// It was taken back, and the earlier version has run well on the present data since.
     Outlived,
-    /// The copy was restored.
+    /// The copy was restored, or that of another attempt at its update was.
     Restored,
     /// That update or a later one has succeeded.
     Proved,

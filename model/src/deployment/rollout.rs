@@ -122,6 +122,8 @@ pub struct Rollout {
     pub is_unused: crate::Added<1763, bool>,
     /// The copy of the stable spec with the present secrets, if no cluster ran it at the end of its renewal.
     pub unproven_renewal: crate::Added<1775, Option<Revision>>,
+    /// Whether sites have restored their data from before `stable`, which would change that data again.
+    pub returns_data: crate::Added<1891, bool>,
 }
 
 /// The cause for which a rollout is paused or held.

@@ -226,6 +226,7 @@ impl fmt::Display for Event {
             Self::ExtensionSourceSet { tenant: Some(tenant) } => write!(f, "new tenants get the extensions of {tenant}"),
             Self::DeploymentRolledBack { tenant, deployment, is_accepted: false } => write!(f, "deployment {tenant}/{deployment} is rolled back"),
             Self::DeploymentRolledBack { tenant, deployment, .. } => write!(f, "the rollback of deployment {tenant}/{deployment} is accepted"),
+            Self::DataReturns { tenant, deployment } => write!(f, "the rollback of deployment {tenant}/{deployment} includes its data"),
             Self::CanarySet { tenant, deployment, clusters } => write!(f, "the update of deployment {tenant}/{deployment} has a canary of {}", clusters.len()),
             Self::RollbackNoted { tenant, deployment, .. } => write!(f, "the new generation of deployment {tenant}/{deployment} is a rollback"),
             Self::DeploymentExplained { tenant, deployment, reason } => write!(f, "deployment {tenant}/{deployment} has the reason {reason:?}"),

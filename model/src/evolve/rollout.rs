@@ -72,6 +72,7 @@ impl StateWriter<'_> {
                 halt: Added::default(),
                 has_run: Added::default(),
                 unproven_renewal: Added::default(),
+                returns_data: before.rollout.as_ref().is_some_and(|last| *last.returns_data).into(),
                 replaces_newer: before
                     .rollout
                     .as_ref()
@@ -204,12 +205,10 @@ impl StateWriter<'_> {
         // A rollback would give newer jobs the spec of a restored backup. Their hosts fall back by themselves.
         let has_newer =
             *rollout.replaces_newer || self.state.has_newer_jobs(tenant, deployment, None);
-        // One site that lacks its earlier data must not bring the later version back to those that have restored theirs.
-        let returns_data = !self.is_before(18)
-            && self.state.restores_of(tenant, Some(deployment)).iter().any(|set| {
-                *set.restore.source.options.is_local && set.restore.id >= *row.note.revision
-            });
-        if *row.spec.strategy.on_failure != OnFailure::Rollback || has_newer || returns_data {
+        if *row.spec.strategy.on_failure != OnFailure::Rollback
+            || has_newer
+            || *rollout.returns_data
+        {
             return Changes::new();
         }
         rollout.phase = RolloutPhase::Held;

@@ -4,7 +4,7 @@ mod data;
 mod effect;
 mod target;
 
-pub(crate) use data::{host_with_unrestored_copy, returns};
+pub(crate) use data::{returns, unrestored_copy};
 pub use effect::effect;
 pub(crate) use target::suggestion;
 

@@ -132,9 +132,10 @@ impl FleetView<'_> {
             return Some(verdict(Working, Reason::Waiting, state.restore_text(pending)));
         }
         let since = change.with_data.then_some(since)?;
-        let key = rollback::host_with_unrestored_copy(state, tenant, row, since)?;
+        let (key, copy) = rollback::unrestored_copy(state, tenant, row, since)?;
         let text = format!(
-            "the data of {key} is not back: its restore was cancelled, or its copy was reported too late"
+            "the data of {key} is not back; `muster volume restore {}/{} --backup {}` restores its copy",
+            key.deployment, key.cluster, copy.id
         );
         Some(verdict(Failed, Reason::DataNotBack, text))
     }

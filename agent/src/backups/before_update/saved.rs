@@ -241,12 +241,16 @@ impl SavedCopies {
         self.forgo_return();
         self.good.clear();
         if let Some(SavedCopy { programs, summary, .. }) = self.find(id).cloned() {
-            let UpdateCopy { before, written_by, .. } = summary;
+            let UpdateCopy { volumes, written_by, .. } = summary;
             // A later update may be ordered already, and needs a copy of this data.
             let good = programs.iter().map(|(name, mark)| (name.clone(), (*mark, written_by)));
             self.good.extend(good);
-            // Retries have copied the data that is now set aside. A repeated rollback would bring it back.
-            self.copies.retain(|copy| copy.programs != programs || copy.summary.before <= before);
+            // A repeated rollback must not take the copy of another attempt. It stays, in case this one was the wrong choice.
+            for copy in self.copies.iter_mut().filter(|copy| copy.programs == programs) {
+                if copy.summary.volumes.iter().any(|volume| volumes.contains(volume)) {
+                    copy.summary.state = CopyState::Restored;
+                }
+            }
         }
         self.copies.retain(|copy| Some(&copy.set) != set);
         for copy in self.copies.iter_mut().filter(|copy| copy.summary.id == id) {

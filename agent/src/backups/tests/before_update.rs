@@ -242,7 +242,7 @@ async fn copy_is_verified_and_restored_without_the_repository() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restore_of_the_first_copy_leaves_none_of_a_retry_for_a_repeated_rollback() {
+async fn restore_of_one_copy_keeps_that_of_a_retry_but_not_for_a_repeated_rollback() {
     let mut site = shop(BeforeUpdate::Optional, false).await;
     for attempt in [20, 30] {
         assert!(site.update(attempt, attempt).await);
@@ -252,7 +252,8 @@ async fn restore_of_the_first_copy_leaves_none_of_a_retry_for_a_repeated_rollbac
     let order = site.restore_of_first_copy(50);
     assert_eq!(site.allow(&order, RestoreStep::Exchange).await, State::Done);
     let states = Vec::from_iter(site.report.update.copies.iter().map(|copy| copy.state));
-    assert_eq!(states, [CopyState::Restored]);
+    assert_eq!(states, [CopyState::Restored; 2]);
+    assert!(site.copies().iter().any(|copy| copy == "ruined"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -22,6 +22,13 @@ impl Decision<'_> {
             self.return_copy(&key(cluster, host), id)?;
         }
         missed.iter().for_each(|(cluster, host)| self.note_missed(&key(cluster, host)));
+        let row = self.state.deployment(tenant, deployment);
+        if !self.is_before(18) && row.is_some_and(|row| row.rollout.is_some()) {
+            self.emit(Event::DataReturns {
+                tenant: tenant.clone(),
+                deployment: deployment.clone(),
+            });
+        }
         done(format!("tenants/{tenant}/deployments/{deployment}"), !copies.is_empty())
     }
 
@@ -82,7 +89,8 @@ impl Decision<'_> {
             let is_copied = copy.volumes.contains(&volume.id);
             // An application that the update has added may have started before the copy.
             let is_new = row.used >= copy.before && row.created_at >= updated_at;
-            let is_added = !is_copied || is_new && !self.is_declared(volume);
+            // A drain may have brought the copy to a host with other volumes of that version.
+            let is_added = (!is_copied || is_new) && !self.is_declared(volume);
             let is_later = is_added && self.may_set_aside(volume, copy.time);
             later.extend(is_later.then(|| volume.clone()));
             volumes.extend((is_copied || is_later).then(|| volume.clone()));

@@ -34,15 +34,18 @@ pub(crate) fn returns<'a>(
     all
 }
 
-/// A host that has a copy for the present spec, and the same data as at this revision.
-pub(crate) fn host_with_unrestored_copy(
-    state: &State,
+/// A copy for the present spec whose volumes have the same data as at this revision. After a drain a host may have two.
+pub(crate) fn unrestored_copy<'a>(
+    state: &'a State,
     tenant: &Name,
     row: &Deployment,
     since: Revision,
-) -> Option<BackupKey> {
-    let mut keys = DataPlan::of(state, tenant, row, &row.spec).copies.into_iter().map(|own| own.0);
-    keys.find(|key| state.volumes_to_back_up(key).all(|(_, copy)| copy.used <= since))
+) -> Option<(BackupKey, &'a UpdateCopy)> {
+    DataPlan::of(state, tenant, row, &row.spec).copies.into_iter().find(|(key, copy)| {
+        let mut copied =
+            state.volumes_to_back_up(key).filter(|(at, _)| copy.volumes.contains(&at.id));
+        copied.all(|(_, volume)| volume.used <= since)
+    })
 }
 
 /// Whether a version after `target` may have changed the data on a host that has no copy to restore.
