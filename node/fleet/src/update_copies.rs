@@ -106,8 +106,11 @@ impl<'a> FleetView<'a> {
     fn failed_update_advice(self, row: &Deployment) -> Option<String> {
         let (name, rollout) = (&row.meta.name, row.rollout.as_deref());
         let is_held = rollout.is_some_and(|rollout| rollout.phase == model::RolloutPhase::Held);
-        let is_awaited = |copy: &model::UpdateCopy| {
-            matches!(copy.state, CopyState::Needed | CopyState::Outlived)
+        // An outlived copy of an earlier failure lacks all that the site has written since.
+        let is_awaited = |copy: &model::UpdateCopy| match copy.state {
+            CopyState::Needed => true,
+            CopyState::Outlived => is_held && copy.before >= row.workload_revision,
+            CopyState::Proved | CopyState::Restored => false,
         };
         let mut records = self.state.backups_of(self.tenant, Some(name), None);
         let has_failed = || {

@@ -141,5 +141,8 @@ fn a_failed_update_names_the_way_back_only_if_a_host_has_a_copy_for_it() {
         fleet.crashed = model::Phase::Failed;
         (0..2).for_each(|_| fleet.settle(|_| true));
         assert_eq!(names_way_back(&fleet), is_named, "{state:?}");
+        fleet.user(shop("three"));
+        (0..2).for_each(|_| fleet.settle(|_| true));
+        assert_eq!(names_way_back(&fleet), state == CopyState::Needed, "{state:?}");
     }
 }
