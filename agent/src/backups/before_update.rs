@@ -153,6 +153,10 @@ impl<D: Disk> BackupRunner<D> {
             if is_restoring {
                 entry.update.forgo_return();
             }
+            if !entry.is_ordered || entry.order.volumes.is_empty() {
+                // Other versions may write the data before it returns, which must not look like an update then.
+                entry.update.good.clear();
+            }
             entry.update.follow(terms, users, now);
             // A rollback with data sets the present data aside, so its own version needs no copy. A later update gets
             // one of the restored data.

@@ -342,6 +342,24 @@ async fn drained_host_keeps_the_copies_of_other_volumes_until_the_last_one_is_de
 }
 
 #[tokio::test(start_paused = true)]
+async fn host_forgets_which_version_wrote_the_data_that_has_left_it() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    let knows_version =
+        |site: &Site| site.runner.copy_rules().values().any(|rule| !rule.good.is_empty());
+    site.users = Default::default();
+    site.pass_minutes(1).await;
+    assert!(knows_version(&site), "a stopped stack needs a copy before its next update");
+    let with_data = site.order.clone();
+    (site.order.volumes, site.order.update.0) = (Vec::new(), None);
+    site.send_orders();
+    site.pass_minutes(1).await;
+    site.order = with_data;
+    site.send_orders();
+    site.pass_minutes(1).await;
+    assert!(!knows_version(&site));
+}
+
+#[tokio::test(start_paused = true)]
 async fn copy_that_waits_for_its_adoption_is_deleted_with_its_volume() {
     let mut old = shop(BeforeUpdate::Optional, false).await;
     let mut new = shop(BeforeUpdate::Optional, false).await;
