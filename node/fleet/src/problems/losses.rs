@@ -70,6 +70,26 @@ impl<'a> FleetView<'a> {
         Some(format!("A job waits for the volume {key}: {why}. {next}."))
     }
 
+    fn ways_to_fill(self, key: &VolumeKey, copy: &StoredVolume) -> String {
+        let VolumeKey { deployment, cluster, .. } = key;
+        let way = match self.state.expected_data(key) {
+            Some(ExpectedData::Earlier(at)) => format!(
+                "Copy it with `muster volume export {at} data.tar` and `muster volume import {key} data.tar{}`",
+                if copy.is_outdated() { " --replace" } else { "" }
+            ),
+            _ if copy.is_outdated() => format!(
+                "Find that one with `muster get volumes`, and copy it with `muster volume export` and \
+                 `muster volume import {key} FILE --replace`"
+            ),
+            _ => format!(
+                "Fill it with `muster volume import {key} FILE` or `muster volume restore {deployment}/{cluster}`, \
+                 or stop the site and run `muster volume import-docker {deployment} --cluster {cluster}`"
+            ),
+        };
+        let start = if copy.is_outdated() { "without that data" } else { "empty" };
+        format!("{way}. To start {start}, run `muster volume accept-loss {key}`")
+    }
+
     fn loss_text(self, key: &VolumeKey, copy: &StoredVolume, loss: &DataLoss) -> String {
         let VolumeKey { deployment, cluster, host, .. } = key;
         if loss.cause == LossCause::Displaced && !copy.is_lost() {
@@ -89,25 +109,10 @@ impl<'a> FleetView<'a> {
                 set.key.host
             );
         }
-        if copy.is_outdated() {
+        if copy.is_awaited() || copy.is_outdated() {
             return format!(
-                "Jobs wait for the volume {key}: {loss}. `muster get volumes` lists that one as unused. Copy it with \
-                 `muster volume export` and `muster volume import {key} FILE --replace`. To start without its data, run \
-                 `muster volume accept-loss {key}`."
-            );
-        }
-        if copy.is_awaited() {
-            let way = match self.state.expected_data(key) {
-                Some(ExpectedData::Earlier(at)) => format!(
-                    "Copy it with `muster volume export {at} data.tar` and `muster volume import {key} data.tar`"
-                ),
-                _ => format!(
-                    "Fill it with `muster volume import {key} FILE` or `muster volume restore {deployment}/{cluster}`, \
-                     or stop the site and run `muster volume import-docker {deployment} --cluster {cluster}`"
-                ),
-            };
-            return format!(
-                "Jobs wait for the volume {key}: {loss}. {way}. To start empty, run `muster volume accept-loss {key}`."
+                "Jobs wait for the volume {key}: {loss}. {}.",
+                self.ways_to_fill(key, copy)
             );
         }
         let records = || self.state.backups_of(self.tenant, Some(deployment), Some(cluster));
