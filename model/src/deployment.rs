@@ -99,7 +99,7 @@ pub struct Strategy {
     /// at least 1.
     pub max_unavailable: u32,
     /// The waves in which an update goes over the clusters; those that no wave names follow at the end.
-    /// Without any, it goes to one cluster first.
+    /// Without any, it goes to one cluster first, and then to growing waves.
     pub waves: Added<601, Vec<Wave>>,
     /// The end of an update that fails on a cluster.
     pub on_failure: Added<602, OnFailure>,

@@ -334,6 +334,13 @@ pub const COMMIT_CHANGES_KEPT: usize = 50;
 /// Most bytes of labels and specs that a source keeps to show manual changes.
 pub const DRIFT_MAX_BYTES: u64 = 1 << 20;
 
+/// A default wave is at most this many times as large as all earlier ones together.
+pub const WAVE_GROWTH: usize = 3;
+/// Most clusters of a deployment whose first wave has no soak by default.
+pub const SMALL_FLEET_MAX: usize = 10;
+/// The default soak of the first wave in a larger fleet, in ms.
+pub const FIRST_SOAK_MS: u64 = 60_000;
+
 /// Most clusters in the canary of an update.
 pub const CANARY_MAX: usize = 1_000;
 /// The time for which a busy application may defer a restart, unless it states another one, in ms.

@@ -376,7 +376,7 @@ function waveFields({ entry, existing, values }) {
     !existing &&
     section(
       "Later updates",
-      "Without waves, one cluster goes first.",
+      "Without waves, one cluster goes first, and each later wave is larger.",
       editor("wave", values.waves, wave),
       field("After a failure", values, "onFailure", { choices: { rollback: "Roll back", pause: "Pause" } }),
     )

@@ -8,7 +8,7 @@
 
 use super::{
     queue::WindowQueue,
-    rollout::{PendingClusters, is_reachable},
+    rollout::{PendingClusters, is_reachable, wave_size},
     workload::RESTARTS_HERE,
 };
 use crate::{
@@ -193,6 +193,33 @@ impl Restart {
         })
     }
 
+    /// The number and the clusters of its next wave. Those whose window is open come first.
+    fn next_wave(
+        &self,
+        state: &State,
+        row: &Deployment,
+        queue: &WindowQueue<'_>,
+        mut pending: PendingClusters<'_>,
+    ) -> Option<(u32, Vec<Name>)> {
+        let grows = pending.proven && self.wave > 0 && state.has_growing_waves(row);
+        let runs = |at: &DeploymentClusterKey| self.proof(state, at) == Some(true);
+        let rest = pending.rest.iter().copied();
+        pending.proving = rest.clone().filter(|at| runs(at)).collect();
+        if grows || pending.proving.is_empty() && !pending.proven {
+            pending.proving = rest.filter(|at| is_reachable(state, at)).collect();
+        }
+        pending.proving.sort_by_cached_key(|at| {
+            (queue.closed(&at.2).map(|wait| wait.until), grows && !runs(at), &at.2)
+        });
+        if !grows {
+            return pending.next_wave(state, row.waves(), self.wave);
+        }
+        let size = wave_size(pending.done);
+        let chosen = pending.proving.get(..size).filter(|_| pending.proving.len() > size);
+        let clusters = chosen.unwrap_or(&pending.rest).iter().map(|at| at.2.clone());
+        Some((self.wave + 1, clusters.collect()))
+    }
+
     /// The wait of the first cluster that is queued for a window.
     pub(super) fn waiting(
         &self,
@@ -306,7 +333,8 @@ pub fn restart_step(
         return interrupted();
     }
     let wave = (restart.wave as usize).checked_sub(1).and_then(|wave| row.waves().get(wave));
-    match (restart.soaks_until, wave.map_or(0, |wave| wave.soak_ms)) {
+    let default = state.default_soak_ms(row, restart.wave, parts.len());
+    match (restart.soaks_until, wave.map_or(0, |wave| wave.soak_ms).max(default)) {
         _ if rest.is_empty() => return step(None, Vec::new()),
         (Some(until), _) if now < until => return None,
         (None, soak_ms @ 1..) if proven => {
@@ -314,15 +342,10 @@ pub fn restart_step(
         }
         _ => {}
     }
-    let mut proving: Vec<_> = rest.iter().copied().filter(|at| runs(at)).collect();
-    if proving.is_empty() && !proven {
-        proving = rest.iter().copied().filter(|at| is_reachable(state, at)).collect();
-    }
-    proving.sort_by_cached_key(|at| (queue.closed(&at.2).map(|wait| wait.until), &at.2));
     let done = parts.len() - rest.len();
     let candidates =
-        PendingClusters { done, rest, proving, touched: 0, proven, has_approvals: false };
-    let Some((wave, clusters)) = candidates.next_wave(state, row.waves(), restart.wave) else {
+        PendingClusters { done, rest, proving: vec![], touched: 0, proven, has_approvals: false };
+    let Some((wave, clusters)) = restart.next_wave(state, row, &queue, candidates) else {
         return interrupted();
     };
     let next = Restart { wave, soaks_until: None, watched_since, ..restart.clone() };

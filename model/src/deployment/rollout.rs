@@ -7,6 +7,8 @@
 mod approval;
 mod choice;
 mod evidence;
+mod growth;
+mod outcome;
 mod removal;
 mod step;
 
@@ -15,6 +17,7 @@ pub(super) use approval::is_absent_from_approval;
 pub(super) use choice::PendingClusters;
 pub(super) use evidence::{UpdateEvidence, is_affected, is_reachable};
 pub(crate) use evidence::{awaited, can_prove, crashing_jobs, flapping_jobs, is_proven};
+pub(super) use growth::wave_size;
 pub(super) use removal::watches_removal;
 pub use step::rollout_step;
 
@@ -224,7 +227,7 @@ impl RolloutStep {
     }
 }
 
-/// The waves of a strategy without any: one cluster, then all others.
+/// The first wave of a strategy without any. `growth` has the others.
 const FIRST_WAVE: &[Wave] = &[Wave::new(WaveClusters::Count(1), 0)];
 
 impl Deployment {
@@ -250,7 +253,7 @@ impl Deployment {
         found.map_or((self.meta.generation, &self.spec), |(_, generation, spec)| (generation, spec))
     }
 
-    /// The waves of its strategy before the last one, which takes all other clusters. See also [`Self::update_waves`].
+    /// The waves of its strategy before those that take all other clusters. See also [`Self::update_waves`].
     pub fn waves(&self) -> &[Wave] {
         match self.spec.strategy.waves.as_slice() {
             [] => FIRST_WAVE,

@@ -1,5 +1,6 @@
 //! The wave of each cluster in an update, for people.
 
+use super::rollout::wave_size;
 use crate::{Deployment, DeploymentCluster, Name, RolloutPhase, State, WaveClusters};
 
 /// A target cluster of a deployment, with its wave.
@@ -57,7 +58,22 @@ impl State {
                 .take(most)
                 .for_each(|member| member.wave = number);
         }
-        let last = waves.len() as u32 + 1;
+        let mut last = waves.len() as u32 + 1;
+        if self.has_growing_waves(row) {
+            let mut tried = all.iter().filter(|member| member.wave > 0).count();
+            last = last.max(rollout.wave + 1);
+            // The clusters of the present wave may still wait for their windows.
+            for member in all.iter_mut().filter(|member| member.part.queued.is_some()) {
+                (member.wave, tried) = (rollout.wave, tried + 1);
+            }
+            let mut left = all.iter().filter(|member| member.wave == 0 && runs(member)).count();
+            while left > wave_size(tried) {
+                let size = wave_size(tried);
+                let next = all.iter_mut().filter(|member| member.wave == 0 && runs(member));
+                next.take(size).for_each(|member| member.wave = last);
+                (tried, left, last) = (tried + size, left - size, last + 1);
+            }
+        }
         all.iter_mut().filter(|member| member.wave == 0).for_each(|member| member.wave = last);
         all
     }

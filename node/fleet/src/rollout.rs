@@ -54,6 +54,8 @@ impl<'a> FleetView<'a> {
 
     pub fn rollout(self, schema: &Schema, row: &'a Deployment) -> v1::RolloutReport {
         let (cells, waves) = (self.cells_by_wave(row), row.update_waves());
+        let (last, clusters) =
+            (cells.keys().next_back(), cells.values().map(Vec::len).sum::<usize>());
         let wave = |(number, members): (&u32, &Vec<Health>)| {
             let own = (*number as usize).checked_sub(1).and_then(|index| waves.get(index));
             let name = match own.map(|wave| &wave.clusters) {
@@ -69,16 +71,18 @@ impl<'a> FleetView<'a> {
                     .join(","),
                 Some(WaveClusters::Canary(_)) => "canary".to_owned(),
                 None if *number == 0 => "all clusters".to_owned(),
-                None => "all others".to_owned(),
+                None if Some(number) == last => "all others".to_owned(),
+                None => format!("{} more", members.len()),
             };
             let rollout =
                 row.rollout.as_deref().filter(|rollout| rollout.phase != RolloutPhase::Held);
+            let default_soak_ms = self.state.default_soak_ms(row, *number, clusters);
             v1::WaveReport {
                 number: *number,
                 clusters: Some(group(name, String::new(), members)),
                 began_at: rollout.and_then(|rollout| time_to_proto(*rollout.began.get(number)?)),
                 needs_approval: own.is_some_and(|wave| *wave.approval).then_some(true),
-                soak_ms: own.map_or(0, |wave| wave.soak_ms),
+                soak_ms: own.map_or(0, |wave| wave.soak_ms).max(default_soak_ms),
                 result: wave_result(row, *number, members).to_owned(),
             }
         };

@@ -2,8 +2,8 @@
 
 use super::OracleResult;
 use model::{
-    ApplyResult, Contact, Deployment, Event, JobKey, Key, Name, Phase, Revision, RolloutStep, Row,
-    State,
+    ApplyResult, Contact, Deployment, DeploymentCluster, DeploymentSpec, Event, JobKey, Key, Name,
+    Phase, Revision, RolloutStep, Row, State,
 };
 
 /// Checks each wave that an entry began or queued, by the jobs of the clusters that had the update before.
@@ -41,6 +41,7 @@ pub(super) fn begin_over_healthy_ones(state: &State, applied: &ApplyResult) -> O
         if !clusters.is_empty() && clusters.iter().all(has_run_it) {
             continue;
         }
+        grows_slowly(state, applied, tenant, row, &clusters)?;
         for (at, part) in state.deployment_clusters_of(tenant, deployment) {
             let has_it = row.revision_on(part) == row.workload_revision;
             let had_it = has_it && !clusters.contains(&&at.2);
@@ -55,6 +56,46 @@ pub(super) fn begin_over_healthy_ones(state: &State, applied: &ApplyResult) -> O
         }
     }
     Ok(())
+}
+
+/// By default, a later wave brings a new version to at most three times as many running clusters as have it.
+fn grows_slowly(
+    state: &State,
+    applied: &ApplyResult,
+    tenant: &Name,
+    row: &Deployment,
+    wave: &[&Name],
+) -> OracleResult {
+    let is_later = row.rollout.as_ref().is_some_and(|rollout| rollout.wave > 1);
+    let is_rollback = row.note.takes_back.is_some()
+        || row.revisions.iter().any(|earlier| earlier.spec.runs_like(&row.spec));
+    if !is_later || is_rollback || !row.spec.strategy.waves.is_empty() {
+        return Ok(());
+    }
+    let (mut earlier, mut exposed) = (0, 0);
+    for (at, _) in state.deployment_clusters_of(tenant, &row.meta.name) {
+        let Some(part) = part_before(state, applied, tenant, row, &at.2) else { continue };
+        earlier += usize::from(row.revision_on(&part) == row.workload_revision);
+        exposed += usize::from(wave.contains(&&at.2) && gets_version(row, &part));
+    }
+    if exposed > 3 * earlier.max(1) {
+        return Err(format!("a wave of {exposed} running clusters follows {earlier}"));
+    }
+    Ok(())
+}
+
+/// Whether the update replaces a running version on a cluster. Settings by cluster may leave its jobs as they are.
+fn gets_version(row: &Deployment, part: &DeploymentCluster) -> bool {
+    let runs = row.spec_at(row.revision_on(part)).1;
+    let is_plain = |spec: &DeploymentSpec| {
+        spec.on_clusters.is_empty()
+            && spec.restarts_of.is_empty()
+            && spec.overrides.values().all(|changes| changes.targets.is_none())
+    };
+    part.counts.running > 0
+        && runs.version != row.spec.version
+        && is_plain(runs)
+        && is_plain(&row.spec)
 }
 
 /// Whether a host of a cluster had, before an entry, an order for the update from the history that a restore has lost.
@@ -74,6 +115,18 @@ fn has_lost_order(
                 && state.would_run_on(job, host, (row, row.workload_revision))
         })
     })
+}
+
+fn part_before(
+    state: &State,
+    applied: &ApplyResult,
+    tenant: &Name,
+    row: &Deployment,
+    cluster: &Name,
+) -> Option<DeploymentCluster> {
+    let key = Key::DeploymentCluster(tenant.clone(), row.meta.name.clone(), cluster.clone());
+    let Row::DeploymentCluster(part) = row_before(state, applied, &key)? else { return None };
+    Some(DeploymentCluster::clone(&part))
 }
 
 fn row_before(state: &State, applied: &ApplyResult, key: &Key) -> Option<Row> {

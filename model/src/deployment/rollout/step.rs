@@ -6,12 +6,13 @@ use super::{
         UpdateEvidence, can_prove, crashing_jobs, flapping_jobs, gets_labels, has_update,
         is_for_labels, is_proven, is_reachable, is_touched, misses_values,
     },
-    is_absent_from_approval,
+    growth, is_absent_from_approval,
+    outcome::WaveOutcome,
     removal::Removals,
 };
 use crate::{
-    Deployment, DeploymentCluster, DeploymentState, HaltCause, JobKey, LOOPBACK, Name, PlantedBug,
-    State, Timestamp,
+    Deployment, DeploymentCluster, DeploymentState, HaltCause, JobKey, LOOPBACK, Name, State,
+    Timestamp,
     deployment::{queue::WindowQueue, surge, workload::on_one_cluster},
     job::counts::worst_error,
     limits::ANTI_FLAP_MS,
@@ -133,8 +134,7 @@ impl PresentWave<'_> {
             return interrupted;
         }
         let waves = row.update_waves();
-        let wave = (rollout.wave as usize).checked_sub(1).and_then(|wave| waves.get(wave));
-        let soak_ms = wave.filter(|_| !rest.is_empty()).map_or(0, |wave| wave.soak_ms);
+        let soak_ms = if soaks_until.is_none() { self.soak_ms(&waves) } else { 0 };
         let soak_ms =
             if outcome.removes && !is_barred { soak_ms.max(ANTI_FLAP_MS) } else { soak_ms };
         // If no other cluster can try the removal, the rollout does not wait for a job that is left.
@@ -154,12 +154,28 @@ impl PresentWave<'_> {
                 return (rollout.phase != RolloutPhase::Approval).then_some(step);
             }
             _ if is_barred => None,
+            _ if proven && rollout.wave > 0 && state.has_growing_waves(row) => {
+                let clusters = growth::next_clusters(state, row, queue, updated, rest);
+                Some(queue.hold_back(RolloutStep::Begin { wave: rollout.wave + 1, clusters }))
+            }
             _ => {
                 next_wave(state, (row, &waves), queue, done, rest).map(|step| queue.hold_back(step))
             }
         };
         // Hosts that have lost contact meanwhile are watched again when they return.
         step.or(interrupted.filter(|_| outcome.removes && !outcome.runs))
+    }
+
+    /// The time for which the wave has to run. It has none if no other cluster depends on the result.
+    fn soak_ms(&self, waves: &[super::Wave]) -> u64 {
+        let Self { state, row, rollout, ref updated, ref queued, ref rest, .. } = *self;
+        let clusters = updated.len() + queued.len() + rest.len();
+        let default = state.default_soak_ms(row, rollout.wave, clusters);
+        if default > 0 && rest.iter().any(|part| growth::is_exposed(state, row, *part)) {
+            return default;
+        }
+        let wave = (rollout.wave as usize).checked_sub(1).and_then(|wave| waves.get(wave));
+        wave.filter(|_| !rest.is_empty()).map_or(0, |wave| wave.soak_ms)
     }
 }
 
@@ -202,58 +218,6 @@ fn adoption(
     });
     let clusters = Vec::from_iter(ready.map(|(at, _)| at.2.clone()));
     (!clusters.is_empty()).then(|| RolloutStep::Begin { wave: wave.max(1), clusters })
-}
-
-/// The evidence of all awaited clusters, once there is no job left to wait for.
-#[derive(Default)]
-struct WaveOutcome {
-    /// Some cluster runs the update.
-    runs: bool,
-    /// Some cluster runs the update, and none of the jobs that it removes.
-    is_proven: bool,
-    /// Some jobs are on hosts out of contact. They do not hold the others up, but prove nothing.
-    has_dark: bool,
-    /// Some cluster has downloaded beyond the progress deadline, and does not run the update yet.
-    has_slow: bool,
-    /// The link of some host has just broken during its download.
-    has_break: bool,
-    /// The update removes something from one of the clusters.
-    removes: bool,
-}
-
-impl WaveOutcome {
-    fn of(
-        state: &State,
-        row: &Deployment,
-        removals: &Removals<'_>,
-        awaited: Vec<Part<'_>>,
-        now: Timestamp,
-    ) -> Option<Self> {
-        if PlantedBug::NextWaveTooEarly.is_planted() {
-            return Some(Self { runs: true, is_proven: true, ..Self::default() });
-        }
-        // Those that are probably not settled come first, so that a wave under way costs one proof.
-        let (busy, calm): (Vec<_>, Vec<_>) =
-            awaited.into_iter().partition(|part| part.1.counts.pending > 0);
-        let mut all = Self::default();
-        for part in busy.into_iter().chain(calm) {
-            let proof = UpdateEvidence::of_running(state, part)
-                .unwrap_or_else(|| UpdateEvidence::of(state, row, part));
-            if *part.1.slow && !proof.is_settled() {
-                all.has_slow = true;
-                continue;
-            }
-            if !proof.is_settled() || removals.is_awaited(part.0, now) {
-                return None;
-            }
-            all.runs |= proof.holds();
-            all.is_proven = all.is_proven || proof.holds() && removals.is_complete(part.0);
-            all.has_dark |= proof.dark > 0;
-            all.has_break |= proof.dark > 0 && state.has_download_break(part.0, now);
-            all.removes = all.removes || removals.affects(part.0);
-        }
-        Some(all)
-    }
 }
 
 fn fail(state: &State, cluster: Option<Name>, reason: String) -> RolloutStep {
