@@ -3537,6 +3537,7 @@ export type Strategy = {
   progress_deadline_ms?: number;
   restore_data?: boolean;
   before_update?: BeforeUpdate;
+  ignore_windows?: boolean;
 };
 
 export type SubmitReleaseRequest = {

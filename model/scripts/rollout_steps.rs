@@ -37,7 +37,9 @@ fn progress(world: &ScriptRunner) -> (Option<RolloutPhase>, usize) {
 #[test]
 fn only_large_waves_and_the_end_of_an_update_take_steps() {
     let mut world = fleet::build(10);
-    assert!(in_steps(&mut world, "deploy acme/shop shop 2 select=fleet:all waves=1") > 1);
+    assert!(
+        in_steps(&mut world, "deploy acme/shop shop 2 select=fleet:all waves=1 ignore-windows") > 1
+    );
     assert_eq!(progress(&world), (Some(RolloutPhase::Updating), 1));
 
     run(&mut world, "sync acme shop");

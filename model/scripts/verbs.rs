@@ -498,6 +498,7 @@ fn strategy(words: &mut ScriptWords) -> ParseResult<Strategy> {
     strategy.max_surge.0 = u32::try_from(words.number("surge")?.unwrap_or(0))?;
     strategy.progress_deadline_ms.0 = words.take("deadline").map(parse::duration_ms).transpose()?;
     strategy.respect_maintenance.0 = words.flag("in-window");
+    strategy.ignore_windows.0 = words.flag("ignore-windows");
     if let Some(word) = words.take("before-update") {
         strategy.before_update.0 = serde_json::from_value(word.into())?;
     }

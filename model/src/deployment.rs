@@ -103,7 +103,7 @@ pub struct Strategy {
     pub waves: Added<601, Vec<Wave>>,
     /// The end of an update that fails on a cluster.
     pub on_failure: Added<602, OnFailure>,
-    /// Whether a cluster gets an update only inside a maintenance window.
+    /// Whether changed secrets, and clusters without a maintenance window, wait for a window too.
     pub respect_maintenance: Added<1309, bool>,
     /// Extra copies of a stateless application that serve on a cluster while its copies restart.
     pub max_surge: Added<1516, u32>,
@@ -113,6 +113,8 @@ pub struct Strategy {
     pub restore_data: Added<1754, bool>,
     /// Whether hosts copy the data before an update. See [`State::copy_mode`](crate::State::copy_mode).
     pub before_update: Added<1860, crate::BeforeUpdate>,
+    /// Whether updates begin outside maintenance windows. `respect_maintenance` prevails.
+    pub ignore_windows: Added<1840, bool>,
 }
 
 impl Strategy {
@@ -127,6 +129,7 @@ impl Strategy {
             progress_deadline_ms: Added::default(),
             restore_data: Added::default(),
             before_update: Added::default(),
+            ignore_windows: Added::default(),
         }
     }
 

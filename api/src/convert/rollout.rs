@@ -35,6 +35,7 @@ pub(crate) fn strategy_to_proto(strategy: &Strategy) -> v1::Strategy {
         max_surge: *strategy.max_surge,
         progress_deadline_ms: *strategy.progress_deadline_ms,
         restore_data: strategy.restore_data.then_some(true),
+        ignore_windows: strategy.ignore_windows.then_some(true),
         before_update: choice_to_proto(*strategy.before_update),
         on_failure: match *strategy.on_failure {
             OnFailure::Rollback => v1::OnFailure::Rollback,
@@ -80,6 +81,7 @@ pub(crate) fn strategy_from_proto(strategy: Option<v1::Strategy>) -> FieldResult
         max_surge: strategy.max_surge.into(),
         progress_deadline_ms: strategy.progress_deadline_ms.into(),
         restore_data: strategy.restore_data.unwrap_or(false).into(),
+        ignore_windows: strategy.ignore_windows.unwrap_or(false).into(),
         before_update: choice_from_proto(strategy.before_update)?.into(),
     })
 }

@@ -87,6 +87,7 @@ impl Decision<'_> {
             }
         }
         let revived = job.placements.last().filter(|_| !job.active);
+        let revived = revived.or_else(|| self.state.deferred_move(&job));
         let revived = revived.filter(|placement| stays(&self.state, key, placement, &workload));
         let revived = revived.filter(|placement| !self.has_later_copy(key, placement));
         let revived = revived.map(|placement| placement.assignment);

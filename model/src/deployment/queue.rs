@@ -5,8 +5,8 @@ use super::{
     workload::on_one_cluster,
 };
 use crate::{
-    Deployment, DeploymentCluster, Maintenance, Name, RolloutStep, State, Timestamp, WindowWait,
-    state::index::DeploymentClusterKey,
+    Cluster, Deployment, DeploymentCluster, Maintenance, Name, Restart, RolloutStep, State,
+    Timestamp, WindowWait, state::index::DeploymentClusterKey,
 };
 use std::collections::BTreeSet;
 
@@ -17,6 +17,8 @@ pub(super) struct WindowQueue<'a> {
     row: &'a Deployment,
     /// Whether the change ignores windows and freezes.
     is_urgent: bool,
+    /// Whether the change only renews secrets.
+    is_renewal: bool,
     maintenance: Maintenance<'a>,
 }
 
@@ -27,7 +29,13 @@ impl<'a> WindowQueue<'a> {
         is_urgent: bool,
         now: Timestamp,
     ) -> Self {
-        Self { state, tenant, row, is_urgent, maintenance: Maintenance::new(state, tenant, now) }
+        let maintenance = Maintenance::new(state, tenant, now);
+        Self { state, tenant, row, is_urgent, is_renewal: false, maintenance }
+    }
+
+    /// The windows as they apply to a restart of the running versions.
+    pub(super) fn for_restart(self, restart: &Restart) -> Self {
+        Self { is_renewal: restart.renews.is_some(), ..self }
     }
 
     /// Why a cluster cannot get the update now. One whose jobs stay as they are need not wait.
@@ -49,16 +57,37 @@ impl<'a> WindowQueue<'a> {
             return None;
         }
         let needs_window = *self.row.spec.strategy.respect_maintenance;
-        // Its hosts would take the update whenever they return.
-        if needs_window
-            && !is_reachable(
-                self.state,
-                &(self.tenant.clone(), self.row.meta.name.clone(), cluster.clone()),
-            )
-        {
-            return Some(WindowWait::open_ended("waiting for its hosts, and then for a window"));
+        if needs_window && self.is_away(cluster) {
+            return Some(WindowWait::for_hosts());
         }
-        self.maintenance.of_cluster(self.state.cluster(self.tenant, cluster)?, needs_window)
+        let cluster = self.state.cluster(self.tenant, cluster)?;
+        let wait = self.maintenance.of_cluster(cluster, needs_window);
+        if needs_window { wait } else { wait.max(self.default_window(cluster)) }
+    }
+
+    /// The window that holds a change by default. A changed secret does not wait, because the old value may have leaked.
+    fn default_window(&self, cluster: &Cluster) -> Option<WindowWait> {
+        let Self { state, tenant, row, .. } = *self;
+        let name = &cluster.meta.name;
+        if state.is_before(18)
+            || self.is_renewal
+            || *row.spec.strategy.ignore_windows
+            || row.spec.is_stopped_on(name)
+        {
+            return None;
+        }
+        let wait = self.maintenance.window_of(cluster, || self.is_away(name))?;
+        let gets_only_secrets = state.target(tenant, row, name).is_some_and(|part| {
+            let runs = row.revision_on(part);
+            row.spec_at(runs).1.runs_like(&row.spec)
+                && !state.replaced_secrets(tenant, row, runs, Some(name)).is_empty()
+        });
+        (!gets_only_secrets).then_some(wait)
+    }
+
+    fn is_away(&self, cluster: &Name) -> bool {
+        let at = (self.tenant.clone(), self.row.meta.name.clone(), cluster.clone());
+        !is_reachable(self.state, &at)
     }
 
     /// Queues a wave in which a cluster has to wait. The next step begins the others.
@@ -107,6 +136,7 @@ impl<'a> WindowQueue<'a> {
             let is_untouched = jobs().all(|(key, job)| {
                 job.deferral().is_some()
                     && !job.placements.iter().any(|copy| job.may_defer_move(copy))
+                    || state.deferred_move(job).is_some()
                     || !job.active
                     || job.is_unstarted()
                         && before.iter().all(|(application, _)| *application != key.application)

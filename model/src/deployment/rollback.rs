@@ -1,6 +1,8 @@
 //! The spec that a rollback applies. It changes what runs, but not where, how often or whether.
 
-use crate::{Deployment, DeploymentSpec, Name, Override, PreviousValue, ReplicaMode, State};
+use crate::{
+    Deployment, DeploymentSpec, Name, Override, PreviousValue, ReplicaMode, Revision, State,
+};
 use std::collections::BTreeMap;
 
 impl State {
@@ -85,13 +87,24 @@ impl State {
         let Some(stable) = row.rollout.as_ref().map(|rollout| rollout.stable) else {
             return Vec::new();
         };
-        let mut values = self.secrets_at(tenant, row, stable);
-        let of_sites = self.site_secrets_at((tenant, row), stable, (None, None));
+        self.replaced_secrets(tenant, row, stable, None)
+    }
+
+    /// The replaced values of secrets that a workload revision has, on one cluster or on any.
+    pub(crate) fn replaced_secrets(
+        &self,
+        tenant: &Name,
+        row: &Deployment,
+        revision: Revision,
+        cluster: Option<&Name>,
+    ) -> Vec<&PreviousValue> {
+        let mut values = self.secrets_at(tenant, row, revision);
+        let of_sites = self.site_secrets_at((tenant, row), revision, (None, cluster));
         values.extend(of_sites.into_iter().map(|(_, value)| value));
         let mut outdated = Vec::new();
         for (name, key) in values {
             let previous = self.previous_values(tenant, &name).iter();
-            outdated.extend(previous.filter(|old| old.key == key && stable < old.until));
+            outdated.extend(previous.filter(|old| old.key == key && revision < old.until));
         }
         outdated
     }

@@ -19,6 +19,11 @@ impl WindowWait {
     pub(crate) fn open_ended(text: &str) -> Self {
         Self { until: Timestamp(u64::MAX), text: text.to_owned() }
     }
+
+    /// The wait of a cluster out of contact, whose hosts would take an update whenever they return.
+    pub(crate) fn for_hosts() -> Self {
+        Self::open_ended("waiting for its hosts, and then for a window")
+    }
 }
 
 /// The windows of a tenant at one moment.
@@ -32,11 +37,20 @@ pub struct Maintenance<'a> {
 
 /// The effect of all windows of one host.
 #[derive(Default)]
-struct Verdict {
+struct Verdict<'a> {
     has_window: bool,
+    /// The known times of its windows.
+    calendars: Vec<&'a Calendar>,
     /// `None` if one of its windows is open, or it has none.
     closed: Option<WindowWait>,
     frozen: Option<WindowWait>,
+}
+
+impl Verdict<'_> {
+    fn is_open_at(&self, time: Timestamp) -> bool {
+        let mut intervals = self.calendars.iter().flat_map(|calendar| &calendar.intervals);
+        intervals.any(|interval| (interval.start..interval.end).contains(&time))
+    }
 }
 
 const NO_WINDOW: &str = "waiting for a window, but none is to come";
@@ -58,20 +72,44 @@ impl<'a> Maintenance<'a> {
         if self.by_place.is_empty() && !needs_window {
             return None;
         }
-        let hosts = cluster
-            .spec
-            .members
-            .iter()
-            .map(Some)
-            .chain(cluster.spec.members.is_empty().then_some(None));
-        let verdicts: Vec<_> =
-            hosts.map(|host| self.verdict(host, Some(&cluster.meta.name))).collect();
+        let verdicts = self.verdicts(cluster);
         let lacks = (needs_window && !verdicts.iter().any(|verdict| verdict.has_window))
             .then(|| WindowWait::open_ended(NO_WINDOW));
         let waits = verdicts
             .into_iter()
             .flat_map(|verdict| [verdict.frozen, verdict.closed.filter(|_| needs_window)]);
         waits.flatten().chain(lacks).max()
+    }
+
+    /// The wait of an update for the window of a cluster, if one is open or to come. Hosts whose windows never overlap
+    /// would wait forever, so one open window is enough for them.
+    pub(crate) fn window_of(
+        &self,
+        cluster: &Cluster,
+        is_away: impl FnOnce() -> bool,
+    ) -> Option<WindowWait> {
+        if self.by_place.is_empty() {
+            return None;
+        }
+        let (mut hosts, never) = (self.verdicts(cluster), WindowWait::open_ended(NO_WINDOW));
+        hosts.retain(|host| host.has_window && host.closed.as_ref() != Some(&never));
+        let waits = hosts.iter().map(|host| host.closed.as_ref());
+        let (first, last) = (waits.clone().min()?, waits.max()?);
+        if is_away() {
+            return Some(WindowWait::for_hosts());
+        }
+        let calendars = hosts.iter().flat_map(|host| &host.calendars);
+        let intervals = calendars.flat_map(|calendar| &calendar.intervals);
+        let mut starts = intervals.map(|interval| interval.start.max(self.now));
+        let overlap =
+            first != last && starts.any(|time| hosts.iter().all(|host| host.is_open_at(time)));
+        if overlap { last.cloned() } else { first.cloned() }
+    }
+
+    fn verdicts(&self, cluster: &Cluster) -> Vec<Verdict<'a>> {
+        let members = &cluster.spec.members;
+        let hosts = members.iter().map(Some).chain(members.is_empty().then_some(None));
+        hosts.map(|host| self.verdict(host, Some(&cluster.meta.name))).collect()
     }
 
     /// Whether a freeze covers a machine.
@@ -87,7 +125,7 @@ impl<'a> Maintenance<'a> {
         [verdict.frozen, verdict.closed, lacks].into_iter().flatten().max()
     }
 
-    fn verdict(&self, host: Option<&Name>, cluster: Option<&Name>) -> Verdict {
+    fn verdict(&self, host: Option<&Name>, cluster: Option<&Name>) -> Verdict<'a> {
         let site = host.and_then(|host| self.state.host(self.tenant, host)?.site.as_ref());
         let regions = site
             .into_iter()
@@ -103,7 +141,7 @@ impl<'a> Maintenance<'a> {
             .flatten()
             .chain(regions.map(|row| WindowScope::Region(row.meta.name.clone())));
         let (mut verdict, mut openings) = (Verdict::default(), Vec::new());
-        for (row, window) in places.filter_map(|place| self.by_place.get(&place)).flatten() {
+        for &(row, window) in places.filter_map(|place| self.by_place.get(&place)).flatten() {
             let calendar = row.calendars.get(self.zone(window, site));
             // Without its times a freeze is in force, and a window is closed.
             let calendar = calendar
@@ -121,6 +159,7 @@ impl<'a> Maintenance<'a> {
                 verdict.frozen = verdict.frozen.max(wait);
             } else {
                 openings.push(wait);
+                verdict.calendars.extend(calendar);
             }
         }
         Verdict {

@@ -118,6 +118,15 @@ impl State {
             && belongs(self, key, &copy.host).is_ok()
     }
 
+    /// The busy copy that an update moves away, while the job has no other one. If the update is withdrawn, it stays.
+    pub(crate) fn deferred_move<'a>(&self, job: &'a Job) -> Option<&'a Placement> {
+        if self.is_before(18) {
+            return None;
+        }
+        let [copy] = job.placements.as_slice() else { return None };
+        (job.may_defer_move(copy) && copy.deferral().is_some()).then_some(copy)
+    }
+
     /// Whether a job without a host may need the ports or resources of a busy application that leaves.
     pub(crate) fn may_succeed_busy_job(&self, key: &JobKey, workload: &Workload) -> bool {
         let suits = |host: &Name| {

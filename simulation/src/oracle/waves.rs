@@ -2,8 +2,8 @@
 
 use super::OracleResult;
 use model::{
-    ApplyResult, Contact, Deployment, DeploymentCluster, DeploymentSpec, Event, JobKey, Key, Name,
-    Phase, Revision, RolloutStep, Row, State,
+    ApplyResult, Contact, Deployment, DeploymentCluster, DeploymentSpec, Event, JobKey, Key,
+    Maintenance, Name, Phase, Revision, RolloutStep, Row, State,
 };
 
 /// Checks each wave that an entry began or queued, by the jobs of the clusters that had the update before.
@@ -24,6 +24,9 @@ pub(super) fn begin_over_healthy_ones(state: &State, applied: &ApplyResult) -> O
             }
             _ => continue,
         };
+        if matches!(**step, RolloutStep::Begin { .. }) {
+            begins_in_window(state, applied, tenant, deployment, &clusters)?;
+        }
         // A wave that waits for a window was checked when it was queued.
         let was_queued = |cluster: &Name| {
             let key = Key::DeploymentCluster(tenant.clone(), deployment.clone(), cluster.clone());
@@ -80,6 +83,38 @@ fn grows_slowly(
     }
     if exposed > 3 * earlier.max(1) {
         return Err(format!("a wave of {exposed} running clusters follows {earlier}"));
+    }
+    Ok(())
+}
+
+/// By default, a new version reaches no running cluster while all windows that are to come for its hosts are closed.
+fn begins_in_window(
+    state: &State,
+    applied: &ApplyResult,
+    tenant: &Name,
+    deployment: &Name,
+    wave: &[&Name],
+) -> OracleResult {
+    let Some(row) = state.deployment(tenant, deployment) else { return Ok(()) };
+    let waits = row.rollout.as_ref().is_some_and(|rollout| !*rollout.now);
+    if !waits || *row.spec.strategy.ignore_windows || row.spec.runs_like(row.stable_spec()) {
+        return Ok(());
+    }
+    let maintenance = Maintenance::new(state, tenant, state.globals.time);
+    let is_closed =
+        |host: &Name| maintenance.of_host(host, false).is_some_and(|wait| wait.until.0 < u64::MAX);
+    for cluster in wave {
+        let part = part_before(state, applied, tenant, row, cluster);
+        let mut hosts =
+            state.cluster(tenant, cluster).into_iter().flat_map(|row| &row.spec.members);
+        if part.is_some_and(|part| gets_version(row, &part))
+            && !row.spec.is_stopped_on(cluster)
+            && !has_lost_order(state, applied, tenant, row, cluster)
+            && hosts.next().is_some_and(is_closed)
+            && hosts.all(is_closed)
+        {
+            return Err(format!("{deployment} is updated on {cluster} outside its window"));
+        }
     }
     Ok(())
 }

@@ -275,6 +275,28 @@ fn busy_application_defers_its_removal_and_its_successor_keeps_its_deadline() {
 }
 
 #[test]
+fn freeze_holds_a_deferred_move() {
+    let mut sites = Sites::running();
+    sites.deploy("8");
+    finish(&mut sites);
+    sites.busy = Some("c01");
+    sites.deploy("12");
+    finish(&mut sites);
+    super::rollback::freeze(&mut sites.fleet);
+    let (tenant, deployment) = (sites.fleet.tenant.clone(), sites.row().meta.name.clone());
+    sites.fleet.must(model::Caller::System, Command::AdvanceRollout { tenant, deployment });
+    sites.busy = None;
+    let started = |sites: &Sites| Vec::from_iter(sites.processes.values().map(|job| job.since));
+    let before = started(&sites);
+    finish(&mut sites);
+    assert_eq!(running(&sites), ["8 0"; 3]);
+    assert_eq!(started(&sites), before);
+    sites.hurry();
+    sites.pass_a_day();
+    assert_eq!(running(&sites), ["12 0"; 3]);
+}
+
+#[test]
 fn successor_that_fits_no_host_is_a_problem_beside_a_busy_application() {
     let mut sites = Sites::running();
     sites.deploy("8");

@@ -40,7 +40,7 @@ fn pause(fleet: &mut Fleet, paused: bool) {
 }
 
 /// A freeze is in force until its times are known.
-fn freeze(fleet: &mut Fleet) {
+pub(super) fn freeze(fleet: &mut Fleet) {
     let (tenant, duration_ms) = (name("acme"), 3_600_000);
     let times = WindowTimes::Repeated { cron: "0 0 * * *".to_owned(), duration_ms };
     let window =

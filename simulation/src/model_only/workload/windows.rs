@@ -12,6 +12,7 @@ pub(super) const FEATURE: Feature =
 
 fn deployment(rng: &mut Rng, spec: &mut DeploymentSpec) {
     spec.strategy.respect_maintenance = rng.permille(250).into();
+    spec.strategy.ignore_windows = (spec.strategy.max_unavailable > 1).into();
 }
 
 /// A time as users write it.

@@ -84,6 +84,9 @@ fn strategy(strategy: &Value) -> Vec<Fact> {
     if let Some(mode) = strategy["before_update"].as_str() {
         facts.push(("Copy before update", mode.to_owned()));
     }
+    if strategy["ignore_windows"] == true {
+        facts.push(("Maintenance windows", "ignored".to_owned()));
+    }
     if strategy["restore_data"] == true {
         facts.push(("Restore data", "if the earlier version fails after a fallback".to_owned()));
     }

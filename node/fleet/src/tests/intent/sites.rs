@@ -27,12 +27,12 @@ pub(in crate::tests) struct Sites {
 }
 
 impl Sites {
-    /// A fleet with the stateless versions 2 to 10 of `shop`. Version 8 has an idle probe and a fixed port. Version 10
-    /// renames its application.
+    /// A fleet with the stateless versions 2 to 10 and 12 of `shop`. Version 8 has an idle probe and a fixed port. Version 10
+    /// renames its application. Version 12 is a `stop` job, so it needs a new placement.
     pub(in crate::tests) fn new() -> Self {
         let mut fleet = Fleet::connected();
         (1..=12).for_each(|number| connect(&mut fleet, number));
-        for number in 2..=10 {
+        for number in (2..=10).chain([12]) {
             let mut command = package("acme", "shop", digest(1));
             let Command::ApplyPackage { version, applications, .. } = &mut command else {
                 unreachable!()
@@ -52,6 +52,9 @@ impl Sites {
             }
             if number == 10 {
                 own.name = name("till");
+            }
+            if number == 12 {
+                own.on_disconnect = model::OnDisconnect::Stop;
             }
             fleet.user(command);
         }
