@@ -12,13 +12,14 @@ import { parseSelector, selectorText } from "../parts/selector.js";
 import { variableFields, variablesOf } from "../parts/variables.js";
 import { count, invalid, list, muster, pairs, unique } from "../text.js";
 import { filesEditor, Upload } from "./compose-files.js";
+import { canaryFields, canaryFlag, canaryOf } from "./deploy-canary.js";
 import { targetsOf } from "./deploy-request.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {VariableForm} from "../parts/variables.js" */
 /** @import {TargetsForm} from "./deploy-request.js" */
 
-/** @typedef {Record<"name" | "files" | "profiles" | "ship" | "volume" | "hostSelector" | "unset" | "reason", string>} TextFields */
+/** @typedef {Record<"name" | "files" | "profiles" | "ship" | "volume" | "hostSelector" | "unset" | "canary" | "reason", string>} TextFields */
 /** @typedef {{name?: string, secret?: string, key?: string}} SiteSecretForm */
 /** @typedef {TextFields & TargetsForm & {variables: VariableForm[], secrets: SiteSecretForm[], pull: boolean}} Values */
 
@@ -89,6 +90,7 @@ async function changeOf(upload, values) {
   const profiles = list(values.profiles);
   const [targets, host_selector] = [(await targetsOf(values)) ?? undefined, await parseSelector(values.hostSelector)];
   const [given, unset] = [givenValues(values), list(values.unset).map((variable) => `var.${variable}`)];
+  const canary = await canaryOf(values.canary);
   const compose = {
     ...upload.fields(),
     compose_files,
@@ -123,9 +125,11 @@ async function changeOf(upload, values) {
     pairs(host_selector).length > 0 && `--host-selector=${pairs(host_selector).join(",")}`,
     ...ofSites,
     pull && "--pull",
+    canaryFlag(canary),
     reason && `--reason=${reason}`,
   ];
-  return { calls: [step("Deployments/Deploy", { tenant: app.tenant, name, targets, reason, unset, compose, data })], command: muster("deploy", ...words) };
+  const request = { tenant: app.tenant, name, targets, canary, reason, unset, compose, data };
+  return { calls: [step("Deployments/Deploy", request)], command: muster("deploy", ...words) };
 }
 
 /**
@@ -240,6 +244,7 @@ function fields(values, plan, clusters) {
         : field("Cluster names", values, "clusters", { lines: true, placeholder: "north, south", suggestions: clusters }),
       field("On a host with these labels", values, "hostSelector", { placeholder: "camera=yes" }),
     ),
+    kept && canaryFields(values, clusters),
     section("History", "Shown with this generation.", field("Reason", values, "reason", { wide: true })),
   ];
 }
@@ -254,7 +259,7 @@ const elsewhere = ({ source }) =>
 
 /** @param {string} [deployment] The one to edit. */
 export function compose(deployment) {
-  const texts = { files: "", profiles: "", ship: "", volume: "", hostSelector: "", unset: "", reason: "", selector: "", clusters: "" };
+  const texts = { files: "", profiles: "", ship: "", volume: "", hostSelector: "", unset: "", canary: "", reason: "", selector: "", clusters: "" };
   /** @type {Values} */
   const values = { ...texts, name: deployment ?? asked("name"), by: "selector", variables: [], secrets: [], pull: false };
   /** @type {ProjectPlan} */

@@ -7,6 +7,7 @@ import { isEqual } from "../parts/seen.js";
 import { parseSelector, selectorText } from "../parts/selector.js";
 import { secretsOf, variablesOf } from "../parts/variables.js";
 import { applying, invalid, list, muster, pairs, yaml } from "../text.js";
+import { canaryFlag, canaryOf } from "./deploy-canary.js";
 import { limitsOf, onlyApplication, settingsChange, settingsOf } from "./deploy-settings.js";
 
 /** @import * as v1 from "../v1.js" */
@@ -17,7 +18,7 @@ import { limitsOf, onlyApplication, settingsChange, settingsOf } from "./deploy-
 
 /** @typedef {{by: string, selector: string, clusters: string}} TargetsForm */
 /** @typedef {{clusters?: string, soak?: string}} WaveForm */
-/** @typedef {Record<"name" | "version" | "image" | "profile" | "reason" | "onFailure", string>} TextFields */
+/** @typedef {Record<"name" | "version" | "image" | "profile" | "reason" | "canary" | "onFailure", string>} TextFields */
 /** @typedef {TextFields & TargetsForm & SettingsForm & {parameters: Record<string, string>, variables: VariableForm[], secrets: SecretForm[], waves: WaveForm[]}} Values */
 /** @typedef {{entry: v1.CatalogPackage | null, existing: v1.Deployment | null, values: Values}} Form The resources that it began with, and its values. */
 
@@ -46,6 +47,7 @@ export function valuesOf({ entry, existing }, image = "") {
     image,
     profile,
     reason: "",
+    canary: "",
     parameters: Object.assign(Object.create(null), Object.fromEntries(Object.entries(parameters).map(([key, value]) => [key, shown(value)]))),
     variables: variables.flatMap(([name, value]) => (typeof value === "string" ? [{ name, value }] : [])),
     secrets: variables.flatMap(([name, value]) =>
@@ -241,6 +243,7 @@ export async function changeOf(form, revision) {
   const chosen = profileOf(form)?.name;
   const profile = chosen !== before.profile && (isAnother || before.profile) ? chosen : undefined;
   const source = image || `${entry?.item.name}@${values.version}`;
+  const canary = await canaryOf(values.canary);
   /** @type {RequestOf<"Deployments/Deploy">} */
   const request = {
     tenant: app.tenant,
@@ -249,6 +252,7 @@ export async function changeOf(form, revision) {
     package: image ? undefined : source,
     profile,
     targets,
+    canary,
     env: { ...env, ...Object.fromEntries(newSecrets.map(([key, secret_ref]) => [key, { secret_ref }])) },
     ...settings.fields,
     unset,
@@ -267,6 +271,7 @@ export async function changeOf(form, revision) {
     ...newSecrets.map(([key, own]) => `--${own.file ? "secret-file" : "env-secret"}=${key}=${own.name}/${own.key}${own.path ? `:${own.path}` : ""}`),
     ...settings.flags,
     ...unset.map((key) => `--unset=${key}`),
+    canaryFlag(canary),
     reason && `--reason=${reason}`,
   ];
   return { calls: [step("Deployments/Deploy", request)], command: muster("deploy", source, ...flags) };

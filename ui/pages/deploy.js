@@ -13,6 +13,7 @@ import { outcomesOf, Plan, step } from "../parts/plan.js";
 import { merged, Seen } from "../parts/seen.js";
 import { secretChoices, secretFields, variableFields } from "../parts/variables.js";
 import { applying, pairs } from "../text.js";
+import { canaryFields } from "./deploy-canary.js";
 import { changeOf, keyOf, manifestOf, mergedValues, overriddenOf, profileOf, valuesOf } from "./deploy-request.js";
 import { settingsFields, settingsOf } from "./deploy-settings.js";
 
@@ -229,6 +230,7 @@ export function deploy(source) {
                   settingsFields(form),
                   targetFields(form, known, plan),
                   waveFields(form),
+                  form.existing && canaryFields(values, known.clusters),
                 ]
               : manifest,
             section("History", "Shown with this generation.", field("Reason", values, "reason", { wide: true })),

@@ -171,6 +171,13 @@ impl Decision<'_> {
                 }
             };
         }
+        if !force && self.state.is_wave_untried(tenant, row) {
+            let message = format!("the update of {name} is untried: its wave does not run it");
+            let remedy = format!(
+                "start it there with `muster start {name}`; --force promotes an untried update"
+            );
+            return rejected(Code::NotAwaitingApproval, message, remedy);
+        }
         let (tenant, deployment) = (tenant.clone(), name.clone());
         self.emit(Event::RolloutStepped {
             tenant,

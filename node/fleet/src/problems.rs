@@ -208,9 +208,11 @@ impl<'a> FleetView<'a> {
             }
             RolloutPhase::Approval if rollout.awaits_approval() => {
                 let (text, generation) = (self.approval_text(row), row.meta.generation);
-                let text = format!(
-                    "{text}: run `muster rollout promote {name} --generation {generation}`"
-                );
+                let text = if self.state.is_wave_untried(self.tenant, row) {
+                    format!("{text}: run `muster start {name}`")
+                } else {
+                    format!("{text}: run `muster rollout promote {name} --generation {generation}`")
+                };
                 let title = format!("The update of {name} waits for approval");
                 Some(("approval", Health::Degraded, title, text))
             }

@@ -61,7 +61,8 @@ impl FleetView<'_> {
         let mut verdict =
             of_data.or(own).unwrap_or_else(|| self.of_newest_change(row, &progress, is_update));
         let has_run = row.rollout.as_ref().is_some_and(|rollout| *rollout.has_run);
-        if goal == WaitGoal::Canary && verdict.reason() == Reason::Approval && has_run {
+        let is_tried = || has_run && !self.state.is_wave_untried(self.tenant, row);
+        if goal == WaitGoal::Canary && verdict.reason() == Reason::Approval && is_tried() {
             verdict.set_state(Done);
         }
         if verdict.reason() == Reason::Leaving && moving.is_some_and(|status| status.has_failed) {
@@ -215,8 +216,15 @@ impl FleetView<'_> {
         let name = &row.meta.name;
         let parts = self.state.deployment_clusters_of(self.tenant, name);
         let parts = parts.filter(|(_, part)| part.targeted);
-        let (updated, rest): (Vec<_>, Vec<_>) =
+        let (mut updated, rest): (Vec<_>, Vec<_>) =
             parts.partition(|(_, part)| row.revision_on(part) == row.workload_revision);
+        if self.state.is_wave_untried(self.tenant, row) {
+            return format!(
+                "generation {} of deployment {name} is untried, because the wave that needs approval is stopped or has no jobs",
+                row.meta.generation
+            );
+        }
+        updated.retain(|(at, _)| !row.spec.is_stopped_on(&at.2));
         let places = match updated.len() {
             0 => "no cluster".to_owned(),
             1..=NAMED_MAX => Vec::from_iter(updated.iter().map(|(at, _)| at.2.as_str())).join(", "),

@@ -2,7 +2,7 @@
 //!
 //! Only another version or other settings need approval. A rollback, a restart, a label and a secret do not.
 
-use super::{UpdateEvidence, Wave, WaveClusters, is_reachable};
+use super::{UpdateEvidence, Wave, WaveClusters, evidence::has_update, is_reachable};
 use crate::{
     Deployment, DeploymentCluster, Name, Revision, State, state::index::DeploymentClusterKey,
 };
@@ -60,6 +60,21 @@ impl Deployment {
         };
         let passed = rollout.wave.saturating_sub(1) as usize;
         self.update_waves().iter().skip(passed).any(|wave| *wave.approval)
+    }
+}
+
+impl State {
+    /// Whether the wave that waits for approval proves nothing, because it is stopped or has never run the update.
+    pub fn is_wave_untried(&self, tenant: &Name, row: &Deployment) -> bool {
+        let Some(rollout) = row.rollout.as_deref().filter(|_| !self.is_before(18)) else {
+            return false;
+        };
+        let parts = self.deployment_clusters_of(tenant, &row.meta.name).map(|(_, part)| part);
+        let mut wave =
+            parts.filter(|part| has_update(row, part) && *part.wave == rollout.wave).peekable();
+        // A wave of the strategy may match no cluster, and is then only a gate.
+        let is_gate = wave.peek().is_none() && !(row.canary.is_some() && rollout.wave == 1);
+        !is_gate && (!*rollout.has_run || wave.all(|part| part.counts.total == 0))
     }
 }
 

@@ -151,7 +151,12 @@ impl PresentWave<'_> {
             }
             _ if needs_approval => {
                 let step = RolloutStep::AwaitApproval { has_run: outcome.runs };
-                return (rollout.phase != RolloutPhase::Approval).then_some(step);
+                // A wave that was stopped until now has its soak ahead.
+                let has_started = outcome.runs && !*rollout.has_run && !state.is_before(18);
+                return match rollout.phase {
+                    RolloutPhase::Approval => interrupted.filter(|_| has_started),
+                    _ => Some(step),
+                };
             }
             _ if is_barred => None,
             _ if proven && rollout.wave > 0 && state.has_growing_waves(row) => {

@@ -75,6 +75,23 @@ fn correction_keeps_the_canary_and_needs_its_own_promotion() {
 }
 
 #[test]
+fn stopped_canary_proves_nothing() {
+    let (mut sites, _) = Sites::with_canary();
+    sites.change(|spec| spec.stopped_on.0.clusters = ["c02".parse().unwrap()].into());
+    finish(&mut sites);
+    assert!(sites.promote(2, false).unwrap_err().contains("untried"));
+    let revision = sites.deploy("4");
+    finish(&mut sites);
+    assert_verdict(&sites, (Canary, revision), NeedsPerson, "untried");
+    sites.change(|spec| spec.stopped_on.0.clusters.clear());
+    assert!(sites.promote(sites.row().meta.generation, false).is_err());
+    finish(&mut sites);
+    assert_eq!(running(&sites), ["2 0", "4 0", "2 0"]);
+    sites.promote_newest();
+    assert_eq!(running(&sites), ["4 0"; 3]);
+}
+
+#[test]
 fn failed_canary_falls_back_without_approval_and_its_correction_is_a_canary_again() {
     let mut sites = Sites::running();
     let revision = sites.deploy_canary(BROKEN, "c02").unwrap();
