@@ -20,6 +20,7 @@ fn start(
     let config = MachineConfig {
         reboot_command: inside(reboot),
         update_command: inside(update),
+        check_command: inside("true"),
         reboot_required_file: root.join("required"),
         boot_id_file: root.join("boot"),
         ..MachineConfig::default()

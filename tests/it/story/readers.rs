@@ -59,7 +59,7 @@ impl Market {
         cluster.add_agent(
             "acme",
             "mxcaller-host",
-            &[&from, &to, "--set=host.update_command='true'"],
+            &[&from, &to, "--set=host.update_command='true'", "--set=host.check_command='true'"],
         );
         let people =
             [("mxcaller", "acme", "admin"), ("eve", "acme", "viewer"), ("ed", "east", "admin")];

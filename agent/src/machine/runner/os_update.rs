@@ -69,6 +69,10 @@ impl OperationRunner {
 
     pub(super) async fn update(&mut self, journal: &mut OperationJournal) -> Step<String> {
         allowed(!self.config.update_command.is_empty(), "update_command")?;
+        if self.config.check_command.is_empty() {
+            let text = "it does not begin, because nothing could check its result: set host.check_command of its agent";
+            return Err(Failed(text.to_owned()));
+        }
         if !journal.is_updated {
             self.install(journal).await?;
         }
@@ -85,10 +89,6 @@ impl OperationRunner {
             self.reboot(journal).await?;
             "updated and rebooted"
         };
-        if self.config.check_command.is_empty() {
-            drop(self.check().await);
-            return Ok(format!("{text}; not checked, because host.check_command is not set"));
-        }
         Ok(match self.remaining_updates(journal).await?.len() {
             0 => text.to_owned(),
             number => format!("{text}; host.check_command still lists {number}"),

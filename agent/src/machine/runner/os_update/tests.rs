@@ -107,6 +107,14 @@ async fn the_list_of_updates_decides_and_not_the_exit_code() {
 }
 
 #[tokio::test]
+async fn update_that_nothing_could_check_does_not_begin() {
+    let mut machine = Machine::with("echo update >>calls");
+    machine.config.check_command.clear();
+    reaches(&mut machine.start(true), Failed, "set host.check_command").await;
+    assert_eq!(machine.calls(), "");
+}
+
+#[tokio::test]
 async fn earlier_packaged_commands_are_a_problem_and_the_present_ones_are_in_the_manual() {
     let mut machine = Machine::with("true");
     assert!(super::correct_commands(&mut machine.config).is_none());
