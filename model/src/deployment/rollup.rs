@@ -7,6 +7,7 @@
 mod steps;
 mod summary;
 mod sums;
+mod text;
 
 pub(crate) use sums::{CountsDelta, plus, within_total};
 
@@ -101,7 +102,9 @@ pub(crate) fn deployment_cluster(state: &State, at: &DeploymentClusterKey) -> Op
         counts = plus(counts, within_total(own));
     }
     let going = terminating.then(|| "its jobs are going".to_owned());
-    let worst = WorstJob::of(state, (tenant, row), Some(cluster));
+    let mut worst = WorstJob::of(state, (tenant, row), Some(cluster));
+    // No update explains the failures of a cluster that still waits for it.
+    worst.is_outage = !state.is_before(18) && revision != row.workload_revision;
     let all = summary((row, None), (going, row.spec.is_stopped_on(cluster)), counts, worst);
     let all = all.with_note(part.label_note.as_deref());
     Some(match part.queued.as_deref().filter(|_| all.state == DeploymentState::Running) {
@@ -149,28 +152,6 @@ pub(crate) fn deployment(
     }
 }
 
-/// The text about an update that has not reached all clusters.
-fn rollout_text(row: &Deployment, rollout: &Rollout) -> String {
-    let Rollout { wave, reason, stable, .. } = rollout;
-    match rollout.phase {
-        RolloutPhase::Updating if *wave == 0 => "before the first wave".to_owned(),
-        RolloutPhase::Updating if !rollout.waiting.is_empty() => {
-            format!("wave {wave}, {}", *rollout.waiting)
-        }
-        RolloutPhase::Updating => format!("wave {wave}"),
-        RolloutPhase::Soaking(_) => format!("wave {wave} runs and is watched"),
-        RolloutPhase::Approval if rollout.awaits_approval() => {
-            format!("wave {wave} waits for approval")
-        }
-        RolloutPhase::Approval => format!("wave {wave} is promoted"),
-        RolloutPhase::Paused => format!("paused in wave {wave}: {reason}"),
-        RolloutPhase::Held => {
-            let runs = row.spec_at(*stable).0;
-            format!("held: generation {runs} runs, since the update failed on {reason}")
-        }
-    }
-}
-
 fn summary(
     (row, rollout): (&Deployment, Option<&Rollout>),
     (going, stopped): (Option<String>, bool),
@@ -189,12 +170,12 @@ fn summary(
         troubled: worst.ends || is_held,
         rolling: rollout.is_some(),
         counts,
-        in_progress: row.in_progress,
+        in_progress: row.in_progress && !(worst.is_outage && worst.attempt > 0),
         generation: row.meta.generation,
     });
     let running = || {
         let running = format!("{} of {} partitions running", counts.running, counts.total);
-        match rollout.map(|rollout| rollout_text(row, rollout)) {
+        match rollout.map(|rollout| text::rollout_text(row, rollout)) {
             Some(text) => format!("{text}; {running}"),
             None => running,
         }
@@ -245,6 +226,8 @@ struct WorstJob {
     retryable: bool,
     /// Failed attempts; 0 if none failed.
     attempt: u32,
+    /// Whether its failures concern the spec before the present update.
+    is_outage: bool,
 }
 
 impl WorstJob {
@@ -277,7 +260,7 @@ impl WorstJob {
             (None, Some(trouble)) => (true, trouble.attempt),
             (None, None) => (false, 0),
         };
-        Self { ends: troubled.is_some(), text: named(what), retryable, attempt }
+        Self { ends: troubled.is_some(), text: named(what), retryable, attempt, is_outage: false }
     }
 }
 

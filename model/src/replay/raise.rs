@@ -26,6 +26,16 @@ impl StateWriter<'_> {
             self.mark_outdated_hosts();
             self.keep_failovers();
             self.drain_with_data();
+            self.summarise_rollouts();
+        }
+    }
+
+    /// A cluster that waits for its wave is now down if its jobs fail.
+    fn summarise_rollouts(&mut self) {
+        for (at, row) in self.state.deployments.clone().iter() {
+            if row.rollout.is_some() {
+                self.state.dirty.all_clusters_of.insert(at.clone());
+            }
         }
     }
 
