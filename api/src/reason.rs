@@ -57,6 +57,8 @@ pub const NOT_TAKEN_OVER: &str = "NOT_TAKEN_OVER";
 pub const INVALID_MANIFEST: &str = "INVALID_MANIFEST";
 /// INVALID_ARGUMENT: an option of `Deploy` or `Scale` is missing, or does not suit the deployment.
 pub const INVALID_OPTION: &str = "INVALID_OPTION";
+/// FAILED_PRECONDITION: a change takes something away, and `allow_removal` lacks its kind.
+pub const NOT_CONFIRMED: &str = "NOT_CONFIRMED";
 /// ABORTED: an image is still being copied from another registry. Repeat the request at the same node.
 pub const IMAGE_FETCHING: &str = "IMAGE_FETCHING";
 /// FAILED_PRECONDITION: an agent could not export or import a volume.
@@ -91,6 +93,7 @@ pub const REASONS: &[&str] = &[
     PROVIDER_MISCONFIGURED,
     INVALID_MANIFEST,
     INVALID_OPTION,
+    NOT_CONFIRMED,
     IMAGE_FETCHING,
     LEARNER,
     NODE_SILENT,

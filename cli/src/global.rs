@@ -1,10 +1,30 @@
 //! Flags that every verb takes, and their environment variables.
 
+use api::v1::RemovalKind;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
 /// Heading of these flags in the help of a verb.
 const HEADING: &str = "Global options";
+
+/// The words of `--allow-removal`.
+pub(crate) const REMOVALS: &[(&str, RemovalKind)] = &[
+    ("cluster", RemovalKind::Cluster),
+    ("site", RemovalKind::Cluster),
+    ("service", RemovalKind::Service),
+    ("application", RemovalKind::Service),
+    ("volume", RemovalKind::Volume),
+    ("variable", RemovalKind::Variable),
+];
+
+fn removal(text: &str) -> Result<RemovalKind, String> {
+    let singular = text.strip_suffix('s').unwrap_or(text);
+    let found = REMOVALS.iter().find(|(word, _)| *word == singular);
+    found.map(|(_, kind)| *kind).ok_or_else(|| {
+        let words = Vec::from_iter(REMOVALS.iter().map(|(word, _)| *word));
+        format!("write one of {}", words.join(", "))
+    })
+}
 
 /// Flags of every verb. They can stand before or after it.
 #[derive(Clone, Debug, Args)]
@@ -27,9 +47,12 @@ pub struct GlobalFlags {
     /// Show the effect of a change without making it
     #[arg(long, global = true, help_heading = HEADING)]
     pub dry_run: bool,
-    /// Stop running jobs, delete volumes and replace files without asking for confirmation
+    /// Stop running jobs, allow all removals, delete volumes and replace files without asking for confirmation
     #[arg(short, long, global = true, help_heading = HEADING)]
     pub yes: bool,
+    /// Let a change take away things of this kind: cluster, service, volume or variable; repeat for more
+    #[arg(long, global = true, help_heading = HEADING, value_name = "KIND", value_delimiter = ',', value_parser = removal)]
+    pub allow_removal: Vec<RemovalKind>,
     /// Timeout of a call to the control nodes, including retries, such as 30 (seconds) or 2m
     #[arg(long, global = true, help_heading = HEADING, value_name = "DURATION", default_value_t = 30,
         value_parser = |text: &str| api::duration::seconds(text, 1, 3_600))]

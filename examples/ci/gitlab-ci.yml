@@ -13,5 +13,5 @@ release:
     - export MUSTER_IDENTITY="$(mktemp -d)"
     - trap 'muster logout' EXIT
     - muster login https://muster.example.com --provider gitlab
-    - muster image build app --locked --push --tag "app:$CI_COMMIT_SHA" --deploy app/deploy.yaml --yes
+    - muster image build app --locked --push --tag "app:$CI_COMMIT_SHA" --deploy app/deploy.yaml
     - muster rollout status app --wait=10m

@@ -39,8 +39,8 @@ jobs:
           docker build --secret "id=npmrc,src=$RUNNER_TEMP/npmrc" --tag "$REGISTRY/$MUSTER_TENANT/service:$GITHUB_SHA" service
           docker push "$REGISTRY/$MUSTER_TENANT/service:$GITHUB_SHA"
       - name: Deploy the service
-        run: muster deploy "service:$GITHUB_SHA" --name service --selector ring=test --yes --wait=10m
+        run: muster deploy "service:$GITHUB_SHA" --name service --selector ring=test --wait=10m
       - name: Build, push and deploy the application
         run: |
-          muster image build app --locked --push --tag "app:$GITHUB_SHA" --deploy app/deploy.yaml --yes
+          muster image build app --locked --push --tag "app:$GITHUB_SHA" --deploy app/deploy.yaml
           muster rollout status app --wait=10m

@@ -18,7 +18,7 @@ pub(crate) use containers::completed;
 pub(crate) use package::GENERATED;
 pub use profile::check_not_a_package;
 pub(crate) use profile::with_profile_limits;
-pub use report::report;
+pub use report::{counted, listed, loss, report};
 
 use crate::{Change, Kind, Present, Target};
 use api::{

@@ -5,12 +5,14 @@
 //! again. The crate `manifest` has the rules.
 //!
 //! `manifests`, `deploy` and `compose` are the calls. `sources` reads the files of a request, `lookup` and `images` find the images
-//! that it names, and `warnings` and `required` look at the result. `commit` uses all of them for Git sources.
+//! that it names, and `warnings` and `required` look at the result. `losses` finds what it takes away, and `consent` checks
+//! that the caller intends that. `commit` uses them for Git sources.
 
 pub(crate) mod backups;
 mod charts;
 mod commit;
 mod compose;
+pub(crate) mod consent;
 mod contents;
 pub(crate) mod deleted_releases;
 mod deploy;
@@ -20,6 +22,7 @@ pub(crate) mod folder;
 mod images;
 pub(crate) mod last_host;
 mod lookup;
+mod losses;
 mod manifests;
 pub(crate) mod people;
 pub(crate) mod required;
@@ -36,6 +39,7 @@ pub(crate) use compose::{compose_files, owner_of_secret};
 
 use api::{json::Schema, v1};
 use consensus::Ledger;
+use consent::Consent;
 use dry_run::DryRun;
 use model::{Command, Outcome, Rejection, RequestId, State, rejection::Code};
 use node_core::{NodeContext, access::AuthorizedCall, grpc_status};
@@ -75,12 +79,21 @@ struct Options {
     reason: String,
     /// Whether their updates ignore windows.
     now: bool,
+    /// The losses that it allows; `None` if they are not checked.
+    consent: Option<Consent>,
     /// The clusters that get them first.
     canary: Option<model::Targets>,
     /// For `validate_only`: the images that the real request would have registered.
     registrations: Vec<Command>,
     /// Warnings about the images.
     warnings: Vec<v1::Warning>,
+}
+
+impl Options {
+    fn check_consent(&self, reports: &[v1::DeployReport]) -> Result<(), Status> {
+        let checked = self.consent.as_ref().map_or(Ok(()), |consent| consent.check(reports));
+        checked.map_err(grpc_status::rejected)
+    }
 }
 
 /// One kind of request.
@@ -186,6 +199,7 @@ impl ChangeApplier {
                     let (built, turn) = built.await?;
                     let ((command, outcome, details), took) = built?;
                     let _turn = (took >= COSTLY).then_some(turn);
+                    options.check_consent(&details.reports)?;
                     let outcome = match outcome {
                         Some(outcome) => outcome,
                         None => {

@@ -47,7 +47,13 @@ pub(crate) mod validations;
 pub(crate) mod volumes;
 pub(crate) mod watch;
 
-use crate::{changes::deleted_releases, sign_on::SignOn};
+use crate::{
+    changes::{
+        consent::{self, Consent},
+        deleted_releases,
+    },
+    sign_on::SignOn,
+};
 use api::{json::Message, reason::bad_field, v1};
 use consensus::Ledger;
 use model::{Command, Key, Name, Outcome, Rejection, RequestId, State, Timestamp};
@@ -170,6 +176,7 @@ impl ResourceApi {
         let command = api::convert::command::delete(kind, &call.request)
             .map(|command| api::convert::command::at_revision(command, call.request.at_revision));
         let v1::DeleteRequest { validate_only, request_id, .. } = &call.request;
+        let reports = if command.is_ok() { self.consented(call, kind).await? } else { Vec::new() };
         let warnings = self.context.ledger.read(|state| {
             let of_required = crate::changes::required::of_deletion(state, &call.request.resource);
             let of_people = crate::changes::people::of_deletion(state, &call.request.resource);
@@ -185,7 +192,26 @@ impl ResourceApi {
         });
         let changed =
             self.changed(call, command, WriteOptions { validate_only: *validate_only, request_id });
-        changed.await.map(|response| response.map(|outcome| v1::Outcome { warnings, ..outcome }))
+        Ok(changed.await?.map(|outcome| v1::Outcome { warnings, reports, ..outcome }))
+    }
+
+    /// The losses of a deletion, if the request allows them.
+    async fn consented(
+        &self,
+        call: &AuthorizedCall<v1::DeleteRequest>,
+        kind: v1::Kind,
+    ) -> Result<Vec<v1::DeployReport>, Status> {
+        if kind != v1::Kind::Tenant {
+            return Ok(Vec::new());
+        }
+        let v1::DeleteRequest { resource, allow_removal, validate_only, .. } = &call.request;
+        self.context.linearize(call.deadline).await?;
+        let (state, _) = self.context.fork();
+        let reports = consent::of_deletion(&state, resource);
+        if let Some(consent) = Consent::of(allow_removal, *validate_only) {
+            consent.check(&reports).map_err(rejected)?;
+        }
+        Ok(reports)
     }
 
     /// Reads one resource of `kind`.

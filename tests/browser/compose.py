@@ -127,7 +127,9 @@ def ask_on_terminal(folder):
     _, code = answer_prompt(deploy("db"), b"y\n", lambda: muster(*deploy("db", "till", "scale"), text=""))
     assert code != 0 and answer(*deploy("db"), "--dry-run")["reports"][0]["losses"][0]["names"] == ["scale", "till"]
     assert answer_prompt(deploy("db", "till"), b"y\n")[1] == 0
-    script = subprocess.run([os.environ["MUSTER"], *deploy("db")], input="", capture_output=True, text=True, check=True)
+    script = subprocess.run([os.environ["MUSTER"], *deploy("db")], input="", capture_output=True, text=True, check=False)
+    assert script.returncode == 1 and "--allow-removal service" in script.stderr, script
+    script = subprocess.run([os.environ["MUSTER"], *deploy("db"), "--allow-removal", "service"], input="", capture_output=True, text=True, check=True)
     assert "removed from deployment/stall:\n  service till\n" in script.stderr, script
     muster("-t", "acme", "delete", "deployment", "stall", "--yes")
 

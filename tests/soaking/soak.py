@@ -75,7 +75,8 @@ class Soak:
         return self.stack
 
     def deploy_line(self, stack: Stack, *, is_first: bool = False) -> str:
-        line = f"deploy {stack.write(Path('versions', str(stack.version)))}"
+        # The CLI of the last release has no --allow-removal.
+        line = f"deploy {stack.write(Path('versions', str(stack.version)))} --yes"
         return line + " --selector kind=shop --var LABEL=${cluster.labels.tag} --var-secret SECRET=key/value" * is_first
 
     def deploy(self, stack: Stack, wait: str, *, is_first: bool = False) -> Answer:

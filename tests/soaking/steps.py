@@ -108,7 +108,7 @@ def deploy_stopped(soak: Soak, where: str, edits: str, then: str) -> None:
 @step(2, "abc|ab|bc", WAIT)
 def targets(soak: Soak, sites: str, wait: str) -> None:
     soak.intent.without_fallback |= set(SITES) - set(sites)
-    soak.change(f"deploy --name shop --keep-version --selector {SELECTORS[sites]}", wait, lambda fate: soak.intent.targets.ask(fate, sites))
+    soak.change(f"deploy --name shop --keep-version --selector {SELECTORS[sites]} --yes", wait, lambda fate: soak.intent.targets.ask(fate, sites))
 
 
 @step(1, "a|c", "0|2|6")

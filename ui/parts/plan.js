@@ -8,7 +8,7 @@ import { count, number, sentence, some } from "../text.js";
 import { withoutFlags } from "../wording.js";
 import { command, diff, fileDiffs, mark, problem } from "./basics.js";
 import { field } from "./fields.js";
-import { reportsOf, reportView } from "./report.js";
+import { removalsOf, reportsOf, reportView } from "./report.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Failure, Method, MethodWith, RequestOf} from "../api.js" */
@@ -229,7 +229,9 @@ export class Plan {
         if (!this.#ids[done]) await checkImages({ method, request }, imagesOf(answers[done]));
         this.#ids[done] ??= requestId();
         const guard = GUARDED.test(method) && { at_revision: answers[done].revision };
-        await call(method, { ...request, ...guard, ...(method !== "Secrets/Set" && { request_id: this.#ids[done] }) });
+        const kinds = removalsOf(answers[done]);
+        const consent = kinds.length > 0 && { allow_removal: kinds };
+        await call(method, { ...request, ...guard, ...consent, ...(method !== "Secrets/Set" && { request_id: this.#ids[done] }) });
         done++;
       }
       return true;

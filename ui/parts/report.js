@@ -8,6 +8,12 @@ import { mark } from "./basics.js";
 /** @param {(v1.Outcome | v1.ApplyResponse)[]} answers */
 export const reportsOf = (answers) => answers.flatMap((answer) => ("reports" in answer ? answer.reports : []));
 
+/**
+ * The kinds of losses in a plan that need consent.
+ * @param {v1.Outcome | v1.ApplyResponse} answer
+ */
+export const removalsOf = (answer) => [...new Set(reportsOf([answer]).flatMap((report) => report.losses.flatMap((loss) => loss.consent ?? [])))];
+
 /** @param {v1.DeployReport} report */
 export function reportView({ resource, files, profiles, disabled_profiles: disabled, losses }) {
   const name = resource.split("/").at(-1);

@@ -79,6 +79,7 @@ fn only_an_unknown_outcome_may_have_been_done() {
             reason::IMAGE_FETCHING,
             reason::INVALID_MANIFEST,
             reason::INVALID_OPTION,
+            reason::NOT_CONFIRMED,
             reason::NOTIFIER_FAILED,
             reason::PROVIDER_MISCONFIGURED,
             reason::SOURCE_UNREADABLE,

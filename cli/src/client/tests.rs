@@ -320,6 +320,7 @@ pub(crate) async fn session_with_rejecting_nodes(
         timeout,
         dry_run: false,
         yes: false,
+        allow_removal: Vec::new(),
     };
     Session {
         client: client(&addrs, 10_000),
@@ -327,6 +328,7 @@ pub(crate) async fn session_with_rejecting_nodes(
         named_tenant: None,
         dry_run: false,
         yes: false,
+        removals: Vec::new(),
     }
 }
 

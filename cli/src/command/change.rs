@@ -5,6 +5,7 @@ pub(super) mod report;
 use crate::{
     command::{Session, apply::change_line},
     failure::{Failure, exit},
+    global::REMOVALS,
     render::{count, say, short},
 };
 use api::v1;
@@ -16,8 +17,6 @@ use std::{
 
 /// Jobs that are listed after a dry run.
 const JOBS_SHOWN: usize = 20;
-/// Most plans of a deploy that other changes may overtake.
-const PLANS_MAX: usize = 4;
 
 /// The answer to a change.
 pub(super) trait ChangeResponse {
@@ -30,7 +29,7 @@ pub(super) trait ChangeResponse {
     /// The revision of the change, or the one at which it was tried.
     fn revision(&self) -> u64;
 
-    /// The inputs and the losses of a deploy.
+    /// The inputs and the losses of a deploy or a deletion.
     fn reports(&self) -> &[v1::DeployReport] {
         &[]
     }
@@ -47,6 +46,10 @@ impl ChangeResponse for v1::Outcome {
 
     fn revision(&self) -> u64 {
         self.revision
+    }
+
+    fn reports(&self) -> &[v1::DeployReport] {
+        &self.reports
     }
 }
 
@@ -112,22 +115,16 @@ impl Session {
         tries_first: bool,
         send: impl AsyncFn(bool, u64) -> Result<A, Failure>,
     ) -> Result<A, Failure> {
-        let mut plans = 0;
-        loop {
-            let (mut at_revision, mut may_repeat) = (0, false);
-            if tries_first && !self.dry_run {
-                let tried = send(true, 0).await?;
-                (at_revision, plans) = (self.review(&tried)?, plans + 1);
-                // A deploy that needed no question must not remove what a colleague adds meanwhile.
-                if at_revision == 0 && !tried.reports().is_empty() {
-                    (at_revision, may_repeat) = (tried.revision(), plans < PLANS_MAX);
-                }
-            }
-            match send(self.dry_run, at_revision).await {
-                Err(failure) if may_repeat && failure.reason == "CONFLICT" => {}
-                answer => return answer,
-            }
-        }
+        let is_tried = tries_first && !self.dry_run;
+        let at_revision = if is_tried { self.review(&send(true, 0).await?)? } else { 0 };
+        send(self.dry_run, at_revision).await
+    }
+
+    /// The `allow_removal` of a request. `confirmed` is the revision of the plan that the user has confirmed, or 0.
+    pub(super) fn allow_removal(&self, confirmed: u64) -> Vec<i32> {
+        let kinds = REMOVALS.iter().map(|(_, kind)| *kind);
+        let kinds = kinds.filter(|kind| self.yes || confirmed != 0 || self.removals.contains(kind));
+        BTreeSet::from_iter(kinds.map(i32::from)).into_iter().collect()
     }
 
     pub(super) fn may_ask(&self) -> bool {
@@ -159,10 +156,14 @@ impl Session {
         } else {
             has("VERSION_FAILED").then_some("this applies a version that has failed")
         };
+        let losses = || tried.reports().iter().flat_map(|report| &report.losses);
+        let is_allowed = |loss: &v1::DeployLoss| self.removals.contains(&loss.consent());
+        // An allowed removal stops jobs, and a pipeline with a terminal could not answer a question about them.
+        let forecast = tried.forecast().filter(|_| !losses().any(is_allowed));
         let parts = [
-            report::question(tried.reports()),
+            report::question(losses().filter(|loss| !is_allowed(loss))),
             of_warning.map(str::to_owned),
-            tried.forecast().and_then(question),
+            forecast.and_then(question),
         ];
         let question = Vec::from_iter(parts.into_iter().flatten()).join(", and ");
         if question.is_empty() || !self.may_ask() {

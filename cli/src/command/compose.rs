@@ -58,7 +58,7 @@ pub(super) async fn deploy(
     request.source = Some(Source::Compose(files.into_project(project)));
     let contents = RefCell::new(contents);
     let sent = session.guarded_change(async |validate_only, confirmed| {
-        let request = super::deploy::guarded(&request, confirmed);
+        let request = super::deploy::guarded(session, &request, confirmed);
         if !validate_only && !contents.borrow().is_empty() {
             // A project that is rejected uploads nothing.
             send(session, &request, true).await?;

@@ -283,6 +283,7 @@ async fn ask(
             validate_only,
             request_id: request_id()?,
             at_revision,
+            allow_removal: session.allow_removal(at_revision),
             ..Default::default()
         };
         match kind {

@@ -283,7 +283,7 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
         parameters::ask_for_missing(session, &mut request).await?;
         Box::pin(images::add(session, &mut request, &arguments)).await?;
         let sent = session.guarded_change(async |validate_only, confirmed| {
-            send(session, &guarded(&request, confirmed), validate_only).await
+            send(session, &guarded(session, &request, confirmed), validate_only).await
         });
         sent.await
     };
@@ -295,10 +295,15 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
     }
 }
 
-/// The request with the revision of its confirmed plan, unless the user has given one.
-pub(super) fn guarded(request: &v1::DeployRequest, confirmed: u64) -> v1::DeployRequest {
+/// The request with its consent, and with the revision of its confirmed plan unless the user has given one.
+pub(super) fn guarded(
+    session: &Session,
+    request: &v1::DeployRequest,
+    confirmed: u64,
+) -> v1::DeployRequest {
     let at_revision = if request.at_revision == 0 { confirmed } else { request.at_revision };
-    v1::DeployRequest { at_revision, ..request.clone() }
+    let allow_removal = session.allow_removal(confirmed);
+    v1::DeployRequest { at_revision, allow_removal, ..request.clone() }
 }
 
 /// The outcome of the deployment, with the changes of its package, which is a detail of it.

@@ -13,6 +13,8 @@ pub(crate) struct Session {
     pub(crate) dry_run: bool,
     /// Whether running jobs are stopped without a question.
     pub(crate) yes: bool,
+    /// The kinds of `--allow-removal`.
+    pub(crate) removals: Vec<api::v1::RemovalKind>,
     /// The tenant of `--tenant`.
     pub(crate) named_tenant: Option<String>,
 }
@@ -28,6 +30,7 @@ impl Session {
             printer: Printer::new(global),
             dry_run: global.dry_run,
             yes: global.yes,
+            removals: global.allow_removal.clone(),
             named_tenant: global.tenant.clone(),
         };
         let (done, ()) = tokio::join!(work(&session), session.client.renew());

@@ -7,8 +7,8 @@ mod values;
 
 pub(crate) use deployed::is_same_project;
 pub use deployed::{DeployedImages, image_names, is_translated};
-pub use losses::record_inputs;
 pub(super) use losses::{Deployed, lost_values, replaced_project};
+pub use losses::{record_inputs, stopped_services};
 pub(super) use values::lost_site_values;
 
 use super::{Source, invalid, name_in, stored};

@@ -1,8 +1,9 @@
-//! The losses of a deploy, from the states before and after it.
+//! The inputs of a deploy and the values that it loses, from the states before and after it. The node adds what the
+//! clusters lose.
 
 use super::compose::{self, Deployed};
 use crate::import::compose::Inputs;
-use api::v1::{self, LossKind};
+use api::v1::{self, LossKind, RemovalKind};
 use model::{DeploymentSpec, Name, State, Targets};
 
 /// Most files that a report names.
@@ -34,23 +35,32 @@ pub fn report(
     }) else {
         return report;
     };
-    let removed: Vec<&Name> = was.names().filter(|name| is.application(name).is_none()).collect();
     let is_renamed = is.names().any(|name| was.application(name).is_none());
-    let noun = if inputs.is_some() { "service" } else { "application" };
     let losses = &mut report.losses;
     losses.extend(inputs.and_then(|inputs| compose::replaced_project(was, is, inputs)));
-    let names = removed.iter().map(ToString::to_string).collect();
-    losses.extend(loss(LossKind::Services, names, |names| counted(noun, names)));
-    let clusters = lost_clusters(before, tenant, name, [was.spec, is.spec]);
-    losses.extend(loss(LossKind::Clusters, clusters, |names| counted("cluster", names)));
-    losses.extend(removed.into_iter().filter_map(|name| overrides(was.spec, name, is_renamed)));
+    let removed = was.names().filter(|name| is.application(name).is_none());
+    losses.extend(removed.filter_map(|name| overrides(was.spec, name, is_renamed)));
     losses.extend(inputs.into_iter().flat_map(|inputs| compose::lost_values(was, is, inputs)));
     losses.extend(inputs.and_then(|_| compose::lost_site_values([before, after], tenant, name)));
     report
 }
 
-/// `None` without names.
-pub(super) fn loss(
+/// The consent that a kind of loss needs.
+fn consent_for(kind: LossKind) -> RemovalKind {
+    match kind {
+        LossKind::Clusters => RemovalKind::Cluster,
+        LossKind::Project | LossKind::Services => RemovalKind::Service,
+        LossKind::Volumes | LossKind::Data => RemovalKind::Volume,
+        LossKind::Variables | LossKind::Environment | LossKind::Files => RemovalKind::Variable,
+        // Overrides go only with their service, and a value for each site only on request.
+        LossKind::Overrides | LossKind::SiteValues | LossKind::Unspecified => {
+            RemovalKind::Unspecified
+        }
+    }
+}
+
+/// The loss of the things with these names; `None` without names.
+pub fn loss(
     kind: LossKind,
     mut names: Vec<String>,
     text: impl FnOnce(&[String]) -> String,
@@ -58,11 +68,17 @@ pub(super) fn loss(
     let total = u32::try_from(names.len()).unwrap_or(u32::MAX);
     let text = (total > 0).then(|| text(&names))?;
     names.truncate(NAMES_MAX);
-    Some(v1::DeployLoss { kind: kind.into(), names, total, text })
+    Some(v1::DeployLoss {
+        kind: kind.into(),
+        names,
+        total,
+        text,
+        consent: consent_for(kind).into(),
+    })
 }
 
 /// The first names, and the number of the others.
-pub(super) fn listed(names: &[String]) -> String {
+pub fn listed(names: &[String]) -> String {
     match names.split_at_checked(NAMES_SHOWN) {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
         _ => names.join(", "),
@@ -70,26 +86,8 @@ pub(super) fn listed(names: &[String]) -> String {
 }
 
 /// Such as `cluster north` or `clusters north, south`.
-fn counted(noun: &str, names: &[String]) -> String {
+pub fn counted(noun: &str, names: &[String]) -> String {
     format!("{noun}{} {}", if names.len() == 1 { "" } else { "s" }, listed(names))
-}
-
-fn lost_clusters(
-    state: &State,
-    tenant: &Name,
-    deployment: &Name,
-    [was, is]: [&DeploymentSpec; 2],
-) -> Vec<String> {
-    if was.targets == is.targets {
-        return Vec::new();
-    }
-    let is_lost = |name: &&Name| {
-        state.cluster(tenant, name).is_some_and(|cluster| {
-            was.targets.includes(name, cluster) && !is.targets.includes(name, cluster)
-        })
-    };
-    let all = state.deployment_clusters_of(tenant, deployment).map(|((.., name), _)| name);
-    all.filter(is_lost).map(Name::to_string).collect()
 }
 
 /// The overrides that go with a removed application.

@@ -2,7 +2,7 @@
 //!
 //! `select` finds the manifests that have changed and the resources that are missing, and checks the source's roles.
 //! `files` packs the files that they name, `prepare` finds their images (`stand_ins` without a registry), and `trial` makes
-//! one batch. `removals` compares the `holdings` of the clusters before and after it, and `runs` their one-time tasks.
+//! one batch. `removals` judges what the clusters lose by it, and `runs` compares their one-time tasks.
 //! `errors` gives each failure its file and line, and `step` proposes the result. `causes` finds the commits behind each
 //! change, and `versions` stores the packages of a commit that waits for a certificate.
 //!
@@ -14,7 +14,6 @@
 mod causes;
 mod errors;
 mod files;
-mod holdings;
 mod prepare;
 mod removals;
 mod runs;

@@ -1,6 +1,6 @@
 //! `Deployments.Deploy` and `Deployments.Scale`.
 
-use super::{ChangeApplier, Plan, dry_run::DryRun};
+use super::{ChangeApplier, Plan, consent::Consent, dry_run::DryRun};
 use api::{
     json::Schema,
     reason::{INVALID_OPTION, bad_field},
@@ -98,6 +98,7 @@ impl ChangeApplier {
             self.options(&call, request.validate_only, &request.request_id, request.at_revision)?;
         options.reason.clone_from(&request.reason);
         options.now = request.now;
+        options.consent = Consent::of(&request.allow_removal, request.validate_only);
         options.canary = canary_of(&request)?;
         let tenant = name_in("tenant", &request.tenant)?;
         check_decrypted(&request)?;

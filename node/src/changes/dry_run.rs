@@ -1,11 +1,12 @@
 //! Tries changed resources one after the other on a fork of the state, and makes one command of them.
 
 use super::{
-    deleted_releases, last_host, people, required, restart, secrets::missing_seeds, warnings,
+    consent, deleted_releases, last_host, people, required, restart, secrets::missing_seeds,
+    warnings,
 };
 use api::{convert::schedule::DraftSchedule, json::Schema, v1};
 use manifest::{Change, Present, Target, import::compose::Inputs};
-use model::{Caller, Command, Name, Outcome, Rejection, Revision, RowChange, State};
+use model::{Caller, Command, Key, Name, Outcome, Rejection, Revision, RowChange, State};
 use node_core::{NodeContext, grpc_status::rejected, validation_time::ValidationTime};
 use node_fleet::{affected, forecast, labels};
 use std::collections::BTreeSet;
@@ -20,7 +21,7 @@ pub(super) struct DryRunDetails {
     pub(super) warnings: Vec<v1::Warning>,
     pub(super) forecast: Option<v1::Forecast>,
     pub(super) required: Vec<v1::RequiredDeployment>,
-    reports: Vec<v1::DeployReport>,
+    pub(super) reports: Vec<v1::DeployReport>,
     affected: Option<v1::AffectedDeployments>,
     canary: Option<v1::ClusterNames>,
 }
@@ -60,6 +61,8 @@ pub(super) struct DryRun {
     commands: Vec<Command>,
     fields: Vec<Vec<v1::FieldChange>>,
     resources: BTreeSet<String>,
+    /// The changed rows that can cause losses.
+    keys: BTreeSet<Key>,
     pub(super) warnings: Vec<v1::Warning>,
     pub(super) reports: Vec<v1::DeployReport>,
     canary: Option<v1::ClusterNames>,
@@ -95,6 +98,7 @@ impl DryRun {
             commands,
             fields,
             resources,
+            keys: BTreeSet::new(),
             warnings,
             reports: Vec::new(),
             canary: None,
@@ -148,7 +152,7 @@ impl DryRun {
 
     fn add_change(&mut self, mut change: Change, is_whole: bool) -> Result<(), Rejection> {
         if let Some(v1::document::Draft::Deployment(draft)) = &mut change.document.draft
-            && let Ok(model::Key::Deployment(tenant, name)) =
+            && let Ok(Key::Deployment(tenant, name)) =
                 api::resource::parse("resource", &draft.resource)
             && let Some(row) = self.after.deployment(&tenant, &name)
             && is_whole
@@ -166,9 +170,7 @@ impl DryRun {
         if let Some(schedule) = DraftSchedule::of(&mut change.document) {
             schedule.check(&self.after)?;
         }
-        let (outcome, _) =
-            self.context.try_on(&mut self.after, self.caller.clone(), &command, &self.time);
-        outcome.result.map_err(|rejection| change.in_written_order(rejection))?;
+        self.try_out(&command).map_err(|rejection| change.in_written_order(rejection))?;
         if !self.resources.insert(resource) {
             // Revisions of the fork mean nothing to the log. The first manifest's guard covers the batch.
             change.remove_guard();
@@ -178,6 +180,13 @@ impl DryRun {
         self.fields.push(change.fields);
         self.warnings.extend(change.warnings);
         Ok(())
+    }
+
+    fn try_out(&mut self, command: &Command) -> Result<(), Rejection> {
+        let (outcome, rows) =
+            self.context.try_on(&mut self.after, self.caller.clone(), command, &self.time);
+        self.keys.extend(rows.into_iter().map(|row| row.key).filter(consent::is_cause));
+        outcome.result.map(drop)
     }
 
     /// Adds several resources, or none of them.
@@ -224,7 +233,7 @@ impl DryRun {
 
     /// Adds a resource that has no manifest.
     pub(super) fn add_command(&mut self, command: Command) -> Result<(), Rejection> {
-        self.context.try_on(&mut self.after, self.caller.clone(), &command, &self.time).0.result?;
+        self.try_out(&command)?;
         self.commands.push(command);
         self.fields.push(Vec::new());
         Ok(())
@@ -349,8 +358,9 @@ impl DryRun {
     ) -> (Command, Option<Outcome>, DryRunDetails) {
         self.annotate(notes);
         let mut details = self.details();
-        details.affected = (!validate_only)
-            .then(|| affected::of_change([&self.before, &self.after], &self.commands));
+        let states = [&self.before, &self.after];
+        consent::add_losses(&mut details.reports, states, &self.commands, &self.keys);
+        details.affected = (!validate_only).then(|| affected::of_change(states, &self.commands));
         let command = match at_revision {
             0 => Command::Batch(self.commands),
             since => Command::BatchSince { since: Revision(since), commands: self.commands },

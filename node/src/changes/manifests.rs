@@ -1,6 +1,8 @@
 //! `Apply.ApplyManifests`: reads the manifests, checks access, finds their images, and collects all errors.
 
-use super::{ChangeApplier, Plan, dry_run::DryRun, secrets::set_command, versions};
+use super::{
+    ChangeApplier, Plan, consent::Consent, dry_run::DryRun, secrets::set_command, versions,
+};
 use api::{
     json::Schema,
     reason::bad_field,
@@ -313,6 +315,7 @@ impl ChangeApplier {
         let mut options = self.options(&call, *validate_only, request_id, *at_revision)?;
         options.reason.clone_from(&call.request.reason);
         options.now = call.request.now;
+        options.consent = Consent::of(&call.request.allow_removal, *validate_only);
         let mut memory = self.admit(&call).await?;
         let mut import = self.sources(&mut call).await?;
         // The request may now wait for other registries. Its drafts and changes are copies of the documents.

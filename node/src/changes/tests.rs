@@ -1,5 +1,6 @@
 //! Concurrent and repeated requests, access, and requests that must store nothing.
 
+mod consent;
 mod content_versions;
 mod schedules;
 mod secrets;

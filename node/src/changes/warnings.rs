@@ -1,9 +1,9 @@
 //! Results of a change that are allowed, but probably unintended.
 
 use api::{schedule::line, v1};
-use model::{Deployment, Labels, Name, ObjectKind, ObjectSpec, State, Targets, VolumeId};
+use model::{Deployment, Labels, Name, ObjectKind, ObjectSpec, State, Targets};
 use node_core::rows::of_tenant;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The warnings about a deployment in the state after a change.
 pub(super) fn of_deployment(state: &State, tenant: &Name, name: &Name) -> Vec<v1::Warning> {
@@ -32,7 +32,6 @@ pub(super) fn of_deployment(state: &State, tenant: &Name, name: &Name) -> Vec<v1
         ("UNCERTIFIED", deployment.flag().map(|text| format!("{text}{no_start}"))),
         ("NO_MATCHING_CLUSTER", unmatched),
         ("SURGE_IGNORED", surge_ignored(state, tenant, deployment)),
-        ("VOLUME_UNUSED", dropped_volumes(state, tenant, deployment)),
         ("STOP_WITHOUT_FAILOVER", stop_without_failover(state, tenant, deployment)),
     ];
     all.into_iter().filter_map(warning).collect()
@@ -194,35 +193,6 @@ fn stop_without_failover(state: &State, tenant: &Name, row: &Deployment) -> Opti
         "{application} stops when its host loses contact, and cluster {cluster} has no other host; \
          set stopAfter (--stop-after) to let it run longer"
     ))
-}
-
-/// Names the volumes that jobs use now, and that the deployment's newest spec does not mount.
-fn dropped_volumes(state: &State, tenant: &Name, row: &Deployment) -> Option<String> {
-    let name = &row.meta.name;
-    let workloads: Vec<_> = state.workloads_of(tenant, name, row.workload_revision).collect();
-    let (mut seen, mut dropped) = (BTreeSet::new(), BTreeSet::new());
-    for (key, _) in state
-        .volumes_of(tenant, Some(name))
-        .filter(|(key, _)| !key.id.is_data_folder() && key.id.host_folder().is_none())
-    {
-        let Some(user) = state.users_of_volume(key).next().filter(|_| seen.insert(&key.id)) else {
-            continue;
-        };
-        let is_mounted = workloads.iter().any(|((.., application), workload)| {
-            let job = model::JobKey { application: application.clone(), ..user.clone() };
-            state.declared_volumes(&job, workload).contains(&key.id)
-        });
-        if !is_mounted {
-            dropped.insert(match &key.id {
-                VolumeId::Named(name) => name.to_string(),
-                VolumeId::OfJob { application, path, .. } => format!("{path} of {application}"),
-            });
-        }
-    }
-    let names = dropped.into_iter().collect::<Vec<_>>().join(", ");
-    (!names.is_empty()).then(|| {
-        format!("this version no longer mounts the volume {names}; its data stays, see `muster get volumes`")
-    })
 }
 
 /// Says that no cluster has the labels of a selector, with the nearest label that clusters have.

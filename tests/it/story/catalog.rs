@@ -264,7 +264,7 @@ fn give_to_tenants(cluster: &mut Cluster, steps: &mut Steps) {
         .replace("\"1.0\"", "\"2.0\"");
     fs::write(cluster.root().join("later.yaml"), later).unwrap();
     muster(cluster, "apply -f ROOT/later.yaml").ok();
-    cluster.cli(&["tenant", "delete", "t0"]).ok();
+    cluster.cli(&["tenant", "delete", "t0", "--yes"]).ok();
     let copied = cluster.cli(&["-t", "acme", "catalog", "sync"]).ok();
     assert!(
         copied.lines().count() == TENANTS - 1

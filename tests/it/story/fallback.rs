@@ -26,7 +26,7 @@ fn start_bad_update(story: &mut Story) {
         text.replace(old, new)
     });
     fs::write(file, text).unwrap();
-    story.deploy(["2", PASSWORDS[0], ""], &[]).ok();
+    story.deploy(["2", PASSWORDS[0], ""], &["--allow-removal", "service"]).ok();
 
     let ask = |flags: &[&str]| {
         let wget = ["exec", "readings/east/api/0", "--", "wget", "-qO-"];

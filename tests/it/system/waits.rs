@@ -221,7 +221,10 @@ fn deploy_waits_until_its_jobs_have_left_a_former_cluster() {
     muster(&cluster, "cluster create south --members h2 --label mood=good").ok();
     muster(&cluster, "deploy --name till --keep-version --selector mood --wait 2m").ok();
     assert!(has_copies_on(&cluster, "south"));
-    muster(&cluster, "deploy --name till --keep-version --cluster north --wait 2m").ok();
+    let only_north = "deploy --name till --keep-version --cluster north --wait 2m";
+    let unasked = muster(&cluster, only_north);
+    assert!(unasked.code == 1 && unasked.stderr.contains("--allow-removal cluster"), "{unasked:?}");
+    muster(&cluster, &format!("{only_north} --allow-removal cluster")).ok();
     assert!(!has_copies_on(&cluster, "south"));
     muster(&cluster, "delete deployment/till --wait 2m").ok();
     assert_eq!(muster(&cluster, "get deployments -o json").json()["items"], json!([]));

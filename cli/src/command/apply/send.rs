@@ -29,6 +29,7 @@ pub(in crate::command) async fn send_patch(
             validate_only,
             request_id: request_id()?,
             at_revision: if request.at_revision == 0 { confirmed } else { request.at_revision },
+            allow_removal: session.allow_removal(confirmed),
             ..request.clone()
         };
         loop {

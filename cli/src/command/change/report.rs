@@ -1,7 +1,7 @@
 //! The words for the report of a deploy.
 
 use crate::render::short;
-use api::v1::{self, FileRole, LossKind};
+use api::v1::{self, FileRole, LossKind, RemovalKind};
 
 /// The files, the profiles and the losses of a deploy. `done` is `removed` or `would be removed`.
 pub(in crate::command) fn lines(report: &v1::DeployReport, done: &str) -> Vec<String> {
@@ -31,14 +31,16 @@ pub(in crate::command) fn lines(report: &v1::DeployReport, done: &str) -> Vec<St
     read.chain(title).chain(items).map(|line| line.replace('\n', " ")).collect()
 }
 
-/// The sentence to confirm, if a deploy takes something away.
-pub(super) fn question(reports: &[v1::DeployReport]) -> Option<String> {
+/// The sentence to confirm, if one of these losses needs consent.
+pub(super) fn question<'a>(losses: impl Iterator<Item = &'a v1::DeployLoss>) -> Option<String> {
     let mut things = Vec::new();
-    for loss in reports.iter().flat_map(|report| &report.losses) {
+    for loss in losses.filter(|loss| loss.consent() != RemovalKind::Unspecified) {
         let (one, several) = match loss.kind() {
             LossKind::Project => return Some("this replaces another project".to_owned()),
             LossKind::Services => ("a service", "services"),
             LossKind::Clusters => ("a cluster", "clusters"),
+            LossKind::Volumes => ("a volume", "volumes"),
+            LossKind::Data => return Some("this deletes data permanently".to_owned()),
             LossKind::Overrides => ("overrides", "overrides"),
             LossKind::Variables | LossKind::Environment | LossKind::SiteValues => {
                 ("values", "values")

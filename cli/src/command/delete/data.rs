@@ -2,14 +2,13 @@
 
 use crate::{
     client::request_id,
-    command::{Session, change::confirm, session::print_outcome, volume},
+    command::{Session, session::print_outcome, volume},
     failure::Failure,
     render::count,
     resource_kind::{ListFilter, ResourceKind},
 };
 use api::{rpc, v1};
 use serde_json::Value;
-use std::io::{IsTerminal, stderr, stdin};
 
 /// The volumes that the deletion of a resource concerns. Says which of them it deletes.
 pub(super) async fn before(
@@ -39,8 +38,9 @@ pub(super) async fn before(
     if kind == ResourceKind::Tenant && !rows.is_empty() {
         let what = format!("this permanently deletes {}", count(rows.len() as u64, "volume"));
         volume::say_list(session, &what, &rows);
-        if !session.yes && !session.dry_run && stdin().is_terminal() && stderr().is_terminal() {
-            confirm(&what)?;
+        // Without a terminal the node would reject it too, but only after the other resources of a file are gone.
+        if !session.may_ask() && !session.removals.contains(&v1::RemovalKind::Volume) {
+            volume::need_consent(session, &what)?;
         }
     }
     Ok(rows)
@@ -87,7 +87,7 @@ pub(super) async fn with_volumes(
             validate_only,
             request_id,
             volumes: true,
-            keep_releases: false,
+            ..Default::default()
         };
         session.client.change(rpc::deployments::Delete, request).await
     };

@@ -40,6 +40,9 @@ struct Record {
     optional_files: BTreeSet<String>,
     /// The folder that gave the project its name, with the parents that tell it from others, as in `shop/docker`.
     folder: Option<String>,
+    /// The applications of the services with `scale: 0`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    stopped: BTreeSet<String>,
 }
 
 fn bounded(names: impl Iterator<Item = String>) -> BTreeSet<String> {
@@ -77,6 +80,7 @@ impl Record {
             files: bounded(files(&[FileRole::Variables, FileRole::EnvFile])),
             optional_files: bounded(optional),
             folder,
+            stopped: bounded(inputs.stopped.iter().cloned()),
         }
     }
 }
@@ -95,6 +99,12 @@ pub(super) fn has_new_inputs(draft: &Annotations, stored: &Annotations) -> bool 
     !new.variables.is_subset(&old.variables)
         || !new.of_env_files.is_subset(&old.of_env_files)
         || !unread(&new.optional_files, &old.optional_files).is_empty()
+        || new.stopped != old.stopped
+}
+
+/// The applications that a version lacks only because their services have `scale: 0`.
+pub fn stopped_services(package: &Package) -> BTreeSet<String> {
+    annotation::<Record>(&package.meta.annotations, ANNOTATION).stopped
 }
 
 pub(super) fn annotation<T: Default + DeserializeOwned>(all: &Annotations, key: &str) -> T {
@@ -163,6 +173,17 @@ pub(in crate::deploy) fn replaced_project(
     })
 }
 
+/// The optional files that are no longer read.
+fn lost_files(earlier: &BTreeSet<String>, present: &BTreeSet<String>) -> Option<v1::DeployLoss> {
+    let text = |names: &[String]| format!("the settings of {}", listed(names));
+    let mut lost = loss(LossKind::Files, unread(earlier, present), text)?;
+    // A file that has another name each time was not forgotten.
+    if present.len() >= earlier.len() {
+        lost.set_consent(v1::RemovalKind::Unspecified);
+    }
+    Some(lost)
+}
+
 /// The optional files that are no longer read, and the variables that had a value and now have none.
 pub(in crate::deploy) fn lost_values(
     was: Deployed<'_>,
@@ -185,17 +206,20 @@ pub(in crate::deploy) fn lost_values(
     let mut variables = Vec::from_iter(earlier.variables);
     variables.retain(|name| inputs.unset.contains_key(name));
     let has_value = |value: &Value| !matches!(value, Value::Literal(text) if text.is_empty());
+    let unread_files = unread(&earlier.files, &present.files);
+    // A pipeline that lacks its secret writes an empty file.
+    let lacks_env_file = !unread_files.is_empty() || present.of_env_files.is_empty();
     let mut environment = Vec::new();
     for old in &was.package.applications {
         let Some(new) = is.application(&old.name) else { continue };
         let overridden = is.spec.overrides.get(&old.name).map(|own| &own.env);
         for (name, before) in old.env.iter().filter(|(_, value)| has_value(value)) {
-            // A line that was deleted from `environment` is an ordinary edit.
+            // A line that was deleted from `environment` or from an `env_file` is an ordinary edit.
             let is_guessed = !has_record && matches!(before, Value::SecretRef { .. });
             let is_lost = new.env.get(name).map_or_else(
                 || {
                     is_guessed
-                        || earlier.of_env_files.contains(name)
+                        || lacks_env_file && earlier.of_env_files.contains(name)
                         || inputs.unset.contains_key(name)
                 },
                 |value| !has_value(value) || is_guessed && value != before && may_be_default(name),
@@ -206,7 +230,7 @@ pub(in crate::deploy) fn lost_values(
             }
         }
     }
-    let cause = match &unread(&earlier.files, &present.files)[..] {
+    let cause = match &unread_files[..] {
         [] => String::new(),
         [file] => format!(", because {file} is not read"),
         files => format!(", because {} are not read", listed(files)),
@@ -221,10 +245,12 @@ pub(in crate::deploy) fn lost_values(
     let of_files = loss(LossKind::Variables, variables, |names| {
         text(&Vec::from_iter(names.iter().map(placed)))
     });
-    let files = unread(&earlier.optional_files, &present.optional_files);
-    let files = loss(LossKind::Files, files, |names| format!("the settings of {}", listed(names)));
-    [files, of_files, loss(LossKind::Environment, environment, text)]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        lost_files(&earlier.optional_files, &present.optional_files),
+        of_files,
+        loss(LossKind::Environment, environment, text),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }

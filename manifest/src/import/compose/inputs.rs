@@ -19,6 +19,8 @@ pub struct Inputs {
     pub of_env_files: BTreeSet<String>,
     /// The path of its folder, if that gives the project its name.
     pub naming_folder: Option<String>,
+    /// The applications of the services with `scale: 0`.
+    pub stopped: BTreeSet<String>,
 }
 
 impl Inputs {

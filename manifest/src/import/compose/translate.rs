@@ -87,6 +87,9 @@ pub fn translate(
         ),
     }
     translation.inputs = context.report.inputs.take();
+    for (name, _) in all.entries().filter(|(_, service)| replicas(service) == 0) {
+        translation.inputs.stopped.insert(valid_name(name));
+    }
     translation.warnings = [project.warnings.clone(), context.report.finish()?].concat();
     Ok(translation)
 }

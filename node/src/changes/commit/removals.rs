@@ -1,27 +1,21 @@
 //! Judges a commit by the states before and after it; pure functions.
 //!
-//! The files do not count, because a mistyped selector stops as much as a deleted manifest. The work is linear in the
-//! clusters that the commit touches.
-//!
 //! The id of a plan covers only its losses, so an approval outlasts changes of jobs.
 
-use super::holdings::{Fleet, Loss, Thing};
+use crate::changes::losses::{Comparison, Loss, Losses, Thing, volume_name};
 use api::v1;
 use model::{
-    Key, ManagedKey, Name, ObjectKind, ObjectSpec, Rejection, RowChange, State, TaskOwner,
-    VolumeId, rejection::Code,
+    Key, ManagedKey, Name, ObjectKind, ObjectSpec, Rejection, RowChange, State, VolumeId,
+    rejection::Code,
 };
 use node_fleet::counted;
 use sha2::{Digest, Sha256};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Most removals that a verdict names.
 const REMOVALS_NAMED: usize = 100;
 /// Most clusters that a removal names.
 const CLUSTERS_NAMED: usize = 5;
-
-/// The clusters that lose each thing.
-pub(super) type Losses = BTreeMap<(Thing, Loss), BTreeSet<Name>>;
 
 /// Everything that a commit takes away.
 #[derive(Debug)]
@@ -43,13 +37,8 @@ impl Verdict {
         self.risks_data || self.repeats > 0 || self.clusters > removal_limit
     }
 
-    /// Adds the manual fields that a deployment loses. No limit allows that, because one may be the address of its data.
-    pub(super) fn add_dropped(&mut self, resource: String, name: &Name, fields: &[String]) {
-        if fields.is_empty() {
-            return;
-        }
-        let fields = fields.join(", ");
-        let text = format!("deployment {name} loses fields that its manifest omits: {fields}");
+    /// Adds a loss that no limit allows, such as a value that may be the address of a deployment's data.
+    pub(super) fn add_grave(&mut self, resource: String, text: String) {
         self.digest = Sha256::new().chain_update(self.digest).chain_update(&text).finalize().into();
         self.risks_data = true;
         let removal = v1::Removal { resource, text, ..Default::default() };
@@ -90,22 +79,17 @@ pub(super) struct Judge<'a> {
     pub(super) rows: &'a [RowChange],
 }
 
-/// The part of a fleet in which a batch can remove something.
-#[derive(Default)]
-struct Touched {
-    /// The clusters, each with whether it or one of its hosts has changed.
-    clusters: BTreeMap<Name, bool>,
-    /// The deployments, tasks and databases to look at on the other clusters.
-    names: BTreeSet<Name>,
-}
-
 impl Judge<'_> {
     /// `data` has the losses of the forecast.
     ///
     /// # Errors
     /// If data would be deleted. No approval allows that.
     pub(super) fn verdict(self, data: &[v1::DataLoss]) -> Result<Verdict, Rejection> {
-        let losses = self.losses();
+        let Self { tenant, before, after, .. } = self;
+        let keys = Vec::from_iter(self.rows.iter().map(|row| &row.key));
+        let found = Comparison { tenant, before, after }.find(&keys);
+        let mut losses = found.losses;
+        self.add_lost_runs(&Vec::from_iter(&found.changed_clusters), &mut losses);
         self.check_data_stays(&losses, data)?;
         let (mut hash, mut removals) = (Sha256::new(), Vec::new());
         for ((thing, loss), clusters) in &losses {
@@ -160,78 +144,6 @@ impl Judge<'_> {
             })
         };
         self.rows.iter().filter_map(ended).collect()
-    }
-
-    fn losses(self) -> Losses {
-        let Self { tenant, before, after, .. } = self;
-        let (was, is) = (Fleet::new(before, before, tenant), Fleet::new(after, before, tenant));
-        let (touched, mut losses) = (self.touched(), Losses::new());
-        let early = [was.without_updates(), is.without_updates()];
-        let is_route = |row: &RowChange| matches!(row.key, Key::Object(_, ObjectKind::Route, _));
-        let has_routes = self.rows.iter().any(is_route);
-        for (cluster, has_changed) in &touched.clusters {
-            let only = (!has_changed).then_some(&touched.names);
-            let (had, has) = (was.holdings(cluster, only), is.holdings(cluster, only));
-            let was_idle = had.keys().all(|thing| matches!(thing, Thing::Host(_)));
-            // Labels and routes change at once, also where the update that goes with them comes later.
-            let meanwhile = (*has_changed || has_routes)
-                .then(|| early.each_ref().map(|fleet| fleet.holdings(cluster, only)));
-            let interruption = |thing: &Thing| {
-                let [had, has] = meanwhile.as_ref()?;
-                let serves = matches!(thing, Thing::Application { .. } | Thing::Route { .. });
-                had.get(thing)?.loss(has.get(thing)).and(serves.then_some(Loss::Interrupted))
-            };
-            for (thing, presence) in had.into_iter().filter(|_| !was_idle) {
-                if let Some(loss) = presence.loss(has.get(&thing)).or_else(|| interruption(&thing))
-                {
-                    losses.entry((thing, loss)).or_default().insert(cluster.clone());
-                }
-            }
-        }
-        let changed = touched.clusters.iter().filter(|(_, has_changed)| **has_changed);
-        self.add_lost_runs(&changed.map(|(name, _)| name).collect::<Vec<_>>(), &mut losses);
-        losses
-    }
-
-    fn touched(self) -> Touched {
-        let Self { tenant, before, after, .. } = self;
-        let (mut touched, mut deployments) = (Touched::default(), BTreeSet::new());
-        for row in self.rows {
-            match &row.key {
-                Key::Cluster(_, cluster) => _ = touched.clusters.insert(cluster.clone(), true),
-                Key::Host(_, host) => {
-                    let cluster = before.cluster_of(tenant, host);
-                    touched.clusters.extend(cluster.map(|cluster| (cluster.clone(), true)));
-                }
-                Key::Deployment(_, name) | Key::DeploymentCluster(_, name, _) => {
-                    deployments.insert(name.clone());
-                }
-                Key::Object(_, ObjectKind::Route, name) => {
-                    for state in [before, after] {
-                        if let Some(ObjectSpec::Route(route)) =
-                            state.object(tenant, ObjectKind::Route, name)
-                        {
-                            deployments.insert(route.deployment.clone());
-                        }
-                    }
-                }
-                Key::Object(_, kind, name) => {
-                    let Some(owner) = TaskOwner::of(*kind, name) else { continue };
-                    touched.names.insert(name.clone());
-                    for (key, _) in before.targets_of(tenant, &owner, None) {
-                        touched.clusters.entry(key.cluster.clone()).or_default();
-                    }
-                }
-                _ => {}
-            }
-        }
-        for name in &deployments {
-            for ((.., cluster), _) in before.deployment_clusters_of(tenant, name) {
-                touched.clusters.entry(cluster.clone()).or_default();
-            }
-        }
-        touched.names.extend(before.with_providers(tenant, deployments));
-        touched
     }
 
     fn check_data_stays(self, losses: &Losses, data: &[v1::DataLoss]) -> Result<(), Rejection> {
@@ -323,10 +235,7 @@ impl Judge<'_> {
             ),
             Thing::Volume { owner, id } => {
                 let is_task = before.deployment(tenant, owner).is_none();
-                let volume = match id {
-                    VolumeId::Named(name) => name.to_string(),
-                    VolumeId::OfJob { application, path, .. } => format!("{path} in {application}"),
-                };
+                let volume = volume_name(id);
                 let note = self.note_on_renaming(owner).unwrap_or_default();
                 (
                     format!("{}/{owner}", if is_task { "tasks" } else { "deployments" }),

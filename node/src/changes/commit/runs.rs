@@ -2,10 +2,8 @@
 //!
 //! A one-time task cannot be changed, and keeps its targets when labels change. So the targets decide, and not the selector.
 
-use super::{
-    holdings::{Loss, Thing},
-    removals::{Judge, Losses},
-};
+use super::removals::Judge;
+use crate::changes::losses::{Loss, Losses, Thing};
 use api::v1;
 use model::{
     CommitResult, Key, ManagedKey, Name, ObjectKind, ObjectSpec, Revision, SeenCommit, State,

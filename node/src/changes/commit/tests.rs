@@ -390,11 +390,13 @@ async fn compose_project_keeps_its_passwords_and_a_plan_confirms_no_guess() {
     let plan = fleet.plan("b", &project("other-Pw"), PlanOptions::default()).await;
     assert!(!format!("{plan:?}").contains("-Pw"), "{plan:?}");
     let emptied = fleet.plan("b", &project(""), PlanOptions::default()).await;
+    assert!(emptied.removals[0].text.contains("loses the value of $PW"), "{emptied:?}");
     let report = &emptied.changes.unwrap().reports[0];
     assert_eq!(
         (report.files[0].path.as_str(), &report.losses[0].names[0][..]),
         ("shop/.env", "PW")
     );
+    fleet.expect("e", &project(""), Waiting).await;
     fleet.expect("b", &project("other-Pw"), Applied).await;
     assert_ne!(fleet.shop().unwrap().spec.version, first);
 

@@ -257,6 +257,7 @@ impl ChangeApplier {
             Judge { tenant, source: &work.source, before: &before, after: &after, rows: &rows };
         let mut verdict = judge.verdict(data).map_err(errors::of_commit)?;
         add_dropped_fields(self.schema()?, work, [&before, &after], &commands, &mut verdict);
+        add_lost_values(&response.reports, &mut verdict);
         let is_guarded = commands.iter().any(|command| can_remove([&before, &after], command));
         let mut now = self.context.ledger.read(State::clone);
         if is_guarded {
@@ -281,6 +282,18 @@ impl ChangeApplier {
     }
 }
 
+/// Makes a commit wait for the losses of values that a deploy would need consent for.
+fn add_lost_values(reports: &[v1::DeployReport], verdict: &mut Verdict) {
+    for report in reports {
+        let name = report.resource.rsplit('/').next().unwrap_or_default();
+        for loss in report.losses.iter().filter(|loss| loss.consent() == v1::RemovalKind::Variable)
+        {
+            let text = format!("deployment {name} loses {}", loss.text);
+            verdict.add_grave(report.resource.clone(), text);
+        }
+    }
+}
+
 /// Makes a commit wait if it drops manual fields that nobody was warned of. A reset is meant to drop those that are drift.
 fn add_dropped_fields(
     schema: &Schema,
@@ -294,7 +307,12 @@ fn add_dropped_fields(
         let key = ManagedKey::Deployment(draft.name.clone());
         if !work.options.reset || states[0].managed(tenant, &key).is_none() {
             let fields = manifest::drift::dropped_unnoted(schema, states, tenant, &key);
-            verdict.add_dropped(work.resource(&key), &draft.name, &fields);
+            if !fields.is_empty() {
+                let (name, fields) = (&draft.name, fields.join(", "));
+                let text =
+                    format!("deployment {name} loses fields that its manifest omits: {fields}");
+                verdict.add_grave(work.resource(&key), text);
+            }
         }
     }
 }

@@ -46,9 +46,6 @@ impl Project {
     /// Adds the report of its deployment, which `trial` has just got.
     pub(in crate::changes) fn add_report(&self, trial: &mut DryRun) {
         let Some(mut report) = trial.report(Some(&self.stack.inputs)) else { return };
-        // The verdict on the whole commit names these.
-        let is_judged = |kind| matches!(kind, v1::LossKind::Services | v1::LossKind::Clusters);
-        report.losses.retain(|loss| !is_judged(loss.kind()));
         for file in &mut report.files {
             file.path = in_repository(&self.folder, &file.path);
         }

@@ -1,5 +1,6 @@
 //! Compose projects: versions, secrets, paths, names, tags, and their crossings with rollbacks, other people and other tenants.
 
+mod consent;
 mod kept;
 mod overrides;
 mod reports;
@@ -58,12 +59,14 @@ fn shop(password: &str) -> v1::ComposeProject {
     project(services, &[(".env", &format!("PW={password}"))])
 }
 
+/// A deploy to `north` that allows all removals.
 fn request(project: v1::ComposeProject) -> v1::DeployRequest {
     let clusters = v1::targets::Targets::Clusters(v1::ClusterNames { names: vec!["north".into()] });
     v1::DeployRequest {
         tenant: "acme".into(),
         source: Some(Source::Compose(project)),
         targets: Some(v1::Targets { targets: Some(clusters) }),
+        allow_removal: (1..).take_while(|kind| v1::RemovalKind::try_from(*kind).is_ok()).collect(),
         ..Default::default()
     }
 }

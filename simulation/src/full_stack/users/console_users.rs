@@ -94,7 +94,14 @@ impl ConsoleRequest {
             }
             Self::Delete(resource, force) => {
                 let noun = resource.split('/').nth(2).map(str::to_owned);
-                let asked = v1::DeleteRequest { resource, force, request_id, ..Default::default() };
+                let allow_removal = vec![v1::RemovalKind::Volume.into()];
+                let asked = v1::DeleteRequest {
+                    resource,
+                    force,
+                    request_id,
+                    allow_removal,
+                    ..Default::default()
+                };
                 let asked = within(limit, asked);
                 let answer = match noun.as_deref() {
                     None => TenantsClient::new(calls).delete(asked).await?,

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Something that a cluster can lose.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Thing {
+pub(in crate::changes) enum Thing {
     Application {
         deployment: Name,
         name: Name,
@@ -41,7 +41,7 @@ pub(super) enum Thing {
 
 /// The way in which a thing is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Loss {
+pub(in crate::changes) enum Loss {
     Removed,
     Stopped,
     /// It is still wanted, but hosts that it needs do not fit any more.
@@ -58,6 +58,8 @@ pub(super) struct Presence<'a> {
     hosts: BTreeSet<&'a Name>,
     /// Whether one of these cannot take over from another.
     needs_each: bool,
+    /// The application itself, or those that mount a volume.
+    pub(super) applications: Vec<&'a Name>,
 }
 
 impl Presence<'_> {
@@ -78,10 +80,10 @@ impl Presence<'_> {
 
 pub(super) type Holdings<'a> = BTreeMap<Thing, Presence<'a>>;
 
-/// A tenant before or after a commit.
+/// A tenant before or after a change.
 pub(super) struct Fleet<'a> {
     state: &'a State,
-    /// The state before the commit.
+    /// The state before the change.
     before: &'a State,
     tenant: &'a Name,
     /// By their deployments.
@@ -164,7 +166,7 @@ impl<'a> Fleet<'a> {
     }
 
     /// A deployment that goes to a cluster, with the revision that it will have there. A halted update reaches no further
-    /// cluster, unless the commit replaces it.
+    /// cluster, unless the change replaces it.
     fn targeting(&self, name: &Name, cluster: &Name) -> Option<(&'a Deployment, Revision)> {
         let (state, tenant) = (self.state, self.tenant);
         let row = state.deployment(tenant, name).filter(|row| row.meta.deletion.is_none())?;
@@ -198,8 +200,10 @@ impl<'a> Fleet<'a> {
                 application: name.clone(),
                 slot: Slot::Partition(0),
             };
-            for id in state.declared_volumes(&job, workload) {
-                found.insert(Thing::Volume { owner: deployment.clone(), id }, Presence::default());
+            let volumes = state.volumes_of_job(&job, workload).into_iter();
+            for id in volumes.filter(|id| !id.is_data_folder()) {
+                let volume = Thing::Volume { owner: deployment.clone(), id };
+                found.entry(volume).or_default().applications.push(name);
             }
             let answers = |route: &Route| {
                 route.application() == name
@@ -222,6 +226,7 @@ impl<'a> Fleet<'a> {
                     .filter(|host| self.fits(workload, host))
                     .collect(),
                 needs_each: is_chart || workload.serving.copies == ReplicaMode::EveryHost,
+                applications: vec![name],
             };
             let JobKey { deployment, application: name, .. } = job;
             found.insert(Thing::Application { deployment, name, is_chart }, presence);
@@ -252,7 +257,12 @@ fn add_task<'a>(found: &mut Holdings<'a>, cluster: &'a Cluster, name: &Name, tas
     }
     if let Some(schedule) = &task.schedule {
         let needs_each = task.every_host || !task.hosts.is_empty();
-        let presence = Presence { is_stopped: schedule.suspended, hosts, needs_each };
+        let presence = Presence {
+            is_stopped: schedule.suspended,
+            hosts,
+            needs_each,
+            applications: Vec::new(),
+        };
         found.insert(Thing::Schedule(name.clone()), presence);
     }
 }

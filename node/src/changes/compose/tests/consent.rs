@@ -1,0 +1,69 @@
+//! The consent that each kind of loss needs, and the edits that need none.
+
+use super::*;
+use v1::RemovalKind::{self, Cluster, Service, Variable, Volume};
+
+const WEB: &str = "  web: {image: IMAGE, env_file: web.env, environment: {A: $A, B: b}}\n";
+const DB: &str = "  db: {image: IMAGE, volumes: ['./data:/data']}\n";
+const FILES: [(&str, &str); 2] = [(".env", "A=1"), ("web.env", "C=1\nD=1")];
+
+pub(super) fn allowing(kinds: &[RemovalKind], request: v1::DeployRequest) -> v1::DeployRequest {
+    v1::DeployRequest { allow_removal: kinds.iter().copied().map(i32::from).collect(), ..request }
+}
+
+fn stack(db: &str) -> v1::ComposeProject {
+    project(&format!("{WEB}{db}"), &FILES)
+}
+
+#[tokio::test]
+async fn each_loss_changes_nothing_until_its_kinds_are_allowed() {
+    let node = start().await;
+    node.decide(cluster("acme", "east")).await;
+    let east = v1::targets::Targets::Clusters(v1::ClusterNames { names: vec!["east".into()] });
+    let targets = Some(v1::Targets { targets: Some(east) });
+    let without_dot_env = project(&format!("{WEB}{DB}"), &FILES[1..]);
+    for (asked, needed, named, flag) in [
+        (v1::DeployRequest { targets, ..request(stack(DB)) }, &[Cluster][..], "north", "cluster"),
+        (request(stack("")), &[Service, Volume], "service db", "service,volume"),
+        (request(stack("  db: {image: IMAGE}\n")), &[Volume], "volume data", "volume"),
+        (request(without_dot_env), &[Variable], "$A", "variable"),
+    ] {
+        deploy(&node, stack(DB)).await;
+        let mut others = vec![Cluster, Service, Volume, Variable];
+        others.retain(|kind| !needed.contains(kind));
+        let error = refusal(&node, allowing(&others, asked.clone())).await;
+        assert_eq!(error.reason, "NOT_CONFIRMED");
+        assert!(error.message.contains(named), "{error:?}");
+        assert!(error.remedy.ends_with(&format!("--allow-removal {flag}")), "{error:?}");
+        send(&node, allowing(needed, asked)).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn stopped_service_and_deleted_lines_need_no_consent() {
+    let node = start().await;
+    let stopped = stack(&DB.replace("IMAGE", "IMAGE, scale: 0"));
+    let fewer = format!("{}{DB}", WEB.replace("A: $A, ", ""));
+    for edited in [stopped, project(&fewer, &[("web.env", "C=1")])] {
+        deploy(&node, stack(DB)).await;
+        let answer = send(&node, allowing(&[], request(edited))).await.unwrap();
+        assert_eq!(answer.reports[0].losses, []);
+    }
+}
+
+#[tokio::test]
+async fn forgotten_file_or_profile_needs_consent_and_a_renamed_file_does_not() {
+    let node = start().await;
+    let services = "  web: {image: IMAGE}\n  mail: {image: IMAGE, profiles: [mail]}\n";
+    let [ann, bob] = ["ann", "bob"].map(|user| format!("services: {{web: {{user: {user}}}}}"));
+    let with = |files: &[&str], profiles: &[&str]| {
+        let owned = |words: &[&str]| Vec::from_iter(words.iter().map(ToString::to_string));
+        let all = project(services, &[("1.yaml", &ann), ("2.yaml", &bob)]);
+        let (compose_files, profiles) = (owned(files), owned(profiles));
+        allowing(&[], request(v1::ComposeProject { compose_files, profiles, ..all }))
+    };
+    send(&node, with(&["compose.yaml", "1.yaml"], &["mail"])).await.unwrap();
+    let error = refusal(&node, with(&["compose.yaml"], &[])).await;
+    assert!(error.message.ends_with("service mail; the settings of 1.yaml"), "{error:?}");
+    send(&node, with(&["compose.yaml", "2.yaml"], &["mail"])).await.unwrap();
+}

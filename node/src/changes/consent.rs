@@ -1,0 +1,150 @@
+//! Puts the losses of a request into its reports, and rejects a request that has not consented to them.
+
+use super::losses::{Comparison, Found, Loss, Thing, volume_name};
+use api::{
+    reason::NOT_CONFIRMED,
+    v1::{self, LossKind, RemovalKind},
+};
+use manifest::deploy::{counted, loss};
+use model::{Class, Command, DriverKind, Key, Name, Rejection, State};
+use node_core::grpc_status::rejection;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Most reports that a rejection lists.
+const REPORTS_SHOWN: usize = 10;
+
+/// The kinds of losses that a request allows.
+#[derive(Clone, Debug)]
+pub(crate) struct Consent(BTreeSet<RemovalKind>);
+
+impl Consent {
+    /// `None` for a plan, which only lists its losses.
+    pub(crate) fn of(allow_removal: &[i32], validate_only: bool) -> Option<Self> {
+        let kinds = allow_removal.iter().filter_map(|kind| RemovalKind::try_from(*kind).ok());
+        (!validate_only).then(|| Self(kinds.chain([RemovalKind::Unspecified]).collect()))
+    }
+
+    /// Rejects the losses of other kinds.
+    pub(crate) fn check(&self, reports: &[v1::DeployReport]) -> Result<(), Rejection> {
+        let (mut missing, mut parts) = (BTreeSet::new(), Vec::new());
+        for report in reports {
+            let losses = report.losses.iter().filter(|loss| !self.0.contains(&loss.consent()));
+            missing.extend(losses.clone().map(v1::DeployLoss::consent));
+            let texts = Vec::from_iter(losses.map(|loss| loss.text.as_str()));
+            if !texts.is_empty() {
+                let name = report.resource.rsplit('/').next().unwrap_or_default();
+                parts.push(format!("from {name}: {}", texts.join("; ")));
+            }
+        }
+        if missing.is_empty() {
+            return Ok(());
+        }
+        if parts.len() > REPORTS_SHOWN {
+            let more = parts.split_off(REPORTS_SHOWN).len();
+            parts.push(format!("from {more} more"));
+        }
+        let word = |kind: RemovalKind| {
+            kind.as_str_name().trim_start_matches("REMOVAL_KIND_").to_ascii_lowercase()
+        };
+        let kinds = Vec::from_iter(missing.into_iter().map(word)).join(",");
+        let message = format!("nothing changed, because this removes {}", parts.join("; and "));
+        let remedy = format!("if that is intended, add --allow-removal {kinds}");
+        Err(rejection(Class::FailedPrecondition, NOT_CONFIRMED, &message, &remedy))
+    }
+}
+
+/// Whether the comparison needs the key of a changed row. The rows of jobs and of a deployment's clusters follow from these.
+pub(super) fn is_cause(key: &Key) -> bool {
+    matches!(key, Key::Cluster(..) | Key::Host(..) | Key::Deployment(..))
+}
+
+/// Adds what the clusters lose by `commands`, which have changed the rows with `keys`.
+pub(super) fn add_losses(
+    reports: &mut Vec<v1::DeployReport>,
+    [before, after]: [&State; 2],
+    commands: &[Command],
+    keys: &BTreeSet<Key>,
+) {
+    let mut deployed = BTreeMap::<&Name, Vec<Name>>::new();
+    for command in commands {
+        if let Command::ApplyDeployment { tenant, draft, .. } = command
+            && let Some(was) = before.deployment(tenant, &draft.name)
+            && let Some(is) = after.deployment(tenant, &draft.name)
+            && (was.workload_revision != is.workload_revision
+                || was.spec.targets != is.spec.targets
+                || was.spec.overrides != is.spec.overrides)
+        {
+            deployed.entry(tenant).or_default().push(draft.name.clone());
+        }
+    }
+    for (tenant, names) in deployed {
+        let found = Comparison { tenant, before, after }.find(&Vec::from_iter(keys));
+        for name in before.with_providers(tenant, names) {
+            let resource = format!("tenants/{tenant}/deployments/{name}");
+            let is_project =
+                |report: &v1::DeployReport| report.resource == resource && !report.files.is_empty();
+            let noun = if reports.iter().any(is_project) { "service" } else { "application" };
+            add(reports, resource, of_deployment(&found, &name, noun));
+        }
+    }
+}
+
+/// Adds losses to the report of a resource, before those of its values.
+fn add(reports: &mut Vec<v1::DeployReport>, resource: String, mut losses: Vec<v1::DeployLoss>) {
+    if let Some(report) = reports.iter_mut().find(|report| report.resource == resource) {
+        losses.append(&mut report.losses);
+        losses.sort_by_key(|loss| loss.kind() != LossKind::Project);
+        report.losses = losses;
+    } else if !losses.is_empty() {
+        reports.push(v1::DeployReport { resource, losses, ..Default::default() });
+    }
+}
+
+/// The loss of a cluster includes all that the deployment has there.
+fn of_deployment(found: &Found, deployment: &Name, noun: &str) -> Vec<v1::DeployLoss> {
+    let left = found.left.get(deployment).cloned().unwrap_or_default();
+    let (mut services, mut volumes) = (Vec::new(), Vec::new());
+    for ((thing, loss), clusters) in &found.losses {
+        if *loss != Loss::Removed || thing.owner() != Some(deployment) || clusters.is_subset(&left)
+        {
+            continue;
+        }
+        match thing {
+            Thing::Application { name, .. } => services.push(name.to_string()),
+            Thing::Volume { id, .. } => volumes.push(volume_name(id)),
+            _ => {}
+        }
+    }
+    let clusters = left.iter().map(Name::to_string).collect();
+    let unmounted = |names: &[String]| format!("{}, whose data stays", counted("volume", names));
+    let all = [
+        loss(LossKind::Services, services, |names| counted(noun, names)),
+        loss(LossKind::Clusters, clusters, |names| counted("cluster", names)),
+        loss(LossKind::Volumes, volumes, unmounted),
+    ];
+    all.into_iter().flatten().collect()
+}
+
+/// The losses of a deletion that its name does not imply.
+pub(crate) fn of_deletion(state: &State, resource: &str) -> Vec<v1::DeployReport> {
+    let mut reports = Vec::new();
+    if let Ok(Key::Tenant(tenant)) = api::resource::parse("resource", resource) {
+        add(&mut reports, resource.to_owned(), Vec::from_iter(data_of(state, &tenant)));
+    }
+    reports
+}
+
+/// The deployments whose data goes with a tenant. Control does not know the volume claims of a chart, so each may have some.
+fn data_of(state: &State, tenant: &Name) -> Option<v1::DeployLoss> {
+    state.tenants.get(tenant).filter(|row| row.meta.deletion.is_none())?;
+    let volumes = state.volumes_of(tenant, None).filter(|(_, row)| !row.deleting);
+    let charts = state.deployments_of(tenant).filter(|row| {
+        let mut jobs = state.jobs_of(tenant, &row.meta.name);
+        jobs.any(|(_, job)| job.workload.driver == DriverKind::Helm)
+    });
+    let owners = volumes.map(|(key, _)| &key.deployment).chain(charts.map(|row| &row.meta.name));
+    let names = BTreeSet::from_iter(owners).into_iter().map(Name::to_string).collect();
+    loss(LossKind::Data, names, |names| {
+        format!("the data of {} on all hosts, permanently", counted("deployment", names))
+    })
+}
