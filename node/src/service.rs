@@ -201,13 +201,13 @@ impl ResourceApi {
         call: &AuthorizedCall<v1::DeleteRequest>,
         kind: v1::Kind,
     ) -> Result<Vec<v1::DeployReport>, Status> {
-        if kind != v1::Kind::Tenant {
+        if !matches!(kind, v1::Kind::Tenant | v1::Kind::Cluster | v1::Kind::Deployment) {
             return Ok(Vec::new());
         }
         let v1::DeleteRequest { resource, allow_removal, validate_only, .. } = &call.request;
         self.context.linearize(call.deadline).await?;
-        let (state, _) = self.context.fork();
-        let reports = consent::of_deletion(&state, resource);
+        let (state, now) = self.context.fork();
+        let reports = consent::of_deletion(&state, resource, now);
         if let Some(consent) = Consent::of(allow_removal, *validate_only) {
             consent.check(&reports).map_err(rejected)?;
         }

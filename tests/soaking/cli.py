@@ -70,7 +70,7 @@ class Operator:
         return answer.output
 
     def delete(self, what: str) -> None:
-        until(lambda: "" if (answer := self.run(f"delete {what}")).code == 0 or answer.error.get("code") == "NOT_FOUND" else answer.errors)
+        until(lambda: "" if (answer := self.run(f"delete {what} --yes")).code == 0 or answer.error.get("code") == "NOT_FOUND" else answer.errors)
 
     def read(self, line: str) -> Any:
         return json.loads(self.must(f"-o json {line}"))

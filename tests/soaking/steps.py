@@ -69,7 +69,7 @@ def stop(soak: Soak, where: str, wait: str) -> None:
             if fate is not Fate.REJECTED:
                 soak.intent.without_fallback.add(site)
 
-    soak.change(f"stop shop{cluster_flag(where)}", "patient" if wait == "wait" else wait, note, ["stop"], sites_of(where))
+    soak.change(f"stop shop{cluster_flag(where)} --yes", "patient" if wait == "wait" else wait, note, ["stop"], sites_of(where))
 
 
 @step(3, WAIT)
@@ -115,7 +115,7 @@ def targets(soak: Soak, sites: str, wait: str) -> None:
 def reselect(soak: Soak, site: str, seconds: str) -> None:
     """A site loses its label by mistake."""
     soak.intent.without_fallback.add(site)
-    soak.ann.must(f"cluster label {site} kind-")
+    soak.ann.must(f"cluster label {site} kind- --yes")
     sleep(soak, seconds)
     soak.ann.must(f"cluster label {site} kind=shop")
 

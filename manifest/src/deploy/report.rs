@@ -52,6 +52,7 @@ fn consent_for(kind: LossKind) -> RemovalKind {
         LossKind::Project | LossKind::Services => RemovalKind::Service,
         LossKind::Volumes | LossKind::Data => RemovalKind::Volume,
         LossKind::Variables | LossKind::Environment | LossKind::Files => RemovalKind::Variable,
+        LossKind::Frozen => RemovalKind::Frozen,
         // Overrides go only with their service, and a value for each site only on request.
         LossKind::Overrides | LossKind::SiteValues | LossKind::Unspecified => {
             RemovalKind::Unspecified

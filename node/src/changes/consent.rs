@@ -1,12 +1,12 @@
 //! Puts the losses of a request into its reports, and rejects a request that has not consented to them.
 
-use super::losses::{Comparison, Found, Loss, Thing, volume_name};
+use super::losses::{Comparison, Found, Freezes, Loss, Thing, has_freeze, volume_name};
 use api::{
     reason::NOT_CONFIRMED,
     v1::{self, LossKind, RemovalKind},
 };
 use manifest::deploy::{counted, loss};
-use model::{Class, Command, DriverKind, Key, Name, Rejection, State};
+use model::{Class, Command, DriverKind, Key, Name, Rejection, State, Timestamp};
 use node_core::grpc_status::rejection;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +22,12 @@ impl Consent {
     pub(crate) fn of(allow_removal: &[i32], validate_only: bool) -> Option<Self> {
         let kinds = allow_removal.iter().filter_map(|kind| RemovalKind::try_from(*kind).ok());
         (!validate_only).then(|| Self(kinds.chain([RemovalKind::Unspecified]).collect()))
+    }
+
+    /// A request that ignores freezes may also stop jobs in one.
+    pub(super) fn with_now(mut self, now: bool) -> Self {
+        self.0.extend(now.then_some(RemovalKind::Frozen));
+        self
     }
 
     /// Rejects the losses of other kinds.
@@ -55,7 +61,21 @@ impl Consent {
 
 /// Whether the comparison needs the key of a changed row. The rows of jobs and of a deployment's clusters follow from these.
 pub(super) fn is_cause(key: &Key) -> bool {
-    matches!(key, Key::Cluster(..) | Key::Host(..) | Key::Deployment(..))
+    tenant_of(key).is_some()
+}
+
+fn tenant_of(key: &Key) -> Option<&Name> {
+    match key {
+        Key::Cluster(tenant, _) | Key::Host(tenant, _) | Key::Deployment(tenant, _) => Some(tenant),
+        _ => None,
+    }
+}
+
+/// The loss of the jobs on frozen clusters.
+pub(super) fn frozen(clusters: &BTreeSet<Name>) -> Option<v1::DeployLoss> {
+    loss(LossKind::Frozen, clusters.iter().map(Name::to_string).collect(), |names| {
+        format!("the running jobs on {} during a freeze", counted("cluster", names))
+    })
 }
 
 /// Adds what the clusters lose by `commands`, which have changed the rows with `keys`.
@@ -77,8 +97,19 @@ pub(super) fn add_losses(
             deployed.entry(tenant).or_default().push(draft.name.clone());
         }
     }
+    // Other changes lose nothing that needs consent, except in a freeze.
+    for tenant in BTreeSet::from_iter(keys.iter().filter_map(tenant_of)) {
+        if has_freeze(before, tenant) {
+            deployed.entry(tenant).or_default();
+        }
+    }
     for (tenant, names) in deployed {
-        let found = Comparison { tenant, before, after }.find(&Vec::from_iter(keys));
+        let comparison = Comparison { tenant, before, after };
+        let found = comparison.find(&Vec::from_iter(keys));
+        for (name, clusters) in comparison.stops_in_freeze(&found) {
+            let resource = format!("tenants/{tenant}/deployments/{name}");
+            add(reports, resource, Vec::from_iter(frozen(&clusters)));
+        }
         for name in before.with_providers(tenant, names) {
             let resource = format!("tenants/{tenant}/deployments/{name}");
             let is_project =
@@ -126,12 +157,42 @@ fn of_deployment(found: &Found, deployment: &Name, noun: &str) -> Vec<v1::Deploy
 }
 
 /// The losses of a deletion that its name does not imply.
-pub(crate) fn of_deletion(state: &State, resource: &str) -> Vec<v1::DeployReport> {
-    let mut reports = Vec::new();
-    if let Ok(Key::Tenant(tenant)) = api::resource::parse("resource", resource) {
-        add(&mut reports, resource.to_owned(), Vec::from_iter(data_of(state, &tenant)));
+pub(crate) fn of_deletion(state: &State, resource: &str, now: Timestamp) -> Vec<v1::DeployReport> {
+    let Ok(key) = api::resource::parse("resource", resource) else { return Vec::new() };
+    let (Key::Tenant(tenant) | Key::Cluster(tenant, _) | Key::Deployment(tenant, _)) = &key else {
+        return Vec::new();
+    };
+    let mut losses = Vec::new();
+    if matches!(key, Key::Tenant(_)) {
+        losses.extend(data_of(state, tenant));
     }
+    if has_freeze(state, tenant) {
+        losses.extend(frozen(&frozen_clusters(state, tenant, &key, now)));
+    }
+    let mut reports = Vec::new();
+    add(&mut reports, resource.to_owned(), losses);
     reports
+}
+
+/// The frozen clusters whose jobs stop with a deployment, a cluster or the whole tenant.
+fn frozen_clusters(state: &State, tenant: &Name, key: &Key, now: Timestamp) -> BTreeSet<Name> {
+    let freezes = Freezes::new(state, tenant, now);
+    let is_protected = |cluster: &Name| {
+        state.deployments_on(tenant, cluster).any(|name| freezes.protect(name, cluster))
+    };
+    match key {
+        Key::Deployment(_, name) => {
+            let parts =
+                state.deployment_clusters_of(tenant, name).filter(|(_, part)| part.targeted);
+            let clusters = parts.map(|((.., cluster), _)| cluster);
+            clusters.filter(|cluster| freezes.protect(name, cluster)).cloned().collect()
+        }
+        Key::Cluster(_, name) => is_protected(name).then(|| name.clone()).into_iter().collect(),
+        _ => {
+            let clusters = state.clusters_of(tenant).map(|row| &row.meta.name);
+            clusters.filter(|cluster| is_protected(cluster)).cloned().collect()
+        }
+    }
 }
 
 /// The deployments whose data goes with a tenant. Control does not know the volume claims of a chart, so each may have some.

@@ -98,7 +98,8 @@ impl ChangeApplier {
             self.options(&call, request.validate_only, &request.request_id, request.at_revision)?;
         options.reason.clone_from(&request.reason);
         options.now = request.now;
-        options.consent = Consent::of(&request.allow_removal, request.validate_only);
+        options.consent = Consent::of(&request.allow_removal, request.validate_only)
+            .map(|consent| consent.with_now(request.now));
         options.canary = canary_of(&request)?;
         let tenant = name_in("tenant", &request.tenant)?;
         check_decrypted(&request)?;

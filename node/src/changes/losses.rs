@@ -9,7 +9,9 @@ pub(super) use holdings::{Loss, Thing};
 
 use holdings::{Fleet, Holdings};
 use manifest::deploy::compose::stopped_services;
-use model::{Key, Name, ObjectKind, ObjectSpec, State, TaskOwner, VolumeId};
+use model::{
+    Key, Maintenance, Name, ObjectKind, ObjectSpec, State, TaskOwner, Timestamp, VolumeId,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The clusters that lose each thing.
@@ -67,7 +69,60 @@ fn has_applications(holdings: &Holdings<'_>, name: &Name) -> bool {
     things.any(|thing| matches!(thing, Thing::Application { deployment, .. } if deployment == name))
 }
 
+/// Whether a tenant has a freeze, which may be over or yet to begin.
+pub(super) fn has_freeze(state: &State, tenant: &Name) -> bool {
+    let mut windows = state.objects_of(tenant, ObjectKind::Window);
+    windows.any(|row| matches!(&row.spec, ObjectSpec::Window(window) if window.freeze))
+}
+
+/// The clusters of a tenant that a freeze covers at one moment.
+pub(super) struct Freezes<'a> {
+    state: &'a State,
+    tenant: &'a Name,
+    windows: Maintenance<'a>,
+}
+
+impl<'a> Freezes<'a> {
+    pub(super) fn new(state: &'a State, tenant: &'a Name, now: Timestamp) -> Self {
+        Self { state, tenant, windows: Maintenance::new(state, tenant, now) }
+    }
+
+    /// Whether a deployment runs on a cluster that is frozen.
+    pub(super) fn protect(&self, deployment: &Name, cluster: &Name) -> bool {
+        let Self { state, tenant, windows } = self;
+        let row = state.deployment(tenant, deployment).filter(|row| row.meta.deletion.is_none());
+        let mut hosts =
+            state.cluster(tenant, cluster).into_iter().flat_map(|row| &row.spec.members);
+        row.is_some_and(|row| !row.spec.is_stopped_on(cluster))
+            && hosts.any(|host| windows.is_frozen(host))
+    }
+}
+
 impl Comparison<'_> {
+    /// The frozen clusters on which each deployment stops jobs at once. What an update removes waits for the freeze to end.
+    pub(super) fn stops_in_freeze(self, found: &Found) -> BTreeMap<Name, BTreeSet<Name>> {
+        let Self { tenant, before, after } = self;
+        let freezes = Freezes::new(before, tenant, after.globals.time);
+        let mut stops = BTreeMap::<Name, BTreeSet<Name>>::new();
+        for ((thing, loss), clusters) in &found.losses {
+            let Thing::Application { deployment, .. } = thing else { continue };
+            let [was, is] = [before, after]
+                .map(|state| state.deployment(tenant, deployment).map(|row| row.workload_revision));
+            let left = found.left.get(deployment);
+            let is_immediate = |cluster: &Name| match loss {
+                Loss::Stopped | Loss::Interrupted => true,
+                Loss::Removed => was == is || left.is_some_and(|left| left.contains(cluster)),
+                Loss::Displaced => false,
+            };
+            for cluster in clusters {
+                if is_immediate(cluster) && freezes.protect(deployment, cluster) {
+                    stops.entry(deployment.clone()).or_default().insert(cluster.clone());
+                }
+            }
+        }
+        stops
+    }
+
     /// `keys` are those of the changed rows.
     pub(super) fn find(self, keys: &[&Key]) -> Found {
         let Self { tenant, before, after } = self;

@@ -315,7 +315,8 @@ impl ChangeApplier {
         let mut options = self.options(&call, *validate_only, request_id, *at_revision)?;
         options.reason.clone_from(&call.request.reason);
         options.now = call.request.now;
-        options.consent = Consent::of(&call.request.allow_removal, *validate_only);
+        options.consent = Consent::of(&call.request.allow_removal, *validate_only)
+            .map(|consent| consent.with_now(call.request.now));
         let mut memory = self.admit(&call).await?;
         let mut import = self.sources(&mut call).await?;
         // The request may now wait for other registries. Its drafts and changes are copies of the documents.

@@ -87,7 +87,8 @@ pub(super) async fn with_volumes(
             validate_only,
             request_id,
             volumes: true,
-            ..Default::default()
+            keep_releases: false,
+            allow_removal: session.allow_removal(0),
         };
         session.client.change(rpc::deployments::Delete, request).await
     };
@@ -125,6 +126,7 @@ pub(in crate::command) async fn keeping_releases(
         validate_only: session.dry_run,
         request_id: request_id()?,
         keep_releases: true,
+        allow_removal: session.allow_removal(0),
         ..Default::default()
     };
     let outcome = session.client.change(rpc::clusters::Delete, request).await;

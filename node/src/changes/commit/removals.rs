@@ -2,7 +2,10 @@
 //!
 //! The id of a plan covers only its losses, so an approval outlasts changes of jobs.
 
-use crate::changes::losses::{Comparison, Loss, Losses, Thing, volume_name};
+use crate::changes::{
+    consent,
+    losses::{Comparison, Loss, Losses, Thing, volume_name},
+};
 use api::v1;
 use model::{
     Key, ManagedKey, Name, ObjectKind, ObjectSpec, Rejection, RowChange, State, VolumeId,
@@ -26,7 +29,7 @@ pub(super) struct Verdict {
     repeats: usize,
     /// The number of clusters that lose anything.
     pub(super) clusters: u32,
-    /// Whether it puts data out of use or ends a rule, which no limit allows.
+    /// Whether it puts data out of use, ends a rule or stops jobs in a freeze, which no limit allows.
     pub(super) risks_data: bool,
     /// Covers all losses that follow from specs and labels. Those of the forecast, and runs that end early, change with the jobs.
     digest: [u8; 32],
@@ -87,7 +90,9 @@ impl Judge<'_> {
     pub(super) fn verdict(self, data: &[v1::DataLoss]) -> Result<Verdict, Rejection> {
         let Self { tenant, before, after, .. } = self;
         let keys = Vec::from_iter(self.rows.iter().map(|row| &row.key));
-        let found = Comparison { tenant, before, after }.find(&keys);
+        let comparison = Comparison { tenant, before, after };
+        let found = comparison.find(&keys);
+        let stops_in_freeze = comparison.stops_in_freeze(&found);
         let mut losses = found.losses;
         self.add_lost_runs(&Vec::from_iter(&found.changed_clusters), &mut losses);
         self.check_data_stays(&losses, data)?;
@@ -110,6 +115,12 @@ impl Judge<'_> {
         let of_forecast =
             |loss: &v1::DataLoss| v1::Removal { text: loss.summary.clone(), ..Default::default() };
         removals.extend(data.iter().map(|loss| (true, of_forecast(loss))));
+        for (name, clusters) in &stops_in_freeze {
+            let Some(loss) = consent::frozen(clusters) else { continue };
+            let resource = format!("tenants/{tenant}/deployments/{name}");
+            let text = format!("deployment {name} loses {}", loss.text);
+            removals.push((true, v1::Removal { resource, text, ..Default::default() }));
+        }
         removals.sort_by_key(|(is_of_data, _)| !is_of_data);
         let (repeats, restored_at) = (self.repeats(), self.before.globals.restored_at.0);
         // An approval that the backup has may have been used already.
