@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// On the draft of a new package version: muster has generated it, so it may expire. It is not stored.
 pub const EXPIRES_ANNOTATION: &str = "muster/expires";
+/// On a package version: the names of the images of its Compose services that do not run, separated by spaces.
+pub const IDLE_IMAGES_ANNOTATION: &str = "muster/idle-images";
 /// Most versions that one command lets expire.
 const EXPIRED_MAX: usize = 256;
 
@@ -115,6 +117,7 @@ impl State {
     pub(crate) fn needed(&self, tenant: &Name) -> Needed {
         let mut needed = Needed::default();
         self.add_needs_of_deployments(tenant, &mut needed);
+        self.add_needs_of_idle_services(tenant, &mut needed);
         self.add_needs_of_machines(tenant, &mut needed);
         self.add_needs_of_data(tenant, &mut needed);
         let releases = self.releases_of(tenant, None).filter(|(_, row)| !row.retired);
@@ -159,6 +162,43 @@ impl State {
                     needed.images.extend(copy.current.as_ref().map(|own| own.image));
                 }
             }
+        }
+    }
+
+    /// Such a service looks its image up when it is switched on, so whatever the name leads to now has to stay.
+    fn add_needs_of_idle_services(&self, tenant: &Name, needed: &mut Needed) {
+        if self.is_before(18) {
+            return;
+        }
+        let packages =
+            self.deployments_of(tenant).filter_map(|row| self.package_of(tenant, &row.spec));
+        let lists =
+            packages.filter_map(|package| package.meta.annotations.get(IDLE_IMAGES_ANNOTATION));
+        let mut tagged = Vec::new();
+        for name in lists.flat_map(|list| list.split(' ')) {
+            let digest = name.rsplit('@').next().and_then(|end| end.parse::<Digest>().ok());
+            needed.images.extend(digest);
+            let path = name.split('@').next().unwrap_or(name);
+            let parts = path.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+            tagged.push(parts.unwrap_or((path, "latest")));
+        }
+        if tagged.is_empty() {
+            return;
+        }
+        // A name may have a registry and a tenant before its repository, and the copy of an image has those of its origin.
+        let ends_with = |whole: &str, end: &str| {
+            whole.strip_suffix(end).is_some_and(|start| start.is_empty() || start.ends_with('/'))
+        };
+        for repository in self.repositories_of(tenant) {
+            let stored = repository.as_str();
+            let tags = tagged
+                .iter()
+                .filter(|(path, _)| ends_with(path, stored) || ends_with(stored, path));
+            let tags = tags.map(|(_, tag)| ContentName::Tag((*tag).to_owned())).collect();
+            let parts = self.reachable((tenant, &repository), tags).into_iter();
+            // A layer would keep all other images that share it.
+            let manifests = parts.filter(|(name, _)| matches!(name, ContentName::Manifest(_)));
+            needed.images.extend(manifests.map(|(_, digest)| digest));
         }
     }
 

@@ -2,14 +2,15 @@
 //! deployment as one change.
 //!
 //! `files` answers the questions of the translation from the request, `secret` keeps the values of all versions, and `tags`
-//! decides which images are looked up again. `kept` stores the files for a later `edit`. `of_commit` offers the same steps to a
-//! Git source.
+//! decides which images are looked up again. `kept` stores the files for a later `edit`. `outdated` finds the later changes that
+//! a deploy undoes. `of_commit` offers the same steps to a Git source.
 
 mod edit;
 mod files;
 mod images;
 mod kept;
 mod of_commit;
+mod outdated;
 mod secret;
 mod tags;
 
@@ -139,6 +140,8 @@ impl Plan for Option<Arc<Stack>> {
         let at = (&own.tenant, &own.name);
         edit::check_current(trial.state(), at, &own.edits)?;
         let version = own.add_package(schema, trial)?;
+        let outdated = own.outdated_warnings(trial, &version);
+        trial.warnings.extend(outdated);
         own.kept.add_to(trial, at, &version)?;
         let named = (&own.name, version.as_str());
         let changes = stack::deployment((schema, trial.so_far()), &own.request, named, &own.after);
@@ -268,14 +271,15 @@ impl ChangeApplier {
         let options = compose::Options { is_of_source, ..options };
         let loaded = files.outcome(compose::load(&files, &options))?;
         stack::check_name(state, &tenant, &name).map_err(rejected)?;
-        let translation = files.outcome(compose::translate(&loaded, &files, &options))?;
+        let mut translation = files.outcome(compose::translate(&loaded, &files, &options))?;
         files.check_links(&translation, &options)?;
-        let after = kept.after((&project, &request.unset), &translation);
         let mut attachments = Attachments::default();
         attachments.answer.warnings.clone_from(&translation.warnings);
         if let Some(edit) = &edit {
             attachments.answer.warnings.extend(edit.check(&translation, &options)?);
+            edit.forget_guesses(&mut translation, &options);
         }
+        let after = kept.after((&project, &request.unset), &translation);
         let digests = files.ship(&tenant, &translation, &mut attachments)?;
         let secret = if hides_passwords {
             ProjectSecret::stand_in(state, (&tenant, &name), &translation.secrets)?

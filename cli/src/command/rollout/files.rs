@@ -67,6 +67,11 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
     if diff {
         return session.printer.text(&kept.diffs.iter().map(diff_text).collect::<String>());
     }
+    if kept.is_outdated {
+        session.printer.say(&format!(
+            "warning: this file is older than what runs, and deploying it undoes later changes; see `muster rollout history {name}`"
+        ));
+    }
     let only = kept.files.values().next().filter(|_| kept.files.len() == 1);
     match path.map_or(only, |path| kept.files.get(path.trim_start_matches("./"))) {
         // A carriage return would be escaped.

@@ -9,7 +9,7 @@ use crate::{
     import::compose::{FILE_NAMES, Inputs},
 };
 use api::v1::{self, FileRole, LossKind};
-use model::{Application, DeploymentSpec, Name, Package, Value};
+use model::{Application, DeploymentSpec, IDLE_IMAGES_ANNOTATION, Name, Package, Value};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +18,7 @@ const ANNOTATION: &str = "muster/compose-inputs";
 /// Most names in a list of a record, and most bytes of each, so that it fits into an annotation.
 const NAMES_MAX: usize = 500;
 const NAME_BYTES_MAX: usize = 128;
+const IMAGE_BYTES_MAX: usize = 256;
 /// In a record, the folder of every file outside the project. Its real place differs from one machine to the next.
 const OUTSIDE: &str = "../";
 /// Names of folders that say nothing about the project in them.
@@ -100,6 +101,9 @@ pub(super) fn has_new_inputs(draft: &Annotations, stored: &Annotations) -> bool 
         || !new.of_env_files.is_subset(&old.of_env_files)
         || !unread(&new.optional_files, &old.optional_files).is_empty()
         || new.stopped != old.stopped
+        || draft
+            .get(IDLE_IMAGES_ANNOTATION)
+            .is_some_and(|names| stored.get(IDLE_IMAGES_ANNOTATION) != Some(names))
 }
 
 /// The applications that a version lacks only because their services have `scale: 0`.
@@ -116,6 +120,11 @@ pub fn record_inputs(inputs: &Inputs, package: &mut v1::Document) {
     if let Some((annotations, _)) = crate::change::metadata(package) {
         let text = serde_json::to_string(&Record::of(inputs)).unwrap_or_default();
         annotations.insert(ANNOTATION.to_owned(), text);
+        let idle = inputs.idle_images.iter().filter(|name| name.len() <= IMAGE_BYTES_MAX);
+        let idle = Vec::from_iter(idle.take(NAMES_MAX).map(String::as_str));
+        if !idle.is_empty() {
+            annotations.insert(IDLE_IMAGES_ANNOTATION.to_owned(), idle.join(" "));
+        }
     }
 }
 

@@ -73,6 +73,10 @@ pub(super) fn complete(
         let own = service.get("profiles").texts();
         own.is_empty() || own.into_iter().any(is_chosen)
     };
+    for (key, service) in services.entries().filter(|(_, service)| !is_enabled(service)) {
+        let image = super::translate::image_name(name, key, service);
+        report.inputs.borrow_mut().idle_images.insert(image);
+    }
     services.map_mut().into_iter().for_each(|all| all.retain(|_, service| is_enabled(service)));
     services.each("*", &mut |service| {
         set_defaults(service);

@@ -21,6 +21,8 @@ pub struct Inputs {
     pub naming_folder: Option<String>,
     /// The applications of the services with `scale: 0`.
     pub stopped: BTreeSet<String>,
+    /// The images of those services, and of the ones whose profile is not enabled.
+    pub idle_images: BTreeSet<String>,
 }
 
 impl Inputs {

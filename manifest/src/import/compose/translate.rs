@@ -87,8 +87,9 @@ pub fn translate(
         ),
     }
     translation.inputs = context.report.inputs.take();
-    for (name, _) in all.entries().filter(|(_, service)| replicas(service) == 0) {
+    for (name, service) in all.entries().filter(|(_, service)| replicas(service) == 0) {
         translation.inputs.stopped.insert(valid_name(name));
+        translation.inputs.idle_images.insert(image_name(&project.name, name, service));
     }
     translation.warnings = [project.warnings.clone(), context.report.finish()?].concat();
     Ok(translation)
@@ -96,6 +97,14 @@ pub fn translate(
 
 pub(super) fn replicas(service: &Tree) -> i64 {
     service.get("scale").or(service.dig("deploy.replicas")).int().unwrap_or(1)
+}
+
+/// The image that a service names, or that Docker Compose would build for it.
+pub(super) fn image_name(project: &str, name: &str, service: &Tree) -> String {
+    match service.get("image").text() {
+        "" => format!("{project}-{}", name.to_lowercase()),
+        image => image.to_owned(),
+    }
 }
 
 /// A few digits that tell texts apart whose names are equal.
@@ -251,10 +260,7 @@ impl Application<'_> {
 
     fn add_image(&mut self, translation: &mut Translation) {
         let (service, build) = (self.service, self.service.get("build"));
-        let image = match service.get("image").text() {
-            "" => format!("{}-{}", self.context.project.name, self.service_name.to_lowercase()),
-            image => image.to_owned(),
-        };
+        let image = image_name(&self.context.project.name, self.service_name, service);
         // In a manifest, such a name would be a file that the command line uploads.
         if image.starts_with(['.', '/', ':']) || image.ends_with([':', '/']) || image.contains(' ')
         {

@@ -91,6 +91,21 @@ impl Edit {
         Ok(Some(Self { sent, carried: kept }))
     }
 
+    /// The paths that become volumes only because the edit has no files for them.
+    fn guesses<'a>(&self, translation: &'a Translation, options: &Options) -> Vec<&'a String> {
+        let empty = translation.choices.iter().filter(|(path, choice)| {
+            let is_chosen = options.stored.contains_key(*path) || options.volume.contains(*path);
+            **choice == Choice::Volume && !is_chosen && !self.carried.paths.contains_key(*path)
+        });
+        empty.map(|(path, _)| path).collect()
+    }
+
+    /// Leaves the choice for those paths to the next deploy of the folder, which sees their files.
+    pub(super) fn forget_guesses(&self, translation: &mut Translation, options: &Options) {
+        let guesses = Vec::from_iter(self.guesses(translation, options).into_iter().cloned());
+        translation.stored.retain(|path, _| !guesses.contains(path));
+    }
+
     /// A kept folder is only a digest. So a file for it would be ignored, and a mount of its part would become an empty
     /// volume. Rejects both, and returns warnings about the other new volumes, which the user's folder may have files for.
     pub(super) fn check(
@@ -117,11 +132,7 @@ impl Edit {
             }
         }
         let ignored = self.sent.iter().filter(|path| !is_read(path) && !is_shipped(path));
-        let empty = translation.choices.iter().filter(|(path, choice)| {
-            let is_chosen = options.stored.contains_key(*path) || options.volume.contains(*path);
-            **choice == Choice::Volume && !is_chosen && !self.carried.paths.contains_key(*path)
-        });
-        let empty = Vec::from_iter(empty.map(|(path, _)| path));
+        let empty = self.guesses(translation, options);
         for path in ignored.chain(empty.iter().copied()) {
             let mut shipped =
                 self.carried.paths.iter().filter(|(_, facts)| !facts.digest.is_empty());

@@ -294,7 +294,7 @@ pub(crate) fn compose_files(
         shipped_paths: shipped.map(|(path, _)| path).collect(),
         variables: variables.into_iter().collect(),
         diffs,
-        is_outdated: history.last().is_some_and(|entry| entry.1.version != present),
+        is_outdated: row.spec.version != present,
         ..without(Origin::Kept)
     })
 }

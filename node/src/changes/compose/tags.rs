@@ -91,7 +91,7 @@ impl Stack {
         self.warnings("IMAGE_UPDATED", messages)
     }
 
-    fn warnings(&self, code: &str, messages: Vec<String>) -> Vec<v1::Warning> {
+    pub(super) fn warnings(&self, code: &str, messages: Vec<String>) -> Vec<v1::Warning> {
         let resource = format!("tenants/{}/deployments/{}", self.tenant, self.name);
         let warning =
             |message| v1::Warning { resource: resource.clone(), code: code.to_owned(), message };

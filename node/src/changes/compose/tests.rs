@@ -2,6 +2,7 @@
 
 mod consent;
 mod kept;
+mod outdated;
 mod overrides;
 mod reports;
 

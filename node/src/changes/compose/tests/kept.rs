@@ -48,12 +48,12 @@ async fn files_as(
     Ok(deployments(node, caller).get_compose_files(request).await?.into_inner())
 }
 
-async fn files(node: &TestNode) -> v1::ComposeFiles {
+pub(super) async fn files(node: &TestNode) -> v1::ComposeFiles {
     files_as(node, "ann", 0).await.unwrap()
 }
 
 /// The request of the console for an edit that replaces a text.
-fn edit(kept: &v1::ComposeFiles, (old, new): (&str, &str)) -> v1::DeployRequest {
+pub(super) fn edit(kept: &v1::ComposeFiles, (old, new): (&str, &str)) -> v1::DeployRequest {
     let files =
         kept.files.iter().map(|(path, text)| (path.clone(), text.replace(old, new))).collect();
     let project =
