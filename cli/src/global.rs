@@ -15,6 +15,7 @@ pub(crate) const REMOVALS: &[(&str, RemovalKind)] = &[
     ("application", RemovalKind::Service),
     ("volume", RemovalKind::Volume),
     ("variable", RemovalKind::Variable),
+    ("edit", RemovalKind::Edit),
     ("frozen", RemovalKind::Frozen),
 ];
 
@@ -51,7 +52,7 @@ pub struct GlobalFlags {
     /// Stop running jobs, allow all removals, delete volumes and replace files without asking for confirmation
     #[arg(short, long, global = true, help_heading = HEADING)]
     pub yes: bool,
-    /// Let a change take away things of this kind: cluster, service, volume, variable or frozen; repeat for more
+    /// Let a change take away things of this kind: cluster, service, volume, variable, edit or frozen; repeat for more
     #[arg(long, global = true, help_heading = HEADING, value_name = "KIND", value_delimiter = ',', value_parser = removal)]
     pub allow_removal: Vec<RemovalKind>,
     /// Timeout of a call to the control nodes, including retries, such as 30 (seconds) or 2m

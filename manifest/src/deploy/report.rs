@@ -53,6 +53,7 @@ fn consent_for(kind: LossKind) -> RemovalKind {
         LossKind::Volumes | LossKind::Data => RemovalKind::Volume,
         LossKind::Variables | LossKind::Environment | LossKind::Files => RemovalKind::Variable,
         LossKind::Frozen => RemovalKind::Frozen,
+        LossKind::Edits => RemovalKind::Edit,
         // Overrides go only with their service, and a value for each site only on request.
         LossKind::Overrides | LossKind::SiteValues | LossKind::Unspecified => {
             RemovalKind::Unspecified

@@ -66,6 +66,8 @@ struct Stack {
     kept: KeptProject,
     /// See [`v1::ComposeProject::edits`].
     edits: String,
+    /// Whether it takes the rest of the project from the kept files.
+    is_edit: bool,
 }
 
 /// The things that a project needs or shows beside its resources.
@@ -142,7 +144,9 @@ impl Plan for Option<Arc<Stack>> {
         let version = own.add_package(schema, trial)?;
         let outdated = own.outdated_warnings(trial, &version);
         trial.warnings.extend(outdated);
-        own.kept.add_to(trial, at, &version)?;
+        let earlier = KeptProject::present(&trial.context, trial.state(), at).unwrap_or_default();
+        let traced = own.is_edit.then(|| own.kept.edited_from(&earlier));
+        traced.as_ref().unwrap_or(&own.kept).add_to(trial, at, &version)?;
         let named = (&own.name, version.as_str());
         let changes = stack::deployment((schema, trial.so_far()), &own.request, named, &own.after);
         changes
@@ -150,7 +154,10 @@ impl Plan for Option<Arc<Stack>> {
             .into_iter()
             .try_for_each(|change| trial.add(change))
             .map_err(|rejection| own.status(rejection))?;
-        trial.reports.extend(trial.report(Some(&own.inputs)));
+        if let Some(mut report) = trial.report(Some(&own.inputs)) {
+            report.losses.extend(own.undone_edits(trial.state(), &earlier, &version));
+            trial.reports.push(report);
+        }
         Ok(())
     }
 
@@ -304,7 +311,8 @@ impl ChangeApplier {
         // The choices keep the other values.
         project.values.retain(|name, _| !attachments.answer.site_values.contains_key(name));
         let seen = v1::ComposeProject { values: project.values, ..files.into_seen() };
-        let carried = edit.map(|edit| edit.carried).unwrap_or_default();
+        let (is_edit, carried) =
+            (edit.is_some(), edit.map(|edit| edit.carried).unwrap_or_default());
         let (images, builds) = (ImageDefaults::new(), translation.builds);
         let tags = Tags::new(state, (&tenant, &name), translation.images, project.pull);
         let own = Stack {
@@ -322,6 +330,7 @@ impl ChangeApplier {
             kept: KeptProject::new(seen, &translation.inputs, carried),
             inputs: translation.inputs,
             edits: project.edits,
+            is_edit,
         };
         Ok((own, attachments))
     }

@@ -41,6 +41,7 @@ pub(super) fn question<'a>(losses: impl Iterator<Item = &'a v1::DeployLoss>) -> 
             LossKind::Clusters => ("a cluster", "clusters"),
             LossKind::Volumes => ("a volume", "volumes"),
             LossKind::Frozen => ("jobs during a freeze", "jobs during a freeze"),
+            LossKind::Edits => ("an edit", "edits"),
             LossKind::Data => return Some("this deletes data permanently".to_owned()),
             LossKind::Overrides => ("overrides", "overrides"),
             LossKind::Variables | LossKind::Environment | LossKind::SiteValues => {

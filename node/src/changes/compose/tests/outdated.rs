@@ -1,6 +1,7 @@
 //! Files that are older than what runs, and what only the files know.
 
 use super::{
+    consent::allowing,
     kept::{edit, files},
     *,
 };
@@ -62,4 +63,24 @@ async fn prune_keeps_the_images_of_services_that_do_not_run() {
         _ => None,
     });
     assert_eq!(Vec::from_iter(tags), ["unused"]);
+}
+
+#[tokio::test]
+async fn folder_that_lacks_an_edit_needs_consent() {
+    let node = start().await;
+    let folder = |level: &str, user: &str| {
+        let web = format!("  web:\n    image: IMAGE\n    user: {user}\n    command: {level}\n");
+        allowing(&[], request(project(&web, &[])))
+    };
+    send(&node, folder("info", "ann")).await.unwrap();
+    for change in [("info", "debug"), ("services:", "# Ours.\nservices:")] {
+        send(&node, edit(&files(&node).await, change)).await.unwrap();
+    }
+    for user in ["ann", "bob"] {
+        let error = refusal(&node, folder("info", user)).await;
+        assert!(error.message.contains("the edit of compose.yaml"), "{error:?}");
+    }
+    send(&node, folder("debug", "bob")).await.unwrap();
+    // The folder has caught up, so it decides again.
+    send(&node, folder("info", "bob")).await.unwrap();
 }
