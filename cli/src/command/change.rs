@@ -159,7 +159,11 @@ impl Session {
         let losses = || tried.reports().iter().flat_map(|report| &report.losses);
         let is_allowed = |loss: &v1::DeployLoss| self.removals.contains(&loss.consent());
         // An allowed removal stops jobs, and a pipeline with a terminal could not answer a question about them.
-        let forecast = tried.forecast().filter(|_| !losses().any(is_allowed));
+        let stops_jobs = |loss: &v1::DeployLoss| {
+            is_allowed(loss)
+                && !matches!(loss.consent(), v1::RemovalKind::Variable | v1::RemovalKind::Edit)
+        };
+        let forecast = tried.forecast().filter(|_| !losses().any(stops_jobs));
         let parts = [
             report::question(losses().filter(|loss| !is_allowed(loss))),
             of_warning.map(str::to_owned),
