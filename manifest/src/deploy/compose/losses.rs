@@ -6,7 +6,7 @@
 use super::IMAGES_ANNOTATION;
 use crate::{
     deploy::report::{listed, loss},
-    import::compose::{FILE_NAMES, Inputs},
+    import::compose::{FILE_NAMES, Inputs, OVERRIDE_NAMES},
 };
 use api::v1::{self, FileRole, LossKind};
 use model::{Application, DeploymentSpec, IDLE_IMAGES_ANNOTATION, Name, Package, Value};
@@ -186,8 +186,10 @@ pub(in crate::deploy) fn replaced_project(
 fn lost_files(earlier: &BTreeSet<String>, present: &BTreeSet<String>) -> Option<v1::DeployLoss> {
     let text = |names: &[String]| format!("the settings of {}", listed(names));
     let mut lost = loss(LossKind::Files, unread(earlier, present), text)?;
-    // A file that has another name each time was not forgotten.
-    if present.len() >= earlier.len() {
+    // A file that has another name each time was not forgotten. The override file is read just when `-f` is forgotten.
+    let is_named =
+        |path: &&String| !OVERRIDE_NAMES.contains(&path.rsplit('/').next().unwrap_or_default());
+    if present.iter().filter(is_named).count() >= earlier.len() {
         lost.set_consent(v1::RemovalKind::Unspecified);
     }
     Some(lost)

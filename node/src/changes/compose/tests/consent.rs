@@ -67,3 +67,15 @@ async fn forgotten_file_or_profile_needs_consent_and_a_renamed_file_does_not() {
     assert!(error.message.ends_with("service mail; the settings of 1.yaml"), "{error:?}");
     send(&node, with(&["compose.yaml", "2.yaml"], &["mail"])).await.unwrap();
 }
+
+#[tokio::test]
+async fn override_file_does_not_make_up_for_a_forgotten_file() {
+    let node = start().await;
+    let [live, dev] = ["live", "dev"].map(|user| format!("services: {{web: {{user: {user}}}}}"));
+    let files = [("live.yaml", live.as_str()), ("compose.override.yaml", dev.as_str())];
+    let plain = project("  web: {image: IMAGE}\n", &files);
+    let compose_files = vec!["compose.yaml".to_owned(), "live.yaml".to_owned()];
+    deploy(&node, v1::ComposeProject { compose_files, ..plain.clone() }).await;
+    let error = refusal(&node, allowing(&[], request(plain))).await;
+    assert!(error.message.ends_with("the settings of live.yaml"), "{error:?}");
+}
