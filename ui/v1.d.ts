@@ -1007,6 +1007,7 @@ export type DeploymentProgress = {
   leaving?: string;
   verdict?: Verdict;
   data_warning?: string;
+  probation?: string;
 };
 
 export type DeploymentRevision = {

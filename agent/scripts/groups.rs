@@ -13,7 +13,8 @@ use crate::fake::key;
 use crate::{HostScript, describe_report, describe_step};
 
 /// The further arguments of `order`: `[standby=true] [volume=NAME] [path=HOST_PATH] [password=MARK] [interval=SECONDS]
-/// [server=ADDRESS [database=NAME]] [chart=true [takes-back=SPEC]] [max-defer=SECONDS] [urgent=true] [when-idle=true]`.
+/// [server=ADDRESS [database=NAME]] [chart=true [takes-back=SPEC]] [max-defer=SECONDS] [urgent=true] [when-idle=true]
+/// [probation=true [rollback=true]] [migration=true]`.
 pub fn add_settings(
     order: &mut Order,
     args: &mut ArgumentConsumer<'_>,
@@ -43,6 +44,13 @@ pub fn add_settings(
         workload.serving.probes.max_defer_ms.0 = Some(seconds.parse::<u64>()? * 1_000);
     }
     order.rules.is_urgent.0 = args.take_key("urgent").is_some();
+    if args.take_key("probation").is_some() {
+        order.rules.probation_ms.0 = model::limits::PROBATION_MS;
+    }
+    order.rules.is_rollback.0 = args.take_key("rollback").is_some();
+    if args.take_key("migration").is_some() {
+        workload.process.after_tasks.push(Name::new("migrate")?);
+    }
     if let Some(mark) = args.take_key("password") {
         let (name, key, (file, path)) =
             (Name::new("db")?, format!("db/1/{mark}"), Default::default());

@@ -13,6 +13,7 @@
 mod apply;
 mod fencing;
 pub mod log;
+mod probation;
 mod update;
 mod update_file;
 
@@ -27,6 +28,7 @@ use model::{Assignment, JobError, JobKey, Order, Report, Revision, ScheduledStat
 use serde::{Deserialize, Serialize};
 
 pub use fencing::{OrderCheck, OrderSet, StaleOrders};
+pub use probation::{KeptBecause, Probation, ProbationStage};
 pub use update::{Backoff, Deferral, DeferralEnd, JobUpdate, Stage, Trial};
 
 /// Identifies the newest order accepted for a job. A later order compares greater.

@@ -14,6 +14,7 @@
 //!   started it.
 //! - A group switches to a new version once all of it is on the disk. If that version fails, the last good one runs
 //!   again until the order changes, and the reports say so: see `update`.
+//! - An update that has proved healthy still returns if it keeps crashing on probation: see `update::probation`.
 //! - An update waits for the copy of the data that it may convert: see `update::copy`.
 //! - An update or a restart waits while a job of its group is busy: see `update::defer`.
 //! - A job stops after those that depend on it: see `stop_order`.
@@ -23,6 +24,7 @@
 //! - A permanent failure waits for a new order. Other failures are retried with backoff. A change of the host ends
 //!   both waits: see [`retry_now`].
 
+mod crashes;
 mod departure;
 mod failure;
 mod idle;

@@ -8,6 +8,8 @@ pub const ALL: &[(&str, &str)] = &[
     ("OOM", "the kernel killed the program: it used more memory than its limit"),
     ("GUARD_LOST", "the job ended with its guard, which was killed or lost in a reboot"),
     ("UNHEALTHY", "a health probe failed, so the program was terminated and is restarted"),
+    ("UNSTABLE", "it has kept crashing soon after an update, which may not be the cause"),
+    ("REGRESSION", "it has kept crashing soon after an update, which should be taken back"),
     ("UNREADY", "it runs, but its health probes do not succeed"),
     ("EXITED_UNREADY", "the program exited with code 0 before its health check had ever passed"),
     ("WAITING", "it starts after another application of its group"),

@@ -282,6 +282,8 @@ pub struct Deployment {
     pub restart: Added<1517, Option<Box<crate::Restart>>>,
     /// The revision at which a person first chose its version after a restore of the control plane.
     pub redeployed_at: Added<1658, Revision>,
+    /// Its last update, which may still fail its probation.
+    pub finished_update: Added<1852, Option<crate::FinishedUpdate>>,
     /// The clusters that get its update, and each correction of it, before a person promotes that.
     pub canary: Added<1764, Option<BTreeSet<Name>>>,
     /// The applications that failed over without their data before level 18, and do so until they state otherwise. It is

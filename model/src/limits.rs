@@ -9,6 +9,8 @@ pub const ANTI_FLAP_MS: u64 = 10_000;
 pub const NO_TARGET_GRACE_MS: u64 = 30_000;
 /// How long a job may take until it runs its current spec, in ms, unless its strategy says otherwise.
 pub const PROGRESS_DEADLINE_MS: u64 = 600_000;
+/// How long a host may still take back an update that has proved healthy, in ms.
+pub const PROBATION_MS: u64 = 600_000;
 /// Shortest progress deadline, in ms. It includes the anti-flap time.
 pub const PROGRESS_DEADLINE_MIN_MS: u64 = ANTI_FLAP_MS + 5_000;
 /// Longest progress deadline, in ms.

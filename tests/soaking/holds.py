@@ -8,6 +8,7 @@ from .plan import step
 from .soak import Soak
 from .stack import EDITS
 from .steps import deploy, secret, sleep
+from .waiting import eventually
 
 
 @step(0.3, "a|b|c", EDITS, "none|secret|correction", is_extra=True)
@@ -55,3 +56,26 @@ def sale(soak: Soak, site: str, change: str) -> None:
     sleep(soak, "15")
     is_lost = till.get("pay") != "ok" and is_open and is_at_rest and site in soak.judge.undisturbed_sites() and not intent.may_fail()
     soak.judge.check("interrupted", f"the {change} has ended a sale on {site}" if is_lost else "")
+
+
+@step(0.15, is_extra=True)
+def late_crash(soak: Soak) -> None:
+    """An update crashes only after it has proved healthy. The sites return without an operator, and the status says so."""
+    intent = soak.intent
+    soak.end_faults()
+    # The newer version would stay after a one-shot service.
+    good = soak.next_stack("setup" if "setup" in soak.stack.edits else "none", "good")
+    has_run = soak.deploy(good, "wait").code == 0 and set(soak.judge.undisturbed_sites()) == set(SITES)
+    is_held_up = intent.is_frozen or intent.is_paused or intent.has_canary or intent.keeps_failed_updates or soak.has_source
+    if not has_run or is_held_up or intent.may_fail() or not soak.fleet.is_upgraded() or any(intent.should_run(site) != {True} for site in SITES):
+        return
+
+    def complaint() -> str:
+        versions = {name: page and page.version for name, site in soak.sites.items() for page in [site.page()]}
+        reason = soak.ann.read("status shop")["progress"]["verdict"]["reason"]
+        return "" if set(versions.values()) == {good.version} and reason == "held" else f"the sites show {versions}, and the verdict is {reason}"
+
+    if soak.deploy(soak.next_stack("none", "late"), "go").fate is Fate.ACCEPTED:
+        sleep(soak, "70")
+        soak.judge.check("late-crash", eventually(complaint))
+    deploy(soak, "none", "good", "go")

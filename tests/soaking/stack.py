@@ -21,7 +21,9 @@ if [ $1 = store ]; then
     echo "<$RUN 0>" >>/data/numbers
     trap 'sleep 1; echo "<$RUN 0>" >>/data/numbers; exit 0' TERM
 fi
-httpd -f -h /www & wait"""
+httpd -f -h /www &
+[ "$FLAW" = late ] && { sleep 20 & wait $!; exit 1; }
+wait"""
 
 SCRIPTS = {
     "app": APP,

@@ -48,7 +48,7 @@ impl SavedJob {
         let is_adopted = self.order.as_ref().is_some_and(|own| own.assignment == order.assignment);
         if before.is_some() && deployment.is_some() && before != deployment && !is_adopted {
             // Another deployment's workload is no fallback.
-            self.last_good = None;
+            (self.last_good, self.update.probation.0) = (None, None);
         }
         if self.order.as_ref().is_none_or(|before| before.fence() != order.fence()) {
             self.update.earlier = Default::default();

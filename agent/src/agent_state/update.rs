@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::{Digest, JobKey, Order, Phase, Revision, UpdateRules, Value, Workload};
 use serde::{Deserialize, Serialize};
 
-use super::{AcceptedOrder, SavedJob, StateRecord};
+use super::{AcceptedOrder, Probation, SavedJob, StateRecord};
 use crate::agent_state::needed_by;
 
 /// The state of a job's update. It has a file of its own: see `update_file`.
@@ -22,6 +22,10 @@ pub struct JobUpdate {
     pub database_fields: BTreeMap<(String, String), String>,
     /// The wait for the idle probes of its group. A restart of the agent does not renew its limit.
     pub deferral: model::Added<1772, Option<Deferral>>,
+    /// Its part in an update that has proved healthy, and may still be taken back.
+    pub probation: model::Added<1855, Option<Box<Probation>>>,
+    /// The recent crashes of its good version, as far as they matter.
+    pub crashes: model::Added<1856, u32>,
 }
 
 /// A wait for idle probes, which all jobs of a group share. Times are in ms of `CLOCK_BOOTTIME`.
@@ -147,6 +151,20 @@ impl SavedJob {
         [StateRecord::Job { key: key.clone(), job }].into_iter().chain(order).collect()
     }
 
+    /// The records that replace the stored state of a job with this one.
+    pub(crate) fn records(self, key: &JobKey) -> Vec<StateRecord> {
+        let order = self.order.clone().map(|order| order.record(key.clone()));
+        let update = self.update.clone().record(key);
+        let job = StateRecord::Job { key: key.clone(), job: Box::new(self) };
+        [job].into_iter().chain(order).chain([update]).collect()
+    }
+
+    /// The workloads to which it may return, the newest last.
+    pub(crate) fn good_workloads(&self) -> impl Iterator<Item = &Arc<Workload>> {
+        let earlier = self.update.probation.as_deref().and_then(|watched| watched.earlier.as_ref());
+        earlier.into_iter().chain(&self.last_good)
+    }
+
     /// The stage of its update, if one is under way.
     pub fn stage(&self) -> Option<Stage> {
         self.update.trial.map(|trial| trial.stage)
@@ -166,7 +184,9 @@ impl SavedJob {
     /// The workloads whose images and secrets have to stay on this host.
     pub(crate) fn workloads(&self) -> impl Iterator<Item = &Arc<Workload>> {
         let ordered = self.order.iter().map(|order| &order.scheduled.workload);
-        ordered.chain(self.launch.iter().map(|launch| &launch.workload)).chain(&self.last_good)
+        ordered
+            .chain(self.launch.iter().map(|launch| &launch.workload))
+            .chain(self.good_workloads())
     }
 
     /// Whether its order has this image, or it downloads the image for its group.

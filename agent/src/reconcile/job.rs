@@ -171,9 +171,9 @@ impl<'a> JobReconciler<'a> {
     /// Runs a job whose order is active, or that is on standby.
     fn run(&mut self, order: &AcceptedOrder, part: &Part) {
         let has_failed = |job: &SavedJob| job.retry_of(order).is_some_and(|retry| retry.fell_back);
-        let had_failed = has_failed(&self.job);
+        let had_failed = (has_failed(&self.job), self.fails_probation());
         self.count_exit(order, part);
-        if has_failed(&self.job) != had_failed {
+        if (has_failed(&self.job), self.fails_probation()) != had_failed {
             // The next plan decides for its whole group.
             return;
         }
@@ -215,6 +215,9 @@ impl<'a> JobReconciler<'a> {
         let Some(Launch { workload, ended, .. }) = self.launch_of(found).cloned() else { return };
         if self.is_starting_or_stopping() || has_completed(&self.job, found) {
             return;
+        }
+        if !ended {
+            self.count_crash(order, found);
         }
         let (key, policy) = (self.key.clone(), *workload.process.restart);
         if !order.asks_for(&workload) {
@@ -273,7 +276,7 @@ impl<'a> JobReconciler<'a> {
         if self.job.update.trial.is_none()
             && self.job.last_good.as_ref() != self.job.launch.as_ref().map(|last| &last.workload)
         {
-            self.note(StateRecord::BecameGood { key: self.key.clone() });
+            self.note_good();
         }
         if self.job.retry.is_some() {
             self.note(StateRecord::RetriesReset { key: self.key.clone() });
@@ -285,6 +288,7 @@ impl<'a> JobReconciler<'a> {
         let runs =
             |found: &&ObservedJob| found.phase == GuardPhase::Running && found.unready.is_none();
         let Some(found) = self.found.filter(runs) else { return };
+        self.forget_crashes(found);
         let Some(launch) = self.launch_of(found) else { return };
         let trusted = self.job.last_good.as_ref().is_some_and(|good| *good == launch.workload);
         let settled_at = found.started_at_boot_ms.saturating_add(self.input.tuning.settle_ms);
@@ -297,7 +301,7 @@ impl<'a> JobReconciler<'a> {
         let is_wanted = self.job.last_good.is_none() || order.asks_for(&launch.workload);
         if !trusted && is_wanted && is_alone && found.assignment == order.assignment {
             if settled_at <= self.input.now_boot_ms {
-                self.note(StateRecord::BecameGood { key: self.key.clone() })
+                self.note_good()
             } else {
                 self.plan.wake_at(settled_at)
             }

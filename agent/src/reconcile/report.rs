@@ -23,6 +23,8 @@ pub(super) fn report(
     let is_awaited = order.scheduled.active && !matches!(phase, Phase::Running | Phase::Failed);
     let download = reconciler.input.downloads.get(reconciler.key).copied().filter(|_| is_awaited);
     let has_ordered_ports = ready_copy(reconciler, order).filter(|_| phase != Phase::Running);
+    let error = (download.and_then(stall).or_else(|| error(reconciler, order)))
+        .or_else(|| pull(reconciler, order, download?));
     let report = Report {
         key: reconciler.key.clone(),
         assignment: order.assignment,
@@ -32,8 +34,7 @@ pub(super) fn report(
         image,
         restarts: launch.map_or(0, |last| last.starts.saturating_sub(1)),
         data_left_behind: launch.is_some_and(|last| last.data_left_behind),
-        error: (download.and_then(stall).or_else(|| error(reconciler, order)))
-            .or_else(|| pull(reconciler, order, download?)),
+        error: if order.scheduled.active { reconciler.job.with_probation(error) } else { error },
         download: download.and_then(DownloadState::figures).into(),
         completed: (phase == Phase::Running
             && reconciler.has_completed(order, &order.scheduled.workload))

@@ -1,12 +1,13 @@
 //! Decides which version each job runs. The jobs of a group switch together, and return together.
 //!
 //! An update is prepared while the earlier version runs, and then on trial until all its jobs are healthy. Only then does it
-//! become the last good version. A failure is noted in the retry state of the job that caused it, so a new order for that
+//! become the last good version, on probation at first. A failure is noted in the retry state of the job that caused it, so a new order for that
 //! job begins another attempt.
 
 mod copy;
 mod defer;
 mod member;
+mod probation;
 mod readiness;
 mod verdict;
 
@@ -110,6 +111,9 @@ impl<'a> Unit<'a> {
             Some(Verdict::Proved) | None => None,
         };
         self.note((stage, deferring.record), verdict == Some(Verdict::Proved), plan);
+        if plan.records.len() == records {
+            self.review_probations(plan);
+        }
         let is_held = match stage {
             Some(Stage::Switched { .. }) => {
                 obstacle.is_some() || self.input.agent_state.is_disk_full()
@@ -265,17 +269,25 @@ impl<'a> Unit<'a> {
                 stage,
                 is_removed: is_removed.into(),
             });
+            let mut after_proof = None;
             if is_proved && takes_part && member.is_healthy() {
                 plan.records.push(StateRecord::BecameGood { key: member.key.clone() });
+                let mut update =
+                    member.job.update_after_proof(member.found(), self.input.now_boot_ms);
+                if let Some(probation) = update.probation.as_deref_mut() {
+                    let is_gone = |other: &Member<'_>| other.is_standby() && other.is_changed();
+                    probation.has_removed = self.members.iter().any(is_gone);
+                }
+                after_proof = Some(update).filter(|update| *update != member.job.update);
             }
             if is_proved && member.is_standby() {
                 plan.records.extend(member.job.without_versions(member.key));
             }
             let stored = &member.job.update;
-            if (&trial, &deferral) != (&stored.trial, &*stored.deferral) {
-                let deferral = deferral.clone().into();
-                plan.records
-                    .push(JobUpdate { trial, deferral, ..stored.clone() }.record(member.key));
+            if after_proof.is_some() || (&trial, &deferral) != (&stored.trial, &*stored.deferral) {
+                let (deferral, rest) =
+                    (deferral.clone().into(), after_proof.unwrap_or_else(|| stored.clone()));
+                plan.records.push(JobUpdate { trial, deferral, ..rest }.record(member.key));
             }
         }
     }

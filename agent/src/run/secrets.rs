@@ -21,7 +21,7 @@ impl<D: Disk> AgentLoop<D> {
         sent: api::v1::HostSecrets,
     ) -> Result<(), RunError> {
         let secrets = &self.executor.secrets;
-        for good in self.log.state().jobs().filter_map(|(_, job)| job.last_good.as_ref()) {
+        for good in self.log.state().jobs().flat_map(|(_, job)| job.good_workloads()) {
             secrets.keep_for(&good.env, good.spec_revision, &sent);
         }
         secrets.receive(sent).await;

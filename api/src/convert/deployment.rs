@@ -34,6 +34,7 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
         note,
         restart: _,
         redeployed_at: _,
+        finished_update: _,
         canary: _,
         inherited_failover,
     } = deployment;

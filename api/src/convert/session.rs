@@ -43,6 +43,8 @@ fn rules_to_proto(rules: &UpdateRules) -> v1::UpdateRules {
         pauses: rules.pauses,
         is_urgent: *rules.is_urgent,
         stops_when_idle: *rules.stops_when_idle,
+        probation_ms: *rules.probation_ms,
+        is_rollback: *rules.is_rollback,
         standby: rules.standby,
         start_period_ms: rules.times.start_period_ms,
         stop_lead_ms: rules.times.stop_lead_ms,
@@ -69,6 +71,8 @@ fn rules_from_proto(rules: v1::UpdateRules) -> FieldResult<UpdateRules> {
         times: GuardTimes { start_period_ms, stop_lead_ms },
         is_urgent: rules.is_urgent.into(),
         stops_when_idle: rules.stops_when_idle.into(),
+        probation_ms: rules.probation_ms.into(),
+        is_rollback: rules.is_rollback.into(),
         database_variables: rules.database_variables,
         secrets_mark: rules.secrets_mark,
         rolls_back: (rules.rolled_back_at > 0)

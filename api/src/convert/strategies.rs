@@ -361,6 +361,8 @@ pub(super) fn order() -> impl Strategy<Value = Order> {
                 pauses: data_elsewhere,
                 is_urgent: (assignment % 2 == 1).into(),
                 stops_when_idle: (assignment % 3 == 1).into(),
+                probation_ms: (assignment / 7).into(),
+                is_rollback: (assignment % 5 == 1).into(),
                 standby: !scheduled.active,
                 times: model::GuardTimes { start_period_ms: assignment / 3, stop_lead_ms: 7 },
                 database_variables: [("HOST".to_owned(), "shop/0".to_owned())].into(),

@@ -116,10 +116,11 @@ pub(super) async fn for_all(
         rows.extend(awaited.row_once_done(session, &mut poll, span).await?);
     }
     // Programs get one document, which is the answer to the change.
-    if rows.is_empty() || !session.printer.is_for_people() {
-        return Ok(());
+    if !rows.is_empty() && session.printer.is_for_people() {
+        session.printer.list(ResourceKind::Deployment, &rows)?;
     }
-    session.printer.list(ResourceKind::Deployment, &rows)
+    rows.iter().for_each(|row| deployment::say_probation(session, row));
+    Ok(())
 }
 
 /// Names the jobs of these clusters that have moved without their data.

@@ -2,14 +2,18 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    Deployment, DeploymentWork, Event, Name, Rejection, Reply, RolloutPhase, RolloutStep,
-    TaskOwner, TaskPart, TaskState, Work, evolve::runs_otherwise, rejection::Code, rollout_step,
+    Deployment, DeploymentSpec, DeploymentWork, Event, Name, Rejection, Reply, RolloutPhase,
+    RolloutStep, TaskOwner, TaskPart, TaskState, Work, evolve::runs_otherwise, rejection::Code,
+    rollout_step,
 };
 
 impl Decision<'_> {
     /// Takes the next step of a rollout. One at a time: the state of the clusters follows from it first.
     pub(super) fn step_rollout(&mut self, tenant: &Name, deployment: &Name) -> bool {
         let step = rollout_step(&self.state, tenant, deployment, self.context.time);
+        if let Some(step @ RolloutStep::TakeBack { .. }) = step {
+            return self.take_back(tenant, deployment, step);
+        }
         let row = self.state.deployment(tenant, deployment);
         let renewed = row.filter(|_| step == Some(RolloutStep::RenewStable));
         // A renewal needs a second revision.
@@ -90,13 +94,30 @@ impl Decision<'_> {
         {
             return;
         }
+        self.roll_back_unasked(tenant, row.clone(), spec);
+    }
+
+    /// Rolls back a finished update that has failed its probation. Like any rollback, it waits for no window.
+    fn take_back(&mut self, tenant: &Name, deployment: &Name, step: RolloutStep) -> bool {
+        let Some(row) = self.state.deployment(tenant, deployment) else { return false };
+        let Some(earlier) = row.replaced_spec() else { return false };
+        let spec = self.state.rolled_back((tenant, row), earlier);
+        self.roll_back_unasked(tenant, row.clone(), spec);
+        for step in [step, RolloutStep::IgnoreWindows].map(Box::new) {
+            let (tenant, deployment) = (tenant.clone(), deployment.clone());
+            self.emit(Event::RolloutStepped { tenant, deployment, step });
+        }
+        true
+    }
+
+    fn roll_back_unasked(&mut self, tenant: &Name, row: Deployment, spec: DeploymentSpec) {
         // A Git source must not take the earlier spec for that of its commit.
-        let (row, has_sources) = (row.clone(), !state.syncs.is_empty());
+        let (deployment, has_sources) = (row.meta.name.clone(), !self.state.syncs.is_empty());
         let is_watched = std::mem::replace(&mut self.manual.is_watched, has_sources);
-        self.finish_wave(tenant, deployment);
+        self.finish_wave(tenant, &deployment);
         self.apply_restart(tenant, row, spec);
         self.manual.is_watched = is_watched;
-        let (tenant, deployment) = (tenant.clone(), deployment.clone());
+        let tenant = tenant.clone();
         self.emit(Event::DeploymentRolledBack { tenant, deployment, is_accepted: false });
     }
 

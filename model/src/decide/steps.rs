@@ -152,6 +152,8 @@ impl Decision<'_> {
             | RolloutStep::AwaitApproval { .. }
             | RolloutStep::Promote
             | RolloutStep::RenewStable
+            | RolloutStep::Halt { .. }
+            | RolloutStep::TakeBack { .. }
             | RolloutStep::IgnoreWindows => true,
         }
     }

@@ -9,6 +9,7 @@ mod choice;
 mod evidence;
 mod growth;
 mod outcome;
+pub(crate) mod probation;
 mod removal;
 mod step;
 
@@ -212,6 +213,18 @@ pub enum RolloutStep {
     RenewStable,
     /// A freeze has begun while these clusters deferred the update. Each keeps the revision that it runs, and is queued.
     Withdraw(Vec<(Name, Revision, crate::WindowWait)>),
+    /// The update has failed its probation on a cluster. It goes no further, and the other clusters keep it.
+    Halt {
+        /// The cluster.
+        cluster: Name,
+        /// The cluster and its trouble.
+        reason: String,
+    },
+    /// A finished update has failed its probation on so many clusters that a new generation rolls it back.
+    TakeBack {
+        /// One of those clusters and its trouble.
+        reason: String,
+    },
 }
 
 impl RolloutStep {

@@ -100,6 +100,8 @@ impl fmt::Display for RolloutStep {
             Self::Soak { .. } => f.write_str("watches the clusters of the wave"),
             Self::Interrupt => f.write_str("waits: a cluster of the wave does not run any more"),
             Self::Fail { reason, .. } => write!(f, "failed: {reason}"),
+            Self::Halt { reason, .. } => write!(f, "is halted: {reason}"),
+            Self::TakeBack { reason } => write!(f, "is taken back: {reason}"),
             Self::Finish => f.write_str("has reached all clusters"),
             Self::Pause => f.write_str("paused"),
             Self::Queue { wave, clusters } => write!(

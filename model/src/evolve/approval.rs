@@ -45,6 +45,19 @@ impl StateWriter<'_> {
         });
     }
 
+    /// Marks the generation that the same command has rolled back as failed, so that no later rollback chooses it.
+    pub(super) fn update_taken_back(&mut self, tenant: &Name, name: &Name, reason: &str) {
+        self.change_deployment(tenant, name, |row| {
+            row.finished_update.0 = None;
+            let Some(last) = row.revisions.last().map(|last| last.spec.clone()) else { return };
+            let earlier = row.revisions.iter_mut().rev();
+            for failed in earlier.take_while(|earlier| earlier.spec.runs_like(&last)) {
+                reason.clone_into(&mut failed.note.0.failure);
+                failed.note.0.evidence.0 = crate::GenerationEvidence::Failed;
+            }
+        });
+    }
+
     pub(super) fn rollback_noted(&mut self, tenant: &Name, name: &Name, since: Revision) {
         self.change_deployment(tenant, name, |row| {
             (row.note.0.takes_back.0, row.canary.0) = (Some(since), None);

@@ -149,6 +149,7 @@ impl StateWriter<'_> {
                 note: Added(note),
                 restart: Added::default(),
                 redeployed_at: Added::default(),
+                finished_update: Added::default(),
                 canary: Added::default(),
                 inherited_failover: Added::default(),
             },

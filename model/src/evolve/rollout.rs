@@ -4,6 +4,7 @@ use super::{StateWriter, runs_otherwise};
 use crate::{
     Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, HaltCause, Name, OnFailure,
     PartChange, Revision, Rollout, RolloutPhase, RolloutStep, State,
+    deployment::rollout::probation::failed_probations,
     deployment::rollout::{awaited, can_prove, crashing_jobs, flapping_jobs, is_proven},
     replay,
     state::index::DeploymentClusterKey,
@@ -124,6 +125,9 @@ impl StateWriter<'_> {
 
     pub(super) fn rollout_stepped(&mut self, tenant: &Name, deployment: &Name, step: &RolloutStep) {
         let Some(row) = self.state.deployment(tenant, deployment).cloned() else { return };
+        if let RolloutStep::TakeBack { reason } = step {
+            return self.update_taken_back(tenant, deployment, reason);
+        }
         let urgent = match step {
             RolloutStep::IgnoreWindows => Some(row.workload_revision),
             RolloutStep::Promote => Some(Revision(0)),
@@ -160,6 +164,8 @@ impl StateWriter<'_> {
                 rollout.halt.0.clone_from(&halt.0);
                 changes = self.rollout_failed((tenant, &row), &mut rollout, reason);
             }
+            RolloutStep::Halt { cluster, reason } => rollout.halt_for(cluster, reason),
+            RolloutStep::TakeBack { .. } => return,
             RolloutStep::AwaitApproval { .. } => rollout.phase = RolloutPhase::Approval,
             // The promotion may come days after the urgency, in a freeze.
             RolloutStep::Promote => (rollout.promoted.0, rollout.now.0) = (rollout.wave, false),
@@ -228,8 +234,9 @@ impl StateWriter<'_> {
         self.change_parts((tenant, name), changes);
         // A correction may still follow an automatic rollback.
         let keeps_canary = row.canary.is_some() && row.spec.runs_like(row.stable_spec());
+        let finished = row.finishing_update(self.context.time).filter(|_| !self.is_before(18));
         self.change_deployment(tenant, name, |row| {
-            row.rollout = Added::default();
+            (row.rollout, row.finished_update.0) = (Added::default(), finished);
             row.canary.take_if(|_| !keeps_canary);
             row.note.0.failed_change.take_if(|change| change.generation == row.meta.generation);
             // The update has replaced the jobs whose restart failed.
@@ -343,11 +350,13 @@ fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Roll
     // The operator has seen the failures that paused it.
     let seen = rollout.halt_cause() != HaltCause::Operator;
     (rollout.reason, rollout.halt) = Default::default();
-    let crashing = crashing_jobs(state, tenant, row);
+    let (crashing, late) =
+        (crashing_jobs(state, tenant, row), failed_probations(state, tenant, row));
     let failed = targeted(state, tenant, &row.meta.name).into_iter().filter(|(at, part)| {
         seen && row.revision_on(part) == runs
             && (part.state == DeploymentState::Error
                 || crashing.contains_key(&at.2)
+                || late.contains_key(&at.2)
                 || flapping.contains_key(&at.2))
     });
     let change = PartChange::Release { runs, awaited: Some(false), clears_wave: false };

@@ -3,11 +3,14 @@
 //! It follows from the sequence of reports alone. So it works with agents of any release, and with the reports that a host
 //! has kept while it was out of contact. Failed starts in a row count once: the job's error shows them.
 
-use crate::{Added, Context, CurrentState, Job, JobError, Phase, Revision, Streak, Timestamp};
+use crate::{
+    Added, Context, CurrentState, Job, JobError, Phase, REGRESSION, Revision, Streak, Timestamp,
+    UNSTABLE,
+};
 use serde::{Deserialize, Serialize};
 
 /// The reasons for which a program ends by its own fault.
-const CRASHES: [&str; 4] = ["CRASHED", "OOM", "UNHEALTHY", "COMPLETED"];
+const CRASHES: [&str; 6] = ["CRASHED", "OOM", "UNHEALTHY", "COMPLETED", UNSTABLE, REGRESSION];
 const UNREADY: &str = "UNREADY";
 /// A job that loses its readiness this often in one wave is not waited for any longer.
 const FLAPS_MAX: usize = 3;
@@ -118,6 +121,8 @@ fn new_failure<'a>(before: &CurrentState, after: &'a CurrentState) -> Option<&'a
         UNREADY => before.phase == Phase::Running && run(before) == run(after),
         // A reboot would have ended the session too.
         "GUARD_LOST" => before.stable && before.number.session == after.number.session,
+        // These stay while the program runs again.
+        UNSTABLE | REGRESSION => error.attempt > 0 && after.phase != Phase::Running,
         other => CRASHES.contains(&other),
     })
 }
@@ -154,7 +159,10 @@ impl Job {
         // A program often stops answering before it crashes.
         let was_unready =
             failures.is_down && failures.crashes.last_at < failures.since_update.last_at;
-        if (counts || was_unready) && is_ordered && CRASHES.contains(&error.reason.as_str()) {
+        // Some programs end by design, and rely on their restart.
+        let is_clean_exit = !context.is_before(18) && error.reason == "COMPLETED" && before.stable;
+        let is_crash = CRASHES.contains(&error.reason.as_str()) && !is_clean_exit;
+        if (counts || was_unready) && is_ordered && is_crash {
             failures.crashes.add(now);
         }
         // The reports that a host has kept while it was away may be days apart, and its link may have been the cause.

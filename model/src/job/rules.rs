@@ -33,6 +33,10 @@ pub struct UpdateRules {
     pub is_urgent: crate::Added<1770, bool>,
     /// For an inactive order: whether the host asks the idle probes before it stops the job.
     pub stops_when_idle: crate::Added<1773, bool>,
+    /// How long the host may take back an update after it has proved healthy, in ms.
+    pub probation_ms: crate::Added<1853, u64>,
+    /// Whether the order takes a later version back, to which no probation may return.
+    pub is_rollback: crate::Added<1854, bool>,
 }
 
 /// Times that a guard gets beside the workload.
@@ -114,7 +118,10 @@ impl RulesReader {
         // The restart of a single job is the last resort against a job that hangs.
         let is_urgent =
             row.is_urgent() || row.takes_back(copy) || *copy.restarted == copy.scheduled.revision;
+        let has_probation = !state.is_before(18);
         UpdateRules {
+            probation_ms: if has_probation { crate::limits::PROBATION_MS } else { 0 }.into(),
+            is_rollback: (has_probation && row.rolled_back_revisions().is_some()).into(),
             is_urgent: (is_urgent && state.has_idle_probes(&key.tenant, row)).into(),
             stops_when_idle: false.into(),
             deadline_ms: if is_default { 0 } else { deadline },

@@ -73,9 +73,19 @@ impl FleetView<'_> {
         {
             verdict.text = format!("{}; {note}", verdict.text);
         }
+        progress.probation = (verdict.state() == Done).then(|| self.probation_note(row)).flatten();
         // A script that reads only `done` must not take the rollback for its update.
         let done = progress.done && !(is_update && row.undone_failure().is_some());
         v1::DeploymentProgress { verdict: Some(verdict), done, ..progress }
+    }
+
+    /// Says that a finished update is not final yet.
+    fn probation_note(self, row: &Deployment) -> Option<String> {
+        let minutes = self.state.probation_left_ms(self.tenant, row, self.now)?.div_ceil(60_000);
+        Some(format!(
+            "the update of {} stays on probation for {minutes} min: a site where it keeps crashing returns to the earlier version",
+            row.meta.name
+        ))
     }
 
     /// The state of the move that keeps a job on a host that has left its cluster.

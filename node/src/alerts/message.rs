@@ -150,8 +150,10 @@ pub(super) fn names_of(notice: &AlertNotice) -> Vec<String> {
 /// The command for the last lines of jobs that have failed, or of a failed update; otherwise an empty text.
 fn logs_command(notice: &AlertNotice) -> String {
     let content = &notice.content;
-    let has_failed =
-        matches!(content.reason.as_str(), "CRASHED" | "OOM" | "EXITED_UNREADY" | "UNHEALTHY");
+    let has_failed = matches!(
+        content.reason.as_str(),
+        "CRASHED" | "OOM" | "EXITED_UNREADY" | "UNHEALTHY" | model::UNSTABLE | model::REGRESSION
+    );
     let is_failed_update = notice.cause.starts_with("update/")
         && content.reason.is_empty()
         && content.health == AlertHealth::Failing;

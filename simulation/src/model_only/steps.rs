@@ -19,6 +19,8 @@ pub(crate) const NO_IMAGE: u8 = 0xee;
 pub(crate) const NO_START: u8 = 0xdd;
 /// A job whose image ends with this byte crashes soon after each start.
 pub(crate) const CRASHES: u8 = 0xcc;
+/// A job whose image ends with this byte crashes after each start, but only once it has proved healthy.
+pub(crate) const CRASHES_LATE: u8 = 0xca;
 /// A job whose image ends with this byte runs, but never becomes ready.
 pub(crate) const NEVER_READY: u8 = 0xbb;
 
@@ -144,6 +146,8 @@ impl ModelSimulation {
         behaviour.is_never_ready = workload.image.0[31] == NEVER_READY;
         if self.oracles.reach.is_some() || workload.image.0[31] == CRASHES {
             behaviour.ends_after = Some((self.rng.range(1, 4_000), ExitReason::Crashed));
+        } else if self.settings.bad_updates && workload.image.0[31] == CRASHES_LATE {
+            behaviour.ends_after = Some((self.rng.range(30_000, 70_000), ExitReason::Crashed));
         } else if trouble {
             if self.rng.permille(150) {
                 behaviour.stop_ms = self.rng.range(500, 30_000);

@@ -166,6 +166,8 @@ impl SavedCopies {
             }
             copy.may_return &= *state == CopyState::Needed
                 && !has_reached(before)
+                // The update has served by then, and its writes must not be set aside unasked.
+                && users.failed_probation < Some(before)
                 && now.since_ms(copy.summary.time) < RETURN_MS_MAX;
             if copy.may_return && terms.restores_data && is_back && users.is_failing {
                 self.returning = Some(users.orders_revision);

@@ -80,6 +80,8 @@ pub struct DataUsers {
     pub is_failing: bool,
     /// Whether the host has taken an update back.
     pub has_fallen_back: bool,
+    /// The spec revision of an update that has failed its probation.
+    pub failed_probation: Option<Revision>,
     /// The revision of the host's orders.
     pub orders_revision: Revision,
 }
@@ -250,6 +252,8 @@ pub(super) fn describe_users(
             users.jobs.push(key.clone());
             users.up.extend(input.may_be_up(key).then(|| key.clone()));
             users.has_fallen_back |= matches!(job.stage(), Some(Stage::Restored { .. }));
+            let failed = job.update.probation.as_deref().filter(|late| late.failed_order.is_some());
+            users.failed_probation = users.failed_probation.max(failed.map(|late| late.revision));
             let Some(order) = job.running_order() else { continue };
             let Some(workload) = job.launched_under(order) else { continue };
             let (good, name) = (job.last_good.as_ref().unwrap_or(workload), &key.application);

@@ -70,7 +70,7 @@ impl<'a> Unit<'a> {
     }
 
     /// Whether a time has come. Otherwise the plan wakes then.
-    fn is_due(&self, at: u64, plan: &mut ReconcilePlan) -> bool {
+    pub(super) fn is_due(&self, at: u64, plan: &mut ReconcilePlan) -> bool {
         if at > self.input.now_boot_ms {
             plan.wake_at(at);
         }

@@ -80,6 +80,7 @@ impl Awaited {
                 session.printer.say(&verdict.text);
                 session.printer.say(&self.choices(&found));
             }
+            say_probation(session, &found);
             return Ok(ExitCode::SUCCESS);
         }
         if !is_halted(&verdict) {
@@ -286,6 +287,13 @@ pub(in crate::command) fn say_waiting(session: &Session, name: &str, span: Durat
         "waiting up to {} until deployment {name} runs",
         render::duration(parse::ms(span)).replace("m0s", "m")
     ));
+}
+
+/// Ends a successful wait with the note that hosts may still take the update back.
+pub(super) fn say_probation(session: &Session, deployment: &Value) {
+    if let Some(text) = deployment["progress"]["probation"].as_str() {
+        session.printer.say(text);
+    }
 }
 
 #[cfg(test)]

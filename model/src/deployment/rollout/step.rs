@@ -30,6 +30,9 @@ pub fn rollout_step(
     now: Timestamp,
 ) -> Option<RolloutStep> {
     let row = state.deployment(tenant, deployment)?;
+    if let Some(step) = super::probation::step(state, tenant, row, now) {
+        return Some(step);
+    }
     let rollout = row.rollout.as_deref()?;
     let is_halted = matches!(rollout.phase, RolloutPhase::Paused | RolloutPhase::Held);
     let is_off = row.meta.deletion.is_some() || *row.spec.stopped;

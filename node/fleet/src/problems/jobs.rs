@@ -18,6 +18,7 @@ fn verb(cause: ProblemCause<'_>) -> String {
     let known = match (cause.reason, cause.streak.is_some()) {
         ("CRASHED", false) => "crashes",
         ("CRASHED", true) => "keeps crashing",
+        (model::UNSTABLE | model::REGRESSION, _) => "keeps crashing since its update",
         ("COMPLETED", _) => "keeps exiting",
         ("OOM", false) => "runs out of memory",
         ("OOM", true) => "keeps running out of memory",

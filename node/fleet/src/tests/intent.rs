@@ -101,6 +101,19 @@ impl Intent {
         Some(version)
     }
 
+    /// An update fails its probation on one site, during its rollout or afterwards.
+    fn crash_late(&mut self, sites: &mut Sites, random: &mut Random) {
+        let cluster = format!("c0{}", self.clusters[random.below(self.clusters.len() as u64)]);
+        sites.deploy("6");
+        (0..random.below(8)).for_each(|_| self.step(sites));
+        let has_crashed = (0..25).any(|_| {
+            self.step(sites);
+            sites.regress(&cluster, "6")
+        });
+        assert!(has_crashed, "the update has not reached {cluster}");
+        (0..15).for_each(|_| self.step(sites));
+    }
+
     /// A restart that meets the broken version fails, and says so.
     fn step(&mut self, sites: &mut Sites) {
         sites.step();
@@ -163,6 +176,12 @@ fn run(seed: u64) {
         verdict.state() == VerdictState::Done || is_held && intent.version == BROKEN
     };
     assert!(has_ended, "seed {seed}: {log:?}, {verdict:?}");
+    if verdict.state() == VerdictState::Done {
+        intent.crash_late(&mut sites, &mut random);
+        let verdict = sites.verdict(WaitGoal::Update, 0);
+        let outcome = (intent.difference(&sites, false), verdict.reason());
+        assert_eq!(outcome, (None, VerdictReason::Held), "seed {seed} crashes late: {log:?}");
+    }
 }
 
 /// `MUSTER_SEEDS` sets the number of seeds.

@@ -6,7 +6,7 @@ use crate::{
         network::LinkDirection,
         settings::ModelSettings,
         simulation::ModelSimulation,
-        steps::{CRASHES, NEVER_READY, NO_IMAGE, NO_START},
+        steps::{CRASHES, CRASHES_LATE, NEVER_READY, NO_IMAGE, NO_START},
     },
     names::{draft, name},
     oracle::fallback,
@@ -38,12 +38,7 @@ impl ModelSimulation {
             self.found_one(model::Caller::System, command);
         }
         for (number, kind) in (0..IMAGES).flat_map(|number| KINDS.map(|kind| (number, kind))) {
-            let (digest, application) = image(number, kind);
-            let (tenant, application, parts) =
-                (name(TENANT), Box::new(application), Default::default());
-            let command =
-                Command::RegisterImage { tenant, digest, size_bytes: 1, application, parts };
-            self.found_one(model::Caller::System, command);
+            self.found_one(model::Caller::System, registration(number, kind));
         }
         self.run_for(15_000);
         let mut good = Vec::new();
@@ -67,6 +62,25 @@ impl ModelSimulation {
         good.clear();
         self.deploy_group(false, &mut good);
         self.expect_one_of(&good);
+        self.run_late_crash(&good);
+        good.clear();
+        self.deploy_group(false, &mut good);
+        self.expect_one_of(&good);
+    }
+
+    /// One member gets an image that crashes on probation. The stores have to return, with or without their links.
+    fn run_late_crash(&mut self, good: &[Vec<Application>]) {
+        let Some(mut applications) = good.last().cloned() else { return };
+        let broken = self.rng.index(applications.len());
+        applications[broken].artifacts = image(0, CRASHES_LATE).1.artifacts;
+        self.ask_all([registration(0, CRASHES_LATE)]);
+        self.deploy_applications(applications);
+        self.run_for(DEADLINE_MS);
+        self.strike_a_store();
+        self.run_for(BOUND_MS);
+        self.expect_one_of(good);
+        self.network.mend_all();
+        self.expect_one_of(good);
     }
 
     fn run_for(&mut self, ms: u64) {
@@ -108,8 +122,7 @@ impl ModelSimulation {
         if self.rng.permille(200) {
             names.remove(1);
         }
-        let (number, broken) = (self.users.requests.len(), self.rng.index(names.len()));
-        let (mut applications, mut commands) = (Vec::<Application>::new(), Vec::new());
+        let (broken, mut applications) = (self.rng.index(names.len()), Vec::<Application>::new());
         for (position, choice) in names.iter().enumerate() {
             let number =
                 if self.rng.permille(500) { self.rng.index(IMAGES.into()) as u8 } else { 0 };
@@ -118,15 +131,22 @@ impl ModelSimulation {
             applications.push(member(&image(number, KINDS[kind]).1, own, applications.last()));
         }
         good.extend((!is_bad).then(|| applications.clone()));
-        let version = number.to_string();
-        commands.push(Command::ApplyPackage {
+        self.deploy_applications(applications);
+    }
+
+    fn deploy_applications(&mut self, applications: Vec<Application>) {
+        let version = self.users.requests.len().to_string();
+        let package = Command::ApplyPackage {
             catalog: Default::default(),
             tenant: name(TENANT),
             draft: draft("till"),
             version: version.clone(),
             applications,
-        });
-        commands.push(on_all_stores(&version));
+        };
+        self.ask_all([package, on_all_stores(&version)]);
+    }
+
+    fn ask_all(&mut self, commands: impl IntoIterator<Item = Command>) {
         for command in commands {
             let request = self.ask(command, true);
             while self.violation.is_none() && self.users.requests[request].answer.is_none() {
@@ -139,6 +159,12 @@ impl ModelSimulation {
             }
         }
     }
+}
+
+fn registration(number: u8, kind: u8) -> Command {
+    let (digest, application) = image(number, kind);
+    let (tenant, application, parts) = (name(TENANT), Box::new(application), Default::default());
+    Command::RegisterImage { tenant, digest, size_bytes: 1, application, parts }
 }
 
 fn image(number: u8, kind: u8) -> (Digest, Application) {

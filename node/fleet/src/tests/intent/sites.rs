@@ -80,6 +80,20 @@ impl Sites {
         self.fleet.must(Caller::System, Command::AdvanceRollout { tenant, deployment });
     }
 
+    /// Lets a job of this version fail its probation on a cluster. Returns whether the cluster runs that version.
+    pub(in crate::tests) fn regress(&mut self, cluster: &str, version: &str) -> bool {
+        let found = self.processes.iter().find(|(key, process)| {
+            key.cluster.as_str() == cluster && process.workload.version == version
+        });
+        let Some(key) = found.map(|(key, _)| key.clone()) else { return false };
+        let copy = self.fleet.state.jobs.get(&key).unwrap().placements.last().unwrap().clone();
+        let (reason, text) = (model::REGRESSION.to_owned(), "crashed 3 times".to_owned());
+        let error = JobError { reason, text, retryable: false, attempt: 3 };
+        self.processes.remove(&key);
+        self.report(&key, &copy, (Phase::Failed, &copy.scheduled.workload), Some(error));
+        true
+    }
+
     fn follow(&mut self, key: &JobKey, copy: &model::Placement) {
         let (tenant, order) = (key.tenant.clone(), &copy.scheduled);
         let state = &self.fleet.state;

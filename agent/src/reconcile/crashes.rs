@@ -1,0 +1,185 @@
+//! Begins the probation of a job, and counts the crashes that speak against its version. `update::probation` judges them.
+
+use guard::state::ExitReason;
+use model::{DriverKind, JobError, REGRESSION, RestartPolicy, UNSTABLE, Workload};
+
+use super::ObservedJob;
+use super::failure::shortened;
+use super::job::JobReconciler;
+use super::pull::is_same_version;
+use super::start_order::has_completed;
+use super::update::differ;
+use crate::agent_state::{
+    AcceptedOrder, JobUpdate, KeptBecause, Probation, ProbationStage, SavedJob, StateRecord,
+};
+
+/// A good version with this many recent crashes counts as failing.
+pub(super) const REPEATED_CRASHES: u32 = 2;
+/// After a power cut, the things that a job needs may return later than it does.
+const AFTER_REBOOT_MS: u64 = 120_000;
+
+impl SavedJob {
+    /// The state of its update once its last launch has become the good version.
+    pub(super) fn update_after_proof(&self, found: Option<&ObservedJob>, now: u64) -> JobUpdate {
+        let (mut update, earlier) = (self.update.clone(), self.last_good.as_ref());
+        let Some(new) = self.launch.as_ref().map(|last| &last.workload) else { return update };
+        if earlier.is_some_and(|earlier| !differ(earlier, new)) {
+            // A return with the update of its group would mix two earlier versions.
+            update.probation.take_if(|_| self.update.trial.is_some());
+            return update;
+        }
+        // Neither a version that somebody has rolled back nor a replaced secret may return.
+        let is_update = match earlier {
+            Some(earlier) => {
+                earlier.spec_revision < new.spec_revision && !is_same_version(earlier, new)
+            }
+            None => update.trial.is_some_and(|trial| !trial.was_unwell),
+        };
+        let begins = is_update
+            && *update.rules.probation_ms > 0
+            && !*update.rules.is_rollback
+            && new.driver != DriverKind::Helm;
+        let is_excused = std::mem::take(&mut update.crashes.0) >= REPEATED_CRASHES;
+        update.probation.0 = begins.then(|| {
+            Box::new(Probation {
+                revision: new.spec_revision,
+                earlier: earlier.cloned(),
+                since: now,
+                is_excused,
+                has_migrated: found.is_some_and(|found| has_completed(self, found))
+                    || migrates(earlier.map(|earlier| &**earlier), new),
+                ..Probation::default()
+            })
+        });
+        update
+    }
+
+    /// The error to report in place of `error` while a version stays that has failed its probation.
+    pub(super) fn with_probation(&self, error: Option<JobError>) -> Option<JobError> {
+        let Some(Probation { stage: ProbationStage::Kept(because), cause, .. }) =
+            self.update.probation.as_deref()
+        else {
+            return error;
+        };
+        let (reason, why) = match because {
+            KeptBecause::Migration => (UNSTABLE, "stays because of a migration"),
+            KeptBecause::EarlierFails => (UNSTABLE, "stays because the earlier version fails too"),
+            KeptBecause::EarlierIsIncomplete => (REGRESSION, "the host cannot undo it alone"),
+        };
+        let (last, retryable, attempt) = match &error {
+            Some(error) => (&error.text, error.retryable, error.attempt),
+            None => (cause, true, 0),
+        };
+        let text = shortened(&format!("the update keeps crashing, and {why}: {last}"));
+        Some(JobError { reason: reason.to_owned(), text, retryable, attempt })
+    }
+}
+
+/// Whether control has run a migration or a task before it ordered `new`.
+fn migrates(earlier: Option<&Workload>, new: &Workload) -> bool {
+    let (migrations, tasks) = (&new.process.migrations, &new.process.after_tasks);
+    let has_had_migrations = earlier
+        .is_some_and(|old| old.version == new.version && old.process.migrations == *migrations);
+    let has_had_tasks = earlier.is_some_and(|old| old.process.after_tasks == *tasks);
+    !migrations.is_empty() && !has_had_migrations || !tasks.is_empty() && !has_had_tasks
+}
+
+impl JobReconciler<'_> {
+    /// Makes the last launch of a job that is not on trial its good version.
+    pub(super) fn note_good(&mut self) {
+        self.note_update(self.job.update_after_proof(self.found, self.input.now_boot_ms));
+        self.note(StateRecord::BecameGood { key: self.key.clone() });
+    }
+
+    /// Whether the job has crashed often enough to fail its probation.
+    pub(super) fn fails_probation(&self) -> bool {
+        let probation = self.job.update.probation.as_deref();
+        probation.is_some_and(|probation| probation.crashes >= self.input.tuning.fallback_after)
+    }
+
+    /// Counts the end of the last launch, if it is a crash of the good version.
+    pub(super) fn count_crash(&mut self, order: &AcceptedOrder, found: &ObservedJob) {
+        let crash = found.exit.as_ref().filter(|exit| {
+            matches!(exit.reason, ExitReason::Crashed | ExitReason::Oom | ExitReason::Unhealthy)
+                && found.rebooted_at_boot_ms.is_none()
+        });
+        let Some((exit, good)) = crash.zip(self.good_launch()) else { return };
+        let now = self.input.now_boot_ms;
+        let run_ms = now.saturating_sub(found.started_at_boot_ms);
+        if run_ms < self.input.tuning.settle_ms && self.may_lack_others() {
+            return;
+        }
+        let is_ordered = order.asks_for(good) && self.job.update.trial.is_none();
+        let mut update = self.job.update.clone();
+        update.crashes.0 = REPEATED_CRASHES.min(*update.crashes + 1);
+        if let Some(probation) = update.probation.as_deref_mut() {
+            match probation.stage {
+                ProbationStage::Watching if is_ordered && !probation.is_excused => {
+                    probation.crashes += 1;
+                    probation.longest_run_ms = probation.longest_run_ms.max(run_ms);
+                    probation.cause = shortened(&exit.message);
+                }
+                ProbationStage::Kept(_) => {
+                    (probation.since, probation.follows_reboot) = (now, false);
+                }
+                _ => {}
+            }
+        }
+        self.note_update(update);
+    }
+
+    /// Forgets the crashes of a good version that has since run for as long as a probation lasts.
+    pub(super) fn forget_crashes(&mut self, found: &ObservedJob) {
+        let calm_at = found.started_at_boot_ms.saturating_add(*self.job.update.rules.probation_ms);
+        if *self.job.update.crashes > 0
+            && calm_at <= self.input.now_boot_ms
+            && self.good_launch().is_some()
+        {
+            self.note_update(JobUpdate { crashes: 0.into(), ..self.job.update.clone() });
+        }
+    }
+
+    /// The workload of the last launch, if it is the good version and control asks for probations.
+    fn good_launch(&self) -> Option<&Workload> {
+        let (last, good) = self.job.launch.as_ref().zip(self.job.last_good.as_ref())?;
+        let counts = *self.job.update.rules.probation_ms > 0 && !differ(good, &last.workload);
+        counts.then_some(&*last.workload)
+    }
+
+    /// Whether a failed start may be due to a reboot, or to another application that is not back yet.
+    fn may_lack_others(&self) -> bool {
+        let (input, now) = (self.input, self.input.now_boot_ms);
+        let follows_reboot = self.job.update.probation.as_deref().is_some_and(|probation| {
+            probation.follows_reboot && now < probation.since.saturating_add(AFTER_REBOOT_MS)
+        });
+        let mut others = input.agent_state.jobs().filter(|(key, job)| {
+            (&key.deployment, &key.cluster) == (&self.key.deployment, &self.key.cluster)
+                && key.application != self.key.application
+                && job.running_order().is_some()
+                && job
+                    .last_good
+                    .as_ref()
+                    .is_some_and(|good| *good.process.restart != RestartPolicy::Never)
+        });
+        follows_reboot
+            || others.any(|(key, job)| {
+                // Two jobs that crash because of the same update must not excuse each other.
+                let is_unchanged = job.update.probation.is_none();
+                match input.found.get(key) {
+                    Some(found) if found.is_up() => {
+                        let settled_at =
+                            found.started_at_boot_ms.saturating_add(input.tuning.settle_ms);
+                        !found.is_ready(None) || is_unchanged && now < settled_at
+                    }
+                    Some(found) if has_completed(job, found) => false,
+                    _ => is_unchanged || input.suspended.contains_key(key),
+                }
+            })
+    }
+
+    pub(super) fn note_update(&mut self, update: JobUpdate) {
+        if update != self.job.update {
+            self.note(update.record(self.key));
+        }
+    }
+}
