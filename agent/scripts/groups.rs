@@ -14,7 +14,7 @@ use crate::{HostScript, describe_report, describe_step};
 
 /// The further arguments of `order`: `[standby=true] [volume=NAME] [path=HOST_PATH] [password=MARK] [interval=SECONDS]
 /// [server=ADDRESS [database=NAME]] [chart=true [takes-back=SPEC]] [max-defer=SECONDS] [urgent=true] [when-idle=true]
-/// [probation=true [rollback=true]] [migration=true]`.
+/// [probation=true [rollback=true]] [migration=true] [check=SECONDS]`.
 pub fn add_settings(
     order: &mut Order,
     args: &mut ArgumentConsumer<'_>,
@@ -37,6 +37,12 @@ pub fn add_settings(
         workload.serving.probes.readiness =
             Some(model::Probe { period_seconds: seconds.parse()?, ..probe });
         order.rules.times.start_period_ms = 1_000;
+    }
+    if let Some(seconds) = args.take_key("check") {
+        let probe = model::Probe::new(model::ProbeCheck::Exec { command: Vec::new() });
+        workload.serving.probes.readiness =
+            Some(model::Probe { period_seconds: seconds.parse()?, ..probe });
+        order.rules.min_start_ms.0 = model::limits::MIN_START_MS;
     }
     if let Some(seconds) = args.take_key("max-defer") {
         let probe = model::Probe::new(model::ProbeCheck::Exec { command: Vec::new() });

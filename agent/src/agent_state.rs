@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 pub use fencing::{OrderCheck, OrderSet, StaleOrders};
 pub use probation::{KeptBecause, Probation, ProbationStage};
-pub use update::{Backoff, Deferral, DeferralEnd, JobUpdate, Stage, Trial};
+pub use update::{Backoff, Deferral, DeferralEnd, JobUpdate, LastStart, Stage, Trial};
 
 /// Identifies the newest order accepted for a job. A later order compares greater.
 ///

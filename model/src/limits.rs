@@ -11,6 +11,8 @@ pub const NO_TARGET_GRACE_MS: u64 = 30_000;
 pub const PROGRESS_DEADLINE_MS: u64 = 600_000;
 /// How long a host may still take back an update that has proved healthy, in ms.
 pub const PROBATION_MS: u64 = 600_000;
+/// A health check without a start period fails no update sooner than this after the start, in ms.
+pub const MIN_START_MS: u64 = 60_000;
 /// Shortest progress deadline, in ms. It includes the anti-flap time.
 pub const PROGRESS_DEADLINE_MIN_MS: u64 = ANTI_FLAP_MS + 5_000;
 /// Longest progress deadline, in ms.

@@ -26,6 +26,17 @@ pub struct JobUpdate {
     pub probation: model::Added<1855, Option<Box<Probation>>>,
     /// The recent crashes of its good version, as far as they matter.
     pub crashes: model::Added<1856, u32>,
+    /// Its last start that has passed its health check.
+    pub last_start: model::Added<1858, Option<LastStart>>,
+}
+
+/// A start of a job that has a health check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastStart {
+    /// Its time, in ms of `CLOCK_BOOTTIME`.
+    pub at: u64,
+    /// The time until the job was ready, in ms.
+    pub took_ms: u64,
 }
 
 /// A wait for idle probes, which all jobs of a group share. Times are in ms of `CLOCK_BOOTTIME`.

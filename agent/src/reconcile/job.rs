@@ -288,6 +288,7 @@ impl<'a> JobReconciler<'a> {
         let runs =
             |found: &&ObservedJob| found.phase == GuardPhase::Running && found.unready.is_none();
         let Some(found) = self.found.filter(runs) else { return };
+        self.note_start_time(found.started_at_boot_ms);
         self.forget_crashes(found);
         let Some(launch) = self.launch_of(found) else { return };
         let trusted = self.job.last_good.as_ref().is_some_and(|good| *good == launch.workload);

@@ -9,6 +9,7 @@ mod defer;
 mod member;
 mod probation;
 mod readiness;
+mod slow_start;
 mod verdict;
 
 use std::collections::BTreeMap;

@@ -357,6 +357,7 @@ pub(super) fn order() -> impl Strategy<Value = Order> {
             rules: model::UpdateRules {
                 deadline_ms: assignment / 2,
                 secrets_mark: assignment / 5,
+                min_start_ms: (assignment / 11).into(),
                 rolls_back: data_elsewhere.then_some(model::Revision(0)..model::Revision(9)).into(),
                 pauses: data_elsewhere,
                 is_urgent: (assignment % 2 == 1).into(),

@@ -87,7 +87,7 @@ pub struct Probe {
     pub success_threshold: u32,
     /// Failed checks in a row after which it fails.
     pub failure_threshold: u32,
-    /// Time from the start in which failed checks of a readiness probe do not fail an update; 0: they never do.
+    /// Time from the start in which failed checks of a readiness probe do not fail an update; 0: the host chooses it.
     #[serde(default)]
     pub start_period_seconds: Added<1602, u32>,
 }

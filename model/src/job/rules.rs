@@ -29,6 +29,8 @@ pub struct UpdateRules {
     pub secrets_mark: u64,
     /// For a chart: the spec revisions from which the way to its order is a rollback.
     pub rolls_back: crate::Added<1736, Option<std::ops::Range<Revision>>>,
+    /// The least time that it gets to pass a readiness probe without a start period, in ms; 0: the progress deadline.
+    pub min_start_ms: crate::Added<1857, u64>,
     /// Whether the host asks no idle probe. Only set in a deployment that has one.
     pub is_urgent: crate::Added<1770, bool>,
     /// For an inactive order: whether the host asks the idle probes before it stops the job.
@@ -127,6 +129,10 @@ impl RulesReader {
             deadline_ms: if is_default { 0 } else { deadline },
             pauses: *strategy.on_failure == OnFailure::Pause,
             standby: *copy.standby,
+            min_start_ms: readiness
+                .filter(|_| !state.is_before(18))
+                .map_or(0, |_| crate::limits::MIN_START_MS)
+                .into(),
             times: GuardTimes {
                 start_period_ms: u64::from(start_period) * 1_000,
                 stop_lead_ms: stop_lead.copied().unwrap_or(0),

@@ -135,6 +135,11 @@ impl<'a> Unit<'a> {
                     .iter()
                     .find_map(|own| Some((*own, self.broken_by_others(own, healthy_since?, plan)?)))
             });
+        failure = failure.or_else(|| {
+            let member = self.too_slow(&changed, plan)?;
+            let text = member.found()?.unready.clone()?;
+            Some((member, (reason(ExitReason::Unhealthy).to_owned(), text)))
+        });
         if failure.is_none() && self.is_due(since.saturating_add(self.rules.deadline()), plan) {
             since = now;
             failure = self.overdue(&changed, &unchanged);
