@@ -55,7 +55,7 @@ pub fn add_settings(
     }
     order.rules.is_rollback.0 = args.take_key("rollback").is_some();
     if args.take_key("migration").is_some() {
-        workload.process.after_tasks.push(Name::new("migrate")?);
+        order.rules.migrations_mark.0 = 1;
     }
     if let Some(mark) = args.take_key("password") {
         let (name, key, (file, path)) =

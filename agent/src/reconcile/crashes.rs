@@ -23,6 +23,8 @@ impl SavedJob {
     pub(super) fn update_after_proof(&self, found: Option<&ObservedJob>, now: u64) -> JobUpdate {
         let (mut update, earlier) = (self.update.clone(), self.last_good.as_ref());
         let Some(new) = self.launch.as_ref().map(|last| &last.workload) else { return update };
+        let mark = *update.rules.migrations_mark;
+        let migrates = std::mem::replace(&mut update.good_migrations.0, mark) != mark && mark != 0;
         if earlier.is_some_and(|earlier| !differ(earlier, new)) {
             // A return with the update of its group would mix two earlier versions.
             update.probation.take_if(|_| self.update.trial.is_some());
@@ -46,8 +48,7 @@ impl SavedJob {
                 earlier: earlier.cloned(),
                 since: now,
                 is_excused,
-                has_migrated: found.is_some_and(|found| has_completed(self, found))
-                    || migrates(earlier.map(|earlier| &**earlier), new),
+                has_migrated: migrates || found.is_some_and(|found| has_completed(self, found)),
                 ..Probation::default()
             })
         });
@@ -73,15 +74,6 @@ impl SavedJob {
         let text = shortened(&format!("the update keeps crashing, and {why}: {last}"));
         Some(JobError { reason: reason.to_owned(), text, retryable, attempt })
     }
-}
-
-/// Whether control has run a migration or a task before it ordered `new`.
-fn migrates(earlier: Option<&Workload>, new: &Workload) -> bool {
-    let (migrations, tasks) = (&new.process.migrations, &new.process.after_tasks);
-    let has_had_migrations = earlier
-        .is_some_and(|old| old.version == new.version && old.process.migrations == *migrations);
-    let has_had_tasks = earlier.is_some_and(|old| old.process.after_tasks == *tasks);
-    !migrations.is_empty() && !has_had_migrations || !tasks.is_empty() && !has_had_tasks
 }
 
 impl JobReconciler<'_> {
@@ -136,6 +128,16 @@ impl JobReconciler<'_> {
             && self.good_launch().is_some()
         {
             self.note_update(JobUpdate { crashes: 0.into(), ..self.job.update.clone() });
+        }
+    }
+
+    /// Records the migrations of an order that has left the good version running, so that they excuse no later update.
+    pub(super) fn note_migrations(&mut self, order: &AcceptedOrder) {
+        let mark = *self.job.update.rules.migrations_mark;
+        if mark != *self.job.update.good_migrations
+            && self.good_launch().is_some_and(|good| order.asks_for(good))
+        {
+            self.note_update(JobUpdate { good_migrations: mark.into(), ..self.job.update.clone() });
         }
     }
 

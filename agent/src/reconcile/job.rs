@@ -290,6 +290,7 @@ impl<'a> JobReconciler<'a> {
         let Some(found) = self.found.filter(runs) else { return };
         self.note_start_time(found.started_at_boot_ms);
         self.forget_crashes(found);
+        self.note_migrations(order);
         let Some(launch) = self.launch_of(found) else { return };
         let trusted = self.job.last_good.as_ref().is_some_and(|good| *good == launch.workload);
         let settled_at = found.started_at_boot_ms.saturating_add(self.input.tuning.settle_ms);

@@ -45,6 +45,7 @@ fn rules_to_proto(rules: &UpdateRules) -> v1::UpdateRules {
         stops_when_idle: *rules.stops_when_idle,
         probation_ms: *rules.probation_ms,
         is_rollback: *rules.is_rollback,
+        migrations_mark: *rules.migrations_mark,
         standby: rules.standby,
         start_period_ms: rules.times.start_period_ms,
         stop_lead_ms: rules.times.stop_lead_ms,
@@ -75,6 +76,7 @@ fn rules_from_proto(rules: v1::UpdateRules) -> FieldResult<UpdateRules> {
         stops_when_idle: rules.stops_when_idle.into(),
         probation_ms: rules.probation_ms.into(),
         is_rollback: rules.is_rollback.into(),
+        migrations_mark: rules.migrations_mark.into(),
         database_variables: rules.database_variables,
         secrets_mark: rules.secrets_mark,
         rolls_back: (rules.rolled_back_at > 0)

@@ -364,6 +364,7 @@ pub(super) fn order() -> impl Strategy<Value = Order> {
                 stops_when_idle: (assignment % 3 == 1).into(),
                 probation_ms: (assignment / 7).into(),
                 is_rollback: (assignment % 5 == 1).into(),
+                migrations_mark: (assignment / 13).into(),
                 standby: !scheduled.active,
                 times: model::GuardTimes { start_period_ms: assignment / 3, stop_lead_ms: 7 },
                 database_variables: [("HOST".to_owned(), "shop/0".to_owned())].into(),

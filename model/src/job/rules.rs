@@ -39,6 +39,8 @@ pub struct UpdateRules {
     pub probation_ms: crate::Added<1853, u64>,
     /// Whether the order takes a later version back, to which no probation may return.
     pub is_rollback: crate::Added<1854, bool>,
+    /// Differs if its deployment has other migrations or tasks to run first, which no order names; 0: it has none.
+    pub migrations_mark: crate::Added<1859, u64>,
 }
 
 /// Times that a guard gets beside the workload.
@@ -124,6 +126,7 @@ impl RulesReader {
         UpdateRules {
             probation_ms: if has_probation { crate::limits::PROBATION_MS } else { 0 }.into(),
             is_rollback: (has_probation && row.rolled_back_revisions().is_some()).into(),
+            migrations_mark: migrations_mark(state, key, workload.spec_revision).into(),
             is_urgent: (is_urgent && state.has_idle_probes(&key.tenant, row)).into(),
             stops_when_idle: false.into(),
             deadline_ms: if is_default { 0 } else { deadline },
@@ -155,6 +158,21 @@ pub(crate) fn secrets_mark(state: &State, tenant: &Name, workload: &Workload) ->
         .filter_map(|secret| state.secret_value(tenant, secret, workload.spec_revision));
     let digests = Vec::from_iter(values.map(|value| value.digest));
     if digests.is_empty() { 0 } else { portable_hash(&digests) }
+}
+
+/// [`UpdateRules::migrations_mark`]. It covers all applications, because they may share data across hosts.
+fn migrations_mark(state: &State, key: &JobKey, revision: Revision) -> u64 {
+    let mut all = Vec::new();
+    for ((.., application), workload) in state.workloads_of(&key.tenant, &key.deployment, revision)
+    {
+        let (migrations, tasks) = (&*workload.process.migrations, &*workload.process.after_tasks);
+        // A migration runs once for each version, and a task only once.
+        let version = (!migrations.is_empty()).then_some(&workload.version);
+        if version.is_some() || !tasks.is_empty() {
+            all.push((application, version, migrations, tasks));
+        }
+    }
+    if all.is_empty() || state.is_before(18) { 0 } else { portable_hash(&all) }
 }
 
 /// The secrets and keys whose values change only with an update. Certificates are renewed without one.
