@@ -95,11 +95,26 @@ impl Unit<'_> {
         match probation.stage {
             ProbationStage::Watching if has_failed => self.fail_probation(member, probation),
             ProbationStage::Returning => self.judge_return(member, probation, plan),
+            ProbationStage::Watching if self.protects_others(member, probation) => Vec::new(),
             ProbationStage::Watching | ProbationStage::Kept(_) if self.is_due(ends_at, plan) => {
                 vec![member.with_probation(None)]
             }
             _ => Vec::new(),
         }
+    }
+
+    /// Whether it has to remember a migration for a job that has proved healthy later, or has had a reboot since.
+    fn protects_others(&self, member: &Member<'_>, probation: &Probation) -> bool {
+        probation.has_migrated
+            && self.input.agent_state.jobs().any(|(key, job)| {
+                (&key.deployment, &key.cluster) == (&member.key.deployment, &member.key.cluster)
+                    && job.running_order().is_some()
+                    && job.update.probation.as_deref().is_some_and(|other| {
+                        other.stage == ProbationStage::Watching
+                            && !other.has_migrated
+                            && other.revision <= probation.revision
+                    })
+            })
     }
 
     /// The probation of `culprit` from now on.
