@@ -4,7 +4,7 @@ use guard::state::ExitReason;
 use model::{DriverKind, JobError, REGRESSION, RestartPolicy, UNSTABLE, Workload};
 
 use super::ObservedJob;
-use super::failure::shortened;
+use super::failure::{shortened, was_asked_to_end};
 use super::job::JobReconciler;
 use super::pull::is_same_version;
 use super::start_order::has_completed;
@@ -94,11 +94,13 @@ impl JobReconciler<'_> {
         let crash = found.exit.as_ref().filter(|exit| {
             matches!(exit.reason, ExitReason::Crashed | ExitReason::Oom | ExitReason::Unhealthy)
                 && found.rebooted_at_boot_ms.is_none()
+                // The agent may see a shutdown end the program.
+                && !was_asked_to_end(exit)
         });
         let Some((exit, good)) = crash.zip(self.good_launch()) else { return };
         let now = self.input.now_boot_ms;
         let run_ms = now.saturating_sub(found.started_at_boot_ms);
-        if run_ms < self.input.tuning.settle_ms && self.may_lack_others() {
+        if self.may_lack_others(good, run_ms < self.input.tuning.settle_ms) {
             return;
         }
         let is_ordered = order.asks_for(good) && self.job.update.trial.is_none();
@@ -148,8 +150,9 @@ impl JobReconciler<'_> {
         counts.then_some(&*last.workload)
     }
 
-    /// Whether a failed start may be due to a reboot, or to another application that is not back yet.
-    fn may_lack_others(&self) -> bool {
+    /// Whether a crash may be due to a dependency that is away. A failed start may also be due to a reboot, or to any other
+    /// application that is not back yet.
+    fn may_lack_others(&self, workload: &Workload, is_start: bool) -> bool {
         let (input, now) = (self.input, self.input.now_boot_ms);
         let follows_reboot = self.job.update.probation.as_deref().is_some_and(|probation| {
             probation.follows_reboot && now < probation.since.saturating_add(AFTER_REBOOT_MS)
@@ -157,13 +160,14 @@ impl JobReconciler<'_> {
         let mut others = input.agent_state.jobs().filter(|(key, job)| {
             (&key.deployment, &key.cluster) == (&self.key.deployment, &self.key.cluster)
                 && key.application != self.key.application
+                && (is_start || workload.process.depends_on.contains_key(&key.application))
                 && job.running_order().is_some()
                 && job
                     .last_good
                     .as_ref()
                     .is_some_and(|good| *good.process.restart != RestartPolicy::Never)
         });
-        follows_reboot
+        is_start && follows_reboot
             || others.any(|(key, job)| {
                 // Two jobs that crash because of the same update must not excuse each other.
                 let is_unchanged = job.update.probation.is_none();

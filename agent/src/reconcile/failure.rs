@@ -317,6 +317,11 @@ pub(super) fn was_terminated(exit: &JobExit) -> bool {
     exit.reason == ExitReason::Crashed && matches!(signal, Some(SIGKILL | SIGTERM))
 }
 
+/// Like [`was_terminated`], but without the signal that also ends a program which has failed.
+pub(super) fn was_asked_to_end(exit: &JobExit) -> bool {
+    was_terminated(exit) && (exit.signal == Some(SIGTERM) || exit.code == Some(128 + SIGTERM))
+}
+
 /// An exit's reason code in reports.
 pub(crate) fn reason(exit: ExitReason) -> &'static str {
     match exit {
