@@ -46,20 +46,28 @@ impl Member<'_> {
 }
 
 impl<'a> Unit<'a> {
-    /// A changed member that has had its time. It may need the others, so all that run unready must have had theirs.
+    /// A changed member that has had its time. It may need the others that have started `since` the switch or a reboot, so
+    /// all of them that run unready must have had theirs.
     pub(super) fn too_slow<'m>(
         &self,
-        changed: &[&'m Member<'a>],
+        (changed, unchanged): (&[&'m Member<'a>], &[&'m Member<'a>]),
+        since: u64,
         plan: &mut ReconcilePlan,
     ) -> Option<&'m Member<'a>> {
-        let others_well_at = changed.iter().filter_map(|member| member.well_since()).max();
-        let unready = changed.iter().filter(|member| {
+        let restarted = unchanged
+            .iter()
+            .filter(|member| member.found().is_some_and(|found| found.started_at_boot_ms >= since));
+        let started = Vec::from_iter(changed.iter().chain(restarted).copied());
+        let others_well_at = started.iter().filter_map(|member| member.well_since()).max();
+        let unready = started.iter().filter(|member| {
             !member.is_well() && member.found_as_ordered().is_some_and(|found| found.is_up())
         });
         let limits = unready
             .map(|member| Some((member.unready_limit(others_well_at.unwrap_or(0))?, *member)));
         let limits: Vec<_> = limits.collect::<Option<_>>()?;
-        let (limit, member) = limits.into_iter().max_by_key(|(limit, _)| *limit)?;
+        let limit = limits.iter().map(|(limit, _)| *limit).max()?;
+        let own = limits.into_iter().filter(|(_, member)| member.is_new());
+        let (_, member) = own.max_by_key(|(limit, _)| *limit)?;
         self.is_due(limit, plan).then_some(member)
     }
 }

@@ -136,7 +136,7 @@ impl<'a> Unit<'a> {
                     .find_map(|own| Some((*own, self.broken_by_others(own, healthy_since?, plan)?)))
             });
         failure = failure.or_else(|| {
-            let member = self.too_slow(&changed, plan)?;
+            let member = self.too_slow((changed.as_slice(), unchanged.as_slice()), since, plan)?;
             let text = member.found()?.unready.clone()?;
             Some((member, (reason(ExitReason::Unhealthy).to_owned(), text)))
         });
