@@ -257,7 +257,7 @@ impl FleetView<'_> {
                     && row.revision_on(part) == row.workload_revision
             }) && !matches!(
                 rollout_step(self.state, tenant, name, self.now),
-                Some(RolloutStep::Fail { .. })
+                Some(RolloutStep::Fail { .. } | RolloutStep::Halt { .. })
             )
         };
         row.state == DeploymentState::Error
