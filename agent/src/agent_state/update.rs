@@ -29,7 +29,7 @@ pub struct JobUpdate {
     /// Its last start that has passed its health check.
     pub last_start: model::Added<1858, Option<LastStart>>,
     /// The [`UpdateRules::migrations_mark`] of its good version.
-    pub good_migrations: model::Added<1860, u64>,
+    pub good_migrations: model::Added<1849, u64>,
 }
 
 /// A start of a job that has a health check.
