@@ -144,7 +144,7 @@ fn is_only_summary(change: &RowChange) -> bool {
     (was.meta.generation, was.workload_revision) == (is.meta.generation, is.workload_revision)
         && (&was.meta.deletion, &was.rollout, &was.links)
             == (&is.meta.deletion, &is.rollout, &is.links)
-        && was.restart == is.restart
+        && (&was.restart, &was.pins) == (&is.restart, &is.pins)
         && was.targetless_since == is.targetless_since
         && was.spec == is.spec
 }

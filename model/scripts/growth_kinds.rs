@@ -55,7 +55,7 @@ kinds! {
     TaskCommand: Cancel Retry DropDatabase Report Repeat;
     InfrastructureCommand: SetCalendar UpdateNow AdvanceOperation RetryOperation Report Restart
         ConfirmRoutes SetPrograms RestartJob RequestReadmission ApproveReadmission AcceptBackup
-        SetLease AcceptExposure RetireRepository Promote;
+        SetLease AcceptExposure RetireRepository Promote Pin;
     AlertCommand: Step RemoveSilences;
     SourceStep: Apply Reject Wait Poll Approve Request;
 }

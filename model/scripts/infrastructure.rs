@@ -33,6 +33,28 @@ fn promotion(
     })
 }
 
+/// `pin acme/shop north [to=2]`, or `unpin acme/shop north [now]`.
+fn pin(
+    tenant: model::Name,
+    deployment: model::Name,
+    words: &mut ScriptWords,
+) -> ParseResult<InfrastructureCommand> {
+    let cluster = words.name()?;
+    let action = match words.take("to") {
+        Some(generation) => model::PinAction::RollBack(generation.parse()?),
+        None if words.verb() == "pin" => model::PinAction::Keep,
+        None => model::PinAction::Lift { now: words.flag("now") },
+    };
+    let reason = String::new();
+    Ok(InfrastructureCommand::Pin(model::PinRequest {
+        tenant,
+        deployment,
+        cluster,
+        action,
+        reason,
+    }))
+}
+
 /// `calendar acme/night from=1h to=2h` counts from now. `host-report acme/h1 failed` is about the present run.
 pub(crate) fn command(
     world: &ScriptRunner,
@@ -78,6 +100,7 @@ pub(crate) fn command(
         }
         "update-now" => (operator(), InfrastructureCommand::UpdateNow { tenant, deployment: name }),
         "promote" => (operator(), promotion(&world.state, (tenant, name), words)?),
+        "pin" | "unpin" => (operator(), pin(tenant, name, words)?),
         "restart" => {
             let cluster = words.take("cluster").map(|text| parse::name(&text)).transpose()?;
             let (scope, now) =

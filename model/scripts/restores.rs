@@ -93,7 +93,10 @@ pub(crate) fn command(
 /// `recover copy acme/h1 shop/north`: the second half of a rollback with data.
 fn copy_for_present_spec(state: &model::State, key: BackupKey) -> ParseResult<RestoreCommand> {
     let row = state.deployment(&key.tenant, &key.deployment).ok_or("no such deployment")?;
-    let copy = state.backups.get(&key).and_then(|own| own.update.for_rollback(row, &row.spec));
+    let part = state.target(&key.tenant, row, &key.cluster);
+    let target =
+        part.filter(|part| row.is_pinned(part)).map_or(&row.spec, |part| row.spec_on(part));
+    let copy = state.backups.get(&key).and_then(|all| all.update.for_rollback(row, part, target));
     let id = copy.map_or("none", |copy| copy.id.as_str()).to_owned();
     let BackupKey { tenant, deployment, cluster, host } = key;
     let copies = vec![(cluster, host, id)];

@@ -33,8 +33,8 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         }
         "task" | "database" | "tasks" | "task-report" => crate::task::command(world, words)?,
         "calendar" | "operate" | "retry-operation" | "update-now" | "host-report" | "restart"
-        | "promote" | "confirm-routes" | "programs" | "readmit" | "approve" | "accept-exposure"
-        | "retire" => crate::infrastructure::command(world, words)?,
+        | "pin" | "unpin" | "promote" | "confirm-routes" | "programs" | "readmit" | "approve"
+        | "accept-exposure" | "retire" => crate::infrastructure::command(world, words)?,
         "exposures" => return crate::infrastructure::exposures(world, words),
         "lease" => crate::infrastructure::lease(words)?,
         "return" => (operator(), return_to(world, words)?),

@@ -34,6 +34,7 @@ mod owner;
 mod package;
 mod partitions;
 mod people;
+mod pin;
 mod product;
 mod prune;
 mod reason;
@@ -333,6 +334,11 @@ impl Command {
             Self::InSteps { command, .. } => command.feature_level_min(),
             Self::Batch(commands) | Self::BatchSince { commands, .. } => {
                 commands.iter().map(Self::feature_level_min).fold(FIRST_LEVEL, u32::max)
+            }
+            Self::Infrastructure(command)
+                if matches!(**command, crate::InfrastructureCommand::Pin(_)) =>
+            {
+                18
             }
             _ => FIRST_LEVEL,
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod generation;
 pub(crate) mod labels;
+pub(crate) mod pin;
 pub(crate) mod prefetch;
 pub(crate) mod progress;
 pub(crate) mod queue;
@@ -284,6 +285,8 @@ pub struct Deployment {
     pub redeployed_at: Added<1658, Revision>,
     /// Its last update, which may still fail its probation.
     pub finished_update: Added<1852, Option<crate::FinishedUpdate>>,
+    /// The clusters that updates pass by.
+    pub pins: Added<1813, crate::Pins>,
     /// The clusters that get its update, and each correction of it, before a person promotes that.
     pub canary: Added<1764, Option<BTreeSet<Name>>>,
     /// The applications that failed over without their data before level 18, and do so until they state otherwise. It is
@@ -315,6 +318,8 @@ pub struct DeploymentCluster {
     pub queued: Added<1310, Option<Box<crate::WindowWait>>>,
     /// The overrides that it keeps, although the labels of the cluster now select others.
     pub pinned: Added<1518, crate::PinnedEntries>,
+    /// Its last pins, the oldest first.
+    pub pinned_periods: Added<1814, Vec<crate::PinnedPeriod>>,
     /// Its part in restarts of the running versions.
     pub restart: Added<1519, Option<Box<crate::ClusterRestart>>>,
     /// The values that its placeholders keep, although their labels are missing or have changed.

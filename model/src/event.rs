@@ -366,4 +366,6 @@ pub enum Event {
     CanarySet { tenant: Name, deployment: Name, clusters: std::collections::BTreeSet<Name> },
     /// The rollback of a deployment restores its data too.
     DataReturns { tenant: Name, deployment: Name },
+    /// The pin of a deployment on one cluster has changed.
+    PinChanged { tenant: Name, deployment: Name, cluster: Name, change: Box<crate::PinChange> },
 }

@@ -13,6 +13,7 @@ mod labels;
 mod node;
 mod object;
 mod people;
+mod pin;
 mod ports;
 mod restart;
 mod rollout;
@@ -269,6 +270,9 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         }
         Event::RestartStepped { tenant, deployment, step } => {
             write.restart_stepped(tenant, deployment, step);
+        }
+        Event::PinChanged { tenant, deployment, cluster, change } => {
+            write.pin_changed(&(tenant.clone(), deployment.clone(), cluster.clone()), change);
         }
         Event::JobRestarted { key, id } => write.job_restarted(key, *id),
         Event::RoutesConfirmed { tenant, host, revision, released } => {

@@ -72,6 +72,8 @@ pub enum InfrastructureCommand {
     RetireRepository { tenant: Name, cluster: Name },
     /// Approve the present wave of this generation's update. With `force` it need not be ready for that yet.
     Promote { tenant: Name, deployment: Name, generation: u64, force: bool },
+    /// Pin one cluster of a deployment, or end its pin.
+    Pin(crate::PinRequest),
 }
 
 /// Indexes of the hosts.

@@ -103,6 +103,9 @@ pub use deployment::generation::{
     ROLLBACK_ANNOTATION,
 };
 pub use deployment::labels::PinnedEntries;
+pub use deployment::pin::{
+    PinAction, PinChange, PinRenewal, PinRequest, PinnedPeriod, Pins, SitePin, pin_step,
+};
 pub use deployment::prefetch::{ImageTransfer, UpcomingImages, WholeLayer};
 pub use deployment::progress::RolloutProgress;
 pub use deployment::remaining::RemainingJobs;

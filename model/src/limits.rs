@@ -345,6 +345,13 @@ pub const SMALL_FLEET_MAX: usize = 10;
 /// The default soak of the first wave in a larger fleet, in ms.
 pub const FIRST_SOAK_MS: u64 = 60_000;
 
+/// Most pinned clusters of a deployment.
+pub const PINS_MAX: usize = 100;
+/// Most different versions and settings among them.
+pub const PINNED_VERSIONS_MAX: usize = 5;
+/// The pins that a cluster remembers, for the copies of its data.
+pub const PINNED_PERIODS_MAX: usize = 5;
+
 /// Most clusters in the canary of an update.
 pub const CANARY_MAX: usize = 1_000;
 /// The time for which a busy application may defer a restart, unless it states another one, in ms.

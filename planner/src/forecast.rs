@@ -210,6 +210,7 @@ fn waves(after: &State, changes: &[RowChange]) -> Vec<usize> {
     after
         .waves_of(tenant, row)
         .iter()
+        .filter(|member| !row.is_pinned(member.part))
         .for_each(|member| *sizes.entry(member.wave).or_default() += 1);
     sizes.into_values().collect()
 }

@@ -28,6 +28,7 @@ mod machine;
 mod migrations;
 mod npm;
 mod observe;
+mod pins;
 mod pod_images;
 mod readers;
 mod release;

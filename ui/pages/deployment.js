@@ -13,6 +13,7 @@ import { hasFailed, resultsView, targetParts, targetsText, targetsView } from ".
 import { UsageHistory } from "../parts/usage/history.js";
 import { author, clock, count, defused, duration, number, sentence, sourceOf, span, sum } from "../text.js";
 import { fileChangesButton, more, pause, promote, retry, rollBack, rollBackButton } from "./deployment-actions.js";
+import { pin, pinsView } from "./deployment-pins.js";
 import { managedNotice } from "./git/managed.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
 import { siteValues } from "./site-values.js";
@@ -71,7 +72,7 @@ export function deployment(name) {
       if (tab || runs) for (const own of lastLines) own.show(null);
       const content = tab
         ? parts.view(tab, part)
-        : runs || [services(found, report), rollout(found, report, parts.log, lastLines, targets?.list), usage.view()];
+        : runs || [services(found, report), pinsView(found), rollout(found, report, parts.log, lastLines, targets?.list), usage.view()];
       return [header(found, report, row), managed(found.meta), tabs(TABS), content];
     },
   });
@@ -108,6 +109,7 @@ function header(found, report, row) {
     ],
     actions: [
       generations.length > 1 && action([icon("back"), "Roll back…"], "Deployments/Rollback", () => rollBack(found, report)),
+      action("Pin one cluster…", "Deployments/Pin", () => pin(found, report)),
       update?.awaits_approval
         ? action("Promote…", "Deployments/Promote", () => promote(found), { class: "primary" })
         : update && action(isHalted ? "Resume update…" : [icon("pause"), "Pause update…"], "Deployments/PauseRollout", () => pause(found, !isHalted)),
@@ -299,7 +301,7 @@ function wave({ meta, rollout: update }, { number: position, clusters, began_at,
       h(
         "h3",
         null,
-        h("a", { href: link(`deployments/${meta.name}`, { tab: "clusters", wave: position }) }, position ? `Wave ${position}` : "All clusters"),
+        h("a", { href: link(`deployments/${meta.name}`, { tab: "clusters", wave: position }) }, position ? `Wave ${position}` : update ? "Pinned" : "All clusters"),
         position > 0 && h("span", null, ` ${clusters.name}`),
       ),
       h("p.note", null, count(sum(counts), "cluster"), result ? `, ${result}` : began_at ? `, since ${clock(began_at)}` : position > 0 && ", expected"),

@@ -35,6 +35,7 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
         restart: _,
         redeployed_at: _,
         finished_update: _,
+        pins,
         canary: _,
         inherited_failover,
     } = deployment;
@@ -73,6 +74,7 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
             .collect(),
         automatic: *automatic,
         inherited_failover: inherited_failover.iter().map(Name::to_string).collect(),
+        pins: pins.sites.keys().filter_map(|cluster| pin_to_proto(deployment, cluster)).collect(),
         required_by: Vec::new(),
         progress: None,
         shown_state: Some(deployment.shown_state())
@@ -80,6 +82,21 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
             .map(str::to_owned),
         note: present_note(note, rollout.as_deref()),
     }
+}
+
+/// The pin of a deployment on a cluster, if it has one.
+pub fn pin_to_proto(deployment: &Deployment, cluster: &Name) -> Option<v1::SitePin> {
+    let pin = deployment.pins.of(cluster)?;
+    let (generation, spec) = deployment.spec_at(pin.revision);
+    Some(v1::SitePin {
+        cluster: cluster.to_string(),
+        generation,
+        package: format!("{}@{}", spec.package, spec.version),
+        by: pin.by.clone(),
+        at: Some(field::time(pin.at)),
+        reason: pin.reason.clone(),
+        failure: pin.failure.clone(),
+    })
 }
 
 /// The note of the present generation. The model keeps the failure of a label, secret or restart apart from it.
@@ -113,6 +130,7 @@ pub fn part_to_proto(
         wave,
         queued,
         pinned: _,
+        pinned_periods: _,
         restart: _,
         kept_labels: _,
         label_note: _,
@@ -131,6 +149,7 @@ pub fn part_to_proto(
         awaited: **awaited,
         slow: **slow,
         images: None,
+        pin: None,
         generation: 0,
         wave: **wave,
         waiting: queued.as_ref().map(|wait| wait.text.clone()).unwrap_or_default(),

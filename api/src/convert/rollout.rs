@@ -162,6 +162,7 @@ pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
         replaces_newer: _,
         promoted: _,
         is_unused: _,
+        renewals: _,
         unproven_renewal: _,
         returns_data: _,
     } = rollout;

@@ -243,6 +243,7 @@ fn a_watcher_is_told_what_happened_to_a_row() {
             wave: Default::default(),
             queued: Default::default(),
             pinned: Default::default(),
+            pinned_periods: Default::default(),
             restart: Default::default(),
             kept_labels: Default::default(),
             label_note: Default::default(),

@@ -3,6 +3,7 @@
 mod files;
 mod history;
 mod images;
+mod pin;
 mod promote;
 
 use crate::{
@@ -58,6 +59,10 @@ pub enum Verb {
     },
     /// Let an update that waits for approval go on to its next wave
     Promote(promote::Arguments),
+    /// Keep one cluster on its version and settings, while the others get updates
+    Pin(pin::PinArguments),
+    /// Let a pinned cluster get the version of the others
+    Unpin(pin::UnpinArguments),
     /// After a restore, replace the jobs that are newer than the backup by its version, or stop them if it has none
     #[command(after_help = "Examples:\n  \
         muster rollout accept-backup shop")]
@@ -82,7 +87,8 @@ pub enum Verb {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster rollback shop --wait\n  \
-    muster rollback shop --to 3\n\
+    muster rollback shop --to 3\n  \
+    muster rollback shop --cluster north\n  \
     muster rollback shop --with-data\n\
     \n\
     A rollback restores the version and its settings. Targets, scaled replicas,\n\
@@ -93,6 +99,9 @@ pub struct RollbackArguments {
     /// Generation to roll back to, as listed by `muster rollout history` [default: the last one with another version or other settings that has not failed]
     #[arg(long, value_name = "GENERATION", default_value_t = 0, hide_default_value = true)]
     to: u64,
+    /// Roll back only this cluster, and pin it until `muster rollout unpin`
+    #[arg(long, value_name = "NAME", conflicts_with = "with_targets")]
+    cluster: Option<String>,
     /// Also restore the targets of that generation
     #[arg(long)]
     with_targets: bool,
@@ -139,6 +148,8 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<ExitCode, Failu
             wait.for_deployment(session, &name, (WaitGoal::Update, 0)).await?;
         }
         Verb::Promote(arguments) => promote::run(session, arguments).await?,
+        Verb::Pin(arguments) => pin::pin(session, arguments).await?,
+        Verb::Unpin(arguments) => pin::unpin(session, arguments).await?,
         Verb::AcceptBackup { name, wait } => {
             accept_backup(session, &name).await?;
             wait.for_deployment(session, &name, (WaitGoal::Update, 0)).await?;
@@ -214,6 +225,9 @@ pub(super) fn summary(deployment: &Value) -> String {
         None if deployment["progress"]["done"] == false => {
             format!("{update} does not run on all clusters now; `muster status` says why")
         }
+        None if status::pinned(deployment).is_some() => {
+            format!("{update} is on the clusters that are not pinned")
+        }
         None if status::absent(deployment).is_some() => {
             format!("{update} is on all clusters in contact")
         }
@@ -278,6 +292,7 @@ fn details(deployment: &Value) -> Vec<String> {
         behind,
         status::downloads(deployment),
         status::absent(deployment),
+        status::pinned(deployment),
         said("waiting", "waiting: "),
         said("leaving", "waiting: "),
         restart,
@@ -315,8 +330,14 @@ async fn accept_backup(session: &Session, name: &str) -> Result<(), Failure> {
 
 pub(super) async fn rollback(
     session: &Session,
-    RollbackArguments { name, to, with_targets, with_data, reason, wait }: RollbackArguments,
+    arguments: RollbackArguments,
 ) -> Result<(), Failure> {
+    let RollbackArguments { name, to, cluster, with_targets, with_data, reason, wait } = arguments;
+    if let Some(cluster) = cluster {
+        let (generation, reason) = (to, reason.unwrap_or_default());
+        let asked = v1::PinRequest { cluster, generation, with_data, reason, ..Default::default() };
+        return pin::send(session, &name, v1::PinRequest { roll_back: true, ..asked }, wait).await;
+    }
     let tenant = session.client.tenant().await?;
     let resource = ResourceKind::Deployment.resource(&tenant, &name)?;
     let send = async |validate_only: bool, at_revision: u64| -> Result<v1::Outcome, Failure> {

@@ -75,6 +75,15 @@ pub(super) fn absent(deployment: &Value) -> Option<String> {
     Some(format!("fully or partly out of contact: {names}"))
 }
 
+/// The sentence about the pinned clusters of a deployment, if there are any.
+pub(super) fn pinned(deployment: &Value) -> Option<String> {
+    let pins = deployment["pins"].as_array().filter(|pins| !pins.is_empty())?;
+    let named = |pin: &Value| {
+        format!("{} ({})", render::word(&pin["cluster"]), render::word(&pin["package"]))
+    };
+    Some(format!("pinned: {}", some_of(pins.len() as u64, pins.iter().map(named))))
+}
+
 /// The sentence about the clusters that download, if there are any. It has the figures of the one with most left to do.
 pub(super) fn downloads(deployment: &Value) -> Option<String> {
     let progress = &deployment["progress"];
@@ -105,6 +114,7 @@ pub(super) async fn wait(
 pub(super) fn show(session: &Session, deployment: &Value) -> Result<(), Failure> {
     session.printer.one(ResourceKind::Deployment, deployment)?;
     absent(deployment).inspect(|text| session.printer.say(text));
+    pinned(deployment).inspect(|text| session.printer.say(text));
     unfinished(deployment).inspect(|text| session.printer.say(text));
     let warning = deployment["progress"]["data_warning"].as_str();
     warning.inspect(|text| session.printer.say(&format!("warning: {}", render::visible(text))));

@@ -46,6 +46,19 @@ impl WaitFlag {
         for_all(session, vec![Awaited::named(session, name, (goal, revision)).await?], span).await
     }
 
+    /// Waits for a change of one cluster.
+    pub(super) async fn for_cluster(
+        self,
+        session: &Session,
+        name: &str,
+        change: v1::AwaitedChange,
+    ) -> Result<(), Failure> {
+        let Some(span) = self.span(session) else { return Ok(()) };
+        let awaited = Awaited::named(session, name, (change.goal(), change.revision)).await?;
+        let awaited = awaited.on(Some(&change.cluster)).with_data(change.with_data);
+        for_all(session, vec![awaited], span).await
+    }
+
     /// Waits for the rollback of this revision.
     pub(super) async fn for_rollback(
         self,

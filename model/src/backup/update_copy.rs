@@ -4,9 +4,9 @@
 
 use super::{BackupFailure, BackupKey, BackupMethod, BackupMode, BackupOrder, Unprotected};
 use crate::{
-    Added, ConcurrencyPolicy, DatabaseServer, Deployment, DeploymentSpec, Name, Revision, Schedule,
-    State, Timestamp, Value, ValuePart, VolumeId, VolumeKey, Workload, state::hash::portable_hash,
-    task::database::named_databases,
+    Added, ConcurrencyPolicy, DatabaseServer, Deployment, DeploymentCluster, DeploymentSpec, Name,
+    Revision, Schedule, State, Timestamp, Value, ValuePart, VolumeId, VolumeKey, Workload,
+    state::hash::portable_hash, task::database::named_databases,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -136,11 +136,16 @@ impl UpdateCopies {
 
     /// The copy to restore in a rollback to `target`. A later attempt may have copied data that the first one had
     /// ruined, so the oldest one comes first, unless that version has run well since.
-    pub fn for_rollback(&self, row: &Deployment, target: &DeploymentSpec) -> Option<&UpdateCopy> {
+    pub fn for_rollback(
+        &self,
+        row: &Deployment,
+        part: Option<&DeploymentCluster>,
+        target: &DeploymentSpec,
+    ) -> Option<&UpdateCopy> {
         if self.copies.is_empty() {
             return None;
         }
-        let specs = spec_history(row);
+        let specs = row.spec_history(part);
         let is_target = |(_, spec): &(Revision, &DeploymentSpec)| spec.runs_like(target);
         // A site that the last update has not reached may have the copy of an earlier one.
         let last_other = specs.iter().rposition(|own| !is_target(own)).unwrap_or(0);
@@ -161,16 +166,14 @@ impl UpdateCopies {
 
 impl UpdateCopy {
     /// The spec that ran when it was made.
-    pub fn spec<'a>(&self, row: &'a Deployment) -> &'a DeploymentSpec {
-        let specs = spec_history(row);
+    pub fn spec<'a>(
+        &self,
+        row: &'a Deployment,
+        part: Option<&'a DeploymentCluster>,
+    ) -> &'a DeploymentSpec {
+        let specs = row.spec_history(part);
         specs[position(&specs, self.written_by)].1
     }
-}
-
-/// The specs of a deployment with the revisions that stored them, the oldest first. There is at least one.
-fn spec_history(row: &Deployment) -> Vec<(Revision, &DeploymentSpec)> {
-    let earlier = row.revisions.iter().map(|own| (*own.note.revision, &own.spec));
-    earlier.chain([(*row.note.revision, &row.spec)]).collect()
 }
 
 fn position(specs: &[(Revision, &DeploymentSpec)], revision: Revision) -> usize {
@@ -307,13 +310,16 @@ impl State {
         let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
         let part = self.deployment_clusters.get(&at);
         let stable = row.rollout.as_ref().map_or(row.workload_revision, |rollout| rollout.stable);
-        let is_undone = row.undone_failure().is_some();
+        // The updates of the other clusters say nothing about the data of a pinned one.
+        let pin = row.pins.of(&key.cluster);
+        let stable = pin.map_or(stable, |pin| pin.revision);
+        let is_undone = pin.map_or(row.undone_failure().is_some(), |pin| !pin.failure.is_empty());
         Some(UpdateTerms {
             mode: self.copy_mode(&key.tenant, row),
             restores_data: *row.spec.strategy.restore_data,
             revision: part.map_or(row.workload_revision, |part| row.revision_on(part)),
             stable: if is_undone { Revision(0) } else { stable },
-            is_settled: row.rollout.is_none() && !is_undone,
+            is_settled: (row.rollout.is_none() || pin.is_some()) && !is_undone,
         })
     }
 }

@@ -95,7 +95,11 @@ impl Decision<'_> {
         done(resource, true)
     }
 
-    fn check_package(&self, tenant: &Name, spec: &DeploymentSpec) -> Result<Package, Rejection> {
+    pub(super) fn check_package(
+        &self,
+        tenant: &Name,
+        spec: &DeploymentSpec,
+    ) -> Result<Package, Rejection> {
         let at = (tenant.clone(), spec.package.clone(), spec.version.clone());
         let Some(package) = self.state.packages.get(&at) else {
             let name = format!("{} {}", spec.package, check::shown(&spec.version));

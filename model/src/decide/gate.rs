@@ -127,6 +127,12 @@ impl Decision<'_> {
                     .then(|| (cluster.meta.name.clone(), spec))
             });
         let (clusters, specs): (Vec<_>, Vec<_>) = barred.unzip();
+        if let Some((cluster, spec)) =
+            clusters.iter().zip(&specs).find(|(cluster, _)| row.pins.of(cluster).is_some())
+        {
+            let fact = format!("cluster {cluster} is pinned");
+            return Err(self.not_certified(tenant, Some(row), spec, &fact).at("spec.stopped"));
+        }
         let (Some(rollout), Some(spec)) = (row.rollout.as_deref(), specs.first()) else {
             return Ok(());
         };

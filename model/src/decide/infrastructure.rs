@@ -50,6 +50,7 @@ impl Decision<'_> {
                 self.confirm_routes(tenant, host, *revision)
             }
             InfrastructureCommand::SetPrograms(programs) => self.set_programs(programs.as_ref()),
+            InfrastructureCommand::Pin(request) => self.change_pin(request),
             InfrastructureCommand::RestartJob(key) => self.restart_job(key),
             InfrastructureCommand::RequestReadmission { tenant, host, agent_key } => {
                 self.request_readmission((tenant, host), *agent_key)

@@ -83,6 +83,9 @@ impl Decision<'_> {
         let rollout = row.rollout.as_deref();
         let waits = rollout.is_some() && !row.brings_only_values();
         let is_pinned = |part: &crate::DeploymentCluster| {
+            if row.is_pinned(part) {
+                return false;
+            }
             if waits {
                 return row.is_corrected_on(part);
             }
@@ -112,7 +115,8 @@ impl Decision<'_> {
             let mut parts = self.state.deployment_clusters_of(tenant, name);
             row.rollout.as_ref().is_none_or(|rollout| rollout.has_failed())
                 && parts.any(|(_, part)| {
-                    part.targeted && part.kept_labels.pinned.contains_key(&row.workload_revision)
+                    row.follows_updates(part)
+                        && part.kept_labels.pinned.contains_key(&row.workload_revision)
                 })
         });
         if is_due {
@@ -121,7 +125,13 @@ impl Decision<'_> {
         is_due
     }
 
-    fn relabel(&mut self, tenant: &Name, name: &Name, pins: Vec<Event>, is_paused: bool) {
+    pub(super) fn relabel(
+        &mut self,
+        tenant: &Name,
+        name: &Name,
+        pins: Vec<Event>,
+        is_paused: bool,
+    ) {
         self.emit(Event::DeploymentRelabelled { tenant: tenant.clone(), deployment: name.clone() });
         pins.into_iter().for_each(|event| self.emit(event));
         if is_paused {

@@ -162,6 +162,7 @@ fn infrastructure_owner(command: &InfrastructureCommand) -> (Owner<'_>, &'static
         | InfrastructureCommand::AcceptExposure { .. }
         | InfrastructureCommand::RetireRepository { .. }
         | InfrastructureCommand::Restart { .. }
+        | InfrastructureCommand::Pin(_)
         | InfrastructureCommand::RestartJob(_)
         | InfrastructureCommand::SetPrograms(_)
         | InfrastructureCommand::ApproveReadmission { .. }

@@ -91,6 +91,7 @@ impl Decision<'_> {
             };
             if let Some(row) = self.state.deployment(tenant, deployment)
                 && row.workload_revision != self.context.revision
+                && row.pins.of(cluster).is_none()
                 && waits(row)
             {
                 return Err(other_update(deployment, "the labels would wait for its end"));
@@ -162,6 +163,7 @@ impl Decision<'_> {
         }
         if matches!(spec, ObjectSpec::Secret(_)) && self.without_now(draft, 15).is_some() {
             let users = self.users_of_previous_values(tenant, &draft.name);
+            self.hurry_pins(tenant, &users);
             self.hurry_restarts(tenant, &users)?;
         }
         if self.without_now(draft, 16).is_some()

@@ -14,6 +14,9 @@ impl Decision<'_> {
         if let Some(step @ RolloutStep::TakeBack { .. }) = step {
             return self.take_back(tenant, deployment, step);
         }
+        if step.as_ref().is_some_and(|step| self.return_to_pin(tenant, deployment, step)) {
+            return true;
+        }
         let row = self.state.deployment(tenant, deployment);
         let renewed = row.filter(|_| step == Some(RolloutStep::RenewStable));
         // A renewal needs a second revision.
@@ -71,7 +74,9 @@ impl Decision<'_> {
 
     pub(super) fn advance_rollout(&mut self, tenant: &Name, deployment: &Name) -> Decided {
         self.need_tenant(tenant)?;
-        let changed = self.step_rollout(tenant, deployment) | self.step_restart(tenant, deployment);
+        // A pin and a rollout may each need the revision of this command.
+        let changed = self.step_pins(tenant, deployment)
+            || self.step_rollout(tenant, deployment) | self.step_restart(tenant, deployment);
         done(resource(tenant, deployment), changed)
     }
 

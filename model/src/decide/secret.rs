@@ -6,8 +6,8 @@ mod restarts;
 use super::{Decision, package::in_use};
 use crate::{
     Deployment, DeploymentSpec, Event, Meta, Name, ObjectKind, PreviousValue, Rejection, Revision,
-    RolloutPhase, RolloutStep, Secret, TaskKey, TaskOwner, WrittenMeta, named_secrets, replay,
-    task::desired::wanted,
+    RolloutPhase, RolloutStep, Secret, TaskKey, TaskOwner, WrittenMeta,
+    deployment::rollout::update_waits, named_secrets, replay, task::desired::wanted,
 };
 use restarts::SecretRestart;
 use std::collections::BTreeSet;
@@ -213,7 +213,9 @@ impl Decision<'_> {
         }
         self.drop_unused_providers(&tenant, &name);
         // A renewal has to come before the first wave, and needs the previous values, which are not stored yet.
-        if !has_approvals {
+        let (state, now) = (&self.state, self.context.time);
+        let waits = |row: &Deployment| update_waits(state, &tenant, row, now);
+        if !has_approvals && !state.deployment(&tenant, &name).is_some_and(waits) {
             self.step_new_rollout(&tenant, &name);
         }
         self.flag(&tenant, &name);
@@ -274,7 +276,7 @@ impl Decision<'_> {
                     return Some((row.clone(), held.stable, self.serving_spec(tenant, row)));
                 }
                 Some(_) => has_changed(newest) || has(newest, &new.added),
-                None => row.specs().any(|(revision, ..)| has_changed(revision)),
+                None => row.unpinned_specs().any(|(revision, ..)| has_changed(revision)),
             };
             is_due.then(|| (row.clone(), newest, row.spec.clone()))
         });

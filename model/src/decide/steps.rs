@@ -209,6 +209,7 @@ impl Decision<'_> {
                 InfrastructureCommand::UpdateNow { deployment, .. }
                 | InfrastructureCommand::AcceptBackup { deployment, .. }
                 | InfrastructureCommand::Promote { deployment, .. }
+                | InfrastructureCommand::Pin(crate::PinRequest { deployment, .. })
                 | InfrastructureCommand::Restart { deployment, .. }
                     if state.is_in_steps(tenant, deployment)
             ),

@@ -178,7 +178,7 @@ impl State {
         let is_rolled_out = row.spec.runs_like(row.stable_spec());
         let (mut total, mut healthy, mut failing) = (0, 0, 0);
         for (at, part) in self.deployment_clusters_of(tenant, &row.meta.name) {
-            if part.targeted && is_reachable(self, at) {
+            if row.follows_updates(part) && is_reachable(self, at) {
                 let has_spec = is_rolled_out || row.revision_on(part) == row.workload_revision;
                 total += 1;
                 healthy += u64::from(has_spec && UpdateEvidence::of(self, row, (at, part)).holds());

@@ -140,7 +140,8 @@ impl State {
         for deployment in self.deployments_on(tenant, cluster) {
             let Some(row) = self.deployment(tenant, deployment) else { continue };
             let Some(rollout) = row.rollout.as_deref() else { continue };
-            let Some(part) = self.target(tenant, row, cluster) else { continue };
+            let part = self.target(tenant, row, cluster);
+            let Some(part) = part.filter(|part| !row.is_pinned(part)) else { continue };
             let at = (tenant.clone(), deployment.clone(), cluster.clone());
             let is_queued = part.queued.is_some() && rollout.phase != RolloutPhase::Held;
             let is_due = (is_queued || row.fetches_ahead())

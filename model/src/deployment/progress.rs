@@ -184,7 +184,7 @@ impl State {
         let wave = row.rollout.as_ref().filter(|rollout| !rollout.awaits_approval());
         let needs_all = wave.is_some_and(|rollout| row.needs_approval(rollout.wave));
         for (at, part) in self.deployment_clusters_of(tenant, &row.meta.name) {
-            if !part.targeted || row.spec.is_stopped_on(&at.2) {
+            if !row.follows_updates(part) || row.spec.is_stopped_on(&at.2) {
                 continue;
             }
             let proof = UpdateEvidence::of_counts(self, (at, part))
@@ -283,6 +283,7 @@ impl State {
         row.restart.as_ref().is_some_and(|restart| restart.failure.is_empty())
             || row.rollout.is_some() && !row.spec.runs_like(row.stable_spec())
             || row.is_relabelling()
+            || !row.pins.is_empty()
             || row.rollout.is_some()
                 && self
                     .deployment_clusters_of(tenant, &row.meta.name)

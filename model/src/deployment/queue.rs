@@ -185,6 +185,7 @@ impl State {
         let at = (tenant.clone(), row.meta.name.clone(), cluster.clone());
         let (runs, newest) = (row.revision_on(part), row.workload_revision);
         let is_due = runs != newest
+            && !row.is_pinned(part)
             && (part.pinned.contains_key(&runs) || self.brings_values((&at, part), newest));
         is_due.then(|| WindowQueue::new(self, (tenant, row), *rollout.now, now).wait(cluster))?
     }
@@ -205,7 +206,7 @@ pub(crate) fn kept_from_values<'a>(
         let runs = row.revision_on(part);
         let brings_entries =
             with_entries && runs != row.workload_revision && part.pinned.contains_key(&runs);
-        part.targeted
+        row.follows_updates(part)
             && !meant.contains(&at.2)
             && (brings_entries || state.brings_values((at, part), row.workload_revision))
             && queue.closed(&at.2).is_some()
@@ -224,7 +225,7 @@ pub(crate) fn kept_back<'a>(
     let canary = row.canary.as_ref().filter(|_| row.needs_approval(1));
     let mut parts = state.deployment_clusters_of(tenant, &row.meta.name);
     let (at, _) = parts.find(|(at, part)| {
-        part.targeted
+        row.follows_updates(part)
             && canary.is_none_or(|canary| canary.contains(&at.2))
             && !row.spec_at(row.revision_on(part)).1.runs_like(&row.spec)
             && queue.wait(&at.2).is_some()

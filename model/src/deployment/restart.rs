@@ -3,8 +3,8 @@
 //! Any other restart is an update that changes a counter of the spec. This one leaves the specs alone, and has the same
 //! waves, soak times and windows.
 //!
-//! A renewal is such a restart for changed secrets, while the update waits for approval. It takes each cluster to a copy of
-//! the stable spec, which becomes the stable one at its end if it has run.
+//! A renewal is such a restart for changed secrets, while the update waits. It takes the clusters of one spec to a copy of it.
+//! The copy of the stable spec becomes the stable one at its end if it has run.
 
 use super::{
     queue::WindowQueue,
@@ -139,12 +139,10 @@ impl Restart {
         let Some(renewed) = *self.renews else { return self.jobs(state, at).next().is_some() };
         state.deployment(&at.0, &at.1).is_some_and(|row| {
             let runs = row.revision_on(part);
-            let is_stable = row.rollout.as_ref().is_some_and(|rollout| rollout.stable == runs);
             part.targeted
                 && runs != row.workload_revision
-                && (is_stable
-                    || runs == renewed
-                    || row.spec_at(runs).1.runs_like(row.spec_at(renewed).1))
+                && row.pins.at(runs).is_none()
+                && (runs == renewed || row.spec_at(runs).1.runs_like(row.spec_at(renewed).1))
         })
     }
 
@@ -243,6 +241,14 @@ impl Restart {
         !self.concerns(state, at, part)
             || self.turn_of(part).is_some_and(|turn| turn != RestartPhase::Queued)
                 && self.proof(state, at).is_some()
+    }
+}
+
+impl Deployment {
+    /// Whether a changed secret has failed in a version that clusters run.
+    pub(crate) fn has_failed_renewal(&self) -> bool {
+        let restart = self.restart.as_deref();
+        restart.is_some_and(|restart| restart.renews.is_some() && !restart.failure.is_empty())
     }
 }
 

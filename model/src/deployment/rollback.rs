@@ -84,10 +84,8 @@ impl State {
 
     /// The replaced values of secrets that the clusters have until an unfinished update reaches them.
     pub(crate) fn outdated_secrets(&self, tenant: &Name, row: &Deployment) -> Vec<&PreviousValue> {
-        let Some(stable) = row.rollout.as_ref().map(|rollout| rollout.stable) else {
-            return Vec::new();
-        };
-        self.replaced_secrets(tenant, row, stable, None)
+        let stable = row.rollout.as_ref().map(|rollout| rollout.stable);
+        stable.map(|stable| self.replaced_secrets(tenant, row, stable, None)).unwrap_or_default()
     }
 
     /// The replaced values of secrets that a workload revision has, on one cluster or on any.

@@ -11,6 +11,7 @@ mod growth;
 mod outcome;
 pub(crate) mod probation;
 mod removal;
+mod renewal;
 mod step;
 
 pub use approval::CANARY_ANNOTATION;
@@ -20,6 +21,7 @@ pub(super) use evidence::{UpdateEvidence, is_affected, is_reachable};
 pub(crate) use evidence::{awaited, can_prove, crashing_jobs, flapping_jobs, is_proven};
 pub(super) use growth::wave_size;
 pub(super) use removal::watches_removal;
+pub(crate) use renewal::{spec_to_renew, update_waits};
 pub use step::rollout_step;
 
 use crate::{Deployment, DeploymentCluster, DeploymentSpec, Labels, Name, Revision, Timestamp};
@@ -122,8 +124,10 @@ pub struct Rollout {
     pub replaces_newer: crate::Added<1657, bool>,
     /// The last wave that a person has promoted.
     pub promoted: crate::Added<1762, u32>,
-    /// Whether no cluster has had its workload revision yet. Only set for an update that may need approval.
+    /// Whether no cluster has had its workload revision yet. Below feature level 18, only set if it may need approval.
     pub is_unused: crate::Added<1763, bool>,
+    /// The revisions of the copies of earlier specs that it has made for changed secrets; empty below feature level 18.
+    pub renewals: crate::Added<1815, BTreeSet<Revision>>,
     /// The copy of the stable spec with the present secrets, if no cluster ran it at the end of its renewal.
     pub unproven_renewal: crate::Added<1775, Option<Revision>>,
     /// Whether sites have restored their data from before `stable`, which would change that data again.
@@ -209,7 +213,7 @@ pub enum RolloutStep {
     },
     /// A person lets the next wave begin.
     Promote,
-    /// The clusters that wait for the approval get changed secrets in the version that they run.
+    /// The clusters that wait for the update get changed secrets in a version that they run.
     RenewStable,
     /// A freeze has begun while these clusters deferred the update. Each keeps the revision that it runs, and is queued.
     Withdraw(Vec<(Name, Revision, crate::WindowWait)>),
@@ -244,9 +248,14 @@ impl RolloutStep {
 const FIRST_WAVE: &[Wave] = &[Wave::new(WaveClusters::Count(1), 0)];
 
 impl Deployment {
-    /// The current spec and those that clusters still run or return to, each with its workload
+    /// The current spec and those that clusters still run, return to or are pinned to, each with its workload
     /// revision and generation.
     pub fn specs(&self) -> impl Iterator<Item = (Revision, u64, &DeploymentSpec)> {
+        self.unpinned_specs().chain(self.pins.specs())
+    }
+
+    /// [`Self::specs`] without those of pins.
+    pub(crate) fn unpinned_specs(&self) -> impl Iterator<Item = (Revision, u64, &DeploymentSpec)> {
         let earlier = self.rollout.iter().flat_map(|rollout| &rollout.earlier);
         std::iter::once((self.workload_revision, self.meta.generation, &self.spec))
             .chain(earlier.map(|earlier| (earlier.revision, earlier.generation, &earlier.spec)))

@@ -106,7 +106,7 @@ pub(crate) fn deployment_cluster(state: &State, at: &DeploymentClusterKey) -> Op
     // No update explains the failures of a cluster that still waits for it.
     worst.is_outage = !state.is_before(18) && revision != row.workload_revision;
     let all = summary((row, None), (going, row.spec.is_stopped_on(cluster)), counts, worst);
-    let all = all.with_note(part.label_note.as_deref());
+    let all = all.with_note(part.label_note.as_deref()).followed_by(row.pin_text(part));
     Some(match part.queued.as_deref().filter(|_| all.state == DeploymentState::Running) {
         Some(wait) => Summary { text: format!("{}; {}", wait.text, all.text), ..all },
         None => all,
@@ -142,6 +142,7 @@ pub(crate) fn deployment(
             stopped[..stopped.len().min(3)].join(", ")
         );
     }
+    all = all.followed_by(row.pins_text());
     if row.meta.deletion.is_none() && state.is_in_steps(&at.0, &at.1) {
         all = all.in_steps(row);
     }
@@ -279,7 +280,7 @@ fn revisions(
 /// Whether a job's cluster is to run the spec of this revision now. If not, the job's trouble is past.
 fn is_current(state: &State, (row, key): (&Deployment, &JobKey), revision: Revision) -> bool {
     let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
-    row.rollout.is_none()
+    row.rollout.is_none() && row.pins.is_empty()
         || state.deployment_clusters.get(&at).is_some_and(|part| row.revision_on(part) == revision)
 }
 

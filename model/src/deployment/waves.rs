@@ -10,7 +10,7 @@ pub struct WaveMember<'a> {
     pub cluster: &'a Name,
     /// The deployment there.
     pub part: &'a DeploymentCluster,
-    /// Number of the wave; 0 without an update.
+    /// Number of the wave; 0 without an update, or if the cluster is pinned.
     pub wave: u32,
     /// Whether it is to run the newest spec. If not, its wave is the expected one, or the one before it was rolled back.
     pub has_update: bool,
@@ -33,6 +33,9 @@ impl State {
             })
             .collect();
         let Some(rollout) = row.rollout.as_deref() else { return all };
+        // Pinned clusters are in no wave, and take no place in one.
+        let is_pinned = |member: &&mut WaveMember<'_>| row.is_pinned(member.part);
+        all.iter_mut().filter(is_pinned).for_each(|member| member.wave = u32::MAX);
         let runs = |member: &WaveMember<'_>| member.part.counts.running > 0;
         let waves = row.update_waves();
         for (wave, number) in waves.iter().zip(1..).skip(rollout.wave as usize) {
@@ -75,6 +78,7 @@ impl State {
             }
         }
         all.iter_mut().filter(|member| member.wave == 0).for_each(|member| member.wave = last);
+        all.iter_mut().filter(is_pinned).for_each(|member| member.wave = 0);
         all
     }
 }

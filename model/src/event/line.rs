@@ -258,6 +258,7 @@ impl fmt::Display for Event {
             Self::ValuesPinned { tenant, deployment, cluster, .. } => write!(f, "deployment {tenant}/{deployment} keeps its values on {cluster}"),
             Self::ValuesFailed { tenant, deployment, cluster, failed } => write!(f, "failed label values of deployment {tenant}/{deployment} on {cluster}: {}", failed.len()),
             Self::DeploymentRelabelled { tenant, deployment } => write!(f, "deployment {tenant}/{deployment} is updated for changed labels"),
+            Self::PinChanged { tenant, deployment, cluster, change } => write!(f, "pin of {tenant}/{deployment} on {cluster} {change}"),
             Self::RestartStepped { tenant, deployment, step } => write!(f, "restart of {tenant}/{deployment} {step}"),
             Self::AlertStored { key, alert: None } => write!(f, "alert {} of {}/{} removed", key.cause, key.tenant, key.notifier),
             Self::AlertStored { key, alert: Some(alert) } => write!(f, "alert {} of {}/{} {}", key.cause, key.tenant, key.notifier, if alert.is_firing() { "fires" } else { "is resolved" }),

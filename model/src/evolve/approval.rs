@@ -1,29 +1,35 @@
 //! Events about the canary of an update, and about the clusters that wait behind an approval.
 
 use super::StateWriter;
-use crate::{Deployment, EarlierSpec, Name, PartChange, Restart, Revision};
+use crate::{
+    Deployment, EarlierSpec, Name, PartChange, Restart, Revision,
+    deployment::rollout::spec_to_renew,
+};
 use std::collections::BTreeSet;
 
 impl StateWriter<'_> {
-    /// Begins a restart that takes the clusters from the stable spec to a copy of it with the present secrets.
+    /// Begins a restart that takes the clusters from an earlier spec to a copy of it with the present secrets.
     ///
     /// Hosts choose the values of secrets by the revision of a spec, and take a lower revision for a return. So the copy
     /// gets the unused revision of the update, and the update gets a new one.
     pub(super) fn stable_renewed(&mut self, tenant: &Name, row: &Deployment) {
         let Some(rollout) = row.rollout.as_deref() else { return };
         let (name, revision) = (&row.meta.name, self.context.revision);
-        let (generation, stable) = row.spec_at(rollout.stable);
+        let renewed = spec_to_renew(self.state, tenant, row, self.context.time);
+        let (generation, earlier) = row.spec_at(renewed.unwrap_or(rollout.stable));
         let (restarts, restarts_of) = (row.spec.restarts, row.spec.restarts_of.clone());
-        let spec = crate::DeploymentSpec { restarts, restarts_of, ..stable.clone() };
+        let spec = crate::DeploymentSpec { restarts, restarts_of, ..earlier.clone() };
         let copy = EarlierSpec { revision: row.workload_revision, generation, spec };
         let renews = Some(copy.revision).into();
         let restart = Restart { id: revision, now: *rollout.now, renews, ..Restart::default() };
+        let renews_others = !self.is_before(18);
         // In two writes, so that the index drops the workloads of that revision first.
         self.change_deployment(tenant, name, |row| row.workload_revision = revision);
         self.change_deployment(tenant, name, |row| {
             row.restart.0 = Some(Box::new(restart));
             if let Some(rollout) = row.rollout.as_deref_mut() {
-                rollout.is_unused.0 = false;
+                rollout.is_unused.0 = renews_others;
+                rollout.renewals.extend(renews_others.then_some(copy.revision));
                 rollout.earlier.push(copy);
             }
         });
@@ -78,7 +84,7 @@ impl StateWriter<'_> {
             let jobs = self.state.jobs_of_deployment_cluster(tenant, name, &at.2);
             let known = |at: &Revision| rollout.earlier.iter().any(|own| own.revision == *at);
             let runs = jobs.map(|(_, job)| job.workload.spec_revision).filter(known).max();
-            let runs = runs.unwrap_or(rollout.stable);
+            let runs = runs.unwrap_or(row.pins.way_back(&at.2, rollout.stable));
             (at.clone(), PartChange::Release { runs, awaited: Some(false), clears_wave: true })
         }));
         changes.into_iter().for_each(|(at, change)| self.apply_to_part(at, &change));

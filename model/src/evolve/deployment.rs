@@ -150,6 +150,7 @@ impl StateWriter<'_> {
                 restart: Added::default(),
                 redeployed_at: Added::default(),
                 finished_update: Added::default(),
+                pins: Added::default(),
                 canary: Added::default(),
                 inherited_failover: Added::default(),
             },
@@ -237,14 +238,15 @@ impl StateWriter<'_> {
         deployment: &Name,
         summary: &Summary,
     ) {
-        let now = self.context.time;
+        let (now, row) = (self.context.time, self.state.deployment(tenant, deployment));
+        let is_tried = !row.is_some_and(|row| self.state.is_pinned_everywhere(tenant, row));
         self.change_deployment(tenant, deployment, |row| {
             row.state = summary.state;
             row.counts = summary.counts;
             row.status.sum_up(summary, now);
             if summary.state == DeploymentState::Running {
                 row.in_progress = false;
-                if !row.note.by.is_empty() {
+                if is_tried && !row.note.by.is_empty() {
                     row.note.0.ran_at.get_or_insert(now);
                 }
             }
@@ -270,6 +272,7 @@ impl StateWriter<'_> {
             wave: Added::default(),
             queued: Added::default(),
             pinned: Added::default(),
+            pinned_periods: Added::default(),
             restart: Added::default(),
             kept_labels: Added::default(),
             label_note: Added::default(),
@@ -297,7 +300,10 @@ impl StateWriter<'_> {
                 && !spec.stopped_on.contains(&at.2)
         });
         let (tenant, deployment, cluster) = at.clone();
-        self.state.put_deployment_cluster(at, Some(row));
+        self.state.put_deployment_cluster(at.clone(), Some(row));
+        if appears || !targeted {
+            self.retarget_pin(&at, targeted);
+        }
         if appears && stops {
             let revision = self.context.revision;
             self.change_deployment(&tenant, &deployment, |row| {

@@ -12,7 +12,9 @@ impl StateWriter<'_> {
         let row = self.state.deployment(tenant, deployment).filter(|_| step.restart.is_none());
         let ended = row.and_then(|row| row.restart.as_deref());
         let proven = ended.and_then(|own| own.proven_renewal(self.state, tenant, deployment));
-        let renewed = ended.and_then(|own| *own.renews);
+        let renewed = row.zip(ended).and_then(|(row, restart)| {
+            restart.renews.filter(|copy| row.spec_at(*copy).1.runs_like(row.stable_spec()))
+        });
         self.change_deployment(tenant, deployment, |row| {
             if let Some(rollout) = row.rollout.as_deref_mut().filter(|_| renewed.is_some()) {
                 rollout.stable = proven.unwrap_or(rollout.stable);
@@ -60,7 +62,7 @@ impl StateWriter<'_> {
     }
 }
 
-fn copy_entry<T: Clone>(pins: &mut BTreeMap<Revision, T>, from: Revision, to: Revision) {
+pub(super) fn copy_entry<T: Clone>(pins: &mut BTreeMap<Revision, T>, from: Revision, to: Revision) {
     pins.remove(&to);
     pins.extend(pins.get(&from).cloned().map(|entry| (to, entry)));
 }

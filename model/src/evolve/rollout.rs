@@ -37,7 +37,7 @@ impl StateWriter<'_> {
         } else {
             !runs_otherwise(self.state, (tenant, before, stable), &row.spec)
         };
-        let is_back = may_return && before.rollout.is_some() && is_stable;
+        let is_back = may_return && before.rollout.is_some() && is_stable && !row.pins.has_lifted();
         // The new rollout begins its own renewal, if it needs one.
         row.restart.take_if(|restart| restart.renews.is_some());
         if is_back || parts.is_empty() {
@@ -48,7 +48,7 @@ impl StateWriter<'_> {
         } else {
             let runs = parts.iter().map(|(_, part)| before.revision_on(part));
             let needed: BTreeSet<Revision> = runs.chain([stable]).collect();
-            let earlier = before.specs().filter(|(at, ..)| needed.contains(at));
+            let earlier = before.unpinned_specs().filter(|(at, ..)| needed.contains(at));
             let earlier = earlier.map(|(revision, generation, spec)| EarlierSpec {
                 revision,
                 generation,
@@ -61,7 +61,8 @@ impl StateWriter<'_> {
                 .map_or(0, |rollout| *rollout.promoted);
             row.rollout.0 = Some(Box::new(Rollout {
                 promoted: promoted.into(),
-                is_unused: row.has_approvals().into(),
+                is_unused: (row.has_approvals() || !self.is_before(18)).into(),
+                renewals: Added::default(),
                 earlier: earlier.collect(),
                 stable,
                 wave: 0,
@@ -238,6 +239,7 @@ impl StateWriter<'_> {
         self.change_deployment(tenant, name, |row| {
             (row.rollout, row.finished_update.0) = (Added::default(), finished);
             row.canary.take_if(|_| !keeps_canary);
+            row.pins.change(|sites| sites.retain(|_, pin| !pin.is_lifted));
             row.note.0.failed_change.take_if(|change| change.generation == row.meta.generation);
             // The update has replaced the jobs whose restart failed.
             row.restart.take_if(|restart| !restart.failure.is_empty() || restart.renews.is_some());
@@ -247,9 +249,9 @@ impl StateWriter<'_> {
 
     /// Returns all clusters to the proven spec. Afterwards only its wave shows that the update has reached a cluster.
     fn held(&self, (tenant, row): (&Name, &Deployment), rollout: &Rollout) -> Changes {
-        let runs = rollout.stable;
         let parts = targeted(self.state, tenant, &row.meta.name).into_iter();
         let changes = parts.filter_map(|(at, part)| {
+            let runs = row.pins.way_back(&at.2, rollout.stable);
             let clears_wave = !self.is_before(15)
                 && row.revision_on(part) != row.workload_revision
                 && (1..=rollout.wave).contains(&*part.wave);
@@ -276,9 +278,10 @@ impl StateWriter<'_> {
     /// Changes a deployment on one cluster. A rollout leaves it alone if it is no longer a target.
     pub(super) fn apply_to_part(&mut self, at: DeploymentClusterKey, change: &PartChange) {
         let Some(mut part) = self.state.deployment_clusters.get(&at).cloned() else { return };
+        let is_pinned = self.state.deployment(&at.0, &at.1).is_some_and(|row| row.is_pinned(&part));
         match change {
             PartChange::Restart(turn) => self.restart_reaches(at, *turn),
-            _ if !part.targeted => {}
+            _ if !part.targeted || is_pinned => {}
             PartChange::Begin { runs, wave, awaited } => {
                 let state: &State = self.state;
                 let row = state.deployment(&at.0, &at.1);
@@ -320,9 +323,11 @@ impl StateWriter<'_> {
     }
 }
 
-/// The target clusters of a deployment.
+/// The target clusters of a deployment that are not pinned.
 fn targeted<'a>(state: &'a State, tenant: &Name, deployment: &Name) -> Vec<Part<'a>> {
-    state.deployment_clusters_of(tenant, deployment).filter(|(_, part)| part.targeted).collect()
+    let Some(row) = state.deployment(tenant, deployment) else { return Vec::new() };
+    let parts = state.deployment_clusters_of(tenant, deployment);
+    parts.filter(|(_, part)| row.follows_updates(part)).collect()
 }
 
 /// Gives the clusters of a wave the update.

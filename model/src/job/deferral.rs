@@ -71,7 +71,9 @@ impl Deployment {
     pub(crate) fn takes_back(&self, copy: &Placement) -> bool {
         let runs = copy.current.as_ref().map(|current| current.spec_revision);
         *self.note.is_automatic_rollback
-            && self.specs().any(|(at, _, spec)| Some(at) == runs && !spec.runs_like(&self.spec))
+            && self
+                .unpinned_specs()
+                .any(|(at, _, spec)| Some(at) == runs && !spec.runs_like(&self.spec))
     }
 }
 
@@ -108,7 +110,7 @@ impl State {
             };
             row.meta.deletion.is_none()
                 && !row.spec.is_stopped_on(cluster)
-                && !row.is_urgent()
+                && !row.is_urgent_on(cluster)
                 && !row.takes_back(copy)
                 && self.deployment_clusters.get(&at).is_some_and(goes_forward)
         };

@@ -120,8 +120,9 @@ impl RulesReader {
         let deadline = row.spec_at(revision).1.strategy.progress_deadline();
         let is_default = deadline == UpdateRules::default().deadline();
         // The restart of a single job is the last resort against a job that hangs.
-        let is_urgent =
-            row.is_urgent() || row.takes_back(copy) || *copy.restarted == copy.scheduled.revision;
+        let is_urgent = row.is_urgent_on(&key.cluster)
+            || row.takes_back(copy)
+            || *copy.restarted == copy.scheduled.revision;
         let has_probation = !state.is_before(18);
         UpdateRules {
             probation_ms: if has_probation { crate::limits::PROBATION_MS } else { 0 }.into(),
@@ -144,7 +145,9 @@ impl RulesReader {
             group: group.map(|group| group.version.clone()),
             secrets_mark: secrets_mark(state, &key.tenant, workload),
             rolls_back: (workload.driver == crate::DriverKind::Helm)
-                .then(|| row.rolled_back_revisions())
+                .then(|| {
+                    row.rolled_back_on(&key.cluster, state.target(&key.tenant, row, &key.cluster))
+                })
                 .flatten()
                 .filter(|revisions| revisions.end <= workload.spec_revision)
                 .into(),

@@ -155,7 +155,7 @@ impl State {
     }
 
     /// A deployment on a cluster that is its target.
-    pub(crate) fn target(
+    pub fn target(
         &self,
         tenant: &Name,
         row: &Deployment,
@@ -180,6 +180,7 @@ impl State {
             |spec: &DeploymentSpec| row.flag().is_some() && self.is_barred(tenant, Some(row), spec);
         let (holds_updates, holds_new) = (is_barred(&row.spec), is_barred(row.stable_spec()));
         let waits = |cluster: &Cluster| match self.target(tenant, row, &cluster.meta.name) {
+            Some(part) if row.is_pinned(part) => false,
             Some(part) => holds_updates && !row.spec_on(part).has_version_of(&row.spec),
             None => holds_new,
         };

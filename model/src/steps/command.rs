@@ -58,6 +58,7 @@ impl Command {
                 InfrastructureCommand::UpdateNow { tenant, .. }
                 | InfrastructureCommand::AcceptBackup { tenant, .. }
                 | InfrastructureCommand::Promote { tenant, .. }
+                | InfrastructureCommand::Pin(crate::PinRequest { tenant, .. })
                 | InfrastructureCommand::Restart { tenant, .. } => Some(tenant),
                 _ => None,
             },

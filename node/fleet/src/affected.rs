@@ -72,6 +72,10 @@ pub fn of_change([before, after]: [&State; 2], commands: &[Command]) -> v1::Affe
         let rows = after.deployments_of(tenant).filter(|row| {
             let mut parts = after.deployment_clusters_of(tenant, &row.meta.name);
             before.deployment(tenant, &row.meta.name).map(work) != Some(work(row))
+                || after.has_outdated_pin(tenant, row)
+                    && before
+                        .deployment(tenant, &row.meta.name)
+                        .is_some_and(|was| !before.has_outdated_pin(tenant, was))
                 || has_places
                     && delays_labels(row)
                     && parts.any(|(_, part)| may_await_labels(row, part))

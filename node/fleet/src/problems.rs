@@ -11,6 +11,7 @@ mod losses;
 mod moves;
 mod newer;
 mod notifiers;
+mod pins;
 mod restores;
 mod routes;
 pub(crate) mod scope;
@@ -134,6 +135,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_rollout(row));
             all.extend(self.of_migrations(row));
             all.extend(self.of_changed_files(row));
+            all.extend(self.of_pins(row));
             all.extend(self.of_waiting_update(row));
             all.extend(self.of_update_copies(row));
         }

@@ -2,10 +2,12 @@
 
 mod data;
 mod effect;
+mod site;
 mod target;
 
 pub(crate) use data::{returns, unrestored_copy};
 pub use effect::effect;
+pub use site::{effect_of_pin, pin, unpin};
 pub(crate) use target::suggestion;
 
 use api::{convert, v1};
@@ -41,7 +43,8 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
                 .split_once('/')
                 .is_none_or(|(_, application)| application == "*" || has(application))
     });
-    let plan = asked.with_data.then(|| data::DataPlan::of(state, &tenant, found, target.spec));
+    let plan =
+        asked.with_data.then(|| data::DataPlan::of(state, &tenant, found, None, target.spec));
     let restore = plan.map(|plan| plan.command(&tenant, &name)).transpose()?;
     let mut annotations = found.meta.annotations.clone();
     annotations.insert(model::ROLLBACK_ANNOTATION.to_owned(), target.generation.to_string());

@@ -25,7 +25,7 @@ impl<'a> FleetView<'a> {
             let health = match self.of_part(&row.meta.name, member.cluster, member.part) {
                 // A cell shows the result of the update, even if the version before serves.
                 Health::Degraded if has_failed => Health::Failing,
-                health if member.has_update => health,
+                health if member.has_update || row.rollout.is_none() => health,
                 _ if has_failed => Health::Failing,
                 Health::Lost => Health::Lost,
                 _ => Health::Idle,
@@ -70,6 +70,7 @@ impl<'a> FleetView<'a> {
                     .collect::<Vec<_>>()
                     .join(","),
                 Some(WaveClusters::Canary(_)) => "canary".to_owned(),
+                None if *number == 0 && row.rollout.is_some() => "pinned".to_owned(),
                 None if *number == 0 => "all clusters".to_owned(),
                 None if Some(number) == last => "all others".to_owned(),
                 None => format!("{} more", members.len()),

@@ -8,6 +8,7 @@ mod intent;
 mod kept;
 mod leaving;
 mod outdated;
+mod pins;
 mod plans;
 mod recurring;
 mod reservations;

@@ -1,5 +1,6 @@
 //! Whether a change of a deployment has taken effect. Waits, Git sources and the console all use this answer.
 
+mod pins;
 mod replaced;
 
 use crate::{FleetView, health::awaits_upgrade, rollback};
@@ -41,6 +42,7 @@ impl FleetView<'_> {
                     format!("the control plane has not reached revision {}", change.revision);
                 Some(verdict(Working, Reason::Waiting, text))
             }
+            WaitGoal::Pin => Some(self.of_pin(row, change)),
             WaitGoal::Stop => Some(self.of_stop(row, &facts, &change.cluster)),
             WaitGoal::Restart => self.of_restart(row, &progress, change.revision),
             WaitGoal::Run if facts.leaving.is_empty() => self
@@ -55,11 +57,15 @@ impl FleetView<'_> {
         let is_update = matches!(goal, WaitGoal::Unspecified | WaitGoal::Update | WaitGoal::Canary);
         let has_run = |own: &Verdict| change.with_data && own.state() == Done;
         let is_open = is_update && own.as_ref().is_none_or(has_run);
-        let of_data = is_open.then(|| self.of_returning_data(row, change)).flatten();
+        let of_data = is_open.then(|| self.of_returning_data(row, change, None)).flatten();
         progress.done &= of_data.is_none();
         progress.data_warning = self.data_warning(row);
         let mut verdict =
             of_data.or(own).unwrap_or_else(|| self.of_newest_change(row, &progress, is_update));
+        if goal != WaitGoal::Pin {
+            verdict = self.with_pins(row, change, verdict);
+            progress.done &= row.pins.is_empty() || verdict.state() == Done;
+        }
         let has_run = row.rollout.as_ref().is_some_and(|rollout| *rollout.has_run);
         let is_tried = || has_run && !self.state.is_wave_untried(self.tenant, row);
         if goal == WaitGoal::Canary && verdict.reason() == Reason::Approval && is_tried() {
@@ -126,15 +132,22 @@ impl FleetView<'_> {
     }
 
     /// The verdict while the data of a rollback is not back. The earlier version may well run on the other data.
-    fn of_returning_data(self, row: &Deployment, change: &AwaitedChange) -> Option<Verdict> {
-        let (state, tenant, mut since) = (self.state, self.tenant, *row.note.revision);
+    fn of_returning_data(
+        self,
+        row: &Deployment,
+        change: &AwaitedChange,
+        only: Option<&Name>,
+    ) -> Option<Verdict> {
+        let (state, tenant) = (self.state, self.tenant);
+        let pin = only.and_then(|cluster| row.pins.of(cluster));
+        let mut since = pin.map_or(*row.note.revision, |pin| pin.since);
         if row.meta.deletion.is_some() {
             return None;
         }
         if change.with_data {
             since = since.min(Revision(change.revision));
         }
-        let mut all = rollback::returns(state, tenant, row);
+        let mut all = rollback::returns(state, tenant, row, only);
         all.retain(|set| set.restore.id >= since || change.with_data && !set.has_ended);
         if let Some(failed) = all.iter().find(|set| set.restore.failure.is_some()) {
             return Some(verdict(Failed, Reason::DataNotBack, state.restore_text(failed)));
@@ -143,7 +156,7 @@ impl FleetView<'_> {
             return Some(verdict(Working, Reason::Waiting, state.restore_text(pending)));
         }
         let since = change.with_data.then_some(since)?;
-        let (key, copy) = rollback::unrestored_copy(state, tenant, row, since)?;
+        let (key, copy) = rollback::unrestored_copy(state, tenant, row, only, since)?;
         let text = format!(
             "the data of {key} is not back; `muster volume restore {}/{} --backup {}` restores its copy",
             key.deployment, key.cluster, copy.id
@@ -225,7 +238,7 @@ impl FleetView<'_> {
         const NAMED_MAX: usize = 3;
         let name = &row.meta.name;
         let parts = self.state.deployment_clusters_of(self.tenant, name);
-        let parts = parts.filter(|(_, part)| part.targeted);
+        let parts = parts.filter(|(_, part)| row.follows_updates(part));
         let (mut updated, rest): (Vec<_>, Vec<_>) =
             parts.partition(|(_, part)| row.revision_on(part) == row.workload_revision);
         if self.state.is_wave_untried(self.tenant, row) {

@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 /// Characters of a place in the name of its silence.
 const PLACE_MAX: usize = 40;
 /// The first parts of keys whose second part is a deployment.
-const DEPLOYMENT_KEYS: [&str; 10] = [
+const DEPLOYMENT_KEYS: [&str; 11] = [
     "data",
     "jobs",
     "update",
@@ -27,6 +27,7 @@ const DEPLOYMENT_KEYS: [&str; 10] = [
     "internal",
     "migrations",
     "paused",
+    "pinned",
     "restart",
     "uncertified",
     "waiting",

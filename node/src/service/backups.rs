@@ -156,7 +156,8 @@ fn update_copies(state: &State, keys: &[BackupKey]) -> Vec<v1::VolumeBackup> {
     for (key, record) in keys.iter().filter_map(|key| Some((key, state.backups.get(key)?))) {
         let row = state.deployment(&key.tenant, &key.deployment);
         all.extend(record.update.copies.iter().map(|copy| {
-            let version = row.map_or("", |row| copy.spec(row).version.as_str());
+            let part = row.and_then(|row| state.target(&key.tenant, row, &key.cluster));
+            let version = row.map_or("", |row| copy.spec(row, part).version.as_str());
             copy_to_backup(copy, key.host.as_str(), version)
         }));
     }

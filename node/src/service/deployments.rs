@@ -247,6 +247,47 @@ impl Service for Deployments {
         self.0.changed(&call, command, options).await
     }
 
+    async fn pin(&self, request: Request<v1::PinRequest>) -> Result<Response<v1::Outcome>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        self.0.context.linearize(call.deadline).await?;
+        let v1::PinRequest { resource, validate_only, request_id, .. } = &call.request;
+        let (before, _) = self.0.context.fork();
+        let command = rollback::pin(&before, &call.request);
+        // The first try of this request may have used up the copy of the data.
+        if command.is_err()
+            && !validate_only
+            && let Some(id) = call.request_id(&self.0.context, request_id)?
+            && let Some(first) = before.answer_to(&id)
+        {
+            let answer = convert::outcome::outcome(&first).map(Response::new);
+            return answer.map_err(|rejection| grpc_status::of_decision(&rejection));
+        }
+        let options = WriteOptions { validate_only: *validate_only, request_id };
+        let mut outcome = self.0.changed(&call, command, options).await?.into_inner();
+        // With data it is a batch, whose answer names no resource.
+        outcome.resource.clone_from(resource);
+        if let Some((result, warnings)) = rollback::effect_of_pin(&before, &call.request) {
+            outcome.rollback = Some(result);
+            outcome.warnings.extend(warnings);
+        }
+        if *validate_only {
+            outcome.revision = before.globals.revision.0;
+        }
+        Ok(Response::new(outcome))
+    }
+
+    async fn unpin(
+        &self,
+        request: Request<v1::UnpinRequest>,
+    ) -> Result<Response<v1::Outcome>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        self.0.context.linearize(call.deadline).await?;
+        let command = rollback::unpin(&self.0.context.fork().0, &call.request);
+        let v1::UnpinRequest { validate_only, request_id, .. } = &call.request;
+        let options = WriteOptions { validate_only: *validate_only, request_id };
+        self.0.changed(&call, command, options).await
+    }
+
     async fn accept_backup(
         &self,
         request: Request<v1::AcceptBackupRequest>,
@@ -293,6 +334,7 @@ fn parts<'a>(
         let mut message = convert::deployment::part_to_proto(tenant, name, cluster, row);
         if let Some(deployment) = state.deployment(tenant, name) {
             message.generation = deployment.spec_at(deployment.revision_on(row)).0;
+            message.pin = convert::deployment::pin_to_proto(deployment, cluster);
         }
         add_upcoming(&mut message.status, &upcoming.of(name, Some(cluster)), now);
         let at = (tenant.clone(), name.clone(), cluster.clone());

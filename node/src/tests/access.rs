@@ -160,6 +160,7 @@ fn has_no_other_end(path: &str) -> bool {
         "Fleet/GetRollout",
         "Jobs/Restart",
         "Deployments/Promote",
+        "Deployments/Pin",
         "Hosts/Replace",
         "Artifacts/Resolve",
         "Artifacts/TestRegistry",

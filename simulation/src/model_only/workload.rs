@@ -18,6 +18,7 @@ mod migrations;
 mod named_volumes;
 mod operations;
 mod people;
+mod pins;
 mod providers;
 mod regions;
 mod releases;

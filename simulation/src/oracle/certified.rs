@@ -53,6 +53,9 @@ pub(super) fn in_production(
             Event::RolloutStepped { deployment, step, .. } => {
                 *deployment == at.1 && matches!(**step, RolloutStep::Fail { .. })
             }
+            Event::PinChanged { deployment, change, .. } => {
+                *deployment == at.1 && matches!(**change, model::PinChange::Returned(_))
+            }
             _ => false,
         });
         let is_stable = row.rollout.as_ref().is_none_or(|own| own.stable == row.revision_on(part));

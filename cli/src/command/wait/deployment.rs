@@ -51,7 +51,7 @@ impl Awaited {
         Self::new(resource, change, &[Reason::Stopped, Reason::Deleted, Reason::NoClusters])
     }
 
-    /// Limits a start or a stop to one cluster.
+    /// Limits a start, a stop or a pin to one cluster.
     pub(in crate::command) fn on(mut self, cluster: Option<&String>) -> Self {
         self.change.cluster = cluster.cloned().unwrap_or_default();
         self
@@ -112,6 +112,7 @@ impl Awaited {
         closing_line(self.name(), &verdict, self.was_leaving)
             .inspect(|text| session.printer.say(text));
         status::absent(&found).inspect(|text| session.printer.say(text));
+        status::pinned(&found).inspect(|text| session.printer.say(text));
         if let Some(text) = found["progress"]["data_warning"].as_str() {
             session.printer.say(&format!("warning: {}", render::visible(text)));
         }
@@ -215,6 +216,9 @@ impl Awaited {
             (VerdictState::NeedsPerson, Reason::Approval) => {
                 Failure::of(exit::FAILED, "NEEDS_APPROVAL", text, &self.choices(found))
             }
+            (VerdictState::NeedsPerson, Reason::Pinned) => {
+                failed(text, format!("run `muster rollout unpin {name} --cluster NAME`"))
+            }
             (VerdictState::NeedsPerson, Reason::Paused) => open(
                 text,
                 format!(
@@ -266,7 +270,10 @@ fn closing_line(name: &str, verdict: &v1::Verdict, was_leaving: bool) -> Option<
 /// Whether an operator has to let the change continue. Other obstacles may end during the wait, as when a cluster joins.
 fn is_halted(verdict: &v1::Verdict) -> bool {
     verdict.state() == VerdictState::NeedsPerson
-        && matches!(verdict.reason(), Reason::Paused | Reason::Stopped | Reason::Approval)
+        && matches!(
+            verdict.reason(),
+            Reason::Paused | Reason::Stopped | Reason::Approval | Reason::Pinned
+        )
 }
 
 /// Returns the distinct reasons for which jobs of a deployment do not run; `None` if there are

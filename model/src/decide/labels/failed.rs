@@ -75,7 +75,7 @@ impl Decision<'_> {
     }
 
     /// The events that give this command's revision the working values in the place of failed ones.
-    pub(super) fn working_values(&self, tenant: &Name, name: &Name) -> Vec<Event> {
+    pub(in crate::decide) fn working_values(&self, tenant: &Name, name: &Name) -> Vec<Event> {
         if self.is_before(16) {
             return Vec::new();
         }

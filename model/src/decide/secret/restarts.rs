@@ -34,7 +34,7 @@ fn is_held(row: &Deployment, revision: Revision) -> bool {
 
 impl State {
     /// Whether a spec gets the change of one of its values only by a rollout.
-    pub(super) fn needs_restart(
+    pub(crate) fn needs_restart(
         &self,
         of @ (_, row): (&Name, &Deployment),
         revision: Revision,
@@ -110,7 +110,7 @@ impl<'a> SecretRestart<'a> {
         }
         let Self { state, tenant, row, revision } = *self;
         let mut has_user = false;
-        for (at, _, earlier) in row.specs().filter(|_| revision == row.workload_revision) {
+        for (at, _, earlier) in row.unpinned_specs().filter(|_| revision == row.workload_revision) {
             if earlier.runs_like(&row.spec)
                 || state.secrets_at(tenant, row, at).is_disjoint(changed)
             {

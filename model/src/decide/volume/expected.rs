@@ -72,6 +72,34 @@ impl Decision<'_> {
         let Some((was, is)) = rows.filter(|_| !self.is_before(18)) else { return Ok(()) };
         let had = earlier.mounts(tenant, name, was.workload_revision);
         let has = self.state.mounts(tenant, name, is.workload_revision);
+        let pins = is.pins.clone();
+        self.follow_mounts(tenant, name, [had, has], earlier, |cluster| pins.of(cluster).is_none())
+    }
+
+    /// The same for a cluster that gets or loses its pin.
+    pub(in crate::decide) fn follow_renamed_volumes_on(
+        &mut self,
+        at: &(Name, Name, Name),
+        earlier: &State,
+    ) -> CheckResult {
+        let (tenant, name, cluster) = at;
+        let mounts = |state: &State| {
+            let row = state.deployment(tenant, name)?;
+            let revision = row.pins.of(cluster).map_or(row.workload_revision, |pin| pin.revision);
+            Some(state.mounts(tenant, name, revision))
+        };
+        let Some((had, has)) = mounts(earlier).zip(mounts(&self.state)) else { return Ok(()) };
+        self.follow_mounts(tenant, name, [had, has], earlier, |other| other == cluster)
+    }
+
+    fn follow_mounts(
+        &mut self,
+        tenant: &Name,
+        name: &Name,
+        [had, has]: [Vec<Mount>; 2],
+        earlier: &State,
+        is_changed: impl Fn(&Name) -> bool,
+    ) -> CheckResult {
         let lacks = |all: &[Mount], mount: &Mount| all.iter().all(|other| other.id != mount.id);
         let is_unnamed = |mount: &Mount| matches!(mount.id, VolumeId::OfJob { .. });
         for old in had.iter().filter(|old| lacks(&has, old)) {
@@ -83,6 +111,7 @@ impl Decision<'_> {
                 continue;
             };
             let copies = earlier.volumes_of(tenant, Some(name)).map(|(key, _)| key);
+            let copies = copies.filter(|key| is_changed(&key.cluster));
             for key in copies.filter(|key| old.is(&key.id) && earlier.is_live_copy(key)) {
                 let slot = match &key.id {
                     VolumeId::OfJob { slot, .. } => slot.clone(),

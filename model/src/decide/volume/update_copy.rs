@@ -43,7 +43,8 @@ impl Decision<'_> {
         let mut clusters = Vec::<Name>::new();
         for (cluster, ..) in copies {
             let at = (tenant.clone(), deployment.clone(), cluster.clone());
-            let part = self.state.deployment_clusters.get(&at).filter(|part| part.targeted);
+            let part = self.state.deployment_clusters.get(&at);
+            let part = part.filter(|part| row.follows_updates(part));
             let is_behind =
                 |part: &&crate::DeploymentCluster| row.revision_on(part) != row.workload_revision;
             let Some(part) = part.filter(is_behind) else { continue };
@@ -63,7 +64,7 @@ impl Decision<'_> {
         Ok(())
     }
 
-    fn finish_steps_of(&mut self, tenant: &Name, deployment: &Name) {
+    pub(in crate::decide) fn finish_steps_of(&mut self, tenant: &Name, deployment: &Name) {
         if self.state.is_in_steps(tenant, deployment) {
             self.at_once(tenant);
             self.derive();

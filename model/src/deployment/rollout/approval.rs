@@ -78,15 +78,6 @@ impl State {
     }
 }
 
-/// Whether a changed secret has to reach the clusters behind an approval. One that came in one command with a generation
-/// belongs to the update, and waits with it.
-pub(super) fn needs_renewal(state: &State, tenant: &Name, row: &Deployment) -> bool {
-    let notes = || row.revisions.iter().map(|earlier| &earlier.note.0).chain([&row.note.0]);
-    row.has_approval_ahead()
-        && (state.outdated_secrets(tenant, row).iter())
-            .any(|old| notes().all(|note| *note.revision != old.until))
-}
-
 /// Whether a cluster of the present wave is fully or partly out of contact. Such a wave is not ready for approval.
 pub(in crate::deployment) fn is_absent_from_approval(
     state: &State,

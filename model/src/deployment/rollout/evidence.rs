@@ -124,9 +124,13 @@ pub(crate) fn can_prove(
 /// other cluster has something unproven.
 pub(super) fn is_touched(row: &Deployment, part: &DeploymentCluster) -> bool {
     let runs = row.revision_on(part);
-    // A restart of the stable version must not draw a cluster into a wave that needs approval.
-    row.rollout.as_ref().is_some_and(|rollout| rollout.stable != runs)
-        && !(row.has_approval_ahead() && row.spec_at(runs).1.runs_like(row.stable_spec()))
+    // A renewal of the stable version must not draw a cluster into the first wave, nor a restart into one that needs approval.
+    row.rollout.as_ref().is_some_and(|rollout| {
+        let keeps_its_turn = || rollout.renewals.contains(&runs) || row.has_approval_ahead();
+        rollout.stable != runs
+            && row.pins.at(runs).is_none()
+            && !(keeps_its_turn() && row.spec_at(runs).1.runs_like(row.stable_spec()))
+    })
 }
 
 /// The jobs that have begun to crash repeatedly with the update, one for each cluster. They count even after a quiet time,
@@ -225,7 +229,7 @@ fn awaits_update(
     row: &Deployment,
     (at, part): (&DeploymentClusterKey, &DeploymentCluster),
 ) -> bool {
-    part.targeted && !has_update(row, part) && !row.spec.is_stopped_on(&at.2)
+    row.follows_updates(part) && !has_update(row, part) && !row.spec.is_stopped_on(&at.2)
 }
 
 pub(super) fn has_update(row: &Deployment, part: &DeploymentCluster) -> bool {

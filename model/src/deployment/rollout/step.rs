@@ -36,18 +36,24 @@ pub fn rollout_step(
     let rollout = row.rollout.as_deref()?;
     let is_halted = matches!(rollout.phase, RolloutPhase::Paused | RolloutPhase::Held);
     let is_off = row.meta.deletion.is_some() || *row.spec.stopped;
-    if is_halted || is_off || state.is_in_steps(tenant, deployment) {
+    if is_off || state.is_in_steps(tenant, deployment) {
         return None;
+    }
+    let needs_renewal = super::spec_to_renew(state, tenant, row, now).is_some();
+    // A deployment has one restart at a time.
+    let is_free = row.restart.as_ref().is_none_or(|restart| !restart.failure.is_empty());
+    let renewal = (needs_renewal && is_free).then_some(RolloutStep::RenewStable);
+    if is_halted {
+        return renewal;
     }
     if let Some((provider, reason)) = state.failed_provider(tenant, row) {
         return Some(fail(state, None, format!("the required deployment {provider}: {reason}")));
     }
-    if *rollout.is_unused && super::approval::needs_renewal(state, tenant, row) {
-        // A deployment has one restart at a time.
-        let is_free = row.restart.as_ref().is_none_or(|restart| !restart.failure.is_empty());
-        return is_free.then_some(RolloutStep::RenewStable);
+    if needs_renewal {
+        return renewal;
     }
-    let parts = state.deployment_clusters_of(tenant, deployment).filter(|(_, part)| part.targeted);
+    let parts = state.deployment_clusters_of(tenant, deployment);
+    let parts = parts.filter(|(_, part)| row.follows_updates(part));
     let (updated, rest): (Vec<_>, Vec<_>) = parts.partition(|(_, part)| has_update(row, part));
     // All waves wait, so that none of those for production is skipped.
     let is_barred = state.is_barred(tenant, Some(row), &row.spec)
@@ -217,7 +223,7 @@ fn adoption(
 ) -> Option<RolloutStep> {
     let has_newer = state.has_newer_jobs(tenant, &row.meta.name, None);
     let takes_back = !state.is_before(17) && row.spec.runs_like(row.stable_spec());
-    let undone = row.specs().filter(|(.., spec)| takes_back && !spec.runs_like(&row.spec));
+    let undone = row.unpinned_specs().filter(|(.., spec)| takes_back && !spec.runs_like(&row.spec));
     let undone = Vec::from_iter(undone.map(|(revision, ..)| revision));
     let rest = (has_newer || !undone.is_empty()).then_some(rest)?;
     let ready = rest.iter().filter(|part| {

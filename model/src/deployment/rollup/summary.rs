@@ -13,6 +13,13 @@ impl Summary {
             && self.attempt == status.attempt
     }
 
+    pub(super) fn followed_by(self, more: Option<String>) -> Self {
+        match more {
+            Some(more) => Self { text: format!("{}; {more}", self.text), ..self },
+            None => self,
+        }
+    }
+
     /// Says that a person has to choose a version, because jobs are newer than a restored backup.
     pub(super) fn with_newer_jobs(self) -> Self {
         let text = "its jobs are newer than the restored backup, and wait for a deployment or `muster rollout accept-backup`";

@@ -27,7 +27,7 @@ pub(crate) fn target_of(request: &dyn Any) -> Option<String> {
         SourceRequest, SubmitReleaseRequest, SyncSourceRequest, TaskInput,
         TakeShippedRequest, TaskRequest, TestNotifierRequest, UploadRunFileRequest, UploadVolumeRequest,
         UsageHistoryRequest, UseVolumeRequest, AcceptLossRequest, AcceptBackupRequest,
-        AcceptExposureRequest, RetireRepositoryRequest
+        AcceptExposureRequest, RetireRepositoryRequest, PinRequest, UnpinRequest
     );
     if let Some(asked) = request.downcast_ref::<v1::ApplyHostRequest>() {
         return Some(asked.host.as_ref()?.resource.clone());

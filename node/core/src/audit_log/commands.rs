@@ -313,6 +313,17 @@ fn infrastructure(command: &InfrastructureCommand) -> Option<Entry> {
                 .with_all("application", &scope.application)
                 .with_flag("now", *now)
         }
+        InfrastructureCommand::Pin(request) => {
+            let (verb, generation, now) = match request.action {
+                model::PinAction::Keep => ("deployment.pin", None, false),
+                model::PinAction::RollBack(to) => ("deployment.pin", Some(to), false),
+                model::PinAction::Lift { now } => ("deployment.unpin", None, now),
+            };
+            of(verb, (&request.tenant, "deployments"), &request.deployment)
+                .with_all("cluster", [&request.cluster])
+                .with_all("generation", generation)
+                .with_flag("now", now)
+        }
         InfrastructureCommand::RestartJob(key) => job("job.restart", key),
         InfrastructureCommand::ApproveReadmission { tenant, host } => {
             of("host.approve", (tenant, "hosts"), host)

@@ -23,14 +23,20 @@ pub(super) struct DataPlan<'a> {
     is_rolled_back: bool,
 }
 
+/// Whether a rollback concerns a cluster. It is that of `only` one, or of all that are not pinned.
+fn concerns(row: &Deployment, only: Option<&Name>, cluster: &Name) -> bool {
+    only.map_or_else(|| row.pins.of(cluster).is_none(), |only| only == cluster)
+}
+
 /// The restores of copies that are under way or have failed.
 pub(crate) fn returns<'a>(
     state: &'a State,
     tenant: &Name,
     row: &Deployment,
+    only: Option<&Name>,
 ) -> Vec<RestoreSet<'a>> {
     let mut all = state.restores_of(tenant, Some(&row.meta.name));
-    all.retain(|set| *set.restore.source.options.is_local);
+    all.retain(|set| *set.restore.source.options.is_local && concerns(row, only, &set.key.cluster));
     all
 }
 
@@ -39,9 +45,12 @@ pub(crate) fn unrestored_copy<'a>(
     state: &'a State,
     tenant: &Name,
     row: &Deployment,
+    only: Option<&Name>,
     since: Revision,
 ) -> Option<(BackupKey, &'a UpdateCopy)> {
-    DataPlan::of(state, tenant, row, &row.spec).copies.into_iter().find(|(key, copy)| {
+    let pin = only.and_then(|cluster| row.pins.of(cluster));
+    let spec = pin.map_or(&row.spec, |pin| row.spec_at(pin.revision).1);
+    DataPlan::of(state, tenant, row, only, spec).copies.into_iter().find(|(key, copy)| {
         let mut copied =
             state.volumes_to_back_up(key).filter(|(at, _)| copy.volumes.contains(&at.id));
         copied.all(|(_, volume)| volume.used <= since)
@@ -103,7 +112,7 @@ pub(super) fn unfinished_rollback<'a>(
         |copy: &UpdateCopy| matches!(copy.state, CopyState::Needed | CopyState::Outlived);
     let is_open = is_rollback
         && before_update(row).is_none()
-        && DataPlan::of(state, tenant, row, &row.spec)
+        && DataPlan::of(state, tenant, row, None, &row.spec)
             .copies
             .iter()
             .any(|(_, copy)| is_awaited(copy));
@@ -111,7 +120,7 @@ pub(super) fn unfinished_rollback<'a>(
     let has_begun = || {
         let alike = row.revisions.iter().rev().take_while(|own| own.spec.runs_like(&row.spec));
         let since = alike.last().map_or(*row.note.revision, |own| *own.note.revision);
-        is_rollback && returns(state, tenant, row).iter().any(|set| set.restore.id >= since)
+        is_rollback && returns(state, tenant, row, None).iter().any(|set| set.restore.id >= since)
     };
     (is_open || has_begun())
         .then_some(RollbackTarget { generation: row.meta.generation, spec: &row.spec })
@@ -122,16 +131,21 @@ impl<'a> DataPlan<'a> {
         state: &'a State,
         tenant: &Name,
         row: &Deployment,
+        only: Option<&Name>,
         target: &DeploymentSpec,
     ) -> Self {
         let (name, mut copies, mut without_copy) = (&row.meta.name, Vec::new(), Vec::new());
         let (mut missed, mut is_under_way) = (Vec::new(), false);
         let has_policy = state.backup_policy_of(tenant, name).is_some();
         for key in state.backup_candidates(tenant, name, None) {
+            if !concerns(row, only, &key.cluster) {
+                continue;
+            }
+            let part = state.target(tenant, row, &key.cluster);
             let present =
                 Vec::from_iter(state.volumes_to_back_up(&key).map(|(at, _)| at.id.clone()));
             let record = state.backups.get(&key).filter(|_| has_policy || state.keeps_copies(&key));
-            let copy = record.and_then(|record| record.update.for_rollback(row, target));
+            let copy = record.and_then(|record| record.update.for_rollback(row, part, target));
             let pending = state.restore_at(&key).map(|set| &set.restore.source.id);
             match copy.filter(|copy| present.iter().any(|id| copy.volumes.contains(id))) {
                 Some(copy) if pending == Some(&copy.id) => is_under_way = true,
@@ -150,7 +164,10 @@ impl<'a> DataPlan<'a> {
             without_copy,
             missed,
             is_under_way,
-            is_rolled_back: target.runs_like(&row.spec) || is_rollback(row),
+            is_rolled_back: match only {
+                Some(cluster) => row.pins.of(cluster).is_some_and(|pin| pin.takes_back.is_some()),
+                None => target.runs_like(&row.spec) || is_rollback(row),
+            },
         }
     }
 

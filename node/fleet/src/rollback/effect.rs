@@ -60,7 +60,7 @@ pub fn effect(
             message: message?,
         })
     });
-    let plan = asked.with_data.then(|| DataPlan::of(state, tenant, row, target.spec));
+    let plan = asked.with_data.then(|| DataPlan::of(state, tenant, row, None, target.spec));
     let of_data = plan.iter().flat_map(|plan| plan.warnings(state, tenant, row));
     let warnings = warnings.chain(of_data).collect();
     Some((v1::RollbackResult { generation, package, only_cancels, text }, warnings))
@@ -82,8 +82,8 @@ fn clusters_with(
         .filter(|(.., own)| own.runs_like(spec))
         .map(|(revision, ..)| revision)
         .collect();
-    let parts =
-        state.deployment_clusters_of(tenant, &row.meta.name).filter(|(_, part)| part.targeted);
+    let parts = state.deployment_clusters_of(tenant, &row.meta.name);
+    let parts = parts.filter(|(_, part)| row.follows_updates(part));
     parts.fold((0, 0), |(kept, total), (_, part)| {
         (kept + usize::from(alike.contains(&row.revision_on(part))), total + 1)
     })

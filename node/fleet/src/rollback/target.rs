@@ -148,7 +148,7 @@ fn is_sound(row: &Deployment, revision: &DeploymentRevision) -> bool {
 fn fails_without_update(state: &State, tenant: &Name, row: &Deployment) -> bool {
     let parts = state.deployment_clusters_of(tenant, &row.meta.name).map(|(_, part)| part);
     let (failing, others): (Vec<_>, Vec<_>) = parts
-        .filter(|part| part.targeted && row.revision_on(part) != row.workload_revision)
+        .filter(|part| row.follows_updates(part) && row.revision_on(part) != row.workload_revision)
         .partition(|part| part.state == DeploymentState::Error || part.status.attempt > 0);
     failing.len() > others.len()
 }

@@ -38,6 +38,9 @@ struct Intent {
     password: u8,
     has_old_scanner: bool,
     restarted_at: Timestamp,
+    /// The version to which `c01` was last pinned. It returns there if its unpin fails.
+    pinned: String,
+    is_pinned: bool,
 }
 
 impl Intent {
@@ -90,6 +93,22 @@ impl Intent {
         words
     }
 
+    /// Pins `c01`, rolls it back, or unpins it.
+    fn change_pin(&mut self, sites: &mut Sites, roll_back: bool) -> String {
+        if self.is_pinned {
+            self.is_pinned = sites.unpin("c01").is_err();
+            return format!("unpin: {}", !self.is_pinned);
+        }
+        let asked = super::pins::request("c01", roll_back);
+        let effect = crate::rollback::effect_of_pin(&sites.fleet.state, &asked);
+        let version = effect.map(|(result, _)| result.package.replace("shop@", ""));
+        match version.filter(|version| version != BROKEN && sites.pin(&asked).is_ok()) {
+            Some(version) => (self.pinned, self.is_pinned) = (version, true),
+            None => return "no pin".to_owned(),
+        }
+        format!("pin to {}", self.pinned)
+    }
+
     fn roll_back(&mut self, sites: &mut Sites) -> Option<String> {
         let version = sites.roll_back(0, false)?.0.package.replace("shop@", "");
         if self.earlier.is_empty() {
@@ -117,6 +136,7 @@ impl Intent {
     /// A restart that meets the broken version fails, and says so.
     fn step(&mut self, sites: &mut Sites) {
         sites.step();
+        self.is_pinned |= sites.row().pins.in_force().any(|(_, pin)| !pin.failure.is_empty());
         if sites.verdict(WaitGoal::Restart, 0).reason() == VerdictReason::RestartFailed {
             self.restarted_at = Timestamp::default();
         }
@@ -135,8 +155,11 @@ impl Intent {
             for process in here {
                 let (version, is_old) =
                     (&process.workload.version, process.workload.env.get("OLD"));
+                let is_pinned = number == 1 && self.is_pinned;
+                let (wanted, is_held) =
+                    if is_pinned { (&self.pinned, true) } else { (&self.version, is_held) };
                 let facts = [
-                    ("version", *version == self.version || self.version == BROKEN),
+                    ("version", version == wanted || wanted == BROKEN),
                     ("password", process.password == self.password.to_string()),
                     ("label", is_held || is_old.is_some() == (number == 1 && self.has_old_scanner)),
                     ("restart", process.since > self.restarted_at),
@@ -155,11 +178,17 @@ fn run(seed: u64) {
     random.0.write_u64(seed);
     let (version, clusters) = ("2".to_owned(), vec![1, 2, 3]);
     let mut intent = Intent { version, clusters, replicas: 1, ..Intent::default() };
-    let mut log = Vec::new();
+    let (mut log, mut pins) = (Vec::new(), Random(DefaultHasher::new()));
+    pins.0.write_u64(!seed);
     for _ in 0..2 + random.below(8) {
         log.push(intent.command(&mut sites, &mut random));
+        if seed % 2 == 1 && pins.below(2) == 0 {
+            log.push(intent.change_pin(&mut sites, pins.below(2) == 0));
+        }
         for _ in 0..[0, 0, 1, 2, 12][random.below(5)] {
-            let is_done = sites.verdict(WaitGoal::Update, 0).state() == VerdictState::Done;
+            let is_done = sites.verdict(WaitGoal::Update, 0).state() == VerdictState::Done
+                && (!intent.is_pinned
+                    || sites.verdict(WaitGoal::Run, 0).state() == VerdictState::Done);
             let difference = intent.difference(&sites, false).filter(|_| is_done);
             assert_eq!(difference, None, "seed {seed} is done too early: {log:?}");
             intent.step(&mut sites);
@@ -173,7 +202,11 @@ fn run(seed: u64) {
     let has_ended = if intent.is_stopped {
         verdict.reason() == VerdictReason::Stopped
     } else {
-        verdict.state() == VerdictState::Done || is_held && intent.version == BROKEN
+        verdict.state() == VerdictState::Done
+            || is_held && intent.version == BROKEN
+            || verdict.reason() == VerdictReason::Pinned
+                && intent.is_pinned
+                && intent.clusters == [1]
     };
     assert!(has_ended, "seed {seed}: {log:?}, {verdict:?}");
     if verdict.state() == VerdictState::Done {

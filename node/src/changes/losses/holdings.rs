@@ -176,7 +176,7 @@ impl<'a> Fleet<'a> {
         let had = self.before.deployment(tenant, name).map(|was| was.workload_revision);
         let stays_halted = matches!(phase, Some(RolloutPhase::Held | RolloutPhase::Paused))
             && had == Some(row.workload_revision);
-        let is_reached = self.is_updated && !stays_halted;
+        let is_reached = self.is_updated && !stays_halted && !row.is_pinned(part);
         Some((row, if is_reached { row.workload_revision } else { row.revision_on(part) }))
     }
 

@@ -44,6 +44,7 @@ const LATER_FEATURES: &[(Feature, u64)] = &[
     (super::steps::FEATURE, 1),
     (super::site_secrets::FEATURE, 2),
     (super::backups::FEATURE, 6),
+    (super::pins::FEATURE, 2),
 ];
 
 /// The random stream that chooses the seeds.

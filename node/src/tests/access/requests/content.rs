@@ -113,6 +113,15 @@ pub(super) async fn content(
             let asked = v1::PromoteRequest { resource, generation: 1, ..Default::default() };
             ask!(channel, deployments_client::DeploymentsClient.promote(asked))
         }
+        "/muster.v1.Deployments/Pin" => {
+            let asked = v1::PinRequest { resource, cluster: "c1".into(), ..Default::default() };
+            ask!(channel, deployments_client::DeploymentsClient.pin(asked))
+        }
+        "/muster.v1.Deployments/Unpin" => {
+            let resource = "tenants/acme/deployments/d1".to_owned();
+            let asked = v1::UnpinRequest { resource, cluster: "c1".into(), ..Default::default() };
+            ask!(channel, deployments_client::DeploymentsClient.unpin(asked))
+        }
         "/muster.v1.Deployments/AcceptBackup" => {
             let resource = "tenants/acme/deployments/d1".to_owned();
             let asked = v1::AcceptBackupRequest { resource, ..Default::default() };
