@@ -115,7 +115,7 @@ pub struct Strategy {
     /// Whether hosts copy the data before an update. See [`State::copy_mode`](crate::State::copy_mode).
     pub before_update: Added<1860, crate::BeforeUpdate>,
     /// Whether updates begin outside maintenance windows. `respect_maintenance` prevails.
-    pub ignore_windows: Added<1840, bool>,
+    pub ignore_windows: Added<1848, bool>,
 }
 
 impl Strategy {

@@ -76,7 +76,7 @@ impl<'a> WindowQueue<'a> {
         {
             return None;
         }
-        let wait = self.maintenance.window_of(cluster, || self.is_away(name))?;
+        let wait = self.maintenance.window_of(cluster)?;
         let gets_only_secrets = state.target(tenant, row, name).is_some_and(|part| {
             let runs = row.revision_on(part);
             row.spec_at(runs).1.runs_like(&row.spec)

@@ -83,27 +83,30 @@ impl<'a> Maintenance<'a> {
 
     /// The wait of an update for the window of a cluster, if one is open or to come. Hosts whose windows never overlap
     /// would wait forever, so one open window is enough for them.
-    pub(crate) fn window_of(
-        &self,
-        cluster: &Cluster,
-        is_away: impl FnOnce() -> bool,
-    ) -> Option<WindowWait> {
-        if self.by_place.is_empty() {
-            return None;
-        }
-        let (mut hosts, never) = (self.verdicts(cluster), WindowWait::open_ended(NO_WINDOW));
-        hosts.retain(|host| host.has_window && host.closed.as_ref() != Some(&never));
+    pub(crate) fn window_of(&self, cluster: &Cluster) -> Option<WindowWait> {
+        let hosts = self.hosts_with_windows(cluster);
         let waits = hosts.iter().map(|host| host.closed.as_ref());
         let (first, last) = (waits.clone().min()?, waits.max()?);
-        if is_away() {
-            return Some(WindowWait::for_hosts());
-        }
         let calendars = hosts.iter().flat_map(|host| &host.calendars);
         let intervals = calendars.flat_map(|calendar| &calendar.intervals);
         let mut starts = intervals.map(|interval| interval.start.max(self.now));
         let overlap =
             first != last && starts.any(|time| hosts.iter().all(|host| host.is_open_at(time)));
         if overlap { last.cloned() } else { first.cloned() }
+    }
+
+    /// Whether a window of a cluster is open or to come.
+    pub(crate) fn has_window(&self, cluster: &Cluster) -> bool {
+        !self.hosts_with_windows(cluster).is_empty()
+    }
+
+    fn hosts_with_windows(&self, cluster: &Cluster) -> Vec<Verdict<'a>> {
+        if self.by_place.is_empty() {
+            return Vec::new();
+        }
+        let (mut hosts, never) = (self.verdicts(cluster), WindowWait::open_ended(NO_WINDOW));
+        hosts.retain(|host| host.has_window && host.closed.as_ref() != Some(&never));
+        hosts
     }
 
     fn verdicts(&self, cluster: &Cluster) -> Vec<Verdict<'a>> {

@@ -188,7 +188,7 @@ fn update_in_windows(cluster: &Cluster, steps: &mut Steps) {
     .ok();
     let is_new =
         |now: &[Vec<String>], host: usize| now[host].len() == 1 && now[host] != before[host];
-    until("the north is updated", 120, || (0..10).all(|host| is_new(&pids(cluster), host)));
+    until("the north is updated", 240, || (0..10).all(|host| is_new(&pids(cluster), host)));
     until("the south waits", 30, || status().contains("02:00 America/"));
     assert_eq!(pids(cluster)[10..], before[10..]);
     assert!(run(cluster, &["rollout", "resume", "till", "--now"]).ok().contains("no longer waits"));

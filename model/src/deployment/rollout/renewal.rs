@@ -13,17 +13,23 @@ pub(crate) fn update_waits(state: &State, tenant: &Name, row: &Deployment, now: 
     }
     let Some(rollout) = row.rollout.as_deref() else { return false };
     let waits_for_window = || {
-        let maintenance = Maintenance::new(state, tenant, now);
+        let (maintenance, strategy) = (Maintenance::new(state, tenant, now), &row.spec.strategy);
         let mut parts = state.deployment_clusters_of(tenant, &row.meta.name);
         parts.any(|(at, part)| {
             let cluster = state.cluster(tenant, &at.2).filter(|_| row.follows_updates(part));
-            cluster.is_some_and(|cluster| maintenance.of_cluster(cluster, true).is_some())
+            cluster.is_some_and(|cluster| {
+                if *strategy.respect_maintenance {
+                    return maintenance.of_cluster(cluster, true).is_some();
+                }
+                // An open window may close before the cluster's wave.
+                !*strategy.ignore_windows && maintenance.has_window(cluster)
+            })
         })
     };
     !row.spec.runs_like(row.stable_spec())
         && (rollout.phase == RolloutPhase::Paused
             || state.is_barred(tenant, Some(row), &row.spec)
-            || !*rollout.now && *row.spec.strategy.respect_maintenance && waits_for_window())
+            || !*rollout.now && waits_for_window())
 }
 
 /// The revision of the next spec that needs a copy. A secret that came in one command with a generation belongs to the

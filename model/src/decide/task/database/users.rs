@@ -4,6 +4,7 @@ use crate::{
     Deployment, Job, JobKey, Maintenance, Phase, Placement, State, Targets, TaskKey, Timestamp,
     WaveClusters, WaveRank, WindowWait, expected_workload,
     job::counts::{JobHealth, breakage, is_retryable, job_health, runs_current_spec},
+    limits::SMALL_FLEET_MAX,
 };
 use std::collections::BTreeSet;
 
@@ -66,7 +67,13 @@ impl<'a> DatabaseUsers<'a> {
 
     /// The longest soak among the first waves of their deployments.
     pub(super) fn soak_ms(&self) -> u64 {
-        self.deployments().filter_map(|row| Some(row.waves().first()?.soak_ms)).max().unwrap_or(0)
+        let soak_ms = |row: &Deployment| {
+            let parts = self.state.deployment_clusters_of(&self.target.tenant, &row.meta.name);
+            let default =
+                self.state.default_soak_ms(row, 1, parts.take(SMALL_FLEET_MAX + 1).count());
+            row.waves().first().map_or(0, |wave| wave.soak_ms).max(default)
+        };
+        self.deployments().map(soak_ms).max().unwrap_or(0)
     }
 
     pub(super) fn rank(&self) -> WaveRank {
