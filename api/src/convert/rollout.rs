@@ -164,6 +164,7 @@ pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
         is_unused: _,
         renewals: _,
         unproven_renewal: _,
+        overtaken: _,
         returns_data: _,
     } = rollout;
     let awaits_approval = rollout.awaits_approval();

@@ -9,6 +9,7 @@ mod choice;
 mod evidence;
 mod growth;
 mod outcome;
+mod overtaking;
 pub(crate) mod probation;
 mod removal;
 mod renewal;
@@ -130,6 +131,9 @@ pub struct Rollout {
     pub renewals: crate::Added<1815, BTreeSet<Revision>>,
     /// The copy of the stable spec with the present secrets, if no cluster ran it at the end of its renewal.
     pub unproven_renewal: crate::Added<1775, Option<Revision>>,
+    /// The workload revision of a proven update that this one has overtaken. Clusters may have run it for days, so a
+    /// failure takes none of them back to `stable`.
+    pub overtaken: crate::Added<1847, Option<Revision>>,
     /// Whether sites have restored their data from before `stable`, which would change that data again.
     pub returns_data: crate::Added<1891, bool>,
 }

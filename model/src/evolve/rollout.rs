@@ -47,7 +47,8 @@ impl StateWriter<'_> {
             row.rollout = Added::default();
         } else {
             let runs = parts.iter().map(|(_, part)| before.revision_on(part));
-            let needed: BTreeSet<Revision> = runs.chain([stable]).collect();
+            let overtaken = self.state.overtaken_update(before, &row.spec);
+            let needed: BTreeSet<Revision> = runs.chain([stable]).chain(overtaken).collect();
             let earlier = before.unpinned_specs().filter(|(at, ..)| needed.contains(at));
             let earlier = earlier.map(|(revision, generation, spec)| EarlierSpec {
                 revision,
@@ -69,11 +70,12 @@ impl StateWriter<'_> {
                 phase: RolloutPhase::Updating,
                 reason: String::new(),
                 began: Added::default(),
-                now: Added::default(),
+                now: self.state.continues_rollback(before, &row.spec).into(),
                 waiting: Added::default(),
                 halt: Added::default(),
                 has_run: Added::default(),
                 unproven_renewal: Added::default(),
+                overtaken: overtaken.into(),
                 returns_data: before.rollout.as_ref().is_some_and(|last| *last.returns_data).into(),
                 replaces_newer: before
                     .rollout
@@ -82,8 +84,14 @@ impl StateWriter<'_> {
                     .into(),
             }));
         }
+        self.keep_specs(tenant, before, row);
+    }
+
+    /// Keeps each cluster on its spec at the begin of a rollout. Without one, all get the new spec.
+    fn keep_specs(&mut self, tenant: &Name, before: &Deployment, row: &Deployment) {
+        let name = &before.meta.name;
         let (mut urgent, mut others) = (Vec::new(), Vec::new());
-        for (at, part) in parts {
+        for (at, part) in targeted(self.state, tenant, name) {
             let runs = if row.rollout.is_some() {
                 before.revision_on(part)
             } else {
@@ -218,6 +226,10 @@ impl StateWriter<'_> {
         {
             return Changes::new();
         }
+        // The clusters keep several versions, so it stays paused.
+        if let Some(changes) = self.state.return_to_overtaken(tenant, row) {
+            return changes;
+        }
         rollout.phase = RolloutPhase::Held;
         if row.restart.as_ref().is_some_and(|restart| restart.renews.is_some()) {
             self.change_deployment(tenant, deployment, |row| row.restart.0 = None);
@@ -348,7 +360,7 @@ fn begun(state: &State, (tenant, row): (&Name, &Deployment), wave: u32, names: &
 fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Rollout) -> Changes {
     let runs = row.workload_revision;
     let flapping = flapping_jobs(state, tenant, row);
-    if rollout.phase == RolloutPhase::Held {
+    if rollout.phase == RolloutPhase::Held || state.has_returned_to_overtaken(tenant, row) {
         (rollout.wave, rollout.began, rollout.has_run, rollout.promoted) = Default::default();
     }
     rollout.phase = RolloutPhase::Updating;

@@ -38,7 +38,8 @@ impl Rollout {
 impl Deployment {
     /// The record of its rollout, if that finishes now and brings another version or other settings.
     pub(crate) fn finishing_update(&self, at: Timestamp) -> Option<FinishedUpdate> {
-        let (replaced, _) = self.spec_at(self.rollout.as_ref()?.stable);
+        let rollout = self.rollout.as_ref()?;
+        let (replaced, _) = self.spec_at(rollout.overtaken.unwrap_or(rollout.stable));
         let revision = self.workload_revision;
         self.rolls_forward().then_some(FinishedUpdate { revision, replaced, at })
     }

@@ -1,0 +1,66 @@
+//! What a rollout inherits from the unfinished one that it replaces.
+
+use super::{RolloutPhase, evidence::has_update};
+use crate::{Deployment, DeploymentSpec, Name, PartChange, Revision, State};
+
+impl State {
+    /// The proven update beyond the stable spec that clusters keep if the `next` spec fails.
+    pub(crate) fn overtaken_update(
+        &self,
+        row: &Deployment,
+        next: &DeploymentSpec,
+    ) -> Option<Revision> {
+        let stable = row.stable_spec();
+        if self.is_before(18) || next.runs_like(stable) {
+            return None;
+        }
+        let rollout = row.rollout.as_deref()?;
+        let is_proven = *rollout.has_run
+            && !matches!(rollout.phase, RolloutPhase::Paused | RolloutPhase::Held)
+            && !row.has_approval_ahead()
+            && !row.spec.runs_like(stable);
+        if is_proven { Some(row.workload_revision) } else { *rollout.overtaken }
+    }
+
+    /// Returns the clusters that a failed update has reached to that one, unless production may no longer get it. Queued
+    /// clusters leave their wave, or a second attempt would reach them all untried.
+    pub(crate) fn return_to_overtaken(
+        &self,
+        tenant: &Name,
+        row: &Deployment,
+    ) -> Option<Vec<(Name, PartChange)>> {
+        let overtaken = row.rollout.as_ref()?.overtaken.0?;
+        if self.is_barred(tenant, Some(row), row.spec_at(overtaken).1) {
+            return None;
+        }
+        let changes =
+            self.deployment_clusters_of(tenant, &row.meta.name).filter_map(|(at, part)| {
+                let runs = if has_update(row, part) {
+                    row.pins.way_back(&at.2, overtaken)
+                } else {
+                    part.queued.is_some().then(|| row.revision_on(part))?
+                };
+                let change = PartChange::Release { runs, awaited: Some(false), clears_wave: false };
+                Some((at.2.clone(), change))
+            });
+        Some(changes.collect())
+    }
+
+    /// Whether that has happened, so that a second attempt begins with the first wave.
+    pub(crate) fn has_returned_to_overtaken(&self, tenant: &Name, row: &Deployment) -> bool {
+        let mut parts = self.deployment_clusters_of(tenant, &row.meta.name);
+        row.rollout
+            .as_ref()
+            .is_some_and(|rollout| rollout.overtaken.is_some() && rollout.has_failed())
+            && !parts.any(|(_, part)| has_update(row, part))
+    }
+
+    /// Whether the `next` spec only adds a secret, a label or a restart to a rollback, which must not begin to wait.
+    pub(crate) fn continues_rollback(&self, row: &Deployment, next: &DeploymentSpec) -> bool {
+        !self.is_before(18)
+            && row.rollout.as_ref().is_some_and(|rollout| *rollout.now)
+            && row.rolled_back_revisions().is_some()
+            && row.spec.runs_like(next)
+            && !next.runs_like(row.stable_spec())
+    }
+}
