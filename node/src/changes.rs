@@ -20,7 +20,7 @@ pub(crate) mod drift;
 mod dry_run;
 pub(crate) mod folder;
 mod images;
-pub(crate) mod last_host;
+mod last_host;
 mod lookup;
 mod losses;
 mod manifests;

@@ -167,6 +167,21 @@ impl ResourceApi {
         answer.map(Response::new).map_err(|rejection| grpc_status::of_decision(&rejection))
     }
 
+    /// Rejects whole resources that take away more than `allow_removal` allows. An invalid command is rejected later.
+    pub(crate) async fn check_consent<T: Message>(
+        &self,
+        call: &AuthorizedCall<T>,
+        command: &Result<Command, Rejection>,
+        allow_removal: &[i32],
+        options: &WriteOptions<'_>,
+    ) -> Result<(), Status> {
+        let Ok(command) = command else { return Ok(()) };
+        let allowed = Consent::of(allow_removal, options.validate_only);
+        let checked =
+            consent::check_command(&self.context, call, command, allowed, options.request_id);
+        Box::pin(checked).await
+    }
+
     /// [`ResourceApi::changed`] for a deletion of one kind.
     pub(crate) async fn deleted(
         &self,
@@ -185,7 +200,6 @@ impl ResourceApi {
                     .into_iter()
                     .chain(of_required)
                     .chain(of_people)
-                    .chain(crate::changes::last_host::of_deletion(state, &call.request))
                     .chain(crate::changes::backups::of_deletion(state, &call.request.resource))
                     .chain(crate::changes::drift::warning(state, &call.request.resource)),
             )
@@ -201,15 +215,18 @@ impl ResourceApi {
         call: &AuthorizedCall<v1::DeleteRequest>,
         kind: v1::Kind,
     ) -> Result<Vec<v1::DeployReport>, Status> {
-        if !matches!(kind, v1::Kind::Tenant | v1::Kind::Cluster | v1::Kind::Deployment) {
+        use v1::Kind::{Cluster, Deployment, Host, Tenant};
+        let allowed = Consent::of(&call.request.allow_removal, call.request.validate_only);
+        if !matches!(kind, Tenant | Host | Cluster | Deployment)
+            || allowed.as_ref().is_some_and(Consent::allows_all)
+        {
             return Ok(Vec::new());
         }
-        let v1::DeleteRequest { resource, allow_removal, validate_only, .. } = &call.request;
         self.context.linearize(call.deadline).await?;
         let (state, now) = self.context.fork();
-        let reports = consent::of_deletion(&state, resource, now);
-        if let Some(consent) = Consent::of(allow_removal, *validate_only) {
-            consent.check(&reports).map_err(rejected)?;
+        let reports = consent::of_deletion(&state, &call.request, now);
+        if let Some(allowed) = allowed {
+            allowed.check(&reports).map_err(rejected)?;
         }
         Ok(reports)
     }

@@ -143,8 +143,7 @@ impl OperatorClient {
     ) -> WriteOutcome {
         let document = |key: &&str| v1::Document { draft: Some(Draft::Tenant(draft(key, value))) };
         let (documents, request_id) = (keys.iter().map(document).collect(), request_id.to_owned());
-        let request =
-            v1::ApplyRequest { documents, validate_only: false, request_id, at_revision: 0 };
+        let request = v1::ApplyRequest { documents, request_id, ..Default::default() };
         let mut client = ApplyClient::new(self.nodes[node].clone());
         match timeout(self.limit, client.apply(self.told(request))).await {
             Ok(Ok(outcome)) => WriteOutcome::Done(outcome.into_inner().revision),

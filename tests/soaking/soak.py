@@ -70,7 +70,12 @@ class Soak:
 
     def next_stack(self, edits: str, flaw: str) -> Stack:
         """Each edit, as in `store+port`, switches one feature of the newest version."""
-        self.stack = Stack(self.stack.version + 1, self.stack.edits ^ (frozenset(edits.split("+")) - {"none"}), flaw)
+        ignored = {"none"}
+        if not self.fleet.is_upgraded():
+            # The CLI of the last release cannot consent to the removal of a service.
+            ignored |= {"store", "front", "extra", "setup"}
+            flaw = "store" if flaw == "setup" else flaw
+        self.stack = Stack(self.stack.version + 1, self.stack.edits ^ (frozenset(edits.split("+")) - ignored), flaw)
         self.intent.stacks[self.stack.version] = self.stack
         return self.stack
 

@@ -8,7 +8,7 @@ mod send;
 mod sources;
 
 pub(super) use plan::{Arguments as PlanArguments, run as plan};
-pub(super) use send::{send, send_manifests, send_patch};
+pub(super) use send::{send, send_manifests};
 
 use crate::{
     command::{Session, image, wait::WaitFlag},

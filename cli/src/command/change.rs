@@ -92,16 +92,6 @@ impl Session {
         self.send_change(self.may_ask(), send).await
     }
 
-    /// Like [`Session::guarded_change`]. One that `removes_hosts` is also tried without a terminal, because it needs
-    /// consent if it stops a cluster.
-    pub(super) async fn change_of_hosts<A: ChangeResponse>(
-        &self,
-        removes_hosts: bool,
-        send: impl AsyncFn(bool, u64) -> Result<A, Failure>,
-    ) -> Result<A, Failure> {
-        self.send_change(self.may_ask() || removes_hosts && !self.yes, send).await
-    }
-
     /// Like [`Session::guarded_change`], but it names the data that jobs lose even if it does not ask.
     pub(super) async fn change_naming_data<A: ChangeResponse>(
         &self,
@@ -138,14 +128,8 @@ impl Session {
 
     /// Shows what a tried change costs, and asks if it can. Returns the revision of the confirmed plan; 0 without a question.
     fn review(&self, tried: &impl ChangeResponse) -> Result<u64, Failure> {
-        let find = |code: &str| tried.warnings().iter().find(|warning| warning.code == code);
-        let has = |code: &str| find(code).is_some();
-        if let Some(stop) = find("STOPS_CLUSTER").filter(|_| !self.yes && !self.may_ask()) {
-            require_consent(&stop.message)?;
-        }
-        let of_warning = if has("STOPS_CLUSTER") {
-            Some("this leaves a cluster without a host")
-        } else if has("DELETES_CLAIMS") || has("UNINSTALLS") {
+        let has = |code: &str| tried.warnings().iter().any(|warning| warning.code == code);
+        let of_warning = if has("DELETES_CLAIMS") || has("UNINSTALLS") {
             Some("this uninstalls Helm releases")
         } else if has("DATA_REPLACED") {
             Some("this sets aside the data that was written since the update")
@@ -163,7 +147,14 @@ impl Session {
             is_allowed(loss)
                 && !matches!(loss.consent(), v1::RemovalKind::Variable | v1::RemovalKind::Edit)
         };
-        let forecast = tried.forecast().filter(|_| !losses().any(stops_jobs));
+        let has_more = |forecast: &v1::Forecast| {
+            let mut fates = forecast.losses.iter().map(v1::DataLoss::fate);
+            forecast.moves > 0
+                || fates
+                    .any(|fate| matches!(fate, v1::DataFate::Deleted | v1::DataFate::LeftBehind))
+        };
+        let forecast =
+            tried.forecast().filter(|forecast| has_more(forecast) || !losses().any(stops_jobs));
         let parts = [
             report::question(losses().filter(|loss| !is_allowed(loss))),
             of_warning.map(str::to_owned),
@@ -193,6 +184,13 @@ impl Session {
     pub(super) fn say_reports(&self, reports: &[v1::DeployReport]) {
         if !self.printer.is_structured() || reports.iter().any(|own| !own.losses.is_empty()) {
             say_reports(reports, &self.done("removed"));
+        }
+    }
+
+    /// Prints the losses of a plan before a question that its caller asks.
+    pub(super) fn say_planned_losses(&self, reports: &[v1::DeployReport]) {
+        if self.may_ask() || self.dry_run {
+            say_reports(reports, "would be removed");
         }
     }
 

@@ -310,7 +310,7 @@ async fn ask(
             }
         }
     };
-    session.change_of_hosts(kind == ResourceKind::Host, send).await
+    session.guarded_change(send).await
 }
 
 #[cfg(test)]

@@ -109,10 +109,8 @@ impl Patch {
             now: self.now,
             ..Default::default()
         };
-        let members = self.manifest["spec"].get("members");
-        let removes_hosts = members.is_some_and(|to| to.is_null() || to.get("$remove").is_some());
-        let response = apply::send_patch(session, request, removes_hosts).await;
-        let response = response.map_err(Failure::without_location)?;
+        let response =
+            apply::send_manifests(session, request).await.map_err(Failure::without_location)?;
         apply::print(session, &response)?;
         self.wait.for_change(session, &response).await.map(|()| response.revision)
     }

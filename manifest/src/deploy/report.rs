@@ -48,7 +48,7 @@ pub fn report(
 /// The consent that a kind of loss needs.
 fn consent_for(kind: LossKind) -> RemovalKind {
     match kind {
-        LossKind::Clusters => RemovalKind::Cluster,
+        LossKind::Clusters | LossKind::LastHost => RemovalKind::Cluster,
         LossKind::Project | LossKind::Services => RemovalKind::Service,
         LossKind::Volumes | LossKind::Data => RemovalKind::Volume,
         LossKind::Variables | LossKind::Environment | LossKind::Files => RemovalKind::Variable,

@@ -1,14 +1,23 @@
 //! Puts the losses of a request into its reports, and rejects a request that has not consented to them.
 
-use super::losses::{Comparison, Found, Freezes, Loss, Thing, has_freeze, volume_name};
+use super::{
+    last_host,
+    losses::{Comparison, Found, Freezes, Loss, Thing, has_freeze, volume_name},
+};
 use api::{
     reason::NOT_CONFIRMED,
     v1::{self, LossKind, RemovalKind},
 };
 use manifest::deploy::{counted, loss};
 use model::{Class, Command, DriverKind, Key, Name, Rejection, State, Timestamp};
-use node_core::grpc_status::rejection;
+use node_core::{
+    NodeContext,
+    access::AuthorizedCall,
+    grpc_status::{rejected, rejection},
+    validation_time::ValidationTime,
+};
 use std::collections::{BTreeMap, BTreeSet};
+use tonic::Status;
 
 /// Most reports that a rejection lists.
 const REPORTS_SHOWN: usize = 10;
@@ -28,6 +37,12 @@ impl Consent {
     pub(super) fn with_now(mut self, now: bool) -> Self {
         self.0.extend(now.then_some(RemovalKind::Frozen));
         self
+    }
+
+    /// Whether no loss could be rejected, so that none has to be found.
+    pub(crate) fn allows_all(&self) -> bool {
+        let mut kinds = (1..).map_while(|number: i32| RemovalKind::try_from(number).ok());
+        kinds.all(|kind| self.0.contains(&kind))
     }
 
     /// Rejects the losses of other kinds.
@@ -54,9 +69,54 @@ impl Consent {
         };
         let kinds = Vec::from_iter(missing.into_iter().map(word)).join(",");
         let message = format!("nothing changed, because this removes {}", parts.join("; and "));
-        let remedy = format!("if that is intended, add --allow-removal {kinds}");
+        let remedy = format!(
+            "if that is intended, add --allow-removal {kinds}; the CLI has this flag since 0.18"
+        );
         Err(rejection(Class::FailedPrecondition, NOT_CONFIRMED, &message, &remedy))
     }
+}
+
+/// Tries a command with whole resources, and rejects the losses that `consent` lacks.
+pub(crate) async fn check_command<T: api::json::Message>(
+    context: &NodeContext,
+    call: &AuthorizedCall<T>,
+    command: &Command,
+    consent: Option<Consent>,
+    request_id: &str,
+) -> Result<(), Status> {
+    let can_lose = |member: &Command| {
+        matches!(member, Command::ApplyDeployment { .. } | Command::ApplyCluster { .. })
+    };
+    let consent = consent.filter(|consent| !consent.allows_all());
+    let Some(consent) = consent.filter(|_| command.members().iter().any(can_lose)) else {
+        return Ok(());
+    };
+    context.linearize(call.deadline).await?;
+    let (mut before, _) = context.fork();
+    let exists = |member: &Command| match member {
+        Command::ApplyDeployment { tenant, draft, .. } => {
+            before.deployment(tenant, &draft.name).is_some()
+        }
+        Command::ApplyCluster { tenant, draft, .. } => {
+            before.cluster(tenant, &draft.name).is_some()
+        }
+        _ => false,
+    };
+    let is_repeated =
+        call.request_id(context, request_id)?.is_some_and(|id| before.answer_to(&id).is_some());
+    if is_repeated || !command.members().iter().any(exists) {
+        return Ok(());
+    }
+    let (node, caller, command) = (context.clone(), call.caller.clone(), command.clone());
+    let check = move || {
+        before.finish_work_for(command.members());
+        let (mut after, mut reports) = (before.clone(), Vec::new());
+        let (_, rows) = node.try_on(&mut after, caller, &command, &ValidationTime::default());
+        let keys = rows.into_iter().map(|row| row.key).filter(is_cause).collect();
+        add_losses(&mut reports, [&before, &after], command.members(), &keys);
+        consent.check(&reports)
+    };
+    context.plan(call, check).await?.0.map_err(rejected)
 }
 
 /// Whether the comparison needs the key of a changed row. The rows of jobs and of a deployment's clusters follow from these.
@@ -87,6 +147,11 @@ pub(super) fn add_losses(
 ) {
     let mut deployed = BTreeMap::<&Name, Vec<Name>>::new();
     for command in commands {
+        if let Command::ApplyCluster { tenant, draft, .. } = command
+            && let Some(loss) = last_host::of_members(before, after, tenant, &draft.name)
+        {
+            add(reports, format!("tenants/{tenant}/clusters/{}", draft.name), vec![loss]);
+        }
         if let Command::ApplyDeployment { tenant, draft, .. } = command
             && let Some(was) = before.deployment(tenant, &draft.name)
             && let Some(is) = after.deployment(tenant, &draft.name)
@@ -134,15 +199,15 @@ fn add(reports: &mut Vec<v1::DeployReport>, resource: String, mut losses: Vec<v1
 /// The loss of a cluster includes all that the deployment has there.
 fn of_deployment(found: &Found, deployment: &Name, noun: &str) -> Vec<v1::DeployLoss> {
     let left = found.left.get(deployment).cloned().unwrap_or_default();
-    let (mut services, mut volumes) = (Vec::new(), Vec::new());
+    let (mut services, mut displaced, mut volumes) = (Vec::new(), Vec::new(), Vec::new());
     for ((thing, loss), clusters) in &found.losses {
-        if *loss != Loss::Removed || thing.owner() != Some(deployment) || clusters.is_subset(&left)
-        {
+        if thing.owner() != Some(deployment) || clusters.is_subset(&left) {
             continue;
         }
-        match thing {
-            Thing::Application { name, .. } => services.push(name.to_string()),
-            Thing::Volume { id, .. } => volumes.push(volume_name(id)),
+        match (thing, loss) {
+            (Thing::Application { name, .. }, Loss::Removed) => services.push(name.to_string()),
+            (Thing::Application { name, .. }, Loss::Displaced) => displaced.push(name.to_string()),
+            (Thing::Volume { id, .. }, Loss::Removed) => volumes.push(volume_name(id)),
             _ => {}
         }
     }
@@ -150,6 +215,9 @@ fn of_deployment(found: &Found, deployment: &Name, noun: &str) -> Vec<v1::Deploy
     let unmounted = |names: &[String]| format!("{}, whose data stays", counted("volume", names));
     let all = [
         loss(LossKind::Services, services, |names| counted(noun, names)),
+        loss(LossKind::Services, displaced, |names| {
+            format!("{} on hosts that no longer fit", counted(noun, names))
+        }),
         loss(LossKind::Clusters, clusters, |names| counted("cluster", names)),
         loss(LossKind::Volumes, volumes, unmounted),
     ];
@@ -157,20 +225,24 @@ fn of_deployment(found: &Found, deployment: &Name, noun: &str) -> Vec<v1::Deploy
 }
 
 /// The losses of a deletion that its name does not imply.
-pub(crate) fn of_deletion(state: &State, resource: &str, now: Timestamp) -> Vec<v1::DeployReport> {
-    let Ok(key) = api::resource::parse("resource", resource) else { return Vec::new() };
-    let (Key::Tenant(tenant) | Key::Cluster(tenant, _) | Key::Deployment(tenant, _)) = &key else {
-        return Vec::new();
-    };
-    let mut losses = Vec::new();
-    if matches!(key, Key::Tenant(_)) {
-        losses.extend(data_of(state, tenant));
-    }
-    if has_freeze(state, tenant) {
+pub(crate) fn of_deletion(
+    state: &State,
+    request: &v1::DeleteRequest,
+    now: Timestamp,
+) -> Vec<v1::DeployReport> {
+    let Ok(key) = api::resource::parse("resource", &request.resource) else { return Vec::new() };
+    let mut losses = Vec::from_iter(match &key {
+        Key::Tenant(tenant) => data_of(state, tenant),
+        Key::Host(tenant, host) => last_host::of_deletion(state, tenant, host, request.force),
+        _ => None,
+    });
+    if let Key::Tenant(tenant) | Key::Cluster(tenant, _) | Key::Deployment(tenant, _) = &key
+        && has_freeze(state, tenant)
+    {
         losses.extend(frozen(&frozen_clusters(state, tenant, &key, now)));
     }
     let mut reports = Vec::new();
-    add(&mut reports, resource.to_owned(), losses);
+    add(&mut reports, request.resource.clone(), losses);
     reports
 }
 

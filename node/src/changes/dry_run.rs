@@ -1,8 +1,7 @@
 //! Tries changed resources one after the other on a fork of the state, and makes one command of them.
 
 use super::{
-    consent, deleted_releases, last_host, people, required, restart, secrets::missing_seeds,
-    warnings,
+    consent, deleted_releases, people, required, restart, secrets::missing_seeds, warnings,
 };
 use api::{convert::schedule::DraftSchedule, json::Schema, v1};
 use manifest::{Change, Present, Target, import::compose::Inputs};
@@ -263,10 +262,9 @@ impl DryRun {
         let warnings =
             warnings.flat_map(|(tenant, name)| warnings::of_deployment(&self.after, tenant, name));
         let of_clusters = self.commands.iter().filter_map(|command| match command {
-            Command::ApplyCluster { tenant, draft, .. } => Some(
-                [warnings::of_cluster, last_host::of_members]
-                    .map(|of| of(&self.before, &self.after, tenant, &draft.name)),
-            ),
+            Command::ApplyCluster { tenant, draft, .. } => {
+                warnings::of_cluster(&self.before, &self.after, tenant, &draft.name)
+            }
             _ => None,
         });
         let routed = self.commands.iter().filter_map(|command| match command {
@@ -294,7 +292,7 @@ impl DryRun {
                 .chain(labels::warnings(&self.after, &self.commands))
                 .chain(node_fleet::grants::warnings(&self.after, &self.commands))
                 .chain(labels::waits([&self.before, &self.after], &self.commands))
-                .chain(of_clusters.flatten().flatten())
+                .chain(of_clusters)
                 .chain(of_charts)
                 .chain(commands().filter_map(|command| people::of_change(&self.before, command)))
                 .chain(

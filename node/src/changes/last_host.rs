@@ -1,12 +1,10 @@
-//! Finds the changes that take its last host from a cluster with running jobs. The CLI makes them only with consent.
+//! Finds the changes that take its last host from a cluster with running jobs.
 
 use api::v1;
-use model::{Host, HostState, Key, Name, State};
+use manifest::deploy::{listed, loss};
+use model::{Host, HostState, Name, State};
 use node_fleet::counted;
 use std::collections::BTreeSet;
-
-/// Most deployments that the warning names.
-const NAMED_MAX: usize = 5;
 
 /// The members of a cluster that may have jobs.
 fn members<'a>(state: &'a State, tenant: &Name, cluster: &Name) -> Vec<&'a Name> {
@@ -16,8 +14,8 @@ fn members<'a>(state: &'a State, tenant: &Name, cluster: &Name) -> Vec<&'a Name>
     rows.map(|row| &row.meta.name).collect()
 }
 
-/// The warning for a cluster that is left without a host. With `force`, hosts out of contact are known to be gone.
-fn of_stop(state: &State, tenant: &Name, cluster: &Name, force: bool) -> Option<v1::Warning> {
+/// The loss of a cluster that is left without a host. With `force`, hosts out of contact are known to be gone.
+fn of_stop(state: &State, tenant: &Name, cluster: &Name, force: bool) -> Option<v1::DeployLoss> {
     let may_run = |row: &Host| {
         row.state != HostState::Untrusted && !row.declared_lost && (row.is_connected() || !force)
     };
@@ -26,26 +24,23 @@ fn of_stop(state: &State, tenant: &Name, cluster: &Name, force: bool) -> Option<
         ordered.any(|copy| state.host(tenant, &copy.host).is_some_and(may_run))
     });
     let owners: Vec<&str> = running.map(|(key, _)| key.deployment.as_str()).collect();
-    let names = Vec::from_iter(BTreeSet::from_iter(owners.iter().copied()));
-    let more = if names.len() > NAMED_MAX { ", ..." } else { "" };
-    (!owners.is_empty()).then(|| v1::Warning {
-        resource: format!("tenants/{tenant}/clusters/{cluster}"),
-        code: "STOPS_CLUSTER".to_owned(),
-        message: format!(
-            "this leaves cluster {cluster} without a host and stops {} of {}{more}",
-            counted(owners.len(), "job"),
-            names[..names.len().min(NAMED_MAX)].join(", ")
-        ),
+    let names =
+        BTreeSet::from_iter(owners.iter().copied()).into_iter().map(str::to_owned).collect();
+    loss(v1::LossKind::LastHost, names, |names| {
+        let jobs = counted(owners.len(), "job");
+        format!("the last host of cluster {cluster}, which stops {jobs} of {}", listed(names))
     })
 }
 
-pub(crate) fn of_deletion(state: &State, request: &v1::DeleteRequest) -> Option<v1::Warning> {
-    let Ok(Key::Host(tenant, host)) = api::resource::parse("resource", &request.resource) else {
-        return None;
-    };
-    let cluster = state.cluster_of(&tenant, &host)?;
-    let is_last = members(state, &tenant, cluster) == [&host];
-    is_last.then(|| of_stop(state, &tenant, cluster, request.force))?
+pub(super) fn of_deletion(
+    state: &State,
+    tenant: &Name,
+    host: &Name,
+    force: bool,
+) -> Option<v1::DeployLoss> {
+    let cluster = state.cluster_of(tenant, host)?;
+    let is_last = members(state, tenant, cluster) == [host];
+    is_last.then(|| of_stop(state, tenant, cluster, force))?
 }
 
 pub(super) fn of_members(
@@ -53,7 +48,7 @@ pub(super) fn of_members(
     after: &State,
     tenant: &Name,
     cluster: &Name,
-) -> Option<v1::Warning> {
+) -> Option<v1::DeployLoss> {
     let has_host = |state: &State| !members(state, tenant, cluster).is_empty();
     (has_host(before) && !has_host(after)).then(|| of_stop(before, tenant, cluster, false))?
 }
@@ -65,12 +60,10 @@ mod tests {
     use node_core::testing::{draft, host, name};
     use node_fleet::testing::Fleet;
 
-    const STOPS: &str = "this leaves cluster c01 without a host and stops 1 job of shop";
+    const STOPS: &str = "the last host of cluster c01, which stops 1 job of shop";
 
     fn deletion(fleet: &Fleet, force: bool) -> Option<String> {
-        let resource = "tenants/acme/hosts/h01".to_owned();
-        let request = v1::DeleteRequest { resource, force, ..Default::default() };
-        of_deletion(&fleet.state, &request).map(|warning| warning.message)
+        of_deletion(&fleet.state, &fleet.tenant, &name("h01"), force).map(|loss| loss.text)
     }
 
     fn set_members(fleet: &mut Fleet, hosts: &[&str]) -> Option<String> {
@@ -78,8 +71,7 @@ mod tests {
         draft.labels.insert("kind".to_owned(), "shop".to_owned());
         let spec = ClusterSpec::of(hosts.iter().copied().map(name).collect());
         fleet.user(Command::ApplyCluster { tenant: name("acme"), draft, spec });
-        let warning = of_members(&before, &fleet.state, &fleet.tenant, &name("c01"));
-        warning.map(|warning| warning.message)
+        of_members(&before, &fleet.state, &fleet.tenant, &name("c01")).map(|loss| loss.text)
     }
 
     #[test]

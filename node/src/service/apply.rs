@@ -33,8 +33,13 @@ impl Service for Apply {
         request: Request<v1::ApplyRequest>,
     ) -> Result<Response<v1::ApplyResponse>, Status> {
         let call = self.0.context.granted(request)?;
-        let v1::ApplyRequest { mut documents, validate_only, request_id, at_revision } =
-            call.request.clone();
+        let v1::ApplyRequest {
+            mut documents,
+            validate_only,
+            request_id,
+            at_revision,
+            allow_removal,
+        } = call.request.clone();
         let batch = |documents: Vec<v1::Document>| {
             api::convert::draft::batch(documents).map(|command| match command {
                 Command::Batch(commands) if at_revision > 0 => {
@@ -67,6 +72,7 @@ impl Service for Apply {
             commands.extend(missing_seeds(&self.0.context, &self.0.context.fork().0, commands)?);
         }
         let options = WriteOptions { validate_only, request_id: &request_id };
+        self.0.check_consent(&call, &command, &allow_removal, &options).await?;
         let (outcome, forecast) = self.0.change(&call, command, options).await?;
         let answer = api::convert::outcome::apply_response(&outcome);
         let answer = answer.map(|answer| v1::ApplyResponse { forecast, ..answer });

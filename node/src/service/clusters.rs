@@ -72,11 +72,12 @@ impl Service for Clusters {
         request: Request<v1::ApplyClusterRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        let v1::ApplyClusterRequest { cluster, validate_only, request_id } = &call.request;
+        let v1::ApplyClusterRequest { cluster, validate_only, request_id, allow_removal } =
+            &call.request;
         let command = draft::apply(cluster.clone().map(Draft::Cluster));
-        self.0
-            .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
-            .await
+        let options = WriteOptions { validate_only: *validate_only, request_id };
+        self.0.check_consent(&call, &command, allow_removal, &options).await?;
+        self.0.changed(&call, command, options).await
     }
 
     async fn delete(

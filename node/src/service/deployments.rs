@@ -119,11 +119,12 @@ impl Service for Deployments {
         request: Request<v1::ApplyDeploymentRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        let v1::ApplyDeploymentRequest { deployment, validate_only, request_id } = &call.request;
+        let v1::ApplyDeploymentRequest { deployment, validate_only, request_id, allow_removal } =
+            &call.request;
         let command = draft::apply(deployment.clone().map(Draft::Deployment));
-        self.0
-            .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
-            .await
+        let options = WriteOptions { validate_only: *validate_only, request_id };
+        self.0.check_consent(&call, &command, allow_removal, &options).await?;
+        self.0.changed(&call, command, options).await
     }
 
     async fn deploy(

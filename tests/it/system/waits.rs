@@ -182,8 +182,8 @@ fn change_of_members_waits_until_the_jobs_run_on_them() {
     assert_ne!(first, second);
     for verb in ["cluster remove-host north", "delete host"] {
         let unasked = muster(&cluster, &format!("{verb} {second}"));
-        let says = |words: &str| unasked.stderr.contains(words);
-        assert!(unasked.code == 1 && says("stops 1 job of till") && says("--yes"), "{unasked:?}");
+        let says = |words: &str| unasked.code == 1 && unasked.stderr.contains(words);
+        assert!(says("stops 1 job of till") && says("--allow-removal cluster"), "{unasked:?}");
     }
     assert_eq!(host(), second);
     let nowhere = muster(&cluster, &format!("cluster remove-host north {second} --yes --wait 1s"));

@@ -12,19 +12,10 @@ pub(in crate::command) async fn send_manifests(
     session: &Session,
     request: v1::ApplyManifestsRequest,
 ) -> Result<v1::ApplyResponse, Failure> {
-    send_patch(session, request, false).await
-}
-
-/// Like [`send_manifests`], for a caller that knows whether the change takes hosts from a cluster.
-pub(in crate::command) async fn send_patch(
-    session: &Session,
-    request: v1::ApplyManifestsRequest,
-    removes_hosts: bool,
-) -> Result<v1::ApplyResponse, Failure> {
     // The control nodes fetch the charts of an import themselves, which may take long.
     let is_slow = !request.data.is_empty()
         || request.files.iter().any(|file| manifest::import::is_foreign(&file.text));
-    let sent = session.change_of_hosts(removes_hosts, async |validate_only, confirmed| {
+    let sent = session.guarded_change(async |validate_only, confirmed| {
         let request = v1::ApplyManifestsRequest {
             validate_only,
             request_id: request_id()?,
@@ -44,7 +35,7 @@ pub(in crate::command) async fn send_patch(
     sent.await
 }
 
-pub(super) async fn call(
+async fn call(
     session: &Session,
     request: &v1::ApplyManifestsRequest,
     is_slow: bool,
@@ -58,17 +49,14 @@ pub(super) async fn call(
 }
 
 /// Applies one complete resource.
-pub(in crate::command) async fn send(
-    session: &Session,
-    draft: Draft,
-) -> Result<v1::ApplyResponse, Failure> {
+pub(in crate::command) async fn send(session: &Session, draft: Draft) -> Result<v1::ApplyResponse, Failure> {
     let sent = session.guarded_change(async |validate_only, confirmed| {
-        let documents = vec![v1::Document { draft: Some(draft.clone()) }];
         let request = v1::ApplyRequest {
-            documents,
+            documents: vec![v1::Document { draft: Some(draft.clone()) }],
             validate_only,
             request_id: request_id()?,
             at_revision: confirmed,
+            allow_removal: session.allow_removal(confirmed),
         };
         session.client.change(rpc::apply::Apply, request).await
     });

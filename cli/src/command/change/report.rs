@@ -42,6 +42,7 @@ pub(super) fn question<'a>(losses: impl Iterator<Item = &'a v1::DeployLoss>) -> 
             LossKind::Volumes => ("a volume", "volumes"),
             LossKind::Frozen => ("jobs during a freeze", "jobs during a freeze"),
             LossKind::Edits => ("an edit", "edits"),
+            LossKind::LastHost => ("the last host of a cluster", "the last host of a cluster"),
             LossKind::Data => return Some("this deletes data permanently".to_owned()),
             LossKind::Overrides => ("overrides", "overrides"),
             LossKind::Variables | LossKind::Environment | LossKind::SiteValues => {

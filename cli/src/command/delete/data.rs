@@ -88,7 +88,7 @@ pub(super) async fn with_volumes(
             request_id,
             volumes: true,
             keep_releases: false,
-            allow_removal: session.allow_removal(0),
+            allow_removal: session.allow_removal(at_revision),
         };
         session.client.change(rpc::deployments::Delete, request).await
     };
@@ -100,6 +100,7 @@ pub(super) async fn with_volumes(
         Err(failure) => return Err(kind.with_suggestion(&session.client, name, failure).await),
     };
     session.warn(&outcome.warnings);
+    session.say_planned_losses(&outcome.reports);
     match outcome
         .warnings
         .iter()

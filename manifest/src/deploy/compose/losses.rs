@@ -35,6 +35,9 @@ struct Record {
     variables: BTreeSet<String>,
     /// The variables of services that came from an `env_file`.
     of_env_files: BTreeSet<String>,
+    /// The files of `env_file` with several variables.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    filled_files: BTreeSet<String>,
     /// The files of variables.
     files: BTreeSet<String>,
     /// The files that another deploy may lack without an error: overrides, and those that flags have named.
@@ -75,7 +78,9 @@ impl Record {
             let first = parts.split_last()?.1.iter().rposition(|part| !is_common(part))?;
             Some(parts[first..].join("/")).filter(|path| path.len() <= NAME_BYTES_MAX)
         });
+        let filled = inputs.env_file_sizes.iter().filter(|(_, size)| **size > 1);
         Self {
+            filled_files: bounded(filled.map(|(path, _)| path.clone())),
             variables: bounded(variables.cloned()),
             of_env_files: bounded(inputs.of_env_files.iter().cloned()),
             files: bounded(files(&[FileRole::Variables, FileRole::EnvFile])),
@@ -218,8 +223,11 @@ pub(in crate::deploy) fn lost_values(
     variables.retain(|name| inputs.unset.contains_key(name));
     let has_value = |value: &Value| !matches!(value, Value::Literal(text) if text.is_empty());
     let unread_files = unread(&earlier.files, &present.files);
-    // A pipeline that lacks its secret writes an empty file.
-    let lacks_env_file = !unread_files.is_empty() || present.of_env_files.is_empty();
+    // A pipeline that lacks its secret writes an empty file, while a person deletes single lines.
+    let is_emptied = |path: &String| inputs.env_file_sizes.get(path) == Some(&0);
+    let lacks_env_file = !unread_files.is_empty()
+        || earlier.filled_files.iter().any(is_emptied)
+        || earlier.of_env_files.len() > 1 && present.of_env_files.is_empty();
     let mut environment = Vec::new();
     for old in &was.package.applications {
         let Some(new) = is.application(&old.name) else { continue };

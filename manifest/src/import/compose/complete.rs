@@ -191,6 +191,7 @@ fn read_files(service: &mut Tree, loader: &Loader<'_>, scope: &Scope) {
             );
             continue;
         }
+        let known = variables.len();
         loader.read_variables(
             file.get("path"),
             FileRole::EnvFile,
@@ -198,6 +199,9 @@ fn read_files(service: &mut Tree, loader: &Loader<'_>, scope: &Scope) {
             &lookup,
             &mut variables,
         );
+        let mut inputs = loader.report.inputs.borrow_mut();
+        let size = inputs.env_file_sizes.entry(normalise(file.get("path").text())).or_default();
+        *size = variables.len().saturating_sub(known).max(*size);
     }
     loader.report.inputs.borrow_mut().of_env_files.extend(variables.keys().cloned());
     for file in service.get("label_file").items() {

@@ -17,6 +17,8 @@ pub struct Inputs {
     pub unset: BTreeMap<String, Place>,
     /// The variables that its services get from an `env_file`.
     pub of_env_files: BTreeSet<String>,
+    /// How many variables each `env_file` adds to a service.
+    pub env_file_sizes: BTreeMap<String, usize>,
     /// The path of its folder, if that gives the project its name.
     pub naming_folder: Option<String>,
     /// The applications of the services with `scale: 0`.

@@ -61,3 +61,16 @@ async fn stop_deletion_and_deselection_need_consent_in_a_freeze() {
     send(&node, patch(STOP, &[RemovalKind::Frozen])).await.unwrap();
     delete().await.unwrap();
 }
+
+#[tokio::test]
+async fn whole_resource_that_drops_a_cluster_needs_consent() {
+    let node = start().await;
+    node.decide(cluster("acme", "east")).await;
+    let moved = api::convert::draft::document(&deployment("acme", "shop", spec("shop", "east")));
+    let mut client = v1::apply_client::ApplyClient::new(node.client(Some(operator("ann"))));
+    let asked = v1::ApplyRequest { documents: Vec::from_iter(moved), ..Default::default() };
+    let error = ClientError::from(client.apply(asked.clone()).await.unwrap_err());
+    assert_eq!(error.reason, "NOT_CONFIRMED");
+    let allow_removal = vec![RemovalKind::Cluster.into()];
+    client.apply(v1::ApplyRequest { allow_removal, ..asked }).await.unwrap();
+}

@@ -65,14 +65,12 @@ impl ConsoleRequest {
     /// Sends the request. Returns the revision of the answer.
     async fn call(self, calls: RpcChannel, id: &str, limit: Duration) -> Result<u64, Status> {
         let request_id = id.to_owned();
+        let allow_removal =
+            (1..).take_while(|kind: &i32| v1::RemovalKind::try_from(*kind).is_ok()).collect();
         match self {
             Self::Documents(documents) => {
-                let asked = v1::ApplyRequest {
-                    documents,
-                    validate_only: false,
-                    request_id,
-                    at_revision: 0,
-                };
+                let asked =
+                    v1::ApplyRequest { documents, request_id, allow_removal, ..Default::default() };
                 let answer = ApplyClient::new(calls).apply(within(limit, asked)).await?;
                 Ok(answer.into_inner().revision)
             }
@@ -94,7 +92,6 @@ impl ConsoleRequest {
             }
             Self::Delete(resource, force) => {
                 let noun = resource.split('/').nth(2).map(str::to_owned);
-                let allow_removal = vec![v1::RemovalKind::Volume.into()];
                 let asked = v1::DeleteRequest {
                     resource,
                     force,

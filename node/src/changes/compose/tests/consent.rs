@@ -34,7 +34,7 @@ async fn each_loss_changes_nothing_until_its_kinds_are_allowed() {
         let error = refusal(&node, allowing(&others, asked.clone())).await;
         assert_eq!(error.reason, "NOT_CONFIRMED");
         assert!(error.message.contains(named), "{error:?}");
-        assert!(error.remedy.ends_with(&format!("--allow-removal {flag}")), "{error:?}");
+        assert!(error.remedy.contains(&format!("--allow-removal {flag};")), "{error:?}");
         send(&node, allowing(needed, asked)).await.unwrap();
     }
 }
@@ -78,4 +78,34 @@ async fn override_file_does_not_make_up_for_a_forgotten_file() {
     deploy(&node, v1::ComposeProject { compose_files, ..plain.clone() }).await;
     let error = refusal(&node, allowing(&[], request(plain))).await;
     assert!(error.message.ends_with("the settings of live.yaml"), "{error:?}");
+}
+
+#[tokio::test]
+async fn emptied_env_file_needs_consent_beside_a_full_one() {
+    let node = start().await;
+    let with = |second: &str| {
+        project(
+            "  web: {image: IMAGE, env_file: [1.env, 2.env]}\n",
+            &[("1.env", "A=1"), ("2.env", second)],
+        )
+    };
+    deploy(&node, with("B=1\nC=1")).await;
+    let error = refusal(&node, allowing(&[], request(with("")))).await;
+    assert!(error.message.ends_with("the values of web.B, web.C"), "{error:?}");
+}
+
+#[tokio::test]
+async fn selector_that_fits_no_host_needs_consent() {
+    let node = start().await;
+    let spec = model::ClusterSpec::of([name("h1")].into());
+    let north =
+        Command::ApplyCluster { tenant: name("acme"), draft: testing::draft("north"), spec };
+    for command in [testing::host("acme", "h1"), north] {
+        node.decide(command).await;
+    }
+    deploy(&node, stack("")).await;
+    let host_selector = [("camera".to_owned(), "yse".to_owned())].into();
+    let mistyped = request(v1::ComposeProject { host_selector, ..stack("") });
+    let error = refusal(&node, allowing(&[], mistyped)).await;
+    assert!(error.message.ends_with("service web on hosts that no longer fit"), "{error:?}");
 }

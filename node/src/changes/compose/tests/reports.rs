@@ -76,7 +76,7 @@ async fn missing_files_of_variables_name_the_lost_values_and_an_edit_does_not() 
     assert_eq!(losses(&node, project(services, &files[..1])).await, [of_service]);
 
     let emptied = project(services, &[files[0], ("db.env", "")]);
-    assert_eq!(losses(&node, emptied).await, ["Environment: the value of db.POOL"]);
+    assert_eq!(losses(&node, emptied).await, [""; 0], "one line was deleted");
 
     remove_annotations(&node).await;
     assert_eq!(losses(&node, project(&edited, &files)).await, [""; 0]);
