@@ -3,7 +3,7 @@
 //! Docker calls such a service unhealthy after its retries, but only shows that. A fallback interrupts it, so it gets a
 //! minimum time too, and twice the time that the earlier version has needed on this host.
 
-use model::Probe;
+use model::{Probe, RestartPolicy};
 
 use super::{Member, Unit};
 use crate::agent_state::{JobUpdate, LastStart};
@@ -54,6 +54,10 @@ impl<'a> Unit<'a> {
         since: u64,
         plan: &mut ReconcilePlan,
     ) -> Option<&'m Member<'a>> {
+        // A member whose order waits for a migration may be what the others need.
+        if !self.is_complete() && self.input.orders_received {
+            return None;
+        }
         let restarted = unchanged
             .iter()
             .filter(|member| member.found().is_some_and(|found| found.started_at_boot_ms >= since));
@@ -66,8 +70,17 @@ impl<'a> Unit<'a> {
             .map(|member| Some((member.unready_limit(others_well_at.unwrap_or(0))?, *member)));
         let limits: Vec<_> = limits.collect::<Option<_>>()?;
         let limit = limits.iter().map(|(limit, _)| *limit).max()?;
-        let own = limits.into_iter().filter(|(_, member)| member.is_new());
-        let (_, member) = own.max_by_key(|(limit, _)| *limit)?;
+        let new = limits.into_iter().filter(|(_, member)| member.is_new());
+        let (_, member) = new.max_by_key(|(limit, _)| *limit)?;
+        // It may have waited for a one-shot that has run beside it, and whose end the host does not record.
+        let runs_beside = |other: &&Member<'_>| {
+            *other.ordered().process.restart == RestartPolicy::Never
+                && other.ordered().serving.probes.readiness.is_none()
+                && !member.ordered().process.depends_on.contains_key(&other.key.application)
+        };
+        if changed.iter().any(runs_beside) {
+            return None;
+        }
         self.is_due(limit, plan).then_some(member)
     }
 }
