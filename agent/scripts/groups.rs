@@ -14,7 +14,7 @@ use crate::{HostScript, describe_report, describe_step};
 
 /// The further arguments of `order`: `[standby=true] [volume=NAME] [path=HOST_PATH] [password=MARK] [interval=SECONDS]
 /// [server=ADDRESS [database=NAME]] [chart=true [takes-back=SPEC]] [max-defer=SECONDS] [urgent=true] [when-idle=true]
-/// [probation=true [rollback=true]] [migration=true] [check=SECONDS]`.
+/// [probation=true [rollback=true]] [migration=true] [check=SECONDS] [token=SECRET]`.
 pub fn add_settings(
     order: &mut Order,
     args: &mut ArgumentConsumer<'_>,
@@ -61,6 +61,10 @@ pub fn add_settings(
         let (name, key, (file, path)) =
             (Name::new("db")?, format!("db/1/{mark}"), Default::default());
         workload.env.insert("PASSWORD".to_owned(), Value::SecretRef { name, key, file, path });
+    }
+    if let Some(name) = args.take_key("token") {
+        let (name, key, (file, path)) = (Name::new(name)?, "value".to_owned(), Default::default());
+        workload.env.insert("TOKEN".to_owned(), Value::SecretRef { name, key, file, path });
     }
     if let Some(address) = args.take_key("server") {
         workload.env.insert("SERVER".to_owned(), Value::Literal(address.to_owned()));

@@ -71,7 +71,7 @@ pub(crate) fn needs(state: &State, words: &mut ScriptWords) -> ParseResult<Strin
 /// `show sizes acme/h1`: the parts of a host's orders that reservations and scaling must not change.
 pub(crate) fn sizes(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
     let (tenant, host) = words.pair()?;
-    let mut out = String::new();
+    let (mut out, with_probation) = (String::new(), words.flag("probation"));
     for model::Order { key, assignment, scheduled, .. } in state.orders(&tenant, &host) {
         let model::Workload { num_partitions, limits, process, .. } = &*scheduled.workload;
         assert!(process.reservations.is_empty());
@@ -82,7 +82,7 @@ pub(crate) fn sizes(state: &State, words: &mut ScriptWords) -> ParseResult<Strin
     Ok(out)
 }
 
-/// `show updates acme/h1`: the orders of a host with their rules for updates.
+/// `show updates acme/h1 [probation]`: the orders of a host with their rules for updates.
 pub(crate) fn update_rules(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
     let (tenant, host) = words.pair()?;
     let mut out = String::new();
@@ -107,6 +107,10 @@ pub(crate) fn update_rules(state: &State, words: &mut ScriptWords) -> ParseResul
         }
         if let Some(revisions) = &*rules.rolls_back {
             write!(out, ", takes back specs from {} until {}", revisions.start, revisions.end)?;
+        }
+        if with_probation {
+            let (ms, mark) = (*rules.probation_ms, *rules.migrations_mark % 1_000);
+            write!(out, ", probation {ms} ms, rollback {}, migrations {mark}", *rules.is_rollback)?;
         }
         if rules.times.stop_lead_ms > 0 {
             write!(out, ", stops {} ms before its lease", rules.times.stop_lead_ms)?;

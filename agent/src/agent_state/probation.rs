@@ -26,6 +26,8 @@ pub struct Probation {
     pub has_removed: bool,
     /// The crashes that count against the update.
     pub crashes: u32,
+    /// The time of the last one, in ms of `CLOCK_BOOTTIME`.
+    pub crashed_at: u64,
     /// The longest run that has ended in one of them, in ms.
     pub longest_run_ms: u64,
     /// The message of the last one.

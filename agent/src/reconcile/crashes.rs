@@ -1,7 +1,7 @@
 //! Begins the probation of a job, and counts the crashes that speak against its version. `update::probation` judges them.
 
 use guard::state::ExitReason;
-use model::{DriverKind, JobError, REGRESSION, RestartPolicy, UNSTABLE, Workload};
+use model::{DriverKind, JobError, Name, RestartPolicy, UNSTABLE, Value, ValuePart, Workload};
 
 use super::ObservedJob;
 use super::failure::{shortened, was_asked_to_end};
@@ -17,6 +17,8 @@ use crate::agent_state::{
 pub(super) const REPEATED_CRASHES: u32 = 2;
 /// After a power cut, the things that a job needs may return later than it does.
 const AFTER_REBOOT_MS: u64 = 120_000;
+/// Failed starts count at most this often, so that a short outage of something on another host is one crash.
+const OUTAGE_MS: u64 = 30_000;
 
 impl SavedJob {
     /// The state of its update once its last launch has become the good version.
@@ -33,7 +35,8 @@ impl SavedJob {
         // Neither a version that somebody has rolled back nor a replaced secret may return.
         let is_update = match earlier {
             Some(earlier) => {
-                earlier.spec_revision < new.spec_revision && !is_same_version(earlier, new)
+                earlier.spec_revision < new.spec_revision
+                    && !(is_same_version(earlier, new) && references(earlier) == references(new))
             }
             None => update.trial.is_some_and(|trial| !trial.was_unwell),
         };
@@ -62,18 +65,29 @@ impl SavedJob {
         else {
             return error;
         };
-        let (reason, why) = match because {
-            KeptBecause::Migration => (UNSTABLE, "stays because of a migration"),
-            KeptBecause::EarlierFails => (UNSTABLE, "stays because the earlier version fails too"),
-            KeptBecause::EarlierIsIncomplete => (REGRESSION, "the host cannot undo it alone"),
+        let why = match because {
+            KeptBecause::Migration => "stays because of a migration",
+            KeptBecause::EarlierFails => "stays because the earlier version fails too",
+            KeptBecause::EarlierIsIncomplete => "the host cannot undo it alone",
         };
         let (last, retryable, attempt) = match &error {
             Some(error) => (&error.text, error.retryable, error.attempt),
             None => (cause, true, 0),
         };
         let text = shortened(&format!("the update keeps crashing, and {why}: {last}"));
-        Some(JobError { reason: reason.to_owned(), text, retryable, attempt })
+        Some(JobError { reason: UNSTABLE.to_owned(), text, retryable, attempt })
     }
+}
+
+/// The variables that are no plain values, each with its secrets and the texts between them.
+fn references(workload: &Workload) -> Vec<(&String, Vec<&Name>, Vec<&ValuePart>)> {
+    let all = workload.env.iter().filter(|(_, value)| !matches!(value, Value::Literal(_)));
+    all.map(|(variable, value)| {
+        let secrets = model::named_secrets([value]).map(|(name, _)| name);
+        let texts = value.parts().iter().filter(|part| matches!(part, ValuePart::Text(_)));
+        (variable, secrets.collect(), texts.collect())
+    })
+    .collect()
 }
 
 impl JobReconciler<'_> {
@@ -100,16 +114,21 @@ impl JobReconciler<'_> {
         let Some((exit, good)) = crash.zip(self.good_launch()) else { return };
         let now = self.input.now_boot_ms;
         let run_ms = now.saturating_sub(found.started_at_boot_ms);
-        if self.may_lack_others(good, run_ms < self.input.tuning.settle_ms) {
+        let is_start = run_ms < self.input.tuning.settle_ms;
+        if self.may_lack_others(good, is_start) {
             return;
         }
         let is_ordered = order.asks_for(good) && self.job.update.trial.is_none();
         let mut update = self.job.update.clone();
         update.crashes.0 = REPEATED_CRASHES.min(*update.crashes + 1);
         if let Some(probation) = update.probation.as_deref_mut() {
+            let is_same_outage =
+                is_start && probation.crashes > 0 && now.abs_diff(probation.crashed_at) < OUTAGE_MS;
             match probation.stage {
-                ProbationStage::Watching if is_ordered && !probation.is_excused => {
-                    probation.crashes += 1;
+                ProbationStage::Watching
+                    if is_ordered && !probation.is_excused && !is_same_outage =>
+                {
+                    (probation.crashes, probation.crashed_at) = (probation.crashes + 1, now);
                     probation.longest_run_ms = probation.longest_run_ms.max(run_ms);
                     probation.cause = shortened(&exit.message);
                 }
@@ -157,10 +176,19 @@ impl JobReconciler<'_> {
         let follows_reboot = self.job.update.probation.as_deref().is_some_and(|probation| {
             probation.follows_reboot && now < probation.since.saturating_add(AFTER_REBOOT_MS)
         });
+        // A service that stays broken must not excuse all others.
+        let is_broken = |key: &model::JobKey, job: &SavedJob| {
+            let is_stuck = |found: &ObservedJob| {
+                found.unready.is_some()
+                    && found.started_at_boot_ms.saturating_add(AFTER_REBOOT_MS) <= now
+            };
+            *job.update.crashes >= REPEATED_CRASHES || input.found.get(key).is_some_and(is_stuck)
+        };
         let mut others = input.agent_state.jobs().filter(|(key, job)| {
             (&key.deployment, &key.cluster) == (&self.key.deployment, &self.key.cluster)
                 && key.application != self.key.application
-                && (is_start || workload.process.depends_on.contains_key(&key.application))
+                && (is_start && !is_broken(key, job)
+                    || workload.process.depends_on.contains_key(&key.application))
                 && job.running_order().is_some()
                 && job
                     .last_good

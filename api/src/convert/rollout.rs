@@ -160,6 +160,7 @@ pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
         halt: _,
         has_run: _,
         replaces_newer: _,
+        excused: _,
         promoted: _,
         is_unused: _,
         renewals: _,

@@ -2,8 +2,9 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    Deployment, DeploymentSpec, DeploymentWork, Event, Name, Rejection, Reply, RolloutPhase,
-    RolloutStep, TaskOwner, TaskPart, TaskState, Work, evolve::runs_otherwise, rejection::Code,
+    Deployment, DeploymentWork, Draft, Event, NOW_ANNOTATION, Name, Rejection, Reply, RolloutPhase,
+    RolloutStep, TaskOwner, TaskPart, TaskState, Work,
+    deployment::rollout::probation::failed_probations, evolve::runs_otherwise, rejection::Code,
     rollout_step,
 };
 
@@ -11,8 +12,9 @@ impl Decision<'_> {
     /// Takes the next step of a rollout. One at a time: the state of the clusters follows from it first.
     pub(super) fn step_rollout(&mut self, tenant: &Name, deployment: &Name) -> bool {
         let step = rollout_step(&self.state, tenant, deployment, self.context.time);
-        if let Some(step @ RolloutStep::TakeBack { .. }) = step {
-            return self.take_back(tenant, deployment, step);
+        // That takes a command of its own.
+        if matches!(step, Some(RolloutStep::TakeBack { .. })) {
+            return false;
         }
         if step.as_ref().is_some_and(|step| self.return_to_pin(tenant, deployment, step)) {
             return true;
@@ -76,6 +78,7 @@ impl Decision<'_> {
         self.need_tenant(tenant)?;
         // A pin and a rollout may each need the revision of this command.
         let changed = self.step_pins(tenant, deployment)
+            || self.take_back(tenant, deployment)
             || self.step_rollout(tenant, deployment) | self.step_restart(tenant, deployment);
         done(resource(tenant, deployment), changed)
     }
@@ -99,31 +102,51 @@ impl Decision<'_> {
         {
             return;
         }
-        self.roll_back_unasked(tenant, row.clone(), spec);
-    }
-
-    /// Rolls back a finished update that has failed its probation. Like any rollback, it waits for no window.
-    fn take_back(&mut self, tenant: &Name, deployment: &Name, step: RolloutStep) -> bool {
-        let Some(row) = self.state.deployment(tenant, deployment) else { return false };
-        let Some(earlier) = row.replaced_spec() else { return false };
-        let spec = self.state.rolled_back((tenant, row), earlier);
-        self.roll_back_unasked(tenant, row.clone(), spec);
-        for step in [step, RolloutStep::IgnoreWindows].map(Box::new) {
-            let (tenant, deployment) = (tenant.clone(), deployment.clone());
-            self.emit(Event::RolloutStepped { tenant, deployment, step });
-        }
-        true
-    }
-
-    fn roll_back_unasked(&mut self, tenant: &Name, row: Deployment, spec: DeploymentSpec) {
         // A Git source must not take the earlier spec for that of its commit.
-        let (deployment, has_sources) = (row.meta.name.clone(), !self.state.syncs.is_empty());
+        let (row, has_sources) = (row.clone(), !state.syncs.is_empty());
         let is_watched = std::mem::replace(&mut self.manual.is_watched, has_sources);
-        self.finish_wave(tenant, &deployment);
+        self.finish_wave(tenant, deployment);
         self.apply_restart(tenant, row, spec);
         self.manual.is_watched = is_watched;
-        let tenant = tenant.clone();
+        let (tenant, deployment) = (tenant.clone(), deployment.clone());
         self.emit(Event::DeploymentRolledBack { tenant, deployment, is_accepted: false });
+    }
+
+    /// Rolls back a finished update that has failed its probation, as a person would. What the earlier version needs may
+    /// be gone by now, and then the other clusters keep the update.
+    fn take_back(&mut self, tenant: &Name, name: &Name) -> bool {
+        let row = self.state.deployment(tenant, name).filter(|row| row.rollout.is_none());
+        let Some(row) = row else { return false };
+        let step = rollout_step(&self.state, tenant, name, self.context.time);
+        let Some((RolloutStep::TakeBack { reason }, earlier)) = step.zip(row.replaced_spec())
+        else {
+            return false;
+        };
+        let failed = failed_probations(&self.state, tenant, row).pop_first();
+        let Some(cluster) = failed.map(|(cluster, _)| cluster.clone()) else { return false };
+        let spec = self.state.rolled_back((tenant, row), earlier);
+        let (labels, mut annotations) = (row.meta.labels.clone(), row.meta.annotations.clone());
+        annotations.insert(NOW_ANNOTATION.to_owned(), "true".to_owned());
+        let draft = Draft { name: name.clone(), labels, annotations, if_revision: None };
+        // A rejection may come after the first event, so a fork tries the change first.
+        let mut trial = Decision::new(self.state.clone(), self.context);
+        // A Git source must not take the earlier spec for that of its commit.
+        let has_sources = !self.state.syncs.is_empty();
+        let is_watched = std::mem::replace(&mut self.manual.is_watched, has_sources);
+        let applied = (trial.apply_with_notes(tenant, &draft, &spec))
+            .and_then(|_| self.apply_with_notes(tenant, &draft, &spec));
+        self.manual.is_watched = is_watched;
+        let (tenant, deployment) = (tenant.clone(), name.clone());
+        let step = Box::new(if let Err(rejection) = applied {
+            let reason = format!("{reason}; it cannot be rolled back: {}", rejection.message);
+            RolloutStep::Halt { cluster, reason }
+        } else {
+            let (tenant, deployment) = (tenant.clone(), deployment.clone());
+            self.emit(Event::DeploymentRolledBack { tenant, deployment, is_accepted: false });
+            RolloutStep::TakeBack { reason }
+        });
+        self.emit(Event::RolloutStepped { tenant, deployment, step });
+        true
     }
 
     pub(super) fn pause_rollout(

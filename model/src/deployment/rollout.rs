@@ -123,6 +123,8 @@ pub struct Rollout {
     pub has_run: crate::Added<1688, bool>,
     /// Whether it has reached jobs that were newer than a restored backup, so that `stable` is no version to return to.
     pub replaces_newer: crate::Added<1657, bool>,
+    /// The clusters that had failed their probation when an operator resumed it.
+    pub excused: crate::Added<1861, BTreeSet<Name>>,
     /// The last wave that a person has promoted.
     pub promoted: crate::Added<1762, u32>,
     /// Whether no cluster has had its workload revision yet. Below feature level 18, only set if it may need approval.
@@ -221,7 +223,8 @@ pub enum RolloutStep {
     RenewStable,
     /// A freeze has begun while these clusters deferred the update. Each keeps the revision that it runs, and is queued.
     Withdraw(Vec<(Name, Revision, crate::WindowWait)>),
-    /// The update has failed its probation on a cluster. It goes no further, and the other clusters keep it.
+    /// The update has failed its probation on a cluster. It goes no further, and the other clusters keep it, also
+    /// if it has finished and cannot be taken back.
     Halt {
         /// The cluster.
         cluster: Name,

@@ -51,8 +51,26 @@ impl StateWriter<'_> {
         });
     }
 
+    /// Applies a step that concerns a finished update. Returns whether it is one.
+    pub(super) fn probation_ended(
+        &mut self,
+        tenant: &Name,
+        row: &Deployment,
+        step: &crate::RolloutStep,
+    ) -> bool {
+        let name = &row.meta.name;
+        match step {
+            crate::RolloutStep::TakeBack { reason } => self.update_taken_back(tenant, name, reason),
+            crate::RolloutStep::Halt { .. } if row.rollout.is_none() => {
+                self.change_deployment(tenant, name, |row| row.finished_update.0 = None);
+            }
+            _ => return false,
+        }
+        true
+    }
+
     /// Marks the generation that the same command has rolled back as failed, so that no later rollback chooses it.
-    pub(super) fn update_taken_back(&mut self, tenant: &Name, name: &Name, reason: &str) {
+    fn update_taken_back(&mut self, tenant: &Name, name: &Name, reason: &str) {
         self.change_deployment(tenant, name, |row| {
             row.finished_update.0 = None;
             let Some(last) = row.revisions.last().map(|last| last.spec.clone()) else { return };

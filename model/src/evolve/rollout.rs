@@ -75,6 +75,7 @@ impl StateWriter<'_> {
                 halt: Added::default(),
                 has_run: Added::default(),
                 unproven_renewal: Added::default(),
+                excused: Added::default(),
                 overtaken: overtaken.into(),
                 returns_data: before.rollout.as_ref().is_some_and(|last| *last.returns_data).into(),
                 replaces_newer: before
@@ -134,8 +135,8 @@ impl StateWriter<'_> {
 
     pub(super) fn rollout_stepped(&mut self, tenant: &Name, deployment: &Name, step: &RolloutStep) {
         let Some(row) = self.state.deployment(tenant, deployment).cloned() else { return };
-        if let RolloutStep::TakeBack { reason } = step {
-            return self.update_taken_back(tenant, deployment, reason);
+        if self.probation_ended(tenant, &row, step) {
+            return;
         }
         let urgent = match step {
             RolloutStep::IgnoreWindows => Some(row.workload_revision),
@@ -362,6 +363,7 @@ fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Roll
     let flapping = flapping_jobs(state, tenant, row);
     if rollout.phase == RolloutPhase::Held || state.has_returned_to_overtaken(tenant, row) {
         (rollout.wave, rollout.began, rollout.has_run, rollout.promoted) = Default::default();
+        rollout.excused.clear();
     }
     rollout.phase = RolloutPhase::Updating;
     // The operator has seen the failures that paused it.
@@ -369,6 +371,9 @@ fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Roll
     (rollout.reason, rollout.halt) = Default::default();
     let (crashing, late) =
         (crashing_jobs(state, tenant, row), failed_probations(state, tenant, row));
+    if seen && rollout.wave > 0 {
+        rollout.excused.extend(late.keys().map(|cluster| (*cluster).clone()));
+    }
     let failed = targeted(state, tenant, &row.meta.name).into_iter().filter(|(at, part)| {
         seen && row.revision_on(part) == runs
             && (part.state == DeploymentState::Error

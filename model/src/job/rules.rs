@@ -37,9 +37,9 @@ pub struct UpdateRules {
     pub stops_when_idle: crate::Added<1773, bool>,
     /// How long the host may take back an update after it has proved healthy, in ms.
     pub probation_ms: crate::Added<1853, u64>,
-    /// Whether the order takes a later version back, to which no probation may return.
+    /// Whether the order is a rollback or a pin, which no probation may undo.
     pub is_rollback: crate::Added<1854, bool>,
-    /// Differs if its deployment has other migrations or tasks to run first, which no order names; 0: it has none.
+    /// Differs if its deployment has other migrations, tasks or one-shots, on any host; 0: it has none.
     pub migrations_mark: crate::Added<1859, u64>,
 }
 
@@ -124,9 +124,11 @@ impl RulesReader {
             || row.takes_back(copy)
             || *copy.restarted == copy.scheduled.revision;
         let has_probation = !state.is_before(18);
+        let is_chosen =
+            || row.pins.of(&key.cluster).is_some() || row.rolled_back_revisions().is_some();
         UpdateRules {
             probation_ms: if has_probation { crate::limits::PROBATION_MS } else { 0 }.into(),
-            is_rollback: (has_probation && row.rolled_back_revisions().is_some()).into(),
+            is_rollback: (has_probation && is_chosen()).into(),
             migrations_mark: migrations_mark(state, key, workload.spec_revision).into(),
             is_urgent: (is_urgent && state.has_idle_probes(&key.tenant, row)).into(),
             stops_when_idle: false.into(),
@@ -171,8 +173,10 @@ fn migrations_mark(state: &State, key: &JobKey, revision: Revision) -> u64 {
         let (migrations, tasks) = (&*workload.process.migrations, &*workload.process.after_tasks);
         // A migration runs once for each version, and a task only once.
         let version = (!migrations.is_empty()).then_some(&workload.version);
-        if version.is_some() || !tasks.is_empty() {
-            all.push((application, version, migrations, tasks));
+        let is_one_shot = *workload.process.restart == crate::RestartPolicy::Never;
+        let program = is_one_shot.then(|| workload.program_mark());
+        if version.is_some() || !tasks.is_empty() || is_one_shot {
+            all.push((application, version, migrations, tasks, program));
         }
     }
     if all.is_empty() || state.is_before(18) { 0 } else { portable_hash(&all) }

@@ -79,10 +79,22 @@ impl FleetView<'_> {
         {
             verdict.text = format!("{}; {note}", verdict.text);
         }
-        progress.probation = (verdict.state() == Done).then(|| self.probation_note(row)).flatten();
+        if verdict.state() == Done {
+            progress.probation = self.probation_note(row);
+            if let Some(failed) = self.of_probation(row).filter(|_| is_update) {
+                (verdict, progress.probation, progress.done) = (failed, None, false);
+            }
+        }
         // A script that reads only `done` must not take the rollback for its update.
         let done = progress.done && !(is_update && row.undone_failure().is_some());
         v1::DeploymentProgress { verdict: Some(verdict), done, ..progress }
+    }
+
+    /// The verdict on an update that runs between its crashes.
+    fn of_probation(self, row: &Deployment) -> Option<Verdict> {
+        let trouble = for_people(&self.state.probation_failure(self.tenant, row)?);
+        let text = format!("the update of deployment {} failed on {trouble}", row.meta.name);
+        Some(verdict(Failed, Reason::JobFailed, text))
     }
 
     /// Says that a finished update is not final yet.

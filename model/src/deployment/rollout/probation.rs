@@ -38,7 +38,8 @@ impl Rollout {
 impl Deployment {
     /// The record of its rollout, if that finishes now and brings another version or other settings.
     pub(crate) fn finishing_update(&self, at: Timestamp) -> Option<FinishedUpdate> {
-        let rollout = self.rollout.as_ref()?;
+        // The failures that an operator has seen must not take the update back afterwards.
+        let rollout = self.rollout.as_ref().filter(|rollout| rollout.excused.is_empty())?;
         let (replaced, _) = self.spec_at(rollout.overtaken.unwrap_or(rollout.stable));
         let revision = self.workload_revision;
         self.rolls_forward().then_some(FinishedUpdate { revision, replaced, at })
@@ -63,6 +64,12 @@ impl Deployment {
 }
 
 impl State {
+    /// The trouble of a cluster on which the newest update has failed its probation. Its job may run between its crashes.
+    pub fn probation_failure(&self, tenant: &Name, row: &Deployment) -> Option<String> {
+        let (cluster, failure) = failed_probations(self, tenant, row).pop_first()?;
+        Some(describe(cluster, failure.0, failure.1))
+    }
+
     /// The time for which the last sites of a finished update are still on probation, in ms.
     pub fn probation_left_ms(
         &self,
@@ -78,7 +85,7 @@ impl State {
     }
 }
 
-/// The awaited clusters on which the newest update has failed its probation, each with an application and its error.
+/// The clusters on which the newest update has failed its probation, each with an application and its error.
 pub(crate) fn failed_probations<'a>(
     state: &'a State,
     tenant: &Name,
@@ -100,7 +107,7 @@ pub(crate) fn failed_probations<'a>(
         {
             let at = (tenant.clone(), key.deployment.clone(), key.cluster.clone());
             let part = state.deployment_clusters.get(&at);
-            if part.is_some_and(|part| *part.awaited && has_update(row, part))
+            if part.is_some_and(|part| has_update(row, part))
                 && (error.reason == REGRESSION || !failed.contains_key(&key.cluster))
             {
                 failed.insert(&key.cluster, (&key.application, error));
@@ -108,6 +115,10 @@ pub(crate) fn failed_probations<'a>(
         }
     }
     failed
+}
+
+fn describe(cluster: &Name, application: &Name, error: &JobError) -> String {
+    format!("cluster {cluster}: app {application}: {}", without_retry_note(&error.text))
 }
 
 /// The step that failed probations ask for.
@@ -128,13 +139,14 @@ pub(super) fn step(
     if !is_open || row.meta.deletion.is_some() || *row.spec.stopped {
         return None;
     }
-    let failed = failed_probations(state, tenant, row);
+    let mut failed = failed_probations(state, tenant, row);
+    failed.retain(|cluster, _| rollout.is_none_or(|rollout| !rollout.excused.contains(*cluster)));
     if failed.is_empty() || state.is_in_steps(tenant, &row.meta.name) {
         return None;
     }
     let trouble = |cluster: &Name| {
         let (application, error) = failed.get(cluster)?;
-        Some(format!("cluster {cluster}: app {application}: {}", without_retry_note(&error.text)))
+        Some(describe(cluster, application, error))
     };
     let regressed = failed.iter().filter(|(_, (_, error))| error.reason == REGRESSION);
     let regressed = Vec::from_iter(regressed.map(|(cluster, _)| *cluster));
@@ -158,7 +170,7 @@ pub(super) fn step(
     }
 }
 
-/// Whether sites that run the update well may return. A host knows only the migrations of its own jobs.
+/// Whether sites that run the update well may return.
 fn may_return(state: &State, tenant: &Name, row: &Deployment) -> bool {
     let earlier = row.replaced_spec().and_then(|spec| state.package_of(tenant, spec));
     let Some((earlier, newer)) = earlier.zip(state.package_of(tenant, &row.spec)) else {

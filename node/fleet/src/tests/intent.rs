@@ -225,3 +225,13 @@ fn sites_run_what_the_operator_has_asked_for() {
         (0..seeds).filter(|seed| std::panic::catch_unwind(|| run(*seed)).is_err()).collect();
     assert_eq!(failed, [0_u64; 0]);
 }
+
+#[test]
+fn update_that_runs_between_its_crashes_has_failed() {
+    let mut sites = Sites::running();
+    sites.deploy("3");
+    (0..15).for_each(|_| sites.step());
+    assert_eq!(sites.verdict(WaitGoal::Update, 0).state(), VerdictState::Done);
+    sites.keep_crashing();
+    assert_eq!(sites.verdict(WaitGoal::Update, 0).reason(), VerdictReason::JobFailed);
+}

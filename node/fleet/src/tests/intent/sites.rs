@@ -94,6 +94,15 @@ impl Sites {
         true
     }
 
+    /// Lets the first job report that it runs between the crashes of a failed probation.
+    pub(in crate::tests) fn keep_crashing(&mut self) {
+        let key = self.processes.keys().next().unwrap().clone();
+        let copy = self.fleet.state.jobs.get(&key).unwrap().placements.last().unwrap().clone();
+        let (reason, text) = (model::UNSTABLE.to_owned(), "keeps crashing".to_owned());
+        let error = JobError { reason, text, retryable: true, attempt: 0 };
+        self.report(&key, &copy, (Phase::Running, &copy.scheduled.workload), Some(error));
+    }
+
     fn follow(&mut self, key: &JobKey, copy: &model::Placement) {
         let (tenant, order) = (key.tenant.clone(), &copy.scheduled);
         let state = &self.fleet.state;
