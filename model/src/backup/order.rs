@@ -149,8 +149,10 @@ impl State {
             let is_here = jobs.any(|(job, row)| {
                 job.application == dump.application && row.last_host() == Some(&key.host)
             });
-            let can_dump =
-                is_here && self.other_writer(tenant, &key.deployment, &dump.application).is_none();
+            let writer = || {
+                self.other_writer(tenant, &key.deployment, Some(&key.cluster), &dump.application)
+            };
+            let can_dump = is_here && writer().is_none();
             // A restore needs the load command before its job has a host.
             if !can_dump && !self.data_to_back_up(&key).any(|(_, copy)| copy.restore.is_some()) {
                 let is_live = *dump.files == DumpFiles::Live;

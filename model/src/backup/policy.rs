@@ -266,7 +266,7 @@ impl State {
             if !all.contains(&own) {
                 return Some(format!("{name} has no application {own} for its dump, only {known}"));
             }
-            let (volume, other) = self.other_writer(tenant, name, &dump.application)?;
+            let (volume, other) = self.other_writer(tenant, name, None, &dump.application)?;
             Some(format!(
                 "{name} is backed up as files and not by its dump, because {other} writes to the volume {volume} of \
                  {own} too; mount it read-only there"
@@ -294,9 +294,11 @@ impl State {
         &self,
         tenant: &Name,
         deployment: &Name,
+        cluster: Option<&Name>,
         application: &Name,
     ) -> Option<(Name, Name)> {
-        let revision = self.deployment(tenant, deployment)?.workload_revision;
+        let row = self.deployment(tenant, deployment)?;
+        let revision = cluster.map_or(row.workload_revision, |name| row.final_revision_on(name));
         let all =
             self.workloads_of(tenant, deployment, revision).flat_map(|((.., own), workload)| {
                 let writable = workload.process.volumes.iter().filter(|volume| !volume.read_only);

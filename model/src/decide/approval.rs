@@ -84,6 +84,10 @@ impl Decision<'_> {
                 let message = format!("deployment {name} does not run on {}", check::shown(given));
                 return Err(unsuitable(message, &remedy));
             };
+            if row.pins.of(&cluster.meta.name).is_some() {
+                let message = format!("cluster {given} is pinned, and gets no update");
+                return Err(unsuitable(message, &remedy));
+            }
             clusters.insert(cluster.meta.name.clone());
         }
         match clusters.len() {

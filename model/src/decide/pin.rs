@@ -34,7 +34,10 @@ impl Decision<'_> {
             let remedy = format!("choose among the clusters in `muster rollout status {name}`");
             return rejected(Code::UnknownCluster, "cluster", message, remedy);
         }
-        self.need_no_newer_jobs(tenant, name, Some(cluster))?;
+        // The version that a person has chosen since a restore passes a pinned cluster by.
+        if *action == PinAction::Keep || self.state.redeployed_at(&row).is_none() {
+            self.need_no_newer_jobs(tenant, name, Some(cluster))?;
+        }
         let (at, earlier) = ((tenant.clone(), name.clone(), cluster.clone()), self.state.clone());
         let changed = match *action {
             PinAction::Keep => self.set_pin(&at, &row, None, reason)?,
@@ -67,11 +70,14 @@ impl Decision<'_> {
         if !is_rollback && row.pins.of(cluster).is_some() {
             return Ok(false);
         }
+        if asked.is_none() {
+            self.check_runs_as_ordered(at, row, running)?;
+        }
         if self.state.outdated_since(at, row, runs).is_some()
             && self.state.has_halted_secret(tenant, row)
         {
             let message = format!(
-                "cluster {cluster} would get a changed secret that has failed or is paused"
+                "cluster {cluster} would get a changed secret that has failed, is paused or has yet to run"
             );
             let remedy = format!("correct the secret, or run `muster rollout resume {name}` first");
             return rejected(Code::UpdateUnfinished, "cluster", message, remedy);
@@ -89,6 +95,32 @@ impl Decision<'_> {
         self.check_secrets_of_pin(tenant, name, generation)?;
         self.retarget_on(tenant, vec![name.clone()], cluster);
         Ok(true)
+    }
+
+    /// A cluster that downloads, defers or has fallen back would be pinned to the version that it does not run.
+    fn check_runs_as_ordered(
+        &self,
+        (tenant, name, cluster): &DeploymentClusterKey,
+        row: &Deployment,
+        ordered: &DeploymentSpec,
+    ) -> CheckResult {
+        let history = row.spec_history(self.state.target(tenant, row, cluster));
+        let is_other = |revision: Revision| {
+            let known = row.specs().find(|(at, ..)| *at == revision).map(|(.., spec)| spec);
+            let past = || history.iter().rfind(|(since, _)| *since <= revision).map(|past| past.1);
+            known.or_else(past).is_some_and(|spec| !spec.runs_like(ordered))
+        };
+        let jobs = self.state.jobs_of_deployment_cluster(tenant, name, cluster);
+        let copies = jobs.flat_map(|(_, job)| &job.placements).filter(|copy| copy.scheduled.active);
+        let mut reports = copies.filter_map(|copy| copy.current.as_ref());
+        if !reports.any(|report| is_other(report.spec_revision)) {
+            return Ok(());
+        }
+        let message = format!("cluster {cluster} has an update of {name} that it does not run");
+        let remedy = format!(
+            "keep the version before with `muster rollback {name} --cluster {cluster}`, or wait for the update"
+        );
+        rejected(Code::UpdateUnfinished, "cluster", message, remedy)
     }
 
     /// The checks of an update, for a spec that the deployment has had before.
@@ -180,7 +212,12 @@ impl Decision<'_> {
         let is_free = row.is_some_and(|row| row.specs().all(|(at, ..)| at != revision));
         let step = pin_step(&self.state, tenant, name, self.context.time).filter(|_| is_free);
         let Some((cluster, change)) = step else { return false };
+        let is_lifted = change == PinChange::Lifted;
         self.emit_pin(&(tenant.clone(), name.clone(), cluster), change);
+        if is_lifted {
+            let values = self.working_values(tenant, name);
+            self.relabel(tenant, name, values, false);
+        }
         self.release_pinned_specs(tenant, name);
         true
     }
@@ -188,8 +225,19 @@ impl Decision<'_> {
     /// Returns the cluster on which a rollout fails to its lifted pin. Returns whether that is all: a version that the
     /// other clusters run already has not failed.
     pub(super) fn return_to_pin(&mut self, tenant: &Name, name: &Name, step: &RolloutStep) -> bool {
-        let RolloutStep::Fail { reason, halt, .. } = step else { return false };
-        let Some(HaltCause::Failure(Some(cluster))) = &halt.0 else { return false };
+        let (cluster, reason) = match step {
+            RolloutStep::Fail { reason, halt, .. } => match &halt.0 {
+                Some(HaltCause::Failure(Some(cluster))) => (cluster, reason),
+                _ => return false,
+            },
+            // After a failed probation, only the host knows whether the data allows a return.
+            RolloutStep::Halt { cluster, reason, .. }
+                if self.state.running_earlier(tenant, name, Some(cluster)) > 0 =>
+            {
+                (cluster, reason)
+            }
+            _ => return false,
+        };
         let row = self.state.deployment(tenant, name);
         let Some(row) = row.filter(|row| row.pins.sites.contains_key(cluster)) else {
             return false;

@@ -35,7 +35,7 @@ pub struct SitePin {
     pub is_hurried: bool,
     /// The renewal that the cluster has not run yet.
     pub renewal: Option<PinRenewal>,
-    /// Whether the cluster takes part in updates again. The pin stays as its way back until the rollout ends.
+    /// Whether the cluster takes part in updates again. The pin stays as its way back until it has run one.
     pub is_lifted: bool,
     /// The failure with which the cluster has returned to it; may be empty.
     pub failure: String,
@@ -229,13 +229,17 @@ impl Deployment {
         part.targeted && !self.is_pinned(part)
     }
 
+    /// The workload revision that a cluster has once all updates have ended.
+    pub(crate) fn final_revision_on(&self, cluster: &Name) -> Revision {
+        self.pins.of(cluster).map_or(self.workload_revision, |pin| pin.revision)
+    }
+
     /// Whether the order of a cluster asks no idle probe.
     pub(crate) fn is_urgent_on(&self, cluster: &Name) -> bool {
-        let is_restarting = || self.restart.as_ref().map(|restart| restart.now);
-        self.pins.of(cluster).map_or_else(
-            || self.is_urgent(),
-            |pin| is_restarting().unwrap_or(pin.urgent_revision == pin.revision),
-        )
+        let Some(pin) = self.pins.of(cluster) else { return self.is_urgent() };
+        let restart = self.restart.as_ref();
+        let later = restart.filter(|restart| restart.renews.is_none() && restart.id > pin.revision);
+        later.map_or(pin.urgent_revision == pin.revision, |restart| restart.now)
     }
 
     /// The words about its pins in its status.

@@ -35,6 +35,8 @@ impl StateWriter<'_> {
                 let renewal = Some(*renewal);
                 let pin = SitePin { revision, urgent_revision, is_hurried: false, renewal, ..pin };
                 self.pin_spec(at, &row, pin, generation, spec);
+                // The period of a lifted pin has to include this revision.
+                self.begin_period(at, revision, spec);
             }
             (PinChange::Proven, Some(pin)) => self.put_pin(at, SitePin { renewal: None, ..pin }),
             (PinChange::Hurried, Some(pin)) => {
@@ -55,17 +57,13 @@ impl StateWriter<'_> {
         }
     }
 
-    /// Follows a cluster that has become a target, or has ceased to be one. It returns to its pin if it still may.
+    /// Follows a cluster that has become a target, or has ceased to be one. It returns to its pin.
     pub(super) fn retarget_pin(&mut self, at: &DeploymentClusterKey, targeted: bool) {
         let (tenant, name, cluster) = at;
         let Some(row) = self.state.deployment(tenant, name) else { return };
         let Some(pin) = row.pins.sites.get(cluster) else { return };
         let (runs, since, spec) = (pin.revision, pin.since, row.spec_at(pin.revision).1.clone());
-        let is_barred =
-            self.state.cluster(tenant, cluster).is_some_and(crate::Cluster::is_production)
-                && self.state.is_barred(tenant, Some(row), &spec);
-        if pin.is_lifted || targeted && (is_barred || !self.state.has_cluster(tenant, cluster, pin))
-        {
+        if pin.is_lifted || targeted && !self.state.has_cluster(tenant, cluster, pin) {
             self.end_pin(at);
         } else if targeted {
             self.leave_rollout(at, runs);

@@ -252,7 +252,6 @@ impl StateWriter<'_> {
         self.change_deployment(tenant, name, |row| {
             (row.rollout, row.finished_update.0) = (Added::default(), finished);
             row.canary.take_if(|_| !keeps_canary);
-            row.pins.change(|sites| sites.retain(|_, pin| !pin.is_lifted));
             row.note.0.failed_change.take_if(|change| change.generation == row.meta.generation);
             // The update has replaced the jobs whose restart failed.
             row.restart.take_if(|restart| !restart.failure.is_empty() || restart.renews.is_some());

@@ -167,9 +167,11 @@ impl State {
 
     /// Whether a cluster may not become a target of a deployment yet.
     pub(crate) fn is_held(&self, tenant: &Name, row: &Deployment, cluster: &Cluster) -> bool {
+        let pin = row.pins.of(&cluster.meta.name);
+        let spec = || pin.map_or_else(|| row.stable_spec(), |pin| row.spec_at(pin.revision).1);
         cluster.is_production()
             && self.target(tenant, row, &cluster.meta.name).is_none()
-            && self.is_barred(tenant, Some(row), row.stable_spec())
+            && self.is_barred(tenant, Some(row), spec())
             && !PlantedBug::AdmitUncertified.is_planted()
     }
 

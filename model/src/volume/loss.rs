@@ -114,7 +114,8 @@ impl State {
             VolumeId::Named(name) => name,
         };
         self.deployment(&key.tenant, &key.deployment).is_some_and(|row| {
-            let mut all = self.workloads_of(&key.tenant, &key.deployment, row.workload_revision);
+            let revision = row.final_revision_on(&key.cluster);
+            let mut all = self.workloads_of(&key.tenant, &key.deployment, revision);
             all.any(|(_, workload)| {
                 workload.serving.copies == ReplicaMode::EveryHost
                     && workload.process.volumes.iter().any(|own| own.name.as_ref() == Some(name))

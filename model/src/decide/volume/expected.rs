@@ -85,8 +85,7 @@ impl Decision<'_> {
         let (tenant, name, cluster) = at;
         let mounts = |state: &State| {
             let row = state.deployment(tenant, name)?;
-            let revision = row.pins.of(cluster).map_or(row.workload_revision, |pin| pin.revision);
-            Some(state.mounts(tenant, name, revision))
+            Some(state.mounts(tenant, name, row.final_revision_on(cluster)))
         };
         let Some((had, has)) = mounts(earlier).zip(mounts(&self.state)) else { return Ok(()) };
         self.follow_mounts(tenant, name, [had, has], earlier, |other| other == cluster)

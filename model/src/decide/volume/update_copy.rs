@@ -23,7 +23,10 @@ impl Decision<'_> {
         }
         missed.iter().for_each(|(cluster, host)| self.note_missed(&key(cluster, host)));
         let row = self.state.deployment(tenant, deployment);
-        if !self.is_before(18) && row.is_some_and(|row| row.rollout.is_some()) {
+        // The data of a pinned cluster has nothing to do with the rollout.
+        let is_of_pin =
+            |row: &crate::Deployment| copies.iter().any(|copy| row.pins.of(&copy.0).is_some());
+        if !self.is_before(18) && row.is_some_and(|row| row.rollout.is_some() && !is_of_pin(row)) {
             self.emit(Event::DataReturns {
                 tenant: tenant.clone(),
                 deployment: deployment.clone(),

@@ -4,9 +4,9 @@
 
 use super::{PinChange, PinRenewal, SitePin};
 use crate::{
-    Deployment, DeploymentCluster, DeploymentSpec, Maintenance, Name, Revision, RolloutPhase,
-    State, Timestamp,
-    deployment::rollout::{UpdateEvidence, is_reachable},
+    Deployment, DeploymentCluster, DeploymentSpec, DeploymentState, Maintenance, Name, Revision,
+    RolloutPhase, State, Timestamp,
+    deployment::rollout::{UpdateEvidence, is_reachable, update_waits},
     evolve::runs_otherwise,
     named_secrets,
     state::index::DeploymentClusterKey,
@@ -38,7 +38,10 @@ pub fn pin_step(
     {
         return Some((cluster.clone(), PinChange::Ended));
     }
-    let sites = state.pinned_sites(tenant, row);
+    if let Some(step) = step_of_lifted(state, tenant, row) {
+        return Some(step);
+    }
+    let sites = state.pinned_sites(tenant, row, Some(now));
     let has_run = |site: &&PinnedSite<'_>| site.pin.renewal.is_some() && site.evidence.holds();
     if let Some(site) = sites.iter().find(has_run) {
         return Some((site.at.2.clone(), PinChange::Proven));
@@ -65,12 +68,52 @@ pub fn pin_step(
     let is_proven = current().any(|site| {
         site.pin.revision > site.pin.since.max(next.pin.revision) && site.evidence.holds()
     });
-    if is_on_trial && !is_proven {
+    if is_on_trial && !is_proven || !next.pin.is_hurried && is_tried_elsewhere(state, tenant, row) {
         return None;
     }
     let first = PinRenewal { from: next.pin.revision, is_awaited: next.evidence.holds() };
     let change = PinChange::Renewed(Box::new(next.due.clone()?), next.pin.renewal.unwrap_or(first));
     Some((next.at.2.clone(), change))
+}
+
+/// The next change of a lifted pin.
+fn step_of_lifted(state: &State, tenant: &Name, row: &Deployment) -> Option<(Name, PinChange)> {
+    let mut lifted = row.pins.sites.iter().filter(|(_, pin)| pin.is_lifted);
+    lifted.find_map(|(cluster, pin)| {
+        let at = (tenant.clone(), row.meta.name.clone(), cluster.clone());
+        let part = state.target(tenant, row, cluster)?;
+        let change = if row.rollout.is_some() {
+            // After a renewal the update needs a later revision, which would end a halt.
+            (pin.revision > row.workload_revision && !is_halted(row)).then_some(PinChange::Lifted)
+        } else if UpdateEvidence::of(state, row, (&at, part)).holds() {
+            Some(PinChange::Ended)
+        } else {
+            // The rollout has passed a cluster that was away or stopped. Only its host knows whether the data allows a return.
+            let has_fallen_back = state.running_earlier(tenant, &at.1, Some(cluster)) > 0;
+            (part.state == DeploymentState::Error && has_fallen_back)
+                .then(|| PinChange::Returned(format!("cluster {cluster}: {}", part.status.text)))
+        };
+        Some((at.2, change?))
+    })
+}
+
+fn is_halted(row: &Deployment) -> bool {
+    let phase = row.rollout.as_ref().map(|rollout| rollout.phase);
+    matches!(phase, Some(RolloutPhase::Paused | RolloutPhase::Held))
+}
+
+/// Whether the first wave of a rollout is trying a changed secret right now.
+fn is_tried_elsewhere(state: &State, tenant: &Name, row: &Deployment) -> bool {
+    let mut parts = state.deployment_clusters_of(tenant, &row.meta.name);
+    row.rollout.as_ref().is_some_and(|rollout| !*rollout.has_run)
+        && !is_halted(row)
+        && !state.outdated_secrets(tenant, row).is_empty()
+        && parts.any(|(at, part)| {
+            *part.awaited
+                && row.revision_on(part) == row.workload_revision
+                && row.follows_updates(part)
+                && !UpdateEvidence::of(state, row, (at, part)).is_settled()
+        })
 }
 
 impl State {
@@ -79,11 +122,22 @@ impl State {
         self.cluster(tenant, cluster).is_some_and(|row| row.meta.uid.revision <= pin.since)
     }
 
-    fn pinned_sites<'a>(&'a self, tenant: &Name, row: &'a Deployment) -> Vec<PinnedSite<'a>> {
-        // The rollout brings secrets to the cluster of a lifted pin, unless it waits for a person.
-        let is_waiting = row.has_approval_ahead()
-            || row.rollout.as_ref().is_some_and(|rollout| rollout.phase == RolloutPhase::Paused);
-        let sites = row.pins.sites.iter().filter(|(_, pin)| !pin.is_lifted || is_waiting);
+    /// With a time, this includes the clusters of lifted pins whose update waits then, and so brings them no secret.
+    fn pinned_sites<'a>(
+        &'a self,
+        tenant: &Name,
+        row: &'a Deployment,
+        now: Option<Timestamp>,
+    ) -> Vec<PinnedSite<'a>> {
+        let is_queued = |cluster: &Name| {
+            self.target(tenant, row, cluster).is_some_and(|part| part.queued.is_some())
+        };
+        let waits = |cluster: &Name| {
+            now.is_some_and(|now| {
+                is_halted(row) || is_queued(cluster) || update_waits(self, tenant, row, now)
+            })
+        };
+        let sites = row.pins.sites.iter().filter(|(cluster, pin)| !pin.is_lifted || waits(cluster));
         let sites = sites.filter_map(|(cluster, pin)| {
             let part =
                 self.target(tenant, row, cluster).filter(|part| *part.runs == pin.revision)?;
@@ -97,15 +151,16 @@ impl State {
         sites.collect()
     }
 
-    /// Whether a changed secret has failed on other clusters, or an operator has paused it.
+    /// Whether a changed secret has failed on other clusters or is paused, or came with an update that has yet to run.
     pub(crate) fn has_halted_secret(&self, tenant: &Name, row: &Deployment) -> bool {
-        let is_halted = row.rollout.as_ref().is_some_and(|rollout| {
-            matches!(rollout.phase, RolloutPhase::Paused | RolloutPhase::Held)
-        });
+        let Some(rollout) = row.rollout.as_deref() else { return false };
+        let outdated = self.outdated_secrets(tenant, row);
+        let notes = || row.revisions.iter().map(|past| &past.note.0).chain([&row.note.0]);
+        let is_of_update =
+            || outdated.iter().any(|old| notes().any(|note| *note.revision == old.until));
         row.has_failed_renewal()
-            || is_halted
-                && row.spec.runs_like(row.stable_spec())
-                && !self.outdated_secrets(tenant, row).is_empty()
+            || is_halted(row) && row.spec.runs_like(row.stable_spec()) && !outdated.is_empty()
+            || (is_halted(row) || !*rollout.has_run) && is_of_update()
     }
 
     /// The secrets and keys that have changed since a cluster's revision, each with the revision of that change.
@@ -180,25 +235,24 @@ impl State {
         row: &'a Deployment,
         since: Option<Revision>,
     ) -> Option<(Name, &'a DeploymentCluster)> {
-        let sites = self.pinned_sites(tenant, row).into_iter();
-        let mut sites = sites.filter(|site| {
-            !site.pin.is_lifted
-                && !row.spec.is_stopped_on(&site.at.2)
-                && is_reachable(self, &site.at)
-        });
-        let site = sites.find(|site| {
+        let sites = self.pinned_sites(tenant, row, None).into_iter();
+        let sites = sites
+            .filter(|site| !row.spec.is_stopped_on(&site.at.2) && is_reachable(self, &site.at));
+        let open = sites.filter(|site| {
             let (pin, is_open) = (site.pin, !site.evidence.is_settled());
             since.map_or(site.due.is_some() || is_open, |since| {
                 self.outdated_since(&site.at, row, pin.revision) >= Some(since)
                     || is_open && pin.renewal.is_some() && pin.revision >= since
             })
-        })?;
+        });
+        // A failure holds up the other pins.
+        let site = open.min_by_key(|site| site.part.state != DeploymentState::Error)?;
         Some((site.at.2, site.part))
     }
 
     /// Whether a pinned cluster of a deployment has yet to get changed secrets or replicas.
     pub fn has_outdated_pin(&self, tenant: &Name, row: &Deployment) -> bool {
-        self.pinned_sites(tenant, row).iter().any(|site| site.due.is_some())
+        self.pinned_sites(tenant, row, None).iter().any(|site| site.due.is_some())
     }
 
     /// Whether a deployment has targets, and all of them are pinned.

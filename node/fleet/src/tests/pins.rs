@@ -230,3 +230,53 @@ fn restarts_and_replicas_reach_a_pinned_site() {
     assert_eq!(sites.versions_and_passwords(), "2/0 2/0 3/0 3/0 3/0 3/0");
     assert!(sites.processes.values().all(|process| process.since > asked));
 }
+
+#[test]
+fn a_secret_that_has_failed_with_its_update_reaches_no_pin() {
+    let mut sites = Sites::with_pin();
+    let spec = model::DeploymentSpec { version: BROKEN.to_owned(), ..sites.row().spec.clone() };
+    let update = node_core::testing::deployment("acme", "shop", spec);
+    sites.fleet.user(Command::Batch(vec![Sites::password(1), update]));
+    sites.come_to_rest();
+    assert_eq!(sites.versions_and_passwords(), "2/0 3/0 3/0");
+    assert!(sites.pin(&request("c03", false)).unwrap_err().contains("changed secret"));
+}
+
+#[test]
+fn a_site_is_not_pinned_to_an_update_that_it_does_not_run() {
+    let mut sites = Sites::running();
+    sites.busy = Some("c01");
+    sites.update_to("3");
+    assert!(sites.pin(&request("c01", false)).unwrap_err().contains("does not run"));
+    sites.pin(&request("c01", true)).unwrap();
+    assert!(sites.deploy_canary("4", "c01").unwrap_err().contains("is pinned"));
+}
+
+#[test]
+fn a_pin_stays_as_the_way_back_until_its_site_has_run_the_update() {
+    let mut sites = Sites::with_pin();
+    sites.change(|spec| spec.stopped_on.0.clusters.extend([name("c01")]));
+    sites.unpin("c01").unwrap();
+    sites.come_to_rest();
+    assert!(!sites.row().pins.is_empty());
+    sites.change(|spec| spec.stopped_on.0.clusters.clear());
+    sites.come_to_rest();
+    assert!(sites.row().pins.is_empty());
+    assert_eq!(sites.versions_and_passwords(), "3/0 3/0 3/0");
+}
+
+#[test]
+fn a_site_whose_unpin_waits_gets_a_secret_and_then_a_later_revision() {
+    let mut sites = Sites::with_pin();
+    sites.deploy_canary("4", "c02").unwrap();
+    sites.unpin("c01").unwrap();
+    sites.set_password(1);
+    sites.come_to_rest();
+    assert_eq!(sites.versions_and_passwords(), "2/1 4/1 3/1");
+    let written_by = sites.pinned_revision();
+    sites.promote(sites.row().meta.generation, false).unwrap();
+    sites.come_to_rest();
+    assert!(sites.pinned_revision() > written_by);
+    let copy = UpdateCopy { written_by, ..Default::default() };
+    assert_eq!(copy.spec(sites.row(), Some(sites.pinned_part())).version, "2");
+}

@@ -37,8 +37,12 @@ impl FleetView<'_> {
             job.workload.spec_revision != pin.revision
                 && job.placements.iter().any(|copy| !model::has_stopped(copy))
         });
-        if part.state != DeploymentState::Running || has_later_job {
+        if part.state != DeploymentState::Running {
             return open_on(name, cluster, part);
+        }
+        if has_later_job {
+            let text = format!("a job of the later version of {name} has yet to stop on {cluster}");
+            return verdict(Working, Reason::Leaving, text);
         }
         let generation = row.spec_at(pin.revision).0;
         let text = format!("deployment {name} runs generation {generation} on {cluster}");
@@ -69,16 +73,16 @@ impl FleetView<'_> {
         }
         let is_everywhere = self.state.is_pinned_everywhere(self.tenant, row)
             && matches!(of_others.reason(), Reason::Running | Reason::Updating | Reason::JobFailed);
-        if is_everywhere && goal != WaitGoal::Run {
-            let text = format!("no cluster gets the changes of deployment {name}: all are pinned");
-            return verdict(NeedsPerson, Reason::Pinned, text);
-        }
         if !is_everywhere && (of_others.state(), of_others.reason()) != (Done, Reason::Running) {
             return of_others;
         }
         let since = (goal != WaitGoal::Run).then_some(*row.note.revision);
         match self.state.unsettled_pin(self.tenant, row, since) {
             Some((cluster, part)) => open_on(name, &cluster, part),
+            None if is_everywhere && goal != WaitGoal::Run => {
+                let text = format!("no cluster gets the updates of {name}: all are pinned");
+                verdict(NeedsPerson, Reason::Pinned, text)
+            }
             None if is_everywhere && row.counts.running > 0 => {
                 verdict(Done, Reason::Running, format!("deployment {name} runs"))
             }
@@ -93,6 +97,10 @@ fn open_on(name: &Name, cluster: &Name, part: &DeploymentCluster) -> Verdict {
         let text = format!("deployment {name} failed on the pinned cluster {cluster}: {status}");
         return verdict(Failed, Reason::JobFailed, text);
     }
+    let status = match part.state {
+        DeploymentState::Running => "its turn has not come, or a freeze holds it".to_owned(),
+        _ => status,
+    };
     let text = format!("deployment {name} waits for the pinned cluster {cluster}: {status}");
     verdict(Working, Reason::Waiting, text)
 }
