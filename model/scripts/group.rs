@@ -71,7 +71,7 @@ pub(crate) fn needs(state: &State, words: &mut ScriptWords) -> ParseResult<Strin
 /// `show sizes acme/h1`: the parts of a host's orders that reservations and scaling must not change.
 pub(crate) fn sizes(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
     let (tenant, host) = words.pair()?;
-    let (mut out, with_probation) = (String::new(), words.flag("probation"));
+    let mut out = String::new();
     for model::Order { key, assignment, scheduled, .. } in state.orders(&tenant, &host) {
         let model::Workload { num_partitions, limits, process, .. } = &*scheduled.workload;
         assert!(process.reservations.is_empty());
@@ -85,7 +85,7 @@ pub(crate) fn sizes(state: &State, words: &mut ScriptWords) -> ParseResult<Strin
 /// `show updates acme/h1 [probation]`: the orders of a host with their rules for updates.
 pub(crate) fn update_rules(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
     let (tenant, host) = words.pair()?;
-    let mut out = String::new();
+    let (mut out, with_probation) = (String::new(), words.flag("probation"));
     for model::Order { key, assignment, scheduled, rules, .. } in state.orders(&tenant, &host) {
         let verb = if scheduled.active {
             "run"

@@ -127,16 +127,16 @@ impl StateWriter<'_> {
         spec: &DeploymentSpec,
     ) {
         let at = (tenant.clone(), written.name.clone());
-        let before = self.state.deployments.get(&at);
+        let (before, revision) = (self.state.deployments.get(&at), self.context.revision);
         let meta = Meta::written(before.map(|row| &row.meta), written, self.context);
-        let history = Added(self.state.history_after(tenant, before, spec, self.context.revision));
+        let history = Added(self.state.history_after(tenant, before, spec, revision));
         let mut note = self.new_note(tenant);
         let row = match before {
             None => Deployment {
                 meta,
                 spec: spec.clone(),
                 revisions: Vec::new(),
-                workload_revision: self.context.revision,
+                workload_revision: revision,
                 in_progress: true,
                 targetless_since: Some(self.context.time),
                 state: DeploymentState::Unknown,
@@ -191,8 +191,7 @@ impl StateWriter<'_> {
                     row.workload_revision = self.context.revision;
                     row.restart.take_if(|restart| !restart.failure.is_empty());
                     if !self.is_before(6) {
-                        let before = before.clone();
-                        self.begin_rollout((tenant, &before), &mut row, true);
+                        self.begin_rollout((tenant, &before.clone()), &mut row, true);
                     }
                 }
                 row

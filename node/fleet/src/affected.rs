@@ -4,6 +4,13 @@ use api::v1;
 use model::{Command, Deployment, DeploymentState, Name, ObjectKind, State};
 use std::collections::BTreeSet;
 
+/// Whether the change has outdated a secret of a pinned cluster.
+fn renews_pin([before, after]: [&State; 2], tenant: &Name, row: &Deployment) -> bool {
+    let was = before.deployment(tenant, &row.meta.name);
+    after.has_outdated_pin(tenant, row)
+        && was.is_some_and(|was| !before.has_outdated_pin(tenant, was))
+}
+
 /// Compares the states before and after the commands, both without open steps.
 pub fn of_change([before, after]: [&State; 2], commands: &[Command]) -> v1::AffectedDeployments {
     let (mut tenants, mut named) = (BTreeSet::new(), BTreeSet::new());
@@ -59,12 +66,10 @@ pub fn of_change([before, after]: [&State; 2], commands: &[Command]) -> v1::Affe
             after.deployments_on(tenant, cluster).filter_map(|name| after.deployment(tenant, name));
         let rows = rows.filter(|row| {
             let at = (tenant.clone(), row.meta.name.clone(), cluster.clone());
+            let part = after.deployment_clusters.get(&at);
             has_other_hosts
                 || (is_repeated || delays_labels(row))
-                    && after
-                        .deployment_clusters
-                        .get(&at)
-                        .is_none_or(|part| may_await_labels(row, part))
+                    && part.is_none_or(|part| may_await_labels(row, part))
         });
         all.extend(rows.map(|row| (tenant, &row.meta.name)));
     }
@@ -72,10 +77,7 @@ pub fn of_change([before, after]: [&State; 2], commands: &[Command]) -> v1::Affe
         let rows = after.deployments_of(tenant).filter(|row| {
             let mut parts = after.deployment_clusters_of(tenant, &row.meta.name);
             before.deployment(tenant, &row.meta.name).map(work) != Some(work(row))
-                || after.has_outdated_pin(tenant, row)
-                    && before
-                        .deployment(tenant, &row.meta.name)
-                        .is_some_and(|was| !before.has_outdated_pin(tenant, was))
+                || renews_pin([before, after], tenant, row)
                 || has_places
                     && delays_labels(row)
                     && parts.any(|(_, part)| may_await_labels(row, part))

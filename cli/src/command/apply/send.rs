@@ -49,7 +49,10 @@ async fn call(
 }
 
 /// Applies one complete resource.
-pub(in crate::command) async fn send(session: &Session, draft: Draft) -> Result<v1::ApplyResponse, Failure> {
+pub(in crate::command) async fn send(
+    session: &Session,
+    draft: Draft,
+) -> Result<v1::ApplyResponse, Failure> {
     let sent = session.guarded_change(async |validate_only, confirmed| {
         let request = v1::ApplyRequest {
             documents: vec![v1::Document { draft: Some(draft.clone()) }],

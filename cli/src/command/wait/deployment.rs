@@ -219,12 +219,10 @@ impl Awaited {
             (VerdictState::NeedsPerson, Reason::Pinned) => {
                 failed(text, format!("run `muster rollout unpin {name} --cluster NAME`"))
             }
-            (VerdictState::NeedsPerson, Reason::Paused) => open(
-                text,
-                format!(
-                    "continue with `muster rollout resume {name}`, or undo it with `muster rollback {name}`"
-                ),
-            ),
+            (VerdictState::NeedsPerson, Reason::Paused) => {
+                let undo = format!("or undo it with `muster rollback {name}`");
+                open(text, format!("continue with `muster rollout resume {name}`, {undo}"))
+            }
             (VerdictState::NeedsPerson, Reason::Leaving) => {
                 let remedy = "correct that, and run `muster drain` for the old host";
                 Failure::of(exit::FAILED, "MOVE_FAILED", text, remedy)

@@ -8,8 +8,7 @@ use crate::changes::{
 };
 use api::v1;
 use model::{
-    Key, ManagedKey, Name, ObjectKind, ObjectSpec, Rejection, RowChange, State, VolumeId,
-    rejection::Code,
+    Key, ManagedKey, Name, ObjectSpec, Rejection, RowChange, State, VolumeId, rejection::Code,
 };
 use node_fleet::counted;
 use sha2::{Digest, Sha256};
