@@ -40,7 +40,14 @@ export function pin({ meta: { name, resource } }, { generations }) {
       return cluster
         ? {
             calls: [step("Deployments/Pin", { resource, cluster, roll_back, generation, with_data, reason })],
-            command: muster(...verb, name, `--cluster=${cluster}`, generation && `--to=${generation}`, with_data && "--with-data", reason && `--reason=${reason}`),
+            command: muster(
+              ...verb,
+              name,
+              `--cluster=${cluster}`,
+              generation && `--to=${generation}`,
+              with_data && "--with-data",
+              reason && `--reason=${reason}`,
+            ),
           }
         : null;
     },
@@ -69,8 +76,19 @@ export function pinsView(found) {
     ["Version", ({ generation, package: version }) => `${version}, generation ${generation}`],
     ["Reason", ({ reason }) => defused(reason), "dim roomy"],
     ["Since", ({ by, at }) => [`${author(by)}, `, at && clock(at)], "dim roomy"],
-    ["Action", ({ cluster }) => action("Unpin…", "Deployments/Unpin", () => unpin(found, cluster), { class: "small", "aria-label": `Unpin ${cluster}` }), "right"],
+    [
+      "Action",
+      ({ cluster }) => action("Unpin…", "Deployments/Unpin", () => unpin(found, cluster), { class: "small", "aria-label": `Unpin ${cluster}` }),
+      "right",
+    ],
   ];
   const pins = found.pins ?? [];
-  return pins.length > 0 && card("Pinned clusters", null, table(columns, pins, ({ cluster }) => cluster));
+  return (
+    pins.length > 0 &&
+    card(
+      "Pinned clusters",
+      null,
+      table(columns, pins, ({ cluster }) => cluster),
+    )
+  );
 }

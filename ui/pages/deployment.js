@@ -301,7 +301,11 @@ function wave({ meta, rollout: update }, { number: position, clusters, began_at,
       h(
         "h3",
         null,
-        h("a", { href: link(`deployments/${meta.name}`, { tab: "clusters", wave: position }) }, position ? `Wave ${position}` : update ? "Pinned" : "All clusters"),
+        h(
+          "a",
+          { href: link(`deployments/${meta.name}`, { tab: "clusters", wave: position }) },
+          position ? `Wave ${position}` : update ? "Pinned" : "All clusters",
+        ),
         position > 0 && h("span", null, ` ${clusters.name}`),
       ),
       h("p.note", null, count(sum(counts), "cluster"), result ? `, ${result}` : began_at ? `, since ${clock(began_at)}` : position > 0 && ", expected"),
