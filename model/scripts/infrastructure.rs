@@ -55,6 +55,17 @@ fn pin(
     }))
 }
 
+/// `programs acme/IMAGE [none]`.
+fn programs(
+    tenant: model::Name,
+    image: &model::Name,
+    words: &mut ScriptWords,
+) -> InfrastructureCommand {
+    let (image, architectures) = (parse::digest(image.as_str()), ["aarch64".to_owned()].into());
+    let programs = model::HostPrograms { tenant, image, architectures };
+    InfrastructureCommand::SetPrograms((!words.flag("none")).then_some(programs))
+}
+
 /// `calendar acme/night from=1h to=2h` counts from now. `host-report acme/h1 failed` is about the present run.
 pub(crate) fn command(
     world: &ScriptRunner,
@@ -91,13 +102,7 @@ pub(crate) fn command(
         "retry-operation" => {
             (operator(), InfrastructureCommand::RetryOperation { tenant, operation: name })
         }
-        "programs" => {
-            let (image, architectures) =
-                (parse::digest(name.as_str()), ["aarch64".to_owned()].into());
-            let programs = model::HostPrograms { tenant, image, architectures };
-            let programs = (!words.flag("none")).then_some(programs);
-            (operator(), InfrastructureCommand::SetPrograms(programs))
-        }
+        "programs" => (operator(), programs(tenant, &name, words)),
         "update-now" => (operator(), InfrastructureCommand::UpdateNow { tenant, deployment: name }),
         "promote" => (operator(), promotion(&world.state, (tenant, name), words)?),
         "pin" | "unpin" => (operator(), pin(tenant, name, words)?),

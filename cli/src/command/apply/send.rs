@@ -35,7 +35,7 @@ pub(in crate::command) async fn send_manifests(
     sent.await
 }
 
-async fn call(
+pub(super) async fn call(
     session: &Session,
     request: &v1::ApplyManifestsRequest,
     is_slow: bool,
