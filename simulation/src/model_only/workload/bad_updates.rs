@@ -40,6 +40,7 @@ impl ModelSimulation {
         for (number, kind) in (0..IMAGES).flat_map(|number| KINDS.map(|kind| (number, kind))) {
             self.found_one(model::Caller::System, registration(number, kind));
         }
+        self.found_one(model::Caller::System, registration(0, CRASHES_LATE));
         self.run_for(15_000);
         let mut good = Vec::new();
         self.deploy_group(false, &mut good);
@@ -73,7 +74,6 @@ impl ModelSimulation {
         let Some(mut applications) = good.last().cloned() else { return };
         let broken = self.rng.index(applications.len());
         applications[broken].artifacts = image(0, CRASHES_LATE).1.artifacts;
-        self.ask_all([registration(0, CRASHES_LATE)]);
         self.deploy_applications(applications);
         self.run_for(DEADLINE_MS);
         self.strike_a_store();
