@@ -143,7 +143,7 @@ fn rollback_proves_a_secret_that_the_stable_version_has_never_run_with() {
     finish(&mut sites);
     sites.change(|spec| spec.targets = clusters(&[1, 2, 3, 4]));
     finish(&mut sites);
-    assert_eq!(running(&sites), ["3 0", "4 1", "3 0", "2 1"]);
+    assert_eq!(running(&sites), ["3 1", "4 1", "3 1", "2 1"]);
     sites.roll_back(1, false).unwrap();
     assert!(sites.row().rollout.is_some(), "a failure of the secret would go unnoticed");
     finish(&mut sites);
@@ -294,11 +294,13 @@ fn busy_application_defers_its_removal_and_its_successor_keeps_its_deadline() {
 #[test]
 fn freeze_holds_a_deferred_move() {
     let mut sites = Sites::running();
+    (1..=12).for_each(|number| super::plans::connect_fenced(&mut sites.fleet, number, true));
     sites.deploy("8");
     finish(&mut sites);
     sites.busy = Some("c01");
     sites.deploy("12");
     finish(&mut sites);
+    assert_verdict(&sites, (Update, 0), Working, "cluster c01: waits for the till");
     super::rollback::freeze(&mut sites.fleet);
     let (tenant, deployment) = (sites.fleet.tenant.clone(), sites.row().meta.name.clone());
     sites.fleet.must(model::Caller::System, Command::AdvanceRollout { tenant, deployment });

@@ -122,7 +122,8 @@ impl Intent {
 
     /// An update fails its probation on one site, during its rollout or afterwards.
     fn crash_late(&mut self, sites: &mut Sites, random: &mut Random) {
-        let cluster = format!("c0{}", self.clusters[random.below(self.clusters.len() as u64)]);
+        let updated = &self.clusters[usize::from(self.is_pinned)..];
+        let cluster = format!("c0{}", updated[random.below(updated.len() as u64)]);
         sites.deploy("6");
         (0..random.below(8)).for_each(|_| self.step(sites));
         let has_crashed = (0..25).any(|_| {

@@ -140,6 +140,12 @@ const SIGNS: &[Sign] = &[
     ("restarts", "a job is restarted in the version that it runs", |_, state| {
         state.jobs.iter().flat_map(|(_, job)| &job.placements).any(|copy| copy.restarted.0.0 > 0)
     }),
+    ("pins", "a cluster is pinned", |_, state| {
+        state.deployments.iter().any(|(_, row)| !row.pins.is_empty())
+    }),
+    ("pins", "a pin is lifted", |_, state| {
+        state.deployments.iter().any(|(_, row)| row.pins.sites.values().any(|pin| pin.is_lifted))
+    }),
     ("forwards", "a forward is recorded", |_, state| {
         state.hosts.iter().any(|(_, row)| !row.forwards.is_empty())
     }),
