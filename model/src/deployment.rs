@@ -14,17 +14,20 @@ pub(crate) mod rollout;
 pub(crate) mod rollup;
 pub(crate) mod settings;
 pub(crate) mod stopped;
+mod strategy;
 pub(crate) mod surge;
 pub(crate) mod upcoming;
 pub(crate) mod versions;
 pub(crate) mod waves;
 pub(crate) mod workload;
 
+pub use strategy::Strategy;
+
 use crate::evolve::workload_fields;
 use crate::{
-    Added, Cluster, Condition, Dependencies, GenerationNote, Labels, Meta, Name, OnFailure,
-    ParameterValues, ProcessOverride, ProductHistory, Resources, Revision, Rollout, Status,
-    StoppedOn, Timestamp, Value, Version, Wave,
+    Added, Cluster, Condition, Dependencies, GenerationNote, Labels, Meta, Name, ParameterValues,
+    ProcessOverride, ProductHistory, Resources, Revision, Rollout, Status, StoppedOn, Timestamp,
+    Value, Version,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,53 +94,6 @@ pub struct ClusterOverride {
     pub profile: Added<1104, Option<Name>>,
     /// Values of parameters instead of the deployment's.
     pub parameters: Added<1105, ParameterValues>,
-}
-
-/// How an update is rolled out.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Strategy {
-    /// Partitions of one application and cluster that may be down at once because of an update;
-    /// at least 1.
-    pub max_unavailable: u32,
-    /// The waves in which an update goes over the clusters; those that no wave names follow at the end.
-    /// Without any, it goes to one cluster first, and then to growing waves.
-    pub waves: Added<601, Vec<Wave>>,
-    /// The end of an update that fails on a cluster.
-    pub on_failure: Added<602, OnFailure>,
-    /// Whether changed secrets, and clusters without a maintenance window, wait for a window too.
-    pub respect_maintenance: Added<1309, bool>,
-    /// Extra copies of a stateless application that serve on a cluster while its copies restart.
-    pub max_surge: Added<1516, u32>,
-    /// See [`Strategy::progress_deadline`]; `None`: the default.
-    pub progress_deadline_ms: Added<1630, Option<u64>>,
-    /// Whether a host restores its copy from before a failed update if the earlier version fails too.
-    pub restore_data: Added<1754, bool>,
-    /// Whether hosts copy the data before an update. See [`State::copy_mode`](crate::State::copy_mode).
-    pub before_update: Added<1860, crate::BeforeUpdate>,
-    /// Whether updates begin outside maintenance windows. `respect_maintenance` prevails.
-    pub ignore_windows: Added<1848, bool>,
-}
-
-impl Strategy {
-    /// The defaults, with this many partitions at once.
-    pub fn new(max_unavailable: u32) -> Self {
-        Self {
-            max_unavailable,
-            waves: Added::default(),
-            on_failure: Added::default(),
-            respect_maintenance: Added::default(),
-            max_surge: Added::default(),
-            progress_deadline_ms: Added::default(),
-            restore_data: Added::default(),
-            before_update: Added::default(),
-            ignore_windows: Added::default(),
-        }
-    }
-
-    /// How long a job may take until it runs as asked, in ms.
-    pub fn progress_deadline(&self) -> u64 {
-        self.progress_deadline_ms.unwrap_or(crate::limits::PROGRESS_DEADLINE_MS)
-    }
 }
 
 /// The spec of a deployment.

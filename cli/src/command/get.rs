@@ -1,6 +1,7 @@
 //! `muster get` lists resources and events, `muster describe` shows the details of one resource.
 
 mod describe;
+mod endpoints;
 mod events;
 mod history;
 mod past;
@@ -9,7 +10,7 @@ mod related;
 pub(super) use describe::{Arguments as DescribeArguments, details, run as describe};
 
 use crate::{
-    command::{Session, image, rollout, volume, volume_backup, watch},
+    command::{Session, image, volume, volume_backup, watch},
     failure::Failure,
     moment::{self, Past},
     resource_kind::{ListFilter, ReadConsistency, ResourceKind, kind_named},
@@ -184,7 +185,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
             let tenant = String::new();
             let filter = ListFilter { consistency, tenant, selector, deployment, cluster, host };
             let jobs = rows(session, ResourceKind::Job, filter).await?;
-            return rollout::endpoints(session, &jobs).await;
+            return endpoints::print(session, &jobs).await;
         }
         (Subject::Volumes | Subject::Backups, name) => {
             if arguments.watch || arguments.since.is_some() || !selector.is_empty() {

@@ -75,7 +75,7 @@ pub struct PinRequest {
     pub deployment: Name,
     /// Cluster.
     pub cluster: Name,
-    /// What is asked for.
+    /// The request.
     pub action: PinAction,
     /// The reason for a pin; may be empty.
     pub reason: String,

@@ -1,4 +1,4 @@
-//! What the clusters of a wave show about an update.
+//! The evidence that the clusters of a wave give together.
 
 use super::{evidence::UpdateEvidence, removal::Removals};
 use crate::{

@@ -1,4 +1,4 @@
-//! What a rollout inherits from the unfinished one that it replaces.
+//! The facts that a rollout inherits from the unfinished one that it replaces.
 
 use super::{RolloutPhase, evidence::has_update};
 use crate::{Deployment, DeploymentSpec, Name, PartChange, Revision, State};
