@@ -49,13 +49,18 @@ fn context(before: &State, stamp: &Stamp) -> Context {
     }
 }
 
-/// Without reservations, placements exceed the capacity only if it shrank, and no job was placed since.
+/// Without reservations, placements exceed the capacity only if it shrank, and no job that needs the missing resource
+/// was placed since.
 fn within_capacity(state: &State) {
     for ((of, host), row) in state.hosts.iter() {
         let excess = state.usage(of, host).minus(row.capacity);
         let mut copies = state.jobs_on(of, host).flat_map(|(_, job)| &job.placements);
-        let shrank =
-            copies.all(|copy| copy.host != *host || copy.assignment.0 < row.capacity_revision.0);
+        let shrank = copies.all(|copy| {
+            let limits = copy.scheduled.workload.limits;
+            let adds_to_excess = excess.cpu_millis > 0 && limits.cpu_millis > 0
+                || excess.memory_bytes > 0 && limits.memory_bytes > 0;
+            copy.host != *host || copy.assignment.0 < row.capacity_revision.0 || !adds_to_excess
+        });
         assert!(excess == model::Resources::default() || shrank, "{of}/{host} lacks {excess:?}");
     }
 }

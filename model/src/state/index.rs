@@ -114,6 +114,7 @@ impl State {
         let was = before.as_ref().map(|job| job_health(self, &key.tenant, job));
         let is = job.as_ref().map(|job| job_health(self, &key.tenant, job));
         self.move_job_counts(&key, was, is);
+        self.mark_host_slot(&key, before.as_deref(), job.as_ref());
         match job {
             Some(job) => self.jobs.put(key, job),
             None => {

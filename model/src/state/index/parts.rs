@@ -1,7 +1,7 @@
 //! Writes the rows of deployments on clusters, with their indexes.
 
 use super::DeploymentClusterKey;
-use crate::{DeploymentCluster, DeploymentState, Name, State};
+use crate::{DeploymentCluster, DeploymentState, Job, JobKey, Name, Slot, State};
 
 fn is_down(part: &DeploymentCluster) -> bool {
     matches!(part.state, DeploymentState::Down | DeploymentState::NoTargetClusters)
@@ -14,6 +14,23 @@ impl State {
             self.index.down_parts.range((tenant.clone(), deployment.clone(), Name::first())..);
         let own = all.take_while(|(of, name, _)| of == tenant && name == deployment);
         self.dirty.deployment_clusters.extend(own.cloned());
+    }
+
+    /// Marks the cluster of a job for every host if it gets or loses its copy, because a host out of contact counts only with one.
+    pub(super) fn mark_host_slot(
+        &mut self,
+        key: &JobKey,
+        before: Option<&Job>,
+        after: Option<&Job>,
+    ) {
+        if self.is_before(18) || !matches!(key.slot, Slot::Host(_)) {
+            return;
+        }
+        let has_copy = |job: Option<&Job>| job.is_some_and(|job| !job.placements.is_empty());
+        if has_copy(before) != has_copy(after) {
+            let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
+            self.dirty.deployment_clusters.insert(at);
+        }
     }
 
     /// Writes or removes a deployment on a cluster.
