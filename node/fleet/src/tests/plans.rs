@@ -15,8 +15,13 @@ use node_core::testing::{application, deployment, digest, draft, host, name, spe
 use serde_json::json;
 
 pub(super) fn connect(fleet: &mut Fleet, number: u8) {
+    connect_fenced(fleet, number, false);
+}
+
+/// Only a fenced host takes `stop` jobs.
+pub(super) fn connect_fenced(fleet: &mut Fleet, number: u8, fenced: bool) {
     let drivers = [DriverKind::Exec, DriverKind::Container].into();
-    let profile = Box::new(HostProfile { drivers, ..node_core::testing::profile() });
+    let profile = Box::new(HostProfile { drivers, fenced, ..node_core::testing::profile() });
     let (tenant, host) = (name("acme"), name(&format!("h{number:02}")));
     let connect =
         Command::ConnectHost { tenant, host, node: NodeId(1), agent_key: digest(number), profile };
