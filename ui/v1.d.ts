@@ -53,10 +53,12 @@ export type Methods = {
   "Deployments/List": { request: ListRequest; response: ListDeploymentsResponse };
   "Deployments/ListClusters": { request: ListDeploymentClustersRequest; response: ListDeploymentClustersResponse };
   "Deployments/PauseRollout": { request: PauseRolloutRequest; response: Outcome };
+  "Deployments/Pin": { request: PinRequest; response: Outcome };
   "Deployments/Promote": { request: PromoteRequest; response: Outcome };
   "Deployments/Retry": { request: RetryDeploymentRequest; response: Outcome };
   "Deployments/Rollback": { request: RollbackDeploymentRequest; response: Outcome };
   "Deployments/Scale": { request: ScaleRequest; response: ApplyResponse };
+  "Deployments/Unpin": { request: UnpinRequest; response: Outcome };
   "Enrol/Enrol": { request: EnrolRequest; response: EnrolResponse };
   "Enrol/GetAuthority": { request: GetAuthorityRequest; response: Authority };
   "Enrol/Renew": { request: RenewRequest; response: EnrolResponse };
@@ -308,12 +310,14 @@ export type ApplyClusterRequest = {
   cluster?: ClusterDraft;
   validate_only: boolean;
   request_id: string;
+  allow_removal: RemovalKind[];
 };
 
 export type ApplyDeploymentRequest = {
   deployment?: DeploymentDraft;
   validate_only: boolean;
   request_id: string;
+  allow_removal: RemovalKind[];
 };
 
 export type ApplyHostRequest = {
@@ -337,6 +341,7 @@ export type ApplyManifestsRequest = {
   sheet: string;
   sheet_part: number;
   content_versions: { [key: string]: string };
+  allow_removal: RemovalKind[];
 };
 
 export type ApplyMode = "merge" | "patch" | "patch_or_create";
@@ -352,6 +357,7 @@ export type ApplyRequest = {
   validate_only: boolean;
   request_id: string;
   at_revision: number;
+  allow_removal: RemovalKind[];
 };
 
 export type ApplyResponse = {
@@ -701,6 +707,7 @@ export type ComposeProject = {
   edits: string;
   with_diff: boolean;
   is_whole: boolean;
+  edit_trace: { [key: string]: number };
   values: { [key: string]: Value };
 };
 
@@ -875,6 +882,7 @@ export type DeleteRequest = {
   volumes: boolean;
   keep_releases: boolean;
   at_revision: number;
+  allow_removal: RemovalKind[];
 };
 
 export type DeleteVolumeRequest = {
@@ -904,6 +912,7 @@ export type DeployLoss = {
   names: string[];
   total: number;
   text: string;
+  consent?: RemovalKind;
 };
 
 export type DeployReport = {
@@ -942,6 +951,7 @@ export type DeployRequest = {
   stopped: boolean;
   keep_version?: boolean;
   canary?: Targets;
+  allow_removal: RemovalKind[];
   chart_only: boolean;
 };
 
@@ -965,6 +975,7 @@ export type Deployment = {
   progress?: DeploymentProgress;
   shown_state?: string;
   inherited_failover: string[];
+  pins: SitePin[];
 };
 
 export type DeploymentCluster = {
@@ -982,6 +993,7 @@ export type DeploymentCluster = {
   waits_until?: string;
   slow: boolean;
   images?: ImageTransfer;
+  pin?: SitePin;
 };
 
 export type DeploymentDraft = {
@@ -2188,7 +2200,7 @@ export type LogsChunk = {
   number: number;
 };
 
-export type LossKind = "project" | "services" | "clusters" | "overrides" | "variables" | "environment" | "site_values" | "files";
+export type LossKind = "project" | "services" | "clusters" | "overrides" | "variables" | "environment" | "site_values" | "files" | "volumes" | "data" | "frozen" | "edits" | "last_host";
 
 export type LostData = {
   job?: string;
@@ -2441,6 +2453,7 @@ export type Outcome = {
   changes: FieldChange[];
   warnings: Warning[];
   rollback?: RollbackResult;
+  reports: DeployReport[];
 };
 
 export type Overlap = "skip" | "replace" | "allow";
@@ -2552,6 +2565,18 @@ export type PersonToken = {
 export type PersonTokenUse = "link" | "browser" | "approval" | "cli" | "ci";
 
 export type Phase = "ACCEPTED" | "DOWNLOADING" | "STARTING" | "RUNNING" | "STOPPING" | "STOPPED" | "FAILING" | "FAILED";
+
+export type PinRequest = {
+  resource: string;
+  cluster: string;
+  roll_back: boolean;
+  generation: number;
+  with_data: boolean;
+  reason: string;
+  at_revision: number;
+  validate_only: boolean;
+  request_id: string;
+};
 
 export type Place = {
   kind: string;
@@ -2961,6 +2986,8 @@ export type Removal = {
   clusters: string[];
   clusters_total: number;
 };
+
+export type RemovalKind = "cluster" | "service" | "volume" | "variable" | "frozen" | "edit";
 
 export type RemoveNodeRequest = {
   node: number;
@@ -3410,6 +3437,16 @@ export type SilenceSpec = {
 
 export type SilenceState = "active" | "waiting" | "expired";
 
+export type SitePin = {
+  cluster: string;
+  generation: number;
+  package: string;
+  by: string;
+  at?: string;
+  reason: string;
+  failure: string;
+};
+
 export type SiteSpec = {
   region?: string;
   address: string;
@@ -3776,6 +3813,14 @@ export type Ulimit = {
   hard: number;
 };
 
+export type UnpinRequest = {
+  resource: string;
+  cluster: string;
+  now: boolean;
+  validate_only: boolean;
+  request_id: string;
+};
+
 export type UpdateProgress = {
   deployment: string;
   from_version: string;
@@ -3936,7 +3981,7 @@ export type Verdict = {
   text: string;
 };
 
-export type VerdictReason = "running" | "updating" | "in_steps" | "leaving" | "waiting" | "restarting" | "uncertified" | "no_clusters" | "paused" | "stopped" | "unreconciled" | "held" | "job_failed" | "restart_failed" | "replaced" | "deleted" | "approval" | "data_not_back";
+export type VerdictReason = "running" | "updating" | "in_steps" | "leaving" | "waiting" | "restarting" | "uncertified" | "no_clusters" | "paused" | "stopped" | "unreconciled" | "held" | "job_failed" | "restart_failed" | "replaced" | "deleted" | "approval" | "data_not_back" | "pinned";
 
 export type VerdictState = "done" | "working" | "needs_person" | "failed";
 
@@ -4001,7 +4046,7 @@ export type VolumesRestore = {
   taken_at?: string;
 };
 
-export type WaitGoal = "update" | "run" | "restart" | "stop" | "canary";
+export type WaitGoal = "update" | "run" | "restart" | "stop" | "canary" | "pin";
 
 export type Warning = {
   resource: string;
