@@ -44,7 +44,7 @@ async fn stopped_service_and_deleted_lines_need_no_consent() {
     let node = start().await;
     let stopped = stack(&DB.replace("IMAGE", "IMAGE, scale: 0"));
     let fewer = format!("{}{DB}", WEB.replace("A: $A, ", ""));
-    for edited in [stopped, project(&fewer, &[("web.env", "C=1")])] {
+    for edited in [stopped, project(&fewer, &[(".env", "E=1"), ("web.env", "C=1")])] {
         deploy(&node, stack(DB)).await;
         let answer = send(&node, allowing(&[], request(edited))).await.unwrap();
         assert_eq!(answer.reports[0].losses, []);
