@@ -82,7 +82,8 @@ def check_wording(tab):
 def check_overview(tab):
     """An update of shop has failed, and a control node is down."""
     tab.open("acme/")
-    causes = tab.page.locator("details.causes").first
+    # This problem may appear above the crash at any moment, so the first one is no stable choice.
+    causes = tab.page.get_by_role("listitem").filter(has_text="failed, and were rolled back").locator("details.causes").first
     expect(causes.locator("> summary")).to_contain_text("Changed just before")
     expect(causes.get_by_role("link")).to_have_count(0)
     expect(tab.page.locator(".map")).to_be_in_viewport()
