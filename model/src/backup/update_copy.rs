@@ -6,7 +6,8 @@ use super::{BackupFailure, BackupKey, BackupMethod, BackupMode, BackupOrder, Unp
 use crate::{
     Added, ConcurrencyPolicy, DatabaseServer, Deployment, DeploymentCluster, DeploymentSpec, Name,
     Revision, Schedule, State, Timestamp, Value, ValuePart, VolumeId, VolumeKey, Workload,
-    state::hash::portable_hash, task::database::named_databases,
+    deployment::pin::passwords::with_password_keys, state::hash::portable_hash,
+    task::database::named_databases,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -180,34 +181,15 @@ fn position(specs: &[(Revision, &DeploymentSpec)], revision: Revision) -> usize 
     specs.iter().rposition(|(since, _)| *since <= revision).unwrap_or(0)
 }
 
-/// The keys in the secret of a Compose project end with a digest, so a new password has another key.
-fn without_digests(mut value: Value) -> Value {
-    let shorten = |name: &Name, key: &mut String| {
-        if name.as_str().rsplit_once('-').is_some_and(|(stem, _)| stem.ends_with("-compose")) {
-            key.truncate(key.rfind('-').unwrap_or(key.len()));
-        }
-    };
-    match &mut value {
-        Value::SecretRef { name, key, .. } => shorten(name, key),
-        Value::Joined(parts) => {
-            for part in parts {
-                if let ValuePart::Secret { name, key } = part {
-                    shorten(name, key);
-                }
-            }
-        }
-        Value::Literal(_) | Value::DatabaseRef { .. } => {}
-    }
-    value
-}
-
 impl Workload {
     /// Differs if the image, the command or the environment does. Restarts and new passwords do not count.
     pub fn program_mark(&self) -> u64 {
         let env = self.env.iter().filter(|(name, _)| !name.starts_with("MUSTER_RESTARTS"));
         let env = env.map(|(name, value)| {
             let login = value.database_login().map(|login| Value::Literal(login.to_owned()));
-            (name, login.unwrap_or_else(|| without_digests(value.clone())))
+            let without_digests =
+                || with_password_keys(value.clone(), |stem| Some(stem.to_owned()));
+            (name, login.unwrap_or_else(without_digests))
         });
         portable_hash(&(self.image, &self.process.command, &self.process.args, Vec::from_iter(env)))
     }

@@ -256,7 +256,9 @@ impl Decision<'_> {
         let waiting = rows.flat_map(|row| {
             row.pins.sites.iter().filter_map(move |(cluster, pin)| {
                 let at = (tenant.clone(), row.meta.name.clone(), cluster.clone());
-                let is_outdated = state.outdated_since(&at, row, pin.revision).is_some();
+                let pinned = row.spec_at(pin.revision).1;
+                let is_outdated = state.outdated_since(&at, row, pin.revision).is_some()
+                    || state.with_new_passwords((tenant, row, pin), pinned, &row.spec).is_some();
                 (is_outdated && !pin.is_hurried).then_some(at)
             })
         });

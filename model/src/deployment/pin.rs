@@ -5,6 +5,7 @@
 //! to it, and take a lower one for a return.
 
 mod history;
+pub(crate) mod passwords;
 mod renewal;
 
 pub use history::PinnedPeriod;

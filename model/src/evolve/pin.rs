@@ -122,6 +122,8 @@ impl StateWriter<'_> {
     }
 
     fn begin_period(&mut self, at: &DeploymentClusterKey, since: Revision, spec: &DeploymentSpec) {
+        // Copies of the data belong to the version, whichever passwords it had.
+        let spec = &spec.without_later_passwords();
         self.change_part(at.clone(), |part| {
             let periods = &mut part.pinned_periods.0;
             if let Some(last) = periods.last_mut().filter(|last| last.until.is_none()) {

@@ -20,6 +20,8 @@ struct PinnedSite<'a> {
     evidence: UpdateEvidence,
     /// The spec that it should have instead.
     due: Option<DeploymentSpec>,
+    /// Whether it lacks a new password of its Compose project.
+    lacks_password: bool,
 }
 
 /// The next change of a deployment's pins at `now`, with its cluster.
@@ -97,7 +99,7 @@ fn step_of_lifted(state: &State, tenant: &Name, row: &Deployment) -> Option<(Nam
     })
 }
 
-fn is_halted(row: &Deployment) -> bool {
+pub(super) fn is_halted(row: &Deployment) -> bool {
     let phase = row.rollout.as_ref().map(|rollout| rollout.phase);
     matches!(phase, Some(RolloutPhase::Paused | RolloutPhase::Held))
 }
@@ -143,10 +145,19 @@ impl State {
                 self.target(tenant, row, cluster).filter(|part| *part.runs == pin.revision)?;
             let at = (tenant.clone(), row.meta.name.clone(), cluster.clone());
             let spec = self.spec_for_pin(&at, row, pin.revision, row.spec_at(pin.revision).1);
+            let renewed = self.with_new_passwords((tenant, row, pin), &spec, row.proven_spec());
+            let (lacks_password, spec) = (renewed.is_some(), renewed.unwrap_or(spec));
             let is_due = self.outdated_since(&at, row, pin.revision).is_some()
                 || runs_otherwise(self, (tenant, row, pin.revision), &spec);
             let evidence = UpdateEvidence::of(self, row, (&at, part));
-            Some(PinnedSite { at, part, pin, evidence, due: is_due.then_some(spec) })
+            Some(PinnedSite {
+                at,
+                part,
+                pin,
+                evidence,
+                due: is_due.then_some(spec),
+                lacks_password,
+            })
         });
         sites.collect()
     }
@@ -241,7 +252,8 @@ impl State {
         let open = sites.filter(|site| {
             let (pin, is_open) = (site.pin, !site.evidence.is_settled());
             since.map_or(site.due.is_some() || is_open, |since| {
-                self.outdated_since(&site.at, row, pin.revision) >= Some(since)
+                site.lacks_password
+                    || self.outdated_since(&site.at, row, pin.revision) >= Some(since)
                     || is_open && pin.renewal.is_some() && pin.revision >= since
             })
         });

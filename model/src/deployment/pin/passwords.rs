@@ -1,0 +1,119 @@
+//! Gives pinned clusters the new passwords of a Compose project.
+//!
+//! The key of such a password ends with its digest, so a new password comes with a new version of the package. The spec of
+//! a pin gets it as an override.
+
+use super::SitePin;
+use crate::{Deployment, DeploymentSpec, Name, Override, State, Value, ValuePart, named_secrets};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The key of a Compose project's password without its digest. It is `None` for other secrets.
+pub(crate) fn password_stem<'a>(secret: &Name, key: &'a str) -> Option<&'a str> {
+    let is_of_project = secret.as_str().rsplit_once('-')?.0.ends_with("-compose");
+    is_of_project.then(|| key.rsplit_once('-').map_or(key, |(stem, _)| stem))
+}
+
+/// A value in which the passwords of a Compose project have other keys. `rename` gets the stem of each.
+pub(crate) fn with_password_keys(
+    mut value: Value,
+    rename: impl Fn(&str) -> Option<String>,
+) -> Value {
+    let replace = |secret: &Name, key: &mut String| {
+        if let Some(next) = password_stem(secret, key).and_then(&rename) {
+            *key = next;
+        }
+    };
+    match &mut value {
+        Value::SecretRef { name, key, .. } => replace(name, key),
+        Value::Joined(parts) => {
+            for part in parts {
+                if let ValuePart::Secret { name, key } = part {
+                    replace(name, key);
+                }
+            }
+        }
+        Value::Literal(_) | Value::DatabaseRef { .. } => {}
+    }
+    value
+}
+
+impl DeploymentSpec {
+    /// The spec of a pin without the passwords that it has got later.
+    pub(crate) fn without_later_passwords(&self) -> Self {
+        let mut spec = self.clone();
+        spec.overrides.retain(|_, changes| {
+            let count = changes.env.len();
+            changes.env.retain(|_, value| {
+                !named_secrets([&*value]).any(|(name, key)| password_stem(name, key).is_some())
+            });
+            changes.env.len() == count || *changes != Override::default()
+        });
+        spec
+    }
+}
+
+impl Deployment {
+    /// The newest spec that has proved itself, and whose passwords are therefore safe to pass on.
+    pub(super) fn proven_spec(&self) -> &DeploymentSpec {
+        let is_proven = self.rollout.as_ref().is_none_or(|rollout| {
+            *rollout.has_run && !super::renewal::is_halted(self) && !self.has_approval_ahead()
+        });
+        let overtaken = self.rollout.as_ref().and_then(|rollout| *rollout.overtaken);
+        match overtaken {
+            _ if is_proven => &self.spec,
+            Some(revision) => self.spec_at(revision).1,
+            None => self.stable_spec(),
+        }
+    }
+}
+
+impl State {
+    /// The keys of a spec's passwords, each after its stem.
+    fn passwords_of(&self, tenant: &Name, spec: &DeploymentSpec) -> Vec<(&str, &str)> {
+        let package = self.package_of(tenant, spec);
+        let applications = package.into_iter().flat_map(|package| &package.applications);
+        let keys = named_secrets(applications.flat_map(|application| application.env.values()));
+        keys.filter_map(|(name, key)| Some((password_stem(name, key)?, key))).collect()
+    }
+
+    /// The spec of a pin with the passwords of `newest`, if it lacks any. It does not get those that its rollback has taken
+    /// back, because its data may still have the earlier ones.
+    pub(crate) fn with_new_passwords(
+        &self,
+        (tenant, row, pin): (&Name, &Deployment, &SitePin),
+        pinned: &DeploymentSpec,
+        newest: &DeploymentSpec,
+    ) -> Option<DeploymentSpec> {
+        let present = BTreeMap::from_iter(self.passwords_of(tenant, newest));
+        if present.is_empty() || newest.package != pinned.package {
+            return None;
+        }
+        let generation = row.spec_at(pin.revision).0;
+        let earlier = row.revisions.iter().map(|past| (past.generation, &past.note.0, &past.spec));
+        let known = earlier.chain([(row.meta.generation, &row.note.0, &row.spec)]).filter(
+            |(number, note, _)| {
+                *number <= generation || pin.takes_back.is_some() && *note.revision <= pin.since
+            },
+        );
+        let known: BTreeSet<_> =
+            known.flat_map(|(.., spec)| self.passwords_of(tenant, spec)).collect();
+        let mut spec = pinned.clone();
+        for application in &self.package_of(tenant, pinned)?.applications {
+            let changes = pinned.overrides.get(&application.name);
+            for (variable, original) in &application.env {
+                // A site that has followed one change follows its rollback too.
+                let followed = changes.and_then(|changes| changes.env.get(variable));
+                let value = followed.unwrap_or(original);
+                let next = with_password_keys(value.clone(), |stem| {
+                    let key = *present.get(stem)?;
+                    (followed.is_some() || !known.contains(&(stem, key))).then(|| key.to_owned())
+                });
+                if next != *value {
+                    let changes = spec.overrides.entry(application.name.clone()).or_default();
+                    changes.env.insert(variable.clone(), next);
+                }
+            }
+        }
+        (spec != *pinned).then_some(spec)
+    }
+}
