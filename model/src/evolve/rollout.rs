@@ -92,11 +92,18 @@ impl StateWriter<'_> {
     fn keep_specs(&mut self, tenant: &Name, before: &Deployment, row: &Deployment) {
         let name = &before.meta.name;
         let (mut urgent, mut others) = (Vec::new(), Vec::new());
+        // A rollback to an unfinished update is urgent only where it takes something back.
+        let resumed =
+            before.overtaken_like(&row.spec).filter(|_| !before.spec.runs_like(&row.spec));
+        let undone = before.unpinned_specs().filter(|(.., spec)| spec.runs_like(&before.spec));
+        let undone: BTreeSet<Revision> = undone.map(|(revision, ..)| revision).collect();
         for (at, part) in targeted(self.state, tenant, name) {
-            let runs = if row.rollout.is_some() {
-                before.revision_on(part)
-            } else {
-                row.workload_revision
+            let runs = match resumed {
+                _ if row.rollout.is_none() => row.workload_revision,
+                Some(resumed) if undone.contains(&before.revision_on(part)) => {
+                    row.pins.way_back(&at.2, resumed)
+                }
+                _ => before.revision_on(part),
             };
             let change = PartChange::Release { runs, awaited: None, clears_wave: false };
             if row.revision_on(part) != runs {

@@ -30,10 +30,11 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
     if target::restores_targets(found, asked) {
         spec.targets = target.spec.targets.clone();
     }
-    // The secret or the restart that an unfinished update has overtaken keeps waiting for windows and freezes.
+    // The change that an unfinished update has overtaken keeps waiting for windows and freezes.
     let stable = found.stable_spec();
     let continues = stable.runs_like(&spec)
-        && (stable.restarts, &stable.restarts_of) != (spec.restarts, &spec.restarts_of);
+        && (stable.restarts, &stable.restarts_of) != (spec.restarts, &spec.restarts_of)
+        || !asked.with_data && found.overtaken_like(&spec).is_some();
     // The log accepts no other count of restarts for an application that the package lacks.
     let package = state.package_of(&tenant, &spec).map_or(&[][..], |package| &package.applications);
     let has = |application: &str| package.iter().any(|known| known.name.as_str() == application);

@@ -17,7 +17,9 @@ impl State {
     pub(crate) fn has_growing_waves(&self, row: &Deployment) -> bool {
         !self.is_before(18)
             && row.spec.strategy.waves.is_empty()
-            && (row.rolled_back_revisions().is_none() || row.spec.runs_like(row.stable_spec()))
+            && (row.rolled_back_revisions().is_none()
+                || row.spec.runs_like(row.stable_spec())
+                || row.overtaken_like(&row.spec).is_some())
     }
 
     /// The soak that a wave gets by default, in a deployment with this many clusters.

@@ -3,6 +3,14 @@
 use super::{RolloutPhase, evidence::has_update};
 use crate::{Deployment, DeploymentSpec, Name, PartChange, Revision, State};
 
+impl Deployment {
+    /// The revision of the unfinished update that its rollout has overtaken, if that has the version and settings of `spec`.
+    pub fn overtaken_like(&self, spec: &DeploymentSpec) -> Option<Revision> {
+        let overtaken = self.rollout.as_ref()?.overtaken.0;
+        overtaken.filter(|revision| self.spec_at(*revision).1.runs_like(spec))
+    }
+}
+
 impl State {
     /// The proven update beyond the stable spec that clusters keep if the `next` spec fails.
     pub(crate) fn overtaken_update(
@@ -13,6 +21,9 @@ impl State {
         let stable = row.stable_spec();
         if self.is_before(18) || next.runs_like(stable) {
             return None;
+        }
+        if let Some(resumed) = row.overtaken_like(next).filter(|_| !row.spec.runs_like(next)) {
+            return Some(resumed);
         }
         let rollout = row.rollout.as_deref()?;
         let is_proven = *rollout.has_run

@@ -118,9 +118,11 @@ fn by_default<'a>(
     })
 }
 
-/// The spec that all clusters had before the unfinished update, if that update changes the version or settings.
+/// The last proven spec before the unfinished update, if that update changes the version or settings.
 pub(super) fn before_update(row: &Deployment) -> Option<RollbackTarget<'_>> {
-    let (generation, spec) = row.spec_at(row.rollout.as_ref()?.stable);
+    let rollout = row.rollout.as_ref()?;
+    let overtaken = rollout.overtaken.0.filter(|_| row.overtaken_like(&row.spec).is_none());
+    let (generation, spec) = row.spec_at(overtaken.unwrap_or(rollout.stable));
     let listed = row.revisions.iter().rfind(|own| own.spec == *spec);
     (!spec.runs_like(&row.spec))
         .then(|| listed.map_or(RollbackTarget { generation, spec }, Into::into))

@@ -3,8 +3,11 @@
 use super::intent::{BROKEN, Sites, clusters};
 use crate::rollback;
 use api::v1::{self, VerdictReason, VerdictState, WaitGoal};
-use model::{Command, DeploymentCluster, Revision, UpdateCopies, UpdateCopy};
-use node_core::testing::name;
+use model::{
+    Command, DeploymentCluster, ObjectSpec, Revision, SealedValue, Secret, UpdateCopies,
+    UpdateCopy, Value, Window, WindowScope, WindowTimes,
+};
+use node_core::testing::{digest, draft, name, package};
 
 const SHOP: &str = "tenants/acme/deployments/shop";
 
@@ -279,4 +282,96 @@ fn a_site_whose_unpin_waits_gets_a_secret_and_then_a_later_revision() {
     assert!(sites.pinned_revision() > written_by);
     let copy = UpdateCopy { written_by, ..Default::default() };
     assert_eq!(copy.spec(sites.row(), Some(sites.pinned_part())).version, "2");
+}
+
+/// Adds versions of a Compose project, each with the digest of its password.
+fn add_project(sites: &mut Sites, versions: &[(&str, u8)]) {
+    let (tenant, secret) = (name("acme"), name("shop-compose-0123abcd"));
+    let key = |number: u8| format!("web.TOKEN-{number}");
+    let sealed = |number| SealedValue { key: 1, digest: digest(number), sealed: vec![number] };
+    let values = versions.iter().map(|(_, number)| (key(*number), sealed(*number))).collect();
+    let spec = Box::new(ObjectSpec::Secret(Secret { values, memory_only: false }));
+    sites.fleet.user(Command::ApplyObject {
+        tenant: tenant.clone(),
+        draft: draft(secret.as_str()),
+        spec,
+    });
+    for (next, number) in versions {
+        let mut command = package("acme", "shop", digest(1));
+        let Command::ApplyPackage { version, applications, .. } = &mut command else {
+            unreachable!()
+        };
+        applications.clone_from(
+            &sites.fleet.state.package(&tenant, &name("shop"), "2").unwrap().applications,
+        );
+        *version = (*next).to_owned();
+        // The last digit is the version of the program.
+        applications[0].version = next[1..].to_owned();
+        let (file, path) = Default::default();
+        let token = Value::SecretRef { name: secret.clone(), key: key(*number), file, path };
+        applications[0].env.insert("TOKEN".to_owned(), token);
+        sites.fleet.user(command);
+    }
+}
+
+/// The version and the Compose password of each process.
+fn tokens(sites: &Sites) -> String {
+    let all = sites.processes.values().map(|process| {
+        let Value::SecretRef { key, .. } = &process.workload.env["TOKEN"] else { unreachable!() };
+        format!("{}/{}", process.workload.version, key.rsplit_once('-').unwrap().1)
+    });
+    Vec::from_iter(all).join(" ")
+}
+
+#[test]
+fn a_new_password_of_a_compose_file_reaches_pinned_sites_once_it_has_worked() {
+    let mut sites = Sites::running();
+    add_project(&mut sites, &[("21", 1), ("22", 2), ("23", 2), ("29", 3), ("24", 4)]);
+    sites.update_to("21");
+    sites.update_to("22");
+    sites.pin(&request("c01", true)).unwrap();
+    sites.update_to("23");
+    assert_eq!(tokens(&sites), "1/1 3/2 3/2", "the rollback has taken that password back");
+    sites.update_to("29");
+    assert_eq!(tokens(&sites), "1/1 3/2 3/2", "the update has failed");
+
+    let revision = sites.deploy("24");
+    while sites.verdict(WaitGoal::Update, revision).state() != VerdictState::Done {
+        assert!(sites.fleet.now.0 < 10_000_000, "{:?}", sites.verdict(WaitGoal::Update, revision));
+        sites.step();
+    }
+    assert_eq!(tokens(&sites), "1/4 4/4 4/4");
+    sites.come_to_rest();
+    let history = sites.row().spec_history(Some(sites.pinned_part()));
+    let first = sites.row().revisions.iter().find(|past| past.spec.version == "21").unwrap();
+    assert!(history.last().unwrap().1.runs_like(&first.spec));
+
+    sites.roll_back(0, false).unwrap();
+    sites.come_to_rest();
+    assert_eq!(tokens(&sites), "1/2 3/2 3/2");
+}
+
+#[test]
+fn a_rollback_resumes_the_update_that_waits_for_a_window() {
+    for later in [BROKEN, "4"] {
+        let mut sites = Sites::running();
+        let times = WindowTimes::Repeated { cron: "0 2 * * *".to_owned(), duration_ms: 3_600_000 };
+        let place = WindowScope::Cluster(name("c03"));
+        let window = Window { place, times, time_zone: String::new(), freeze: false };
+        let spec = Box::new(ObjectSpec::Window(window));
+        sites.fleet.user(Command::ApplyObject {
+            tenant: name("acme"),
+            draft: draft("night"),
+            spec,
+        });
+        sites.update_to("3");
+        assert_eq!(sites.versions_and_passwords(), "3/0 3/0 2/0");
+        sites.update_to(later);
+        assert_eq!(sites.roll_back(0, false).unwrap().0.package, "shop@3");
+        sites.step();
+        sites.step();
+        assert_eq!(sites.versions_and_passwords(), "3/0 3/0 2/0", "after version {later}");
+        sites.come_to_rest();
+        assert_eq!(sites.versions_and_passwords(), "3/0 3/0 2/0", "after version {later}");
+    }
 }
