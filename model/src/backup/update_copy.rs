@@ -5,7 +5,7 @@
 use super::{BackupFailure, BackupKey, BackupMethod, BackupMode, BackupOrder, Unprotected};
 use crate::{
     Added, ConcurrencyPolicy, DatabaseServer, Deployment, DeploymentCluster, DeploymentSpec, Name,
-    Revision, Schedule, State, Timestamp, Value, ValuePart, VolumeId, VolumeKey, Workload,
+    Revision, Schedule, State, Timestamp, Value, VolumeId, VolumeKey, Workload,
     deployment::pin::passwords::with_password_keys, state::hash::portable_hash,
     task::database::named_databases,
 };
@@ -303,21 +303,5 @@ impl State {
             stable: if is_undone { Revision(0) } else { stable },
             is_settled: (row.rollout.is_none() || pin.is_some()) && !is_undone,
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_compose_password_is_the_same_variable_under_another_key() {
-        for (secret, is_same) in [("shop-compose-0a1b2c3d", true), ("shop-passwords", false)] {
-            let [one, other] = ["db.PASSWORD-11aa", "db.PASSWORD-22bb"].map(|key| {
-                let (name, key) = (Name::new(secret).unwrap(), key.to_owned());
-                without_digests(Value::Joined(vec![ValuePart::Secret { name, key }]))
-            });
-            assert_eq!(one == other, is_same, "{secret}");
-        }
     }
 }

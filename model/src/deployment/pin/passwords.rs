@@ -117,3 +117,21 @@ impl State {
         (spec != *pinned).then_some(spec)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_compose_password_is_the_same_variable_under_another_key() {
+        for (secret, is_same) in [("shop-compose-0a1b2c3d", true), ("shop-passwords", false)] {
+            let [one, other] = ["db.PASSWORD-11aa", "db.PASSWORD-22bb"].map(|key| {
+                let (name, key) = (Name::new(secret).unwrap(), key.to_owned());
+                with_password_keys(Value::Joined(vec![ValuePart::Secret { name, key }]), |stem| {
+                    Some(stem.to_owned())
+                })
+            });
+            assert_eq!(one == other, is_same, "{secret}");
+        }
+    }
+}
