@@ -146,7 +146,8 @@ fn write_all(
     folders.dedup();
     for folder in &folders {
         let unwritten = |source| ExtractError::Write { path: folder.clone(), source };
-        fs::create_dir(folder).map_err(unwritten)?;
+        let open = || fs::set_permissions(folder, fs::Permissions::from_mode(0o755));
+        fs::create_dir(folder).and_then(|()| open()).map_err(unwritten)?;
     }
     for &file in files {
         write(file, &root.join(&file.path))?;
@@ -173,6 +174,8 @@ pub(super) fn write_file(
         .mode(mode)
         .open(place)
         .map_err(unwritten)?;
+    // Whatever the umask, because the job has another user than the agent.
+    output.set_permissions(fs::Permissions::from_mode(mode)).map_err(unwritten)?;
     let mut hasher = Hasher::new();
     let mut buffer = vec![0; 64 * 1024];
     loop {
