@@ -1,6 +1,7 @@
 //! All settings of an agent. The defaults suit a small edge machine.
 
 mod containers;
+mod executables;
 pub(crate) mod forward;
 mod guards;
 mod log_forwarding;
@@ -9,6 +10,7 @@ mod state;
 mod usage;
 
 pub use containers::ContainersConfig;
+pub use executables::ExecutablesConfig;
 pub use forward::ForwardConfig;
 pub use guards::GuardsConfig;
 pub use log_forwarding::LogForwardingConfig;
@@ -36,6 +38,8 @@ pub struct AgentConfig {
     pub network: NetworkConfig,
     /// Parts of this host that containers may use.
     pub containers: ContainersConfig,
+    /// The users of executables.
+    pub executables: ExecutablesConfig,
     /// Connections that operators open through this host.
     pub forward: ForwardConfig,
     /// The operations that this machine allows.
@@ -205,6 +209,7 @@ impl AgentConfig {
             capacity: Capacity::default(),
             network: NetworkConfig::default(),
             containers: ContainersConfig::default(),
+            executables: ExecutablesConfig::default(),
             forward: ForwardConfig::default(),
             machine: MachineConfig::default(),
             usage: UsageConfig::default(),
@@ -263,7 +268,7 @@ impl AgentConfig {
             ));
         }
         self.usage.validate().and_then(|()| self.forward.validate())?;
-        self.problems.validate()?;
+        self.problems.validate().and_then(|()| self.executables.validate())?;
         self.machine.validate().and_then(|()| self.containers.validate())
     }
 

@@ -20,7 +20,7 @@ use storage::disk::real::{RealDisk, RealDiskConfig};
 use tokio::task::JoinSet;
 
 pub use self::folder::check_state;
-use self::folder::install_next_identity;
+use self::folder::{install_next_identity, open_folder};
 use crate::backups::{BackupParts, DiskBackups, find_restic};
 use crate::config::{AgentConfig, Capacity};
 use crate::contact::Contact;
@@ -105,7 +105,7 @@ async fn run(
     create_folder(&disk, &config.data).await?;
     config.data = std::fs::canonicalize(&config.data).unwrap_or(config.data);
     let _lock = disk.lock(&config.data.join("lock")).await?;
-    config.contact.open(&config.data);
+    open_folder(&mut config)?;
     let last_peer = LastPeer::new(&config.data);
     let tcp = last_peer.network();
     tokio::pin!(until);
@@ -179,7 +179,8 @@ fn pull_secrets(
 
 fn guards(config: &AgentConfig) -> GuardedConfig {
     let (limits, containers) = (config.guards, config.containers.clone());
-    GuardedConfig { limits, containers, ..GuardedConfig::new(config.data.clone()) }
+    let executables = config.executables.clone();
+    GuardedConfig { limits, containers, executables, ..GuardedConfig::new(config.data.clone()) }
 }
 
 /// Runs the agent under its current identity, and again under each new one after it rejoined.
@@ -282,6 +283,7 @@ fn profile_reader(
     let fingerprint = model::MachineId { serial, uuid }.fingerprint(FEATURE_LEVEL_MAX);
     let folder = folder_id(&config.data, Path::new("/sys/class/net"));
     let (network, containers) = (config.network.clone(), config.containers.clone());
+    let user = if config.executables.allow_root { model::ROOT } else { model::UNPRIVILEGED };
     move || {
         let found = discover(Path::new("/"), driver.capabilities());
         let mut profile = profile_of(&found, capacity);
@@ -313,6 +315,7 @@ fn profile_reader(
         add_component(&mut profile.facts, Component::LOG_FORWARDER, "otlp, syslog", "");
         if has_volumes {
             add_component(&mut profile.facts, Component::MOVER, "1", "");
+            add_component(&mut profile.facts, Component::EXECUTABLES, user, "");
         }
         add_component(&mut profile.facts, Component::FOLDER, Component::FOLDER, &folder);
         profile
@@ -334,7 +337,7 @@ async fn create_folder(disk: &RealDisk, data: &Path) -> Result<(), RunError> {
 }
 
 /// Closes the agent's folder to other users: it holds the jobs' data, settings and secrets. Jobs
-/// run as the agent's own user and still have access to theirs.
+/// reach their own parts through mounts.
 fn keep_private(data: &Path) -> Result<(), RunError> {
     let private = Permissions::from_mode(FOLDER_MODE);
     std::fs::set_permissions(data, private)

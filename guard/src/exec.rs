@@ -22,6 +22,7 @@ use crate::cgroup::{Cgroups, JobCgroup, LimitHits};
 use crate::container::{Container, ContainerFolder, HostFiles};
 use crate::freezer::Freezer;
 use crate::fs_sandbox::FsAccess;
+use crate::host_user::HostUser;
 use crate::init::{CHECK, END_CHECK, InitPlan, KILL, Program, TERM};
 use crate::init_process::InitProcess;
 use crate::network::NetworkLink;
@@ -46,8 +47,8 @@ pub(crate) struct ExecJob {
 
 /// The program or container that the init process starts.
 pub(crate) enum InitTarget {
-    /// The job's modules, as the user with these ids.
-    Modules(Option<OriginalIds>),
+    /// The job's modules, as the user with these ids, or as another user than the agent's.
+    Modules(Option<OriginalIds>, Option<HostUser>),
     /// The program of a container image, with the link to its private network and the process for its hooks.
     Container(Box<(Container, Option<NetworkLink>, Option<HookServer>)>),
 }
@@ -195,17 +196,18 @@ impl ExecJob {
             .spawn()?;
         // Recorded before the init process gets its plan and starts anything.
         InitProcess::note(dir, init.id())?;
-        let (own_ids, container, network, hooks) = match start {
-            InitTarget::Modules(own_ids) => (own_ids, None, None, None),
+        let (own_ids, user, container, network, hooks) = match start {
+            InitTarget::Modules(own_ids, user) => (own_ids, user, None, None, None),
             InitTarget::Container(target) => {
                 let ((container, network, hooks), join) = (*target, cgroup.procs_files());
                 let measured = cgroup.measured_files();
-                (None, Some(Container { join, measured, ..container }), network, hooks)
+                (None, None, Some(Container { join, measured, ..container }), network, hooks)
             }
         };
         let mut plan = InitPlan {
             fs_access: FsAccess::of(spec),
             own_ids,
+            user,
             join: cgroup.procs_files(),
             measured: cgroup.measured_files(),
             leave: cgroup.home_files(),
@@ -251,6 +253,10 @@ fn program(spec: &JobSpec, module: &ModuleSpec) -> Program {
         "PATH".to_owned(),
         "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".to_owned(),
     )];
+    if !spec.process.user.is_empty() {
+        // The user has no other folder of its own.
+        env.push(("HOME".to_owned(), spec.data_dir.display().to_string()));
+    }
     env.extend(module.env.iter().cloned());
     if let Some(folder) = &module.static_dir {
         env.push(("MUSTER_STATIC_DIR".to_owned(), folder.display().to_string()));

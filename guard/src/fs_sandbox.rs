@@ -1,8 +1,8 @@
 //! Denies an exec job access to the agent's folder, which holds keys, the lease and other jobs'
 //! files.
 //!
-//! Jobs run as the agent's own user, so file modes do not stop them. The job's init process
-//! therefore mounts an empty folder over the agent's, for itself and its children. It then mounts
+//! Jobs share one user, which may be the agent's, so file modes do not separate them. The job's init
+//! process therefore mounts an empty folder over the agent's, for itself and its children. It then mounts
 //! the job's own data and images into their usual places. Landlock prevents the job from unmounting
 //! the cover, which root could do, and from reading the folder through another process. The rest of
 //! the host stays as the user's rights allow, except that the job cannot mount anything or gain
@@ -13,7 +13,7 @@
 //! Such a job cannot create files in these parent folders or open newer ones there, and it can list
 //! file names in the agent's folder.
 //!
-//! Limits: the job can still make other processes act for it, through a crontab or as root. It may
+//! Limits: a job with the agent's user can still make other processes act for it, through a crontab or as root. It may
 //! move a parent of the agent's folder if the user may. A second mount of the same files stays
 //! accessible.
 
@@ -38,6 +38,7 @@ use nix::unistd::Uid;
 use serde::{Deserialize, Serialize};
 
 use super::exec::{OriginalIds, separate};
+use super::host_user::HostUser;
 use super::spec::{JobSpec, ModuleSpec};
 
 /// Landlock rights known to this code. Newer kernels have more.
@@ -85,8 +86,13 @@ impl FsAccess {
 
     /// Restricts this process and all processes that it starts. Returns the shortfalls. With
     /// `contained`, which marks the first process of a PID namespace, it also mounts a `/proc` of
-    /// its own. Restores `own_ids` after the mounts.
-    pub(crate) fn enforce(&self, contained: bool, own_ids: Option<OriginalIds>) -> Vec<String> {
+    /// its own. Restores `own_ids` after the mounts. `user` is the one that the process will take.
+    pub(crate) fn enforce(
+        &self,
+        contained: bool,
+        own_ids: Option<OriginalIds>,
+        user: Option<&HostUser>,
+    ) -> Vec<String> {
         let separated = separate(CloneFlags::CLONE_NEWNS);
         let own_ids = own_ids.or(separated.ok().flatten());
         let mounts = separated.and_then(|_| Mounts::detach());
@@ -94,12 +100,17 @@ impl FsAccess {
         if contained && let Err(error) = mounts.and_then(Mounts::show_own_processes) {
             shortfalls.push(format!("the job sees the host's /proc: {error}"));
         }
-        let covered = mounts.map_err(io::Error::from).and_then(|mounts| mounts.cover(self));
+        let closed = user.and_then(|user| user.closed_above(&self.folder));
+        let covered = mounts.map_err(io::Error::from).and_then(|mounts| mounts.cover(self, closed));
         if let Some(Err(error)) = own_ids.map(OriginalIds::restore) {
             shortfalls.push(format!("the job sees itself as root: {error}"));
         }
         let restricted = self.allowed(covered.is_ok()).and_then(restrict_to);
-        shortfalls.extend(missing(covered, restricted));
+        shortfalls.extend(missing(
+            covered,
+            restricted,
+            user.is_none() && Uid::effective().is_root(),
+        ));
         shortfalls
     }
 
@@ -174,12 +185,17 @@ impl Mounts {
         mount(Some("proc"), "/proc", Some("proc"), flags, NONE)
     }
 
-    /// Covers the agent's folder with an empty one, and mounts the job's own folders into it.
-    fn cover(self, access: &FsAccess) -> io::Result<()> {
+    /// Covers the agent's folder with an empty one, and mounts the job's own folders into it. A `closed` folder
+    /// above it is covered too, because the job could not pass it.
+    fn cover(self, access: &FsAccess, closed: Option<&Path>) -> io::Result<()> {
         // Opened while they are still visible.
         let own: Vec<_> = access.granted().collect();
         let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-        mount(Some(COVER), &access.folder, Some("tmpfs"), flags, Some("mode=0700"))?;
+        if let Some(closed) = closed {
+            mount(Some(COVER), closed, Some("tmpfs"), flags, Some("mode=0755"))?;
+            fs::create_dir_all(&access.folder)?;
+        }
+        mount(Some(COVER), &access.folder, Some("tmpfs"), flags, Some("mode=0755"))?;
         let shown = own.iter().try_for_each(|(path, file, writes)| show(path, file, *writes));
         let done = shown.and_then(|()| write_protect(&access.folder));
         if done.is_err() {
@@ -248,8 +264,7 @@ fn restrict(allowed: impl Iterator<Item = Allowed>) -> Result<(), RulesetError> 
 }
 
 /// The shortfall that an operator must know about, if any.
-fn missing(covered: io::Result<()>, restricted: io::Result<()>) -> Option<String> {
-    let is_root = Uid::effective().is_root();
+fn missing(covered: io::Result<()>, restricted: io::Result<()>, is_root: bool) -> Option<String> {
     match (covered, restricted) {
         (Ok(()), Ok(())) if is_root => {
             Some("jobs run as root and can therefore access the agent's folder".to_owned())

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::AsFd;
+use std::os::unix::fs::fchown;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -24,6 +25,7 @@ use model::ContainerOptions;
 use nix::sched::{CloneFlags, setns};
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal, kill, killpg};
+use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Pid, getpid};
 use rustix::io::Errno;
 use rustix::process::{WaitOptions, wait};
@@ -32,7 +34,8 @@ use serde::{Deserialize, Serialize};
 use super::checks::ExecProbes;
 use super::container::{self, Container, TerminalLog, enter::ContainerProcess};
 use super::exec::OriginalIds;
-use super::fs_sandbox::FsAccess;
+use super::fs_sandbox::{FsAccess, NO_MOUNTS};
+use super::host_user::{HostUser, REMEDY};
 
 /// The guard's instructions, sent as the first line on the socket.
 #[derive(Debug, Serialize, Deserialize)]
@@ -41,6 +44,9 @@ pub(crate) struct InitPlan {
     pub(crate) fs_access: FsAccess,
     /// User and group of the job, if this process is root of a user namespace.
     pub(crate) own_ids: Option<OriginalIds>,
+    /// The user of the modules, if it is not the agent's.
+    #[serde(default)]
+    pub(crate) user: Option<HostUser>,
     /// Write own process id to these files before starting the modules, so that the limits apply to
     /// them.
     pub(crate) join: Vec<PathBuf>,
@@ -160,16 +166,8 @@ fn run() -> io::Result<()> {
         };
     }
     let mut input = plan.input.as_ref().map(fs::File::open).transpose()?;
-    let open = plan.fs_access.enforce(contained, plan.own_ids);
-    for shortfall in open.into_iter().chain(super::seccomp::protect_host()) {
-        tell(&mut events, &InitEvent::Shortfall(shortfall))?;
-    }
-    super::cgroup::join_measured(&plan.measured);
-    for file in &plan.join {
-        if let Err(error) = fs::write(file, "0") {
-            let message = format!("cannot join the control group {}: {error}", file.display());
-            return tell(&mut events, &InitEvent::StartFailed { module: String::new(), message });
-        }
+    if let Err(message) = isolate(&plan, contained, input.as_ref(), &mut events) {
+        return tell(&mut events, &InitEvent::StartFailed { module: String::new(), message });
     }
     for (index, program) in plan.programs.into_iter().enumerate() {
         match start(&program, input.take()) {
@@ -187,6 +185,45 @@ fn run() -> io::Result<()> {
         drop(fs::write(file, "0"));
     }
     tree.run(orders, events, None, None)
+}
+
+/// Gives this process the restrictions, the limits and the user of an executable, and reports the shortfalls.
+fn isolate(
+    plan: &InitPlan,
+    contained: bool,
+    input: Option<&fs::File>,
+    events: &mut UnixStream,
+) -> Result<(), String> {
+    if plan.user.is_some() {
+        // The user has to pass the folders that lead to its mounts.
+        umask(Mode::from_bits_truncate(0o022));
+    }
+    let open = plan.fs_access.enforce(contained, plan.own_ids, plan.user.as_ref());
+    let has_mounts = !open.iter().any(|shortfall| shortfall.contains(NO_MOUNTS));
+    for shortfall in open.into_iter().chain(super::seccomp::protect_host()) {
+        tell(events, &InitEvent::Shortfall(shortfall)).map_err(|error| error.to_string())?;
+    }
+    super::cgroup::join_measured(&plan.measured);
+    for file in &plan.join {
+        fs::write(file, "0").map_err(|error| {
+            format!("cannot join the control group {}: {error}", file.display())
+        })?;
+    }
+    let Some(user) = &plan.user else { return Ok(()) };
+    let assume = || -> io::Result<()> {
+        if !has_mounts {
+            return Err(io::Error::other("this host rejects mounts"));
+        }
+        if let Some(input) = input {
+            fchown(input, Some(user.uid), None)?;
+        }
+        user.assume()?;
+        if contained {
+            prctl::set_pdeathsig(Signal::SIGKILL)?;
+        }
+        Ok(())
+    };
+    assume().map_err(|error| format!("cannot run as an unprivileged user: {error}; {REMEDY}"))
 }
 
 const BUSY_ATTEMPTS_MAX: u32 = 50;

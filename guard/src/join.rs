@@ -150,6 +150,12 @@ fn become_command(dir: &Path, command: &str) -> io::Result<io::Error> {
     plan.fs_access.enforce_again()?;
     // On a kernel without filters the job has reported the shortfall.
     drop(super::seccomp::protect_host());
+    if let Some(user) = &plan.user {
+        if has_terminal {
+            fchown(&stdin, Some(Uid::from_raw(user.uid)), None)?;
+        }
+        user.assume()?;
+    }
     die_with_parent()?;
     let like = plan.programs.into_iter().next().ok_or(io::ErrorKind::InvalidData)?;
     let mut program = Command::new(&name);

@@ -57,6 +57,7 @@ mod exit_file;
 mod freezer;
 mod fs_sandbox;
 mod health;
+mod host_user;
 mod init;
 mod init_process;
 mod job_sockets;
@@ -68,6 +69,7 @@ mod supervisor;
 #[cfg(feature = "wasm")]
 mod wasm;
 
+pub use host_user::{HostUser, is_confined_root};
 pub use init_process::{InitProcess, process_stat};
 pub use job_sockets::{socket_in_job, sockets_of_job};
 pub use join::JOIN;
@@ -263,7 +265,7 @@ fn isolation_main(cgroup_parent: &str, folder: &Path) -> ExitCode {
     Cgroups::detect().create(cgroup_parent, &name, &limits, &mut isolation).remove();
     let own_ids = exec::contain(&mut isolation);
     // First in the list, because control cuts long lists at the end.
-    let open = FsAccess::nothing(folder).enforce(false, own_ids);
+    let open = FsAccess::nothing(folder).enforce(false, own_ids, None);
     isolation.shortfalls = [open, isolation.shortfalls].concat();
     isolation.shortfalls.extend(seccomp::protect_host());
     exit_with(serde_json::to_writer(io::stdout(), &isolation))

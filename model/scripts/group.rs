@@ -68,6 +68,21 @@ pub(crate) fn needs(state: &State, words: &mut ScriptWords) -> ParseResult<Strin
     Ok(out)
 }
 
+/// `show users acme/h1`: the users of a host's jobs and tasks.
+pub(crate) fn users(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
+    let (tenant, host) = words.pair()?;
+    let jobs = state.orders(&tenant, &host).into_iter();
+    let tasks = state.tasks_on(&tenant, &host).filter_map(|(_, row)| row.order.as_ref());
+    let tasks = tasks.map(|order| (order.job.to_string(), order.workload.clone()));
+    let all = jobs.map(|order| (order.key.to_string(), order.scheduled.workload)).chain(tasks);
+    let mut out = String::new();
+    for (job, workload) in all {
+        let user = if workload.needs_root() { model::ROOT } else { workload.process.user.as_str() };
+        writeln!(out, "{job} {}: {user}", workload.version)?;
+    }
+    Ok(out)
+}
+
 /// `show sizes acme/h1`: the parts of a host's orders that reservations and scaling must not change.
 pub(crate) fn sizes(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
     let (tenant, host) = words.pair()?;

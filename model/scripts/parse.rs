@@ -249,6 +249,10 @@ pub(crate) fn profile(words: &mut ScriptWords) -> ParseResult<HostProfile> {
     let mover =
         model::Component { kind: model::Component::MOVER.into(), ..interpreter(String::new()) };
     components.extend(words.flag("mover").then_some(mover));
+    components.extend(words.take("executables").map(|user| model::Component {
+        kind: model::Component::EXECUTABLES.into(),
+        ..interpreter(user)
+    }));
     let restic = interpreter(model::Component::RESTIC.into());
     components.extend(
         words

@@ -21,6 +21,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
         "urls" => out = crate::group::urls(state, words)?,
         "updates" => out = crate::group::update_rules(state, words)?,
         "sizes" => out = crate::group::sizes(state, words)?,
+        "users" => out = crate::group::users(state, words)?,
         "needs" => out = crate::group::needs(state, words)?,
         "variables" => out = crate::catalog::variables(state, words)?,
         "summary" => out = crate::catalog::summary(state, words)?,
@@ -33,9 +34,8 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
         "upcoming" => {
             let (tenant, deployment) = words.pair()?;
             let upcoming = state.upcoming(&tenant);
-            let parts = state
-                .deployment_clusters_of(&tenant, &deployment)
-                .map(|((_, _, cluster), _)| Some(cluster));
+            let parts = state.deployment_clusters_of(&tenant, &deployment);
+            let parts = parts.map(|((_, _, cluster), _)| Some(cluster));
             for cluster in std::iter::once(None).chain(parts) {
                 let model::UpcomingChanges { next_retry_at, stabilizing, rolled_back, .. } =
                     upcoming.of(&deployment, cluster);

@@ -3,6 +3,7 @@
 pub(crate) mod chart;
 pub(crate) mod container;
 pub(crate) mod content;
+pub(crate) mod executable;
 pub(crate) mod extension;
 pub(crate) mod grant;
 pub(crate) mod group;

@@ -248,6 +248,8 @@ pub struct Deployment {
     /// The applications that failed over without their data before level 18, and do so until they state otherwise. It is
     /// outside the spec, because packages are immutable and a Git source would undo the change.
     pub inherited_failover: Added<1812, BTreeSet<Name>>,
+    /// The executables that it had before level 18. They ask for root in every version that states no user.
+    pub inherited_root: Added<1826, BTreeSet<Name>>,
 }
 
 /// A deployment on one cluster. Derived. The row exists while the cluster is a target or still has

@@ -56,6 +56,7 @@ pub use catalog::container::{
     ContainerOptions, DEFAULT_CAPABILITIES, Dns, FURTHER_CAPABILITIES, Privileges, capability_name,
 };
 pub use catalog::content::*;
+pub use catalog::executable::{ROOT, UNPRIVILEGED};
 pub use catalog::extension::{CatalogCommand, EXTENSION_LABEL};
 pub use catalog::grant::{CDI_ALL, Grant, cdi_name};
 pub use catalog::group::{RestartPolicy, StartCondition};

@@ -95,12 +95,12 @@ enum Verb {
         Write the archive with `docker save` or `skopeo copy ... oci-archive:FILE`.\n\
         Nothing starts until the control plane orders one of its images.")]
     Import(import::Arguments),
-    /// Allow containers paths, privileges or devices of this host, from the agent's next start
+    /// Allow jobs paths, privileges, devices or root on this host, from the agent's next start
     #[command(after_help = "Examples:\n  \
         muster agent allow host_paths=/srv/media capabilities=NET_ADMIN\n  \
         muster agent allow cdi_devices=nvidia.com/gpu=all\n\
         \n\
-        It adds to the section [containers] of the settings, and creates missing folders.\n\
+        It adds to the agent's settings, and creates missing folders.\n\
         To take a permission back, edit the file.")]
     Allow(allow::Arguments),
     /// Wait until the agent of this host is in contact or waits for approval, or say why it is not

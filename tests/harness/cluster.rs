@@ -396,6 +396,7 @@ impl Cluster {
         let servers = servers.join(",");
         let join = ["--join", token, "--server", &servers, "--host", asked]
             .into_iter()
+            .chain(self.user_flag(flags))
             .chain(flags.iter().copied());
         self.agents.push(Agent {
             process: None,
@@ -404,6 +405,16 @@ impl Cluster {
             join: join.map(str::to_owned).collect(),
         });
         self.start_agent(self.agents.len() - 1);
+    }
+
+    /// The setting that lets the scripts of tests use their temporary folders, unless a test chooses a user. An
+    /// earlier release does not know it.
+    fn user_flag(&self, flags: &[&str]) -> Option<&'static str> {
+        let old_programs = std::env::var_os("MUSTER_OLD_PROGRAMS").map(PathBuf::from);
+        let is_old =
+            old_programs.is_some_and(|folder| self.binary.parent() == Some(folder.as_path()));
+        let is_chosen = flags.iter().any(|flag| flag.contains("executables."));
+        (!is_old && !is_chosen).then_some("--set=executables.user=root")
     }
 
     /// Starts an agent on its folder.

@@ -10,6 +10,8 @@ use std::{
 /// <event>` to `$TICKS/<deployment>-<partition>.ticks`, and it holds a lock beside that file. A copy that
 /// finds the lock held writes `overlap`.
 const TICKER: &str = r#"#!/bin/sh
+# The copies on other hosts may have another user.
+umask 0
 name="$TICKS/$MUSTER_DEPLOYMENT-$MUSTER_PARTITION"
 read -r copy < /proc/sys/kernel/random/uuid
 note() {

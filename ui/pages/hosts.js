@@ -25,8 +25,9 @@ const inherited = (host) =>
     .join(", ");
 
 /** @param {v1.Host} host */
-const allowed = ({ paths, privileges: own }) => [
+const allowed = ({ paths, privileges: own, facts }) => [
   ...paths,
+  ...(facts?.components.some(({ kind, name }) => kind === "executables" && name === "root") ? ["executables as root"] : []),
   ...(own
     ? [...own.capabilities, ...own.groups.map((name) => `group ${name}`), ...(own.cdi_devices ?? []), ...(own.privileged ? ["privileged mode"] : [])]
     : []),
@@ -69,7 +70,7 @@ export function addHosts() {
         rows: 3,
         wide: true,
         placeholder: "host_paths=/srv/media\ncdi_devices=nvidia.com/gpu=all",
-        note: "One on each line: host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME or privileged.",
+        note: "One on each line: host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME, privileged or root.",
       }),
       tick("Create a cluster for each host", values, "cluster_per_host"),
       tick("Unregistered machines wait for approval", values, "approval"),

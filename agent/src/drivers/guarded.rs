@@ -37,6 +37,8 @@ use self::detect::Detected;
 const LOG_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) mod command;
+#[cfg(feature = "driver-wasm")]
+mod compile;
 mod config;
 mod connect;
 mod data;
@@ -48,7 +50,9 @@ mod launch;
 mod lease;
 mod probe;
 mod recheck;
+mod start_error;
 mod stop;
+mod user;
 
 /// Runs jobs under guard processes.
 pub struct GuardedDriver {
@@ -121,7 +125,11 @@ impl GuardedDriver {
 impl Driver for GuardedDriver {
     fn capabilities(&self) -> Vec<Capability> {
         let detected = self.detected();
-        let isolation = detected.exec.clone();
+        let mut isolation = detected.exec.clone();
+        let allows_root = self.config.executables.allow_root;
+        isolation
+            .shortfalls
+            .retain(|text| allows_root || ShortfallKind::of(text) != ShortfallKind::AsRoot);
         let stop_jobs = isolation.containment > Containment::ProcessGroup;
         let mut all = vec![Capability { kind: DriverKind::Exec, isolation, stop_jobs }];
         if cfg!(feature = "driver-wasm") {

@@ -5,6 +5,7 @@ use identity::CertificateBundle;
 use storage::Disk;
 use storage::disk::real::{RealDisk, RealDiskConfig};
 
+use crate::config::ExecutablesConfig;
 use crate::credentials::enrol::{EnrolError, load};
 use crate::driver::{Driver, RecoveredJob};
 use crate::logs::{last_lines, sinks};
@@ -21,6 +22,19 @@ pub async fn check_state(config: &AgentConfig) -> Result<(), RunError> {
     crate::tasks::check_journal(&disk, &config.tasks_path()).await?;
     crate::backups::check_journal(&disk, &config.data).await?;
     AgentStateLog::open(disk, &config.agent_state_path(), config.agent_state.clone()).await?;
+    Ok(())
+}
+
+/// Completes the settings with what the locked folder says. Call this before the host joins.
+pub(super) fn open_folder(config: &mut AgentConfig) -> Result<(), RunError> {
+    config.contact.open(&config.data);
+    ExecutablesConfig::inherit(&config.data, CertificateBundle::exists(&config.identity()))
+        .map_err(|source| storage::Fault::Io {
+            attempted: "write to",
+            path: config.data.clone(),
+            source: std::sync::Arc::new(source),
+        })?;
+    config.executables = config.executables.clone().in_force(&config.data);
     Ok(())
 }
 

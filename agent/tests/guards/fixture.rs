@@ -34,10 +34,18 @@ impl GuardedFixture {
         Self { root, driver, kind }
     }
 
+    /// For exec jobs, in a directory of this name below `outer`.
+    pub(crate) async fn open_in(outer: &Path, name: &str) -> Self {
+        let root = tempfile::Builder::new().prefix(name).rand_bytes(0).tempdir_in(outer).unwrap();
+        let driver = open(root.path()).await;
+        Self { root, driver, kind: DriverKind::Exec }
+    }
+
     /// Lets containers use everything of the host.
     pub(crate) async fn offer_all(&mut self) {
         let mut config = GuardedConfig::new(self.root.path().to_owned());
         (config.containers.host_paths, config.containers.privileged) = (vec!["/".into()], true);
+        config.executables.allow_root = true;
         self.driver = Arc::new(must(GuardedDriver::open(config).await, "open the driver"));
     }
 
@@ -157,6 +165,7 @@ async fn open(root: &Path) -> Arc<GuardedDriver> {
     let mut config = GuardedConfig::new(root.to_owned());
     config.containers.host_paths =
         vec![root.join("shared").display().to_string(), "/dev/null".into()];
+    config.executables.allow_root = true;
     Arc::new(must(GuardedDriver::open(config).await, "open the driver"))
 }
 

@@ -27,6 +27,7 @@ mod network;
 mod network_jobs;
 mod pause;
 mod relay;
+mod unprivileged;
 mod wasm;
 mod watch;
 
@@ -82,6 +83,8 @@ const TESTS: &[Test] = &tests![
     forward::private_ports_are_reached_as_root,
     forward::private_ports_are_reached_without_root,
     forward::only_the_jobs_own_sockets_are_reached,
+    unprivileged::job_and_its_commands_get_only_their_own_files,
+    unprivileged::root_needs_the_permission_of_the_host,
     fs_sandbox::job_cannot_access_the_agents_folder,
     fs_sandbox::landlock_alone_protects_the_folder_without_mounts,
     joined::command_runs_in_a_container_as_its_program_does,

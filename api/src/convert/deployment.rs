@@ -38,6 +38,7 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
         pins,
         canary: _,
         inherited_failover,
+        inherited_root,
     } = deployment;
     let key = Key::Deployment(tenant.clone(), meta.name.clone());
     let revision = |DeploymentRevision { generation, at, spec, note }: &DeploymentRevision| {
@@ -73,6 +74,7 @@ pub fn to_proto(tenant: &Name, deployment: &Deployment) -> v1::Deployment {
             .map(|(package, name)| (package.to_string(), name.to_string()))
             .collect(),
         automatic: *automatic,
+        inherited_root: inherited_root.iter().map(Name::to_string).collect(),
         inherited_failover: inherited_failover.iter().map(Name::to_string).collect(),
         pins: pins.sites.keys().filter_map(|cluster| pin_to_proto(deployment, cluster)).collect(),
         required_by: Vec::new(),

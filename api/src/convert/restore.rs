@@ -152,7 +152,7 @@ pub fn replaced_to_proto(volume: &ReplacedVolume) -> v1::ReplacedVolume {
     }
 }
 
-/// The permissions that a host gave containers, as far as an install line can give them.
+/// The permissions that a host gave jobs, as far as an install line can give them.
 pub fn permissions(host: &Host) -> Vec<String> {
     let own = &*host.agent.privileges;
     let paths = host.agent.paths.iter().cloned().map(Grant::HostPath);
@@ -160,6 +160,7 @@ pub fn permissions(host: &Host) -> Vec<String> {
         .chain(own.capabilities.iter().cloned().map(Grant::Capability))
         .chain(own.groups.iter().cloned().map(Grant::Group))
         .chain(own.cdi_devices.iter().cloned().map(Grant::CdiDevice))
-        .chain(own.privileged.then_some(Grant::Privileged));
+        .chain(own.privileged.then_some(Grant::Privileged))
+        .chain(host.passes_on_root().then_some(Grant::Root));
     all.map(|grant| grant.to_string()).filter(|text| text.parse::<Grant>().is_ok()).collect()
 }

@@ -64,7 +64,7 @@ impl ImageUser {
     }
 
     /// Reads `user` or `user:group`, names or numbers. An empty one is root.
-    fn of(user: &str, passwd: &str, group: &str) -> Result<Self, String> {
+    pub(crate) fn of(user: &str, passwd: &str, group: &str) -> Result<Self, String> {
         let (user, own_group) = match user.split_once(':') {
             Some((user, group)) => (user, Some(group)),
             None => (user, None),

@@ -5,6 +5,7 @@ use std::io;
 use super::Supervisor;
 use crate::exec::{self, ExecJob, InitTarget};
 use crate::files;
+use crate::host_user::HostUser;
 use crate::running_job::{LaunchedJob, launch_failure};
 use crate::spec::{DriverKind, OnDisconnect};
 use crate::state::{Containment, ExitReason, Isolation, JobExit};
@@ -20,9 +21,15 @@ impl Supervisor {
         let mut isolation = Isolation::default();
         let launched = match self.spec.driver {
             DriverKind::Exec => {
+                let user = HostUser::of(&self.spec).map_err(|error| launch_failure(&error))?;
                 let own_ids = exec::contain(&mut isolation);
                 self.check(&isolation)?;
-                ExecJob::launch(&self.dir, &self.spec, InitTarget::Modules(own_ids), &mut isolation)
+                ExecJob::launch(
+                    &self.dir,
+                    &self.spec,
+                    InitTarget::Modules(own_ids, user),
+                    &mut isolation,
+                )
             }
             DriverKind::Container => exec::launch_container(&self.dir, &self.spec, &mut isolation),
             DriverKind::Helm => Err(io::ErrorKind::Unsupported.into()),

@@ -1,4 +1,4 @@
-//! The permissions that the owner of a host gives containers in the section `[containers]` of its agent's settings.
+//! The permissions that the owner of a host gives jobs in its agent's settings.
 
 use super::volume::is_plain;
 use crate::{
@@ -16,7 +16,7 @@ pub const CDI_ALL: &str = "all";
 /// The highest `nice` limit that allows no priority above the usual one.
 const NICE_USUAL: u64 = 20;
 
-/// One permission. Its text is `SETTING=VALUE`, or `privileged`.
+/// One permission. Its text is `SETTING=VALUE`, `privileged` or `root`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Grant {
     /// A path, with everything below it.
@@ -31,6 +31,8 @@ pub enum Grant {
     DockerPath(String),
     /// Privileged mode, which includes all capabilities and groups.
     Privileged,
+    /// Root, for executables that ask for it.
+    Root,
 }
 
 /// Splits the name of a CDI device, such as `nvidia.com/gpu=0`, into its kind and its own name.
@@ -54,7 +56,12 @@ fn is_hidden(letter: char) -> bool {
 }
 
 impl Grant {
-    /// Its key in `[containers]`, and its item if that setting is a list.
+    /// The section of the agent's settings that has a key of [`Self::parts`].
+    pub fn section(key: &str) -> &'static str {
+        if key == Self::Root.parts().0 { "executables" } else { "containers" }
+    }
+
+    /// Its key in the agent's settings, and its item if that setting is a list.
     pub fn parts(&self) -> (&'static str, Option<&str>) {
         match self {
             Self::HostPath(path) => ("host_paths", Some(path)),
@@ -63,6 +70,7 @@ impl Grant {
             Self::CdiDevice(name) => ("cdi_devices", Some(name)),
             Self::DockerPath(path) => ("docker_paths", Some(path)),
             Self::Privileged => ("privileged", None),
+            Self::Root => ("allow_root", None),
         }
     }
 
@@ -85,7 +93,7 @@ impl Grant {
         }
     }
 
-    /// The keys of `[containers]` that have exactly these grants, with their values in TOML.
+    /// The keys of the agent's settings that have exactly these grants, with their values in TOML.
     pub fn settings<'a>(all: impl IntoIterator<Item = &'a Self>) -> BTreeMap<&'static str, String> {
         let escaped = |letter: char| match letter {
             '"' | '\\' => format!("\\{letter}"),
@@ -114,6 +122,7 @@ impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.parts() {
             (key, Some(item)) => write!(f, "{key}={item}"),
+            _ if *self == Self::Root => f.write_str(crate::ROOT),
             (key, None) => f.write_str(key),
         }
     }
@@ -145,8 +154,9 @@ impl FromStr for Grant {
             "cdi_devices" if cdi_name(value).is_some() => Ok(Self::CdiDevice(value.to_owned())),
             "cdi_devices" => Err("expected a CDI name, such as nvidia.com/gpu=all"),
             "privileged" if text == key || value == "true" => Ok(Self::Privileged),
+            "root" if text == key => Ok(Self::Root),
             _ => Err(
-                "expected host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME, docker_paths=PATH or privileged",
+                "expected host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME, docker_paths=PATH, privileged or root",
             ),
         }
     }
@@ -197,7 +207,7 @@ impl Privileges {
 }
 
 impl AgentCapabilities {
-    /// Whether the host's settings include a grant.
+    /// Whether the host's settings for containers include a grant.
     pub fn has(&self, grant: &Grant) -> bool {
         let own = &*self.privileges;
         match grant {
@@ -205,7 +215,7 @@ impl AgentCapabilities {
             Grant::Capability(name) => own.privileged || own.capabilities.contains(name),
             Grant::Group(name) => own.privileged || own.groups.contains(name),
             Grant::CdiDevice(name) => own.allow_cdi(name),
-            Grant::DockerPath(_) => false,
+            Grant::DockerPath(_) | Grant::Root => false,
             Grant::Privileged => own.privileged,
         }
     }
@@ -230,7 +240,9 @@ mod tests {
 
     #[test]
     fn grants_are_read_as_they_are_written() {
-        for text in ["host_paths=/", "groups=44", "cdi_devices=nvidia.com/gpu=0:1", "privileged"] {
+        for text in
+            ["host_paths=/", "groups=44", "cdi_devices=nvidia.com/gpu=0:1", "privileged", "root"]
+        {
             assert_eq!(text.parse::<Grant>().unwrap().shell_word(), text);
         }
         let all = [r#"host_paths=/a 'b"\$(c)/"#, "capabilities=cap_net_admin", "privileged=true"];
@@ -249,6 +261,7 @@ mod tests {
             "cdi_devices=nvidia.com/gpu",
             "privileged=false",
             "privileged=",
+            "root=false",
             "subnet=10.0.0.0/8",
         ] {
             assert!(wrong.parse::<Grant>().is_err(), "{wrong}");

@@ -21,7 +21,7 @@ pub struct Process {
     pub command: Vec<String>,
     /// The arguments.
     pub args: Vec<String>,
-    /// `user` or `user:group`, names or numbers of the image, for containers.
+    /// `user` or `user:group`, names or numbers of the image, for containers. An executable may ask for `root`.
     pub user: String,
     /// The folder in which it starts, for containers.
     pub working_dir: String,
@@ -143,9 +143,15 @@ impl Process {
             Code::ProcessInvalid.reject(message).at(format!("{at}{part}"))
         };
         let is_container = driver == DriverKind::Container;
+        let has_users = driver == DriverKind::Exec && level >= 18;
+        if has_users && !["", crate::ROOT, crate::UNPRIVILEGED].contains(&self.user.as_str()) {
+            let user = check::shown(&self.user);
+            let message = format!("the user of an executable is root or nobody, not {user}");
+            return Err(invalid("user", message));
+        }
         let only_containers = [
             ("command", !self.command.is_empty()),
-            ("user", !self.user.is_empty()),
+            ("user", !self.user.is_empty() && !has_users),
             ("working_dir", !self.working_dir.is_empty()),
             ("stop_signal", !self.stop_signal.is_empty()),
             ("volumes", !self.volumes.is_empty()),
@@ -193,6 +199,11 @@ impl Process {
         if !self.working_dir.is_empty() && !self.working_dir.starts_with('/') {
             return Err(invalid("working_dir", "the folder does not begin with /".to_owned()));
         }
+        self.check_arguments(at)?;
+        self.check_files(is_container, at)
+    }
+
+    fn check_arguments(&self, at: &str) -> CheckResult {
         for (part, texts) in [("command", &self.command), ("args", &self.args)] {
             let field = format!("{at}{part}");
             if texts.len() > ARGUMENTS_MAX {
@@ -203,10 +214,10 @@ impl Process {
                 return Err(check::too_large(&field, bytes, ARGUMENT_MAX_BYTES));
             }
             if texts.iter().any(|text| text.contains('\0')) {
-                return Err(invalid(part, "an argument has a zero byte".to_owned()));
+                return Err(Code::ProcessInvalid.reject("an argument has a zero byte").at(field));
             }
         }
-        self.check_files(is_container, at)
+        Ok(())
     }
 
     fn check_files(&self, is_container: bool, at: &str) -> CheckResult {

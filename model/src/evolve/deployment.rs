@@ -153,6 +153,7 @@ impl StateWriter<'_> {
                 pins: Added::default(),
                 canary: Added::default(),
                 inherited_failover: Added::default(),
+                inherited_root: Added::default(),
             },
             Some(before) => {
                 let mut row = before.clone();
@@ -183,8 +184,7 @@ impl StateWriter<'_> {
                     // A new generation without targets gets a new grace.
                     row.targetless_since = row.targetless_since.map(|_| self.context.time);
                 }
-                (row.meta, row.history) = (meta, history);
-                row.spec = spec.clone();
+                (row.meta, row.history, row.spec) = (meta, history, spec.clone());
                 let undecided = self.state.undecided_failovers(tenant, &row);
                 row.inherited_failover.retain(|name| undecided.contains(name));
                 if runs_otherwise(self.state, (tenant, before, before.workload_revision), spec) {

@@ -32,6 +32,8 @@ pub enum Obstacle {
     PathNotOffered,
     /// The host's operator does not allow a privilege that the container asks for.
     PrivilegeNotAllowed,
+    /// The host's operator does not allow executables to run as root.
+    RootNotAllowed,
     /// The host's operator does not allow a CDI device of the container.
     DeviceNotAllowed,
     /// The host has no specification of a CDI device of the container.
@@ -86,6 +88,7 @@ impl Obstacle {
             Self::AgentTooOld => "agent too old",
             Self::PathNotOffered => "host path not offered",
             Self::PrivilegeNotAllowed => "capability, group or privileged mode not allowed",
+            Self::RootNotAllowed => "root not allowed",
             Self::DeviceNotAllowed => "CDI device not allowed",
             Self::NoDevice => "CDI device not found",
             Self::DataElsewhere => "its data is on another host",
@@ -238,6 +241,9 @@ pub(crate) fn able(
         return Err(Obstacle::AgentTooOld);
     }
     offers(state, key, &workload.process, row)?;
+    if !state.is_before(18) && workload.needs_root() && !row.has_grant(&crate::Grant::Root) {
+        return Err(Obstacle::RootNotAllowed);
+    }
     if workload.on_disconnect == OnDisconnect::Stop && !row.fenced {
         return Err(Obstacle::NotFenced);
     }

@@ -12,6 +12,12 @@ impl StateWriter<'_> {
         let (globals, revision) = (&mut self.state.globals, self.context.revision);
         let before = std::mem::replace(&mut globals.feature_level, level);
         let begins = |new: u32| before < new && new <= level;
+        // First, because other migrations may derive workloads again.
+        if begins(18) {
+            globals.unprivileged_since = revision.into();
+            self.keep_root();
+        }
+        let globals = &mut self.state.globals;
         if begins(6) {
             globals.filled_since = revision.into();
         }
@@ -45,6 +51,16 @@ impl StateWriter<'_> {
             let all = self.state.undecided_failovers(tenant, row);
             if !all.is_empty() {
                 self.change_deployment(tenant, name, |row| row.inherited_failover.0 = all);
+            }
+        }
+    }
+
+    /// Executables have run as root, and may need that.
+    fn keep_root(&mut self) {
+        for ((tenant, name), row) in self.state.deployments.clone().iter() {
+            let all = self.state.executables_of(tenant, row);
+            if !all.is_empty() {
+                self.change_deployment(tenant, name, |row| row.inherited_root.0 = all);
             }
         }
     }

@@ -25,6 +25,7 @@ impl State {
             filled_since: if_passed(*self.globals.filled_since).into(),
             typed_since: if_passed(*self.globals.typed_since).into(),
             pinned_since: if_passed(*self.globals.pinned_since).into(),
+            unprivileged_since: if_passed(*self.globals.unprivileged_since).into(),
             ..self.globals.clone()
         });
         let mut put = |(key, row): (Key, Option<Row>)| {

@@ -21,6 +21,7 @@ impl State {
             globals.filled_since,
             globals.typed_since,
             globals.pinned_since,
+            globals.unprivileged_since,
         );
         row_hash(&globals, &(self.rows_hash(), self.requests.hash()))
     }

@@ -250,6 +250,10 @@ fn task(state: &State, key: &TaskKey, task: &Task) -> Result<TaskWork, WaitReaso
         ..plain_workload(defaults.driver, task.image, env)
     };
     workload.process.container.pack_for_host();
+    let owner = state.task_owner(&key.tenant, &key.owner);
+    let is_earlier =
+        owner.is_some_and(|row| row.meta.uid.revision < *state.globals.unprivileged_since);
+    workload.choose_user(state.is_before(18) || is_earlier);
     let workload =
         state.with_databases((&key.tenant, key.owner.name(), &key.cluster), Arc::new(workload));
     let data_of = task.volumes_from.as_ref().unwrap_or(key.owner.name());
@@ -354,7 +358,8 @@ fn servers(state: &State, job: &JobKey) -> Result<Vec<(String, u16)>, String> {
 fn migration_workload(application: &Workload, migration: &Migration) -> Workload {
     let mut workload = application.clone();
     let process = &mut workload.process.0;
-    if migration.image.is_some() {
+    // Only containers have these, and an executable's migration keeps its user.
+    if migration.image.is_some() && application.driver != DriverKind::Exec {
         (process.command, process.user, process.working_dir, process.stop_signal) =
             Default::default();
     }

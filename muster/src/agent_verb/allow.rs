@@ -1,4 +1,4 @@
-//! `muster agent allow`: adds permissions for containers to the agent's settings, and keeps the rest of the file as it is.
+//! `muster agent allow`: adds permissions for jobs to the agent's settings, and keeps the rest of the file as it is.
 
 use super::{print, settings::AgentSettings};
 use anyhow::{Context, Result};
@@ -18,7 +18,7 @@ const OF_SYSTEM: [&str; 8] =
 /// Flags of `muster agent allow`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
-    /// host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME, docker_paths=PATH or privileged
+    /// host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME, docker_paths=PATH, privileged or root
     #[arg(required = true, value_name = "PERMISSION")]
     grants: Vec<Grant>,
     /// Settings file of the agent
@@ -75,7 +75,8 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
 fn check_variables(file: &Path, grants: &[Grant]) -> Result<(), Failure> {
     let text = fs::read_to_string(file).unwrap_or_default();
     for grant in grants {
-        let name = format!("MUSTER_AGENT_CONTAINERS__{}", grant.parts().0.to_uppercase());
+        let key = grant.parts().0;
+        let name = format!("MUSTER_AGENT_{}__{key}", Grant::section(key)).to_uppercase();
         if text.lines().any(|line| line.trim_start().starts_with(&name)) {
             let message = format!("{name} in {} overrides the settings file", file.display());
             return Err(Failure::usage(message, "move its value into the settings file"));
@@ -113,6 +114,7 @@ fn has(text: &str, grant: &Grant) -> bool {
     let (paths, privileges) = (own.host_paths.clone().into(), own.privileges().into());
     let is_included = match grant {
         Grant::DockerPath(path) => own.docker_paths.contains(path),
+        Grant::Root => config.executables.allow_root,
         _ => AgentCapabilities { paths, privileges, ..AgentCapabilities::default() }.has(grant),
     };
     is_included && config.validate().is_ok() && own.host_paths.len() <= HOST_PATHS_MAX
@@ -126,8 +128,9 @@ fn with_grants(mut text: String, grants: &[Grant]) -> Result<(String, Vec<Grant>
             continue;
         }
         text = inserted(&text, grant).filter(|text| has(text, grant)).ok_or_else(|| {
+            let section = Grant::section(grant.parts().0);
             format!(
-                "{grant} cannot be added, because its list is full or [containers] is not a section"
+                "{grant} cannot be added, because its list is full or [{section}] is not a section"
             )
         })?;
         added.push(grant.clone());
@@ -138,8 +141,9 @@ fn with_grants(mut text: String, grants: &[Grant]) -> Result<(String, Vec<Grant>
 fn inserted(text: &str, grant: &Grant) -> Option<String> {
     let (key, value) = Grant::settings([grant]).pop_first()?;
     let all = DeTable::parse(text).ok()?.into_inner();
-    let Some((name, section)) = all.iter().find(|(name, _)| name.get_ref() == "containers") else {
-        return Some(format!("{text}\n[containers]\n{key} = {value}\n"));
+    let wanted = Grant::section(key);
+    let Some((name, section)) = all.iter().find(|(name, _)| name.get_ref() == wanted) else {
+        return Some(format!("{text}\n[{wanted}]\n{key} = {value}\n"));
     };
     let mut settings = section.get_ref().as_table()?.iter();
     let mut text = text.to_owned();
@@ -178,6 +182,7 @@ mod tests {
         assert_eq!(add(before, grants).unwrap(), after);
         assert_eq!(add(after, grants).unwrap(), after);
         assert!(add("", "docker_paths=/opt/").unwrap().ends_with("docker_paths = [\"/opt\"]\n"));
+        assert!(add(after, "root").unwrap().ends_with("\n[executables]\nallow_root = true\n"));
         let shipped = include_str!("../../../packaging/agent.toml");
         for text in ["", "[containers]", "containers.groups = ['1']", shipped] {
             let after = add(text, "groups=2 groups=3").unwrap();

@@ -20,6 +20,8 @@ pub(crate) struct AgentSettings {
     network: NetworkConfig,
     /// Limits on what containers may use.
     containers: ContainersConfig,
+    /// Users of executables. See docs/images.md.
+    executables: agent::config::ExecutablesConfig,
     /// Forwarded ports.
     forward: agent::config::ForwardConfig,
     /// Operations on the machine. Commands are run by `/bin/sh`, and an empty one forbids its operation. The file
@@ -88,6 +90,7 @@ impl AgentSettings {
             capacity: self.capacity,
             network: self.network,
             containers: self.containers,
+            executables: self.executables,
             forward: self.forward,
             machine: self.host,
             usage: self.usage,
@@ -187,6 +190,7 @@ mod tests {
             ("host.kubernetes.install_command", "install", "host.kubernetes.version_command"),
             ("host.kubernetes.kubeconfig", "k3s.yaml", "host.kubernetes.kubeconfig"),
             ("forward.allow", r#"["camera:80"]"#, "not a name"),
+            ("executables.user", "", "executables.user"),
             ("forward.connect_ms", "0", "forward.connect_ms"),
         ] {
             let error = AgentSettings::load(None, [], pairs(&[(key, value)])).unwrap_err();

@@ -149,6 +149,9 @@ impl DevCluster {
         }
         // All hosts share one disk. This is about four days with 20 jobs.
         words.extend(["--set".into(), "usage.history_bytes=2097152".into()]);
+        if agent::guard::is_confined_root() {
+            words.extend(["--set".into(), "executables.user=root".into()]);
+        }
         if !has_joined(&folder) {
             let token = self.token(&["--kind", "agent", "--tenant", TENANT]).await?;
             words.extend(["--join".into(), token]);

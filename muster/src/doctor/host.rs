@@ -8,6 +8,7 @@ use super::{
     subjects::{AGENT_DATA, is_same_folder, unit_variables},
 };
 use crate::agent_verb::settings::AgentSettings;
+use agent::config::ExecutablesConfig;
 use agent::contact::{self, Contact};
 use agent::{AgentConfig, driver::JobState, guard::files};
 use api::{rpc, v1};
@@ -125,6 +126,7 @@ pub(super) async fn check(host: &HostFolder, named: &[String], limit: Duration) 
     );
     check_agent(&mut section, host);
     check_settings(&mut section, host);
+    check_root(&mut section, &host.data);
     match host.bypasses.iter().flatten().next() {
         Some(why) => section.warning(
             "mirror",
@@ -187,6 +189,19 @@ fn check_agent(section: &mut Section, host: &HostFolder) {
             section.ok("contact", "the agent has a session with the control plane");
         }
         _ => section.warning("contact", "the agent reports no session", READ_LOG),
+    }
+}
+
+/// Names the permission for root that nobody has chosen.
+fn check_root(section: &mut Section, data: &Path) {
+    let file = ExecutablesConfig::inherited_path(data);
+    if file.exists() {
+        let remedy = format!(
+            "deploy this host's executables with `--user nobody`, delete {}, and restart the agent",
+            file.display()
+        );
+        let message = "executables may run as root, because this host joined before 0.18";
+        section.warning("root", message, &remedy);
     }
 }
 

@@ -148,14 +148,10 @@ fn judge_isolation(section: &mut Section, facts: &HostFacts, (own, agent): (u32,
             shortfalls.push(shortfall);
         }
     }
-    // This one holds on every host of the install line, so it is said but is no finding.
-    let as_root =
-        shortfalls.extract_if(.., |text| ShortfallKind::of(text) == ShortfallKind::AsRoot).count();
     let (limits, features): (Vec<_>, Vec<_>) = shortfalls
         .into_iter()
         .partition(|text| matches!(ShortfallKind::of(text), ShortfallKind::Limit { .. }));
     let kinds = facts.drivers.iter().map(|driver| match driver.kind {
-        DriverKind::Exec if as_root > 0 => "programs (as root)",
         DriverKind::Exec => "programs",
         DriverKind::Wasm => "WebAssembly modules",
         DriverKind::Container => "containers",
@@ -284,7 +280,7 @@ mod tests {
 
     #[test]
     fn trial_by_another_user_neither_passes_nor_blames_the_machine() {
-        let texts = ["the memory limit is not enforced: denied", "jobs run as root and can .."];
+        let texts = ["the memory limit is not enforced: denied"];
         let shortfalls = texts.map(str::to_owned).into();
         let isolation = Isolation { shortfalls, ..Isolation::default() };
         let drivers = vec![Capability { kind: DriverKind::Exec, isolation, stop_jobs: true }];

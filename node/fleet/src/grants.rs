@@ -3,8 +3,7 @@
 use crate::labels::with_providers;
 use api::v1;
 use model::{
-    Command, Deployment, DriverKind, Grant, Host, Name, ReplicaMode, State, Workload,
-    limits::HOST_PATHS_MAX,
+    Command, Deployment, Grant, Host, Name, ReplicaMode, State, Workload, limits::HOST_PATHS_MAX,
 };
 use std::{
     cmp::Reverse,
@@ -40,8 +39,7 @@ pub fn warnings(state: &State, commands: &[Command]) -> Vec<v1::Warning> {
 fn messages(state: &State, tenant: &Name, row: &Deployment) -> Vec<String> {
     let name = &row.meta.name;
     let workloads = state.workloads_of(tenant, name, row.workload_revision);
-    let mut needed: Grants =
-        workloads.flat_map(|(_, workload)| workload.process.grants()).collect();
+    let mut needed: Grants = workloads.flat_map(|(_, workload)| workload.grants()).collect();
     if needed.is_empty() && row.spec.on_clusters.is_empty() {
         return Vec::new();
     }
@@ -99,14 +97,14 @@ fn add_cluster<'a>(
         groups.entry(group).or_default().insert(name, workload);
     }
     for members in groups.values() {
-        let needed: Grants = members.values().flat_map(|own| own.process.grants()).collect();
+        let needed: Grants = members.values().flat_map(|own| own.grants()).collect();
         if needed.is_empty() {
             continue;
         }
         let mut hosts = hosts.to_vec();
         hosts.retain(|host| members.values().all(|own| is_eligible(host, own)));
         let missing =
-            |host: &Host| Vec::from_iter(needed.iter().filter(|own| !host.agent.has(own)));
+            |host: &Host| Vec::from_iter(needed.iter().filter(|own| !host.has_grant(own)));
         if members.values().all(|own| own.serving.copies != ReplicaMode::EveryHost) {
             // One host is enough: that of the jobs, or else one with the devices.
             let jobs = state.jobs_of_deployment_cluster(&at.0, &at.1, &at.2);
@@ -130,7 +128,7 @@ fn add_cluster<'a>(
 
 /// Whether only its settings could keep a workload away. A host has no drivers until its agent is installed.
 fn is_eligible(host: &Host, workload: &Workload) -> bool {
-    (host.drivers.is_empty() || host.drivers.contains(&DriverKind::Container))
+    (host.drivers.is_empty() || host.drivers.contains(&workload.driver))
         && (workload.zones.is_empty()
             || host.zone.as_ref().is_some_and(|zone| workload.zones.contains(zone)))
         && workload.process.missing_label(host).is_none()
@@ -170,15 +168,16 @@ fn gives_host(grant: &Grant) -> bool {
         ["/etc", "/root", "/run", "/var/run", "/var/lib", "/usr", "/home", "/proc", "/sys", "/dev"];
     let capabilities = ["SYS_ADMIN", "SYS_MODULE"].map(|name| Grant::Capability(name.to_owned()));
     let paths = paths.map(|path| Grant::HostPath(path.to_owned()));
-    paths.iter().chain(&capabilities).any(|risky| grant.includes(risky))
+    *grant == Grant::Root || paths.iter().chain(&capabilities).any(|risky| grant.includes(risky))
 }
 
 /// A sentence with the settings, and below it the commands that add them. `for_new` says whether a new host
 /// needs exactly these grants.
 fn message(subject: &str, grants: &Grants, for_new: bool) -> String {
     let settings = Grant::settings(grants).into_iter();
-    let settings =
-        Vec::from_iter(settings.map(|(key, value)| format!("containers.{key} = {value}")));
+    let settings = Vec::from_iter(
+        settings.map(|(key, value)| format!("{}.{key} = {value}", Grant::section(key))),
+    );
     let sentence = format!("{subject} {}", settings.join(", "));
     if grants.len() > HOST_PATHS_MAX {
         return format!(

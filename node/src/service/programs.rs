@@ -89,7 +89,9 @@ impl Service for Programs {
         let grants = crate::install_script::grants(&call.request.allow)?;
         let line = crate::install_script::install_line(&self.1, &tenant, &grants).await?;
         let settings = model::Grant::settings(&grants).into_iter();
-        let settings = settings.map(|(key, value)| format!("containers.{key}={value}")).collect();
+        let settings = settings
+            .map(|(key, value)| format!("{}.{key}={value}", model::Grant::section(key)))
+            .collect();
         Ok(Response::new(v1::InstallLine { line, settings }))
     }
 

@@ -315,6 +315,7 @@ fn differs_within_class(obstacle: Obstacle) -> bool {
         | Obstacle::MemoryShort
         | Obstacle::PortTaken
         | Obstacle::NoInterpreter
+        | Obstacle::RootNotAllowed
         | Obstacle::DeviceNotAllowed
         | Obstacle::NoDevice
         | Obstacle::LabelMissing

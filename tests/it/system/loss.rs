@@ -10,6 +10,10 @@ use tokio::time::Instant;
 fn ticks(cluster: &Cluster) -> PathBuf {
     let folder = cluster.root().join("ticks");
     fs::create_dir_all(&folder).unwrap();
+    // Agents with the default settings run the jobs as an unprivileged user.
+    for (open, mode) in [(cluster.root(), 0o755), (folder.as_path(), 0o777)] {
+        fs::set_permissions(open, std::os::unix::fs::PermissionsExt::from_mode(mode)).unwrap();
+    }
     folder
 }
 

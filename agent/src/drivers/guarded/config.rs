@@ -1,6 +1,6 @@
 //! The settings of the driver.
 
-use crate::config::{ContainersConfig, GuardsConfig};
+use crate::config::{ContainersConfig, ExecutablesConfig, GuardsConfig};
 use crate::driver::JobSpec;
 use crate::host::naming::CACHE;
 use guard::files;
@@ -22,6 +22,8 @@ pub struct GuardedConfig {
     pub pause_ms_max: u64,
     /// The parts of this host that containers may use.
     pub containers: ContainersConfig,
+    /// The users of executables.
+    pub executables: ExecutablesConfig,
 }
 
 impl GuardedConfig {
@@ -33,6 +35,7 @@ impl GuardedConfig {
             limits: GuardsConfig::default(),
             pause_ms_max: guard::pause::PAUSE_MS_MAX,
             containers: ContainersConfig::default(),
+            executables: ExecutablesConfig::default(),
         }
     }
 

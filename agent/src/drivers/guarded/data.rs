@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
+use guard::HostUser;
 use guard::files::boottime_ms;
 use guard::spec::OnDisconnect;
 
+use super::user::hand_over;
 use super::{GuardedDriver, blocking};
 use crate::driver::{Cause, DriverError, JobId, JobSpec};
 use crate::host::naming::DataFolder;
@@ -58,6 +60,7 @@ impl GuardedDriver {
     pub(super) async fn hold_for_launch(
         &self,
         spec: &JobSpec,
+        user: Option<HostUser>,
     ) -> Result<Vec<StartHold>, DriverError> {
         let since_ms = boottime_ms();
         let mut held = vec![self.hold_volumes(&spec.data_dir).await?];
@@ -67,6 +70,10 @@ impl GuardedDriver {
                 DriverError::disk("cannot wait for the job's host paths", error)
             })?,
         );
+        if let Some(user) = user {
+            let spec = Box::new(spec.clone());
+            blocking("give the job its data", move || hand_over(&spec, &user, false)).await?;
+        }
         let has_waited = boottime_ms().saturating_sub(since_ms) > WAIT_MS_MAX;
         if has_waited && spec.on_disconnect == OnDisconnect::Stop && !spec.is_task() {
             return Err(DriverError::transient(

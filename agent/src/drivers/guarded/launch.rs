@@ -4,25 +4,27 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{chown, fchown};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use guard::GUARD;
 use guard::cdi::{Edits, Hook, has_failed_hook};
 use guard::files::{self, ImageRoot, LeaseFile, removed};
 use guard::logs::{self, LogStream};
 use guard::network::HostPort;
 use guard::spec::OnDisconnect;
+use guard::{GUARD, HostUser};
 use identity::Secret;
 use model::Workload;
-use nix::errno::Errno;
 use storage::Replacement;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 use super::host_access::{SEEN, check_host_paths, check_privileges, with_needed_paths};
+use super::start_error::start_error;
+use super::user::{hand_over, root_denied};
 use super::{GuardedDriver, POLL_MS, blocking, former, guard_error, private_dir, running};
 use crate::driver::{
     Cause, Driver, DriverError, DriverKind, ExitReason, GuardPhase, JobId, JobSpec, JobState,
@@ -42,6 +44,7 @@ impl GuardedDriver {
         mut spec: JobSpec,
     ) -> Result<(), DriverError> {
         self.admit(job, &spec).await?;
+        self.choose_user(&mut spec);
         spec.lease = self.config.lease();
         spec.cgroup = self.config.cgroup_parent();
         if spec.process.network.is_some() {
@@ -84,6 +87,10 @@ impl GuardedDriver {
                 .map(|own| JobFolders::new(&root, own.key));
             let earlier_files = folders.map(|folders| folders.adopt(&spec)).transpose()?;
             fs::create_dir_all(&spec.data_dir)?;
+            // The start reports a missing user.
+            if let Ok(Some(user)) = HostUser::of(&spec) {
+                hand_over(&spec, &user, true)?;
+            }
             remove_files(&spec, &earlier_files.unwrap_or_default());
             // The old state does not apply to the new specification.
             removed(fs::remove_file(dir.join(files::STATE)))?;
@@ -157,6 +164,9 @@ impl GuardedDriver {
     pub(super) async fn check_newcomer(&self, workload: &Workload) -> Result<(), DriverError> {
         let (containers, seen) = (self.config.containers.clone(), self.config.root.join(SEEN));
         check_privileges(&containers.privileges(), &workload.process)?;
+        if workload.needs_root() && !self.config.executables.allow_root {
+            return Err(root_denied());
+        }
         let process = Box::new(workload.process.0.clone());
         let check = move || {
             check_host_paths(&containers.host_paths, &with_needed_paths(&process, &seen), &seen)?;
@@ -170,44 +180,8 @@ impl GuardedDriver {
     }
 
     #[cfg(not(feature = "driver-wasm"))]
-    async fn compile(&self, _module: &Path) -> Result<PathBuf, DriverError> {
+    async fn compile(&self, _module: &Path) -> Result<std::path::PathBuf, DriverError> {
         Err(DriverError::permanent(Cause::NoDriver, "driver wasm is not available"))
-    }
-
-    /// The compiled module, from the cache if it is there undamaged.
-    #[cfg(feature = "driver-wasm")]
-    async fn compile(&self, module: &Path) -> Result<PathBuf, DriverError> {
-        use guard::wasm_cache::{cache_path, digest, is_intact};
-        let (path, cache) = (module.to_owned(), self.config.cache());
-        let lookup = move || {
-            let code = cache_path(&cache, &digest(&path)?);
-            Ok((is_intact(&code), code))
-        };
-        let (hit, code) = blocking("look up the compiled module", lookup).await?;
-        if hit {
-            return Ok(code);
-        }
-        let output = Command::new(&self.config.program)
-            .args([GUARD, "--compile"])
-            .args([module, &code])
-            .stdin(Stdio::null())
-            .kill_on_drop(true)
-            .output();
-        let patience = Duration::from_millis(self.config.limits.compile_ms_max);
-        let message = format!("cannot compile {}", module.display());
-        match timeout(patience, output).await {
-            Err(_) => Err(DriverError::transient(Cause::Program, format!("{message}: timed out"))),
-            Ok(Err(error)) => Err(guard_error(message, error)),
-            Ok(Ok(output)) if output.status.success() => Ok(code),
-            // A signal may mean that it was short of memory. Otherwise the module is invalid.
-            Ok(Ok(output)) if output.status.code().is_none() => {
-                Err(DriverError::transient(Cause::Program, format!("{message}: {}", output.status)))
-            }
-            Ok(Ok(output)) => {
-                let errors = String::from_utf8_lossy(&output.stderr);
-                Err(start_error(format!("{message}: {}", errors.trim())))
-            }
-        }
     }
 
     fn check_lease(&self, job: &JobId, spec: &JobSpec) -> Result<(), DriverError> {
@@ -240,15 +214,17 @@ impl GuardedDriver {
         self.share_lease(job, &spec).await;
         self.check_lease(job, &spec)?;
         check_privileges(&self.config.containers.privileges(), &spec.process)?;
+        let user = self.user_of(&spec)?;
         let edits = self.check_host(&spec).await.inspect_err(|_| self.note_rejected(job))?;
         let hooks_s: u64 = edits.iter().flat_map(|edits| &edits.hooks).map(Hook::seconds_max).sum();
         if let Some((edits, dir)) = edits.map(|edits| (edits, self.dir(job))) {
             blocking(format!("write the devices of {job}"), move || edits.store(&dir)).await?;
         }
-        let volumes_stay = self.hold_for_launch(&spec).await?;
+        let volumes_stay = self.hold_for_launch(&spec, user.clone()).await?;
         let mounts = (spec.driver == DriverKind::Container).then(|| spec.data_dir.clone());
         if spec.driver != DriverKind::Container && !spec.process.files.is_empty() {
-            blocking(format!("write the files of {job}"), move || write_files(&spec)).await?;
+            let write = move || write_files(&spec, user.as_ref());
+            blocking(format!("write the files of {job}"), write).await?;
         }
         self.spawn(job, secrets, Duration::from_secs(hooks_s)).await?;
         drop(volumes_stay);
@@ -327,24 +303,6 @@ impl GuardedDriver {
     }
 }
 
-/// Tells a state of the host from a broken program. Guards pass on only an error's text.
-fn start_error(message: String) -> DriverError {
-    use Errno::{
-        EADDRINUSE, EADDRNOTAVAIL, EAGAIN, EBUSY, EDQUOT, EIO, EMFILE, ENFILE, ENODEV, ENOMEM,
-        ENOSPC, ENXIO, EROFS, ESTALE, ETIMEDOUT, ETXTBSY,
-    };
-    let is_of_host = [ENOSPC, EDQUOT, EROFS, EIO, ESTALE, ENODEV, ENXIO, EBUSY, ETXTBSY]
-        .into_iter()
-        .chain([ENOMEM, EAGAIN, EMFILE, ENFILE, ETIMEDOUT, EADDRINUSE, EADDRNOTAVAIL])
-        .flat_map(|errno| [errno.to_string(), io::Error::from(errno).to_string()])
-        .any(|text| message.contains(&text));
-    if is_of_host {
-        DriverError::transient(Cause::Guard, message)
-    } else {
-        DriverError::permanent(Cause::Program, message)
-    }
-}
-
 /// Fails if another program has one of these ports.
 fn check_ports(ports: &[u16]) -> Result<(), DriverError> {
     for port in ports {
@@ -373,16 +331,25 @@ async fn check_published(ports: &[HostPort]) -> Result<(), DriverError> {
 }
 
 /// Writes the files of an application below its data. A container gets them in its own root.
-fn write_files(spec: &JobSpec) -> io::Result<()> {
+fn write_files(spec: &JobSpec, user: Option<&HostUser>) -> io::Result<()> {
     for (path, text) in &spec.process.files {
         // The job may have put links there.
         let root = ImageRoot::open(&spec.data_dir)?;
         let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
+        let inside = Path::new(folder).ancestors().filter(|own| !own.as_os_str().is_empty());
+        let missing = Vec::from_iter(inside.filter(|own| root.find(own).is_err()));
         let folder = root.folder(Path::new(folder))?;
         let (part, at) = (folder.path().join(format!(".{name}.partial")), folder.path().join(name));
         let is_program = spec.process.file_options.get(path).is_some_and(|file| file.executable);
         let mode = if is_program { 0o777 } else { 0o666 };
-        Replacement::via(part, &at, mode)?.with(text)?.commit_unsynced()?;
+        let new = Replacement::via(part, &at, mode)?;
+        if let Some(user) = user {
+            fchown(&new.file, Some(user.uid), Some(user.gid))?;
+            for created in missing {
+                chown(root.find(created)?.path(), Some(user.uid), Some(user.gid))?;
+            }
+        }
+        new.with(text)?.commit_unsynced()?;
     }
     Ok(())
 }
@@ -394,20 +361,5 @@ fn remove_files(spec: &JobSpec, earlier: &BTreeSet<String>) {
         let folder = ImageRoot::open(&spec.data_dir).and_then(|root| root.find(Path::new(folder)));
         // The job may have removed it.
         drop(folder.and_then(|folder| fs::remove_file(folder.path().join(name))));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    fn names_shortage(message: &str) -> bool {
-        super::start_error(message.to_owned()).is_transient()
-    }
-
-    #[test]
-    fn a_shortage_is_told_from_a_broken_program() {
-        assert!(names_shortage("cannot start the job: No space left on device (os error 28)"));
-        assert!(names_shortage("cannot mount the root: ENOMEM: Out of memory"));
-        assert!(names_shortage("cannot mount the root: Read-only file system (os error 30)"));
-        assert!(!names_shortage("cannot start main: No such file or directory (os error 2)"));
     }
 }

@@ -26,7 +26,7 @@ pub struct Arguments {
     #[arg(long, value_name = "DURATION", value_parser = parse::span)]
     ttl: Option<Duration>,
     /// Allow containers on the machine host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME,
-    /// docker_paths=PATH or privileged; repeat for more
+    /// docker_paths=PATH or privileged, or allow executables root; repeat for more
     #[arg(long, value_name = "PERMISSION", num_args = 1..)]
     allow: Vec<String>,
     #[command(flatten)]

@@ -112,7 +112,7 @@ struct Program {
     /// Program to run in a container instead of the image's
     #[arg(long, visible_alias = "entrypoint", value_name = "PROGRAM")]
     command: Option<String>,
-    /// User in a container, as USER or USER:GROUP
+    /// User in a container, as USER or USER:GROUP; for an executable, root or nobody
     #[arg(long)]
     user: Option<String>,
     /// Working directory in a container

@@ -44,10 +44,10 @@ pub(crate) fn overridden(
     let mut changed = package.filter(|_| chooses).and_then(|package| {
         let own = package.applications.iter().find(|own| own.name == *application)?;
         let own = ProfileSelection::new(package, spec, entries.iter().copied()).configured(own);
-        Some(Workload {
-            spec_revision: workload.spec_revision,
-            ..super::workload(package, &own, spec)
-        })
+        let mut own = super::workload(package, &own, spec);
+        own.spec_revision = workload.spec_revision;
+        own.choose_user(workload.process.user.is_empty());
+        Some(own)
     });
     let lead = workload.process.lead(application);
     for change in

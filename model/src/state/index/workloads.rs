@@ -33,9 +33,12 @@ impl State {
             }
         }
         for revision in has.difference(&had) {
-            let Some((_, spec)) = after.map(|row| row.spec_at(*revision)) else { continue };
+            let Some(row) = after else { continue };
+            let spec = row.spec_at(*revision).1;
             for (application, mut workload) in workload::applications(self, &key.0, spec) {
                 workload.spec_revision = *revision;
+                workload
+                    .choose_user(self.is_before(18) || row.inherited_root.contains(&application));
                 self.add_secret_types((&key.0, spec, &[]), &application, &mut workload);
                 let at = (key.0.clone(), key.1.clone(), *revision, application);
                 self.index.workloads.insert(at, Arc::new(workload));

@@ -209,7 +209,7 @@ fn in_folder(state: &State, resource: &str, volume: &model::ReplacedVolume) -> O
 fn lacks_permissions(resource: &str, spare: &model::Host, allow: &[String]) -> Option<v1::Warning> {
     let grants = allow.iter().filter_map(|text| text.parse::<model::Grant>().ok());
     let missing: Vec<String> =
-        grants.filter(|grant| !spare.agent.has(grant)).map(|grant| grant.shell_word()).collect();
+        grants.filter(|grant| !spare.has_grant(grant)).map(|grant| grant.shell_word()).collect();
     (!missing.is_empty()).then(|| v1::Warning {
         resource: resource.to_owned(),
         code: "SPARE_ALLOWS_LESS".to_owned(),

@@ -238,6 +238,9 @@ fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
         then.iter().all(|(job, guard)| now.get(job) == Some(guard))
     };
     assert!(upgrade.cluster.all_guard_pids().iter().zip(&before).all(kept), "no job was touched");
+    let kept = run(&upgrade.cluster, &["get", "deployment", "keep", "-o", "json"]).json();
+    assert_eq!(kept["inherited_root"][0], "ticker");
+    assert!(upgrade.cluster.agents.iter().all(|agent| agent.folder.join("allow-root").exists()));
     steps.done("an old agent took orders from new nodes, then was replaced; no job was touched");
 
     let Upgrade { mut cluster, load, .. } = upgrade;

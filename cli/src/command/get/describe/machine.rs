@@ -48,6 +48,9 @@ pub(super) fn facts(host: &Value) -> Vec<Fact> {
     facts.extend((own["privileged"] == true).then(|| ("Allows", "privileged".to_owned())));
     for part in host["facts"]["components"].as_array().into_iter().flatten() {
         match part["kind"].as_str() {
+            Some("executables") if part["name"] == "root" => {
+                facts.push(("Allows", "root".to_owned()));
+            }
             Some("updates") => facts
                 .push(("Updates", format!("{}: {}", word(&part["name"]), word(&part["detail"])))),
             Some("kubernetes") => facts.push((

@@ -1,0 +1,77 @@
+//! The user of an executable: an unprivileged one, unless the application asks for root and the host allows it.
+//!
+//! A manifest asks with `user: root`. In a workload it is the other way round: an empty user is root, as before level 18,
+//! and the others have [`UNPRIVILEGED`]. So the upgrade changes no workload, and restarts nothing.
+
+use crate::{
+    Component, Deployment, DriverKind, Grant, Host, Name, OWN_PROGRAM, State, Workload,
+    deployment::workload::applications,
+};
+use std::collections::BTreeSet;
+
+/// The `user` of an executable that asks for root.
+pub const ROOT: &str = "root";
+/// The `user` of an executable that does not. Its host may choose another account for it.
+pub const UNPRIVILEGED: &str = "nobody";
+
+impl Component {
+    /// Kind of the most privileged user that executables may have. The name is [`ROOT`] or [`UNPRIVILEGED`].
+    pub const EXECUTABLES: &str = "executables";
+}
+
+impl Workload {
+    /// Turns the `user` of a manifest into that of a workload. An executable that `was_deployed` below level 18 is root
+    /// unless it states a user.
+    pub(crate) fn choose_user(&mut self, was_deployed: bool) {
+        if self.driver == DriverKind::Exec {
+            let user = &mut self.process.0.user;
+            let is_root = *user == ROOT || user.is_empty() && was_deployed;
+            *user = if is_root { String::new() } else { UNPRIVILEGED.to_owned() };
+        }
+    }
+
+    /// Whether it is an executable that asks for root. muster's own program needs no permission.
+    pub fn needs_root(&self) -> bool {
+        self.driver == DriverKind::Exec && self.process.user.is_empty() && self.image != OWN_PROGRAM
+    }
+
+    /// Everything that its host has to allow.
+    pub fn grants(&self) -> BTreeSet<Grant> {
+        let mut all = self.process.grants();
+        all.extend(self.needs_root().then_some(Grant::Root));
+        all
+    }
+}
+
+impl Host {
+    /// Whether its agent has said that it allows root. One of an earlier release says nothing.
+    fn stated_root(&self) -> Option<bool> {
+        let mut parts = self.facts.components.iter();
+        parts.find(|part| part.kind == Component::EXECUTABLES).map(|part| part.name == ROOT)
+    }
+
+    /// Whether its settings include a grant.
+    pub fn has_grant(&self, grant: &Grant) -> bool {
+        if *grant == Grant::Root {
+            self.stated_root() != Some(false)
+        } else {
+            self.agent.has(grant)
+        }
+    }
+
+    /// Whether a machine that replaces it has to allow root. An earlier agent would have got that at its upgrade.
+    pub fn passes_on_root(&self) -> bool {
+        let is_earlier = self.agent_lacks(18) && self.drivers.contains(&DriverKind::Exec);
+        self.stated_root().unwrap_or(is_earlier)
+    }
+}
+
+impl State {
+    /// The executables of all specs that a deployment runs, or can return to.
+    pub(crate) fn executables_of(&self, tenant: &Name, row: &Deployment) -> BTreeSet<Name> {
+        let earlier = row.revisions.iter().map(|past| &past.spec);
+        let specs = row.specs().map(|(.., spec)| spec).chain(earlier);
+        let all = specs.flat_map(|spec| applications(self, tenant, spec));
+        all.filter(|(_, own)| own.driver == DriverKind::Exec).map(|(name, _)| name).collect()
+    }
+}
