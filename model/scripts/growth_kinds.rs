@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 pub(crate) const EXEMPT: &[(&str, &str)] = &[
     ("Command::RaiseFeatureLevel", "it reads all tenants, once for each release"),
     ("InfrastructureCommand::SetLease", "it reads no table"),
+    ("InfrastructureCommand::ConfirmRestore", "it reads no table"),
     (
         "InfrastructureCommand::AcceptBackup",
         "it reads the newer jobs of a deployment, once for each restore",
@@ -55,7 +56,7 @@ kinds! {
     TaskCommand: Cancel Retry DropDatabase Report Repeat;
     InfrastructureCommand: SetCalendar UpdateNow AdvanceOperation RetryOperation Report Restart
         ConfirmRoutes SetPrograms RestartJob RequestReadmission ApproveReadmission AcceptBackup
-        SetLease AcceptExposure RetireRepository Promote Pin;
+        SetLease AcceptExposure RetireRepository Promote Pin ConfirmRestore;
     AlertCommand: Step RemoveSilences;
     SourceStep: Apply Reject Wait Poll Approve Request;
 }

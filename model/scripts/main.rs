@@ -9,6 +9,7 @@
 
 mod backup;
 mod catalog;
+mod claims;
 mod content;
 mod group;
 #[cfg(feature = "planted-bugs")]

@@ -12,7 +12,8 @@ use std::fmt::Write as _;
 
 /// `lost backup` notes the state, and `lost restore 1000` returns to it. Then `lost report acme/h1` names the orders that
 /// the host had before, `lost accept acme/shop` accepts the backup, and `lost show acme` lists what hosts get and keep.
-/// With the flag `running`, a report also has the jobs that ran.
+/// With the flag `running`, a report also has the jobs that ran. After `lost restore 1000 unconfirmed`, tokens are off
+/// until `lost confirm`.
 pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseResult<String> {
     let (caller, command) = match words.next()?.as_str() {
         "backup" => {
@@ -21,10 +22,16 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         }
         "restore" => {
             std::mem::swap(&mut world.state, &mut world.other_history);
+            if words.flag("unconfirmed") {
+                world.state.await_confirmation();
+            }
             world.state.begin_history(Revision(words.next()?.parse()?));
             return Ok(String::new());
         }
         "report" => report(world, words)?,
+        "confirm" => {
+            (operator(), Command::Infrastructure(Box::new(InfrastructureCommand::ConfirmRestore)))
+        }
         "accept" => {
             let (tenant, deployment) = words.pair()?;
             let command = InfrastructureCommand::AcceptBackup { tenant, deployment };

@@ -43,6 +43,8 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
             world.state.begin_history(Revision(words.next()?.parse()?));
             return Ok(String::new());
         }
+        "claim" | "approve-claim" => crate::claims::command(world, words)?,
+        "returns" => return crate::claims::returns(world, words),
         "lost" => return crate::newer::run(world, words),
         "data" => crate::volume::report(words)?,
         "doubt" => return crate::volume::doubt(world, words),
@@ -169,7 +171,8 @@ fn person(words: &mut ScriptWords) -> ParseResult<Command> {
             kind: match (words.take("tenant"), words.take("operator")) {
                 (Some(tenant), _) => {
                     let host = words.take("for").map(|name| parse::name(&name)).transpose()?;
-                    let rules = model::JoinRules { host: host.into(), ..Default::default() };
+                    let (approval, host) = (words.flag("approval"), host.into());
+                    let rules = model::JoinRules { approval, host, ..Default::default() };
                     TokenKind::Agent { rules: rules.into(), tenant: parse::name(&tenant)? }
                 }
                 (None, Some(name)) => TokenKind::Operator { name: parse::name(&name)? },

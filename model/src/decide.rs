@@ -335,11 +335,11 @@ impl Command {
             Self::Batch(commands) | Self::BatchSince { commands, .. } => {
                 commands.iter().map(Self::feature_level_min).fold(FIRST_LEVEL, u32::max)
             }
-            Self::Infrastructure(command)
-                if matches!(**command, crate::InfrastructureCommand::Pin(_)) =>
-            {
-                18
-            }
+            Self::Infrastructure(command) => match **command {
+                crate::InfrastructureCommand::Pin(_)
+                | crate::InfrastructureCommand::ConfirmRestore => 18,
+                _ => FIRST_LEVEL,
+            },
             _ => FIRST_LEVEL,
         }
     }

@@ -368,4 +368,6 @@ pub enum Event {
     DataReturns { tenant: Name, deployment: Name },
     /// The pin of a deployment on one cluster has changed.
     PinChanged { tenant: Name, deployment: Name, cluster: Name, change: Box<crate::PinChange> },
+    /// An admin has confirmed the access of a restored backup.
+    RestoreConfirmed,
 }

@@ -161,6 +161,7 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::CanarySet { tenant, deployment, clusters } => {
             write.canary_set(tenant, deployment, clusters);
         }
+        Event::RestoreConfirmed => write.state.globals.unconfirmed_restore = Default::default(),
         Event::LeaseSet { lease } => write.state.globals.lease.0 = *lease,
         Event::HostProgramsSet { programs } => {
             write.state.globals.host_programs.0 = programs.clone().map(Box::new)
@@ -374,9 +375,7 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
                 node.alive = true;
             });
         }
-        Event::NodeMarked { id, alive } => {
-            write.change_node(*id, None, |node| node.alive = *alive);
-        }
+        Event::NodeMarked { id, alive } => write.change_node(*id, None, |node| node.alive = *alive),
         Event::NodeRemoved { id } => {
             write.state.nodes.remove(id);
             write.remember_removed(*id);

@@ -1,5 +1,6 @@
 //! The fleet's infrastructure: where hosts are, when they may change, how they join, and work on the machines.
 
+mod claim;
 pub(crate) mod download_rate;
 mod kubernetes;
 mod kubernetes_version;
@@ -9,6 +10,7 @@ mod onboarding;
 mod operation;
 mod place;
 mod programs;
+mod restored;
 pub(crate) mod serial;
 mod steps;
 mod watch;
@@ -21,6 +23,7 @@ pub use onboarding::{APPROVAL, CLAIM, JoinDecision, JoinRules, MachineId, SERIAL
 pub use operation::{HostAction, HostRun, HostRunState, Operation};
 pub use place::{InheritedLabel, InheritedLabels, Proxy, Region, Site};
 pub use programs::{HostPrograms, PROGRAMS_APPLICATION};
+pub use restored::{CertifiedMachine, FORGOTTEN};
 pub use serial::is_blank_mark;
 pub use steps::OperationCounts;
 pub use watch::{RunCheck, USUAL_SOAK_MS};
@@ -74,6 +77,8 @@ pub enum InfrastructureCommand {
     Promote { tenant: Name, deployment: Name, generation: u64, force: bool },
     /// Pin one cluster of a deployment, or end its pin.
     Pin(crate::PinRequest),
+    /// Turn on the tokens of a restored backup.
+    ConfirmRestore,
 }
 
 /// Indexes of the hosts.

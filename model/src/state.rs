@@ -62,6 +62,8 @@ pub struct Globals {
     pub host_programs: Added<1525, Option<Box<crate::HostPrograms>>>,
     /// The default lease of a large fleet.
     pub lease: Added<1697, crate::FleetLease>,
+    /// The rows from before this revision come from a backup whose access no admin has confirmed; 0 without one.
+    pub unconfirmed_restore: Added<1865, Revision>,
 }
 
 impl Default for Globals {
@@ -83,6 +85,7 @@ impl Default for Globals {
             unprivileged_since: Added::default(),
             host_programs: Added::default(),
             lease: Added::default(),
+            unconfirmed_restore: Added::default(),
         }
     }
 }

@@ -187,6 +187,12 @@ def _replace_control_nodes(soak: Soak) -> None:
     first.boot("--restore", "state.backup", "--authority", "rescued/identity")
     soak.fleet.add_other_nodes()
     until(soak.fleet.absent_nodes)
+    if first.program == soak.fleet.program_under_test:
+        # The command line of the last release lacks this command.
+        ann = soak.fleet.ann
+        usual, ann.program = ann.program, first.program
+        ann.must("token confirm")
+        ann.program = usual
 
 
 @step(0)

@@ -36,6 +36,10 @@ pub enum Verb {
     #[command(after_help = "Examples:\n  \
         muster token pass | docker login muster.example.com --username ci --password-stdin")]
     Pass,
+    /// Turn on the tokens of a backup, after a restore of the control plane
+    #[command(after_help = "Examples:\n  \
+        muster token confirm")]
+    Confirm,
     /// Revoke a token, or end all sign-ins of a person
     #[command(after_help = "Examples:\n  \
         muster token revoke k3x9a2\n  \
@@ -111,6 +115,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Create(create) => make(session, create).await,
         Verb::List => get::list(session, ResourceKind::Token, ListFilter::default()).await,
+        Verb::Confirm => confirm(session).await,
         Verb::Pass => pass(session).await,
         Verb::Revoke { id: None, person, provider } => {
             revoke_person(session, person.unwrap_or_default(), provider).await
@@ -120,6 +125,20 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             delete::remove_resource(session, ResourceKind::Token, &resource, false).await
         }
     }
+}
+
+async fn confirm(session: &Session) -> Result<(), Failure> {
+    let Session { client, printer, .. } = session;
+    let request =
+        v1::ConfirmTokensRequest { validate_only: session.dry_run, request_id: request_id()? };
+    let outcome = client.change(rpc::tokens::Confirm, request).await?;
+    if printer.is_structured() {
+        return printer.document(&client.json(&outcome)?);
+    }
+    if !outcome.changed {
+        return printer.text("no restore waits for a confirmation\n");
+    }
+    printer.text(&format!("tokens of the restored backup {}\n", session.done("confirmed")))
 }
 
 async fn pass(session: &Session) -> Result<(), Failure> {

@@ -163,6 +163,7 @@ impl Decision<'_> {
         if token.uses_left == 0 {
             return refused(Code::TokenSpent, "the token was used up");
         }
+        self.state.check_confirmed(&token)?;
         let resource = match (&token.kind, host) {
             (TokenKind::Agent { tenant, rules }, Some(host)) => {
                 let is_approved = self
@@ -176,6 +177,7 @@ impl Decision<'_> {
                     );
                 }
                 self.check_successor_token((tenant, host), rules.host.as_ref())?;
+                self.state.check_claim((tenant, host), rules, key)?;
                 self.register_host(tenant, host)?;
                 self.enrol_host(tenant, host, (key, id), machine)?;
                 if rules.cluster_per_host {
@@ -267,6 +269,14 @@ impl Decision<'_> {
         }
         self.end_token(id);
         done(format!("tokens/{id}"), true)
+    }
+
+    pub(super) fn confirm_restore(&mut self) -> Decided {
+        let changed = *self.state.globals.unconfirmed_restore != crate::Revision(0);
+        if changed {
+            self.emit(Event::RestoreConfirmed);
+        }
+        done(String::new(), changed)
     }
 
     /// Removes a token, and the sign-ins that end with it.

@@ -149,7 +149,10 @@ impl Decision<'_> {
                 .reject(format!("another machine has joined as host {host}"))
                 .at("host"));
         }
-        if known.is_none() && !self.is_before(4) {
+        // A machine that joined after a restored backup has its certificate already.
+        let is_approved =
+            !self.is_before(18) && row.is_claimed_by(agent_key) && !row.awaits_approval();
+        if known.is_none() && !is_approved && !self.is_before(4) {
             return Err(Code::NotJoined
                 .reject(format!("no machine has joined as host {host} since it was registered"))
                 .at("host"));

@@ -67,6 +67,7 @@ impl Decision<'_> {
             InfrastructureCommand::AcceptBackup { tenant, deployment } => {
                 self.accept_backup(tenant, deployment)
             }
+            InfrastructureCommand::ConfirmRestore => self.confirm_restore(),
             InfrastructureCommand::SetLease { ttl_ms, ended } => {
                 let lease = self.state.next_lease(*ttl_ms, *ended, self.context.revision);
                 let changed = lease != *self.state.globals.lease;

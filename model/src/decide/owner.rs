@@ -158,6 +158,7 @@ fn infrastructure_owner(command: &InfrastructureCommand) -> (Owner<'_>, &'static
         | InfrastructureCommand::AdvanceOperation { .. } => (Owner::Control, "status"),
         InfrastructureCommand::UpdateNow { .. }
         | InfrastructureCommand::AcceptBackup { .. }
+        | InfrastructureCommand::ConfirmRestore
         | InfrastructureCommand::Promote { .. }
         | InfrastructureCommand::AcceptExposure { .. }
         | InfrastructureCommand::RetireRepository { .. }

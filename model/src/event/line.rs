@@ -270,6 +270,7 @@ impl fmt::Display for Event {
             Self::SyncStored { tenant, source, text, .. } => write!(f, "source {tenant}/{source}: {text}"),
             Self::JobRestarted { key, .. } => write!(f, "job {key} restarted"),
             Self::HostProgramsSet { programs: Some(programs) } => write!(f, "hosts get the programs of image {}", programs.image),
+            Self::RestoreConfirmed => write!(f, "the tokens of the restored backup are on"),
             Self::LeaseSet { lease } => write!(f, "the fleet's lease is {} ms, and losses wait for {} ms", lease.ttl_ms, lease.longest_ms),
             Self::HostProgramsSet { programs: None } => f.write_str("hosts get the program of the control node"),
             Self::RoutesConfirmed { tenant, host, released, .. } => write!(f, "host {tenant}/{host} has the present routes, and releases {} ports", released.len()),

@@ -1,6 +1,6 @@
 //! Finds the host that a joining machine is, by the serial number or UUID with which it was registered.
 
-use super::serial::is_placeholder;
+use super::{claim, serial::is_placeholder};
 use crate::{Digest, Host, Name, Rejection, State, common::retry::stable_hash, rejection::Code};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ pub const SERIAL: &str = "muster/serial";
 pub const UUID: &str = "muster/uuid";
 /// The annotation of a host that cannot join until an operator removes it.
 pub const APPROVAL: &str = "muster/approval";
-/// The annotation of a host that a joining machine has registered, with a hash of that machine's key.
+/// The annotation of a host that a joining machine has claimed, with the SHA-256 of that machine's key.
 pub const CLAIM: &str = "muster/machine";
 
 /// A UUID that many boards share.
@@ -108,7 +108,7 @@ pub enum JoinDecision {
     Joins(Name),
     /// It is this host, which is not approved yet.
     Waits(Name),
-    /// It is unknown, and has to be registered under this name, with these annotations.
+    /// It is unknown, and has to [claim](State::claim_command) this name, with these annotations.
     Unknown(Name, BTreeMap<String, String>),
 }
 
@@ -233,10 +233,9 @@ impl State {
             machine.keys(level).into_iter().filter_map(|key| self.host_with(tenant, key)).collect();
         // A serial number is no secret, so with approval it does not take a host from another machine.
         let is_free = |row: &Host| {
-            !rules.approval
-                || row.declared_lost
-                || row.contact == crate::Contact::Never
-                || row.agent_key == Some(key)
+            let is_open = row.declared_lost || row.contact == crate::Contact::Never;
+            !row.is_kept_for_another(key)
+                && (!rules.approval || is_open || row.agent_key == Some(key))
         };
         if let Some(row) =
             found.iter().find(|row| !of(row).contradicts(machine, level) && is_free(row))
@@ -245,35 +244,52 @@ impl State {
         }
         let named = self.host(tenant, asked);
         // Machines of one disk image share their name, and often a placeholder for the serial number.
-        let is_new = level >= 15;
         let may_be_clone =
-            is_new && !machine.serial.is_empty() && machine.serial_key(level).is_none();
+            level >= 15 && !machine.serial.is_empty() && machine.serial_key(level).is_none();
         if !rules.approval {
             match found.first().copied().or(named.filter(|row| !of(row).keys(level).is_empty())) {
+                Some(row) if row.is_kept_for_another(key) => {
+                    return Err(claim::kept_for_another(&row.meta.name));
+                }
                 Some(row) => return Err(registered_for_another(row, machine)),
                 None if may_be_clone && !named.is_some_and(|row| row.declared_lost) => {}
+                None if named.is_some_and(|row| row.is_kept_for_another(key)) => {
+                    return Err(claim::kept_for_another(asked));
+                }
                 None => return Ok(named.map_or_else(|| JoinDecision::Joins(asked.clone()), answer)),
             }
         }
-        let claim = format!("{:016x}", stable_hash([key.to_string().as_str()]));
         let spare = |hash: u64| {
             Name::new(&format!("{:.54}-{:08x}", asked.as_str(), hash >> 32))
                 .unwrap_or_else(|_| asked.clone())
         };
         let former = spare(stable_hash([asked.as_str(), &machine.serial, &machine.uuid]));
-        let spare = if is_new { spare(stable_hash([claim.as_str()])) } else { former.clone() };
-        let is_own = |row: &&Host| {
-            let claimed = row.meta.annotations.get(CLAIM).map(|own| *own == claim);
-            of(row).keys(level).is_empty()
-                && match row.agent_key {
-                    Some(known) => known == key,
-                    None => claimed != Some(false),
-                }
+        let own = stable_hash([claim::checksum(key).as_str()]);
+        let spare = if level >= 15 { spare(own) } else { former.clone() };
+        let is_open = |row: &Host| row.is_unclaimed() && of(row).keys(level).is_empty();
+        // With approval a name is not enough. The log tells a machine which token a replaced host needs.
+        let takes_any = |row: &Host| !rules.approval || row.is_waiting_for_machine();
+        let is_own = |row: &&Host| match row.agent_key {
+            Some(known) => known == key && of(row).keys(level).is_empty(),
+            None => row.is_claimed_by(key) || is_open(row) && takes_any(row),
         };
         let rows = [asked, &spare, &former].map(|name| self.host(tenant, name));
         if let Some(row) = rows.into_iter().flatten().find(is_own) {
             return Ok(answer(row));
         }
+        let name = if named.is_none_or(is_open) { asked.clone() } else { spare };
+        Ok(JoinDecision::Unknown(name, self.annotations_of(tenant, rules, key, machine)))
+    }
+
+    /// The annotations with which an unknown machine claims a host.
+    fn annotations_of(
+        &self,
+        tenant: &Name,
+        rules: &JoinRules,
+        key: Digest,
+        machine: &MachineId,
+    ) -> BTreeMap<String, String> {
+        let level = self.globals.feature_level;
         let ids = [
             (SERIAL, &machine.serial, machine.serial_key(level)),
             (UUID, &machine.uuid, machine.uuid_key()),
@@ -281,15 +297,11 @@ impl State {
         let free = ids.into_iter().filter(|(.., key)| {
             key.clone().is_some_and(|key| self.host_with(tenant, key).is_none())
         });
-        let annotations = free
-            .map(|(name, text, _)| (name.to_owned(), text.trim().to_owned()))
+        free.map(|(name, text, _)| (name.to_owned(), text.trim().to_owned()))
             .chain([(APPROVAL.to_owned(), "pending".to_owned())])
             .filter(|_| rules.approval)
-            .chain(is_new.then(|| (CLAIM.to_owned(), claim.clone())));
-        Ok(JoinDecision::Unknown(
-            if named.is_some() { spare } else { asked.clone() },
-            annotations.collect(),
-        ))
+            .chain((level >= 15).then(|| (CLAIM.to_owned(), self.claim_of(key))))
+            .collect()
     }
 }
 

@@ -2,6 +2,8 @@
 //!
 //! They stay out of the log, because a node with a full disk or without a majority must still be able to tell them.
 
+mod restore;
+
 use api::{convert::time_to_proto, v1};
 use identity::{RotatingCertificate, WebCertificate};
 use model::{NodeId, State, Timestamp};
@@ -145,6 +147,7 @@ impl Vitals {
                 (None, None) => found.unknown.push((id, now)),
             }
         }
+        found.all.extend(restore::problem(state, now));
         found.all.sort_by_key(v1::Problem::health);
         found
     }

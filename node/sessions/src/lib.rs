@@ -234,13 +234,14 @@ impl Sessions {
     pub fn open(
         &self,
         host: HostKey,
-        agent_key: Digest,
+        (agent_key, issued_at): (Digest, model::Timestamp),
         inbound: Streaming<v1::AgentMessage>,
     ) -> Result<mpsc::Receiver<ToAgent>, Status> {
         let slot = self.inner.slots.clone().try_acquire_owned();
         let slot = slot.map_err(|_full| grpc_status::of_ledger(&consensus::Error::Overloaded))?;
         let (out, receiver) = mpsc::channel(QUEUE_MESSAGES_MAX);
-        let session = session::Session::new(self.clone(), (host, agent_key), inbound, out);
+        let session =
+            session::Session::new(self.clone(), (host, agent_key, issued_at), inbound, out);
         let running = async move {
             session.run().await;
             drop(slot);

@@ -39,7 +39,7 @@ impl Service for Agents {
             let caller = Caller::Node(context.node_id);
             Box::pin(context.decided(caller, None, command, call.deadline)).await?;
         }
-        let messages = self.0.open((tenant, host), key, call.request)?;
+        let messages = self.0.open((tenant, host), (key, issued_at), call.request)?;
         let messages = ReceiverStream::new(messages).map(|sent| sent.map(|message| *message));
         Ok(Response::new(Box::pin(messages)))
     }

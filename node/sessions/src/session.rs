@@ -8,6 +8,7 @@ mod backups;
 mod begin;
 mod commands;
 mod confirm;
+mod forgotten;
 mod last_lines;
 mod lease;
 mod log_sinks;
@@ -69,6 +70,8 @@ pub(crate) struct Session {
     number: u64,
     /// SHA-256 of the agent's public key, proved by the TLS handshake.
     agent_key: Digest,
+    /// The time at which the agent got its certificate.
+    issued_at: model::Timestamp,
     inbound: Streaming<v1::AgentMessage>,
     out: AgentSender,
     renewed_at: Instant,
@@ -139,7 +142,7 @@ struct SessionChannels {
 impl Session {
     pub(crate) fn new(
         sessions: Sessions,
-        (host, agent_key): (HostKey, Digest),
+        (host, agent_key, issued_at): (HostKey, Digest, model::Timestamp),
         inbound: Streaming<v1::AgentMessage>,
         out: AgentSender,
     ) -> Self {
@@ -148,6 +151,7 @@ impl Session {
             host,
             number: 0,
             agent_key,
+            issued_at,
             inbound,
             out,
             renewed_at: Instant::now(),

@@ -162,7 +162,7 @@ async fn create<D: Disk>(
     files: Option<&Downloaded>,
 ) -> Result<(), RestoreError> {
     let folders = Folders::new(&config.node.data);
-    let Backup { cluster_id: found, state } =
+    let Backup { cluster_id: found, mut state } =
         consensus::backup::read(disk, backup).await.map_err(RestoreError::Backup)?;
     let known = authority.cluster().to_string();
     if !found.is_empty() && found != known {
@@ -171,6 +171,7 @@ async fn create<D: Disk>(
     if let Some(files) = files {
         files.place(&folders, &known).await.map_err(RepositoryError::from)?;
     }
+    state.await_confirmation();
     let (dir, log_config) = (folders.data(), config.log.clone());
     let first_node = FirstNode { disk: disk.clone(), dir, log_config, clock };
     let (node_id, restored) = consensus::restore(first_node, state).await?;

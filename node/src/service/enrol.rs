@@ -182,6 +182,9 @@ impl Enrol {
         if !hash.verify(token) {
             return Err(unknown_token());
         }
+        // With this reason an agent keeps asking.
+        let confirmed = self.0.ledger.read(|state| state.check_confirmed(&known));
+        confirmed.map_err(|off| admission::waiting(&off.message, &off.remedy))?;
         let fits = matches!(
             (&known.kind, asked),
             (TokenKind::Node, v1::EnrolKind::Node)

@@ -9,7 +9,7 @@ use api::{
 use consensus::Ledger;
 use identity::{ApiToken, EntropyError, JoinToken, TokenHash};
 use model::{
-    Command, Key, Name, Reply, State, TokenKind,
+    Command, InfrastructureCommand, Key, Name, Reply, State, TokenKind,
     limits::{PROVIDER_TEXT_MAX_BYTES, TOKEN_LIFE_MAX_MS},
 };
 use node_core::{
@@ -141,6 +141,17 @@ impl Service for Tokens {
     ) -> Result<Response<v1::Outcome>, Status> {
         let call = self.0.context.granted(request)?;
         self.0.deleted(&call, v1::Kind::Token).await
+    }
+
+    async fn confirm(
+        &self,
+        request: Request<v1::ConfirmTokensRequest>,
+    ) -> Result<Response<v1::Outcome>, Status> {
+        let call = self.0.context.granted(request)?;
+        let v1::ConfirmTokensRequest { validate_only, request_id } = &call.request;
+        let command = Command::Infrastructure(Box::new(InfrastructureCommand::ConfirmRestore));
+        let options = WriteOptions { validate_only: *validate_only, request_id };
+        self.0.changed(&call, Ok(command), options).await
     }
 
     async fn revoke_person(

@@ -102,7 +102,7 @@ fn operator(context: &NodeContext, token: &ApiToken) -> Option<Name> {
 pub(super) fn valid_token(context: &NodeContext, token: &ApiToken) -> Option<(Name, TokenKind)> {
     let id = Name::new(token.id()).ok()?;
     context.ledger.read(|state| {
-        let known = state.tokens.get(&id)?;
+        let known = state.tokens.get(&id).filter(|token| !state.is_unconfirmed(&token.meta))?;
         let hash: identity::TokenHash = known.secret_hash.parse().ok()?;
         let now = state.time_at(context.clock.now());
         let is_valid = match &known.kind {

@@ -351,7 +351,7 @@ pub(super) fn error(status: Status) -> Response<Body> {
 }
 
 fn no_token() -> Status {
-    let message = "the API token is missing, expired or revoked";
+    let message = "the API token is missing, expired or revoked, or off since a restore";
     let code = model::rejection::Code::TokenInvalid.as_str();
     rejected(grpc_status::rejection(
         Class::Unauthenticated,

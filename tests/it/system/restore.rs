@@ -117,6 +117,57 @@ fn cluster_is_restored_from_a_backup_and_its_authority() {
 }
 
 #[test]
+fn later_host_keeps_its_jobs_and_tokens_wait_for_a_confirmation() {
+    if !prerequisites::require_programs(&["curl"]) {
+        return;
+    }
+    let mut cluster = acme_of(BINARY, ClusterSettings::new(1), 1);
+    let token = cluster.token(&["--kind", "agent", "--tenant", "acme"]);
+    let api_token = cluster.token(&["--kind", "api", "--name", "admin"]);
+    let backup = cluster.root().join("state.backup");
+    cluster.cli(&["control", "backup", backup.to_str().unwrap()]).ok();
+    cluster.add_agent("acme", "h2", &[]);
+    cluster.cli(&["-t", "acme", "cluster", "add-host", "north", "h2"]).ok();
+    loss::deploy(&cluster, "late", "keep_running");
+    let late = guards(&cluster, "late");
+    assert!(!late[1].is_empty(), "{late:?}");
+
+    let authority = copy_authority(&cluster);
+    cluster.kill_node(0);
+    fs::remove_dir_all(&cluster.nodes[0].folder).unwrap();
+    cluster.launch_node(0, &flags(&backup, &authority));
+    let status = || cluster.cli(&["-t", "acme", "status"]).stdout;
+    until("the later host waits", 60, || status().contains("Host h2 waits for approval"));
+    let problems = || cluster.status()["problems"].to_string();
+    for part in ["admin (admin)", "Restored hosts: acme/h1."] {
+        assert!(problems().contains(part), "{}", problems());
+    }
+    assert!(status().contains("Tokens are off"), "{}", status());
+    cluster.cli(&["-t", "acme", "host", "approve", "h2"]).ok();
+    until("its jobs are listed", 60, || status().contains("late has 4 jobs newer"));
+    assert_eq!(guards(&cluster, "late"), late, "no job has stopped");
+
+    cluster.launch_agent(("acme", "h3"), (&token, "h3"), &[]);
+    let log = cluster.root().join("agent-h3.log");
+    until("the token is off", 60, || {
+        fs::read_to_string(&log).unwrap_or_default().contains("the token is off")
+    });
+    let answer = || {
+        let mut curl = std::process::Command::new("curl");
+        curl.args(["-s", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}"]);
+        curl.args(["--oauth2-bearer", &api_token, "--cacert"]);
+        curl.arg(cluster.nodes[0].folder.join("admin/ca.pem"));
+        curl.arg(format!("https://{}/v1/tenants/acme/hosts/h1", cluster.web_addr(0)));
+        String::from_utf8(curl.output().unwrap().stdout).unwrap()
+    };
+    assert_eq!(answer(), "401");
+    cluster.cli(&["token", "confirm"]).ok();
+    assert_eq!(answer(), "200");
+    until("its machine joins", 60, || cluster.contacts("acme", &[0]).contains_key("h3"));
+    assert!(!cluster.status().to_string().contains("Tokens are off"));
+}
+
+#[test]
 fn one_command_restores_state_images_and_audit_log_from_the_repository() {
     if !prerequisites::require_programs(&["restic"]) {
         return;

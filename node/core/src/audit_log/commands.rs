@@ -324,6 +324,7 @@ fn infrastructure(command: &InfrastructureCommand) -> Option<Entry> {
                 .with_all("generation", generation)
                 .with_flag("now", now)
         }
+        InfrastructureCommand::ConfirmRestore => Entry::new("token.confirm", ""),
         InfrastructureCommand::RestartJob(key) => job("job.restart", key),
         InfrastructureCommand::ApproveReadmission { tenant, host } => {
             of("host.approve", (tenant, "hosts"), host)

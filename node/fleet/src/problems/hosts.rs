@@ -260,9 +260,16 @@ impl<'a> FleetView<'a> {
             1 => format!("Host {first} waits for approval"),
             number => format!("{number} hosts wait for approval"),
         };
-        found.text = format!(
-            "Check the machine, and run `muster host approve {first}`; or delete the host."
-        );
+        let row = self.hosts().find(|host| first == host.meta.name.as_str())?;
+        let is_forgotten =
+            row.meta.annotations.get(model::APPROVAL).is_some_and(|own| own == model::FORGOTTEN);
+        found.text = if is_forgotten {
+            format!(
+                "Host {first} joined after the restored backup, and keeps its jobs. Run `muster host approve {first}`, or stop them with `muster host distrust {first}`."
+            )
+        } else {
+            format!("Check the machine, and run `muster host approve {first}`; or delete the host.")
+        };
         Some(found)
     }
 }

@@ -166,7 +166,7 @@ impl Session {
         let command = Command::ConnectHost { tenant, host, node, agent_key, profile };
         let caller = Caller::Node(node);
         if let Some(refused) = self.expected_rejection(&caller, &command).await? {
-            return Ok(refused);
+            return Box::pin(self.spare_forgotten(refused, newest)).await;
         }
         self.check_revision(newest).await?;
         match self.reject_copy(&facts).await? {

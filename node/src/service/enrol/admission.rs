@@ -2,9 +2,7 @@
 
 use super::Enrol;
 use api::{reason::WAITING_FOR_APPROVAL, v1};
-use model::{
-    Caller, Class, Command, Digest, Draft, JoinDecision, MachineId, Name, Revision, TokenKind,
-};
+use model::{Caller, Class, Digest, JoinDecision, MachineId, Name, TokenKind};
 use node_core::{
     access::AuthorizedCall,
     grpc_status::{rejected, rejection},
@@ -54,14 +52,7 @@ impl Enrol {
                         "approve or delete some",
                     ));
                 }
-                let draft = Draft {
-                    name: name.clone(),
-                    labels: Default::default(),
-                    annotations,
-                    if_revision: Some(Revision(0)),
-                };
-                let command =
-                    Command::ApplyHost { tenant: tenant.clone(), draft, site: None, zone: None };
+                let command = state.claim_command((tenant, &name), annotations);
                 let caller = Caller::Node(self.0.node_id);
                 let outcome = self.0.propose(caller, None, command, call.deadline).await?;
                 match outcome.result {

@@ -37,6 +37,9 @@ pub(super) async fn call(
             let asked = v1::RevokePersonRequest { person: new.to_owned(), ..Default::default() };
             ask!(channel, tokens_client::TokensClient.revoke_person(asked))
         }
+        "Tokens" if path.ends_with("Confirm") => {
+            ask!(channel, tokens_client::TokensClient.confirm(v1::ConfirmTokensRequest::default()))
+        }
         "RoleBindings" | "Tokens" | "Nodes" | "Enrol" | "Inspect" => {
             cluster_wide(node, path, channel, new).await
         }
