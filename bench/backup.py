@@ -51,7 +51,7 @@ def start_database() -> None:
     login = "ci:" + muster("token", "create", "--kind", "api", "--name", "ci").strip()
     image = f"{REGISTRY}/acme/postgres:debian"
     run("skopeo", "copy", "--insecure-policy", f"oci:{IMAGES}/postgres", f"docker://{image}", "--dest-tls-verify=false", "--dest-creds", login)
-    flags = ["--name", "pg", "--cluster", "till", "--volume", "data:/var/lib/postgresql", "--env", "POSTGRES_PASSWORD=sales"]
+    flags = ["--name", "pg", "--cluster", "till", "--network", "host", "--volume", "data:/var/lib/postgresql", "--env", "POSTGRES_PASSWORD=sales"]
     muster("deploy", "postgres:debian", *flags, "--wait=5m")
     until("PostgreSQL answers", 120, lambda: subprocess.call(["pg_isready", "--quiet", "--host=127.0.0.1"]) == 0)
     # Otherwise most of the volume would be the log of the first insert.

@@ -199,6 +199,8 @@ struct AgentLoop<D: Disk> {
     routes_untold: Option<u64>,
     /// The members of private networks, as this run last wrote them.
     network_members: Option<guard::network::OrderedMembers>,
+    /// The addresses of the cluster's hosts, until they are on the disk.
+    unsaved_cluster_addresses: Vec<String>,
     certificates: certificates::Certificates,
     machine: machine::MachineWork,
     peers: peers::PeerWork,
@@ -261,6 +263,7 @@ impl<D: Disk> AgentLoop<D> {
             peers: peers::PeerWork::new(deps.peers.as_ref()),
             routes_untold: None,
             network_members: None,
+            unsaved_cluster_addresses: Vec::new(),
             certificates: Default::default(),
             routes: HostRoutes::new(deps.host.clone(), deps.driver.saved_routes()),
             volumes: volumes::VolumeSync::new(deps.volumes.clone(), deps.tenant.clone()),

@@ -1,4 +1,4 @@
-//! The private network of a group of containers.
+//! The private network of a group of containers, or of one container outside a group.
 //!
 //! One more guard for each group and host, `guard --network FOLDER`, holds a network namespace with a bridge. Each
 //! container has a namespace of its own with a veth pair to that bridge. No link leads to the host's network, so the
@@ -60,15 +60,19 @@ pub const NETWORK: &str = "--network";
 /// The subnet of containers that name none, unless the agent's settings do. It is private, and lies outside the ranges
 /// that Docker, Kubernetes, cloud providers and routers choose by default.
 pub const DEFAULT_SUBNET: &str = "10.237.84.0/22";
+/// The end of the error of a host that cannot make private networks.
+const USE_HOST: &str = "to run the container in the host's network, deploy it with `--network host` or `network: host`";
 /// The folder with a folder for each running network, in the agent's folder.
 const NETWORKS: &str = "networks";
 /// The file with the [`OrderedMembers`], in the agent's folder.
 const MEMBERS: &str = "network-members.json";
+/// The file with a JSON list of the addresses of the cluster's hosts, in the agent's folder.
+pub const CLUSTER_ADDRESSES: &str = "cluster-addresses.json";
 /// The address at which containers find their name server, as under Docker.
 pub(crate) const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 /// Raised when containers gain something from a new network guard. A running one is never replaced.
-const REVISION: u32 = 1;
+const REVISION: u32 = 2;
 /// The name of the host's network among the [`OrderedMembers`]. Its one member has the ports of all jobs.
 pub const HOST: &str = "host";
 
@@ -91,6 +95,9 @@ pub struct Member {
     subnet: String,
     /// Its static addresses.
     addresses: BTreeSet<String>,
+    /// The parts of the network that it is in; empty: all.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    networks: BTreeSet<String>,
     /// Ports of the host that no container may take as the source of its datagrams.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     host_ports: BTreeSet<u16>,
@@ -103,7 +110,7 @@ impl Member {
         (application, slot): (&str, &str),
         process: &Process,
     ) -> Option<(String, Self)> {
-        let (group, network) = (process.group.as_ref()?, process.network.as_ref()?);
+        let network = process.network.as_ref()?;
         let further = network.aliases.iter().chain([&*process.container.hostname]);
         let replica = replica_name(deployment, application, slot);
         let names = [application].into_iter().chain(further.chain(&replica).map(String::as_str));
@@ -114,9 +121,17 @@ impl Member {
             names: names.filter(|name| !name.is_empty()).collect(),
             subnet: network.subnet.clone(),
             addresses: network.addresses.clone(),
+            networks: network.networks.0.clone(),
             host_ports: BTreeSet::new(),
         };
-        Some((format!("{tenant}+{deployment}+{group}"), member))
+        let name = match process.group.as_ref().filter(|_| !*network.disabled) {
+            Some(group) => format!("{tenant}+{deployment}+{group}"),
+            // Shortened, because the name of a folder has at most 255 bytes.
+            None => {
+                format!("{tenant}+{deployment}+{application}+{}", slot.trim_start_matches("host-"))
+            }
+        };
+        Some((name, member))
     }
 
     /// The member of the network [`HOST`].
@@ -127,8 +142,14 @@ impl Member {
     /// The member for a migration, which runs beside its application and must not take its names and addresses.
     fn into_guest(mut self) -> Self {
         let subnet = self.addresses.pop_first().filter(|_| self.subnet.is_empty());
-        Self { id: self.id, subnet: subnet.unwrap_or(self.subnet), ..Self::default() }
+        let (id, networks) = (self.id, self.networks);
+        Self { id, subnet: subnet.unwrap_or(self.subnet), networks, ..Self::default() }
     }
+}
+
+/// Whether two containers that are in these parts of a network reach each other.
+fn meet(one: &BTreeSet<String>, other: &BTreeSet<String>) -> bool {
+    one.is_empty() || other.is_empty() || !one.is_disjoint(other)
 }
 
 /// A container's place in its network.
@@ -161,6 +182,8 @@ struct JoinRequest {
     /// The inode of the namespace, in case the process id has been used again.
     namespace: u64,
     is_internal: bool,
+    /// Whether it gets only its loopback interface.
+    is_disabled: bool,
     name_servers: Vec<String>,
     ports: Vec<HostPort>,
     /// Whether it reads lines for the job's log. Earlier releases take any data for the network guard's death.

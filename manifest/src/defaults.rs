@@ -3,7 +3,11 @@
 //! `read` gives an omitted field the default of releases before feature level 10. A stored package never changes, so
 //! it keeps such a value, and its manifest stays `unchanged`. Every other package gets the defaults here.
 
-use crate::{Present, deploy::stored, yaml::Node};
+use crate::{
+    Present,
+    deploy::{network, stored},
+    yaml::Node,
+};
 use api::{
     convert::{
         package::{application_to_proto, to_proto},
@@ -83,6 +87,11 @@ fn fill_package(
     let newest =
         versions.max_by_key(|(_, row)| row.meta.uid).map(|(_, row)| to_proto(&tenant, row));
     let written = spec.get("applications").map_or(&[][..], Node::items);
+    let in_host_network = match &own {
+        Some(own) => network::users_of_host(own),
+        None => network::kept_users_of_host(state, (&tenant, &name), newest.as_ref()),
+    };
+    let with_sidecars = network::with_sidecars(state, &tenant, &draft.applications);
     let mut warnings = Vec::new();
     for (position, (application, written)) in draft.applications.iter_mut().zip(written).enumerate()
     {
@@ -96,6 +105,13 @@ fn fill_package(
         let before = before.and_then(|package| {
             package.applications.iter().find(|stored| stored.name == application.name)
         });
+        if !is_set(written.get("network"))
+            && !state.is_before(18)
+            && !in_host_network.contains(&application.name)
+            && !with_sidecars.contains(&application.name)
+        {
+            application.process.get_or_insert_default().network = Some(v1::Network::default());
+        }
         let mut filler =
             Filler { application, before, is_stored: own.is_some(), differences: Vec::new() };
         filler.fill(written, &image.unwrap_or_default());
@@ -169,13 +185,9 @@ impl Filler<'_> {
                 "no memory limit (was 64MiB)",
             );
         }
-        // Here an empty value turns the default off. In a private network a port would be published, and not only reserved.
-        if written.get("ports").is_none() && !is_set(written.get("network")) {
-            self.set(
-                |app| &mut app.ports,
-                image.ports.clone(),
-                "the ports of EXPOSE (`ports: {}` keeps none)",
-            );
+        // Here an empty value turns the default off.
+        if written.get("ports").is_none() {
+            self.fill_ports(written, image);
         }
         if written.get("readinessProbe").is_none() {
             let difference =
@@ -215,6 +227,26 @@ impl Filler<'_> {
             process.file_options.retain(|_, options| *options != v1::FileOptions::default());
         }
         self.application.process.take_if(|process| *process == v1::Process::default());
+    }
+
+    /// In the host's network the ports of the image are reserved. In a private one, only the cluster reaches them.
+    fn fill_ports(&mut self, written: &Node, image: &v1::Application) {
+        let process = self.application.process.as_ref();
+        let is_in_group = process.is_some_and(|own| !own.group.is_empty());
+        let private = process.and_then(|own| own.network.as_ref());
+        match private.map(|own| own.disabled || own.internal || !own.publish.is_empty()) {
+            None => self.set(
+                |app| &mut app.ports,
+                image.ports.clone(),
+                "the ports of EXPOSE (`ports: {}` keeps none)",
+            ),
+            // The members of a group that describes its network reach each other by name.
+            Some(false) if !is_in_group || !is_set(written.get("network")) => {
+                self.application.ports.clone_from(&image.ports);
+                network::keep_to_cluster(self.application, |_| true);
+            }
+            Some(_) => {}
+        }
     }
 
     /// Sets an omitted field, which has its earlier default so far.

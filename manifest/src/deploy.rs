@@ -5,11 +5,11 @@ mod chart;
 pub mod compose;
 mod container;
 mod containers;
+pub(crate) mod network;
 mod no_effect;
 mod overrides;
 mod package;
 mod profile;
-mod publish;
 mod report;
 mod stopped;
 
@@ -99,6 +99,7 @@ pub fn check(request: &v1::DeployRequest) -> Result<(), Rejection> {
         return Err(invalid("unset", message, remedy));
     }
     let settings = request.settings.clone().unwrap_or_default();
+    network::check(&settings)?;
     let package = match &request.source {
         Some(v1::deploy_request::Source::Package(package)) => Some(package),
         Some(v1::deploy_request::Source::KeepVersion(_)) => Some(&request.name),
@@ -172,7 +173,7 @@ pub fn deploy(
     let update =
         overrides::Update { draft: &draft, request, source, package: &package, selected, serving };
     warnings.extend(update.apply(&mut spec, current.as_ref(), &parameters));
-    publish::check_replicas(&package, &spec)?;
+    network::check_replicas(&package, &spec)?;
     spec.follows_certified = request.follows_certified.unwrap_or(spec.follows_certified);
     spec.targets = request.targets.clone().or(spec.targets);
     if spec.targets.is_none() {
@@ -292,7 +293,7 @@ pub fn scale(
         }
         spec.overrides.entry(name).or_default().num_partitions = Some(replicas);
     }
-    publish::check_replicas(&package, spec)?;
+    network::check_replicas(&package, spec)?;
     Ok(deployment_change(schema, state, draft))
 }
 

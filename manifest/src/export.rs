@@ -150,7 +150,7 @@ fn write_message(message: &Message, json: &Value) -> Map<String, Value> {
         let value = &json[&property.key];
         let is_omitted = match (&property.value, value) {
             (_, Value::Null) => true,
-            (Type::Message(_), _) => false,
+            (Type::Message(_), _) | (Type::StringOr(_), Value::Object(_)) => false,
             (_, Value::Array(_) | Value::Object(_)) => is_zero(value) && !property.is_required,
             _ => is_zero(value) && !property.keeps_zero,
         };

@@ -84,7 +84,7 @@ qemu-system-aarch64 -M virt -cpu cortex-a72 -m 1024 -display none -serial file:c
 wait_for 900 'grep -Eqs "the node ended with|Kernel panic|check.service: Failed" console.log'
 grep -a 'the line ended with 0' console.log
 grep -a 'the node ended with 0' console.log
-muster deploy hello:1 --cluster pi --wait=10m
+muster deploy hello:1 --cluster pi --network host --wait=10m
 wait_for 60 'muster logs hello | grep "aarch64 has"'
 muster logs hello | grep -q 'aarch64 has /old/new$'
 muster host upgrade pi --to "$(muster version | cut -d ' ' -f 2)" --soak 1s --wait=15m

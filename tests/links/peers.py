@@ -108,7 +108,7 @@ with world():
     TOKEN, model = muster("token", "create", "--kind", "api", "--name", "ci").strip(), os.urandom(LARGE)
 
     size = Path(push("1", model)).stat().st_size
-    sent = cost("deploy", "shop:1", "--cluster", "north", "--replicas", "3", "--max-unavailable", "3", "-p", "http=8080")
+    sent = cost("deploy", "shop:1", "--cluster", "north", "--replicas", "3", "--max-unavailable", "3", "--network", "host", "-p", "http=8080")
     assert size * 0.9 < sent < size * 1.1, f"{sent} bytes for an image of {size}"
     done(f"three hosts get a container image of {size} bytes for {sent}")
     push("2", model + b"more")

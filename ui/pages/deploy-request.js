@@ -111,7 +111,7 @@ export function mergedValues(merge, sides) {
   const filled = Object.entries(merge.fields(parameters, labels)).filter(([, value]) => value !== undefined);
   return {
     ...sides[1],
-    ...merge.fields(sides, { profile: "Profile", cpu: "CPU in millicores", memory: "Memory in MiB" }),
+    ...merge.fields(sides, { profile: "Profile", network: "Network", cpu: "CPU in millicores", memory: "Memory in MiB" }),
     ...mergedTargets(merge, sides),
     ...mergedVariables(merge, sides),
     parameters: Object.assign(Object.create(null), Object.fromEntries(filled)),

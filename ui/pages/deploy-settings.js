@@ -1,6 +1,6 @@
-// The ports, volumes and limits in the form of a deployment.
+// The network, ports, volumes and limits in the form of a deployment.
 
-import { editor, field, section, tick } from "../parts/fields.js";
+import { choicesOf, editor, field, section, tick } from "../parts/fields.js";
 import { isEqual } from "../parts/seen.js";
 import { invalid, unique } from "../text.js";
 
@@ -8,7 +8,7 @@ import { invalid, unique } from "../text.js";
 /** @import {Form} from "./deploy-request.js" */
 
 /** @typedef {{name?: string, number?: string}} PortForm */
-/** @typedef {{ports: PortForm[], volumes: Partial<v1.Volume>[], cpu: string, memory: string}} SettingsForm */
+/** @typedef {{network: string, ports: PortForm[], volumes: Partial<v1.Volume>[], cpu: string, memory: string}} SettingsForm */
 
 const MIB = 2 ** 20;
 
@@ -33,8 +33,11 @@ export function settingsOf(form) {
   const application = onlyApplication(form.entry);
   const own = hasSettings(form) ? application : undefined;
   const limits = application && form.existing?.spec.overrides[application.name]?.limits;
+  const network = own?.process?.network;
   return {
+    network: own && !network ? "host" : network?.disabled ? "none" : "private",
     ports: Object.entries(own?.ports ?? {})
+      .filter(([name]) => !network?.publish?.[name]?.cluster_only)
       .sort(([one], [other]) => one.localeCompare(other))
       .map(([name, number]) => ({ name, number: number ? String(number) : "auto" })),
     volumes: (own?.process?.volumes ?? []).map((volume) => ({ ...volume })),
@@ -53,7 +56,8 @@ export function settingsFields(form) {
     hasSettings(form) &&
       section(
         "Ports and volumes",
-        "Without ports, it gets those that the image exposes. Volumes are for containers.",
+        "In a private network, the site reaches only these ports. Networks and volumes are for containers.",
+        field("Network", values, "network", { choices: choicesOf(["private", "host", "none"]) }),
         editor("port", values.ports, (port) => [
           field("Port", port, "number", { placeholder: "8080 or auto" }),
           field("Port name", port, "name", { placeholder: /^\d+$/.test(port.number ?? "") ? `tcp-${port.number}` : "http" }),
@@ -119,15 +123,17 @@ export function settingsChange(values, before) {
   const used = values.volumes.filter(({ path, name, host_path }) => path || name || host_path);
   const ports = isEqual(portsOf(values.ports), portsOf(before.ports)) ? undefined : portsOf(values.ports);
   const volumes = isEqual(used, before.volumes) ? undefined : used;
+  const network = values.network === before.network ? undefined : values.network;
   const removed = { port: ports && !Object.keys(ports).length, volume: volumes?.length === 0, cpu: cpu === null, memory: memory === null };
   return {
     fields: {
-      settings: ports || volumes ? { ports, volumes } : undefined,
+      settings: network || ports || volumes ? { network, ports, volumes } : undefined,
       cpu_millis: cpu ?? undefined,
       memory_bytes: memory ? String(Number(memory) * MIB) : undefined,
     },
     unset: Object.entries(removed).flatMap(([name, isRemoved]) => (isRemoved ? [name] : [])),
     flags: [
+      network && `--network=${network}`,
       ...Object.entries(ports ?? {}).map(([name, number]) => `--port=${name}=${number || "auto"}`),
       ...(volumes ?? []).map(volumeFlag),
       cpu && `--cpu=${cpu}m`,

@@ -123,8 +123,8 @@ export function deploy(source) {
     const entry = await entryOf(`${form.entry.item.name}@${version}`).catch(() => null);
     if (entry && version === form.values.version) {
       // Ports and volumes that the user has not edited are those of the chosen version.
-      const { ports, volumes } = merged(settingsOf(form), form.values, settingsOf({ ...form, entry }));
-      Object.assign(form.values, { ports, volumes });
+      const { network, ports, volumes } = merged(settingsOf(form), form.values, settingsOf({ ...form, entry }));
+      Object.assign(form.values, { network, ports, volumes });
       form.entry = entry;
     }
     form.values.version = form.entry.package.version;

@@ -2,15 +2,30 @@
 
 use std::collections::BTreeSet;
 
-use guard::network::{HOST, HostPort, Member, OrderedMembers};
+use guard::network::{CLUSTER_ADDRESSES, HOST, HostPort, Member, OrderedMembers};
 use model::Protocol;
 use storage::Disk;
 
 use super::AgentLoop;
 
 impl<D: Disk> AgentLoop<D> {
+    /// Saves the addresses that cluster-only ports accept. They outlast a reboot, because a site may start without its
+    /// uplink.
+    async fn save_cluster_addresses(&mut self) {
+        let text = serde_json::to_vec(&self.unsaved_cluster_addresses).unwrap_or_default();
+        let path = self.config.data.join(CLUSTER_ADDRESSES);
+        match self.deps.disk.replace_file(&path, text.into()).await {
+            Ok(()) => self.unsaved_cluster_addresses.clear(),
+            // The next turn retries it.
+            Err(_) => self.rest.has_work_left = true,
+        }
+    }
+
     /// Writes the members if they have changed. Call it before jobs start.
     pub(super) async fn publish_network_members(&mut self) {
+        if !self.unsaved_cluster_addresses.is_empty() {
+            Box::pin(self.save_cluster_addresses()).await;
+        }
         let (mut members, mut udp_ports) = (OrderedMembers::new(), BTreeSet::new());
         for (key, job) in self.log.state().jobs() {
             let Some(workload) = job.present_workload() else { continue };

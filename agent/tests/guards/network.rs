@@ -65,7 +65,8 @@ pub(crate) fn server(fixture: &GuardedFixture, app: &str, network: Network) -> J
 }
 
 pub(crate) fn publishing(mut spec: JobSpec, number: u16) -> JobSpec {
-    let port = |protocol| HostPort { address: None, number, target: 80, protocol };
+    let port =
+        |protocol| HostPort { address: None, number, target: 80, protocol, cluster_only: false };
     spec.published = vec![port(Protocol::Tcp), port(Protocol::Udp)];
     spec
 }
@@ -204,6 +205,36 @@ pub(crate) async fn members_reach_each_other_by_name() {
     order(&fixture, &[&web, &replica]).await;
     expect(&fixture, "web", &[("lookup db", "unknown")]).await;
     until(&*fixture.driver, &name("web"), "its probe", |state| state.unready.is_none()).await;
+}
+
+pub(crate) async fn networks_separate_by_name_and_address() {
+    let Some(fixture) = open(&[]).await else { return };
+    let member = |app, address: &str, networks: &[&str]| {
+        let networks = model::Added(networks.iter().map(|name| (*name).to_owned()).collect());
+        let addresses = [format!("{address}/24")].into();
+        server(&fixture, app, Network { addresses, networks, internal: true, ..Network::default() })
+    };
+    up(&fixture, "web", member("web", "10.9.0.2", &["front"])).await;
+    up(&fixture, "api", member("api", "10.9.0.3", &["front", "back"])).await;
+    up(&fixture, "db", member("db", "10.9.0.4", &["back"])).await;
+    expect(&fixture, "api", &[("tcp web:80", "web"), ("tcp db:80", "db")]).await;
+    expect(&fixture, "web", &[("lookup db", "unknown"), ("tcp 10.9.0.4:80", "HostUnreachable")])
+        .await;
+    expect(&fixture, "db", &[("lookup web", "unknown"), ("tcp 10.9.0.2:80", "HostUnreachable")])
+        .await;
+
+    must(fixture.driver.stop(&name("db"), 0).await, "stop");
+    up(&fixture, "db", member("db", "10.9.0.4", &["front"])).await;
+    expect(&fixture, "web", &[("tcp db:80", "db")]).await;
+
+    let none = Network { disabled: true.into(), ..Network::default() };
+    up(&fixture, "alone", server(&fixture, "alone", none)).await;
+    let steps = [
+        ("tcp 127.0.0.1:80", "alone"),
+        ("lookup web", "unknown"),
+        ("tcp 10.9.0.2:80", "NetworkUnreachable"),
+    ];
+    expect(&fixture, "alone", &steps).await;
 }
 
 pub(crate) async fn published_ports_lead_inside() {

@@ -99,6 +99,20 @@ fn attempts() -> Vec<bool> {
     rows.filter(|row| row[3] == "02").map(|row| row[6] != "00000000").collect()
 }
 
+pub(crate) async fn unpublished_port_accepts_only_the_hosts_of_the_cluster() {
+    let Some(fixture) = open(&[]).await else { return };
+    let (site, mut spec) = (Place::site(), server(&fixture, "cache", Network::default()));
+    spec.process.group.0 = None;
+    let protocol = model::Protocol::Tcp;
+    spec.published =
+        vec![HostPort { address: None, number: 8080, target: 80, protocol, cluster_only: true }];
+    up(&fixture, "cache", spec).await;
+    let ask = || crate::network_jobs::outcome("tcp 198.51.100.1:8080");
+    assert_eq!((ask().as_str(), site.run(ask).as_str()), ("cache", "ConnectionReset"));
+    fs::write(fixture.path(guard::network::CLUSTER_ADDRESSES), r#"["198.51.100.2"]"#).unwrap();
+    assert_eq!(site.run(ask), "cache");
+}
+
 pub(crate) async fn outward_connection_fails_as_the_real_one() {
     let Some(fixture) = open(&[]).await else { return };
     let (site, till) = (Place::site(), Place::container(&fixture, "till", false, 8080).await);

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 
 use model::Slot;
 
-use super::{DEFAULT_SUBNET, Member};
+use super::{DEFAULT_SUBNET, Member, meet};
 
 /// The name of one replica, as Docker Compose names its containers: `shop-web-1` for partition 0.
 pub(crate) fn replica_name(deployment: &str, application: &str, slot: &str) -> Option<String> {
@@ -41,7 +41,7 @@ impl Member {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subnet {
     pub(super) base: Ipv4Addr,
-    /// The length of its prefix, at most 29.
+    /// The length of its prefix: at most 29, except in a route.
     pub(super) length: u8,
 }
 
@@ -191,11 +191,13 @@ impl AddressBook {
         self.gateways.keys().any(|subnet| subnet.contains(ip))
     }
 
-    /// An address of each member with this name, if possible in a subnet of the asker. Members that do not run count
-    /// only while none does.
+    /// An address of each member with this name that the asker may reach, if possible in a subnet of the asker. Members
+    /// that do not run count only while none does.
     pub(super) fn resolve(&self, name: &str, asker: &[Address]) -> Vec<Ipv4Addr> {
+        let asking = self.running.values().find(|placed| placed.addresses == asker);
         let address = |placed: &Placed| {
-            placed.member.has_name(name).then_some(())?;
+            let meets = |own: &Placed| meet(&own.member.networks, &placed.member.networks);
+            (placed.member.has_name(name) && asking.is_none_or(meets)).then_some(())?;
             let is_near = |own: &&Address| asker.iter().any(|other| other.subnet == own.subnet);
             Some(placed.addresses.iter().find(is_near).or(placed.addresses.first())?.ip)
         };

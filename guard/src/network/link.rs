@@ -59,24 +59,28 @@ impl NetworkLink {
         let Some(network) = &*spec.process.network else { return Ok(None) };
         let found =
             Member::of((&spec.tenant, &spec.deployment), (&spec.app, &spec.slot), &spec.process);
-        let (name, member) = found.ok_or_else(|| io::Error::other("a network needs a group"))?;
+        let Some((name, member)) = found else { return Ok(None) };
         let (stream, Greeting { pid, is_rootless, revision }) =
             greet_newest(&spec.lease.with_file_name(NETWORKS), &name)?;
         if is_rootless {
             let namespace = File::open(format!("/proc/{pid}/ns/user")).map_err(unavailable)?;
             setns(namespace, CloneFlags::CLONE_NEWUSER).map_err(unavailable)?;
         }
+        let is_outdated = revision < REVISION;
+        // A network guard of an earlier release would open these ports to everybody.
+        let ports = spec.published.iter().filter(|port| !is_outdated || !port.cluster_only);
         let request = JoinRequest {
             member: if spec.is_task() { member.into_guest() } else { member },
             default_subnet: spec.default_subnet.clone(),
             pid: std::process::id(),
             namespace: 0,
-            is_internal: network.internal,
+            is_internal: network.internal || *network.disabled,
+            is_disabled: *network.disabled,
             name_servers: spec.process.container.dns.servers.clone(),
-            ports: spec.published.clone(),
+            ports: ports.copied().collect(),
             takes_notes: true,
         };
-        Ok(Some(Self { stream, request, is_rootless, is_outdated: revision < REVISION }))
+        Ok(Some(Self { stream, request, is_rootless, is_outdated }))
     }
 
     /// Whether this process has entered a user namespace.
@@ -94,8 +98,8 @@ impl NetworkLink {
 
     /// Once, the line for the job's log if the network guard is of an earlier release.
     pub(crate) fn take_outdated_note(&mut self) -> Option<String> {
-        let note = "muster: the private network hides the addresses of clients and the errors of connections, \
-            as in the earlier release, until you run `muster stop DEPLOYMENT --wait` and `muster start DEPLOYMENT`\n";
+        let note = "muster: the private network is of an earlier release, so it does not separate services or relay \
+            cluster-only ports until you run `muster stop DEPLOYMENT --wait` and `muster start DEPLOYMENT`\n";
         std::mem::take(&mut self.is_outdated).then(|| note.to_owned())
     }
 

@@ -15,6 +15,7 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket,
 };
 
+use super::USE_HOST;
 use super::addresses::{Address, Subnet};
 
 pub(super) const ACK: i32 = libc::NLM_F_ACK;
@@ -38,7 +39,8 @@ pub(super) fn needs(options: &'static str) -> impl FnOnce(io::Error) -> io::Erro
             }
             _ => return error,
         };
-        let message = format!("this host cannot make private networks: {need} ({error})");
+        let message =
+            format!("this host cannot make private networks: {need} ({error}); {USE_HOST}");
         io::Error::new(io::ErrorKind::Unsupported, message)
     }
 }
@@ -96,6 +98,8 @@ pub(super) enum Way {
     Gateway(Ipv4Addr),
     /// To the sockets of this namespace.
     Local,
+    /// Nowhere. The sender gets an error.
+    Unreachable,
 }
 
 impl Netlink {
@@ -252,6 +256,9 @@ fn route(to: Subnet, way: Way) -> Attributes {
         Way::Local => {
             (libc::RT_SCOPE_HOST, libc::RTN_LOCAL, (libc::RTA_OIF, LOOPBACK.to_ne_bytes()))
         }
+        Way::Unreachable => {
+            (libc::RT_SCOPE_UNIVERSE, libc::RTN_UNREACHABLE, (libc::RTA_PRIORITY, [0; 4]))
+        }
     };
     let header =
         [[IPV4, to.length, 0, 0], [libc::RT_TABLE_MAIN, libc::RTPROT_BOOT, scope, kind], [0; 4]];
@@ -269,6 +276,7 @@ mod tests {
         let error = needs("NF_TABLES NFT_TPROXY")(Errno::ENOENT.into());
         assert_eq!(error.kind(), io::ErrorKind::Unsupported);
         assert!(error.to_string().contains("needs CONFIG_NF_TABLES, CONFIG_NFT_TPROXY"), "{error}");
+        assert!(error.to_string().contains("--network host"), "{error}");
         assert_eq!(needs("VETH")(Errno::ENOMEM.into()).kind(), io::ErrorKind::OutOfMemory);
     }
 }

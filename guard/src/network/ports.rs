@@ -23,6 +23,9 @@ pub struct HostPort {
     pub target: u16,
     /// The protocol.
     pub protocol: Protocol,
+    /// Whether it accepts only the hosts of the cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cluster_only: bool,
 }
 
 impl HostPort {
@@ -32,7 +35,8 @@ impl HostPort {
         let ports = ports.filter_map(|(name, number)| {
             let (number, way) = ((*number)?, process.published(name).cloned().unwrap_or_default());
             let target = if way.target == 0 { number } else { way.target };
-            Some(Self { address: way.address.parse().ok(), number, target, protocol: way.protocol })
+            let (protocol, cluster_only) = (way.protocol, *way.cluster_only);
+            Some(Self { address: way.address.parse().ok(), number, target, protocol, cluster_only })
         });
         ports.collect()
     }

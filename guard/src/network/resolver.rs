@@ -101,9 +101,9 @@ impl Resolver {
     fn own_answer(&self, query: &Query) -> Option<Answer> {
         let book = self.network.current_book();
         if let Some(ip) = query.reversed_address().filter(|ip| book.covers(*ip)) {
-            return Some(
-                book.name_of(ip).map_or(Answer::Unknown, |name| Answer::Name(name.into())),
-            );
+            let is_known = |name: &&str| !book.resolve(name, &self.peer.addresses).is_empty();
+            let name = book.name_of(ip).filter(is_known);
+            return Some(name.map_or(Answer::Unknown, |name| Answer::Name(name.into())));
         }
         let addresses = book.resolve(query.name(), &self.peer.addresses);
         if !addresses.is_empty() {

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, BufReader};
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -30,7 +30,7 @@ use super::raw::RawSockets;
 use super::session::{self, Peer};
 use super::tcp::{self, Pipes};
 use super::wiring::Wiring;
-use super::{MEMBERS, OrderedMembers, Refusal, lock, ping, udp};
+use super::{CLUSTER_ADDRESSES, MEMBERS, OrderedMembers, Refusal, USE_HOST, lock, ping, udp};
 use crate::control::short_path;
 use crate::exec::OriginalIds;
 
@@ -99,7 +99,7 @@ fn gain_rights() -> io::Result<bool> {
     OriginalIds::now().become_inside(CloneFlags::empty(), (0, 0)).map(|()| true).map_err(|error| {
         let message =
             "private networks need root or user namespaces, which this host does not allow";
-        io::Error::new(io::ErrorKind::Unsupported, format!("{message}: {error}"))
+        io::Error::new(io::ErrorKind::Unsupported, format!("{message}: {error}; {USE_HOST}"))
     })
 }
 
@@ -185,6 +185,13 @@ impl Network {
             _ => {}
         }
         book
+    }
+
+    /// Whether the agent has listed an address as that of a host of its cluster.
+    pub(super) fn is_of_cluster(&self, ip: IpAddr) -> bool {
+        let text = fs::read(self.members.0.with_file_name(CLUSTER_ADDRESSES)).unwrap_or_default();
+        let all: Vec<String> = serde_json::from_slice(&text).unwrap_or_default();
+        all.iter().any(|address| address.parse::<IpAddr>() == Ok(ip))
     }
 
     /// Whether a job or a program of this host needs a port, though it may not run at the moment.

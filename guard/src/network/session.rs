@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use super::addresses::Address;
 use super::server::{Network, RETRY, on_thread};
 use super::udp::Flows;
-use super::wiring::Newcomer;
+use super::wiring::{Newcomer, loopback_only};
 use super::{
     Attachment, Greeting, HostPort, JoinRequest, REVISION, Refusal, line_of, resolver, tcp, udp,
 };
@@ -131,7 +131,11 @@ pub(super) async fn run(
         Ok(admitted) => admitted,
         Err(error) => return answer::<Attachment>(&mut stream, Err(&error.into())).await,
     };
-    let attachment = Attachment { address: peer.address, gateway: peer.gateway };
+    let attachment = if request.is_disabled {
+        Attachment { address: Ipv4Addr::LOCALHOST, gateway: Ipv4Addr::LOCALHOST }
+    } else {
+        Attachment { address: peer.address, gateway: peer.gateway }
+    };
     let mut is_alive = answer(&mut stream, Ok(attachment)).await.is_ok();
     while is_alive {
         is_alive = tokio::select! {
@@ -204,11 +208,15 @@ async fn admit(network: &Arc<Network>, request: &JoinRequest, number: u64) -> io
     }
     // An internal container needs a route to the clients of its ports. The relay rejects whatever else it sends there.
     let gateway = (!request.is_internal || !ports.is_empty()).then_some(gateway);
-    let wired = peer.clone();
+    let (wired, networks) = (peer.clone(), request.member.networks.clone());
+    let is_disabled = request.is_disabled;
     let connect = move || {
         wiring.set_gateways(gateways)?;
         let (namespace, addresses) = (&*wired.namespace, &wired.addresses[..]);
-        wiring.connect(&Newcomer { number, namespace, addresses, gateway })
+        if is_disabled {
+            return loopback_only(namespace);
+        }
+        wiring.connect(&Newcomer { number, namespace, addresses, gateway, networks: &networks })
     };
     let listening = on_thread(connect).await.and_then(|sockets| {
         let mut listeners = publish(network, &peer, ports)?;
@@ -262,15 +270,18 @@ fn publish(
     ports: Vec<(HostPort, OwnedFd)>,
 ) -> io::Result<JoinSet<()>> {
     let mut listeners = JoinSet::new();
-    for (HostPort { protocol, target, .. }, socket) in ports {
+    for (port, socket) in ports {
         let (network, peer) = (network.clone(), peer.clone());
-        match protocol {
+        match port.protocol {
             Protocol::Tcp => {
-                listeners.spawn(tcp::relay_inwards(network, peer, tcp::listener(socket)?, target))
+                listeners.spawn(tcp::relay_inwards(network, peer, tcp::listener(socket)?, port))
             }
-            Protocol::Udp => {
-                listeners.spawn(udp::relay_inwards(network, peer, udp::socket(socket)?, target))
-            }
+            Protocol::Udp => listeners.spawn(udp::relay_inwards(
+                network,
+                peer,
+                udp::socket(socket)?,
+                port.target,
+            )),
         };
     }
     Ok(listeners)

@@ -20,7 +20,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{sleep, timeout};
 
-use super::ports::transparent;
+use super::ports::{HostPort, transparent};
 use super::server::{Network, RETRY, choose_source, inside};
 use super::session::Peer;
 
@@ -84,12 +84,23 @@ pub(super) async fn relay_inwards(
     network: Arc<Network>,
     peer: Arc<Peer>,
     listener: TcpListener,
-    target: u16,
+    port: HostPort,
 ) {
-    let to = SocketAddr::from((peer.address, target));
+    let to = SocketAddr::from((peer.address, port.target));
     loop {
         let (client, from) = accept(&listener).await;
         reset_on_close(&client, true);
+        // A program of this host connects from the address that it connects to.
+        let is_local = || {
+            from.ip().is_loopback() || client.local_addr().is_ok_and(|own| own.ip() == from.ip())
+        };
+        if port.cluster_only && !is_local() && !network.is_of_cluster(from.ip()) {
+            peer.note("unpublished", || {
+                let (client, target) = (from.ip(), port.target);
+                format!("rejected {client}, which is no host of the cluster: port {target} is not published")
+            });
+            continue;
+        }
         if let Some(owner) = Owner::new(peer.clone(), Direction::Inward) {
             let server = connect_as(network.clone(), network.appearance(&peer, from), to);
             tokio::spawn(relay(network.clone(), owner, client, server));

@@ -2,7 +2,7 @@
 //!
 //! All subnets of a group share one bridge, and each container has a direct route to each of them. The gateway is one
 //! more veth pair rather than the bridge itself: with `br_netfilter`, which Docker may load at any time, the rules of
-//! `firewall` would not work on a bridge.
+//! `firewall` would not work on a bridge. Two containers that must not meet each have an unreachable route to the other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -18,7 +18,7 @@ use super::addresses::{Address, Subnet};
 use super::netlink::{InnerEnd, LOOPBACK, Netlink, Way, needs};
 use super::ports::{bound, new_socket, transparent};
 use super::raw::RawSockets;
-use super::{RESOLVER, firewall, set_sysctl};
+use super::{RESOLVER, firewall, meet, set_sysctl};
 use crate::running_job::pause;
 
 const GATEWAY: &str = "gateway";
@@ -45,8 +45,9 @@ pub(super) struct Wiring {
     gateway_link: u32,
     has_raw_sockets: bool,
     gateways: BTreeSet<Address>,
-    /// The netlink socket of each container and the index of its link, by its number. The socket keeps the namespace.
-    containers: BTreeMap<u64, (Netlink, u32)>,
+    /// The netlink socket of each container, the index of its link and its networks, by its number. The socket keeps the
+    /// namespace.
+    containers: BTreeMap<u64, (Netlink, u32, BTreeSet<String>)>,
     /// The number of the container that had an address last. Its link may outlive it.
     holders: BTreeMap<Ipv4Addr, u64>,
 }
@@ -59,6 +60,8 @@ pub(super) struct Newcomer<'a> {
     pub(super) addresses: &'a [Address],
     /// Its default route, if it has one.
     pub(super) gateway: Option<Ipv4Addr>,
+    /// The parts of the network that it is in; empty: all.
+    pub(super) networks: &'a BTreeSet<String>,
 }
 
 impl Wiring {
@@ -109,13 +112,13 @@ impl Wiring {
         // Failures in a container are ignored: one with `NET_ADMIN` may have changed its link.
         for gateway in self.gateways.difference(&wanted) {
             self.netlink.remove_address(self.gateway_link, *gateway)?;
-            for (netlink, link) in self.containers.values() {
+            for (netlink, link, _) in self.containers.values() {
                 drop(netlink.remove_route(gateway.subnet, Way::Link(*link)));
             }
         }
         for gateway in wanted.difference(&self.gateways) {
             self.netlink.add_address(self.gateway_link, *gateway)?;
-            for (netlink, link) in self.containers.values() {
+            for (netlink, link, _) in self.containers.values() {
                 drop(netlink.add_route(gateway.subnet, Way::Link(*link)));
             }
         }
@@ -125,7 +128,7 @@ impl Wiring {
 
     /// Connects a container's namespace. Returns the sockets of its resolver.
     pub(super) fn connect(&mut self, container: &Newcomer<'_>) -> io::Result<SocketPair> {
-        let Newcomer { number, namespace, addresses, gateway } = *container;
+        let Newcomer { number, namespace, addresses, gateway, networks } = *container;
         let first = addresses.first().ok_or(io::ErrorKind::InvalidInput)?;
         for address in addresses {
             if let Some(earlier) = self.holders.get(&address.ip) {
@@ -141,6 +144,7 @@ impl Wiring {
         let link = netlink.find_link(CONTAINER_LINK)?.0;
         addresses.iter().try_for_each(|address| netlink.add_address(link, *address))?;
         netlink.set_up(LOOPBACK)?;
+        self.separate(container, &netlink)?;
         netlink.set_up(link)?;
         for other in &self.gateways {
             netlink.add_route(other.subnet, Way::Link(link))?;
@@ -148,15 +152,7 @@ impl Wiring {
         if let Some(gateway) = gateway {
             netlink.add_route(Subnet::ALL, Way::Gateway(gateway))?;
         }
-        firewall::divert_queries(RESOLVER_PORT)?;
-        let open = |protocol| {
-            bound(
-                new_socket(RESOLVER.into(), protocol)?,
-                (RESOLVER, RESOLVER_PORT).into(),
-                protocol,
-            )
-        };
-        let sockets = SocketPair { tcp: open(Protocol::Tcp)?, udp: open(Protocol::Udp)? };
+        let sockets = open_resolver()?;
         // The kernel opens the bridge's port a little later. A lost ARP request would cost a second.
         for _ in 0..CARRIER_MS_MAX {
             if self.netlink.find_link(&port_name(number))?.1 {
@@ -164,14 +160,55 @@ impl Wiring {
             }
             pause(1);
         }
-        self.containers.insert(number, (netlink, link));
+        self.containers.insert(number, (netlink, link, networks.clone()));
         Ok(sockets)
+    }
+
+    /// Keeps a container apart from those that share no network with it. This thread is in its namespace.
+    fn separate(&self, container: &Newcomer<'_>, netlink: &Netlink) -> io::Result<()> {
+        if !container.networks.is_empty() {
+            // It then also drops the packets from an address that it has no route to.
+            set_sysctl("net.ipv4.conf.eth0.rp_filter", "2")?;
+        }
+        let single = |base| Subnet { base, length: 32 };
+        for (ip, holder) in &self.holders {
+            let Some((other, _, networks)) = self.containers.get(holder) else { continue };
+            let is_apart = !meet(container.networks, networks);
+            if is_apart {
+                netlink.add_route(single(*ip), Way::Unreachable)?;
+            }
+            for own in container.addresses.iter().map(|address| single(address.ip)) {
+                if is_apart {
+                    other.add_route(own, Way::Unreachable)?;
+                } else {
+                    // An earlier container with this address may have been kept apart.
+                    drop(other.remove_route(own, Way::Unreachable));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Lets go of a container's namespace. The kernel removes its link with it.
     pub(super) fn release(&mut self, number: u64) {
         self.containers.remove(&number);
     }
+}
+
+/// Gives a container's namespace nothing but its loopback interface. Returns the sockets of its resolver.
+pub(super) fn loopback_only(namespace: &File) -> io::Result<SocketPair> {
+    setns(namespace, CloneFlags::CLONE_NEWNET)?;
+    Netlink::open(SockProtocol::NetlinkRoute)?.set_up(LOOPBACK)?;
+    open_resolver()
+}
+
+/// Opens the sockets of a container's resolver, in the namespace of this thread.
+fn open_resolver() -> io::Result<SocketPair> {
+    firewall::divert_queries(RESOLVER_PORT)?;
+    let open = |protocol| {
+        bound(new_socket(RESOLVER.into(), protocol)?, (RESOLVER, RESOLVER_PORT).into(), protocol)
+    };
+    Ok(SocketPair { tcp: open(Protocol::Tcp)?, udp: open(Protocol::Udp)? })
 }
 
 fn port_name(number: u64) -> String {

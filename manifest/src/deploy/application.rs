@@ -2,7 +2,7 @@
 
 use super::{
     chart::{self, GivenValues},
-    container, publish,
+    container, network,
 };
 use api::v1::{self, value::Value};
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The names of settings for `unset`.
 pub(super) const SETTINGS: [&str; 12] = [
     "port",
-    publish::SETTING,
+    network::PUBLISH,
     "volume",
     "device",
     "command",
@@ -46,7 +46,7 @@ pub(super) struct Given {
     /// The manifest's own values that `set` hides.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     hidden: BTreeMap<String, Hidden>,
-    /// The names of the given ones among [`container::SETTINGS`], and the notes of [`publish::replace`].
+    /// The names of the given ones among [`container::SETTINGS`], and the notes of [`network::publish`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) others: BTreeSet<String>,
     #[serde(skip_serializing_if = "GivenValues::is_empty")]
@@ -92,6 +92,10 @@ pub(super) fn replace_image(application: &mut v1::Application, image: &v1::Appli
     application.artifacts.extend(image.artifacts.clone());
     application.version.clone_from(&image.version);
     application.driver = image.driver;
+    // Only containers have a private network.
+    if image.driver() != v1::DriverKind::Container {
+        application.process.iter_mut().for_each(|process| process.network = None);
+    }
 }
 
 /// Gives an application the defaults of the `new` image where it still has those of the `old` one.
@@ -144,9 +148,9 @@ pub(super) fn unset(
     defaults: Option<&v1::Application>,
 ) {
     for field in unset {
-        let field = if field == publish::SETTING { "port" } else { field };
+        let field = if field == network::PUBLISH { "port" } else { field };
         if field == "port" {
-            publish::replace(application, &mut given.others, &BTreeMap::new());
+            network::publish(application, &mut given.others, &BTreeMap::new());
         }
         container::unset(application, field, defaults);
         given.others.remove(field);
@@ -187,7 +191,7 @@ pub(super) fn set(
         (application.on_disconnect, given.on_disconnect) = (settings.on_disconnect, true);
     }
     if !settings.ports.is_empty() || !settings.publish.is_empty() {
-        publish::replace(application, &mut given.others, &settings.publish);
+        network::publish(application, &mut given.others, &settings.publish);
     }
     if !settings.ports.is_empty() {
         application.ports.clone_from(&settings.ports);
@@ -237,6 +241,29 @@ pub(super) fn set(
     process.correct_drift |= settings.correct_drift;
     given.correct_drift |= settings.correct_drift;
     given.sort();
+    application.process.take_if(|process| *process == v1::Process::default());
+}
+
+/// Sets the network after the other settings. `of_image` has the ports of its image, if the application follows that, and
+/// `unpublished` the ports that were kept to the cluster before.
+pub(super) fn set_network(
+    application: &mut v1::Application,
+    given: &mut Given,
+    (settings, is_new): (&v1::ApplicationSettings, bool),
+    (of_image, unpublished): (Option<&BTreeMap<String, u32>>, &BTreeSet<String>),
+) {
+    let was_disabled = network::is_disabled(application);
+    network::choose(application, &mut given.others, (settings.network.as_str(), is_new));
+    if network::is_disabled(application) && settings.ports.is_empty() {
+        (application.ports, given.ports) = Default::default();
+    } else if was_disabled && let Some(ports) = of_image.filter(|_| given.ports.is_empty()) {
+        application.ports.clone_from(ports);
+    }
+    if given.ports.is_empty() {
+        network::keep_to_cluster(application, |name| {
+            of_image.is_some() || unpublished.contains(name)
+        });
+    }
     application.process.take_if(|process| *process == v1::Process::default());
 }
 

@@ -293,6 +293,10 @@ pub fn package(
         if state.is_before(18) {
             let volumes = application.process.iter_mut().flat_map(|process| &mut process.volumes);
             volumes.for_each(|volume| volume.external = false);
+            for network in application.process.iter_mut().flat_map(|own| &mut own.network) {
+                network.internal |= std::mem::take(&mut network.disabled);
+                network.networks.clear();
+            }
         }
         // In the form of a stored one, with which it is compared. The log reports what is invalid.
         if let Ok(read) = convert::package::application_from_proto(application.clone()) {

@@ -6,7 +6,7 @@
 
 use super::{
     application::{self, Given},
-    containers, invalid, name_in, names, position_of, stored,
+    containers, invalid, name_in, names, network, position_of, stored,
 };
 use crate::{Change, Kind, Present, Target};
 use api::{
@@ -104,6 +104,8 @@ pub(super) fn with_image(
     let earlier = given(&package, &key, is_generated);
     let mut given = earlier.clone();
     let application = &mut package.applications[position];
+    let is_new = current.is_none() && is_private_by_default(state, tenant, image);
+    let unpublished = network::restore_exposed(application);
     // With the same image the package stays as it is, also if an earlier release read fewer defaults of it.
     let follows = is_generated && (current.is_none() || digest_of(application) != digest_of(image));
     if follows && let Some(old) = defaults(state, tenant, application).filter(|_| current.is_some())
@@ -124,6 +126,8 @@ pub(super) fn with_image(
     application::unset(application, &mut given, &unset, is_generated.then_some(image));
     let (before, settings) = (application.clone(), request.settings.clone().unwrap_or_default());
     application::set(application, &mut given, &settings);
+    let ports = (is_generated.then_some(&image.ports), &unpublished);
+    application::set_network(application, &mut given, (&settings, is_new), ports);
     let hiding = application::follow_values(application, &mut given, &before, &settings);
     // In the form of a stored one, with which it is compared. The log reports what is invalid.
     if let Ok(read) = convert::package::application_from_proto(application.clone()) {
@@ -131,7 +135,7 @@ pub(super) fn with_image(
     }
     let name = application.name.clone();
     taken.restore(state, tenant, &mut package.applications)?;
-    super::publish::check_sidecars(&package, &name, &given.others)?;
+    network::check_sidecars(current, &package, &name)?;
     let position = position_of(&package, &name, "app")?;
     if current == Some(&package) && given == earlier {
         let dropped = Vec::new();
@@ -154,6 +158,13 @@ pub(super) fn with_image(
         hiding,
         ..with_free_version(state, tenant, package, position, is_plain, given.on_disconnect)
     })
+}
+
+/// Whether the first deploy of an image gets a private network.
+fn is_private_by_default(state: &State, tenant: &Name, image: &v1::Application) -> bool {
+    image.driver() == v1::DriverKind::Container
+        && !state.is_before(18)
+        && network::with_sidecars(state, tenant, std::slice::from_ref(image)).is_empty()
 }
 
 /// The annotation with the settings that requests gave to an application.
@@ -304,6 +315,8 @@ fn with_free_version(
     let content = content.replace(", tty: false", "").replace(", stdin_open: false", "");
     let content = content.replace(", reservations: None", "");
     let content = content.replace(", failover_without_data: None", "");
+    let content = content.replace(", networks: [], disabled: false", "");
+    let content = content.replace(", cluster_only: false", "");
     // Stored versions with a given policy end with it, and equal content must find them.
     let policy = if has_policy { policy_suffix(&application) } else { "" };
     let is_generated = meta.annotations.contains_key(GENERATED);

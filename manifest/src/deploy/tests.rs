@@ -1,8 +1,8 @@
 //! A deploy replaces the image, and loses no setting.
 
+mod network;
 mod no_effect;
 mod overrides;
-mod published;
 mod sidecars;
 mod stopped;
 
@@ -188,7 +188,7 @@ fn generated_package_follows_its_image_except_where_a_user_chose() {
     let now = shop.applications().remove(0);
     assert_eq!(
         (now.on_disconnect(), now.stop_grace_ms, &now.ports),
-        (v1::OnDisconnect::Stop, 7, &second.ports)
+        (v1::OnDisconnect::Stop, 7, &std::collections::BTreeMap::from([("tcp-81".to_owned(), 0)]))
     );
     assert_eq!(now.process.unwrap().user, "web");
     shop.deploy(

@@ -120,6 +120,7 @@ fn valid(message: &str, mut json: Value) -> Value {
             let paths = json["tmpfs"].as_object().into_iter().flat_map(|mounts| mounts.keys());
             json["tmpfs_options"] = paths.cloned().zip(["exec,mode=1777"]).collect();
         }
+        "Network" if json["disabled"] == true => json = json!({ "disabled": true }),
         "Reservations" if json == json!({}) => json["cpu_millis"] = 0.into(),
         "Chart" => {
             for (_, secret) in json["secrets"].as_object_mut().into_iter().flatten() {
@@ -217,25 +218,6 @@ fn export_followed_by_read_gives_the_same_draft() {
             Ok(())
         });
         assert!(result.is_ok(), "{kind:?}: {}", result.unwrap_err());
-    }
-}
-
-#[test]
-fn private_network_publishes_no_port_of_the_image() {
-    let mut state = State::default();
-    state.globals.feature_level = FEATURE_LEVEL_MAX;
-    let images = [(0, SCHEMA.read(&json!({ "ports": { "tcp-5432": 5432 } })).unwrap())].into();
-    for (more, ports) in [("", 1), (", group: shop, network: {}", 0)] {
-        let text = format!(
-            "{{apiVersion: muster/v1, kind: Package, metadata: {{name: shop}}, spec: {{version: '1', applications: \
-             [{{name: db, version: '1', driver: container, numPartitions: 1, image: db{more}}}]}}}}"
-        );
-        let document =
-            documents(&[v1::ManifestFile { name: String::new(), text }]).unwrap().remove(0);
-        let mut draft = document.draft(&SCHEMA, "acme").unwrap();
-        document.fill_defaults(&state, &images, &mut draft);
-        let Some(Draft::Package(package)) = draft.draft else { panic!("a package") };
-        assert_eq!(package.applications[0].ports.len(), ports, "{more}");
     }
 }
 

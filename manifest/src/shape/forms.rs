@@ -1,6 +1,8 @@
 //! The messages that a manifest writes in another way than the API. Each has its fields, its way into the API and its way
 //! back side by side. A new field needs nothing here unless it is irregular itself.
 
+mod network;
+
 use super::{
     Message, Property, Type, Word,
     scalars::{ANY, DIGEST, NUMBER, PATHS, SIGNED, SIZE, STRING},
@@ -167,6 +169,8 @@ fn process(message: &mut Message) -> Option<()> {
     }
     message.property("ulimits")?.value = Type::map(Type::StringOr(limit), false);
 
+    network::adapt(message)?;
+
     let init = message.property("without_init")?;
     (init.name, init.key, init.keeps_zero) = ("init".to_owned(), "init".to_owned(), true);
     init.description = "Whether an init process starts the program of a container, which is otherwise \
@@ -174,6 +178,7 @@ fn process(message: &mut Message) -> Option<()> {
     message.form.after_read = |process, _, fields| {
         read_process(process);
         read_ulimits(process, fields);
+        network::read(process, fields);
     };
     message.form.before_write = Some(write_process);
     Some(())
@@ -217,6 +222,7 @@ fn read_ulimits(process: &mut Value, fields: &Object<'_>) {
 fn write_process(process: &mut Value) {
     // `defaults` gives the containers of packages other defaults than tasks have.
     let is_container = process["is_container"] == true;
+    network::write(process, is_container);
     let has_init = process["without_init"] != true;
     process["init"] = Some(has_init).filter(|has_init| *has_init == is_container).into();
     for (path, text) in remove_map(process, "files") {

@@ -39,10 +39,11 @@ fn invalid(field: String, message: impl Into<String>) -> Rejection {
 }
 
 /// The rules for one application. `at` is its field with a dot.
-pub(crate) fn check_application(application: &Application, at: &str) -> CheckResult {
+pub(crate) fn check_application(application: &Application, at: &str, level: u32) -> CheckResult {
     let process = &application.process;
     check::labels(&process.host_selector, &format!("{at}host_selector"), LABELS_MAX)?;
-    let (has_network, has_order) = (process.network.is_some(), !process.depends_on.is_empty());
+    let has_network = process.network.is_some() && level < 18;
+    let has_order = !process.depends_on.is_empty();
     if process.group.is_none() && (has_network || has_order) {
         let (part, name) =
             if has_network { ("network", "network") } else { ("depends_on", "dependsOn") };

@@ -1,7 +1,7 @@
-//! The private network of a group of containers, and the ports that they publish on their host.
+//! The private network of a container or of its group, and the ports that they publish on their host.
 
 use crate::{
-    Name, Process, Rejection, ServiceSpec,
+    Added, Name, Process, Rejection, ServiceSpec,
     decide::check::{self, CheckResult},
     limits::NETWORK_NAMES_MAX,
     rejection::Code,
@@ -12,7 +12,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
-/// A container's place in the private network of its group.
+/// A container's place in the private network of its group. Outside a group, each replica has a network of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Network {
@@ -27,6 +27,10 @@ pub struct Network {
     /// How the ports of its application are published, by name. A port without an entry is TCP, and has the same
     /// number inside.
     pub publish: BTreeMap<Name, PublishedPort>,
+    /// The parts of the network that it is in. Two containers that name some reach each other only if they share one.
+    pub networks: Added<1816, BTreeSet<String>>,
+    /// Whether it has only its loopback interface.
+    pub disabled: Added<1817, bool>,
 }
 
 /// The way from a port of the host to a port of a container.
@@ -39,6 +43,8 @@ pub struct PublishedPort {
     pub protocol: Protocol,
     /// The address of the host on which it listens; empty: all.
     pub address: String,
+    /// Whether it accepts only the hosts of its cluster, and so their jobs.
+    pub cluster_only: Added<1818, bool>,
 }
 
 /// The transport protocol of a port.
@@ -84,6 +90,18 @@ impl Process {
         self.published(port)?.address.parse().ok().filter(|ip: &IpAddr| !ip.is_unspecified())
     }
 
+    /// Whether one of its ports accepts only the hosts of its cluster.
+    pub fn has_cluster_ports(&self) -> bool {
+        self.network.iter().flat_map(|own| own.publish.values()).any(|port| *port.cluster_only)
+    }
+
+    /// Whether an agent before level 18 would fail to make its network, or leave it more open.
+    pub(crate) fn needs_separate_network(&self) -> bool {
+        let is_separate =
+            |own: &Network| self.group.is_none() || *own.disabled || !own.networks.is_empty();
+        self.network.iter().any(is_separate) || self.has_cluster_ports()
+    }
+
     /// The protocol of a port of its application.
     pub fn protocol(&self, port: &Name) -> Protocol {
         self.published(port).map_or(Protocol::Tcp, |published| published.protocol)
@@ -95,8 +113,15 @@ impl Network {
         let invalid = |part: &str, message: String| -> Rejection {
             Code::ProcessInvalid.reject(message).at(format!("{at}network.{part}"))
         };
-        for (part, number) in [("aliases", self.aliases.len()), ("addresses", self.addresses.len())]
-        {
+        if *self.disabled && !serving.ports.is_empty() {
+            let message = "a container without a network has no ports".to_owned();
+            return Err(Code::ProcessInvalid.reject(message).at(format!("{at}ports")));
+        }
+        for (part, number) in [
+            ("aliases", self.aliases.len()),
+            ("addresses", self.addresses.len()),
+            ("networks", self.networks.len()),
+        ] {
             if number > NETWORK_NAMES_MAX {
                 let field = format!("{at}network.{part}");
                 return Err(check::too_many(&field, number, NETWORK_NAMES_MAX));
@@ -104,6 +129,10 @@ impl Network {
         }
         if let Some(alias) = self.aliases.iter().find(|alias| !is_host_name(alias)) {
             return Err(invalid("aliases", format!("{} is not a host name", check::shown(alias))));
+        }
+        if let Some(name) = self.networks.iter().find(|name| !is_host_name(name)) {
+            let rule = "is not a name of letters, digits, `.`, `_` and `-`";
+            return Err(invalid("networks", format!("{} {rule}", check::shown(name))));
         }
         let subnet = Some(("subnet", &self.subnet)).filter(|(_, text)| !text.is_empty());
         let addresses = self.addresses.iter().map(|text| ("addresses", text));
@@ -117,6 +146,9 @@ impl Network {
             let part = format!("publish[{name}]");
             if !serving.ports.contains_key(name) {
                 return Err(invalid(&part, format!("the application has no port {name}")));
+            }
+            if *port.cluster_only && port.protocol != Protocol::Tcp {
+                return Err(invalid(&part, "clusterOnly is for TCP ports".to_owned()));
             }
             if !port.address.is_empty() && port.address.parse::<IpAddr>().is_err() {
                 let message = format!("{} is not an IP address", check::shown(&port.address));

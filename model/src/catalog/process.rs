@@ -69,7 +69,7 @@ pub struct Process {
     /// Labels that its host must have.
     #[serde(default)]
     pub host_selector: Added<1527, Labels>,
-    /// Its place in the private network of its group; `None`: it uses the host's network.
+    /// Its place in a private network; `None`: it uses the host's network.
     #[serde(default)]
     pub network: Added<1528, Option<Network>>,
     /// Applications of its group that its agent starts first.

@@ -13,6 +13,13 @@ impl Host {
         let own = self.facts.components.iter().find(|own| own.kind == Component::PEER_PORT)?;
         own.name.parse().ok()
     }
+
+    /// Whether the other hosts of its cluster may talk to it.
+    pub fn is_trusted_neighbour(&self) -> bool {
+        self.state == HostState::Onboarded
+            && self.replaced.is_none()
+            && self.meta.deletion.is_none()
+    }
 }
 
 impl State {
@@ -25,11 +32,25 @@ impl State {
         let cluster = self.cluster(tenant, self.cluster_of(tenant, host)?)?;
         let others = cluster.spec.members.iter().filter(move |other| *other != host);
         let rows = others.filter_map(move |other| self.host(tenant, other));
-        let is_trusted = |row: &&Host| {
-            row.state == HostState::Onboarded
-                && row.replaced.is_none()
-                && row.meta.deletion.is_none()
-        };
-        cluster.spec.peers.then(|| rows.filter(is_trusted))
+        cluster.spec.peers.then(|| rows.filter(|row| row.is_trusted_neighbour()))
+    }
+
+    /// Whether a job on a host has a port that accepts only the hosts of its cluster.
+    pub fn has_cluster_ports(&self, tenant: &Name, host: &Name) -> bool {
+        let mut copies = self.jobs_on(tenant, host).flat_map(|(_, job)| &job.placements);
+        copies.any(|copy| copy.host == *host && copy.scheduled.workload.process.has_cluster_ports())
+    }
+
+    /// The addresses that such ports of a host accept; none if it has no such port.
+    pub fn cluster_addresses_for(&self, tenant: &Name, host: &Name) -> Vec<String> {
+        if !self.has_cluster_ports(tenant, host) {
+            return Vec::new();
+        }
+        let cluster = self.cluster_of(tenant, host).and_then(|name| self.cluster(tenant, name));
+        let members = cluster.into_iter().flat_map(|cluster| &cluster.spec.members);
+        let rows = members.filter_map(|member| self.host(tenant, member));
+        rows.filter(|row| row.is_trusted_neighbour())
+            .flat_map(|row| row.agent.addresses.clone())
+            .collect()
     }
 }

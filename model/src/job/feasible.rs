@@ -116,6 +116,9 @@ impl Obstacle {
         {
             return format!("without {}", missing.labels());
         }
+        if self == Self::AgentTooOld && workload.process.needs_separate_network() {
+            return format!("{self} for this private network (upgrade it, or use --network host)");
+        }
         let row = state.host(&key.tenant, host).filter(|_| self == Self::LabelMissing);
         match row.and_then(|row| workload.process.missing_label(row)) {
             Some((label, value)) => format!("without the label {label}={value}"),
@@ -261,10 +264,13 @@ pub(crate) fn able(
 }
 
 /// The lowest level of an agent that knows all settings of a workload. A setting that came after
-/// [`FEATURE_LEVEL_MIN`](crate::FEATURE_LEVEL_MIN) names its level here, and there is none yet.
+/// [`FEATURE_LEVEL_MIN`](crate::FEATURE_LEVEL_MIN) names its level here.
 fn agent_level_for(state: &State, tenant: &Name, workload: &Workload) -> u32 {
     if state.is_before(18) {
         return replay::v17::agent_level_for(state, tenant, workload);
+    }
+    if workload.process.needs_separate_network() {
+        return 18;
     }
     0
 }

@@ -381,15 +381,16 @@ impl State {
         if named_databases(workload.env.values()).next().is_none() {
             return workload;
         }
-        let group = workload.process.network.as_ref().and(workload.process.group.0.clone());
+        let (is_private, group) =
+            (workload.process.network.is_some(), workload.process.group.0.clone());
         for value in Arc::make_mut(&mut workload).env.values_mut() {
             if let Value::DatabaseRef { name, field } = value
                 && let Some(DatabaseSetup { ready: Some(ready), drops: false, .. }) =
                     self.provision(tenant, cluster, name)
             {
-                let inside = group.as_ref().and_then(|group| {
-                    self.connection_inside((tenant, cluster, name), (deployment, group), ready)
-                });
+                let (place, own) = ((tenant, cluster, name), (deployment, group.as_ref()));
+                let inside =
+                    if is_private { self.connection_inside(place, own, ready) } else { None };
                 *value = inside.as_ref().unwrap_or(ready).value(name, *field);
             }
         }

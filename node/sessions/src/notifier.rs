@@ -59,19 +59,7 @@ impl Sessions {
                     }
                     self.wake_restoring(&key.tenant, &key.deployment, &key.cluster);
                 }
-                Key::Host(tenant, host) => {
-                    let host = (tenant.clone(), host.clone());
-                    self.check_status(&host);
-                    self.wake(&host);
-                    self.wake_peers(&host);
-                    if data_report(&change.before) != data_report(&change.after) {
-                        self.wake_neighbours(&host);
-                    }
-                    let (was, is) = (site_share(&change.before), site_share(&change.after));
-                    for site in was.into_iter().chain(is).filter(|_| was != is) {
-                        self.wake_site(tenant, site, false);
-                    }
-                }
+                Key::Host(tenant, host) => self.notify_of_host(tenant, host, change),
                 Key::Task(key) => {
                     for row in [&change.before, &change.after] {
                         let Some(Row::Task(target)) = row else { continue };
@@ -99,7 +87,10 @@ impl Sessions {
                 }
                 Key::Backup(key) => self.wake(&(key.tenant.clone(), key.host.clone())),
                 Key::Object(tenant, ObjectKind::Site, site) => self.wake_site(tenant, site, true),
-                Key::Cluster(tenant, _) => self.wake_members(tenant, change),
+                Key::Cluster(tenant, cluster) => {
+                    self.wake_members(tenant, change);
+                    self.wake_cluster_ports(tenant, |_| Some(cluster.clone()));
+                }
                 Key::Tenant(_) if retired(&change.before) != retired(&change.after) => {
                     self.wake_all()
                 }
@@ -113,6 +104,23 @@ impl Sessions {
                 }
                 _ => {}
             }
+        }
+    }
+
+    fn notify_of_host(&self, tenant: &Name, name: &Name, change: &RowChange) {
+        let host = (tenant.clone(), name.clone());
+        self.check_status(&host);
+        self.wake(&host);
+        self.wake_peers(&host);
+        if listed_addresses(&change.before) != listed_addresses(&change.after) {
+            self.wake_cluster_ports(tenant, |state| state.cluster_of(tenant, name).cloned());
+        }
+        if data_report(&change.before) != data_report(&change.after) {
+            self.wake_neighbours(&host);
+        }
+        let (was, is) = (site_share(&change.before), site_share(&change.after));
+        for site in was.into_iter().chain(is).filter(|_| was != is) {
+            self.wake_site(tenant, site, false);
         }
     }
 
@@ -147,6 +155,16 @@ impl Sessions {
             Some(state.cluster(tenant, state.cluster_of(tenant, host)?)?.spec.members.clone())
         });
         members.into_iter().flatten().for_each(|other| self.wake(&(tenant.clone(), other)));
+    }
+
+    /// Wakes the hosts of a cluster that have ports which accept only its hosts.
+    fn wake_cluster_ports(&self, tenant: &Name, cluster: impl Fn(&model::State) -> Option<Name>) {
+        let hosts: Vec<Name> = self.context().ledger.read(|state| {
+            let row = cluster(state).and_then(|name| state.cluster(tenant, &name));
+            let members = row.into_iter().flat_map(|row| &row.spec.members);
+            members.filter(|host| state.has_cluster_ports(tenant, host)).cloned().collect()
+        });
+        hosts.into_iter().for_each(|host| self.wake(&(tenant.clone(), host)));
     }
 
     fn wake_peers(&self, (tenant, host): &HostKey) {
@@ -316,6 +334,12 @@ fn data_report(row: &Option<Row>) -> (model::Revision, &[model::NewerJob], bool)
         &host.newer_jobs,
         host.declared_lost || host.state == model::HostState::Untrusted,
     )
+}
+
+/// The addresses from which the other hosts of its cluster accept a host.
+fn listed_addresses(row: &Option<Row>) -> &[String] {
+    let Some(Row::Host(host)) = row else { return &[] };
+    if host.is_trusted_neighbour() { &host.agent.addresses } else { &[] }
 }
 
 /// The number of backup repositories that a tenant has given up after thefts.

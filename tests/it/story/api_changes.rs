@@ -25,6 +25,7 @@ spec:
   - name: till
     version: '1'
     driver: container
+    network: host
     image: web:1.0
     numPartitions: 1
     stateless: true

@@ -102,7 +102,7 @@ impl Shop {
         });
         let page = json!({
             "name": "page", "version": "1.0", "driver": "container", "numPartitions": 1, "image": "page:1.0",
-            "ports": { "http": "auto" },
+            "network": "host", "ports": { "http": "auto" },
         });
         let package = json!({
             "apiVersion": "muster/v1", "kind": "Package", "metadata": { "name": "shop" },

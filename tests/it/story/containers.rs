@@ -192,7 +192,7 @@ fn containers_are_pushed_deployed_updated_and_removed() {
 
     let begun = Instant::now();
     let port = format!("PORT={PORT}");
-    let flags = ["--cluster", "north", "--replicas", "3", "--env", &port];
+    let flags = ["--cluster", "north", "--replicas", "3", "--network", "host", "--env", &port];
     run(&cluster, &[&["deploy", "web:1.0"], &flags[..]].concat()).ok();
     until("three copies answer", 30, || pages() == ["1.0"; 3]);
     let seconds = begun.elapsed().as_secs_f64();

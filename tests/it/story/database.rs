@@ -82,7 +82,7 @@ impl Story {
             |key: &str, path: &str| json!({ "secret": { "name": "db", "key": key, "path": path } });
         let application = json!({
             "name": "db", "version": version, "driver": "container", "numPartitions": 1, "image": image,
-            "limits": { "memory": memory }, "volumes": [{ "name": "data", "path": image::DATA }],
+            "network": "host", "limits": { "memory": memory }, "volumes": [{ "name": "data", "path": image::DATA }],
             "env": {
                 "POSTGRES_PASSWORD_FILE": secret("password", "/run/secrets/password"),
                 "SETTINGS": secret("settings", "/etc/postgresql/site.conf"),

@@ -60,7 +60,7 @@ fn release(cluster: &Cluster, (ci, registry): (&Developer, &Registry), version: 
     registry.push(cluster, &layout, &format!("acme/web:{version}"));
     let application = json!({
         "name": "web", "version": version, "driver": "container", "image": format!("web:{version}"), "numPartitions": 2,
-        "stateless": true, "stopGrace": "100ms", "ports": { "http": "auto" },
+        "stateless": true, "stopGrace": "100ms", "network": "host", "ports": { "http": "auto" },
         "readinessProbe": { "httpGet": { "path": "/health", "port": "http" }, "periodSeconds": 1 },
     });
     let manifests = [

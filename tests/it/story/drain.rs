@@ -37,6 +37,7 @@ spec:
     - name: postgres
       version: "1"
       driver: container
+      network: host
       numPartitions: 1
       image: postgres:1
       stopGrace: 3m

@@ -26,6 +26,7 @@ spec:
     - name: pg
       version: "1"
       driver: container
+      network: host
       numPartitions: 1
       image: postgres:1
       ports: {sql: auto}
@@ -64,6 +65,7 @@ spec:
     - name: till
       version: "VERSION"
       driver: container
+      network: host
       numPartitions: 1
       image: postgres:1
       ports: {}

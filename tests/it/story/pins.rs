@@ -49,7 +49,7 @@ impl Story {
         let application = json!({
             "name": "db", "version": version, "driver": "container", "numPartitions": 1,
             "image": format!("postgres:{version}"), "limits": { "memory": "256MiB" },
-            "volumes": [{ "name": "data", "path": image::DATA }],
+            "network": "host", "volumes": [{ "name": "data", "path": image::DATA }],
             "env": {
                 "PGPORT": "${cluster.labels.port}",
                 "POSTGRES_PASSWORD_FILE": secret("password", "/run/secrets/password"),

@@ -23,6 +23,7 @@ spec:
     - name: postgres
       version: "1"
       driver: container
+      network: host
       numPartitions: 1
       image: postgres:1
       ports: {sql: auto}
@@ -74,6 +75,7 @@ spec:
     - name: till
       version: "VERSION"
       driver: container
+      network: host
       numPartitions: 1
       image: postgres:1
       ports: {}

@@ -5,17 +5,22 @@ use crate::{
     reason::bad_field,
     v1,
 };
-use model::{Name, Network, Protocol, PublishedPort, RestartPolicy, StartCondition};
+use model::{Added, Name, Network, Protocol, PublishedPort, RestartPolicy, StartCondition};
 use std::collections::BTreeMap;
 
 pub(super) fn network_to_proto(network: Network) -> v1::Network {
-    let Network { aliases, subnet, addresses, internal, publish } = network;
-    let port = |(name, PublishedPort { target, protocol, address }): (Name, _)| {
+    let Network { aliases, subnet, addresses, internal, publish, networks, disabled } = network;
+    let port = |(name, PublishedPort { target, protocol, address, cluster_only }): (Name, _)| {
         let protocol = match protocol {
             Protocol::Tcp => v1::Protocol::Unspecified,
             Protocol::Udp => v1::Protocol::Udp,
         };
-        let port = v1::PublishedPort { target: target.into(), protocol: protocol.into(), address };
+        let port = v1::PublishedPort {
+            target: target.into(),
+            protocol: protocol.into(),
+            address,
+            cluster_only: cluster_only.0,
+        };
         (name.to_string(), port)
     };
     v1::Network {
@@ -24,6 +29,8 @@ pub(super) fn network_to_proto(network: Network) -> v1::Network {
         addresses: addresses.into_iter().collect(),
         internal,
         publish: publish.into_iter().map(port).collect(),
+        networks: networks.0.into_iter().collect(),
+        disabled: disabled.0,
     }
 }
 
@@ -39,7 +46,8 @@ pub(super) fn network_from_proto(network: v1::Network) -> FieldResult<Network> {
             Ok(v1::Protocol::Udp) => Protocol::Udp,
             Err(_) => return Err(bad("protocol", "unknown protocol", "write tcp or udp")),
         };
-        Ok((name, PublishedPort { target, protocol, address: port.address }))
+        let cluster_only = Added(port.cluster_only);
+        Ok((name, PublishedPort { target, protocol, address: port.address, cluster_only }))
     };
     Ok(Network {
         aliases: network.aliases.into_iter().collect(),
@@ -47,6 +55,8 @@ pub(super) fn network_from_proto(network: v1::Network) -> FieldResult<Network> {
         addresses: network.addresses.into_iter().collect(),
         internal: network.internal,
         publish: network.publish.into_iter().map(port).collect::<FieldResult<_>>()?,
+        networks: Added(network.networks.into_iter().collect()),
+        disabled: Added(network.disabled),
     })
 }
 

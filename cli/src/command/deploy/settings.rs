@@ -7,10 +7,12 @@ use std::{collections::BTreeMap, net::IpAddr};
 /// Changes of an application's settings. Empty ones change nothing.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct SettingsFlags {
-    /// Port instead of those that the image exposes, such as 8080, http=8080 or http=auto. With 8081:80 or
-    /// 127.0.0.1:53:53/udp, the container gets a private network. Repeat for more
+    /// Port to publish, such as 8080, http=8080, http=auto, 8081:80 or 127.0.0.1:53:53/udp; repeat for more
     #[arg(short = 'p', long = "port", visible_alias = "publish", value_name = "[NAME=]PORT")]
     ports: Vec<String>,
+    /// Network of a container [default: the present one, and private for a new container]
+    #[arg(long, value_parser = ["private", "host", "none"])]
+    network: Option<String>,
     /// Volume, with or without a name, or folder of the host, for a container. The options are ro, nocopy and
     /// subpath=PATH, separated by commas. For a Compose file: a mounted relative path that is a volume from now
     /// on; repeat for more
@@ -51,6 +53,7 @@ impl SettingsFlags {
             on_disconnect: 0,
             ports,
             publish,
+            network: self.network.clone().unwrap_or_default(),
             volumes: self.volumes.iter().map(|text| volume(text)).collect::<Result<_, _>>()?,
             devices: self.devices.clone(),
             command: self.command.clone(),
@@ -81,7 +84,8 @@ fn port(text: &str) -> Option<(String, u32, Option<v1::PublishedPort>)> {
             _ => return None,
         };
         let (target, address) = (number(target)?, address.to_owned());
-        published = Some(v1::PublishedPort { target, protocol: kind.into(), address });
+        published =
+            Some(v1::PublishedPort { target, protocol: kind.into(), address, cluster_only: false });
     }
     let name = name.map_or_else(|| format!("{protocol}-{outside}"), str::to_owned);
     Some((name, if outside == "auto" { 0 } else { number(outside)? }, published))
@@ -151,7 +155,12 @@ mod tests {
             assert!(port(bad).is_none(), "{bad}");
         }
         let to = |target, protocol: v1::Protocol, address: &str| {
-            Some(v1::PublishedPort { target, protocol: protocol.into(), address: address.into() })
+            Some(v1::PublishedPort {
+                target,
+                protocol: protocol.into(),
+                address: address.into(),
+                cluster_only: false,
+            })
         };
         let (tcp, udp) = (v1::Protocol::Unspecified, v1::Protocol::Udp);
         for (text, name, number, published) in [

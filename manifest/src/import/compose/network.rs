@@ -18,14 +18,6 @@ const USE_HOST: &str = "use `network_mode: host`";
 /// Checks the networks of the project, and that no two services publish the same port.
 pub(super) fn check(context: &Context<'_>) {
     let (networks, report) = (context.project.tree.get("networks"), &context.report);
-    if let Some((_, second)) = networks.entries().nth(1) {
-        let names: Vec<String> = networks.entries().map(|(name, _)| word(name)).collect();
-        let message = format!(
-            "the networks {} become one, in which all services reach each other",
-            names.join(", ")
-        );
-        report.warn(DIFFERS, second, &message);
-    }
     for (name, network) in networks.entries() {
         if network.get("external").is_on() {
             let message = format!(
@@ -109,12 +101,11 @@ pub(super) fn add(application: &mut Application<'_>) {
     }
     let mode = service.get("network_mode");
     match mode.text() {
-        "host" => return,
-        "" | "bridge" | "default" => {}
-        "none" => {
-            let message = "with `network_mode: none` a service still reaches the others of its project, and nothing else";
-            report.warn(DIFFERS, mode, message);
+        text @ ("host" | "none") => {
+            application.manifest["network"] = text.into();
+            return;
         }
+        "" | "bridge" | "default" => {}
         text if text.contains(':') => {
             let message = "a container cannot use the network of another one";
             report.fail(
@@ -133,10 +124,29 @@ pub(super) fn add(application: &mut Application<'_>) {
     }
     application.manifest["network"] = json!({});
     application.put("network.internal", &service.with(""), is_internal(context, service));
+    add_networks(application);
     add_aliases(application);
     add_addresses(application);
     if publishes(context, service) {
         add_ports(application);
+    }
+}
+
+/// The networks of a service, with Docker's own bridge as one. Empty if it is in none of the project's.
+fn networks_of(service: &Tree) -> BTreeSet<&str> {
+    match service.get("network_mode").text() {
+        "bridge" | "default" => BTreeSet::from(["bridge"]),
+        _ => service.get("networks").entries().map(|(name, _)| name).collect(),
+    }
+}
+
+/// Names the networks of a service only if they keep another one away, so that no other service restarts for them.
+fn add_networks(application: &mut Application<'_>) {
+    let Application { context, service, .. } = *application;
+    let own = networks_of(service);
+    let mut others = context.services.values().map(|other| networks_of(other));
+    if others.any(|other| !other.is_empty() && other.is_disjoint(&own)) {
+        application.put("network.networks", &service.with(""), Vec::from_iter(own));
     }
 }
 

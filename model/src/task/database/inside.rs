@@ -68,15 +68,15 @@ impl State {
         Some(DatabaseConnection { host, ..outside.clone() })
     }
 
-    /// The connection for a job in the private network of a deployment and group; `None` if the usual one works there.
+    /// The connection for a job in a private network, with its deployment and group; `None` if the usual one works there.
     pub(super) fn connection_inside(
         &self,
         place: Place<'_>,
-        own: (&Name, &Name),
+        own: (&Name, Option<&Name>),
         outside: &DatabaseConnection,
     ) -> Option<DatabaseConnection> {
         match self.by_server_name(place, outside) {
-            Some((network, inside)) if network == own => Some(inside),
+            Some(((deployment, group), inside)) if (deployment, Some(group)) == own => Some(inside),
             _ => self.by_host_address(place, outside),
         }
     }

@@ -110,7 +110,7 @@ pub(super) fn write_own(folder: &Path) {
     let till = json!({
         "version": "1.0",
         "applications": [
-            { "name": "page", "version": "1.0", "driver": "container", "numPartitions": 1, "image": "page:1.0", "ports": { "http": "auto" } },
+            { "name": "page", "version": "1.0", "driver": "container", "numPartitions": 1, "image": "page:1.0", "network": "host", "ports": { "http": "auto" } },
             { "name": "web", "version": "1.0", "driver": "helm", "numPartitions": 1, "image": "helm://charts/web:1.0.0" },
         ],
         "profiles": [{ "name": "plain" }, {

@@ -110,7 +110,7 @@ fn containers_keep_their_files_on_older_and_newer_kernels() {
     site.push("box", "", &LAYERS);
     let (volumes, note) =
         (json!([{ "path": "/way/volume" }]), json!({ "/way/volume/note": "hello" }));
-    site.deploy("1", json!({ "volumes": volumes, "files": note, "limits": { "memory": "32MiB" } }));
+    site.deploy("1", json!({ "network": "host", "volumes": volumes, "files": note, "limits": { "memory": "32MiB" } }));
     // Each kernel copies a folder up that the image has replaced, and the first two replace one themselves.
     let first = "a/1 a/new b/new c/new x/1 y/old";
     assert_eq!(

@@ -82,7 +82,7 @@ fn deploy(cluster: &Cluster) {
     });
     let web = json!({
         "name": "web", "version": "1", "driver": "container", "numPartitions": 1, "image": "web:1",
-        "limits": { "memory": "32MiB" }, "ports": { "http": "auto" },
+        "limits": { "memory": "32MiB" }, "network": "host", "ports": { "http": "auto" },
         "readinessProbe": { "httpGet": { "path": "/health", "port": "http" }, "periodSeconds": 1 },
     });
     let manifest = |kind: &str, spec: Value| json!({ "apiVersion": "muster/v1", "kind": kind, "metadata": { "name": "shop" }, "spec": spec });

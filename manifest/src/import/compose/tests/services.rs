@@ -114,29 +114,28 @@ fn settings_of_the_container_are_kept() {
 }
 
 #[test]
-fn networks_become_one_with_their_addresses() {
+fn networks_separate_services_and_keep_their_addresses() {
     let translation = Files::of(
         "services:
   a: {image: a, networks: {back: {ipv4_address: 10.9.0.5}}, ports: ['80:80']}
   b: {image: b, networks: [back, front]}
   c: {image: c, network_mode: host}
+  d: {image: d, networks: [front]}
+  e: {image: e, network_mode: none}
 networks: {back: {internal: true, ipam: {config: [{subnet: 10.9.0.0/24}]}}, front: {external: true}}",
     )
     .translation();
-    let [a, b, c] = ["a", "b", "c"].map(|name| application(&translation, name));
+    let [a, b, c, d, e] = ["a", "b", "c", "d", "e"].map(|name| application(&translation, name));
+    assert_eq!((&d["network"], &e["network"]), (&json!({ "networks": ["front"] }), &json!("none")));
     assert_eq!(
         a["network"],
-        json!({ "internal": true, "subnet": "10.9.0.0/24", "addresses": ["10.9.0.5/24"] })
+        json!({ "internal": true, "networks": ["back"], "subnet": "10.9.0.0/24", "addresses": ["10.9.0.5/24"] })
     );
     assert_eq!(
-        (&a["ports"], &b["network"], c.get("network")),
-        (&json!({}), &json!({ "subnet": "10.9.0.0/24" }), None)
+        (&a["ports"], &b["network"], &c["network"]),
+        (&json!({}), &json!({ "subnet": "10.9.0.0/24" }), &json!("host"))
     );
-    for part in [
-        "back, front become one",
-        "only by their published ports",
-        "ports on the host's or an internal network",
-    ] {
+    for part in ["only by their published ports", "ports on the host's or an internal network"] {
         assert!(warnings(&translation).contains(part), "{part}");
     }
 }

@@ -1,0 +1,208 @@
+//! The network of a container: its default, and the settings of a request.
+//!
+//! A new container gets a private network, and one that uses the host's keeps that. A port that only its image exposes is
+//! not published: it gets a free number on the host, which accepts only the cluster, so that routes and databases work.
+
+use super::{invalid, stored};
+use api::v1;
+use model::{Name, Rejection, State};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Another name of `port` for `unset`, which the CLI of release 0.17 sends.
+pub(super) const PUBLISH: &str = "publish";
+const PRIVATE: &str = "private";
+
+/// Rejects a request that names no network, or ports that its network cannot have.
+pub(super) fn check(settings: &v1::ApplicationSettings) -> Result<(), Rejection> {
+    let (message, remedy) = match settings.network.as_str() {
+        "host" if !settings.publish.is_empty() => (
+            "a port in the host's network cannot lead to another one",
+            "give only the port that the program listens on, as in --port 8080",
+        ),
+        "none" if !settings.ports.is_empty() => {
+            ("a container without a network has no ports", "omit --port")
+        }
+        "" | PRIVATE | "host" | "none" => return Ok(()),
+        _ => ("there is no such network", "write private, host or none"),
+    };
+    Err(invalid("settings.network", message, remedy))
+}
+
+fn network_of(application: &v1::Application) -> Option<&v1::Network> {
+    application.process.as_ref()?.network.as_ref()
+}
+
+/// The containers of a package that use the host's network.
+pub(crate) fn users_of_host(package: &v1::Package) -> BTreeSet<String> {
+    let containers =
+        package.applications.iter().filter(|own| own.driver() == v1::DriverKind::Container);
+    containers.filter(|own| network_of(own).is_none()).map(|own| own.name.clone()).collect()
+}
+
+/// The containers that keep the host's network in a new version of a package: those of its deployed versions. A package
+/// that only other tenants deploy goes by its `newest` version.
+pub(crate) fn kept_users_of_host(
+    state: &State,
+    (tenant, package): (&Name, &Name),
+    newest: Option<&v1::Package>,
+) -> BTreeSet<String> {
+    let specs = state.deployments_of(tenant).map(|row| &row.spec);
+    let versions: BTreeSet<&String> =
+        specs.filter(|spec| spec.package == *package).map(|spec| &spec.version).collect();
+    if versions.is_empty() {
+        return newest.map(users_of_host).unwrap_or_default();
+    }
+    let deployed =
+        versions.into_iter().filter_map(|version| stored(state, tenant, package.as_str(), version));
+    deployed.flat_map(|own| users_of_host(&own)).collect()
+}
+
+/// The sidecars and their leads. They reach each other on the loopback interface, so they default to the host's network.
+pub(crate) fn with_sidecars(
+    state: &State,
+    tenant: &Name,
+    applications: &[v1::Application],
+) -> BTreeSet<String> {
+    let brings_sidecars = |application: &v1::Application| {
+        let digest = application.artifacts.get("main")?.parse().ok()?;
+        let image = state.images.get(&(tenant.clone(), digest))?;
+        Some(!image.parts.containers.as_deref()?.sidecars.is_empty())
+    };
+    let mut names = BTreeSet::new();
+    for application in applications {
+        let lead = application.process.as_ref().map_or("", |own| own.sidecar_of.as_str());
+        if !lead.is_empty() {
+            names.extend([lead.to_owned(), application.name.clone()]);
+        } else if brings_sidecars(application) == Some(true) {
+            names.insert(application.name.clone());
+        }
+    }
+    names
+}
+
+/// Whether a port has the name that `EXPOSE` gives it.
+fn is_exposed(name: &str, number: u32) -> bool {
+    name == format!("tcp-{number}")
+}
+
+/// In a private network, keeps those ports of `EXPOSE` to the cluster whose names are `wanted`.
+pub(crate) fn keep_to_cluster(application: &mut v1::Application, wanted: impl Fn(&str) -> bool) {
+    let network = application.process.as_mut().and_then(|own| own.network.as_mut());
+    let Some(network) = network else { return };
+    for (name, number) in &mut application.ports {
+        if is_exposed(name, *number) && wanted(name) && !network.publish.contains_key(name) {
+            let target = std::mem::take(number);
+            let port = v1::PublishedPort { target, cluster_only: true, ..Default::default() };
+            network.publish.insert(name.clone(), port);
+        }
+    }
+}
+
+/// Undoes [`keep_to_cluster`], so that the ports can be compared with those of an image. Returns their names.
+pub(super) fn restore_exposed(application: &mut v1::Application) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    let network = application.process.as_mut().and_then(|own| own.network.as_mut());
+    let Some(network) = network else { return names };
+    for (name, number) in application.ports.iter_mut().filter(|(_, number)| **number == 0) {
+        let port = network.publish.get(name).filter(|port| port.address.is_empty());
+        let target = port.filter(|port| port.cluster_only).map(|port| port.target);
+        if let Some(target) = target.filter(|target| is_exposed(name, *target)) {
+            *number = target;
+            network.publish.remove(name);
+            names.insert(name.clone());
+        }
+    }
+    names
+}
+
+/// Replaces the published ports of earlier requests, which `given` notes. With an entry the network becomes private.
+pub(super) fn publish(
+    application: &mut v1::Application,
+    given: &mut BTreeSet<String>,
+    ports: &BTreeMap<String, v1::PublishedPort>,
+) {
+    let process = application.process.get_or_insert_default();
+    if given.remove(PUBLISH) {
+        process.network.iter_mut().for_each(|network| network.publish.clear());
+    }
+    if !ports.is_empty() {
+        given.insert(PUBLISH.to_owned());
+        process.network.get_or_insert_default().publish.clone_from(ports);
+    }
+}
+
+/// Sets the network that a request names. A container that `is_new` gets a private one by default.
+pub(super) fn choose(
+    application: &mut v1::Application,
+    given: &mut BTreeSet<String>,
+    (choice, is_new): (&str, bool),
+) {
+    let choice = if choice.is_empty() && is_new { PRIVATE } else { choice };
+    if choice.is_empty() {
+        return;
+    }
+    let process = application.process.get_or_insert_default();
+    // Earlier releases added a group to the network of a published port.
+    if given.remove("group") {
+        process.group.clear();
+    }
+    match choice {
+        "host" => {
+            // The program then listens on the host itself.
+            for (name, port) in process.network.take().into_iter().flat_map(|own| own.publish) {
+                if port.target > 0 {
+                    application.ports.insert(name, port.target);
+                }
+            }
+            given.remove(PUBLISH);
+        }
+        "none" => process.network = Some(v1::Network { disabled: true, ..Default::default() }),
+        _ => process.network.get_or_insert_default().disabled = false,
+    }
+}
+
+/// Whether an application has only its loopback interface.
+pub(super) fn is_disabled(application: &v1::Application) -> bool {
+    network_of(application).is_some_and(|network| network.disabled)
+}
+
+/// Rejects a request that parts an application from its sidecars.
+pub(super) fn check_sidecars(
+    current: Option<&v1::Package>,
+    package: &v1::Package,
+    name: &str,
+) -> Result<(), Rejection> {
+    let is_parted = |package: &v1::Package| {
+        let mut processes = package.applications.iter().filter_map(|own| own.process.as_ref());
+        package.applications.iter().any(|own| own.name == name && network_of(own).is_some())
+            && processes.any(|process| process.sidecar_of == name)
+    };
+    if !is_parted(package) || current.is_some_and(is_parted) {
+        return Ok(());
+    }
+    let message = format!("{name} would not reach its sidecars from a private network");
+    let remedy =
+        "use --network host, and give only the port that the program listens on, as in --port 8080";
+    Err(invalid("settings.network", message, remedy))
+}
+
+/// Rejects replicas that could never start: those in the group of an earlier request share a host, and so a fixed port.
+pub(super) fn check_replicas(
+    package: &v1::Package,
+    spec: &v1::DeploymentSpec,
+) -> Result<(), Rejection> {
+    for application in &package.applications {
+        let name = &application.name;
+        let replicas = spec.overrides.get(name).and_then(|own| own.num_partitions);
+        if let Some(port) = application.ports.values().find(|number| **number > 0)
+            && replicas.unwrap_or(application.num_partitions) > 1
+            && super::package::given_to(package, name).others.contains("group")
+        {
+            let message =
+                format!("the replicas of {name} share one host, so only one can have port {port}");
+            let remedy = "use --port NAME=auto:PORT, or spread the replicas with --network private";
+            return Err(invalid("replicas", message, remedy));
+        }
+    }
+    Ok(())
+}
