@@ -5,8 +5,8 @@ use super::{
     workload::on_one_cluster,
 };
 use crate::{
-    Cluster, Deployment, DeploymentCluster, Maintenance, Name, Restart, RolloutStep, State,
-    Timestamp, WindowWait, state::index::DeploymentClusterKey,
+    Cluster, Deployment, DeploymentCluster, Maintenance, Name, Restart, Revision, RolloutStep,
+    State, Timestamp, WindowWait, state::index::DeploymentClusterKey,
 };
 use std::collections::BTreeSet;
 
@@ -67,7 +67,7 @@ impl<'a> WindowQueue<'a> {
 
     /// The window that holds a change by default. A changed secret does not wait, because the old value may have leaked.
     fn default_window(&self, cluster: &Cluster) -> Option<WindowWait> {
-        let Self { state, tenant, row, .. } = *self;
+        let Self { state, row, .. } = *self;
         let name = &cluster.meta.name;
         if state.is_before(18)
             || self.is_renewal
@@ -76,13 +76,23 @@ impl<'a> WindowQueue<'a> {
         {
             return None;
         }
-        let wait = self.maintenance.window_of(cluster)?;
-        let gets_only_secrets = state.target(tenant, row, name).is_some_and(|part| {
-            let runs = row.revision_on(part);
-            row.spec_at(runs).1.runs_like(&row.spec)
-                && !state.replaced_secrets(tenant, row, runs, Some(name)).is_empty()
-        });
-        (!gets_only_secrets).then_some(wait)
+        let wait = if self.is_away(name) {
+            self.maintenance.has_window(cluster).then(WindowWait::for_hosts)
+        } else {
+            self.maintenance.window_of(cluster)
+        };
+        wait.filter(|_| !self.gets_only_secrets(name))
+    }
+
+    fn gets_only_secrets(&self, cluster: &Name) -> bool {
+        let part = self.state.target(self.tenant, self.row, cluster);
+        part.is_some_and(|part| self.lacks_only_secrets(cluster, self.row.revision_on(part)))
+    }
+
+    fn lacks_only_secrets(&self, cluster: &Name, runs: Revision) -> bool {
+        let Self { state, tenant, row, .. } = *self;
+        row.spec_at(runs).1.runs_like(&row.spec)
+            && !state.replaced_secrets(tenant, row, runs, Some(cluster)).is_empty()
     }
 
     fn is_away(&self, cluster: &Name) -> bool {

@@ -30,8 +30,7 @@ impl StateWriter<'_> {
             self.unbegin_restart(tenant, before);
         }
         let parts = targeted(self.state, tenant, name);
-        let stable =
-            before.rollout.as_ref().map_or(before.workload_revision, |rollout| rollout.stable);
+        let stable = self.state.stable_before((tenant, before), &row.spec);
         let is_stable = if self.is_before(17) {
             replay::v16::is_stable(before.spec_at(stable).1, &row.spec)
         } else {
@@ -47,7 +46,8 @@ impl StateWriter<'_> {
             row.rollout = Added::default();
         } else {
             let runs = parts.iter().map(|(_, part)| before.revision_on(part));
-            let overtaken = self.state.overtaken_update(before, &row.spec);
+            let overtaken =
+                self.state.overtaken_update(before, &row.spec).filter(|at| *at != stable);
             let needed: BTreeSet<Revision> = runs.chain([stable]).chain(overtaken).collect();
             let earlier = before.unpinned_specs().filter(|(at, ..)| needed.contains(at));
             let earlier = earlier.map(|(revision, generation, spec)| EarlierSpec {

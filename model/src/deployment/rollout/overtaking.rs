@@ -1,7 +1,7 @@
 //! The facts that a rollout inherits from the unfinished one that it replaces.
 
 use super::{RolloutPhase, evidence::has_update};
-use crate::{Deployment, DeploymentSpec, Name, PartChange, Revision, State};
+use crate::{Deployment, DeploymentSpec, Name, PartChange, Revision, State, WindowWait};
 
 impl Deployment {
     /// The revision of the unfinished update that its rollout has overtaken, if that has the version and settings of `spec`.
@@ -12,6 +12,28 @@ impl Deployment {
 }
 
 impl State {
+    /// The revision to which clusters return if the `next` spec fails. An update that only absent sites lack has finished
+    /// for this purpose, or one closed site would keep the way back at an ever older version.
+    pub(crate) fn stable_before(
+        &self,
+        (tenant, row): (&Name, &Deployment),
+        next: &DeploymentSpec,
+    ) -> Revision {
+        let Some(rollout) = row.rollout.as_deref() else { return row.workload_revision };
+        let is_overtaken = self.overtaken_update(row, next) == Some(row.workload_revision)
+            && !next.runs_like(&row.spec)
+            && !*row.spec.strategy.respect_maintenance;
+        let awaits_only_hosts = || {
+            let parts = self.deployment_clusters_of(tenant, &row.meta.name);
+            let mut behind = parts
+                .filter(|(_, part)| row.follows_updates(part) && !has_update(row, part))
+                .peekable();
+            let away = WindowWait::for_hosts();
+            behind.peek().is_some() && behind.all(|(_, part)| part.queued.as_deref() == Some(&away))
+        };
+        if is_overtaken && awaits_only_hosts() { row.workload_revision } else { rollout.stable }
+    }
+
     /// The proven update beyond the stable spec that clusters keep if the `next` spec fails.
     pub(crate) fn overtaken_update(
         &self,
