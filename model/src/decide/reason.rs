@@ -2,8 +2,11 @@
 
 use super::{Decided, Decision, check, labels::Labelled};
 use crate::{
-    DeploymentSpec, Draft, Event, NOW_ANNOTATION, Name, ObjectSpec, REASON_ANNOTATION, Rejection,
-    deployment::queue::kept_back, limits::REASON_MAX_BYTES, rejection::Code,
+    DeploymentSpec, Draft, Event, NOW_ANNOTATION, Name, ObjectKind, ObjectSpec, REASON_ANNOTATION,
+    Rejection, RolloutStep,
+    deployment::{queue::kept_back, rollout::update_waits},
+    limits::REASON_MAX_BYTES,
+    rejection::Code,
 };
 
 impl Decision<'_> {
@@ -99,7 +102,11 @@ impl Decision<'_> {
             }
         }
         let new = self.with_new_rollout(tenant);
-        self.hurry_restarts(tenant, &new)?;
+        if matches!(labelled, Labelled::Object(ObjectKind::Secret)) {
+            self.hurry_secrets(tenant, &new)?;
+        } else {
+            self.hurry_restarts(tenant, &new)?;
+        }
         if self.events.len() > first {
             self.hurry_database_labels(tenant);
         }
@@ -137,6 +144,34 @@ impl Decision<'_> {
         Ok(())
     }
 
+    /// Lets changed secrets ignore windows. Where an update waits, they go ahead of it in the versions that run.
+    fn hurry_secrets(&mut self, tenant: &Name, deployments: &[Name]) -> check::CheckResult {
+        for name in deployments {
+            let (state, now) = (&self.state, self.context.time);
+            let waiting = state.deployment(tenant, name).filter(|row| {
+                !self.is_before(18)
+                    && update_waits(state, tenant, row, now)
+                    && kept_back(state, (tenant, row), now).is_some()
+            });
+            let rollout = waiting.and_then(|row| row.rollout.as_deref());
+            // After the first wave it is too late for a renewal.
+            let Some(rollout) = rollout.filter(|own| *own.is_unused || !own.renewals.is_empty())
+            else {
+                self.hurry_restarts(tenant, std::slice::from_ref(name))?;
+                continue;
+            };
+            if !*rollout.has_urgent_secrets {
+                let (tenant, deployment) = (tenant.clone(), name.clone());
+                let step = Box::new(RolloutStep::HurrySecrets);
+                self.emit(Event::RolloutStepped { tenant, deployment, step });
+            }
+            // The restart is the renewal, or has to end before it.
+            self.restart_now(tenant, name);
+            self.end_deferrals(tenant, name);
+        }
+        Ok(())
+    }
+
     /// Applies a resource of a simple kind. An urgent secret also hurries the updates that still replace its earlier values.
     pub(super) fn apply_urgent_object(
         &mut self,
@@ -165,7 +200,7 @@ impl Decision<'_> {
         if matches!(spec, ObjectSpec::Secret(_)) && self.without_now(draft, 15).is_some() {
             let users = self.users_of_previous_values(tenant, &draft.name);
             self.hurry_pins(tenant, &users);
-            self.hurry_restarts(tenant, &users)?;
+            self.hurry_secrets(tenant, &users)?;
         }
         if self.without_now(draft, 16).is_some()
             && self.hurry_databases(tenant, spec.kind(), &draft.name)?

@@ -152,6 +152,7 @@ impl Decision<'_> {
             | RolloutStep::AwaitApproval { .. }
             | RolloutStep::Promote
             | RolloutStep::RenewStable
+            | RolloutStep::HurrySecrets
             | RolloutStep::Halt { .. }
             | RolloutStep::TakeBack { .. }
             | RolloutStep::IgnoreWindows => true,

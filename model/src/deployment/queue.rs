@@ -1,7 +1,7 @@
 //! Keeps the clusters of a wave from their update until their maintenance window opens.
 
 use super::{
-    rollout::{is_affected, is_reachable},
+    rollout::{is_affected, is_reachable, spec_to_renew},
     workload::on_one_cluster,
 };
 use crate::{
@@ -33,9 +33,12 @@ impl<'a> WindowQueue<'a> {
         Self { state, tenant, row, is_urgent, is_renewal: false, maintenance }
     }
 
-    /// The windows as they apply to a restart of the running versions.
-    pub(super) fn for_restart(self, restart: &Restart) -> Self {
-        Self { is_renewal: restart.renews.is_some(), ..self }
+    /// The windows as they apply to a restart of the running versions. A renewal begins only after that restart, which
+    /// therefore must not wait either.
+    pub(super) fn for_restart(self, restart: &Restart, now: Timestamp) -> Self {
+        let is_renewal = restart.renews.is_some()
+            || spec_to_renew(self.state, self.tenant, self.row, now).is_some();
+        Self { is_renewal, ..self }
     }
 
     /// Why a cluster cannot get the update now. One whose jobs stay as they are need not wait.
@@ -53,7 +56,7 @@ impl<'a> WindowQueue<'a> {
 
     /// Why the jobs of a cluster must not restart now.
     pub(super) fn closed(&self, cluster: &Name) -> Option<WindowWait> {
-        if self.is_urgent {
+        if self.is_urgent || self.has_urgent_secrets() && self.gets_only_secrets(cluster) {
             return None;
         }
         let needs_window = *self.row.spec.strategy.respect_maintenance;
@@ -82,6 +85,10 @@ impl<'a> WindowQueue<'a> {
             self.maintenance.window_of(cluster)
         };
         wait.filter(|_| !self.gets_only_secrets(name))
+    }
+
+    fn has_urgent_secrets(&self) -> bool {
+        self.row.rollout.as_ref().is_some_and(|rollout| *rollout.has_urgent_secrets)
     }
 
     fn gets_only_secrets(&self, cluster: &Name) -> bool {
@@ -140,6 +147,9 @@ impl<'a> WindowQueue<'a> {
             let reports = jobs().filter_map(|(_, job)| job.deferral());
             let runs = reports.map(|(_, report)| report.spec_revision).min()?;
             row.specs().skip(1).find(|(revision, ..)| *revision == runs)?;
+            if self.has_urgent_secrets() && self.lacks_only_secrets(&at.2, runs) {
+                return None;
+            }
             let wait = self.maintenance.of_cluster(state.cluster(tenant, &at.2)?, false)?;
             let before = on_one_cluster(state, at, (row, runs));
             // A job that has switched already would otherwise return during the freeze.

@@ -225,7 +225,7 @@ impl Restart {
         of: (&Name, &Deployment),
         now: Timestamp,
     ) -> Option<String> {
-        let queue = WindowQueue::new(state, of, self.now, now).for_restart(self);
+        let queue = WindowQueue::new(state, of, self.now, now).for_restart(self, now);
         let mut parts = state.deployment_clusters_of(of.0, &of.1.meta.name);
         let (at, _) = parts.find(|(_, part)| self.turn_of(part) == Some(RestartPhase::Queued))?;
         Some(format!("{} is {}", at.2, queue.closed(&at.2)?.text))
@@ -316,7 +316,7 @@ pub fn restart_step(
     else {
         return interrupted();
     };
-    let queue = WindowQueue::new(state, (tenant, row), restart.now, now).for_restart(restart);
+    let queue = WindowQueue::new(state, (tenant, row), restart.now, now).for_restart(restart, now);
     let proven = proofs.contains(&true);
     let runs = |at: &DeploymentClusterKey| restart.proof(state, at) == Some(true);
     // If the jobs run nowhere, the restart is meant to repair them, and has to show that it does.

@@ -138,6 +138,8 @@ pub struct Rollout {
     pub overtaken: crate::Added<1847, Option<Revision>>,
     /// Whether sites have restored their data from before `stable`, which would change that data again.
     pub returns_data: crate::Added<1891, bool>,
+    /// Whether its changed secrets ignore windows and freezes, while its version waits for them.
+    pub has_urgent_secrets: crate::Added<1802, bool>,
 }
 
 /// The cause for which a rollout is paused or held.
@@ -236,6 +238,8 @@ pub enum RolloutStep {
         /// One of those clusters and its trouble.
         reason: String,
     },
+    /// Its changed secrets no longer wait for windows and freezes.
+    HurrySecrets,
 }
 
 impl RolloutStep {

@@ -115,6 +115,7 @@ impl fmt::Display for RolloutStep {
                     .join("; ")
             ),
             Self::IgnoreWindows => f.write_str("no longer waits for windows"),
+            Self::HurrySecrets => f.write_str("no longer holds changed secrets"),
             Self::Resume => f.write_str("goes on"),
             Self::AwaitApproval { .. } => f.write_str("waits for approval"),
             Self::Promote => f.write_str("is promoted"),

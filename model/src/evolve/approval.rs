@@ -21,7 +21,8 @@ impl StateWriter<'_> {
         let spec = crate::DeploymentSpec { restarts, restarts_of, ..earlier.clone() };
         let copy = EarlierSpec { revision: row.workload_revision, generation, spec };
         let renews = Some(copy.revision).into();
-        let restart = Restart { id: revision, now: *rollout.now, renews, ..Restart::default() };
+        let now = *rollout.now || *rollout.has_urgent_secrets;
+        let restart = Restart { id: revision, now, renews, ..Restart::default() };
         let renews_others = !self.is_before(18);
         // In two writes, so that the index drops the workloads of that revision first.
         self.change_deployment(tenant, name, |row| row.workload_revision = revision);

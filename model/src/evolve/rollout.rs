@@ -76,6 +76,7 @@ impl StateWriter<'_> {
                 has_run: Added::default(),
                 unproven_renewal: Added::default(),
                 excused: Added::default(),
+                has_urgent_secrets: Added::default(),
                 overtaken: overtaken.into(),
                 returns_data: before.rollout.as_ref().is_some_and(|last| *last.returns_data).into(),
                 replaces_newer: before
@@ -175,6 +176,7 @@ impl StateWriter<'_> {
                 }
             }
             RolloutStep::IgnoreWindows => rollout.now.0 = true,
+            RolloutStep::HurrySecrets => rollout.has_urgent_secrets.0 = true,
             RolloutStep::Soak { until } => rollout.phase = RolloutPhase::Soaking(*until),
             RolloutStep::Interrupt => rollout.phase = RolloutPhase::Updating,
             RolloutStep::Fail { reason, halt } => {

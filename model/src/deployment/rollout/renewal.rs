@@ -6,7 +6,7 @@
 use super::RolloutPhase;
 use crate::{Deployment, Maintenance, Name, Revision, State, Timestamp};
 
-/// Whether the update of a deployment may wait for a person, a certificate or a maintenance window.
+/// Whether the update of a deployment may wait for a person, a certificate, a maintenance window or the end of a freeze.
 pub(crate) fn update_waits(state: &State, tenant: &Name, row: &Deployment, now: Timestamp) -> bool {
     if state.is_before(18) || row.has_approval_ahead() {
         return row.has_approval_ahead();
@@ -23,6 +23,7 @@ pub(crate) fn update_waits(state: &State, tenant: &Name, row: &Deployment, now: 
                 }
                 // An open window may close before the cluster's wave.
                 !*strategy.ignore_windows && maintenance.has_window(cluster)
+                    || maintenance.of_cluster(cluster, false).is_some()
             })
         })
     };
