@@ -155,7 +155,12 @@ impl Decision<'_> {
     }
 
     /// A value may have been deleted since the deployment last used it.
-    fn check_secrets_of_pin(&self, tenant: &Name, name: &Name, generation: u64) -> CheckResult {
+    pub(super) fn check_secrets_of_pin(
+        &self,
+        tenant: &Name,
+        name: &Name,
+        generation: u64,
+    ) -> CheckResult {
         let (state, revision) = (&self.state, self.context.revision);
         let row = self.need_live_deployment(tenant, name)?;
         let mut values = state.secrets_at(tenant, row, revision).into_iter();

@@ -125,6 +125,7 @@ impl Decision<'_> {
         let failed = failed_probations(&self.state, tenant, row).pop_first();
         let Some(cluster) = failed.map(|(cluster, _)| cluster.clone()) else { return false };
         let spec = self.state.rolled_back((tenant, row), earlier);
+        let replaced = row.finished_update.0.map_or(0, |update| update.replaced);
         let (labels, mut annotations) = (row.meta.labels.clone(), row.meta.annotations.clone());
         annotations.insert(NOW_ANNOTATION.to_owned(), "true".to_owned());
         let draft = Draft { name: name.clone(), labels, annotations, if_revision: None };
@@ -134,7 +135,8 @@ impl Decision<'_> {
         let has_sources = !self.state.syncs.is_empty();
         let is_watched = std::mem::replace(&mut self.manual.is_watched, has_sources);
         let applied = (trial.apply_with_notes(tenant, &draft, &spec))
-            .and_then(|_| self.apply_with_notes(tenant, &draft, &spec));
+            .and_then(|_| trial.check_secrets_of_pin(tenant, name, replaced))
+            .and_then(|()| self.apply_with_notes(tenant, &draft, &spec));
         self.manual.is_watched = is_watched;
         let (tenant, deployment) = (tenant.clone(), name.clone());
         let step = Box::new(if let Err(rejection) = applied {
