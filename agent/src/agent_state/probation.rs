@@ -57,6 +57,6 @@ pub enum KeptBecause {
     Migration,
     /// The earlier version has failed too.
     EarlierFails,
-    /// The host lacks a part of the earlier version.
+    /// The host lacks a part of the earlier version, or that is a chart.
     EarlierIsIncomplete,
 }

@@ -1,7 +1,7 @@
 //! Begins the probation of a job, and counts the crashes that speak against its version. `update::probation` judges them.
 
 use guard::state::ExitReason;
-use model::{DriverKind, JobError, Name, RestartPolicy, UNSTABLE, Value, ValuePart, Workload};
+use model::{JobError, Name, RestartPolicy, UNSTABLE, Value, ValuePart, Workload};
 
 use super::ObservedJob;
 use super::failure::{shortened, was_asked_to_end};
@@ -40,10 +40,7 @@ impl SavedJob {
             }
             None => update.trial.is_some_and(|trial| !trial.was_unwell),
         };
-        let begins = is_update
-            && *update.rules.probation_ms > 0
-            && !*update.rules.is_rollback
-            && new.driver != DriverKind::Helm;
+        let begins = is_update && *update.rules.probation_ms > 0 && !*update.rules.is_rollback;
         let is_excused = std::mem::take(&mut update.crashes.0) >= REPEATED_CRASHES;
         update.probation.0 = begins.then(|| {
             Box::new(Probation {
@@ -68,7 +65,7 @@ impl SavedJob {
         let why = match because {
             KeptBecause::Migration => "stays because of a migration",
             KeptBecause::EarlierFails => "stays because the earlier version fails too",
-            KeptBecause::EarlierIsIncomplete => "the host cannot undo it alone",
+            KeptBecause::EarlierIsIncomplete => "stays until `muster rollback`",
         };
         let (last, retryable, attempt) = match &error {
             Some(error) => (&error.text, error.retryable, error.attempt),

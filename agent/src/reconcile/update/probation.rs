@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use model::{REGRESSION, UNSTABLE, Workload};
+use model::{DriverKind, REGRESSION, UNSTABLE, Workload};
 
 use super::{Member, Unit};
 use crate::agent_state::{
@@ -188,7 +188,10 @@ impl Unit<'_> {
                     let good = member.job.last_good.as_ref();
                     good.is_some_and(|good| good.spec_revision < probation.revision)
                 });
-        let is_whole = can_all_start && has_earlier && !probation.has_removed;
+        // The hooks and pods of a chart may have converted data without the host's knowledge.
+        let has_chart =
+            returning.iter().any(|(member, _)| member.ordered().driver == DriverKind::Helm);
+        let is_whole = can_all_start && has_earlier && !probation.has_removed && !has_chart;
         (!is_whole).then_some(KeptBecause::EarlierIsIncomplete)
     }
 
