@@ -69,7 +69,9 @@ impl OperationRunner {
 
     pub(super) async fn update(&mut self, journal: &mut OperationJournal) -> Step<String> {
         allowed(!self.config.update_command.is_empty(), "update_command")?;
-        if self.config.check_command.is_empty() {
+        // An earlier release may have begun without a check, and the machine must not stay half updated.
+        let has_begun = journal.is_updated || journal.kernels.is_some();
+        if self.config.check_command.is_empty() && !has_begun {
             let text = "it does not begin, because nothing could check its result: set host.check_command of its agent";
             return Err(Failed(text.to_owned()));
         }
@@ -89,6 +91,12 @@ impl OperationRunner {
             self.reboot(journal).await?;
             "updated and rebooted"
         };
+        if self.config.check_command.is_empty() {
+            drop(self.check().await);
+            return Err(Failed(format!(
+                "{text}, but the result is unknown: set host.check_command of its agent"
+            )));
+        }
         Ok(match self.remaining_updates(journal).await?.len() {
             0 => text.to_owned(),
             number => format!("{text}; host.check_command still lists {number}"),

@@ -115,6 +115,20 @@ async fn update_that_nothing_could_check_does_not_begin() {
 }
 
 #[tokio::test]
+async fn update_that_an_earlier_release_began_without_a_check_gets_its_reboot() {
+    for (progress, calls) in
+        [(r#""is_updated": true"#, "reboot"), (r#""kernels": []"#, "update reboot")]
+    {
+        let mut machine = Machine::with("echo update >>calls");
+        machine.config.check_command.clear();
+        machine.write("operation.json", &format!(r#"{{"id": 7, "has_begun": true, {progress}}}"#));
+        machine.write("required", "");
+        reaches(&mut machine.start(true), Failed, "rebooted, but the result is unknown").await;
+        assert_eq!(machine.calls(), calls);
+    }
+}
+
+#[tokio::test]
 async fn earlier_packaged_commands_are_a_problem_and_the_present_ones_are_in_the_manual() {
     let mut machine = Machine::with("true");
     assert!(super::correct_commands(&mut machine.config).is_none());
