@@ -74,11 +74,20 @@ impl Decision<'_> {
         }
         let active = || job.placements.iter().filter(|placement| placement.scheduled.active);
         let newest = active().next_back().map(|placement| placement.assignment);
+        let busy = self.state.deferred_move(key, &job).filter(|copy| {
+            newest.is_none()
+                || copy.scheduled.workload.runs_like(&workload)
+                    && stays(&self.state, key, copy, &workload)
+                    && !self.has_later_copy(key, copy)
+        });
         for placement in active() {
             // Only `replace` jobs may keep several copies.
             let alone = Some(placement.assignment) == newest;
             let shared = workload.on_disconnect == OnDisconnect::Replace;
-            if !(alone || shared) || !stays(&self.state, key, placement, &workload) {
+            if busy.is_some()
+                || !(alone || shared)
+                || !stays(&self.state, key, placement, &workload)
+            {
                 self.emit(Event::PlacementRetired {
                     key: key.clone(),
                     assignment: placement.assignment,
@@ -86,8 +95,7 @@ impl Decision<'_> {
                 });
             }
         }
-        let revived = job.placements.last().filter(|_| !job.active);
-        let revived = revived.or_else(|| self.state.deferred_move(&job));
+        let revived = job.placements.last().filter(|_| !job.active).or(busy);
         let revived = revived.filter(|placement| stays(&self.state, key, placement, &workload));
         let revived = revived.filter(|placement| !self.has_later_copy(key, placement));
         let revived = revived.map(|placement| placement.assignment);

@@ -156,7 +156,7 @@ impl<'a> WindowQueue<'a> {
             let is_untouched = jobs().all(|(key, job)| {
                 job.deferral().is_some()
                     && !job.placements.iter().any(|copy| job.may_defer_move(copy))
-                    || state.deferred_move(job).is_some()
+                    || state.deferred_move(key, job).is_some()
                     || !job.active
                     || job.is_unstarted()
                         && before.iter().all(|(application, _)| *application != key.application)

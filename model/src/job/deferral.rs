@@ -4,8 +4,8 @@
 //! runs meanwhile, and later waves pass the cluster once another one has proven the update.
 
 use crate::{
-    CurrentState, Deployment, DeploymentCluster, Job, JobKey, Name, Phase, Placement, State,
-    Workload,
+    CurrentState, Deployment, DeploymentCluster, Job, JobKey, Name, OnDisconnect, Phase, Placement,
+    State, VolumeKey, Workload,
     job::feasible::{able, belongs, fits},
     state::index::DeploymentClusterKey,
 };
@@ -120,12 +120,27 @@ impl State {
             && belongs(self, key, &copy.host).is_ok()
     }
 
-    /// The busy copy that an update moves away, while the job has no other one. If the update is withdrawn, it stays.
-    pub(crate) fn deferred_move<'a>(&self, job: &'a Job) -> Option<&'a Placement> {
+    /// The busy copy that an update moves away. If the update is withdrawn, it stays, and the second copy of a `replace` job
+    /// ends. One with volumes may have data of its own by then, so its move goes on.
+    pub(crate) fn deferred_move<'a>(&self, key: &JobKey, job: &'a Job) -> Option<&'a Placement> {
         if self.is_before(18) {
             return None;
         }
-        let [copy] = job.placements.as_slice() else { return None };
+        let has_data = |copy: &Placement| {
+            let mut all = self.volumes_of_job(key, &job.workload).into_iter();
+            all.any(|id| self.volumes.contains(&VolumeKey::of(key, id, &copy.host)))
+        };
+        let copy = match job.placements.as_slice() {
+            [copy] => copy,
+            [copy, second]
+                if second.scheduled.active
+                    && job.workload.on_disconnect == OnDisconnect::Replace
+                    && !has_data(second) =>
+            {
+                copy
+            }
+            _ => return None,
+        };
         (job.may_defer_move(copy) && copy.deferral().is_some()).then_some(copy)
     }
 
