@@ -46,8 +46,7 @@ impl StateWriter<'_> {
             row.rollout = Added::default();
         } else {
             let runs = parts.iter().map(|(_, part)| before.revision_on(part));
-            let overtaken =
-                self.state.overtaken_update(before, &row.spec).filter(|at| *at != stable);
+            let overtaken = self.state.overtaken_update(before, &row.spec);
             let needed: BTreeSet<Revision> = runs.chain([stable]).chain(overtaken).collect();
             let earlier = before.unpinned_specs().filter(|(at, ..)| needed.contains(at));
             let earlier = earlier.map(|(revision, generation, spec)| EarlierSpec {
@@ -77,7 +76,7 @@ impl StateWriter<'_> {
                 unproven_renewal: Added::default(),
                 excused: Added::default(),
                 has_urgent_secrets: Added::default(),
-                overtaken: overtaken.into(),
+                overtaken: overtaken.filter(|at| *at != stable).into(),
                 returns_data: before.rollout.as_ref().is_some_and(|last| *last.returns_data).into(),
                 replaces_newer: before
                     .rollout
