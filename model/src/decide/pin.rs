@@ -3,7 +3,7 @@
 use super::{Decided, Decision, check, check::CheckResult, done, reason::other_update};
 use crate::{
     Deployment, DeploymentSpec, Event, HaltCause, Name, PinAction, PinChange, PinRequest,
-    Rejection, Revision, RolloutPhase, RolloutStep,
+    Rejection, Revision, RolloutPhase, RolloutStep, SitePin, State,
     limits::{PINNED_VERSIONS_MAX, PINS_MAX, REASON_MAX_BYTES},
     pin_step,
     rejection::Code,
@@ -256,16 +256,31 @@ impl Decision<'_> {
 
     /// Lets the pinned clusters of these deployments get changed secrets despite a freeze.
     pub(super) fn hurry_pins(&mut self, tenant: &Name, deployments: &[Name]) {
-        let state = &self.state;
-        let rows = deployments.iter().filter_map(|name| state.deployment(tenant, name));
-        let waiting = rows.flat_map(|row| {
-            row.pins.sites.iter().filter_map(move |(cluster, pin)| {
-                let at = (tenant.clone(), row.meta.name.clone(), cluster.clone());
-                let pinned = row.spec_at(pin.revision).1;
-                let is_outdated = state.outdated_since(&at, row, pin.revision).is_some()
-                    || state.with_new_passwords((tenant, row, pin), pinned, &row.spec).is_some();
-                (is_outdated && !pin.is_hurried).then_some(at)
-            })
+        for name in deployments {
+            self.hurry_pins_if(tenant, name, |state, at, row, pin| {
+                state.outdated_since(at, row, pin.revision).is_some()
+            });
+        }
+    }
+
+    /// The same for the new passwords of a Compose file.
+    pub(super) fn hurry_passwords(&mut self, tenant: &Name, name: &Name) {
+        self.hurry_pins_if(tenant, name, |state, _, row, pin| {
+            let pinned = row.spec_at(pin.revision).1;
+            state.with_new_passwords((tenant, row, pin), pinned, &row.spec).is_some()
+        });
+    }
+
+    fn hurry_pins_if(
+        &mut self,
+        tenant: &Name,
+        name: &Name,
+        is_due: impl Fn(&State, &DeploymentClusterKey, &Deployment, &SitePin) -> bool,
+    ) {
+        let Some(row) = self.state.deployment(tenant, name) else { return };
+        let waiting = row.pins.sites.iter().filter_map(|(cluster, pin)| {
+            let at = (tenant.clone(), name.clone(), cluster.clone());
+            (!pin.is_hurried && is_due(&self.state, &at, row, pin)).then_some(at)
         });
         for at in Vec::from_iter(waiting) {
             self.emit_pin(&at, PinChange::Hurried);

@@ -27,7 +27,7 @@ impl Decision<'_> {
                     pins.into_iter().for_each(|event| self.emit(event));
                 }
                 self.update_now(tenant, &draft.name);
-                self.hurry_pins(tenant, std::slice::from_ref(&draft.name));
+                self.hurry_passwords(tenant, &draft.name);
                 self.end_deferrals(tenant, &draft.name);
                 for name in self.with_new_rollout(tenant) {
                     self.update_now(tenant, &name);

@@ -76,8 +76,8 @@ impl State {
         keys.filter_map(|(name, key)| Some((password_stem(name, key)?, key))).collect()
     }
 
-    /// The spec of a pin with the passwords of `newest`, if it lacks any. It does not get those that its rollback has taken
-    /// back, because its data may still have the earlier ones.
+    /// The spec of a pin with the passwords of `newest`, if it lacks any. Around a rollback, of the site or of the others, it
+    /// gets none from before the pin, because its data may not fit them.
     pub(crate) fn with_new_passwords(
         &self,
         (tenant, row, pin): (&Name, &Deployment, &SitePin),
@@ -88,15 +88,12 @@ impl State {
         if present.is_empty() || newest.package != pinned.package {
             return None;
         }
-        let generation = row.spec_at(pin.revision).0;
-        let earlier = row.revisions.iter().map(|past| (past.generation, &past.note.0, &past.spec));
-        let known = earlier.chain([(row.meta.generation, &row.note.0, &row.spec)]).filter(
-            |(number, note, _)| {
-                *number <= generation || pin.takes_back.is_some() && *note.revision <= pin.since
-            },
-        );
+        let keeps_known = pin.takes_back.is_some() || row.rolled_back_revisions().is_some();
+        let earlier = row.revisions.iter().map(|past| (&past.note.0, &past.spec));
+        let all = earlier.chain([(&row.note.0, &row.spec)]);
+        let known = all.filter(|(note, _)| keeps_known && *note.revision <= pin.since);
         let known: BTreeSet<_> =
-            known.flat_map(|(.., spec)| self.passwords_of(tenant, spec)).collect();
+            known.flat_map(|(_, spec)| self.passwords_of(tenant, spec)).collect();
         let mut spec = pinned.clone();
         for application in &self.package_of(tenant, pinned)?.applications {
             let changes = pinned.overrides.get(&application.name);

@@ -6,8 +6,11 @@ use crate::{Deployment, DeploymentSpec, Name, PartChange, Revision, State, Windo
 impl Deployment {
     /// The revision of the unfinished update that its rollout has overtaken, if that has the version and settings of `spec`.
     pub fn overtaken_like(&self, spec: &DeploymentSpec) -> Option<Revision> {
-        let overtaken = self.rollout.as_ref()?.overtaken.0;
-        overtaken.filter(|revision| self.spec_at(*revision).1.runs_like(spec))
+        let overtaken = self.rollout.as_ref()?.overtaken.0?;
+        // A later copy has newer secrets.
+        let copies = self.unpinned_specs().filter(|(.., copy)| copy.runs_like(spec));
+        let newest = copies.map(|(revision, ..)| revision).max();
+        newest.filter(|_| self.spec_at(overtaken).1.runs_like(spec))
     }
 }
 
@@ -63,7 +66,8 @@ impl State {
         row: &Deployment,
     ) -> Option<Vec<(Name, PartChange)>> {
         let overtaken = row.rollout.as_ref()?.overtaken.0?;
-        if self.is_barred(tenant, Some(row), row.spec_at(overtaken).1) {
+        let earlier = row.spec_at(overtaken).1;
+        if earlier.runs_like(&row.spec) || self.is_barred(tenant, Some(row), earlier) {
             return None;
         }
         let changes =
