@@ -68,7 +68,12 @@ impl NetworkLink {
         }
         let is_outdated = revision < REVISION;
         // A network guard of an earlier release would open these ports to everybody.
-        let ports = spec.published.iter().filter(|port| !is_outdated || !port.cluster_only);
+        if is_outdated && spec.published.iter().any(|port| port.cluster_only) {
+            return Err(unavailable(
+                "its relay is of an earlier release, and cannot keep a port to the cluster: \
+                 run `muster stop DEPLOYMENT --wait` and `muster start DEPLOYMENT`",
+            ));
+        }
         let request = JoinRequest {
             member: if spec.is_task() { member.into_guest() } else { member },
             default_subnet: spec.default_subnet.clone(),
@@ -77,7 +82,7 @@ impl NetworkLink {
             is_internal: network.internal || *network.disabled,
             is_disabled: *network.disabled,
             name_servers: spec.process.container.dns.servers.clone(),
-            ports: ports.copied().collect(),
+            ports: spec.published.clone(),
             takes_notes: true,
         };
         Ok(Some(Self { stream, request, is_rootless, is_outdated }))
@@ -98,8 +103,8 @@ impl NetworkLink {
 
     /// Once, the line for the job's log if the network guard is of an earlier release.
     pub(crate) fn take_outdated_note(&mut self) -> Option<String> {
-        let note = "muster: the private network is of an earlier release, so it does not separate services or relay \
-            cluster-only ports until you run `muster stop DEPLOYMENT --wait` and `muster start DEPLOYMENT`\n";
+        let note = "muster: the private network is of an earlier release, so it does not separate services \
+            until you run `muster stop DEPLOYMENT --wait` and `muster start DEPLOYMENT`\n";
         std::mem::take(&mut self.is_outdated).then(|| note.to_owned())
     }
 

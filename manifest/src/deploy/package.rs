@@ -104,7 +104,8 @@ pub(super) fn with_image(
     let earlier = given(&package, &key, is_generated);
     let mut given = earlier.clone();
     let application = &mut package.applications[position];
-    let is_new = current.is_none() && is_private_by_default(state, tenant, image);
+    let was_container = current.is_some() && application.driver() == v1::DriverKind::Container;
+    let is_new = !was_container && is_private_by_default(state, tenant, image);
     let unpublished = network::restore_exposed(application);
     // With the same image the package stays as it is, also if an earlier release read fewer defaults of it.
     let follows = is_generated && (current.is_none() || digest_of(application) != digest_of(image));
@@ -160,7 +161,7 @@ pub(super) fn with_image(
     })
 }
 
-/// Whether the first deploy of an image gets a private network.
+/// Whether a new container of an image gets a private network.
 fn is_private_by_default(state: &State, tenant: &Name, image: &v1::Application) -> bool {
     image.driver() == v1::DriverKind::Container
         && !state.is_before(18)

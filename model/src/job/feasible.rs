@@ -117,7 +117,9 @@ impl Obstacle {
             return format!("without {}", missing.labels());
         }
         if self == Self::AgentTooOld && workload.process.needs_separate_network() {
-            return format!("{self} for this private network (upgrade it, or use --network host)");
+            let other =
+                if workload.process.group.is_none() { ", or use --network host" } else { "" };
+            return format!("{self} for this private network (upgrade it{other})");
         }
         let row = state.host(&key.tenant, host).filter(|_| self == Self::LabelMissing);
         match row.and_then(|row| workload.process.missing_label(row)) {

@@ -98,6 +98,7 @@ fn ports(workload: &Workload) -> Vec<String> {
         let Some(published) = network.and_then(|network| network.publish.get(name)) else {
             return outside;
         };
+        let outside = if *published.cluster_only { "cluster".to_owned() } else { outside };
         let address = Some(published.address.clone()).filter(|address| !address.is_empty());
         let inside = (published.target > 0).then(|| published.target.to_string());
         let parts = Vec::from_iter(address.into_iter().chain([outside]).chain(inside));

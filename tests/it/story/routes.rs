@@ -64,7 +64,7 @@ fn deploy_reader(cluster: &Cluster) {
     let file = |key| json!({ "secret": { "name": "bank-tls", "key": key, "file": true } });
     let application = json!({
         "name": "web", "version": "1", "driver": "container", "image": "web:1", "numPartitions": 1, "stopGrace": "100ms",
-        "ports": { "http": "auto" }, "env": { "TLS_BANK_TLS_CRT": file("tls.crt"), "TLS_BANK_TLS_KEY": file("tls.key") },
+        "network": "host", "ports": { "http": "auto" }, "env": { "TLS_BANK_TLS_CRT": file("tls.crt"), "TLS_BANK_TLS_KEY": file("tls.key") },
     });
     let package =
         manifest("Package", "reader", &json!({ "version": "1", "applications": [application] }));

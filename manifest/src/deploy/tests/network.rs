@@ -77,6 +77,16 @@ fn application_of_an_earlier_release_keeps_the_network_of_the_host() {
 }
 
 #[test]
+fn container_that_replaces_an_executable_is_new() {
+    let mut shop = Shop::new();
+    for (digit, driver) in [('a', "exec"), ('b', "container")] {
+        let image = shop.image(digit, "web", &json!({ "driver": driver }));
+        shop.deploy(&image, json!({})).unwrap();
+    }
+    assert_eq!(network(&shop.applications()[0]), "private");
+}
+
+#[test]
 fn new_manifest_publishes_only_the_ports_that_it_names() {
     for (more, expected) in [
         ("", "private cluster:80"),
