@@ -253,7 +253,7 @@ fn program(spec: &JobSpec, module: &ModuleSpec) -> Program {
         "PATH".to_owned(),
         "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".to_owned(),
     )];
-    if !spec.process.user.is_empty() {
+    if !spec.account.is_empty() {
         // The user has no other folder of its own.
         env.push(("HOME".to_owned(), spec.data_dir.display().to_string()));
     }

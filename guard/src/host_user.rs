@@ -12,7 +12,7 @@ use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
 use serde::{Deserialize, Serialize};
 
 use crate::container::ImageUser;
-use crate::spec::{DriverKind, JobSpec};
+use crate::spec::JobSpec;
 
 /// The account of `nobody` on a host whose `/etc/passwd` lacks it.
 const NOBODY: &str = "nobody:x:65534:65534::/:/bin/false";
@@ -34,8 +34,8 @@ pub struct HostUser {
 impl HostUser {
     /// The user of a job; `None` if that is the agent's own. Call this before entering a user namespace.
     pub fn of(spec: &JobSpec) -> io::Result<Option<Self>> {
-        let name = &spec.process.user;
-        if spec.driver != DriverKind::Exec || name.is_empty() || !is_root_of_host() {
+        let name = &spec.account;
+        if name.is_empty() || name == model::ROOT || !is_root_of_host() {
             return Ok(None);
         }
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();

@@ -213,6 +213,9 @@ pub struct JobSpec {
     /// The subnet of a container that has a private network and names none, set by `prepare`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub default_subnet: String,
+    /// The account of the host for an executable that does not ask for root, set by `prepare`. Empty: the agent's user.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub account: String,
     /// Health probes.
     #[serde(default)]
     pub probes: model::Probes,

@@ -96,6 +96,7 @@ pub fn spec(app: &str, assignment: u64) -> JobSpec {
         ports: Vec::new(),
         published: Vec::new(),
         default_subnet: String::new(),
+        account: String::new(),
         probes: model::Probes::default(),
         process: model::Process::default(),
         has_secrets: false,

@@ -82,6 +82,7 @@ impl<D: Disk> Executor<D> {
             ports: ports.filter(|_| workload.process.network.is_none()).collect(),
             published: HostPort::all_of(&workload.serving, &workload.process),
             default_subnet: String::new(),
+            account: String::new(),
             probes: workload.serving.probes.clone(),
             process: self.process(workload).await?,
             has_secrets: named_secrets(workload.env.values()).next().is_some(),

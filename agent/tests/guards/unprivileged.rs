@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
 use agent::driver::conformance::{must, name, until};
-use agent::driver::{Driver, DriverKind, SecretVariable};
+use agent::driver::{Driver, DriverKind, JobSpec, SecretVariable};
 use agent::drivers::guarded::{GuardedConfig, GuardedDriver};
 use model::{Probe, ProbeCheck};
 
@@ -63,6 +63,27 @@ pub(crate) async fn job_and_its_commands_get_only_their_own_files() {
         "a link is not followed"
     );
     must(fixture.driver.stop(&job, 0).await, "stop");
+}
+
+pub(crate) async fn job_of_an_earlier_agent_stays_root_until_its_next_version() {
+    if !prerequisites::require(is_root(), "run as root") {
+        return;
+    }
+    let (fixture, job) = (GuardedFixture::open(DriverKind::Exec).await, name("earlier"));
+    let mut spec = fixture.plain(DriverKind::Exec, "/bin/sh".into());
+    spec.modules[0].args = ["-c", "echo user $(id -u); exec sleep 1000"].map(str::to_owned).into();
+    spec.process.user = model::UNPRIVILEGED.into();
+    must(fixture.driver.prepare(&job, spec.clone()).await, "prepare");
+    let file = fixture.job_dir(&job).join(guard::files::SPEC);
+    let mut stored: JobSpec = guard::files::read_json(&file).unwrap();
+    stored.account.clear();
+    guard::files::write_json(&file, &stored).unwrap();
+    for (workload_id, user) in [(spec.workload_id.clone(), "user 0"), ("next".into(), "user 65534")]
+    {
+        fixture.up(&job, JobSpec { workload_id, ..spec.clone() }).await;
+        fixture.until_stdout(&job, user).await;
+        must(fixture.driver.stop(&job, 0).await, "stop");
+    }
 }
 
 pub(crate) async fn root_needs_the_permission_of_the_host() {

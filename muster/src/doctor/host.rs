@@ -197,7 +197,7 @@ fn check_root(section: &mut Section, data: &Path) {
     let file = ExecutablesConfig::inherited_path(data);
     if file.exists() {
         let remedy = format!(
-            "deploy this host's executables with `--user nobody`, delete {}, and restart the agent",
+            "give this host's executables and tasks `--user nobody`, delete {}, and restart the agent",
             file.display()
         );
         let message = "executables may run as root, because this host joined before 0.18";

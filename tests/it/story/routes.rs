@@ -143,7 +143,8 @@ fn single_copy_serves_through_an_update_and_a_renewal() {
     }
     let (mut steps, mut cluster, [from, to]) =
         (Steps::begin("routes"), tenant(1), job_port_flags());
-    cluster.add_agent("acme", "h1", &[&format!("--set=network.address={ADDRESS}"), &from, &to]);
+    let address = format!("--set=network.address={ADDRESS}");
+    cluster.add_agent("acme", "h1", &[&address, &from, &to, "--set=executables.user=nobody"]);
     if !require_containers(&cluster, "h1") {
         return;
     }

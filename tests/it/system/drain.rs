@@ -35,7 +35,8 @@ fn drained_job_has_its_files_on_the_new_host() {
     let folder = until_some("the job has a data folder", 60, || data_folder(&cluster, 0));
     let picture: Vec<u8> = (1..=251).cycle().take(PICTURE_BYTES).collect();
     fs::write(folder.join("picture"), &picture).unwrap();
-    cluster.add_agent("acme", "h2", &[]);
+    // The files arrive as root's, and the job has to write to them.
+    cluster.add_agent("acme", "h2", &["--set=executables.user=nobody"]);
     muster(&cluster, "cluster add-host north h2").ok();
 
     let plan = until_some("the plan has the size of the volume", 60, || {

@@ -44,7 +44,6 @@ impl GuardedDriver {
         mut spec: JobSpec,
     ) -> Result<(), DriverError> {
         self.admit(job, &spec).await?;
-        self.choose_user(&mut spec);
         spec.lease = self.config.lease();
         spec.cgroup = self.config.cgroup_parent();
         if spec.process.network.is_some() {
@@ -56,6 +55,7 @@ impl GuardedDriver {
             }
         }
         let earlier = self.spec(job).await.map(Box::new);
+        self.choose_account(&mut spec, earlier.as_deref().ok());
         // A job keeps the control group in which an earlier release has started it.
         let is_same = earlier.as_ref().is_ok_and(|earlier| {
             **earlier == JobSpec { cgroup: earlier.cgroup.clone(), ..spec.clone() }

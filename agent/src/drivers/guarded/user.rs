@@ -6,9 +6,11 @@ use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
 
 use guard::HostUser;
+use model::Slot;
 
 use super::GuardedDriver;
 use crate::driver::{Cause, DriverError, DriverKind, JobSpec};
+use crate::host::naming::DataFolder;
 use crate::volumes::walk::walk_and_return;
 
 /// Entries of a data folder that a restart looks at.
@@ -16,16 +18,20 @@ const SAMPLE_MAX: usize = 1_000;
 
 /// The error of an executable that asks for root in vain.
 pub(super) fn root_denied() -> DriverError {
-    let message = "this host does not allow root: deploy with `--user nobody`, or run `muster agent allow root` there";
+    let message = "this host does not allow root: run `muster agent allow root` there, or deploy with `--user nobody`";
     DriverError::transient(Cause::Spec, message)
 }
 
 impl GuardedDriver {
-    /// Puts this host's account in place of the unprivileged user. The guard takes no user for root.
-    pub(super) fn choose_user(&self, spec: &mut JobSpec) {
-        if spec.driver == DriverKind::Exec && !spec.process.user.is_empty() {
-            let own = &self.config.executables.user;
-            spec.process.user = if own == model::ROOT { String::new() } else { own.clone() };
+    /// Gives an unprivileged executable this host's account. One that an earlier release has started as root stays root
+    /// until its next version, which can fall back, and not only until the next reboot.
+    pub(super) fn choose_account(&self, spec: &mut JobSpec, earlier: Option<&JobSpec>) {
+        let was_root = earlier.is_some_and(|earlier| {
+            *earlier == JobSpec { cgroup: earlier.cgroup.clone(), ..spec.clone() }
+        });
+        let stays_root = was_root && self.config.executables.allow_root;
+        if spec.driver == DriverKind::Exec && !spec.process.user.is_empty() && !stays_root {
+            spec.account.clone_from(&self.config.executables.user);
         }
     }
 
@@ -33,7 +39,7 @@ impl GuardedDriver {
     pub(super) fn user_of(&self, spec: &JobSpec) -> Result<Option<HostUser>, DriverError> {
         let own_program = crate::database::module().path;
         let needs_root = spec.driver == DriverKind::Exec
-            && spec.process.user.is_empty()
+            && (spec.account.is_empty() || spec.account == model::ROOT)
             && spec.modules.iter().any(|module| module.path != own_program);
         if needs_root && !self.config.executables.allow_root {
             return Err(root_denied());
@@ -48,8 +54,9 @@ pub(super) fn hand_over(spec: &JobSpec, user: &HostUser, is_new: bool) -> io::Re
     let top = &spec.data_dir;
     let is_foreign = |found: io::Result<fs::Metadata>| found.is_ok_and(|own| own.uid() != user.uid);
     let mut sample = fs::read_dir(top)?.flatten().take(SAMPLE_MAX);
-    let is_due = if spec.is_task() {
-        // The folder may be an application's, which keeps its files.
+    let slot = top.file_name().and_then(|name| DataFolder::parse_name(name.to_str()?));
+    let is_due = if spec.is_task() && !matches!(slot, Some((Slot::Run(_), _))) {
+        // The folder is an application's, which keeps its files.
         sample.next().is_none()
     } else {
         is_new || is_foreign(fs::metadata(top)) || sample.any(|entry| is_foreign(entry.metadata()))
