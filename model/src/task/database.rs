@@ -388,7 +388,7 @@ impl State {
                 && let Some(DatabaseSetup { ready: Some(ready), drops: false, .. }) =
                     self.provision(tenant, cluster, name)
             {
-                let (place, own) = ((tenant, cluster, name), (deployment, group.as_ref()));
+                let (place, own) = ((tenant, cluster, &*name), (deployment, group.as_ref()));
                 let inside =
                     if is_private { self.connection_inside(place, own, ready) } else { None };
                 *value = inside.as_ref().unwrap_or(ready).value(name, *field);
