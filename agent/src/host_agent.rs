@@ -106,6 +106,7 @@ async fn run(
     config.data = std::fs::canonicalize(&config.data).unwrap_or(config.data);
     let _lock = disk.lock(&config.data.join("lock")).await?;
     open_folder(&mut config)?;
+    crate::machine::note_new_host(&config);
     let last_peer = LastPeer::new(&config.data);
     let tcp = last_peer.network();
     tokio::pin!(until);

@@ -16,7 +16,7 @@ mod units;
 
 pub(crate) use kubernetes::HostKubernetes;
 pub use probation::note_orderly_stop;
-pub(crate) use programs::AgentUpgrade;
+pub(crate) use programs::{AgentUpgrade, note_new_host};
 pub use programs::{is_upgraded, switch_program};
 pub(crate) use runner::OperationRunner;
 pub use units::pause_after_rejection;
@@ -41,6 +41,8 @@ pub(crate) struct OperationInput {
     pub(crate) order: Option<OperationOrder>,
     /// The details of that order, if it is about Kubernetes.
     pub(crate) kubernetes: Option<v1::KubernetesOrder>,
+    /// Whether that order is an upgrade to programs that an admin has chosen.
+    pub(crate) has_admins_program: bool,
     /// Whether the present session has delivered all orders.
     pub(crate) in_contact: bool,
     /// The ordered jobs that are not ready. Known only while there is an order, or a system on trial.

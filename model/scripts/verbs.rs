@@ -658,6 +658,7 @@ fn node(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult<Command> {
             let placeholders = model::Added(words.take("fills").into_iter().collect());
             let mut parts = model::ImageParts { interpreters, placeholders, ..Default::default() };
             parts.names.extend(words.take("name"));
+            parts.chosen_in.extend(words.take("chosen").as_deref().map(parse::name).transpose()?);
             parts.signers.extend(words.take("signer").map(|letter| signing_key(&letter)));
             let application = Box::new(application(parse::name(&app)?, &main, words)?);
             Command::RegisterImage { tenant, digest, size_bytes, application, parts: parts.into() }

@@ -51,7 +51,6 @@ echo pi >root/etc/hostname
 : >root/etc/machine-id
 ln -sf dash root/bin/sh
 mkdir -p root/etc/muster
-printf '[host]\nallow_upgrade = true\n' >root/etc/muster/agent.toml
 printf '[web]\naddr = "127.0.0.1:443"\n' >root/etc/muster/node.toml
 muster host add --cluster-per-host >root/line
 cat >root/node <<'END'

@@ -24,8 +24,9 @@ pub struct MachineConfig {
     pub reboot_required_file: PathBuf,
     /// The content of this file changes with each boot.
     pub boot_id_file: PathBuf,
-    /// If true, control nodes may replace the agent's program.
-    pub allow_upgrade: bool,
+    /// If true, control nodes may replace the agent's program. If it is unset, a host that has joined with 0.18 or
+    /// later takes the programs that an admin has chosen, and an earlier host takes none.
+    pub allow_upgrade: Option<bool>,
     /// A new program of the agent has this long to reach a control node.
     pub handover_ms: u64,
     /// The host joins with this serial number: docs/onboarding.md.
@@ -122,7 +123,7 @@ impl Default for MachineConfig {
             check_every_ms: 6 * 3_600_000,
             reboot_required_file: "/run/reboot-required".into(),
             boot_id_file: "/proc/sys/kernel/random/boot_id".into(),
-            allow_upgrade: false,
+            allow_upgrade: None,
             handover_ms: 120_000,
             serial: String::new(),
             uuid: String::new(),

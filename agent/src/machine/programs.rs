@@ -7,7 +7,8 @@ use super::{
     journal::{self, OperationJournal, OperationResult},
     probation,
 };
-use crate::host_files::load;
+use crate::{config::AgentConfig, host_files::load};
+use identity::CertificateBundle;
 use model::Digest;
 use nix::{
     sys::signal::{Signal, kill},
@@ -25,12 +26,32 @@ use std::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
+/// Exists in the folder of a host that allows upgrades unless its settings forbid them.
+const ALLOWS_UPGRADES: &str = "allows-upgrades";
 /// Has the digest of the image, for a program that came from one.
 const PROGRAM_VARIABLE: &str = "_MUSTER_PROGRAM";
 /// Has the file that a program on trial creates when it has reached a control node.
 const TRIAL_VARIABLE: &str = "_MUSTER_TRIAL";
 /// Time for a program to print its settings, and to end when asked.
 const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Lets a machine that has yet to join allow upgrades. The owner of an earlier host was told that they are forbidden,
+/// and the agent of an imported cluster is upgraded with its pod.
+pub(crate) fn note_new_host(config: &AgentConfig) {
+    if config.kubernetes.is_none()
+        && !CertificateBundle::exists(&config.identity())
+        && !CertificateBundle::exists(&config.next_identity())
+        && let Err(error) =
+            File::create(config.data.join(ALLOWS_UPGRADES)).and_then(|file| file.sync_all())
+    {
+        tracing::warn!(%error, "upgrades of this host will need the setting host.allow_upgrade");
+    }
+}
+
+/// Whether the host was new when this release, or a later one, first ran in its folder.
+pub(super) fn allows_upgrades(data: &Path) -> bool {
+    data.join(ALLOWS_UPGRADES).exists()
+}
 
 /// The program that replaces the installed one.
 #[derive(Serialize, Deserialize)]

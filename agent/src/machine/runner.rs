@@ -317,7 +317,10 @@ impl OperationRunner {
     }
 
     async fn upgrade(&self, journal: &mut OperationJournal, image: Digest) -> Step<AgentUpgrade> {
-        allowed(self.config.allow_upgrade, "allow_upgrade")?;
+        // A control plane of an earlier release lets any operator choose the program, and does not vouch for it.
+        let by_default =
+            self.situation.borrow().has_admins_program && programs::allows_upgrades(&self.data);
+        allowed(self.config.allow_upgrade.unwrap_or(by_default), "allow_upgrade")?;
         let (images, tenant) = &self.images;
         let unusable =
             |error| OperationResult::Failed(format!("could not get the program: {error}"));

@@ -76,6 +76,29 @@ async fn nothing_is_allowed_by_default() {
 }
 
 #[tokio::test]
+async fn only_a_new_host_takes_the_programs_of_an_admin_by_default() {
+    for (is_new, has_admins_program, allow_upgrade, is_allowed) in [
+        (true, true, None, true),
+        (true, true, Some(false), false),
+        (true, false, None, false),
+        (false, true, None, false),
+    ] {
+        let root = machine();
+        if is_new {
+            note_new_host(&AgentConfig::new(root.path().to_owned()));
+        }
+        let config = MachineConfig { allow_upgrade, ..MachineConfig::default() };
+        let action = HostAction::Upgrade(model::Digest([0; 32]));
+        let (mut link, _task) =
+            start_with(config, root.path(), action, Arc::new(FakeImages::default()));
+        link.situation.send_modify(|now| now.has_admins_program = has_admins_program);
+        let first = link.findings.wait_for(|found| found.report.is_some()).await.unwrap();
+        let is_skipped = first.report.as_ref().is_some_and(|report| report.state() == Skipped);
+        assert_eq!(is_skipped, !is_allowed, "{:?}", first.report);
+    }
+}
+
+#[tokio::test]
 async fn update_goes_on_after_its_reboot_and_waits_for_the_jobs() {
     let root = machine();
     let commands = ["echo reboot >>calls", "echo update >>calls; touch required"];
@@ -131,7 +154,7 @@ async fn upgrade_waits_for_its_link_until_it_is_deleted() {
     let disk = RealDisk::start(&RealDiskConfig::new()).unwrap();
     let images = StoredImages::open(disk, &AgentConfig::new(root.path().to_owned()), nodes).await;
     let (images, program) = (Arc::new(images.unwrap()), model::Digest([1; 32]));
-    let config = MachineConfig { allow_upgrade: true, ..MachineConfig::default() };
+    let config = MachineConfig { allow_upgrade: Some(true), ..MachineConfig::default() };
     let (mut link, _task) =
         start_with(config, root.path(), HostAction::Upgrade(program), images.clone());
     reaches(&mut link, Running, "downloading").await;

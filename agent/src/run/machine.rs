@@ -31,6 +31,7 @@ pub(super) struct MachineWork {
     /// Whether the order asks no idle probe.
     is_urgent: bool,
     is_frozen: bool,
+    has_admins_program: bool,
     kubernetes: Option<v1::KubernetesOrder>,
     findings: OperationOutput,
     /// The report that the present session has.
@@ -65,6 +66,7 @@ impl MachineWork {
         self.download_failure.take_if(|_| self.upcoming.is_empty());
         self.has_had_orders = true;
         (self.is_urgent, self.is_frozen) = (orders.is_urgent, orders.is_frozen);
+        self.has_admins_program = orders.has_admins_program;
         self.kubernetes.clone_from(&orders.kubernetes);
         self.order = orders.run.as_ref().and_then(|run| {
             Some(OperationOrder {
@@ -189,6 +191,7 @@ impl<D: Disk> AgentLoop<D> {
         let mut situation = OperationInput {
             order: self.machine.order,
             kubernetes: self.machine.kubernetes.clone(),
+            has_admins_program: self.machine.has_admins_program,
             in_contact: self.orders_received,
             ..OperationInput::default()
         };

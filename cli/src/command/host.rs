@@ -88,7 +88,7 @@ pub enum Verb {
     Upgrade {
         #[command(flatten)]
         arguments: operation::Arguments,
-        /// Version or digest of the programs for hosts, or of a pushed image with the name muster
+        /// Version or digest of the programs that an admin has set with `muster control set-programs`
         #[arg(long, value_name = "VERSION")]
         to: String,
     },

@@ -226,6 +226,9 @@ pub struct ImageParts {
     /// The [keys](crate::SignatureRule::key_ids) whose signatures a control node has verified.
     #[serde(default)]
     pub signers: Added<1768, BTreeSet<String>>,
+    /// The tenants for which an admin has chosen it as a program of agents. A copy in another tenant gains nothing.
+    #[serde(default)]
+    pub chosen_in: Added<1879, BTreeSet<Name>>,
 }
 
 /// An image in another registry.
@@ -249,6 +252,7 @@ impl ImageParts {
         self.placeholders.extend(earlier.placeholders.iter().cloned());
         self.names.extend(earlier.names.iter().cloned());
         self.signers.extend(earlier.signers.iter().cloned());
+        self.chosen_in.extend(earlier.chosen_in.iter().cloned());
         if self.origin.is_none() {
             self.origin.clone_from(&earlier.origin);
         }

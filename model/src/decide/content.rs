@@ -16,6 +16,7 @@ impl Decision<'_> {
         items: &[(ContentName, ContentValue)],
     ) -> Decided {
         self.need_live_tenant(tenant)?;
+        self.check_distributor(tenant, repository)?;
         for (name, value) in items {
             self.check_content(tenant, repository, (name, value))?;
             self.check_distribution_stays((tenant, repository), name, Some(value))?;
@@ -98,6 +99,7 @@ impl Decision<'_> {
         (names, unused_since): (&[ContentName], Option<Timestamp>),
     ) -> Decided {
         self.need_tenant(tenant)?;
+        self.check_distributor(tenant, repository)?;
         let used = match unused_since {
             Some(_) => self.state.used_content(tenant, repository),
             None => BTreeSet::new(),

@@ -1,6 +1,6 @@
 //! The programs of muster that the control plane gives to hosts.
 
-use crate::{Digest, Image, Name, State};
+use crate::{Caller, Digest, Image, Name, Role, State};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -24,5 +24,36 @@ impl State {
     pub fn host_programs(&self) -> Option<(&HostPrograms, &Image)> {
         let programs = self.globals.host_programs.as_deref()?;
         Some((programs, self.images.get(&(programs.tenant.clone(), programs.image))?))
+    }
+
+    /// Whether a caller may choose the programs that the hosts of a tenant run as root.
+    pub fn may_choose_programs(&self, caller: &Caller, tenant: &Name) -> bool {
+        matches!(caller, Caller::System | Caller::Node(_))
+            || self.roles_of_caller(caller, Some(tenant)).contains(&Role::Admin)
+    }
+
+    /// Whether an image has the present programs for hosts.
+    pub(crate) fn is_set_program(&self, image: Digest) -> bool {
+        self.host_programs().is_some_and(|(programs, _)| programs.image == image)
+    }
+
+    /// Whether an admin has chosen an image for the agents of a tenant, by setting the programs or by uploading it.
+    pub fn is_admins_program(&self, tenant: &Name, image: Digest) -> bool {
+        let row = self.images.get(&(tenant.clone(), image));
+        self.is_set_program(image) || row.is_some_and(|row| row.parts.chosen_in.contains(tenant))
+    }
+
+    /// An image of muster's programs as it is to be registered after this caller's upload, if that is an admin's choice.
+    pub fn chosen_by_upload(&self, caller: &Caller, tenant: &Name, image: Digest) -> Option<Image> {
+        let row = self.images.get(&(tenant.clone(), image))?;
+        if self.is_before(18)
+            || row.application.name.as_str() != PROGRAMS_APPLICATION
+            || !self.may_choose_programs(caller, tenant)
+        {
+            return None;
+        }
+        let mut row = row.clone();
+        let is_new = row.parts.chosen_in.insert(tenant.clone());
+        is_new.then_some(row)
     }
 }

@@ -172,6 +172,7 @@ codes! {
     OtherSource, "OTHER_SOURCE", FailedPrecondition, "choose another name, or let the other source release it first";
     SourceRoles, "SOURCE_ROLES", PermissionDenied, "ask somebody who has all roles of the source";
     ControlAlerts, "CONTROL_ALERTS", PermissionDenied, "ask an admin of the whole control plane to make this change by hand";
+    AdminPrograms, "ADMIN_PROGRAMS", PermissionDenied, "ask an admin to choose the programs that hosts run as root";
     SourcePaused, "SOURCE_PAUSED", FailedPrecondition, "set spec.paused to false first";
     NotWaiting, "NOT_WAITING", FailedPrecondition, "see `muster source status` for the newest commit";
     NotApproved, "NOT_APPROVED", FailedPrecondition, "approve the commit with `muster source approve`";

@@ -1,13 +1,13 @@
 //! Takes the programs for hosts out of their image, for the install script.
 
-use super::{Artifacts, spool::of_io};
+use super::{Artifacts, ImageDescription, spool::of_io};
 use api::reason::bad_field;
 use artifact::{
     Digest, InspectError,
     app_image::{File, Manifest, Payload},
 };
 use consensus::Ledger;
-use model::Name;
+use model::{Blob, Caller, Name};
 use node_core::blocking::aside;
 use std::{collections::BTreeMap, fs, io, path::PathBuf};
 use tokio::time::Instant;
@@ -59,6 +59,22 @@ impl Artifacts {
         let item = self.for_download(tenant, image, deadline).await?;
         let valid = self.validated(&item).await?;
         Ok(executables(&valid.manifest)?.into_keys().collect())
+    }
+
+    /// Records that an admin has uploaded an image of muster's programs, which tells it from one that only has the name.
+    pub(crate) async fn note_choice(
+        &self,
+        caller: &Caller,
+        tenant: &Name,
+        digest: model::Digest,
+    ) -> Result<(), Status> {
+        let ledger = &self.inner.context.ledger;
+        let Some(row) = ledger.read(|state| state.chosen_by_upload(caller, tenant, digest)) else {
+            return Ok(());
+        };
+        let blob = Blob { digest, size_bytes: row.size_bytes };
+        let described = ImageDescription { blob, application: row.application, parts: row.parts.0 };
+        self.register_described(tenant, &described).await
     }
 
     /// Whether a control node has the bytes of a registered image.

@@ -161,6 +161,7 @@ impl Service for Artifacts {
             let entry = node_core::audit::Entry::new("image.upload", resource);
             node_core::audit::note(self.0.context(), &call.caller, entry);
         }
+        Box::pin(self.0.note_choice(&call.caller, &tenant, image.1)).await?;
         Ok(Response::new(finished))
     }
 

@@ -66,7 +66,7 @@ fn launch(cluster: &mut Cluster, host: &str, token: &str) {
     fs::write(machine.join("updates"), "libc6\nopenssl\n").unwrap();
     let at = machine.display();
     let settings = format!(
-        "[host]\nserial = 'SN-{host}'\nallow_upgrade = true\nhandover_ms = 20000\nboot_id_file = '{at}/boot'\nreboot_required_file = '{at}/required'\n\
+        "[host]\nserial = 'SN-{host}'\nhandover_ms = 20000\nboot_id_file = '{at}/boot'\nreboot_required_file = '{at}/required'\n\
          reboot_command = 'cd {at}; rm -f required; echo next >>boot'\ncheck_command = 'cat {at}/updates'\nupdate_command = 'cd {at}; : >updates; touch required'\n"
     );
     let file = machine.join("agent.toml");

@@ -45,7 +45,7 @@ pub struct Arguments {
 
 /// The digest of the image that `--to` names.
 pub(super) async fn program(session: &Session, to: &str) -> Result<String, Failure> {
-    // The programs that an admin has set win over an image that anybody has pushed.
+    // Pushed images come second. The control nodes accept only those of an admin.
     let set = programs::get(session).await?.programs;
     let mut set = set.into_iter().filter(|program| !program.image.is_empty());
     let is_named = |program: &v1::HostProgram| {

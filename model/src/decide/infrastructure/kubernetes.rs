@@ -138,6 +138,22 @@ impl Decision<'_> {
         events.into_iter().for_each(|event| self.emit(event));
     }
 
+    /// Rejects every change of the distributions by others than admins, because hosts run their files as root.
+    pub(in crate::decide) fn check_distributor(
+        &self,
+        tenant: &Name,
+        repository: &Repository,
+    ) -> CheckResult {
+        if self.is_before(18)
+            || repository.as_str() != KUBERNETES_REPOSITORY
+            || self.state.may_choose_programs(&self.context.caller, tenant)
+        {
+            return Ok(());
+        }
+        let message = "only an admin stores and deletes distributions of Kubernetes";
+        Err(Code::AdminPrograms.reject(message).at("repository"))
+    }
+
     /// Rejects another `value` for the tag of a distribution that an operation names, or with `None` its removal. All
     /// hosts have to get the files that the first one has proved.
     pub(in crate::decide) fn check_distribution_stays(

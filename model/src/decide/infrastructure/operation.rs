@@ -57,6 +57,7 @@ impl Decision<'_> {
         if let HostAction::Upgrade(image) = operation.action {
             self.share_programs(tenant, image)?;
             self.need_own_programs(tenant, image, "spec.image")?;
+            self.check_admins_program(tenant, image)?;
         }
         self.check_kubernetes(tenant, operation)?;
         if operation.repeat {

@@ -42,9 +42,30 @@ impl Decision<'_> {
     /// Gives a tenant this image if it is that of the programs, because agents download only images of their own tenant.
     pub(super) fn share_programs(&mut self, tenant: &Name, digest: Digest) -> CheckResult {
         let shared = self.state.host_programs().filter(|(programs, _)| programs.image == digest);
-        let Some(image) = shared.map(|(_, image)| image.clone()) else { return Ok(()) };
+        let Some(mut image) = shared.map(|(_, image)| image.clone()) else { return Ok(()) };
+        if !self.is_before(18) {
+            // The upgrade goes on when an admin sets other programs.
+            image.parts.chosen_in.0 = [tenant.clone()].into();
+        }
         self.register_image(tenant, (digest, image.size_bytes), &image.application, &image.parts)
             .map(drop)
+    }
+
+    /// Rejects an upgrade to an image that no admin has chosen. Others than admins get only the present programs,
+    /// because an earlier agent may enforce less.
+    pub(super) fn check_admins_program(&self, tenant: &Name, image: Digest) -> CheckResult {
+        if self.is_before(18) || self.state.is_set_program(image) {
+            return Ok(());
+        }
+        let message = if !self.state.is_admins_program(tenant, image) {
+            "no admin has chosen this image, which hosts would run as root"
+        } else if !self.state.may_choose_programs(&self.context.caller, tenant) {
+            "only an admin can upgrade hosts to other programs than the present ones"
+        } else {
+            return Ok(());
+        };
+        let remedy = "name the image that `muster control programs` shows; an admin sets it with `muster control set-programs`".to_owned();
+        Err(Rejection { remedy, ..Code::AdminPrograms.reject(message).at("spec.image") })
     }
 
     /// Rejects the deletion of the image of the programs, or with `None` that of the tenant which keeps it.

@@ -4,8 +4,8 @@ use super::{AgentGone, Session, log_sinks, moves, restores, secrets, volumes};
 use api::v1::{self, control_message};
 use consensus::Ledger;
 use model::{
-    Assignment, HostRun, HostState, JobKey, Maintenance, Name, ObjectKind, ObjectSpec, Order,
-    PlantedBug, Revision, State, Timestamp, UpdateRules,
+    Assignment, HostAction, HostRun, HostState, JobKey, Maintenance, Name, ObjectKind, ObjectSpec,
+    Order, PlantedBug, Revision, State, Timestamp, UpdateRules,
 };
 use std::{collections::BTreeMap, mem::replace, time::Duration};
 use storage::Failpoint;
@@ -267,6 +267,9 @@ pub(super) fn machine_orders(
         is_late,
         is_frozen: is_late && Maintenance::new(state, tenant, now).is_frozen(host),
         is_urgent: operation.is_some_and(|operation| operation.now),
+        has_admins_program: row.present_run().is_some_and(|run| {
+            matches!(run.action, HostAction::Upgrade(image) if state.is_admins_program(tenant, image))
+        }),
         download_bytes_per_second: state.download_rate_of(tenant, host).unwrap_or(0),
         kubernetes: operation
             .and_then(|own| api::convert::operation::kubernetes_order(state, (tenant, host), own)),

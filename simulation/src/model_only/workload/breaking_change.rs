@@ -198,6 +198,12 @@ impl ModelSimulation {
         {
             self.found_one(model::Caller::System, command);
         }
+        if kind == ChangeKind::Upgrade {
+            let (tenant, architectures) = (name(TENANT), Default::default());
+            let programs = model::HostPrograms { tenant, image: AGENT_IMAGE, architectures };
+            let set = InfrastructureCommand::SetPrograms(Some(programs));
+            self.found_one(model::Caller::System, Command::Infrastructure(Box::new(set)));
+        }
         self.run_steps(SETTLE_STEPS);
         let has_waves = !matches!(
             kind,

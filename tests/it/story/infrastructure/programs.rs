@@ -34,6 +34,26 @@ fn offered(cluster: &Cluster, node: usize) -> BTreeMap<String, String> {
     pairs.map(|(name, sha256)| (name.to_owned(), sha256.to_owned())).collect()
 }
 
+/// An operator upgrades only to the programs that are set. Not even an admin can name an operator's image.
+fn operator_chooses_no_program(cluster: &Cluster, pushed: &str) {
+    let (ann, server) = (cluster.root().join("ann"), cluster.client_addr(0));
+    cluster.cli(&["role", "bind", "ann", "operator", "--tenant", "acme"]).ok();
+    let as_ann = |words: &[&str]| cluster.run(&ann, &server, &[&["-t", "acme"], words].concat());
+    let own = release(cluster, "6.6.6", &["x86_64", "aarch64"]);
+    as_ann(&["image", "push", &own]).ok();
+    let to = |version| ["host", "upgrade", "till", "--to", version];
+    let store = ["kubernetes", "push", &format!("{own}/muster"), "--version", "v1.34.3"];
+    for (refused, reason) in [
+        (as_ann(&to("6.6.6")), "no admin has chosen"),
+        (run(cluster, &to("6.6.6")), "no admin has chosen"),
+        (as_ann(&to(pushed)), "only an admin can upgrade"),
+        (as_ann(&store), "only an admin stores"),
+    ] {
+        assert!(refused.code != 0 && refused.stderr.contains(reason), "{refused:?}");
+    }
+    as_ann(&to("1.0.0")).ok();
+}
+
 #[test]
 fn hosts_of_all_tenants_get_the_programs_that_an_admin_has_set() {
     let has_curl = Command::new("curl").arg("--version").output().is_ok();
@@ -77,6 +97,7 @@ fn hosts_of_all_tenants_get_the_programs_that_an_admin_has_set() {
         "{operation}"
     );
     assert_eq!(offered(&cluster, 0), before);
+    operator_chooses_no_program(&cluster, &pushed);
 
     let second = release(&cluster, "2.0.0", &["x86_64", "aarch64"]);
     run(&cluster, &["control", "set-programs", &second]).ok();
