@@ -268,6 +268,8 @@ pub struct Token {
     pub uses_left: u32,
     /// The person who created it, unless it is a sign-in.
     pub created_by: Added<1584, Option<Box<TokenCreator>>>,
+    /// The local operator who created it for another holder.
+    pub created_by_operator: Added<1878, Option<Name>>,
 }
 
 /// A control node as the state knows it.

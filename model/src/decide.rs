@@ -137,6 +137,7 @@ impl<'a> Decision<'a> {
     pub(crate) fn run(mut self, command: &Command) -> (State, Vec<Event>, Decided) {
         let reply = self.check_signed_in().and_then(|()| self.in_steps(command));
         if reply.is_ok() {
+            self.follow_roles();
             self.note_drift();
         }
         (self.state, self.events, reply)

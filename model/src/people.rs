@@ -4,6 +4,7 @@
 //! compared with those claims at each call. A person is never a local operator, whatever the names are.
 
 mod binding;
+mod creator;
 mod event;
 mod provider;
 
@@ -13,7 +14,7 @@ pub use event::PeopleEvent;
 pub use provider::{IdentityProvider, ProviderSpec};
 
 use crate::{
-    Caller, Name, Role, RoleBinding, State, Timestamp, Token, TokenKind,
+    Added, Caller, Name, Role, RoleBinding, State, Timestamp, Token, TokenKind,
     limits::{CI_SIGN_IN_MAX_MS, SIGN_IN_MAX_MS},
 };
 use serde::{Deserialize, Serialize};
@@ -83,7 +84,7 @@ pub struct PersonSignIn {
     pub ends_at: Timestamp,
 }
 
-/// The person who created a token. The token may outlast all sign-ins of that person.
+/// The person who created a token. The token may outlast all sign-ins of that person, but not the role.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TokenCreator {
     /// The identity provider.
@@ -92,6 +93,8 @@ pub struct TokenCreator {
     pub subject: String,
     /// The person's name at that time.
     pub name: String,
+    /// The claims of the person's last sign-in; `None` if that was below feature level 18.
+    pub claims: Added<1877, Option<Claims>>,
 }
 
 impl TokenCreator {

@@ -42,7 +42,15 @@ pub fn provider_to_proto(provider: &IdentityProvider) -> v1::IdentityProvider {
 
 /// The message of a join token, without the hash of its secret.
 pub fn token_to_proto(token: &Token) -> v1::Token {
-    let Token { meta, kind, expires_at, uses_left, created_by, secret_hash: _ } = token;
+    let Token {
+        meta,
+        kind,
+        expires_at,
+        uses_left,
+        created_by,
+        created_by_operator,
+        secret_hash: _,
+    } = token;
     let owner = match kind {
         TokenKind::Person(sign_in) => sign_in.person.name.clone(),
         TokenKind::Agent { tenant, .. } => tenant.to_string(),
@@ -54,7 +62,9 @@ pub fn token_to_proto(token: &Token) -> v1::Token {
         expires_at: Some(field::time(*expires_at)),
         uses_left: *uses_left,
         owner,
-        created_by: created_by.0.as_deref().map(TokenCreator::author).unwrap_or_default(),
+        created_by: (created_by.0.as_deref().map(TokenCreator::author))
+            .or_else(|| created_by_operator.0.as_ref().map(Name::to_string))
+            .unwrap_or_default(),
     }
 }
 

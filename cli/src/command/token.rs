@@ -48,7 +48,7 @@ pub enum Verb {
         /// Public id of the token
         #[arg(required_unless_present = "person", conflicts_with_all = ["person", "provider"])]
         id: Option<String>,
-        /// End all sign-ins of this owner, as `muster token list` shows it, or of this subject
+        /// End all sign-ins of this owner or subject, and the tokens that this person has created
         #[arg(long, value_name = "NAME")]
         person: Option<String>,
         /// End only the sign-ins through this identity provider
@@ -183,8 +183,15 @@ async fn revoke_person(
     if printer.output == Output::Name {
         return printer.list(ResourceKind::Token, &rows(&answer.revoked)?);
     }
-    let sign_ins = count(answer.revoked.len() as u64, "sign-in");
+    let (own, created): (Vec<v1::Token>, Vec<v1::Token>) =
+        answer.revoked.iter().cloned().partition(|token| token.created_by.is_empty());
+    let sign_ins = count(own.len() as u64, "sign-in");
     printer.text(&format!("{sign_ins} of {person} {}\n", session.done("ended")))?;
+    if !created.is_empty() {
+        let tokens = count(created.len() as u64, "token");
+        printer.text(&format!("{tokens} created by {person} {}:\n", session.done("ended")))?;
+        printer.list(ResourceKind::Token, &rows(&created)?)?;
+    }
     if rows(&answer.revoked)?.iter().any(|token| token["kind"]["person"]["use"] == "ci") {
         printer.say("warning: a CI job can log in again until you remove its role binding");
     }

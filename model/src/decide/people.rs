@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     Caller, Draft, Event, IdentityProvider, Name, PeopleBinding, PeopleEvent, Person, PersonSignIn,
-    PersonUse, ProviderSpec, Rejection, Reply, Scope, Token,
+    PersonUse, ProviderSpec, Rejection, Reply, Scope, Token, TokenKind,
     limits::{
         CI_SIGN_INS_MAX, CLAIMS_MAX_BYTES, IDENTITY_PROVIDERS_MAX, PROVIDER_SECRET_MAX_BYTES,
         PROVIDER_SIGN_INS_MAX, PROVIDER_TEXT_MAX_BYTES, SIGN_INS_MAX,
@@ -214,19 +214,52 @@ impl Decision<'_> {
         }
     }
 
-    /// Answers with the resource of each sign-in that has ended.
+    /// Ends the tokens whose creators have lost their role by this command. That is judged at its end, so a batch may
+    /// replace one binding by another.
+    pub(super) fn follow_roles(&mut self) {
+        let changes_roles = |event: &Event| {
+            matches!(
+                event,
+                Event::RoleBound { .. }
+                    | Event::RoleUnbound { .. }
+                    | Event::People(_)
+                    | Event::TokenCreated { kind: TokenKind::Person(_), .. }
+            )
+        };
+        if !self.is_before(18) && self.events.iter().any(changes_roles) {
+            self.end_tokens_beyond_roles();
+        }
+    }
+
+    /// Ends the tokens that their creators could no longer create.
+    pub(crate) fn end_tokens_beyond_roles(&mut self) {
+        let all = self.state.tokens.iter();
+        let ended = all.filter(|(_, token)| self.state.exceeds_its_creator(token));
+        for id in ended.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.end_token(&id);
+        }
+    }
+
+    /// Answers with the resource of each token that has ended. A binding of a group outlasts a person who leaves it, so
+    /// the tokens that the person has created end here.
     pub(super) fn revoke_person(&mut self, person: &str, provider: Option<&Name>) -> Decided {
         if let Some(provider) = provider {
             self.need_identity_provider(provider, "provider")?;
         }
-        let is_open =
-            |token: &&Token| token.kind.is_sign_in() && token.expires_at > self.context.time;
+        let is_open = |token: &&Token| {
+            (token.kind.is_sign_in() || token.created_by.is_some() && !self.is_before(18))
+                && token.expires_at > self.context.time
+        };
         let tokens = self.state.tokens_of_person(person, provider).into_iter().filter(is_open);
         let ids: Vec<Name> = tokens.map(|token| token.meta.name.clone()).collect();
         let mut replies = Vec::new();
         for id in ids {
             replies.push(Reply::Done { resource: format!("tokens/{id}"), changed: true });
-            self.emit(Event::TokenRevoked { id });
+            if self.state.tokens.get(&id).is_some_and(|token| !token.kind.is_sign_in()) {
+                self.end_token(&id);
+            } else {
+                self.emit(Event::TokenRevoked { id });
+            }
         }
         self.clear_tokens();
         Ok(Reply::Batch(replies))

@@ -2,8 +2,8 @@
 
 use super::StateWriter;
 use crate::{
-    Caller, ControlNode, ExtraRoles, Meta, Name, NodeId, PeopleSelector, Role, RoleBinding, Scope,
-    Timestamp, Token, TokenCreator, TokenKind, Uid,
+    Caller, ControlNode, ExtraRoles, Meta, Name, NodeId, PeopleSelector, Person, PersonUse, Role,
+    RoleBinding, Scope, Timestamp, Token, TokenCreator, TokenKind, Uid,
 };
 use std::sync::Arc;
 
@@ -55,6 +55,7 @@ impl StateWriter<'_> {
             provider: sign_in.person.provider.clone(),
             subject: sign_in.person.subject.clone(),
             name: sign_in.person.name.clone(),
+            claims: (!self.is_before(18)).then(|| sign_in.person.claims.clone()).into(),
         });
         let token = Token {
             meta: Meta::new(id.clone(), uid, self.context),
@@ -63,8 +64,46 @@ impl StateWriter<'_> {
             expires_at,
             uses_left,
             created_by: creator.map(Box::new).into(),
+            created_by_operator: self.local_creator(kind).into(),
         };
         self.state.tokens.put(id.clone(), token);
+        // The jobs of one repository share a subject, and differ in their claims.
+        if let Some(sign_in) = kind.as_person().filter(|own| own.used_by != PersonUse::Ci) {
+            self.renew_claims(&sign_in.person);
+        }
+    }
+
+    /// The operator on whose role a new token depends. An operator's own token has that operator's roles anyway.
+    fn local_creator(&self, kind: &TokenKind) -> Option<Name> {
+        let Caller::Operator(operator) = &self.context.caller else { return None };
+        let depends = !self.is_before(18)
+            && !kind.is_sign_in()
+            && kind.operator() != Some(operator)
+            && self.state.operator_may_create(operator, kind);
+        depends.then(|| operator.clone())
+    }
+
+    /// Lets the tokens that a person has created follow the claims of a new sign-in.
+    fn renew_claims(&mut self, person: &Person) {
+        if self.is_before(18) {
+            return;
+        }
+        let is_outdated = |creator: &TokenCreator| {
+            (&creator.provider, &creator.subject) == (&person.provider, &person.subject)
+                && creator.claims.0.as_ref() != Some(&person.claims)
+        };
+        let all = self.state.tokens.iter().map(|(_, token)| token);
+        let outdated: Vec<Token> = all
+            .filter(|token| token.created_by.0.as_deref().is_some_and(is_outdated))
+            .cloned()
+            .collect();
+        for mut token in outdated {
+            if let Some(creator) = &mut token.created_by.0 {
+                creator.claims.0 = Some(person.claims.clone());
+            }
+            token.meta.touch(self.context);
+            self.state.tokens.put(token.meta.name.clone(), token);
+        }
     }
 
     pub(super) fn change_node(

@@ -103,7 +103,7 @@ fn a_further_sign_in_ends_the_oldest_of_the_same_person_only() {
 }
 
 #[test]
-fn a_revoked_person_changes_nothing_and_the_created_tokens_are_known() {
+fn a_revoked_person_changes_nothing_and_the_created_tokens_end() {
     let mut state = state();
     must(&mut state, &sign_in("s1", "ann", PersonUse::Cli));
     let ann = state.person_caller(&name("s1")).unwrap();
@@ -111,8 +111,43 @@ fn a_revoked_person_changes_nothing_and_the_created_tokens_are_known() {
     assert_eq!(ask(&mut state, ann.clone(), &api("early")), None);
     must(&mut state, &Command::RevokePerson { person: "ann".to_owned(), provider: None });
     assert_eq!(ask(&mut state, ann, &api("late")).as_deref(), Some("SIGN_IN_ENDED"));
-    let left = state.tokens_of_person("ann@example.com", None);
-    assert_eq!(left.iter().map(|row| row.meta.name.as_str()).collect::<Vec<_>>(), ["early"]);
+    assert_eq!(state.tokens.len(), 0);
+}
+
+#[test]
+fn a_token_ends_with_the_binding_or_the_claims_of_its_creator() {
+    let unbind = Command::UnbindRole { operator: name("company"), scope: Scope::Cluster };
+    let bind = |own: &str, role: Role, project: &str| {
+        let claims = [("project_id".to_owned(), project.to_owned())].into();
+        Command::BindPeople(Box::new(PeopleBinding {
+            name: name(own),
+            scope: Scope::Cluster,
+            role,
+            more_roles: Default::default(),
+            people: PeopleSelector { provider: name("company"), claims },
+        }))
+    };
+    let mut moved = sign_in("s2", "ann", PersonUse::Browser);
+    if let Command::CreateToken { kind: TokenKind::Person(own), .. } = &mut moved {
+        own.person.claims = [("project_id".to_owned(), ["8".to_owned()].into())].into();
+    }
+    for (commands, stays) in [
+        (vec![bind("others", Role::Admin, "8"), unbind.clone()], false),
+        (vec![bind("company", Role::Operator, "7")], false),
+        (vec![bind("others", Role::Viewer, "8"), moved], false),
+        (vec![Command::DeleteProvider { name: name("company") }], false),
+        (vec![unbind, bind("renamed", Role::Admin, "7")], true),
+        (vec![Command::RevokeToken { id: name("s1") }, bind("others", Role::Viewer, "8")], true),
+    ] {
+        let mut state = state();
+        must(&mut state, &sign_in("s1", "ann", PersonUse::Cli));
+        let ann = state.person_caller(&name("s1")).unwrap();
+        let api = token("api", TokenKind::Api { name: name("robot") });
+        assert_eq!(ask(&mut state, ann, &api), None);
+        let batch = Command::Batch(commands);
+        must(&mut state, &batch);
+        assert_eq!(state.tokens.contains(&name("api")), stays, "{batch:?}");
+    }
 }
 
 #[test]

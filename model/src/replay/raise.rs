@@ -97,6 +97,7 @@ impl Decision<'_> {
         }
         if begins(18) {
             self.note_host_folders();
+            self.end_tokens_beyond_roles();
         }
     }
 

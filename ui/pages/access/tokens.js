@@ -61,6 +61,10 @@ async function endAll({ owner, kind }) {
   const request = kind.person ? { person: kind.person.subject, provider: kind.person.provider } : { person: owner };
   const plan = await call("Tokens/RevokePerson", { ...request, validate_only: true }).catch((error) => toast(`Nothing has ended: ${details(error).message}.`));
   if (!plan) return;
+  /** @param {v1.Token[]} tokens */
+  const signIns = (tokens) => tokens.filter((own) => !own.created_by);
+  /** @param {v1.Token[]} tokens */
+  const created = (tokens) => tokens.filter((own) => own.created_by);
   const stay = "These tokens stay valid until you revoke them:";
   perform({
     title: `End all sign-ins of ${owner}`,
@@ -72,13 +76,14 @@ async function endAll({ owner, kind }) {
         "Their open pages, terminals and forwards close too. ",
         kind.person && `To prevent a new sign-in, remove ${kind.person.use === "ci" ? "the job's role binding" : "the person at the provider"} first.`,
       ),
-      listed("These sign-ins end:", plan.revoked),
+      listed("These sign-ins end:", signIns(plan.revoked)),
+      listed("These tokens end too:", created(plan.revoked)),
       listed(stay, plan.remaining),
       command(muster("token", "revoke", `--person=${request.person}`, request.provider && `--provider=${request.provider}`)),
     ],
     async run() {
       const { revoked, remaining } = await call("Tokens/RevokePerson", { ...request, request_id: requestId() });
-      return [h("p", null, `${count(revoked.length, "sign-in")} of ${owner} ended.`), listed(stay, remaining)];
+      return [h("p", null, `${count(signIns(revoked).length, "sign-in")} of ${owner} ended.`), listed("These tokens have ended:", created(revoked)), listed(stay, remaining)];
     },
   });
 }
