@@ -8,6 +8,7 @@ use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use serde_json::Value;
 
 const SIGNATURE_ANNOTATION: &str = "dev.cosignproject.cosign/signature";
+const PREDICATE_ANNOTATION: &str = "dev.sigstore.bundle.predicateType";
 const SIMPLE_SIGNING: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
 const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
 const IN_TOTO: &str = "application/vnd.in-toto+json";
@@ -21,6 +22,17 @@ pub fn is_signature(layer: &Value) -> bool {
     layer["mediaType"]
         .as_str()
         .is_some_and(|kind| kind == SIMPLE_SIGNING || kind.starts_with(BUNDLE))
+}
+
+/// Whether a manifest, or its entry in a list of referrers, says that it is a signature; `None` if it does not tell.
+/// Some clients write the type of the empty configuration there.
+pub fn claims_signature(manifest: &Value) -> Option<bool> {
+    if let Some(predicate) = manifest["annotations"][PREDICATE_ANNOTATION].as_str() {
+        return Some(predicate == SIGN_PREDICATE);
+    }
+    let kind = manifest["artifactType"].as_str().filter(|kind| !kind.is_empty())?;
+    let may_sign = ["sigstore", "cosign", "vnd.oci.", "vnd.docker."];
+    (!may_sign.iter().any(|word| kind.contains(word))).then_some(false)
 }
 
 /// Whether a layer is a signature of the image with this digest. `key` is a `SubjectPublicKeyInfo` of P-256 in Base64.

@@ -224,6 +224,15 @@ impl Decision<'_> {
         }
     }
 
+    /// Applies the stored rules for signatures to the images that they cover from feature level 18 on.
+    pub(crate) fn review_signatures(&mut self) {
+        let all = self.state.tenants.iter().map(|(tenant, _)| tenant.clone());
+        let strict = all.filter(|tenant| !self.state.policy(tenant).signed_by.is_empty());
+        for tenant in strict.collect::<Vec<_>>() {
+            self.review_deployments(&tenant, None);
+        }
+    }
+
     /// Lets held clusters and waves go on, and renews flags, after a change of certificates or rules. With a
     /// product only its deployments are looked at.
     pub(super) fn review_deployments(&mut self, tenant: &Name, product: Option<&Name>) {

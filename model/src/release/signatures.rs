@@ -2,6 +2,8 @@
 //!
 //! Control nodes verify signatures, and store the keys that have signed an image with it. The gate reads only that fact.
 
+mod spelling;
+
 use crate::{
     ContentName, Deployment, DeploymentSpec, Digest, DriverKind, Image, Name, Package, Policy,
     Rejection, Repository, State, decide::check, limits::SIGNATURE_RULES_MAX, rejection::Code,
@@ -40,19 +42,17 @@ impl SignatureRule {
     pub fn key_ids(&self) -> impl Iterator<Item = String> {
         self.keys.iter().filter_map(|pem| key_id(pem))
     }
+}
 
-    /// Whether it is meant for an image with these names. A name may be written without Docker Hub or the tenant.
-    fn covers(&self, tenant: &Name, names: &BTreeSet<String>) -> bool {
-        let own = format!("{tenant}/");
-        let optional = ["", "docker.io/", "docker.io/library/", &own];
-        self.images.iter().map(|prefix| prefix.trim_end_matches('*')).any(|prefix| {
-            // The copy of an image has a dash before the port of its registry.
-            let of_copy = prefix.replace(':', "-");
-            let all = names.iter().flat_map(|name| optional.map(|part| name.strip_prefix(part)));
-            prefix.is_empty()
-                || all.flatten().any(|name| name.starts_with(prefix) || name.starts_with(&of_copy))
-        })
-    }
+/// Whether a prefix is meant for an image with these names. A name may be written without Docker Hub or the tenant.
+fn covers(prefix: &str, tenant: &Name, names: &BTreeSet<String>) -> bool {
+    let own = format!("{tenant}/");
+    let optional = ["", "docker.io/", "docker.io/library/", &own];
+    // The copy of an image has a dash before the port of its registry.
+    let of_copy = prefix.replace(':', "-");
+    let all = names.iter().flat_map(|name| optional.map(|part| name.strip_prefix(part)));
+    prefix.is_empty()
+        || all.flatten().any(|name| name.starts_with(prefix) || name.starts_with(&of_copy))
 }
 
 /// A prefix that can match no name would require nothing, and nobody would notice.
@@ -118,14 +118,6 @@ impl fmt::Display for UnsignedImage {
     }
 }
 
-impl Policy {
-    /// The keys of which one has to sign an image with these names; none if it needs no signature.
-    pub fn keys_for(&self, tenant: &Name, names: &BTreeSet<String>) -> BTreeSet<String> {
-        let rules = self.signed_by.iter().filter(|rule| rule.covers(tenant, names));
-        rules.flat_map(SignatureRule::key_ids).collect()
-    }
-}
-
 impl Package {
     /// The images of its programs and migrations, and those that it carries for the pods of charts.
     fn program_images(&self) -> impl Iterator<Item = Digest> {
@@ -140,6 +132,23 @@ impl Package {
 }
 
 impl State {
+    /// The keys of which one has to sign an image with these names; none if it needs no signature.
+    pub fn keys_for(
+        &self,
+        tenant: &Name,
+        policy: &Policy,
+        names: &BTreeSet<String>,
+    ) -> BTreeSet<String> {
+        let names = self.spellings(tenant, names);
+        let applies = |prefix: &str| {
+            covers(prefix, tenant, &names)
+                || !self.is_before(18) && covers(&spelling::plain_prefix(prefix), tenant, &names)
+        };
+        let rules = (policy.signed_by.iter())
+            .filter(|rule| rule.images.iter().any(|prefix| applies(prefix.trim_end_matches('*'))));
+        rules.flat_map(SignatureRule::key_ids).collect()
+    }
+
     /// The names of an image. One that an earlier release registered has those of the repositories that contain it.
     pub fn names_of_image(&self, tenant: &Name, image: &Image) -> BTreeSet<String> {
         if !image.parts.names.is_empty() {
@@ -170,7 +179,7 @@ impl State {
                 && image.parts.containers.is_none()
         })?;
         let names = self.names_of_image(tenant, image);
-        let keys = policy.keys_for(tenant, &names);
+        let keys = self.keys_for(tenant, policy, &names);
         (!keys.is_empty() && keys.is_disjoint(&image.parts.signers)).then(|| UnsignedImage {
             digest,
             name: names.into_iter().max_by_key(String::len).unwrap_or_default(),
@@ -232,16 +241,58 @@ mod tests {
         }
     }
 
+    fn applies(level: u32, prefix: &str, name: &str) -> bool {
+        let mut state = State::default();
+        state.globals.feature_level = level;
+        let id = format!("{KEY_PREFIX}{}==", "A".repeat(KEY_BYTES - KEY_PREFIX.len() - 2));
+        let key = format!("-----BEGIN PUBLIC KEY-----{id}-----END PUBLIC KEY-----");
+        let mut policy = Policy::default();
+        policy.signed_by.push(SignatureRule { images: vec![prefix.to_owned()], keys: vec![key] });
+        !state.keys_for(&Name::new("acme").unwrap(), &policy, &[name.to_owned()].into()).is_empty()
+    }
+
     #[test]
     fn prefix_may_leave_out_docker_hub_and_the_tenant() {
-        let covers = |prefix: &str, name: &str| {
-            let rule = SignatureRule { images: vec![prefix.to_owned()], keys: Vec::new() };
-            rule.covers(&Name::new("acme").unwrap(), &[name.to_owned()].into())
-        };
+        let covers = |prefix: &str, name: &str| applies(18, prefix, name);
         assert!(covers("nginx", "docker.io/library/nginx") && covers("shop/*", "acme/shop/till"));
         assert!(covers("a.example:5000/web", "a.example-5000/web"));
         assert!(
             !covers("shop/", "a.example/shop/till") && !covers("acme/", "docker.io/library/web")
         );
+    }
+
+    #[test]
+    fn each_spelling_of_a_registry_covers_all_others_and_no_further_registry() {
+        let registries = [
+            "docker.io index.docker.io registry-1.docker.io registry.hub.docker.com docker.io:443",
+            "a.example a.example:443 a.example. a.example.:0443 a.example:80",
+            "a.example:5000 a.example.:5000 a.example:05000",
+            "a.example.org",
+        ];
+        let all = Vec::from_iter(
+            registries
+                .iter()
+                .enumerate()
+                .flat_map(|(number, hosts)| hosts.split(' ').map(move |host| (number, host))),
+        );
+        for (of_rule, rule) in &all {
+            for (of_image, host) in &all {
+                for host in [(*host).to_owned(), host.to_uppercase()] {
+                    for (prefix, path) in [("", "web"), ("web", "web"), ("shop/*", "shop/web")] {
+                        let (prefix, name) = (format!("{rule}/{prefix}"), format!("{host}/{path}"));
+                        assert_eq!(
+                            applies(18, &prefix, &name),
+                            of_rule == of_image,
+                            "{prefix} {name}"
+                        );
+                    }
+                }
+            }
+        }
+        assert!(applies(18, "index.docker.io/nginx", "docker.io/library/nginx"));
+        assert!(applies(18, "library/nginx", "Docker.io:443/nginx"));
+        assert!(applies(18, "index.docker.io", "docker.io/vendor/till"));
+        assert!(!applies(18, "a.example:443", "a.example.org/web"));
+        assert!(!applies(17, "index.docker.io/vendor/", "docker.io/vendor/till"));
     }
 }

@@ -98,6 +98,7 @@ impl Decision<'_> {
         if begins(18) {
             self.note_host_folders();
             self.end_tokens_beyond_roles();
+            self.review_signatures();
         }
     }
 

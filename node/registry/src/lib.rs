@@ -137,6 +137,7 @@ struct Inner {
     /// Images that are being copied from other registries, by tenant and name.
     pulls: Mutex<BTreeMap<String, pull::Pull>>,
     manifests: Mutex<manifests::RecentManifests>,
+    searched: signatures::Searched,
     helpers: upstream::Helpers,
     programs: tokio::sync::Mutex<Option<programs::Attempt>>,
     tasks: TaskTracker,
@@ -175,6 +176,7 @@ impl Artifacts {
             collected: Mutex::default(),
             pulls: Mutex::default(),
             manifests: Mutex::default(),
+            searched: signatures::Searched::default(),
             helpers: upstream::Helpers::new(&config.credential_helpers),
             programs: tokio::sync::Mutex::default(),
             tasks: TaskTracker::new(),

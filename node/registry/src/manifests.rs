@@ -28,12 +28,12 @@ pub(crate) type Fetched = (Bytes, String);
 pub(crate) struct RecentManifests(VecDeque<(Name, Digest, Bytes)>);
 
 impl RecentManifests {
-    fn get(&self, tenant: &Name, digest: &Digest) -> Option<Bytes> {
+    pub(crate) fn get(&self, tenant: &Name, digest: &Digest) -> Option<Bytes> {
         let found = self.0.iter().find(|(of, own, _)| of == tenant && own == digest);
         found.map(|(_, _, text)| text.clone())
     }
 
-    fn add(&mut self, tenant: &Name, digest: Digest, text: Bytes) {
+    pub(crate) fn add(&mut self, tenant: &Name, digest: Digest, text: Bytes) {
         self.0.retain(|(of, own, _)| of != tenant || *own != digest);
         self.0.push_back((tenant.clone(), digest, text));
         while self.0.len() > RECENT_MAX

@@ -3,10 +3,11 @@
 //! That happens when an image is resolved, when the gate rejects it, and from time to time while it is in use. Signatures
 //! are looked for in all repositories of the tenant, and in the registries from which the image has come.
 
-use super::{
-    Artifacts, ImageDescription,
-    upstream::{Upstream, UpstreamError, UpstreamLocation},
-};
+mod remote;
+
+pub(crate) use remote::Searched;
+
+use super::{Artifacts, ImageDescription, upstream::UpstreamLocation};
 use artifact::Reference;
 use consensus::Ledger;
 use identity::cosign;
@@ -14,6 +15,7 @@ use model::{
     Blob, ContentDigest, ContentName, ContentValue, Digest, DriverKind, Name, ObjectKind,
     ObjectSpec, Repository, State, retry::Backoff,
 };
+use remote::RemoteSearch;
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,10 +23,8 @@ use std::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-/// Most manifests that are read for one image in one place, and most layers of each.
-const CANDIDATES_MAX: usize = 100;
 const SIGNATURE_BYTES_MAX: u64 = 256 << 10;
-/// The longest search in another registry.
+/// The longest search in another registry. The next one continues it.
 const SEARCH_MAX: Duration = Duration::from_secs(10);
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 const BACKOFF: Backoff = Backoff::new(CHECK_EVERY, Duration::from_secs(300));
@@ -44,10 +44,10 @@ impl Search {
         [format!("{tag}.sig"), tag]
     }
 
-    fn verify(&mut self, layer: &Value, content: &[u8]) {
+    /// The keys with which a layer signs the image.
+    fn signers_of(&self, layer: &Value, content: &[u8]) -> BTreeSet<String> {
         let keys = self.keys.iter();
-        let signers = keys.filter(|key| cosign::has_signed(key, &self.image, (layer, content)));
-        self.signers.extend(signers.cloned());
+        keys.filter(|key| cosign::has_signed(key, &self.image, (layer, content))).cloned().collect()
     }
 }
 
@@ -61,7 +61,7 @@ fn entries(document: &[u8], list: &str) -> Vec<(Value, artifact::Digest)> {
         let digest = entry["digest"].as_str()?.parse().ok()?;
         Some((entry, digest))
     });
-    with_digest.take(CANDIDATES_MAX).collect()
+    with_digest.collect()
 }
 
 fn signature_layers(manifest: &[u8]) -> impl Iterator<Item = (Value, artifact::Digest)> + use<> {
@@ -134,7 +134,7 @@ impl Artifacts {
     /// Looks for signatures, unless the image needs none or has one.
     async fn add_signers(&self, tenant: &Name, described: &mut ImageDescription) -> Option<String> {
         let (ledger, parts) = (&self.inner.context.ledger, &mut described.parts);
-        let keys = ledger.read(|state| state.policy(tenant)).keys_for(tenant, &parts.names);
+        let keys = ledger.read(|state| state.keys_for(tenant, &state.policy(tenant), &parts.names));
         if keys.is_empty() || !keys.is_disjoint(&parts.signers) {
             return None;
         }
@@ -154,9 +154,16 @@ impl Artifacts {
             let Some(reference) = upstream.filter(|_| search.signers.is_empty()) else { continue };
             let failure = match self.upstream(tenant, &reference) {
                 Ok((upstream, _)) => {
-                    match timeout(SEARCH_MAX, search_upstream(&upstream, &mut search)).await {
-                        Ok(result) => result.err().map(|error| error.to_string()),
-                        Err(_) => Some("its registry has not answered in time".to_owned()),
+                    let memory = (&self.inner.manifests, &self.inner.searched);
+                    let remote = RemoteSearch::new(tenant, &upstream, &search, memory);
+                    let found = timeout(SEARCH_MAX, Box::pin(remote.run())).await;
+                    match found {
+                        Ok(Ok(signers)) => {
+                            search.signers = signers;
+                            None
+                        }
+                        Ok(Err(error)) => Some(error.to_string()),
+                        Err(_) => Some("its registry is slow: repeat this to continue".to_owned()),
                     }
                 }
                 Err(status) => Some(status.message().to_owned()),
@@ -170,11 +177,12 @@ impl Artifacts {
 
     async fn search_stored(&self, tenant: &Name, search: &mut Search) {
         let state = self.inner.context.ledger.read(State::clone);
-        for blob in stored_candidates(&state, tenant, search).into_iter().take(CANDIDATES_MAX) {
+        for blob in stored_candidates(&state, tenant, search) {
             let Ok(manifest) = self.whole_content(tenant, blob).await else { continue };
             for (layer, digest) in signature_layers(&manifest) {
                 if let Some(content) = Box::pin(self.known_document(tenant, digest)).await {
-                    search.verify(&layer, &content);
+                    let signers = search.signers_of(&layer, &content);
+                    search.signers.extend(signers);
                 }
             }
         }
@@ -253,56 +261,4 @@ fn unsigned_in_use(state: &State) -> BTreeSet<Wanted> {
         }
     }
     found
-}
-
-/// An answer that only says that there is no such thing is no error.
-fn if_there<T>(answer: Result<T, UpstreamError>) -> Result<Option<T>, UpstreamError> {
-    match answer {
-        Err(
-            UpstreamError::Missing(_) | UpstreamError::Absent(_) | UpstreamError::Denied { .. },
-        ) => Ok(None),
-        answer => answer.map(Some),
-    }
-}
-
-/// The types in a list of referrers are not trusted to tell signatures: some clients write that of an empty configuration.
-async fn search_upstream(upstream: &Upstream, search: &mut Search) -> Result<(), UpstreamError> {
-    let mut documents = Vec::new();
-    for tag in search.tags() {
-        documents.extend(if_there(upstream.manifest(&tag).await)?.map(|(text, _)| text.to_vec()));
-    }
-    // A registry without this API may answer with any error, so one counts only if nothing is found.
-    let mut result = Ok(());
-    for list in upstream.referrers(&search.image).await {
-        match if_there(list) {
-            Ok(list) => documents.extend(list),
-            Err(error) => result = Err(error),
-        }
-    }
-    let listed = documents.iter().flat_map(|index| entries(index, "manifests"));
-    let listed = BTreeSet::from_iter(listed.map(|(_, digest)| digest));
-    for manifest in &documents {
-        search_manifest(upstream, manifest, search).await?;
-    }
-    for digest in listed.into_iter().take(CANDIDATES_MAX) {
-        if search.signers.is_empty()
-            && let Some((manifest, _)) = if_there(upstream.manifest(&digest.to_string()).await)?
-        {
-            search_manifest(upstream, &manifest, search).await?;
-        }
-    }
-    result
-}
-
-async fn search_manifest(
-    upstream: &Upstream,
-    manifest: &[u8],
-    search: &mut Search,
-) -> Result<(), UpstreamError> {
-    for (layer, digest) in signature_layers(manifest) {
-        if let Some(response) = if_there(upstream.blob(&digest, 0).await)? {
-            search.verify(&layer, &upstream.document(response).await?);
-        }
-    }
-    Ok(())
 }

@@ -30,10 +30,10 @@ const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, \
     application/vnd.oci.image.manifest.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json";
-/// Most pages of a list of tags.
-const TAG_PAGES_MAX: usize = 200;
-/// Most memory for the tags of a repository, in bytes.
-const TAGS_BYTES_MAX: usize = 8 << 20;
+/// Most pages of a list of tags or referrers.
+const PAGES_MAX: usize = 200;
+/// Most memory for such a list, in bytes.
+const LIST_BYTES_MAX: usize = 8 << 20;
 
 /// Why another registry did not send something.
 #[derive(Debug, thiserror::Error)]
@@ -187,26 +187,52 @@ impl Upstream {
         Ok((text.into(), kind.unwrap_or_default()))
     }
 
-    /// The indexes of the manifests that are about an image. A mirror may list fewer than its registry.
-    pub(crate) async fn referrers(&self, image: &str) -> Vec<Result<Vec<u8>, UpstreamError>> {
-        let (path, mut lists) = (format!("referrers/{image}"), Vec::new());
-        for endpoint in self.mirror.iter().chain([&self.origin]) {
-            lists.push(match endpoint.get(&path, headers(MANIFESTS, 0)).await {
-                Ok(response) => self.document(response).await,
-                Err(error) => Err(error),
-            });
+    /// The mirror, and then the registry. A mirror may know fewer signatures.
+    pub(crate) fn endpoints(&self) -> Vec<&Endpoint> {
+        self.mirror.iter().chain([&self.origin]).collect()
+    }
+
+    /// The manifest under a tag that may accompany an image. Its absence costs no pull at a server that answers `HEAD`
+    /// for the image.
+    pub(crate) async fn companion(
+        &self,
+        endpoint: &Endpoint,
+        (tag, image): (&str, &str),
+        is_known: &(impl Fn(Digest) -> bool + Sync),
+    ) -> Result<ManifestAnswer, UpstreamError> {
+        let [of_tag, of_image] = [tag, image].map(|reference| format!("manifests/{reference}"));
+        let lacks_tag = endpoint.head(&of_tag, headers(MANIFESTS, 0)).await?.is_none();
+        if lacks_tag && endpoint.head(&of_image, headers(MANIFESTS, 0)).await?.is_some() {
+            return Err(UpstreamError::Missing(self.registry().to_owned()));
         }
-        lists
+        self.changed_at(endpoint, tag, is_known).await
+    }
+
+    /// The pages of the index of the manifests that are about an image.
+    pub(crate) async fn referrers(
+        &self,
+        endpoint: &Endpoint,
+        image: &str,
+    ) -> Result<Vec<Vec<u8>>, UpstreamError> {
+        let (mut pages, mut bytes, mut path) = (Vec::new(), 0, format!("referrers/{image}"));
+        while pages.len() < PAGES_MAX && bytes <= LIST_BYTES_MAX {
+            let response = endpoint.get(&path, headers(MANIFESTS, 0)).await?;
+            let next = next_page(&response);
+            let page = self.document(response).await?;
+            bytes += page.len();
+            pages.push(page);
+            let Some(query) = next else { break };
+            path = format!("referrers/{image}?{query}");
+        }
+        Ok(pages)
     }
 
     /// The tags of the repository.
     pub(crate) async fn tags(&self) -> Result<Vec<String>, UpstreamError> {
         let (mut tags, mut query) = (Vec::new(), "n=1000".to_owned());
-        for _ in 0..TAG_PAGES_MAX {
+        for _ in 0..PAGES_MAX {
             let response = self.get(&format!("tags/list?{query}"), ("application/json", 0)).await?;
-            let link = response.headers().get(LINK).and_then(|header| header.to_str().ok());
-            let next =
-                link.and_then(|link| Some(link.split_once('?')?.1.split_once('>')?.0.to_owned()));
+            let next = next_page(&response);
             let page = artifact::container::json(&self.document(response).await?);
             let page: serde_json::Value = page.map_err(|error| UpstreamError::Failed {
                 registry: self.registry().to_owned(),
@@ -214,7 +240,7 @@ impl Upstream {
             })?;
             let listed = page["tags"].as_array().into_iter().flatten();
             tags.extend(listed.filter_map(|tag| tag.as_str().map(str::to_owned)));
-            if tags.iter().map(|tag: &String| 32 + tag.len()).sum::<usize>() > TAGS_BYTES_MAX {
+            if tags.iter().map(|tag: &String| 32 + tag.len()).sum::<usize>() > LIST_BYTES_MAX {
                 break;
             }
             let Some(next) = next else { return Ok(tags) };
@@ -260,6 +286,12 @@ impl Upstream {
         }
         self.origin.get(path, headers(accept, offset)).await
     }
+}
+
+/// The query of the next page of a list.
+fn next_page(response: &Response) -> Option<String> {
+    let link = response.headers().get(LINK)?.to_str().ok()?;
+    Some(link.split_once('?')?.1.split_once('>')?.0.to_owned())
 }
 
 fn headers(accept: &str, offset: u64) -> Headers {
