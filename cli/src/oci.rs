@@ -317,6 +317,12 @@ impl RemoteRepository {
             .unwrap_or_default();
         let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         let remedy = match status {
+            _ if is_denied
+                && self.is_builtin
+                && self.name.ends_with(artifact::distribution::REPOSITORY) =>
+            {
+                "this needs the role admin in the tenant"
+            }
             _ if is_denied && self.is_builtin => {
                 "pushing needs the role publisher in the tenant, and deleting the role operator"
             }
