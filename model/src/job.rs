@@ -6,6 +6,7 @@ mod current;
 pub(crate) mod deferral;
 pub(crate) mod download;
 pub(crate) mod ending;
+mod exec;
 pub(crate) mod failures;
 mod fallback;
 pub(crate) mod feasible;
@@ -20,6 +21,7 @@ mod unreported;
 pub(crate) mod update;
 
 pub use current::{CurrentState, JobError, ReportNumber};
+pub use exec::ExecRecord;
 
 use crate::{
     Added, Assignment, ChartCleanup, Digest, DriverKind, Name, OnDisconnect, PortNumbers, Process,
@@ -210,19 +212,6 @@ pub struct HeldUpdate {
 impl HeldUpdate {
     /// Its reason in a job's status.
     pub const REASON: &str = "UPDATE_HELD";
-}
-
-/// A command that somebody ran in a job. The journal has them all.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ExecRecord {
-    /// When it began.
-    pub at: Timestamp,
-    /// The caller, such as `operator:ann`.
-    pub by: String,
-    /// The host of the copy.
-    pub host: Name,
-    /// The command, as in a shell; cut if it is long.
-    pub command: String,
 }
 
 /// One copy of a job on one host: `scheduled` is the host's order, `current` its last report.

@@ -80,7 +80,8 @@ fn trouble_to_proto(trouble: &JobProblem) -> v1::Trouble {
 }
 
 fn exec_to_proto(record: &ExecRecord) -> v1::ExecRecord {
-    let ExecRecord { at, by, host, command } = record.clone();
+    let ExecRecord { at, by, host, command: _ } = record.clone();
+    let command = record.program();
     v1::ExecRecord { at: Some(field::time(at)), by, host: host.to_string(), command }
 }
 

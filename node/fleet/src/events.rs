@@ -72,7 +72,7 @@ fn job(key: &JobKey, before: Option<&Job>, after: &Job) -> Option<String> {
         .as_deref()
         .filter(|_| before.is_none_or(|row| row.last_exec != after.last_exec))
     {
-        return Some(format!("command run on {}: {}", run.host, run.command));
+        return Some(format!("command run on {}: {}", run.host, run.program()));
     }
     // The restart of a deployment reaches a job at a later revision than that of its request.
     if let Some(copy) = after.placements.iter().rfind(|copy| *copy.restarted == after.revision) {

@@ -9,15 +9,12 @@ use api::{
     v1::{self, exec_server::Exec as Service, peer_relay_client::PeerRelayClient},
 };
 use futures::{StreamExt, future, stream};
-use model::{Command, NodeId};
+use model::{Command, ExecRecord, NodeId};
 use node_core::{grpc_status::rejected, rows::HostKey};
 use node_sessions::{ExecInputs, Sessions};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming, transport::Channel};
-
-/// Most bytes of a command that the log records.
-const COMMAND_BYTES_MAX: usize = 800;
 
 /// The service.
 pub(crate) struct Exec(pub(crate) Sessions);
@@ -65,8 +62,7 @@ impl Service for Exec {
             pods::check(context, &key, asked.pod.as_ref())?;
         }
         // Recorded first: no command runs that nobody knows about.
-        let command = recorded(&with_flags(&asked));
-        let command = Command::ExecJob { key, host: host.1.clone(), command };
+        let command = Command::ExecJob { key, host: host.1.clone(), command: recorded(&asked) };
         context.decided(call.caller.clone(), None, command, call.deadline).await?;
         asked.host = Some(host.1.to_string());
         // The input ends with the output, so that nobody types on who may not any more.
@@ -81,31 +77,13 @@ impl Service for Exec {
     }
 }
 
-/// The command behind the flags that say where it runs, and as whom.
-fn with_flags(asked: &v1::ExecInput) -> Vec<String> {
+/// The program behind the flags that say where it runs, and as whom.
+fn recorded(asked: &v1::ExecInput) -> String {
     let v1::PodContainer { pod, container, .. } = asked.pod.clone().unwrap_or_default();
-    let flags = [("--user", asked.user.clone()), ("--pod", pod), ("--container", container)];
-    let given = flags.into_iter().filter(|(_, value)| !value.is_empty());
-    given.flat_map(|(flag, value)| [flag.to_owned(), value]).chain(asked.command.clone()).collect()
-}
-
-/// The command as the log records it: quoted, without line breaks, and cut with its length and digest.
-fn recorded(command: &[String]) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@%+".contains(c);
-    let quoted = command.iter().map(|word| {
-        if !word.is_empty() && word.chars().all(is_plain) {
-            word.clone()
-        } else {
-            format!("{word:?}")
-        }
-    });
-    let text = quoted.collect::<Vec<_>>().join(" ");
-    if text.len() <= COMMAND_BYTES_MAX {
-        return text;
-    }
-    let begin = &text[..text.floor_char_boundary(COMMAND_BYTES_MAX)];
-    let digest = artifact::Digest::of(text.as_bytes());
-    format!("{begin}... ({} bytes, {digest})", text.len())
+    let values = [asked.user.as_str(), pod.as_str(), container.as_str()];
+    let given = ExecRecord::FLAGS.into_iter().zip(values).filter(|(_, value)| !value.is_empty());
+    let flags = given.flat_map(|(flag, value)| [flag, value]);
+    ExecRecord::program_of(flags.chain(asked.command.first().map(String::as_str)))
 }
 
 type Output = BoxStream<'static, Result<v1::ExecOutput, Status>>;
@@ -158,15 +136,18 @@ async fn relay(node: Channel, mut input: ExecInputs) -> Result<Output, Status> {
 
 #[cfg(test)]
 mod tests {
-    use super::recorded;
+    use super::*;
 
     #[test]
-    fn recorded_command_shows_its_words_and_hides_nothing() {
-        let words = |list: &[&str]| list.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
-        assert_eq!(recorded(&words(&["ls", "-l", "/a b", "x\ny"])), r#"ls -l "/a b" "x\ny""#);
-        let long = format!("{}rm", " ".repeat(2_000));
-        let (one, other) =
-            (recorded(&words(&["sh", "-c", &long])), recorded(&words(&["sh", &long])));
-        assert!(one.len() < 1_000 && one.contains("(2010 bytes, sha256:") && one != other, "{one}");
+    fn only_the_program_is_recorded_and_shown() {
+        let record = |user: &str, words: &[&str]| {
+            let command = words.iter().map(|word| (*word).to_owned()).collect();
+            recorded(&v1::ExecInput { user: user.to_owned(), command, ..Default::default() })
+        };
+        assert_eq!(record("root", &["mysql", "-phunter2"]), "--user root mysql");
+        assert_eq!(record("", &["PASSWORD=hunter2", "psql"]), "");
+        assert_eq!(record("", &["psql -p hunter2"]), "");
+        let stored = "--pod db-0 /bin/sh -c \"echo hunter2\"";
+        assert_eq!(ExecRecord::program_of(stored.split(' ')), "--pod db-0 /bin/sh");
     }
 }

@@ -8,10 +8,10 @@ mod catalog;
 use super::entry::{Entry, Verdict};
 use catalog::catalog;
 use model::{
-    Command, CommitInfo, DeploymentSpec, Draft, ForwardTarget, InfrastructureCommand, JobKey, Name,
-    ObjectKind, ObjectSpec, PeopleBinding, PortForward, REASON_ANNOTATION, ReleaseCommand,
-    Repository, Role, Scope, SourceCommand, SourceStep, TaskCommand, TaskOwner, VolumeCommand,
-    VolumeKey,
+    Command, CommitInfo, DeploymentSpec, Draft, ExecRecord, ForwardTarget, InfrastructureCommand,
+    JobKey, Name, ObjectKind, ObjectSpec, PeopleBinding, PortForward, REASON_ANNOTATION,
+    ReleaseCommand, Repository, Role, Scope, SourceCommand, SourceStep, TaskCommand, TaskOwner,
+    VolumeCommand, VolumeKey,
 };
 use std::{fmt::Display, iter::once};
 
@@ -109,13 +109,11 @@ fn job(action: &str, key: &JobKey) -> Entry {
     of(action, (&key.tenant, "jobs"), key)
 }
 
-/// Arguments often hold passwords, so the record has only the user, the pod and the program, if they are plain words.
 fn exec(key: &JobKey, command: &str) -> Entry {
-    let is_plain =
-        |word: &&str| word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c));
-    let mut words = command.split(' ').take_while(is_plain).peekable();
+    let program = ExecRecord::program_of(command.split(' '));
+    let mut words = program.split_whitespace().peekable();
     let mut entry = job("job.exec", key);
-    for flag in ["--user", "--pod", "--container"] {
+    for flag in ExecRecord::FLAGS {
         entry = entry.with_all(&flag[2..], words.next_if_eq(&flag).and_then(|_| words.next()));
     }
     entry.with_all("program", words.next())
