@@ -78,6 +78,7 @@ fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
         format: words.number("format")?.map_or(0, |format| format as u32).into(),
         before_update: Default::default(),
         host_paths: model::HostPathChoices { saved, omitted }.into(),
+        login_per_cluster: (words.take("logins").as_deref() == Some("each")).into(),
     })
 }
 

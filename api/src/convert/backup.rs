@@ -38,7 +38,9 @@ pub(super) fn policy_to_proto(policy: &BackupPolicy) -> v1::BackupPolicySpec {
         format,
         before_update,
         host_paths,
+        login_per_cluster,
     } = policy.clone();
+    let end = if *login_per_cluster { BackupPolicy::PER_CLUSTER } else { "" };
     let live = deployments.iter().filter(|(_, method)| is_live(method));
     let dump = |(name, method): (&Name, _)| Some((name.to_string(), dump_to_proto(method)?));
     v1::BackupPolicySpec {
@@ -49,7 +51,7 @@ pub(super) fn policy_to_proto(policy: &BackupPolicy) -> v1::BackupPolicySpec {
         time_zone: schedule_to_proto(&schedule).time_zone,
         repository,
         password: password.to_string(),
-        credentials: credentials.as_ref().map(Name::to_string),
+        credentials: credentials.map(|name| format!("{name}{end}")),
         retention: retention_to_proto(retention),
         rate,
         format: Some(*format).filter(|format| *format > 0),
@@ -98,12 +100,15 @@ pub(super) fn policy_from_proto(spec: v1::BackupPolicySpec) -> FieldResult<Backu
             "store the password with `muster secret set NAME password=...`, and write NAME here";
         return Err(bad_field("password", "password is not the name of a secret", remedy));
     };
+    let login = spec.credentials.as_deref();
+    let per_cluster = login.and_then(|name| name.strip_suffix(BackupPolicy::PER_CLUSTER));
     Ok(BackupPolicy {
         deployments,
         schedule,
         repository: spec.repository,
         password,
-        credentials: field::optional_name("credentials", spec.credentials.as_deref())?,
+        credentials: field::optional_name("credentials", per_cluster.or(login))?,
+        login_per_cluster: per_cluster.is_some().into(),
         retention: retention_from_proto(&spec.retention)?,
         rate: spec.rate,
         format: spec.format.unwrap_or(0).into(),

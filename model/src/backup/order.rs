@@ -245,13 +245,14 @@ impl State {
         all.any(|(_, copy)| copy.loss.is_some() || copy.restore.is_some())
     }
 
-    /// The keys of a policy's login that restic uses. Hosts get no others.
+    /// The keys of a cluster's login that restic uses. Hosts get no others.
     pub(crate) fn backup_login_keys(
         &self,
         tenant: &Name,
         policy: &BackupPolicy,
+        cluster: &Name,
     ) -> Option<Vec<String>> {
-        let secret = self.secret(tenant, policy.credentials.as_ref()?)?;
+        let secret = self.secret(tenant, &policy.login_of(cluster)?)?;
         let kind = RepositoryAddress::parse(&policy.repository).ok()?.kind();
         let known = kind.required_keys().iter().chain(kind.optional_keys());
         Some(
@@ -307,8 +308,10 @@ impl State {
             update: self.update_terms(key).into(),
             retired: self.retired_repositories(key, policy).into(),
             password: policy.password.clone(),
-            credentials: policy.credentials.clone(),
-            login_keys: self.backup_login_keys(&key.tenant, policy).unwrap_or_default(),
+            credentials: policy.login_of(&key.cluster),
+            login_keys: self
+                .backup_login_keys(&key.tenant, policy, &key.cluster)
+                .unwrap_or_default(),
             since: self.backed_up_since(target),
             hold: self.holds_backups(key),
             retention: policy.retention,

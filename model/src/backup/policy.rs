@@ -36,6 +36,8 @@ pub struct BackupPolicy {
     pub before_update: Added<1753, BeforeUpdate>,
     /// The host folders that it saves, and those that it leaves out.
     pub host_paths: Added<1820, HostPathChoices>,
+    /// Whether each cluster has its own login, in the secret `CREDENTIALS-CLUSTER`.
+    pub login_per_cluster: Added<1844, bool>,
 }
 
 /// The way in which the data of a deployment is read. Variants are appended only.
@@ -156,13 +158,41 @@ impl BackupPolicy {
     /// The format with one folder for each volume.
     pub const FOLDERS: u32 = 2;
 
-    /// The values that it cannot do without, each as the name of a secret and a key.
-    pub fn secret_keys(&self) -> impl Iterator<Item = (&Name, &'static str)> {
-        let address = RepositoryAddress::parse(&self.repository);
-        let keys = address.map(|own| own.kind().required_keys()).unwrap_or_default();
-        let login =
-            self.credentials.iter().flat_map(move |name| keys.iter().map(move |key| (name, *key)));
-        login.chain([(&self.password, Self::PASSWORD_KEY)])
+    /// The end of `credentials` as users write it, if each cluster has its own login.
+    pub const PER_CLUSTER: &str = "-${cluster.name}";
+
+    /// The secret with the login of a cluster; `None` also if its name would be too long.
+    pub fn login_of(&self, cluster: &Name) -> Option<Name> {
+        let name = self.credentials.as_ref()?;
+        if *self.login_per_cluster {
+            Name::new(&format!("{name}-{cluster}")).ok()
+        } else {
+            Some(name.clone())
+        }
+    }
+
+    /// The cluster whose own login a secret would be.
+    pub(crate) fn cluster_of_login(&self, secret: &Name) -> Option<Name> {
+        let start = self.credentials.as_ref().filter(|_| *self.login_per_cluster)?;
+        Name::new(secret.as_str().strip_prefix(start.as_str())?.strip_prefix('-')?).ok()
+    }
+
+    /// Whether hosts may get a secret as their login.
+    pub(crate) fn is_login(&self, secret: &Name) -> bool {
+        if *self.login_per_cluster {
+            self.cluster_of_login(secret).is_some()
+        } else {
+            self.credentials.as_ref() == Some(secret)
+        }
+    }
+
+    /// The keys of a secret that it cannot do without.
+    pub(crate) fn keys_in(&self, secret: &Name) -> Vec<&'static str> {
+        let address = RepositoryAddress::parse(&self.repository).ok();
+        let login = address.filter(|_| self.is_login(secret));
+        let mut keys = login.map(|own| own.kind().required_keys()).unwrap_or_default().to_vec();
+        keys.extend((*secret == self.password).then_some(Self::PASSWORD_KEY));
+        keys
     }
 
     pub(crate) fn check(&self) -> CheckResult {
@@ -221,7 +251,7 @@ impl BackupPolicy {
             Some(_) if kind == RepositoryKind::Folder => {
                 invalid("credentials", "a folder has no login")
             }
-            Some(name) if *name == self.password => {
+            Some(_) if self.is_login(&self.password) => {
                 let rule = "hosts get the login but not the password, so each needs its own secret";
                 invalid("credentials", rule)
             }
@@ -278,7 +308,7 @@ impl State {
                 "{user} names the secret {secret} too, but does not get the password of the backups; give it another secret"
             ))
         };
-        self.missing_backup_secret(tenant, policy)
+        self.missing_backup_secret(tenant, policy, None)
             .or_else(|| policy.deployments.iter().find_map(problem))
             .or_else(other_user)
             .or_else(|| {
@@ -319,16 +349,28 @@ impl State {
         users.into_iter().find(|user| !user.starts_with("backuppolicies/"))
     }
 
-    /// The value that a policy needs and the tenant lacks, in words.
-    pub fn missing_backup_secret(&self, tenant: &Name, policy: &BackupPolicy) -> Option<String> {
-        if let Some(name) =
-            policy.credentials.as_ref().filter(|name| self.secret(tenant, name).is_none())
-        {
+    /// The value that a policy needs and the tenant lacks, in words. The login of a cluster counts only for that cluster.
+    pub fn missing_backup_secret(
+        &self,
+        tenant: &Name,
+        policy: &BackupPolicy,
+        cluster: Option<&Name>,
+    ) -> Option<String> {
+        let login = match (&policy.credentials, cluster) {
+            (Some(start), Some(cluster)) if policy.login_of(cluster).is_none() => {
+                return Some(format!("{start}-{cluster} is too long for the name of a secret"));
+            }
+            (_, Some(cluster)) => policy.login_of(cluster),
+            (shared, None) => shared.clone().filter(|_| !*policy.login_per_cluster),
+        };
+        if let Some(name) = login.as_ref().filter(|name| self.secret(tenant, name).is_none()) {
             return Some(format!("the secret {name} does not exist"));
         }
-        let (name, key) = policy.secret_keys().find(|(name, key)| {
-            !self.secret(tenant, name).is_some_and(|secret| secret.values.contains_key(*key))
-        })?;
-        Some(format!("the secret {name} needs the key {key}"))
+        login.iter().chain([&policy.password]).find_map(|name| {
+            let secret = self.secret(tenant, name);
+            let has = |key: &str| secret.is_some_and(|secret| secret.values.contains_key(key));
+            let key = policy.keys_in(name).into_iter().find(|key| !has(key))?;
+            Some(format!("the secret {name} needs the key {key}"))
+        })
     }
 }

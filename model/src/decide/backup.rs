@@ -100,9 +100,7 @@ impl Decision<'_> {
                     meta.name
                 );
                 ("spec.password", message, "name the same secret, or another repository")
-            } else if other.credentials.as_ref() == Some(&policy.password)
-                || policy.credentials.as_ref() == Some(&other.password)
-            {
+            } else if other.is_login(&policy.password) || policy.is_login(&other.password) {
                 let message = format!(
                     "one secret would be a login and a password, with the backup policy {}",
                     meta.name
@@ -178,9 +176,7 @@ impl Decision<'_> {
         for (meta, policy) in self.state.backup_policies(tenant) {
             let is_removed =
                 |key: &str| was.values.contains_key(key) && !now.values.contains_key(key);
-            if let Some((_, key)) =
-                policy.secret_keys().find(|(own, key)| *own == name && is_removed(key))
-            {
+            if let Some(key) = policy.keys_in(name).into_iter().find(|key| is_removed(key)) {
                 let user = format!("backuppolicies/{}", meta.name);
                 return Err(
                     super::package::in_use(&format!("the value {key}"), &user).at("spec.values")
@@ -272,7 +268,9 @@ impl Decision<'_> {
         };
         let (message, remedy) = if *host.is_outdated || host.facts.has_restic().is_none() {
             ("the host's agent is too old for backups".to_owned(), "upgrade that agent")
-        } else if let Some(missing) = self.state.missing_backup_secret(&key.tenant, target.policy) {
+        } else if let Some(missing) =
+            self.state.missing_backup_secret(&key.tenant, target.policy, Some(&key.cluster))
+        {
             (missing, "set it with `muster secret set`")
         } else if self.state.holds_backups(key) && is_run {
             (

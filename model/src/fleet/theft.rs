@@ -139,8 +139,8 @@ impl State {
         let stored = self.volumes_on(tenant, host).map(|(key, _)| &key.deployment);
         for deployment in stored.chain(jobs.iter().map(|(key, _)| &key.deployment)) {
             let Some((_, policy)) = self.backup_policy_of(tenant, deployment) else { continue };
-            let keys = self.backup_login_keys(tenant, policy).unwrap_or_default();
-            found.extend(self.exposed_login(tenant, policy.credentials.as_ref(), keys));
+            let keys = self.backup_login_keys(tenant, policy, cluster).unwrap_or_default();
+            found.extend(self.exposed_login(tenant, policy.login_of(cluster).as_ref(), keys));
             let address = self.repository_of(tenant, policy, cluster);
             found.insert(Exposure::Repository { cluster: cluster.clone(), address });
         }

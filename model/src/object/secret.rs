@@ -269,7 +269,16 @@ impl State {
             }
         }
         for (meta, policy) in self.backup_policies(tenant) {
-            for secret in policy.credentials.iter().chain([&policy.password]) {
+            let logins: Vec<Name> = match only {
+                _ if !*policy.login_per_cluster => policy.credentials.iter().cloned().collect(),
+                Some(secret) => (policy.cluster_of_login(secret).iter())
+                    .filter_map(|cluster| self.cluster(tenant, cluster).map(|_| secret.clone()))
+                    .collect(),
+                None => (self.clusters_of(tenant))
+                    .filter_map(|cluster| policy.login_of(&cluster.meta.name))
+                    .collect(),
+            };
+            for secret in logins.iter().chain([&policy.password]) {
                 let user = format!("backuppolicies/{}", meta.name);
                 users.entry(secret.clone()).or_default().insert(user);
             }

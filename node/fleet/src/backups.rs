@@ -91,7 +91,7 @@ impl<'a> BackupJudge<'a> {
         let last = newest.map_or(since, |own| own.time.plus_ms(SKEW_MS));
         let missed = times.as_ref().filter(|times| times.required > Some(last));
         let known = |cause, detail| (BackupFailure { cause, detail }, since);
-        let secret = state.missing_backup_secret(tenant, target.policy);
+        let secret = state.missing_backup_secret(tenant, target.policy, Some(&target.key.cluster));
         let failure = (secret.map(|detail| known(BackupCause::Secret, detail)))
             .or_else(|| Some(known(state.backup_obstacle(target)?, String::new())))
             .or_else(|| record?.damage.clone())

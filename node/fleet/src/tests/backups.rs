@@ -45,6 +45,7 @@ fn fleet(third: &str) -> Fleet {
         format: 0.into(),
         before_update: Default::default(),
         host_paths: Default::default(),
+        login_per_cluster: Default::default(),
     };
     let secret =
         Secret { values: [("password".to_owned(), Default::default())].into(), memory_only: false };

@@ -52,6 +52,7 @@ fn policy() -> ObjectSpec {
         format: 0.into(),
         before_update: Default::default(),
         host_paths: Default::default(),
+        login_per_cluster: Default::default(),
     })
 }
 

@@ -122,6 +122,7 @@ fn policy() -> Command {
         format: 0.into(),
         before_update: Default::default(),
         host_paths: Default::default(),
+        login_per_cluster: Default::default(),
     });
     Command::ApplyObject { tenant: tenant(), draft: draft(POLICY), spec: Box::new(spec) }
 }
