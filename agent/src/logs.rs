@@ -12,7 +12,6 @@ use std::time::Duration;
 use api::log_search::{LineFilter, Mark};
 use api::reason::bad_field;
 use api::v1::{self, agent_message};
-use identity::Mask;
 use model::{Class, Clock, Rejection, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -40,6 +39,7 @@ mod rejections;
 pub(crate) mod sinks;
 mod tail;
 
+pub(crate) use masked::Masks;
 use rejections::rejection;
 pub(crate) use rejections::{rejection_of, rejection_of_pod, unknown_job};
 pub(crate) use tail::last_output;
@@ -99,13 +99,8 @@ impl LogSenders {
         Self { config, driver, clock, active, interrupted, pacer }
     }
 
-    /// Starts to send a log. `mask_of` gives the mask for the attempt of a task, if its secrets are known.
-    pub(crate) fn start(
-        &mut self,
-        asked: v1::LogRequest,
-        out: AgentMessages,
-        mask_of: impl FnOnce(&JobId) -> Option<Mask>,
-    ) {
+    /// Starts to send a log.
+    pub(crate) fn start(&mut self, asked: v1::LogRequest, out: AgentMessages, masks: Masks) {
         self.active.retain(|_, log| !log.task.is_finished());
         let (id, route) = (asked.id, LogRoute::new(&asked, out.clone(), &self.pacer));
         if let Some(transfer) = asked.transfer {
@@ -127,21 +122,20 @@ impl LogSenders {
             }
             (None, Ok(key)) => key,
         };
-        let Some(job) = naming::job_id(&key)
-            .and_then(|job| if asked.former { naming::former(&job) } else { Some(job) })
-        else {
+        let own = naming::job_id(&key);
+        let former = own.as_ref().and_then(naming::former);
+        let (Some(job), Some(own)) = (if asked.former { former } else { own.clone() }, own) else {
             return end(&out, id, Some(&unknown_job()));
         };
-        let mask = (asked.masked && naming::is_task(&job)).then(|| mask_of(&job));
-        if matches!(mask, Some(None)) {
-            return end(&out, id, Some(&api::reason::cannot_mask()));
-        }
+        let masks =
+            if asked.masked { StreamMasks::of(masks, own) } else { Some(StreamMasks::default()) };
+        let Some(masks) = masks else { return end(&out, id, Some(&api::reason::cannot_mask())) };
         let transfer = asked.transfer.map(|transfer| transfer.id);
         let ((out, items), confirmed) = (mpsc::channel(1), Arc::<AtomicU64>::default());
         let (driver, clock) = (self.driver.clone(), self.clock.clone());
         let sender = LogSender { config: self.config, driver, clock, job, out, asked };
         let read = async move {
-            let ended = sender.send(StreamMasks::by(mask.flatten())).await;
+            let ended = sender.send(masks).await;
             let rejection = ended.err().as_ref().map(api::convert::rejection::to_proto);
             // This fails only if no one needs the message.
             drop(sender.out.send(LogItem::End(v1::LogEnd { id, rejection })).await);
@@ -234,26 +228,22 @@ pub(crate) fn stream_of(stream: LogStream) -> v1::LogStream {
 }
 
 impl LogSender {
-    async fn send(&self, masked: StreamMasks) -> Result<(), Rejection> {
+    async fn send(&self, masks: StreamMasks) -> Result<(), Rejection> {
         if let Some(place) = &self.asked.pod {
             let copy = async {
                 self.driver.pods_or_error()?.log(&self.job, place, self.asked.follow).await
             };
             let copy = copy.await.map_err(|error| rejection_of_pod(&error))?;
-            return Box::pin(self.send_from(copy, masked)).await;
+            return Box::pin(self.send_from(copy, masks)).await;
         }
         let part_bytes = self.config.part_bytes.max(1);
         let (driver, job) = (self.driver.clone(), self.job.clone());
-        self.send_from(DriverLog { driver, job, part_bytes }, masked).await
+        self.send_from(DriverLog { driver, job, part_bytes }, masks).await
     }
 
-    async fn send_from(
-        &self,
-        log: impl LogFiles,
-        mut masked: StreamMasks,
-    ) -> Result<(), Rejection> {
-        let search = self.search()?;
-        let mut sieve = Sieve::new(&search.filter);
+    async fn send_from(&self, log: impl LogFiles, masks: StreamMasks) -> Result<(), Rejection> {
+        let search = Search { masks, ..self.search()? };
+        let mut sieve = Sieve::new(&search);
         let lines = Box::pin(LineReader::search(&log, &self.selection(), &search)).await;
         let mut lines = lines.map_err(|error| rejection_of(&error))?;
         let (mut part, mut is_live) = (Part::default(), !self.asked.follow);
@@ -272,7 +262,7 @@ impl LogSender {
             match lines.next(&log).await {
                 Ok(Some(piece)) => {
                     for piece in sieve.pass(piece).await {
-                        self.add(&mut part, &masked.pass(piece)).await?;
+                        self.add(&mut part, &piece).await?;
                     }
                 }
                 Ok(None) if self.asked.follow && !has_ended => {
@@ -299,7 +289,7 @@ impl LogSender {
                     ));
                 }
                 Ok(None) => {
-                    for piece in masked.finish() {
+                    for piece in sieve.finish() {
                         self.add(&mut part, &piece).await?;
                     }
                     return self.pass(&mut part).await;
@@ -324,16 +314,11 @@ impl LogSender {
 
     fn search(&self) -> Result<Search, Rejection> {
         let Some(search) = &self.asked.search else { return Ok(Search::default()) };
-        // The lines that match would reveal a masked secret letter by letter.
-        if naming::is_task(&self.job) {
-            let rule = "the output of a task cannot be searched";
-            return Err(bad_field("search", rule, "read all of it"));
-        }
         let before = Mark::parse(&search.before);
         if before.is_none() && !search.before.is_empty() {
             return Err(bad_field("before", "this is not a place in a log", "leave it empty"));
         }
-        Ok(Search { filter: LineFilter::of(search)?, before })
+        Ok(Search { filter: LineFilter::of(search)?, before, ..Search::default() })
     }
 
     fn selection(&self) -> LogSelection {
@@ -392,6 +377,7 @@ pub(crate) fn time_text(now: Timestamp) -> String {
 
 #[cfg(test)]
 mod tests {
+    use identity::{Mask, Secret};
     use model::{Clock, JobKey, Name, Slot};
     use tokio::time::timeout;
 
@@ -434,27 +420,39 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn search_is_no_way_around_the_mask_of_a_task() {
-        let (host, key) = (FakeHost::new(), JobKey { slot: Slot::Run(7), ..key() });
-        let output = b"the password is hunter2\n".to_vec();
+    async fn search_sees_only_the_masked_output() {
+        let (host, key) = (FakeHost::new(), key());
+        let output = b"the password is hunter2\nagain hunt".to_vec();
         host.script("web", JobScript { output, ..JobScript::default() });
         let (driver, job) = (Arc::new(host.driver()), naming::job_id(&key).unwrap());
         driver.prepare(&job, spec("web", 1)).await.unwrap();
         driver.start(&job, &[]).await.unwrap();
-        let mut logs = LogSenders::new(LogSendConfig::default(), driver, Arc::new(FixedClock));
-        for (id, guess) in [(1, "hunt"), (2, "wrong")] {
+        let config = LogSendConfig { part_bytes: 3 };
+        let mut logs = LogSenders::new(config, driver, Arc::new(FixedClock));
+        let masks: Masks =
+            Arc::new(|_: &JobId| Some(Mask::of(&[Secret::new(b"hunter2".to_vec())])));
+        for (guess, newest, expected) in [
+            ("", None, "the password is ***\nagain ***"),
+            ("word", Some(5), "the password is ***\n"),
+            ("is h", Some(5), ""),
+            ("hunt", None, ""),
+        ] {
             let (out, mut sent) = mpsc::channel(64);
+            let search = v1::LogSearch { text: guess.into(), newest, ..Default::default() };
             let asked = v1::LogRequest {
-                id,
                 key: Some(api::convert::job::key_to_proto(&key)),
                 masked: true,
-                search: Some(Box::new(v1::LogSearch { text: guess.into(), ..Default::default() })),
+                search: Some(Box::new(search)),
                 ..Default::default()
             };
-            logs.start(asked, out, |_| Some(Mask::of(&[])));
-            let first = sent.recv().await.unwrap().message.unwrap();
-            let agent_message::Message::LogEnd(end) = first else { panic!("{first:?}") };
-            assert_eq!(end.rejection.unwrap().field, "search");
+            logs.start(asked, out, masks.clone());
+            let mut text = Vec::new();
+            while let Some(agent_message::Message::LogPart(part)) =
+                sent.recv().await.unwrap().message
+            {
+                text.extend(part.data);
+            }
+            assert_eq!(String::from_utf8(text).unwrap(), expected, "{guess}");
         }
     }
 
@@ -472,7 +470,7 @@ mod tests {
         logs.start(
             v1::LogRequest { id: 3, key, parts_ahead: 4, ..Default::default() },
             out,
-            |_| None,
+            Arc::new(|_: &JobId| None),
         );
         let mut text = Vec::new();
         for expected in ["0123", "0123456", "0123456789"] {

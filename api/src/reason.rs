@@ -130,10 +130,10 @@ pub fn bad_field(field: &str, message: impl Display, remedy: impl Into<String>) 
     }
 }
 
-/// The refusal of a task's live output to a reader that may see it only masked.
+/// The refusal of output to a reader that may see it only masked.
 pub fn cannot_mask() -> Rejection {
-    let message = "the host cannot mask the secrets in the live output of this run";
-    let remedy = "read it with the role exec, or after the run has ended";
+    let message = "the host cannot mask the secrets in this output, because it lacks one of them";
+    let remedy = "read it with the role exec, or try again later";
     let (class, code) = (model::Class::PermissionDenied, "ROLE".to_owned());
     Rejection { class, code, ..bad_field("", message, remedy) }
 }

@@ -1,7 +1,8 @@
 //! Replaces the values of secrets in the output of a program with `***`.
 //!
 //! The output arrives in pieces that may end anywhere, so bytes that could begin a value are held back. The result does not
-//! depend on the pieces: a reader that connects again skips what it has by counting bytes.
+//! depend on the pieces: a reader that connects again skips what it has by counting bytes. No hidden text has a line break,
+//! so a reader may begin at any line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,6 +14,8 @@ use crate::Secret;
 
 /// Shorter values stay in the output: hiding them would destroy it.
 const BYTES_MIN: usize = 4;
+/// Values from this length on are hidden whatever they are. Shorter ones may be names, such as in `user=shop`.
+const ANY_BYTES_MIN: usize = 8;
 const MASK: &[u8] = b"***";
 
 /// The texts to hide, by their first bytes.
@@ -24,23 +27,60 @@ pub struct Mask {
     texts: Arc<Texts>,
     /// For each byte, whether a text begins with it.
     begins: [bool; 256],
+    /// Length of the longest text.
+    reach: usize,
     held: Vec<u8>,
     /// Number of next bytes that belong to the last `***`.
     covered: usize,
 }
 
-/// The forms in which programs print a value: whole, line by line, in JSON, and the passwords in it.
+/// Whether a key or a variable is named like a password.
+fn names_password(name: &str) -> bool {
+    name.to_ascii_lowercase().split(|letter: char| !letter.is_ascii_alphabetic()).any(|word| {
+        ["pass", "pwd", "secret", "token"].iter().any(|part| word.contains(*part))
+            || ["key", "pw"].iter().any(|end| word.ends_with(*end))
+            || word == "pin"
+    })
+}
+
+/// The values of the settings and flags in a line that are named like a password.
+fn passwords_in(line: &str) -> Vec<&str> {
+    const SEPARATORS: [char; 4] = [' ', '\t', '=', ':'];
+    let (mut found, mut next) = (Vec::from_iter(line.strip_prefix("-p")), 0);
+    for (at, _) in line.match_indices(SEPARATORS) {
+        let start = std::mem::replace(&mut next, at + 1);
+        if !names_password(&line[start..at]) {
+            continue;
+        }
+        let rest = line[at..].trim_start_matches(SEPARATORS);
+        if let Some(quote @ ('"' | '\'')) = rest.chars().next() {
+            found.extend(rest[1..].split(quote).next());
+        } else {
+            found.extend((start == 0).then_some(rest));
+            found.extend(rest.split(' ').next());
+            found.extend(rest.split([' ', ';', '&', ',', '"', '\'']).next());
+        }
+    }
+    found.retain(|text| !["true", "false", "null", "none"].contains(text));
+    found
+}
+
+/// The forms in which programs print a value: line by line, in JSON, and the passwords in it.
 fn forms(value: &[u8]) -> Vec<Vec<u8>> {
+    // The short lines of a script or of settings are words such as `done`.
+    let has_words = value.contains(&b' ') && value.trim_ascii().contains(&b'\n');
     let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    let mut forms: Vec<Vec<u8>> = lines.chain([value.trim_ascii()]).map(Vec::from).collect();
+    let lines = lines.filter(|line| !has_words || line.len() >= ANY_BYTES_MIN);
+    let mut forms: Vec<Vec<u8>> = lines.map(Vec::from).collect();
     if let Ok(text) = std::str::from_utf8(value.trim_ascii()) {
         forms.extend(in_json(text).map(String::into_bytes));
-        let passwords = text.lines().filter_map(|url| {
-            Some(url.split_once("://")?.1.split_once('@')?.0.split_once(':')?.1.as_bytes())
+        let passwords = text.split("://").skip(1).filter_map(|rest| {
+            Some(rest.lines().next()?.split_once('@')?.0.split_once(':')?.1.as_bytes())
         });
         forms.extend(
             passwords.flat_map(|password| [password.to_vec(), percent_decode(password).collect()]),
         );
+        forms.extend(text.lines().map(str::trim).flat_map(passwords_in).map(Vec::<u8>::from));
         // A file of credentials may be printed with other line breaks.
         let fields = Some(text).filter(|text| model::check_json_size(text.as_bytes()).is_ok());
         let mut open =
@@ -49,12 +89,8 @@ fn forms(value: &[u8]) -> Vec<Vec<u8>> {
             match value {
                 Value::Object(fields) => open.extend(fields.into_values()),
                 Value::Array(items) => open.extend(items),
-                Value::String(text) if text.len() >= 2 * BYTES_MIN => {
-                    forms.extend(
-                        in_json(&text)
-                            .chain(text.lines().map(str::to_owned))
-                            .map(String::into_bytes),
-                    );
+                Value::String(text) if text.len() >= ANY_BYTES_MIN => {
+                    forms.extend(in_json(&text).chain([text]).map(String::into_bytes));
                 }
                 _ => {}
             }
@@ -84,20 +120,61 @@ fn in_json(text: &str) -> impl Iterator<Item = String> + use<> {
 }
 
 impl Mask {
-    /// The mask for these values, also in other forms such as JSON.
+    /// Whether the value of a secret is to be hidden, if a key or a variable with this name has it.
+    pub fn is_due(name: &str, value: &Secret<Vec<u8>>) -> bool {
+        value.expose().trim_ascii().len() >= ANY_BYTES_MIN || names_password(name)
+    }
+
+    /// The mask for each line of these values, also in other forms such as JSON.
     pub fn of(values: &[Secret<Vec<u8>>]) -> Self {
-        let (mut texts, mut begins) = (Texts::new(), [false; 256]);
-        for text in values.iter().flat_map(|value| forms(value.expose())) {
-            if let Some(first) = text.first_chunk::<BYTES_MIN>() {
-                begins[usize::from(first[0])] = true;
-                texts.entry(*first).or_default().insert(text);
+        let (mut texts, mut begins, mut reach) = (Texts::new(), [false; 256], 0);
+        for form in values.iter().flat_map(|value| forms(value.expose())) {
+            for text in form.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii) {
+                if let Some(first) = text.first_chunk::<BYTES_MIN>() {
+                    begins[usize::from(first[0])] = true;
+                    reach = text.len().max(reach);
+                    texts.entry(*first).or_default().insert(text.to_vec());
+                }
             }
         }
-        Self { texts: Arc::new(texts), begins, held: Vec::new(), covered: 0 }
+        Self { texts: Arc::new(texts), begins, reach, held: Vec::new(), covered: 0 }
+    }
+
+    /// The most bytes that one value takes; 0 if there is nothing to hide.
+    pub fn reach(&self) -> usize {
+        self.reach
+    }
+
+    /// Masks the bytes of a text from the index `from` on. A value may begin before them, or continue after the text.
+    pub fn part(&self, text: &[u8], from: usize) -> Vec<u8> {
+        let (before, own) = text.split_at(from.min(text.len()));
+        if self.reach == 0 {
+            return own.to_vec();
+        }
+        let in_line = before.iter().rev().take(self.reach).take_while(|byte| **byte != b'\n');
+        let (mut shown, mut hidden_until, mut is_hidden) = (Vec::new(), 0, false);
+        for (at, &byte) in text.iter().enumerate().skip(before.len() - in_line.count()) {
+            if self.begins[usize::from(byte)] {
+                hidden_until = (at + self.hidden_at(&text[at..]).0).max(hidden_until);
+            }
+            if at < from {
+                continue;
+            }
+            if at >= hidden_until {
+                shown.push(byte);
+            } else if !is_hidden {
+                shown.extend_from_slice(MASK);
+            }
+            is_hidden = at < hidden_until;
+        }
+        shown
     }
 
     /// Takes the next piece, and returns the bytes that can be shown.
     pub fn push(&mut self, piece: &[u8]) -> Vec<u8> {
+        if self.reach == 0 {
+            return piece.to_vec();
+        }
         self.held.extend_from_slice(piece);
         self.show(false)
     }
@@ -184,6 +261,39 @@ mod tests {
         let values = ["Grüße&1".as_bytes(), b"{\n  \"password\": \"inner-secret\"\n}"];
         let text = r#"Gr\u00fc\u00dfe&1 Grüße\u00261 {"password":"inner-secret"}"#;
         assert_eq!(masked(&values, text.as_bytes()), r#"*** *** {"password":"***"}"#);
+    }
+
+    #[test]
+    fn passwords_in_settings_and_commands_are_hidden() {
+        let values: [&[u8]; 4] = [
+            b"HOST=db.example.com\nDB_PASSWORD=\"open sesame\"\nuse_token: true\n",
+            b"for n in 1 2; do\n  redis-server --requirepass hush1; wait\ndone",
+            b"--password=hush2",
+            b"-phush3",
+        ];
+        let text = b"open sesame, hush1 hush2 hush3 at db.example.com: true, done\n";
+        assert_eq!(masked(&values, text), "***, *** *** *** at db.example.com: true, done\n");
+    }
+
+    #[test]
+    fn short_value_is_hidden_only_if_it_is_a_password() {
+        let is_due = |name, value: &str| Mask::is_due(name, &Secret::new(value.into()));
+        for name in ["password", "DB_PASS", "MYSQL_PWD", "apiKey", "card.pin", "token"] {
+            assert!(is_due(name, "shop"), "{name}");
+        }
+        for name in ["user", "SHIPPING", "KEYCLOAK_REALM"] {
+            assert!(!is_due(name, "shop-db\n") && is_due(name, "shop-db1"), "{name}");
+        }
+    }
+
+    #[test]
+    fn no_cut_of_a_line_reveals_more_than_three_bytes() {
+        let (mask, line) = (Mask::of(&[Secret::new(b"0123456789".to_vec())]), b"<0123456789>\n");
+        for cut in 0..=line.len() {
+            let both = [mask.part(&line[..cut], 0), mask.part(line, cut)].concat();
+            let text = String::from_utf8(both).unwrap().replace("***", "");
+            assert!(["<>\n", "<0>\n", "<01>\n", "<012>\n"].contains(&text.as_str()), "{text}");
+        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Collects the last lines of failed jobs. Each is on the node that had its host's session then, so all nodes are asked.
 
+mod unmasked;
+
 use api::v1::{self, peer_relay_client::PeerRelayClient};
 use futures::future::join_all;
 use model::{Name, NodeId, State};
@@ -8,7 +10,7 @@ use node_sessions::{last_lines, last_lines::FailureKey};
 use std::{cmp::Reverse, collections::BTreeSet};
 use tokio::time::{Instant, timeout_at};
 
-/// The last failure of each copy that a request selects, from the nodes that answer in time.
+/// The last failure of each copy that a request selects, masked, from the nodes that answer in time.
 pub(crate) async fn of_all_nodes(
     context: &NodeContext,
     state: &State,
@@ -27,6 +29,9 @@ pub(crate) async fn of_all_nodes(
     list.failures.retain(|failure| FailureKey::of(failure).matches(state, tenant, asked));
     list.has_more |= list.failures.len() > asked.limit as usize;
     list.failures.truncate(asked.limit as usize);
+    for failure in list.failures.iter_mut().filter(|failure| !failure.masked) {
+        unmasked::mask(context, state, tenant, failure);
+    }
     list
 }
 

@@ -2,19 +2,17 @@
 //!
 //! They are in memory, and encrypted in a file, so that jobs start after a reboot without a link. The key follows
 //! from the agent's own private key. A secret that is marked `memory_only` is not in the file.
-//!
-//! The values that an attempt of a task got stay as long as its output, which is masked with them also after a rotation.
+
+mod masks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use api::v1;
-use identity::{Entropy, SealingKey, Secret};
-use model::{Name, Revision, Workload, fixed_secrets, named_secrets};
+use identity::{Entropy, Mask, SealingKey, Secret};
+use model::{Name, Revision, Workload, fixed_secrets};
 use storage::Disk;
-
-use crate::driver::JobId;
 
 /// Maximum size of a secret that an operator put on this host, in bytes.
 const PLACED_BYTES_MAX: u64 = 64 << 10;
@@ -22,8 +20,6 @@ const PLACED_BYTES_MAX: u64 = 64 << 10;
 const FILE_BYTES_MAX: u64 = 256 << 20;
 /// The file's place, which its key checks.
 const PLACE: &str = "secrets";
-/// Begins the name under which the values of an attempt are kept. No secret has such a name.
-const ATTEMPT: &str = "attempt/";
 
 type Value = Secret<Vec<u8>>;
 
@@ -61,6 +57,8 @@ pub(crate) struct HostSecrets<D: Disk> {
     key: Arc<SealingKey>,
     entropy: Arc<dyn Entropy>,
     known: Mutex<BTreeMap<String, CachedSecret>>,
+    /// The masks that were built for logs, by job. `None` while the host lacks a value that the job has.
+    masks: Mutex<BTreeMap<String, Option<Mask>>>,
     /// Held while the file is written.
     saving: tokio::sync::Mutex<()>,
 }
@@ -72,8 +70,8 @@ impl<D: Disk> HostSecrets<D> {
         data: PathBuf,
         (key, entropy): (Arc<SealingKey>, Arc<dyn Entropy>),
     ) -> Self {
-        let secrets =
-            Self { disk, data, key, entropy, known: Mutex::default(), saving: Default::default() };
+        let (known, masks, saving) = Default::default();
+        let secrets = Self { disk, data, key, entropy, known, masks, saving };
         if let Ok(sealed) = secrets.disk.read_file(&secrets.path(), FILE_BYTES_MAX).await {
             let saved = secrets.key.open(PLACE, &sealed);
             let saved = saved.and_then(|text| serde_json::from_slice::<Saved>(text.expose()).ok());
@@ -184,7 +182,8 @@ impl<D: Disk> HostSecrets<D> {
     pub(crate) async fn retain(&self, named: &BTreeSet<(&str, &str, Revision)>) {
         let mut is_file_old = false;
         self.lock().retain(|name, known| {
-            if name.starts_with(ATTEMPT) {
+            // These are the values of `masks`.
+            if name.contains('/') {
                 return true;
             }
             let before = known.values.len();
@@ -201,44 +200,6 @@ impl<D: Disk> HostSecrets<D> {
             !known.values.is_empty()
         });
         if is_file_old {
-            self.save().await;
-        }
-    }
-
-    /// Keeps the values with which an attempt of this workload starts.
-    pub(crate) async fn keep_for_attempt(
-        &self,
-        job: &JobId,
-        workload: &Workload,
-        values: Vec<Value>,
-    ) {
-        let memory_only = {
-            let mut all = self.lock();
-            let mut names = named_secrets(workload.env.values());
-            let memory_only = values.is_empty()
-                || names.any(|(name, _)| {
-                    all.get(name.as_str()).is_some_and(|secret| secret.memory_only)
-                });
-            let values = values.into_iter().enumerate().map(|(at, value)| (at.to_string(), value));
-            all.insert(
-                format!("{ATTEMPT}{job}"),
-                CachedSecret { values: values.collect(), memory_only, ..Default::default() },
-            );
-            memory_only
-        };
-        if !memory_only {
-            self.save().await;
-        }
-    }
-
-    /// The values that an attempt got; `None` if an earlier process started it and could not keep them.
-    pub(crate) fn of_attempt(&self, job: &JobId) -> Option<Vec<Value>> {
-        Some(self.lock().get(&format!("{ATTEMPT}{job}"))?.values.values().cloned().collect())
-    }
-
-    pub(crate) async fn forget_attempt(&self, job: &JobId) {
-        let known = self.lock().remove(&format!("{ATTEMPT}{job}"));
-        if known.is_some_and(|secret| !secret.memory_only) {
             self.save().await;
         }
     }

@@ -414,10 +414,10 @@ mod tests {
             tail: u64,
             before: Option<Mark>,
         ) -> (String, Option<Mark>) {
-            let search = Search { filter: filter(text), before };
+            let search = Search { filter: filter(text), before, ..Search::default() };
             let selection = LogSelection { tail: Some(tail), ..all() };
             let mut lines = LineReader::search(self, &selection, &search).await.unwrap();
-            self.sieved(&mut lines, &mut Sieve::new(&search.filter)).await
+            self.sieved(&mut lines, &mut Sieve::new(&search)).await
         }
 
         async fn sieved(
@@ -553,9 +553,9 @@ mod tests {
         for (writes, has_lost) in [(Vec::new(), false), (vec![flood.clone()], true)] {
             let folder = Folder::new(1_000, 1_000, writes);
             folder.write(Stdout, &format!("{flood}end\n"), 1);
-            let search = Search { filter: filter("text"), before: None };
+            let search = Search { filter: filter("text"), ..Search::default() };
             let mut lines = LineReader::search(&folder, &all(), &search).await.unwrap();
-            folder.sieved(&mut lines, &mut Sieve::new(&search.filter)).await;
+            folder.sieved(&mut lines, &mut Sieve::new(&search)).await;
             assert_eq!(lines.has_lost(), has_lost);
         }
     }
@@ -565,10 +565,10 @@ mod tests {
         let folder = Folder::new(1_000, 1_000, Vec::new());
         folder.write(Stdout, "miss\nhalf a h", 1);
         folder.write(Stderr, "miss\n", 1);
-        let search = Search { filter: filter("hit"), before: None };
+        let search = Search { filter: filter("hit"), ..Search::default() };
         let selection = LogSelection { tail: Some(5), follow: true, ..all() };
         let mut lines = LineReader::search(&folder, &selection, &search).await.unwrap();
-        let mut sieve = Sieve::new(&search.filter);
+        let mut sieve = Sieve::new(&search);
         assert_eq!(folder.sieved(&mut lines, &mut sieve).await.0, "");
         assert!(lines.is_live());
         folder.write(Stdout, "it\nmiss\n", 2);

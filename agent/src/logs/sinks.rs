@@ -37,6 +37,7 @@ use tokio::task::JoinSet;
 
 use self::delivery::SinkFailure;
 use self::worker::SinkWorker;
+use super::Masks;
 use crate::config::LogForwardingConfig;
 use crate::host::naming::{FORMER_LOGS, LOG_LABEL, LOG_OWNER};
 use crate::host_files::{blocking, load};
@@ -61,6 +62,7 @@ pub(crate) struct ForwardingHost {
     pub(crate) boot_id: String,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) secrets: SecretReader,
+    pub(crate) masks: Masks,
 }
 
 /// The order to send logs to a sink.

@@ -25,7 +25,7 @@ pub(crate) async fn last_output(
         since_ms: None,
         follow: false,
     };
-    let (mut output, mut masked) = (Vec::new(), StreamMasks::by(Some(mask)));
+    let (mut output, mut masked) = (Vec::new(), StreamMasks::by(mask));
     let Ok(mut lines) = LineReader::open(&log, &selection).await else { return (output, false) };
     while let Ok(Some(piece)) = lines.next(&log).await {
         output.extend_from_slice(&masked.pass(piece).bytes);

@@ -86,6 +86,9 @@ impl<D: Disk> AgentLoop<D> {
         for key in remembered {
             self.check_for_data(&key).await;
         }
+        for job in Box::pin(self.keep_secrets_for_logs()).await {
+            self.executor.secrets.withhold_log(&job);
+        }
         Box::pin(self.resume_forwarding()).await;
         Ok(())
     }

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::AgentLoop;
 use crate::host::naming;
+use crate::logs::Masks;
 use crate::logs::last_lines::attempt::{JobLog, Placed};
 use crate::logs::last_lines::{JobVersion, Moment};
 use crate::reconcile::{ActiveStep, ObservedJob, Step, failure_of_program};
@@ -44,7 +45,7 @@ impl<D: Disk> AgentLoop<D> {
         });
         let mut reads = Vec::new();
         for attempt in failed {
-            reads.push(with_lines(&self.deps, &self.config.data, attempt, &now));
+            reads.push(with_lines(&self.deps, &self.config.data, self.masks(), attempt, &now));
         }
         let read: Vec<_> = join_all(reads).await.into_iter().flatten().collect();
         Box::pin(self.last_lines.add(read, &now)).await;
@@ -67,7 +68,7 @@ impl<D: Disk> AgentLoop<D> {
         let placed = (launch.assignment, launch.workload.spec_revision);
         let is_moving =
             matches!(self.busy.get(key), Some(ActiveStep::Starting | ActiveStep::Stopping));
-        // The output of a task has to be masked, and takes another way.
+        // The output of a task takes another way.
         let is_task = matches!(key.slot, Slot::Run(_));
         if launch.ended || is_moving || is_task || placed != (found.assignment, found.spec_revision)
         {
@@ -110,21 +111,23 @@ impl<D: Disk> AgentLoop<D> {
     }
 }
 
-/// The report on an attempt with its lines; `None` if its log cannot be read in time.
+/// The report on an attempt with its lines; `None` if its log cannot be masked, or read in time.
 async fn with_lines<D: Disk>(
     deps: &super::AgentDependencies<D>,
     data: &std::path::Path,
+    masks: Masks,
     attempt: FailedAttempt,
     now: &Moment,
 ) -> Option<(JobVersion, v1::LastLinesReport)> {
     let FailedAttempt { key, placed, started_at_boot_ms, report } = attempt;
     let job = naming::job_id(&key)?;
+    let mask = masks(&job)?;
     let log = JobLog { driver: &*deps.driver, disk: &deps.disk, data, job: &job };
     let started_at_ms = started_at_boot_ms.map(|boot_ms| now.wall_ms_at(boot_ms));
-    let read = timeout(READ_TIMEOUT, Box::pin(log.last_lines(placed, started_at_ms))).await;
+    let read = timeout(READ_TIMEOUT, Box::pin(log.last_lines(placed, started_at_ms, &mask))).await;
     let Ok(Ok(lines)) = read else {
         tracing::warn!(job = %key, "could not read the last lines of a failed job");
         return None;
     };
-    Some(((key, placed.1), v1::LastLinesReport { lines, ..report }))
+    Some(((key, placed.1), v1::LastLinesReport { lines, masked: true, ..report }))
 }

@@ -75,6 +75,7 @@ impl<D: Disk> AgentLoop<D> {
             boot_id: self.deps.driver.boot_id(),
             clock: self.deps.clock.clone(),
             secrets: Box::new(secrets),
+            masks: self.masks(),
         };
         self.log_sinks.follow(orders, &Arc::new(host));
     }

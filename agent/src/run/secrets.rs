@@ -1,6 +1,7 @@
 //! Keeps the secrets that the versions on this host need, and finds those that an update lacks.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use model::{Workload, named_secrets};
 use storage::Disk;
@@ -9,9 +10,11 @@ use super::log_sinks::NEWEST;
 use super::{AgentLoop, RunError};
 use crate::agent_state::{SavedJob, StateRecord};
 use crate::backups::BackupRunner;
-use crate::driver::Cause;
+use crate::driver::{Cause, JobId, LogStream};
 use crate::executor::failure_of_driver;
 use crate::host::cdi::cdi_edits;
+use crate::host::naming;
+use crate::logs::Masks;
 use crate::reconcile::FailureStage;
 
 impl<D: Disk> AgentLoop<D> {
@@ -26,9 +29,48 @@ impl<D: Disk> AgentLoop<D> {
         }
         secrets.receive(sent).await;
         self.deps.driver.hide(&mut secrets.values().iter().map(|value| &value.expose()[..]));
+        Box::pin(self.keep_secrets_for_logs()).await;
         self.certificates.is_current = false;
         self.backups.iter_mut().for_each(BackupRunner::retry_repositories);
         self.retry_without_secret().await
+    }
+
+    /// The masks of all logs.
+    pub(super) fn masks(&self) -> Masks {
+        let executor = self.executor.clone();
+        Arc::new(move |job: &JobId| executor.secrets.mask_of(job))
+    }
+
+    /// Keeps the values of the jobs that guards have, which an earlier agent may have started. Returns the jobs that have
+    /// a value which this host lacks.
+    pub(super) async fn keep_secrets_for_logs(&self) -> Vec<JobId> {
+        let mut lacking = Vec::new();
+        for key in self.found.keys() {
+            let launch = self.log.state().job(key).and_then(|job| job.launch.as_ref());
+            let (Some(launch), Some(job)) = (launch, naming::job_id(key)) else { continue };
+            if !self.executor.secrets.keep_for_log(&job, &launch.workload).await {
+                lacking.push(job);
+            }
+        }
+        lacking
+    }
+
+    /// Forgets the values that were kept for logs which are deleted.
+    async fn forget_secrets_of_logs(&self) {
+        let mut jobs = self.executor.secrets.masked_logs();
+        for (key, _) in self.log.state().jobs() {
+            jobs.remove(naming::job_id(key).as_ref().map_or("", JobId::as_str));
+        }
+        for job in jobs {
+            let Some(former) = JobId::new(job.as_str()).ok().and_then(|job| naming::former(&job))
+            else {
+                continue;
+            };
+            let ends = self.deps.driver.log_ends(&former, LogStream::Stdout).await;
+            if ends.is_err_and(|error| error.cause() == Cause::Unknown) {
+                self.executor.secrets.forget_log(&job).await;
+            }
+        }
     }
 
     /// Notes the updates that could not start for lack of a secret or a CDI device, so that nothing is stopped for them.
@@ -88,5 +130,6 @@ impl<D: Disk> AgentLoop<D> {
         let mut named: BTreeSet<_> = named.collect();
         named.extend(logins.iter().map(|(name, key)| (name.as_str(), key.as_str(), NEWEST)));
         self.executor.secrets.retain(&named).await;
+        Box::pin(self.forget_secrets_of_logs()).await;
     }
 }

@@ -57,10 +57,8 @@ impl<D: Disk> AgentLoop<D> {
             }
             SessionEvent::Received(Message::LogRequest(asked)) => {
                 if let Some(out) = &self.out {
-                    let secrets = &self.executor.secrets;
-                    self.logs.start(asked, out.bulk.clone(), |job| {
-                        secrets.of_attempt(job).map(|values| identity::Mask::of(&values))
-                    });
+                    let masks = self.masks();
+                    self.logs.start(asked, out.bulk.clone(), masks);
                 }
             }
             SessionEvent::Received(Message::LastLinesRequest(asked)) => {

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use identity::{Mask, Secret};
 use model::limits::TASK_OUTPUT_MAX_BYTES;
 use model::{
     Assignment, JobKey, OWN_PROGRAM, Slot, TaskOrder, TaskProgress, TaskState, named_secrets,
@@ -119,7 +118,7 @@ impl<D: Disk> TaskAttempt<D> {
             Err(failure) => return AttemptOutcome::Ended(ended(TaskState::Failed, failure.text)),
         };
         if named_secrets(self.order.workload.env.values()).next().is_none() {
-            self.executor.secrets.keep_for_attempt(&id, &self.order.workload, Vec::new()).await;
+            self.executor.secrets.keep_for_attempt(&id, &self.order.workload).await;
         }
         let error = if is_new {
             self.start(&id).await.err().map(|error| with_causes(&error))
@@ -136,13 +135,12 @@ impl<D: Disk> TaskAttempt<D> {
             None => ended(TaskState::Unknown, "the host was restarted"),
         };
         // The output goes into the log of the control nodes. The present values may be others than the attempt got.
-        let Some(values) = self.executor.secrets.of_attempt(&id) else {
+        let Some(mask) = self.executor.secrets.mask_of(&id) else {
             let output = if is_new { String::new() } else { WITHHELD.to_owned() };
             return AttemptOutcome::Ended(TaskProgress { output, output_cut: !is_new, ..end });
         };
         let (output, is_cut) =
-            last_output(&self.executor.driver, &id, Mask::of(&values), 2 * TASK_OUTPUT_MAX_BYTES)
-                .await;
+            last_output(&self.executor.driver, &id, mask, 2 * TASK_OUTPUT_MAX_BYTES).await;
         let text = String::from_utf8_lossy(&output);
         let start = text.ceil_char_boundary(text.len().saturating_sub(TASK_OUTPUT_MAX_BYTES));
         (end.output, end.output_cut) = (text[start..].to_owned(), start > 0 || is_cut);
@@ -151,15 +149,7 @@ impl<D: Disk> TaskAttempt<D> {
 
     async fn start(&self, id: &JobId) -> Result<(), DriverError> {
         let secrets = self.executor.secrets(&self.order.workload).await?;
-        let mut values: Vec<_> =
-            secrets.iter().map(|secret| Secret::new(secret.value.clone())).collect();
-        // A program may print one part of a joined value by itself.
-        let (workload, known) = (&self.order.workload, &self.executor.secrets);
-        let joined = workload.env.values().filter(|value| !value.parts().is_empty());
-        for (name, key) in named_secrets(joined).collect::<Vec<_>>() {
-            values.extend(known.value(name, key, workload.spec_revision).await);
-        }
-        self.executor.secrets.keep_for_attempt(id, &self.order.workload, values).await;
+        self.executor.secrets.keep_for_attempt(id, &self.order.workload).await;
         self.executor.driver.start(id, &secrets).await.map(drop)
     }
 

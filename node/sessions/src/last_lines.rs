@@ -161,6 +161,7 @@ fn accept(
         generation: spec.map_or(0, |(_, generation, _)| generation),
         spec_revision: report.spec_revision,
         lines: lines.collect(),
+        masked: report.masked,
     })
 }
 
@@ -173,7 +174,7 @@ fn deployment_of<'a>(state: &'a State, key: &JobKey, spec: Revision) -> Option<&
 /// arrive, and the state forgets its hosts: then those of its cluster count.
 fn was_on(state: &State, key: &JobKey, host: &Name) -> bool {
     match (&key.slot, state.jobs.get(key)) {
-        // The output of a task has to be masked, and takes another way.
+        // The output of a task takes another way.
         (Slot::Run(_), _) => false,
         (Slot::Host(own), _) if own != host => false,
         (_, Some(job)) => {

@@ -6,8 +6,7 @@ use super::message::{Alert, Message};
 use crate::last_lines::of_all_nodes;
 use api::{log_search::without_sequences, v1};
 use futures::future::join_all;
-use identity::Mask;
-use model::{Name, Notifier, ObjectKind, State, named_secrets};
+use model::{Name, Notifier, State};
 use node_core::NodeContext;
 use node_fleet::{FleetView, Place};
 use node_sessions::last_lines::FailureKey;
@@ -95,55 +94,14 @@ async fn lines_of(
     if job.is_some() && failure.time?.seconds + REPORT_DELAY_S < began_s {
         return None;
     }
-    Some(shown(failure, &mask_of(context, state, tenant, failure)?))
+    Some(shown(failure))
 }
 
-/// The mask for the secrets that a failed job could read. `None` if the state may no longer have one of their values.
-fn mask_of(
-    context: &NodeContext,
-    state: &State,
-    tenant: &Name,
-    failure: &v1::LastLines,
-) -> Option<Mask> {
-    let key = FailureKey::of(failure).job_in(tenant)?;
-    let (row, job) = (state.deployment(tenant, &key.deployment)?, state.jobs.get(&key)?);
-    let (revision, ..) = row.specs().find(|(revision, ..)| revision.0 == failure.spec_revision)?;
-    let failed_ms =
-        failure.time.map(|time| time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000);
-    let failed_ms = u64::try_from(failed_ms?).ok()?;
-    let mut named = state.secrets_of(tenant, row);
-    let of_site = state.site_secrets_at((tenant, row), revision, (None, Some(&key.cluster)));
-    named.extend(of_site.into_iter().map(|(_, value)| value));
-    // The logins of databases are only in the job.
-    let own = named_secrets(job.workload.env.values());
-    named.extend(own.map(|(name, key)| (name.clone(), key.to_owned())));
-    let mut values = Vec::new();
-    for (name, part) in &named {
-        let at = (tenant.clone(), ObjectKind::Secret, name.clone());
-        if state.objects.get(&at).is_some_and(|secret| secret.meta.updated_at.0 > failed_ms) {
-            return None;
-        }
-        let previous = state.previous_values(tenant, name).iter();
-        let previous = previous.filter(|old| old.key == *part).map(|old| &old.value);
-        let current = state.secret(tenant, name).and_then(|secret| secret.values.get(part));
-        for sealed in previous.chain(current) {
-            values.push(context.open((tenant, name, part), sealed)?);
-        }
-        if let Some((connection, field)) = state.database_secret(tenant, &key.cluster, part) {
-            values.push(context.database_value(tenant, &key.cluster, &connection, field)?);
-        }
-    }
-    Some(Mask::of(&values))
-}
-
-/// The newest lines that fit, masked and without colours. They are shortened last, so that no cut divides a secret.
-fn shown(failure: &v1::LastLines, mask: &Mask) -> Vec<String> {
+/// The newest lines that fit, without colours.
+fn shown(failure: &v1::LastLines) -> Vec<String> {
     let (mut lines, mut room) = (Vec::new(), BYTES_MAX);
-    // The agent may have cut off the beginning of a line within a secret.
-    for line in failure.lines.iter().rev().filter(|line| !line.text.starts_with('…')) {
-        let mut mask = mask.clone();
-        let masked = [mask.push(without_sequences(&line.text).as_bytes()), mask.finish()].concat();
-        let mut text = String::from_utf8_lossy(&masked).into_owned();
+    for line in failure.lines.iter().rev() {
+        let mut text = without_sequences(&line.text);
         if text.len() >= room {
             if lines.is_empty() {
                 text.truncate(text.floor_char_boundary(room));
@@ -161,21 +119,17 @@ fn shown(failure: &v1::LastLines, mask: &Mask) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use identity::Secret;
 
     fn shown_of(texts: &[&str]) -> Vec<String> {
         let line = |text: &&str| v1::LogLine { text: (*text).to_owned(), ..Default::default() };
         let failure =
             v1::LastLines { lines: texts.iter().map(line).collect(), ..Default::default() };
-        shown(&failure, &Mask::of(&[Secret::new(b"open-sesame".to_vec())]))
+        shown(&failure)
     }
 
     #[test]
-    fn no_colour_or_cut_reveals_a_secret() {
-        let texts = ["…sesame was wrong", "\u{1b}[31mopen-\u{1b}[0msesame!", "login open-ses"];
-        assert_eq!(shown_of(&texts), ["***!", "login ***"]);
-        let long = format!("{}open-sesame and more", "x".repeat(BYTES_MAX - 4));
-        let lines = shown_of(&["older", &long]);
-        assert!(lines.len() == 1 && lines[0].ends_with("x*** "), "{lines:?}");
+    fn lines_lose_their_colours_and_what_does_not_fit() {
+        assert_eq!(shown_of(&["\u{1b}[31mred\u{1b}[0m!", "plain"]), ["red!", "plain"]);
+        assert_eq!(shown_of(&["older", &"x".repeat(2 * BYTES_MAX)]), ["x".repeat(BYTES_MAX)]);
     }
 }

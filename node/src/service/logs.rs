@@ -1,4 +1,6 @@
 //! Streams job output from the node that has the host's session, while the reader is authorized.
+//!
+//! Only a host knows all values that a job has had, so it masks them.
 
 mod failures;
 mod last_lines;
@@ -13,11 +15,12 @@ use api::{
     v1::{self, logs_server::Logs as Service, peer_relay_client::PeerRelayClient},
 };
 use consensus::Ledger;
-use model::{Job, JobKey, Key, Name, NodeId, Phase, Placement, Rejection, State};
+use model::{Job, JobKey, Key, Name, NodeId, Phase, Placement, Rejection, State, Value};
 use node_core::{
     NodeContext,
+    access::AuthorizedCall,
     grpc_status::rejected,
-    rows::{HostKey, node_of_agent, unknown},
+    rows::{HostKey, node_of_agent, outdated_agent, unknown},
 };
 use node_sessions::Sessions;
 use tokio::time::Instant;
@@ -38,7 +41,9 @@ impl Service for Logs {
         request: Request<v1::ReadLogsRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
         let context = self.0.context();
-        let call = context.granted_in_tenant(request).await?;
+        let mut call = context.granted_in_tenant(request).await?;
+        let masked = needs_mask(context, &mut call);
+        call.request.masked |= masked;
         let chunks = self.search(call.request.clone(), call.deadline).await?;
         Ok(Response::new(context.while_granted(&call, chunks)))
     }
@@ -47,8 +52,9 @@ impl Service for Logs {
         &self,
         request: Request<v1::ReadLinesRequest>,
     ) -> Result<Response<Self::ReadLinesStream>, Status> {
-        let call = self.0.context().granted_in_tenant(request).await?;
-        let lines = lines::LogMerge::start(self.clone(), call.request.clone()).await?;
+        let mut call = self.0.context().granted_in_tenant(request).await?;
+        let masked = needs_mask(self.0.context(), &mut call);
+        let lines = lines::LogMerge::start(self.clone(), call.request.clone(), masked).await?;
         let lines = self.1.counted(&call, &call.request.tenant, lines)?;
         Ok(Response::new(self.0.context().while_granted(&call, lines)))
     }
@@ -113,8 +119,34 @@ impl Logs {
         if asked.pod.is_some() {
             pods::check(context, &key, asked.pod.as_ref())?;
         }
+        if asked.masked {
+            context.ledger.read(|state| check_mask(state, &key, &host.1)).map_err(rejected)?;
+        }
         resume::open(&self.0, host, node, asked).await
     }
+}
+
+/// Whether a caller gets output masked. One who may run tasks can use the secrets anyway, and the call then ends with that role.
+pub(super) fn needs_mask<T>(context: &NodeContext, call: &mut AuthorizedCall<T>) -> bool {
+    let Some(exec) = api::access::requirement("/muster.v1.Tasks/Retry") else { return true };
+    let is_exact = context.ledger.read(|state| call.is_still_allowed(state, exec, call.tenant()));
+    if is_exact {
+        call.raise_requirement(exec);
+    }
+    !is_exact
+}
+
+/// An agent of 0.17 would ignore the request for a mask.
+fn check_mask(state: &State, key: &JobKey, host: &Name) -> Result<(), Rejection> {
+    let is_old = state.host(&key.tenant, host).is_some_and(|row| row.agent.feature_level < 18);
+    let Some(job) = state.jobs.get(key).filter(|_| is_old) else { return Ok(()) };
+    let ordered = job.placements.iter().map(|copy| &copy.scheduled.workload);
+    let mut values = ordered.chain([&job.workload]).flat_map(|workload| workload.env.values());
+    if values.all(|value| matches!(value, Value::Literal(_))) {
+        return Ok(());
+    }
+    let message = format!("the agent of host {host} cannot mask this job's secrets for a viewer");
+    Err(Rejection { message, ..outdated_agent(host) })
 }
 
 /// Opens a log on a host whose session is at `node`.

@@ -186,11 +186,8 @@ impl Service for Tasks {
     ) -> Result<Response<Self::ReadOutputStream>, Status> {
         let mut call = self.0.context.granted_in_tenant(request).await?;
         let found = self.find(&call, &call.request.resource, None).await?;
-        // A caller that may run tasks can use their secrets anyway.
-        let exact = api::access::requirement("/muster.v1.Tasks/Retry")
-            .filter(|exec| call.is_still_allowed(&found.state, exec, Some(&found.tenant)));
-        exact.into_iter().for_each(|exec| call.raise_requirement(exec));
-        let chunks = output::read(self.1.clone(), &found, &call.request, exact.is_none())?;
+        let masked = super::logs::needs_mask(&self.0.context, &mut call);
+        let chunks = output::read(self.1.clone(), &found, &call.request, masked)?;
         Ok(Response::new(self.0.context.while_granted(&call, chunks)))
     }
 

@@ -7,8 +7,10 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
 use api::last_lines::{TEXT_BYTES_MAX, newest};
+use api::log_search::without_sequences;
 use api::v1;
 use bytes::Bytes;
+use identity::Mask;
 use model::{Assignment, Revision, Timestamp};
 use serde::{Deserialize, Serialize};
 use storage::{Disk, DiskFile as _, Fault, codec};
@@ -62,12 +64,13 @@ impl<D: Disk> JobLog<'_, D> {
         drop(self.disk.remove(&self.path()).await);
     }
 
-    /// The last lines of the newest attempt, of both streams by time. Without its note, as after an upgrade of the
+    /// The masked last lines of the newest attempt, of both streams by time. Without its note, as after an upgrade of the
     /// agent, only lines from `started_at_ms` on count, and none if that is unknown too.
     pub(crate) async fn last_lines(
         &self,
         placed: Placed,
         started_at_ms: Option<u64>,
+        mask: &Mask,
     ) -> Result<Vec<v1::LogLine>, DriverError> {
         let bytes = self.disk.read_file(&self.path(), NOTE_BYTES_MAX).await;
         let note = bytes.and_then(|bytes| codec::decode::<StartNote>(&bytes)).ok();
@@ -75,8 +78,8 @@ impl<D: Disk> JobLog<'_, D> {
         let [stdout, stderr] =
             ends.unwrap_or_default().map(|(file, offset)| LogPosition { file, offset });
         let mut streams = [
-            self.read(LogStream::Stdout, stdout).await?,
-            self.read(LogStream::Stderr, stderr).await?,
+            self.read(LogStream::Stdout, stdout, mask).await?,
+            self.read(LogStream::Stderr, stderr, mask).await?,
         ];
         let since = started_at_ms.unwrap_or(u64::MAX);
         let mut lines = Vec::new();
@@ -113,9 +116,12 @@ impl<D: Disk> JobLog<'_, D> {
         &self,
         stream: LogStream,
         start: LogPosition,
+        mask: &Mask,
     ) -> Result<VecDeque<TimedLine>, DriverError> {
         let ends = self.driver.log_ends(self.job, stream).await?;
         let (mut from, end) = (window_of(&ends).max(start), ends.last().copied());
+        // The window may begin within a value.
+        let mut cut = if from > start { mask.reach() } else { 0 };
         let mut lines: Vec<(Option<u64>, Vec<u8>)> = Vec::new();
         while end.is_some_and(|end| from < end) {
             let chunk = self.driver.logs(self.job, stream, from, WINDOW_BYTES).await?;
@@ -133,8 +139,18 @@ impl<D: Disk> JobLog<'_, D> {
             }
             from = chunk.next;
         }
-        Ok(lines.into_iter().map(|(time, bytes)| (time, line_of(stream, time, &bytes))).collect())
+        let lines = lines.into_iter().map(|(time, bytes)| {
+            (time, line_of(stream, time, &masked(mask, &bytes, std::mem::take(&mut cut))))
+        });
+        Ok(lines.collect())
     }
+}
+
+/// A line from an index on, without secrets. Alerts remove its colours, which must not join the parts of a value.
+fn masked(mask: &Mask, line: &[u8], from: usize) -> Vec<u8> {
+    let coloured = mask.part(line, from);
+    let plain = without_sequences(&String::from_utf8_lossy(&coloured)).into_bytes();
+    Some(mask.part(&plain, 0)).filter(|masked| *masked != plain).unwrap_or(coloured)
 }
 
 /// The position [`WINDOW_BYTES`] before the end of a stream, or its beginning.
@@ -175,6 +191,13 @@ mod tests {
         assert_eq!(window_of(&[at(4, 10), at(5, window + 7)]), at(5, 7));
         assert_eq!(window_of(&[at(4, window), at(5, 100), at(6, 0)]), at(4, 100));
         assert_eq!(window_of(&[at(0, 10)]), LogPosition::default());
+    }
+
+    #[test]
+    fn colours_stay_unless_they_divide_a_value() {
+        let mask = Mask::of(&[identity::Secret::new(b"open-sesame".to_vec())]);
+        assert_eq!(masked(&mask, b"\x1b[1mopen-sesame\n", 0), b"\x1b[1m***\n");
+        assert_eq!(masked(&mask, b"\x1b[1mopen-\x1b[0msesame\n", 0), b"***\n");
     }
 
     #[test]

@@ -10,6 +10,7 @@ use tokio::task::yield_now;
 
 use super::{LinePart, LineReader, LogFiles, LogSelection, StreamReader};
 use crate::driver::{DriverError, LogPosition, LogStream};
+use crate::logs::masked::StreamMasks;
 
 const FIRST_STEP_BYTES: u64 = 64 << 10;
 
@@ -22,22 +23,27 @@ pub(in crate::logs) struct Search {
     pub(in crate::logs) filter: LineFilter,
     /// Only lines that begin before this place.
     pub(in crate::logs) before: Option<Mark>,
+    /// They come before the filter, or its matches would reveal a secret letter by letter.
+    pub(in crate::logs) masks: StreamMasks,
 }
 
 fn index(stream: LogStream) -> usize {
     usize::from(stream == LogStream::Stderr)
 }
 
-/// Holds the pieces of a line back until it matches.
+/// Masks the pieces of a line, and holds them back until it matches.
 pub(in crate::logs) struct Sieve {
     streams: [(LineFilter, Vec<LinePart>); 2],
+    masks: StreamMasks,
     turn_bytes: usize,
 }
 
 impl Sieve {
-    pub(in crate::logs) fn new(filter: &LineFilter) -> Self {
+    pub(in crate::logs) fn new(search: &Search) -> Self {
+        let Search { filter, masks, .. } = search;
         Self {
             streams: [(filter.clone(), Vec::new()), (filter.clone(), Vec::new())],
+            masks: masks.clone(),
             turn_bytes: 0,
         }
     }
@@ -49,6 +55,17 @@ impl Sieve {
             self.turn_bytes = 0;
             yield_now().await;
         }
+        let piece = self.masks.pass(piece);
+        self.sift(piece)
+    }
+
+    /// Returns the pieces that the masks have held back until the end of the log.
+    pub(in crate::logs) fn finish(&mut self) -> Vec<LinePart> {
+        let rest = std::mem::take(&mut self.masks).finish().filter(|piece| !piece.bytes.is_empty());
+        rest.flat_map(|piece| self.sift(piece)).collect()
+    }
+
+    fn sift(&mut self, piece: LinePart) -> Vec<LinePart> {
         let (filter, held) = &mut self.streams[index(piece.stream)];
         if piece.begins {
             filter.begin(piece.written_at_ms);
@@ -96,7 +113,7 @@ impl LineReader {
         for &stream in &selection.streams {
             let ends = ends_before(log.ends(stream).await?, stream, search.before);
             streams.push(match selection.tail {
-                Some(most) => newest_matches(log, stream, &ends, &search.filter, most).await?,
+                Some(most) => newest_matches(log, stream, &ends, search, most).await?,
                 None => Matches {
                     found: VecDeque::new(),
                     reader: StreamReader::new(stream, &ends, u64::MAX),
@@ -146,7 +163,7 @@ async fn newest_matches(
     log: &impl LogFiles,
     stream: LogStream,
     ends: &[LogPosition],
-    filter: &LineFilter,
+    search: &Search,
     most: u64,
 ) -> Result<Matches, DriverError> {
     let most = usize::try_from(most).unwrap_or(usize::MAX);
@@ -155,7 +172,7 @@ async fn newest_matches(
     loop {
         let reader = StreamReader { end, ..StreamReader::new(stream, ends, window) };
         let is_last = !reader.in_line;
-        let (mut lines, mut sieve) = (LineReader::of(vec![reader], None), Sieve::new(filter));
+        let (mut lines, mut sieve) = (LineReader::of(vec![reader], None), Sieve::new(search));
         let mut found = VecDeque::new();
         while let Some(piece) = lines.next(log).await? {
             if piece.begins {

@@ -1,4 +1,4 @@
-//! Reads one stream of a log as records.
+//! Reads one stream of a log as masked records.
 
 use std::collections::VecDeque;
 use std::io;
@@ -6,9 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use guard::logs::{self, LogChunk, LogPosition};
+use identity::Mask;
 
 use super::batch::{Record, Source};
 use super::label::{LogLabel, Offset, STREAMS, end_of};
+use crate::host::naming;
+use crate::logs::Masks;
 
 /// Size of a first read. It is small because a batch takes only the oldest lines of all streams.
 const READ_BYTES: usize = 8 << 10;
@@ -56,9 +59,9 @@ impl<'a> StreamLines<'a> {
     }
 
     /// The time of the next record, if there is one.
-    pub(super) fn next_time(&mut self, rules: LineRules) -> io::Result<Option<u64>> {
-        if self.queue.is_empty() && self.read(READ_BYTES, rules)? && self.queue.is_empty() {
-            self.read(rules.bytes_max + 1, rules)?;
+    pub(super) fn next_time(&mut self, rules: LineRules, masks: &Masks) -> io::Result<Option<u64>> {
+        if self.queue.is_empty() && self.read(READ_BYTES, rules, masks)? && self.queue.is_empty() {
+            self.read(rules.bytes_max + 1, rules, masks)?;
         }
         Ok(self.queue.front().map(|(record, _)| record.time_ms))
     }
@@ -69,23 +72,35 @@ impl<'a> StreamLines<'a> {
     }
 
     /// Queues the lines in the next bytes. Returns whether their file may have more.
-    fn read(&mut self, bytes: usize, rules: LineRules) -> io::Result<bool> {
+    fn read(&mut self, bytes: usize, rules: LineRules, masks: &Masks) -> io::Result<bool> {
         let (log, stream) = (self.log, STREAMS[self.stream]);
         // Before the read: a file that has a successor by now does not grow any more.
         let end = end_of(&log.dir, self.stream)?.filter(|end| *end != self.read_to);
         let Some((newest, _)) = end else { return Ok(false) };
         let from = LogPosition { file: self.read_to.0, offset: self.read_to.1 };
         let chunk = logs::read(&log.dir, stream, from, bytes)?;
+        // After the read, so that it has the values of a job that has just started.
+        let mask = naming::job_id(&log.label.key).and_then(|job| masks(&job));
+        let mask = mask.ok_or(io::ErrorKind::NotFound)?;
+        let before = bytes_before(&log.dir, self.stream, chunk.start, mask.reach())?;
         log.check_in_place()?;
         let has_more = chunk.bytes.len() >= bytes;
         let is_silent = time_at(&chunk, chunk.bytes.len())
             .is_some_and(|last_ms| last_ms.abs_diff(rules.now_ms) >= UNFINISHED_MS);
         let is_end = !has_more && (log.is_former || newest > chunk.start.file || is_silent);
-        self.queue_lines(&chunk, is_end, rules);
+        self.queue_lines(&chunk, (&mask, before), is_end, rules);
         Ok(has_more)
     }
 
-    fn queue_lines(&mut self, chunk: &LogChunk, is_end: bool, rules: LineRules) {
+    fn queue_lines(
+        &mut self,
+        chunk: &LogChunk,
+        (mask, mut all): (&Mask, Vec<u8>),
+        is_end: bool,
+        rules: LineRules,
+    ) {
+        let before = all.len();
+        all.extend_from_slice(&chunk.bytes);
         let (log, stream) = (self.log, self.stream);
         let source_at = |at: Offset| {
             let version = log.label.version_at(stream, at).to_owned();
@@ -102,11 +117,13 @@ impl<'a> StreamLines<'a> {
             if source.version != log.label.version_at(stream, at) {
                 source = source_at(at);
             }
+            let mut masked = mask.part(&all[..before + used + length], before + used);
+            masked.truncate(masked.len().saturating_sub(length - text.len()));
             let record = Record {
                 source: Some(source.clone()),
                 time_ms: time_at(chunk, used).unwrap_or(rules.now_ms),
                 offset: at.1,
-                text: text.to_vec(),
+                text: masked,
                 is_notice: false,
             };
             (used, at.1) = (used + length, at.1 + length as u64);
@@ -114,6 +131,20 @@ impl<'a> StreamLines<'a> {
         }
         self.read_to = at;
     }
+}
+
+/// Up to `most` bytes before a position. A record may begin within a secret: after a long line, a pause or a rotation.
+fn bytes_before(dir: &Path, stream: usize, at: LogPosition, most: usize) -> io::Result<Vec<u8>> {
+    let ends = if most == 0 { Vec::new() } else { logs::ends(dir, STREAMS[stream])? };
+    let mut bytes: Vec<u8> = Vec::new();
+    for end in ends.into_iter().rev().filter(|end| end.file <= at.file).map(|end| end.min(at)) {
+        let count = usize::try_from(end.offset).unwrap_or(most).min(most - bytes.len());
+        if count > 0 {
+            let from = LogPosition { offset: end.offset - count as u64, ..end };
+            bytes = [logs::read(dir, STREAMS[stream], from, count)?.bytes, bytes].concat();
+        }
+    }
+    Ok(bytes)
 }
 
 /// When the byte at an index was written, if that is known.

@@ -13,6 +13,7 @@ use super::label::{LogLabel, Offset, end_of};
 use super::lines::{LineRules, StoredLog, StreamLines, seek};
 use super::positions::{Cursor, LogState, PositionFiles, Positions};
 use crate::host::naming::{FORMER_LOGS, JOBS};
+use crate::logs::Masks;
 
 /// The many logs of removed jobs are listed in one of this many rounds, unless one of them is known to have lines.
 const FORMER_EVERY: u64 = 12;
@@ -28,14 +29,15 @@ pub(super) struct LogReader {
     tenant: Name,
     files: PositionFiles,
     positions: Positions,
+    masks: Masks,
     rounds: u64,
     is_unsynced: bool,
 }
 
 impl LogReader {
-    pub(super) fn open(data: &Path, tenant: &Name, files: PositionFiles) -> Self {
+    pub(super) fn open(data: &Path, tenant: &Name, files: PositionFiles, masks: Masks) -> Self {
         let (data, tenant, positions) = (data.to_owned(), tenant.clone(), files.load());
-        Self { data, tenant, files, positions, rounds: 0, is_unsynced: true }
+        Self { data, tenant, files, positions, masks, rounds: 0, is_unsynced: true }
     }
 
     /// The oldest unsent lines. They come again until [`confirm`](Self::confirm) gets them.
@@ -62,10 +64,10 @@ impl LogReader {
         loop {
             for index in due.drain(..) {
                 let log = streams[index].log;
-                match streams[index].next_time(rules) {
+                match streams[index].next_time(rules, &self.masks) {
                     Ok(None) => continue,
                     Ok(Some(time_ms)) => _ = waiting.insert((time_ms, index)),
-                    // The job is being removed. The next round finds its log in the new place.
+                    // The job is being removed, or its mask is not known yet. A later round finds its lines.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     Err(error) => failure = Some(error),
                 }
@@ -240,7 +242,7 @@ fn has_returned(log: &StoredLog, cursor: &Cursor) -> bool {
     !log.is_former || has_grown(0) || has_grown(1)
 }
 
-/// The logs with a label in a folder. Tasks have none: their output would have to be masked.
+/// The logs with a label in a folder. Tasks have none.
 fn list(folder: &Path, is_former: bool) -> io::Result<Vec<StoredLog>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -14,6 +14,7 @@ use super::lines::LineRules;
 use super::positions::PositionFiles;
 use super::reader::LogReader;
 use super::*;
+use crate::driver::JobId;
 use crate::host::naming::{self, JOBS};
 
 /// The creation of the sink.
@@ -31,6 +32,12 @@ fn key(deployment: &str) -> JobKey {
         application: name("web"),
         slot: Slot::Partition(0),
     }
+}
+
+/// Each job has a password. The host lacks that of the deployment `locked`.
+fn masks() -> Masks {
+    let mask = identity::Mask::of(&[Secret::new(b"open-sesame".to_vec())]);
+    Arc::new(move |job: &JobId| (!job.as_str().starts_with("locked.")).then(|| mask.clone()))
 }
 
 fn order(kind: LogSinkType, address: &str) -> SinkOrder {
@@ -96,7 +103,7 @@ impl Folder {
 
     fn reader(&self, boot_id: &str) -> LogReader {
         let files = PositionFiles::new(self.data.path(), &self.order.id, boot_id);
-        LogReader::open(self.data.path(), &name("acme"), files)
+        LogReader::open(self.data.path(), &name("acme"), files, masks())
     }
 
     fn batch(&self, reader: &mut LogReader, at_ms: u64) -> Batch {
@@ -204,6 +211,24 @@ fn rotation_that_overtakes_the_position_is_reported_once() {
     assert!(lines[0].starts_with("[muster: lines are missing"), "{lines:?}");
     assert_eq!(lines[1..], ["line 04", "line 05"]);
     assert!(folder.send(&mut reader).is_empty());
+}
+
+#[test]
+fn secret_is_masked_also_across_records_and_lines_wait_for_their_mask() {
+    let folder = Folder::new();
+    let mut reader = folder.reader("first");
+    for deployment in ["shop", "locked"] {
+        folder.start(deployment, "1", 0);
+        folder.print(deployment, "with open-sesame\r\nthen open-s", 1);
+    }
+    let mut send = || {
+        let batch = folder.batch(&mut reader, 100_000);
+        reader.confirm(&batch, 0);
+        Vec::from_iter(batch.records.into_iter().map(|own| String::from_utf8(own.text).unwrap()))
+    };
+    assert_eq!(send(), ["with ***", "then ***"]);
+    folder.print("shop", "esame again\n", 2);
+    assert_eq!(send(), ["*** again"]);
 }
 
 #[test]

@@ -201,7 +201,7 @@ impl SinkWorker {
             let mut reader = storage::lock(&reader);
             work(reader.get_or_insert_with(|| {
                 let files = PositionFiles::new(&host.data, &id, &host.boot_id);
-                LogReader::open(&host.data, &host.tenant, files)
+                LogReader::open(&host.data, &host.tenant, files, host.masks.clone())
             }))
         })
         .await

@@ -126,7 +126,12 @@ impl Logs {
 
     async fn tail(&self, job: &JobKey, bytes: &mut Vec<u8>, deadline: Instant) -> Option<()> {
         let job = Some(api::convert::job::key_to_proto(job));
-        let asked = v1::ReadLogsRequest { job, tail_lines: Some(LINES), ..Default::default() };
+        let asked = v1::ReadLogsRequest {
+            job,
+            tail_lines: Some(LINES),
+            masked: true,
+            ..Default::default()
+        };
         let mut chunks = self.open(asked, deadline).await.ok()?;
         loop {
             bytes.extend_from_slice(&chunks.next().await?.ok()?.data);

@@ -54,6 +54,7 @@ const RESCAN: Duration = Duration::from_secs(3);
 pub(super) struct LogMerge {
     logs: Logs,
     asked: v1::ReadLinesRequest,
+    masked: bool,
     filter: LineFilter,
     sources: SelectAll<BoxStream<'static, (JobCopy, LogUpdate)>>,
     open: BTreeSet<JobCopy>,
@@ -104,11 +105,12 @@ impl LogMerge {
     pub(super) async fn start(
         logs: Logs,
         mut asked: v1::ReadLinesRequest,
+        masked: bool,
     ) -> Result<BoxStream<'static, Result<v1::LogLines, Status>>, Status> {
         let filter = check(&mut asked).map_err(rejected)?;
         let (sources, open, last, page, message) = Default::default();
         let mut merge =
-            Self { logs, asked, filter, sources, open, last, page, message, scanned: None };
+            Self { logs, asked, masked, filter, sources, open, last, page, message, scanned: None };
         if merge.asked.all {
             let chosen = merge.choose().await?;
             let copies = chosen.iter().map(|copy| CopyLines::new(name(copy), merge.source(copy)));
@@ -259,6 +261,7 @@ impl LogMerge {
             stream: v1::LogStream::Both.into(),
             follow: self.asked.follow,
             timestamps: true,
+            masked: self.masked,
             search: Some(search),
             pod: self.asked.pod.clone(),
             ..Default::default()

@@ -39,6 +39,7 @@ fn host_with(folder: &Folder, token: Arc<Mutex<String>>, timeout_ms: u64) -> Arc
         boot_id: "first".to_owned(),
         clock: Arc::new(FixedClock),
         secrets: Box::new(secrets),
+        masks: super::masks(),
     })
 }
 
