@@ -5,6 +5,7 @@ mod busybox;
 mod handover;
 mod kernels;
 mod modules;
+mod planted;
 mod published;
 
 use super::{
@@ -161,7 +162,7 @@ fn run_commands(cluster: &Cluster, steps: &mut Steps) {
     let shown = output("script", &["-qec", &format!("stty rows 33 cols 99; {typed}"), "/dev/null"]);
     assert!(shown.ends_with("33 99\r\n/dev/pts/0\r\n"), "{shown:?}");
     let events = run(cluster, &["get", "events"]).ok();
-    assert!(events.contains("command run on h") && events.contains("tty\" by admin"), "{events}");
+    assert!(events.contains(": /busybox by admin") && !events.contains("stty"), "{events}");
     steps.done(
         "commands run in a container, with and without a terminal, through every control node",
     );

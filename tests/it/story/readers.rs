@@ -1,6 +1,6 @@
 //! A tenant with every kind of resource, and everything that its viewer and the admin of a subscriber can read of it.
 
-mod crawl;
+pub(super) mod crawl;
 
 use super::Steps;
 use crate::BINARY;
@@ -142,7 +142,7 @@ impl Market {
 }
 
 /// Fails if an answer has the text, also as bytes in JSON or in base64.
-fn assert_absent(answers: &[(String, String)], text: &str, in_base64: bool) {
+pub(super) fn assert_absent(answers: &[(String, String)], text: &str, in_base64: bool) {
     let groups =
         |skipped: usize| &text.as_bytes()[skipped..skipped + (text.len() - skipped) / 3 * 3];
     let encoded = (0..3).filter(|_| in_base64).map(|at| BASE64_STANDARD_NO_PAD.encode(groups(at)));
@@ -157,7 +157,7 @@ fn assert_absent(answers: &[(String, String)], text: &str, in_base64: bool) {
 
 /// Fails unless the answer to a call with both parts has the text. Mere errors would pass every check for a leak.
 #[track_caller]
-fn assert_answered(answers: &[(String, String)], parts: [&str; 2], text: &str) {
+pub(super) fn assert_answered(answers: &[(String, String)], parts: [&str; 2], text: &str) {
     let mut own = answers.iter().filter(|(call, _)| parts.iter().all(|part| call.contains(part)));
     assert!(own.any(|(_, answer)| answer.contains(text)), "no call with {parts:?} shows {text}");
 }

@@ -1,8 +1,8 @@
-//! Makes every reading call of the descriptors over REST. The values of a request follow from the names of its fields, so a
-//! new call needs no line here.
+//! Makes every call of the table of methods that reads, or is open to viewers. The values of a request follow from the names
+//! of its fields, so a new call needs no line here.
 
 use api::{
-    access::{RequiredScope, requirement},
+    access::{RequiredScope, TABLE},
     json::Schema,
 };
 use futures::{StreamExt, stream};
@@ -19,7 +19,8 @@ const NO_SERVER: &str = "source fleet cannot be read";
 
 type Query = Vec<(String, String)>;
 
-pub(super) struct Reader {
+pub(in crate::story) struct Reader {
+    schema: Schema,
     runtime: Runtime,
     client: reqwest::Client,
     url: String,
@@ -81,16 +82,28 @@ fn options(field: &str, past: &str) -> Option<(String, String)> {
 }
 
 impl Reader {
-    pub(super) fn new(url: &str, authority: &Path, token: String) -> Self {
+    pub(in crate::story) fn new(url: &str, authority: &Path, token: String) -> Self {
         let tls = identity::service_config(&fs::read_to_string(authority).unwrap()).unwrap();
         let client = reqwest::Client::builder().no_proxy().tls_backend_preconfigured(tls).build();
         let (runtime, client) = (Runtime::new().unwrap(), client.unwrap());
-        Self { runtime, client, url: url.to_owned(), token: token.trim().to_owned() }
+        let schema = Schema::load().unwrap();
+        Self { schema, runtime, client, url: url.to_owned(), token: token.trim().to_owned() }
+    }
+
+    fn takes_get(&self, path: &str) -> bool {
+        let path = &path["/v1/".len()..];
+        api::rest::RestCall::find(&self.schema, &reqwest::Method::GET, path).is_some()
     }
 
     /// The status and the text of an answer.
     async fn get(&self, path: &str, query: &Query) -> (u16, String) {
-        let request = self.client.get(format!("{}{path}", self.url)).query(query);
+        let url = format!("{}{path}", self.url);
+        let request = if self.takes_get(path) {
+            self.client.get(url)
+        } else {
+            self.client.post(url).header("content-type", "application/json").body("{}")
+        };
+        let request = request.query(query);
         let mut response = request.bearer_auth(&self.token).send().await.unwrap();
         let (mut text, mut last) = (Vec::new(), None);
         // A summary is repeated for ever.
@@ -104,7 +117,7 @@ impl Reader {
     }
 
     /// The names of all resources of all tenants that ever existed.
-    pub(super) fn resources(&self) -> BTreeSet<String> {
+    pub(in crate::story) fn resources(&self) -> BTreeSet<String> {
         let query = Query::from_iter(options("from_revision", ""));
         let (_, events) = self.runtime.block_on(self.get("/v1/Watch/Watch", &query));
         let events = events.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
@@ -112,29 +125,37 @@ impl Reader {
         names.filter(|name| name.starts_with("tenants/")).collect()
     }
 
+    /// The lines with a text in the logs of acme.
+    pub(in crate::story) fn search(&self, text: &str) -> String {
+        let query = [("tenant", "acme"), ("text", text)];
+        let query =
+            Query::from_iter(query.map(|(field, value)| (field.to_owned(), value.to_owned())));
+        let (status, lines) = self.runtime.block_on(self.get("/v1/Logs/ReadLines", &query));
+        assert_eq!(status, 200, "{lines}");
+        lines
+    }
+
     /// Returns each request with its answer, and the calls of viewers that never succeeded. `past` is an earlier revision.
-    pub(super) fn read_all(
+    pub(in crate::story) fn read_all(
         &self,
         resources: &BTreeSet<String>,
         past: &str,
     ) -> (Vec<(String, String)>, Vec<String>) {
-        let schema = Schema::load().unwrap();
-        let index: Value = api::rest::index(&schema);
-        let calls = index.as_object().unwrap().iter().filter(|(path, _)| {
-            api::rest::RestCall::find(&schema, &reqwest::Method::GET, &path["/v1/".len()..])
-                .is_some()
-        });
-        let all = stream::iter(calls).map(|(path, fields)| async move {
+        let index: &Value = &api::rest::index(&self.schema);
+        let calls = TABLE.iter().map(|(path, needs)| (path.replace("/muster.v1.", "/v1/"), needs));
+        let calls =
+            calls.filter(|(path, needs)| needs.role == Some(Role::Viewer) || self.takes_get(path));
+        let all = stream::iter(calls).map(|(path, needs)| async move {
             let mut fields: Vec<_> =
-                fields.as_array().unwrap().iter().filter_map(Value::as_str).collect();
+                index[&path].as_array().unwrap().iter().filter_map(Value::as_str).collect();
             // There it is a filter, and would hide the records without a resource.
             fields.retain(|field| (path.as_str(), *field) != ("/v1/Audit/List", "resource"));
-            let answers = self.call(path, &fields, resources, past).await;
-            let needs = requirement(&path.replace("/v1/", "/muster.v1.")).unwrap();
+            let answers = self.call(&path, &fields, resources, past).await;
             let is_for_viewers =
                 needs.role == Some(Role::Viewer) && needs.scope != RequiredScope::Cluster;
-            // Only a chart has pods, and this story has no Kubernetes.
-            let is_for_viewers = is_for_viewers && path != "/v1/Logs/ListPods";
+            // Only a chart has pods, and this story has no Kubernetes. A query cannot bring files.
+            let is_for_viewers = is_for_viewers
+                && !["/v1/Logs/ListPods", "/v1/GitSources/PlanFiles"].contains(&path.as_str());
             let is_refused = is_for_viewers
                 && answers
                     .iter()

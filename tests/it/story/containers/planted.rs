@@ -1,0 +1,130 @@
+//! Known passwords enter by every way in, and jobs print them. A viewer then makes every call that the table of methods allows.
+
+use super::busybox::Site;
+use crate::story::{
+    Steps,
+    readers::{assert_absent, assert_answered, crawl::Reader},
+    web::run,
+};
+use std::fs;
+use tests::{Cluster, until};
+
+/// Part of each long value, and a short password.
+const SECRET: &str = "mxsecret";
+const SHORT: &str = "mx7pw";
+
+/// Makes a program that prints all that it has got, and each argument by itself.
+const TELL: &str = r#"cat >bin/tell <<'END'
+#!/bin/sh
+for word in "$@"; do echo "${word#*=}"; done
+env
+for file in /conf/* /run/secrets/*; do [ -f "$file" ] && cat "$file" && echo; done
+echo "printed for $LOGIN"
+[ -z "$FAIL" ] || exit 1
+trap exit TERM
+sleep 600 &
+wait
+END
+chmod +x bin/tell"#;
+
+const COMPOSE: &str = r#"
+services:
+  app:
+    image: box:1
+    entrypoint: [tell, "--token=${ENTRY_TOKEN}"]
+    command: [--requirepass, "${COMMAND_PASSWORD}"]
+    healthcheck: {test: [CMD, "false", --password, "${PROBE_PASSWORD}"], interval: 1s}
+    environment: {DB_PASSWORD: mxsecret-literal, BROKER: "${BROKER}"}
+    env_file: [app.env]
+    secrets: [given]
+    configs: [{source: settings, target: /conf/settings}]
+    volumes: ["./tls.key:/conf/tls.key:ro"]
+    stop_grace_period: 1s
+secrets:
+  given: {file: given.txt}
+configs:
+  settings: {content: "password=${CONFIG_PASSWORD}"}
+"#;
+
+const FILES: [(&str, &str); 5] = [
+    ("compose.yaml", COMPOSE),
+    (
+        ".env",
+        "ENTRY_TOKEN=mxsecret-entry\nCOMMAND_PASSWORD=mxsecret-command\nPROBE_PASSWORD=mxsecret-probe\n\
+         CONFIG_PASSWORD=mxsecret-config\nBROKER=amqp://shop:mxsecret-address@broker/\n",
+    ),
+    ("app.env", "API_TOKEN=mxsecret-file\n"),
+    ("given.txt", "mxsecret-given\nmxsecret-second\n"),
+    ("tls.key", "-----BEGIN PRIVATE KEY-----\nmxsecretKeyLine\n-----END PRIVATE KEY-----\n"),
+];
+
+/// Waits until the exact output of a deployment or a task has the secrets with these ends.
+fn await_printed(cluster: &Cluster, name: &str, ends: &[&str]) {
+    until(&format!("{name} has printed {ends:?}"), 60, || {
+        let log = run(cluster, &["logs", name]).stdout;
+        log.contains("printed") && ends.iter().all(|end| log.contains(&format!("{SECRET}{end}")))
+    });
+}
+
+fn plant(cluster: &Cluster) {
+    let project = cluster.root().join("shop");
+    fs::create_dir(&project).unwrap();
+    for (name, text) in FILES {
+        fs::write(project.join(name), text).unwrap();
+    }
+    let admin = |line: &str| run(cluster, &Vec::from_iter(line.split(' '))).ok();
+    admin(&format!("secret set db user=shop password={SHORT} word={SECRET}-old"));
+    admin(&format!("deploy {}/compose.yaml --cluster north -y", project.display()));
+    let stored = "--cluster north --env-secret LOGIN=db/user --env-secret A=db/password --env-secret B=db/word";
+    let flags = format!("-e DB_PASSWORD={SECRET}-flag -e URL=pg://shop:{SECRET}-url@db");
+    admin(&format!(
+        "deploy box:1 --name plain {stored} {flags} -y -- tell --password {SECRET}-word"
+    ));
+    admin(&format!("deploy box:1 --name crash {stored} -e FAIL=1 -y -- tell"));
+    admin(&format!("run box:1 --name once {stored} --detach -- tell"));
+    let ends =
+        ["-entry", "-command", "-literal", "-address", "-file", "-second", "-config", "KeyLine"];
+    await_printed(cluster, "shop", &ends);
+    await_printed(cluster, "plain", &["-old", "-flag", "-url", "-word"]);
+    await_printed(cluster, "task/once", &["-old"]);
+    let argument = format!("--password={SECRET}-exec");
+    until("a command runs", 60, || {
+        run(cluster, &["exec", "plain", "--", "echo", &argument]).code == 0
+    });
+    until("the crash is reported", 60, || {
+        run(cluster, &["logs", "crash", "--previous"]).stdout.contains("printed")
+    });
+    // The logs keep the old value.
+    admin(&format!("secret set db word={SECRET}-new --now"));
+    await_printed(cluster, "plain", &["-old", "-new"]);
+}
+
+#[test]
+fn viewer_finds_no_planted_secret() {
+    let Some(mut site) = Site::start() else { return };
+    let mut steps = Steps::begin("planted");
+    site.push("box", "", &[TELL]);
+    let cluster = &mut site.cluster;
+    plant(cluster);
+    cluster.kill_agent(0);
+    cluster.start_agent(0);
+    await_printed(cluster, "plain", &["-old", "-new"]);
+    steps.done("jobs have printed the secrets, also across a rotation and a restart of the agent");
+
+    cluster.cli(&["role", "bind", "eve", "viewer", "--tenant", "acme"]).ok();
+    let (url, authority) =
+        (format!("https://{}", cluster.web_addr(0)), cluster.nodes[0].folder.join("admin/ca.pem"));
+    let [admin, viewer] = ["admin", "eve"].map(|name| {
+        Reader::new(&url, &authority, cluster.token(&["--kind", "api", "--name", name]))
+    });
+    let (answers, _) = viewer.read_all(&admin.resources(), "1");
+    assert_answered(&answers, ["Logs/ReadLines", "acme"], "printed for shop");
+    assert_answered(&answers, ["Logs/ListLastLines", "acme"], "B=***");
+    assert_answered(&answers, ["Events/List", "acme"], "command run on h1: echo");
+    assert_absent(&answers, SECRET, true);
+    assert_absent(&answers, SHORT, false);
+    let finds = |reader: &Reader, text: &str| reader.search(text).contains("\"job\"");
+    assert!(finds(&admin, SECRET) && finds(&admin, "A=mx") && finds(&viewer, "A=***"));
+    assert!(!finds(&viewer, SECRET) && !finds(&viewer, "A=mx"));
+    steps.done(&format!("{} answers and the searches show a viewer no secret", answers.len()));
+}
