@@ -23,7 +23,7 @@ pub use onboarding::{APPROVAL, CLAIM, JoinDecision, JoinRules, MachineId, SERIAL
 pub use operation::{HostAction, HostRun, HostRunState, Operation};
 pub use place::{InheritedLabel, InheritedLabels, Proxy, Region, Site};
 pub use programs::{HostPrograms, PROGRAMS_APPLICATION};
-pub use restored::{CertifiedMachine, FORGOTTEN};
+pub use restored::CertifiedMachine;
 pub use serial::is_blank_mark;
 pub use steps::OperationCounts;
 pub use watch::{RunCheck, USUAL_SOAK_MS};

@@ -62,6 +62,12 @@ pub async fn restore<D: Disk>(
         .map_err(|rejection| RecoverError::Refused(rejection.message))?;
     note_removed(&mut state, &removed, clock)?;
     allow_waits_for_hosts(&mut state, (node_id, &peer), clock)?;
+    // The confirmation of the restored access needs that level, also if the nodes raise none by themselves.
+    if state.globals.unconfirmed_restore.level() > state.globals.feature_level {
+        let raise = Command::RaiseFeatureLevel { level: state.globals.unconfirmed_restore.level() };
+        apply_command(&mut state, raise, clock)
+            .map_err(|rejection| RecoverError::Refused(rejection.message))?;
+    }
     begin_history(&mut state, later, found, found_time);
     let revision = state.globals.revision;
     RaftLedger::make_log(&disk, dir, &log_config).await?;

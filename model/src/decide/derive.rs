@@ -174,10 +174,10 @@ impl Decision<'_> {
 
     /// The tombstone of an unreachable host: it voids all its assignments up to now.
     fn tombstone(&self, tenant: &Name, host: &Name) -> Option<Assignment> {
-        match self.state.host(tenant, host)?.contact {
-            Contact::Lost { .. } => Some(Assignment(self.context.revision.0)),
-            Contact::Never | Contact::Connected { .. } => None,
-        }
+        let row = self.state.host(tenant, host)?;
+        let may_have_jobs = matches!(row.contact, Contact::Lost { .. })
+            || row.is_forgotten() && !self.is_before(18);
+        may_have_jobs.then_some(Assignment(self.context.revision.0))
     }
 
     /// Removes the tenant and its remaining rows, which no other row refers to.

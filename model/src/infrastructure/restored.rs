@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The value of [`APPROVAL`] for a machine that joined in a lost history.
-pub const FORGOTTEN: &str = "restored";
+const FORGOTTEN: &str = "restored";
 
 /// Certificates have whole seconds, and the clocks of control nodes differ. In ms.
 const CLOCK_SLACK_MS: u64 = 60_000;
@@ -25,6 +25,13 @@ pub struct CertifiedMachine {
     pub issued_at: Timestamp,
     /// The revision of its newest orders.
     pub newest: Revision,
+}
+
+impl Host {
+    /// Whether it waits for approval, because its machine joined in a lost history.
+    pub fn is_forgotten(&self) -> bool {
+        self.meta.annotations.get(APPROVAL).is_some_and(|own| own == FORGOTTEN)
+    }
 }
 
 impl State {
@@ -55,9 +62,13 @@ impl State {
             None => !is_untrusted && row.replaced.is_none(),
             // `is_lost_successor` covers the other machines that have taken over a name.
             Some(known) => {
-                known != machine.key
-                    && (is_untrusted || row.contact == Contact::Never)
-                    && row.meta.revision < restored_at
+                let is_of_backup = row.succession.as_deref().is_none_or(|own| own.since <= from);
+                let is_gone = if is_untrusted {
+                    self.theft(tenant, host).is_none_or(|theft| theft.since <= from)
+                } else {
+                    row.contact == Contact::Never
+                };
+                known != machine.key && is_of_backup && is_gone
             }
         }
     }

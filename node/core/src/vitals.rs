@@ -4,6 +4,8 @@
 
 mod restore;
 
+pub use restore::restore_key;
+
 use api::{convert::time_to_proto, v1};
 use identity::{RotatingCertificate, WebCertificate};
 use model::{NodeId, State, Timestamp};

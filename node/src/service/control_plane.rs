@@ -44,7 +44,11 @@ impl Service for ControlPlane {
         request: Request<v1::GetControlPlaneStatusRequest>,
     ) -> Result<Response<v1::ControlPlaneStatus>, Status> {
         let call = self.context.granted(request)?;
-        Ok(Response::new(self.status(call.deadline).await))
+        let mut status = self.status(call.deadline).await;
+        if self.context.control_problems_for(&call.caller).is_none() {
+            status.problems.retain(|problem| problem.id != node_core::vitals::restore_key());
+        }
+        Ok(Response::new(status))
     }
 
     async fn promote(&self, request: Request<v1::PromoteNodeRequest>) -> Changed {

@@ -261,14 +261,16 @@ impl<'a> FleetView<'a> {
             number => format!("{number} hosts wait for approval"),
         };
         let row = self.hosts().find(|host| first == host.meta.name.as_str())?;
-        let is_forgotten =
-            row.meta.annotations.get(model::APPROVAL).is_some_and(|own| own == model::FORGOTTEN);
-        found.text = if is_forgotten {
+        found.text = if row.is_forgotten() {
             format!(
-                "Host {first} joined after the restored backup, and keeps its jobs. Run `muster host approve {first}`, or stop them with `muster host distrust {first}`."
+                "Host {first} joined after the restored backup, and keeps its jobs. Check that it is still yours, and run `muster host approve {first}`; or delete the host, which stops them."
             )
         } else {
-            format!("Check the machine, and run `muster host approve {first}`; or delete the host.")
+            let serial = row.meta.annotations.get(model::SERIAL);
+            let serial = serial.map(|own| format!(" with serial number {own}")).unwrap_or_default();
+            format!(
+                "Check the machine{serial}, and run `muster host approve {first}`; or delete the host."
+            )
         };
         Some(found)
     }
