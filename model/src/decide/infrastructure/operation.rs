@@ -232,6 +232,11 @@ impl Decision<'_> {
 
     pub(super) fn retry_operation(&mut self, tenant: &Name, name: &Name) -> Decided {
         let row = self.need_operation(tenant, name)?;
+        if let ObjectSpec::Operation(operation) = &row.spec
+            && let HostAction::Upgrade(image) = operation.action
+        {
+            self.check_admins_program(tenant, image)?;
+        }
         let runs = [HostRunState::Failed, HostRunState::Skipped]
             .into_iter()
             .flat_map(|state| self.state.runs_in(tenant, row.meta.uid, state));
