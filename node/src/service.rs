@@ -188,7 +188,13 @@ impl ResourceApi {
         call: &AuthorizedCall<v1::DeleteRequest>,
         kind: v1::Kind,
     ) -> Result<Response<v1::Outcome>, Status> {
-        let command = api::convert::command::delete(kind, &call.request)
+        let command = api::convert::command::delete(kind, &call.request);
+        let of_tokens = crate::changes::people::of_tokens_ended_by(
+            &self.context,
+            &call.caller,
+            command.as_ref().ok(),
+        );
+        let command = command
             .map(|command| api::convert::command::at_revision(command, call.request.at_revision));
         let v1::DeleteRequest { validate_only, request_id, .. } = &call.request;
         let reports = if command.is_ok() { self.consented(call, kind).await? } else { Vec::new() };
@@ -200,6 +206,7 @@ impl ResourceApi {
                     .into_iter()
                     .chain(of_required)
                     .chain(of_people)
+                    .chain(of_tokens)
                     .chain(crate::changes::backups::of_deletion(state, &call.request.resource))
                     .chain(crate::changes::drift::warning(state, &call.request.resource)),
             )

@@ -67,8 +67,10 @@ impl StateWriter<'_> {
             created_by_operator: self.local_creator(kind).into(),
         };
         self.state.tokens.put(id.clone(), token);
-        // The jobs of one repository share a subject, and differ in their claims.
-        if let Some(sign_in) = kind.as_person().filter(|own| own.used_by != PersonUse::Ci) {
+        // Only the first link comes from the provider. Later sign-ins copy claims that may be outdated.
+        if let Some(sign_in) =
+            kind.as_person().filter(|own| own.used_by == PersonUse::Link && own.parent.is_none())
+        {
             self.renew_claims(&sign_in.person);
         }
     }

@@ -127,7 +127,7 @@ fn a_token_ends_with_the_binding_or_the_claims_of_its_creator() {
             people: PeopleSelector { provider: name("company"), claims },
         }))
     };
-    let mut moved = sign_in("s2", "ann", PersonUse::Browser);
+    let mut moved = sign_in("s2", "ann", PersonUse::Link);
     if let Command::CreateToken { kind: TokenKind::Person(own), .. } = &mut moved {
         own.person.claims = [("project_id".to_owned(), ["8".to_owned()].into())].into();
     }

@@ -295,6 +295,7 @@ impl DryRun {
                 .chain(of_clusters)
                 .chain(of_charts)
                 .chain(commands().filter_map(|command| people::of_change(&self.before, command)))
+                .chain(people::of_tokens([&self.before, &self.after], &self.commands))
                 .chain(
                     commands()
                         .flat_map(|command| deleted_releases::of_removal(&self.before, command)),

@@ -1,9 +1,10 @@
-//! Warnings about changes of identity providers that reach further than the provider itself.
+//! Warnings about changes of identity providers and role bindings that reach further than those themselves.
 
 use api::v1;
-use model::{Command, Key, Name, State};
+use model::{Caller, Command, Key, Name, State};
+use node_core::NodeContext;
 
-/// Most bindings that a warning names.
+/// Most bindings or tokens that a warning names.
 const NAMED_MAX: usize = 5;
 
 /// The role bindings of a provider, for a message; `None` if it has none.
@@ -45,4 +46,51 @@ pub(crate) fn of_deletion(state: &State, resource: &str) -> Option<v1::Warning> 
     let Key::Provider(name) = api::resource::parse("resource", resource).ok()? else { return None };
     let message = format!("its role bindings are deleted too: {}", bindings(state, &name)?);
     Some(warning(&name, "BINDINGS_DELETED", message))
+}
+
+fn changes_roles(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::BindRole { .. }
+            | Command::UnbindRole { .. }
+            | Command::BindPeople(_)
+            | Command::DeleteProvider { .. }
+    )
+}
+
+/// Names the tokens that end because these commands take a role from their creators.
+pub(super) fn of_tokens([before, after]: [&State; 2], commands: &[Command]) -> Option<v1::Warning> {
+    if !commands.iter().any(changes_roles) {
+        return None;
+    }
+    let ended = before.tokens.iter().filter(|(id, token)| {
+        !after.tokens.contains(id)
+            && !token.kind.is_sign_in()
+            && token.uses_left > 0
+            && token.expires_at > after.globals.time
+    });
+    let ended = Vec::from_iter(ended.map(|(id, token)| match token.kind.operator() {
+        Some(holder) => format!("{id} (of {holder})"),
+        None => id.to_string(),
+    }));
+    let named = match ended.len() {
+        0 => return None,
+        1..=NAMED_MAX => ended.join(", "),
+        count => format!("{} and {} more", ended[..NAMED_MAX].join(", "), count - NAMED_MAX),
+    };
+    let message = format!("these tokens end with the role of their creator: {named}");
+    Some(v1::Warning { resource: String::new(), code: "TOKENS_ENDED".to_owned(), message })
+}
+
+/// The same for one command that has yet to be decided.
+pub(crate) fn of_tokens_ended_by(
+    context: &NodeContext,
+    caller: &Caller,
+    command: Option<&Command>,
+) -> Option<v1::Warning> {
+    let command = command.filter(|command| changes_roles(command))?;
+    let (before, _) = context.fork();
+    let mut after = before.clone();
+    context.try_on(&mut after, caller.clone(), command, &Default::default());
+    of_tokens([&before, &after], std::slice::from_ref(command))
 }

@@ -1,6 +1,9 @@
 //! Role bindings of operators, and of the people of identity providers.
 
-use crate::service::{ResourceApi, WriteOptions, no_tenant, page_request};
+use crate::{
+    changes::people::of_tokens_ended_by,
+    service::{ResourceApi, WriteOptions, no_tenant, page_request},
+};
 use api::{
     convert::{self, draft},
     v1::{
@@ -70,12 +73,14 @@ impl Service for RoleBindings {
         let removed = self.0.context.ledger.read(|state| {
             command.as_ref().map_or(Vec::new(), |command| other_roles(state, command))
         });
+        let of_tokens = of_tokens_ended_by(&self.0.context, &call.caller, command.as_ref().ok());
         let changed = self.0.changed(
             &call,
             command,
             WriteOptions { validate_only: *validate_only, request_id },
         );
         let mut outcome = changed.await?.into_inner();
+        outcome.warnings.extend(of_tokens);
         if !removed.is_empty() {
             let roles = removed.iter().map(Role::to_string).collect::<Vec<_>>().join(" and ");
             let message = format!(
