@@ -70,7 +70,12 @@ impl ExecProbes {
         let Some(path) = found(&program, &like) else {
             return Err(format!("program {program} not found"));
         };
-        let program = Program { path, args: parts.collect(), ..like };
+        // Filled only here, because the messages of a probe quote its command.
+        let is_password =
+            |(name, _): &&(String, String)| name.starts_with(model::PASSWORD_VARIABLE);
+        let passwords = Vec::from_iter(like.env.iter().filter(is_password).cloned());
+        let args = parts.map(|word| crate::secrets::interpolate_env(&word, &passwords)).collect();
+        let program = Program { path, args, ..like };
         // Held until the process is known, so that its end is not missed.
         let mut running = storage::lock(&self.running);
         let mut command = program.command();

@@ -82,6 +82,9 @@ impl JobSpec {
                 let path = if path.is_empty() { format!("/run/secrets/{name}") } else { path };
                 let secret = SecretVariable { name: name.clone(), value, file, path: path.clone() };
                 self.secret_files.push(secret);
+                if is_shipped(&self.process.volumes, &name) {
+                    continue;
+                }
                 path
             } else {
                 in_memory(&name, &value)?
@@ -98,8 +101,13 @@ impl JobSpec {
     }
 }
 
+/// Whether the secret of a variable goes into a shipped file, instead of getting a file of its own.
+pub(crate) fn is_shipped(volumes: &[model::Volume], variable: &str) -> bool {
+    volumes.iter().flat_map(|volume| volume.secret_files.values()).any(|name| name == variable)
+}
+
 /// An argument with the values of the variables that it names as `${env.NAME}`.
-fn interpolate_env(text: &str, env: &[(String, String)]) -> String {
+pub(crate) fn interpolate_env(text: &str, env: &[(String, String)]) -> String {
     model::interpolate(text, |name| {
         let wanted = name.strip_prefix("env.")?;
         env.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str())

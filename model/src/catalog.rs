@@ -13,6 +13,7 @@ pub(crate) mod network;
 pub(crate) mod npm;
 pub(crate) mod package;
 pub(crate) mod parameter;
+pub(crate) mod passwords;
 pub(crate) mod process;
 pub(crate) mod profile;
 pub(crate) mod prune;

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
 
 use agent::driver::conformance::{must, name, until};
-use agent::driver::{Driver, ExitReason, JobSpec, LogPosition, LogStream};
+use agent::driver::{Driver, ExitReason, JobSpec, LogPosition, LogStream, SecretVariable};
 use model::{Added, Digest, Name, Probe, ProbeCheck, Ulimit, Volume};
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::statvfs::{FsFlags, statvfs};
@@ -165,6 +165,65 @@ pub(crate) async fn update_of_shipped_files_reaches_a_running_container_and_keep
         ("write /data/old", "ok"),
     ];
     check(&fixture, job(&fixture, "web", vec![named("/data", Some(first), "")]), &steps).await;
+}
+
+pub(crate) async fn secrets_fill_shipped_files_and_probes_and_get_their_permissions() {
+    let Some(fixture) = open().await else { return };
+    let digest = content(&fixture, 1, &[("tls/key", "")]);
+    let filled = |volume: Volume| Volume {
+        secret_files: Added([("tls/key".to_owned(), "KEY".to_owned())].into()),
+        ..volume
+    };
+    let secret = |name: &str, value: &str, file| SecretVariable {
+        name: name.into(),
+        value: value.into(),
+        file,
+        path: String::new(),
+    };
+    let volumes = [
+        shipped("/www", digest, ""),
+        shipped("/etc/key", digest, "tls/key"),
+        named("/data", Some(digest), ""),
+    ];
+    let mut spec = job(&fixture, "web", volumes.map(filled).into());
+    let permissions = &mut spec.process.container.file_permissions;
+    permissions.insert("/run/secrets/OWN".into(), "mode=400".into());
+    let command = ["/job", "job", "end", "${env.PASSWORD_OF_CHECK_1}"].map(str::to_owned).into();
+    spec.probes.readiness = Some(Probe::new(ProbeCheck::Exec { command }));
+    // The last key does not replace what the container has written.
+    for (key, in_volume, step) in [
+        ("one", "one", "list /data"),
+        ("two", "two", "write /data/tls/key"),
+        ("3", "written", "list /data"),
+    ] {
+        let id = name(&format!("key-{key}"));
+        let secrets = [
+            secret("KEY", key, true),
+            secret("OWN", "own", true),
+            secret("PASSWORD_OF_CHECK_1", "0", false),
+        ];
+        must(fixture.driver.prepare(&id, spec.clone()).await, "prepare");
+        must(fixture.driver.start(&id, &secrets).await, "start");
+        fixture.until_stdout(&id, "ready").await;
+        until(&*fixture.driver, &id, "a filled probe", |state| state.unready.is_none()).await;
+        let steps = [
+            "/job",
+            "job",
+            "try-files",
+            "read /www/tls/key",
+            "read /etc/key",
+            "read /data/tls/key",
+            "stat /etc/key",
+            "list /run/secrets",
+            "stat /run/secrets/OWN",
+            step,
+        ];
+        let (said, _) = fixture.command(&id, &steps, None).await;
+        let expected = format!("{key}\n{key}\n{in_volume}\n33 600\nOWN\n33 400\n");
+        assert!(said.starts_with(&expected), "{said}");
+        must(fixture.driver.stop(&id, 0).await, "stop");
+    }
+    assert_eq!(fs::read(fixture.path("layers/content-1/tls/key")).unwrap(), b"");
 }
 
 pub(crate) async fn part_of_a_volume_is_created_and_never_found_through_a_link() {

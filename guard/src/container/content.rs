@@ -5,6 +5,7 @@
 
 mod item;
 mod notes;
+mod secret_files;
 mod sync;
 
 use std::fs::{self, Metadata};

@@ -6,16 +6,17 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown};
 use std::path::{Path, PathBuf};
 
+use model::FilePermissions;
 use nix::fcntl::{Flock, FlockArg};
 use nix::mount::MsFlags;
 use serde::{Deserialize, Serialize};
 
 use super::Container;
 use super::mounts::{Mounts, mount_memory, quiet, remount, trying};
-use super::opened::Owner;
+use super::opened::{Owner, set_owner_and_mode};
 use crate::files::ImageRoot;
 use crate::files::{read_json, write_json};
 
@@ -196,7 +197,7 @@ fn remove(point: &MountPoint) -> io::Result<()> {
 }
 
 impl Container {
-    /// Puts files and secrets in place. Secrets stay in memory, and every user of the container can read them.
+    /// Puts files and secrets in place. Secrets stay in memory, and by default every user of the container can read them.
     pub(super) fn mount_files(&self, root: &Mounts, points: &mut MountPoints) -> io::Result<()> {
         if self.files.is_empty() && self.secrets.is_empty() {
             return Ok(());
@@ -207,6 +208,7 @@ impl Container {
         let secrets = self
             .secrets
             .iter()
+            .filter(|secret| !crate::secrets::is_shipped(&self.volumes, &secret.name))
             .map(|secret| (&secret.path, &secret.value[..], None, secret.replaceable_file()));
         for (number, (path, content, text, name)) in files.chain(secrets).enumerate() {
             let mode = match self.file_options.get(path) {
@@ -214,23 +216,31 @@ impl Container {
                 Some(options) if options.executable => 0o755,
                 _ => 0o644,
             };
+            let given = self.options.file_permissions.get(path);
+            let given = given.and_then(|text| FilePermissions::parse(text));
+            let mode = given.and_then(|given| given.mode).unwrap_or(mode);
+            let owner = given.zip(self.owner()).map(|(given, (user, group))| {
+                (given.uid.unwrap_or(user), given.gid.unwrap_or(group))
+            });
             let mut place = || {
                 root.check_mount_point(Path::new(path))?;
                 match (points.place_of(root, Path::new(path))?, text) {
                     (Some(place), _) => points.provide(place, &self.folder)?,
-                    (None, Some(text)) => return root.write(path, text, mode),
-                    (None, None) => root.write(path, "", mode)?,
+                    (None, Some(text)) if owner.is_none() => return root.write(path, text, mode),
+                    (None, _) => root.write(path, "", mode)?,
                 }
                 let source = memory.join(name.clone().unwrap_or_else(|| number.to_string()));
                 fs::write(&source, content)?;
                 points.certificates.extend(name.as_ref().map(|_| File::open(&source)).transpose()?);
-                fs::set_permissions(&source, PermissionsExt::from_mode(mode))?;
+                set_owner_and_mode(&source, owner, mode)?;
                 root.bind(&source, Path::new(path))?;
                 match text {
                     // Programs may change the owner of their configuration.
                     Some(_) => Ok(()),
                     None => {
-                        remount(&root.0.find(Path::new(path))?.path(), quiet() | MsFlags::MS_RDONLY)
+                        let mut flags = quiet() | MsFlags::MS_RDONLY;
+                        flags.set(MsFlags::MS_NOEXEC, mode & 0o111 == 0);
+                        remount(&root.0.find(Path::new(path))?.path(), flags)
                     }
                 }
             };

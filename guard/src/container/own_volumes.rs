@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use model::Volume;
 use nix::fcntl::{Flock, FlockArg};
+use nix::mount::{MntFlags, umount2};
 use nix::unistd::syncfs;
 
 use super::Container;
@@ -127,11 +128,15 @@ impl Container {
             Some((0, _)) => NewOwner::Inherited,
             Some((user, group)) => NewOwner::User(user, group),
         };
-        let (folder, digest) = (self.content(digest)?, digest.to_string());
+        let (folder, digest) =
+            (self.content(digest)?, self.filled_digest(mount, digest.to_string()));
+        let filled = self.fill_secret_files(mount, &folder, "")?;
         let log = |line: String| log(&format!("volume {name}: {line}"));
         let content = (folder.as_path(), digest.as_str());
         let sync = ContentSync { volume, content, part: &mount.sub_path, owner, log: &log };
-        sync.run().map_err(trying(format_args!("ship files to volume {name}")))
+        sync.run().map_err(trying(format_args!("ship files to volume {name}")))?;
+        // Another volume may have the same content with other secrets.
+        Ok(filled.iter().try_for_each(|path| umount2(path, MntFlags::MNT_DETACH))?)
     }
 
     /// The mounted file or folder of a volume. Missing folders are created.

@@ -78,6 +78,7 @@ impl Container {
                 (None, Some(digest)) => {
                     let copy = self.copy_content(digest, &volume.sub_path, number);
                     let copy = copy.map_err(trying(format_args!("provide {text}")))?;
+                    self.fill_secret_files(&volume, &copy, &volume.sub_path)?;
                     points.bind(root, &copy, path, (None, &self.folder))?;
                     Source::Own { volume: copy, part: PathBuf::new() }
                 }

@@ -2,9 +2,9 @@
 
 use super::volume::is_plain;
 use crate::{
-    Added, AgentCapabilities, Rejection, Ulimit,
+    Added, AgentCapabilities, FilePermissions, Rejection, Ulimit,
     decide::check::{self, CheckResult},
-    limits::{MEMORY_MAX_BYTES, PATH_MAX_BYTES, VOLUMES_MAX},
+    limits::{ENV_MAX, MEMORY_MAX_BYTES, PATH_MAX_BYTES, VOLUMES_MAX},
     rejection::Code,
 };
 use serde::{Deserialize, Serialize};
@@ -108,6 +108,8 @@ pub struct ContainerOptions {
     pub tty: Added<1675, bool>,
     /// Whether its program's standard input never ends. That of a terminal never does.
     pub stdin_open: Added<1676, bool>,
+    /// The [permissions](crate::FilePermissions) of its files and secret files, by path.
+    pub file_permissions: Added<1836, BTreeMap<String, String>>,
 }
 
 /// The name resolution of a container. An empty list keeps that of the host.
@@ -238,6 +240,16 @@ impl ContainerOptions {
                 return Err(invalid("tmpfs", format!("{} {MOUNT_POINT_RULE}", check::shown(path))));
             }
             check::range(*size_bytes, 0, MEMORY_MAX_BYTES, &format!("{at}tmpfs"))?;
+        }
+        if self.file_permissions.len() > ENV_MAX {
+            let field = format!("{at}file_permissions");
+            return Err(check::too_many(&field, self.file_permissions.len(), ENV_MAX));
+        }
+        for (path, text) in self.file_permissions.iter() {
+            if !is_mount_point(path) || text.len() > 64 || FilePermissions::parse(text).is_none() {
+                let rule = "needs an absolute path, and numbers such as uid=70,gid=70,mode=440";
+                return Err(invalid("file_permissions", format!("{} {rule}", check::shown(path))));
+            }
         }
         if !(-1..=Self::PIDS_MAX).contains(&self.pids_limit.0) {
             let message =

@@ -165,6 +165,7 @@ impl Process {
             ("pids_limit", *self.container.pids_limit != 0),
             ("tty", *self.container.tty),
             ("stdin_open", *self.container.stdin_open),
+            ("file_permissions", !self.container.file_permissions.is_empty()),
             ("read_only_root", self.container.read_only_root),
             ("network", self.network.is_some()),
             self.container.first_tuning().map_or(("", false), |part| (part, true)),

@@ -4,10 +4,11 @@ use super::container::is_mount_point;
 use crate::{
     Added, AgentCapabilities, Application, Digest, Name, Process, Rejection, ReplicaMode,
     decide::check::{self, CheckResult},
-    limits::{APPLICATIONS_MAX, PATH_MAX_BYTES, VOLUMES_MAX},
+    limits::{APPLICATIONS_MAX, FILES_MAX, PATH_MAX_BYTES, VOLUMES_MAX},
     rejection::Code,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A folder or file that a container finds at a path of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -33,6 +34,9 @@ pub struct Volume {
     /// Whether its first data comes from outside, so that it must not begin empty.
     #[serde(default)]
     pub external: Added<1880, bool>,
+    /// The files of its content that the host fills, each with the variable that names a secret as a file.
+    #[serde(default)]
+    pub secret_files: Added<1837, BTreeMap<String, String>>,
 }
 
 /// Files of every host that containers may read without an offer of its operator.
@@ -56,6 +60,9 @@ impl Volume {
     fn source_error(&self) -> Option<&'static str> {
         let (has_content, has_name) = (self.content.is_some(), self.name.is_some());
         let is_part = !self.sub_path.is_empty();
+        let is_entry = |(path, variable): (&String, &String)| {
+            is_mount_source(path) && (1..=128).contains(&variable.len())
+        };
         if !self.host_path.is_empty() && (has_content || is_part || *self.no_copy) {
             Some("a host path has no content, subPath or noCopy")
         } else if has_content && !has_name && !self.read_only {
@@ -68,6 +75,10 @@ impl Volume {
             Some("subPath needs a name or content")
         } else if is_part && !is_mount_source(&self.sub_path) {
             Some("subPath is a relative path without ..")
+        } else if !self.secret_files.is_empty() && !has_content {
+            Some("secretFiles needs content")
+        } else if self.secret_files.len() > FILES_MAX || !self.secret_files.iter().all(is_entry) {
+            Some("secretFiles has up to 64 relative paths without .., each with a variable")
         } else {
             None
         }

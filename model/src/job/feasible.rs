@@ -271,7 +271,7 @@ fn agent_level_for(state: &State, tenant: &Name, workload: &Workload) -> u32 {
     if state.is_before(18) {
         return replay::v17::agent_level_for(state, tenant, workload);
     }
-    if workload.process.needs_separate_network() {
+    if workload.process.needs_separate_network() || workload.has_filled_secrets() {
         return 18;
     }
     0

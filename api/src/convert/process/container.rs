@@ -27,6 +27,7 @@ pub(super) fn to_proto(options: ContainerOptions) -> v1::Process {
         pids_limit,
         tty,
         stdin_open,
+        file_permissions,
     } = options;
     let ulimit = |(name, Ulimit { soft, hard })| (name, v1::Ulimit { soft, hard });
     let dns = Some(dns.0).filter(|dns| *dns != Dns::default());
@@ -53,6 +54,7 @@ pub(super) fn to_proto(options: ContainerOptions) -> v1::Process {
         pids_limit: pids_limit.0,
         tty: tty.0,
         stdin_open: stdin_open.0,
+        file_permissions: file_permissions.0,
         ..Default::default()
     }
 }
@@ -85,11 +87,22 @@ pub(super) fn from_proto(process: &v1::Process) -> ContainerOptions {
         pids_limit: process.pids_limit.into(),
         tty: process.tty.into(),
         stdin_open: process.stdin_open.into(),
+        file_permissions: process.file_permissions.clone().into(),
     }
 }
 
 pub(super) fn volume_to_proto(volume: Volume) -> v1::Volume {
-    let Volume { path, host_path, read_only, name, content, sub_path, no_copy, external } = volume;
+    let Volume {
+        path,
+        host_path,
+        read_only,
+        name,
+        content,
+        sub_path,
+        no_copy,
+        external,
+        secret_files,
+    } = volume;
     v1::Volume {
         path,
         host_path,
@@ -99,6 +112,7 @@ pub(super) fn volume_to_proto(volume: Volume) -> v1::Volume {
         sub_path: sub_path.0,
         no_copy: *no_copy,
         external: *external,
+        secret_files: secret_files.0,
     }
 }
 
@@ -114,5 +128,6 @@ pub(super) fn volume_from_proto(volume: v1::Volume) -> FieldResult<Volume> {
         sub_path: volume.sub_path.into(),
         no_copy: volume.no_copy.into(),
         external: volume.external.into(),
+        secret_files: volume.secret_files.into(),
     })
 }
