@@ -9,6 +9,7 @@ pub(crate) mod network;
 mod no_effect;
 mod overrides;
 mod package;
+pub mod passwords;
 mod profile;
 mod report;
 mod stopped;
@@ -68,6 +69,18 @@ impl Source {
         let (name, version) = text.split_once('@').ok_or_else(missing)?;
         Ok(Self::Package(name_in("package", name)?, version.to_owned()))
     }
+
+    /// The name of the deployment that gets it.
+    ///
+    /// # Errors
+    /// `FIELD` for an invalid one.
+    pub fn deployment_name(&self, request: &v1::DeployRequest) -> Result<Name, Rejection> {
+        match (request.name.as_str(), self) {
+            ("", Self::Image(application)) => name_in("name", &application.name),
+            ("", Self::Package(name, _)) => Ok(name.clone()),
+            (name, _) => name_in("name", name),
+        }
+    }
 }
 
 /// Rejects options that are invalid in every state, before an image is fetched for them.
@@ -126,11 +139,7 @@ pub fn deploy(
     source: &Source,
 ) -> Result<Vec<Change>, Rejection> {
     let tenant = name_in("tenant", &request.tenant)?;
-    let name = match (request.name.as_str(), source) {
-        ("", Source::Image(application)) => name_in("name", &application.name)?,
-        ("", Source::Package(name, _)) => name.clone(),
-        (name, _) => name_in("name", name)?,
-    };
+    let name = source.deployment_name(request)?;
     let mut draft = deployment_draft(state, &tenant, &name);
     let mut warnings = no_effect::unknown_names((state, &tenant), &draft, source, request);
     let mut spec = draft.spec.take().unwrap_or_default();

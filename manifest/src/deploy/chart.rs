@@ -1,6 +1,10 @@
 //! The settings of a request for a Helm chart.
 
-use super::{deployment_draft, invalid, name_in, package, stored};
+use super::{
+    deployment_draft, invalid, name_in, package,
+    passwords::{FLAG_KEY, STAND_IN},
+    stored,
+};
 use crate::chart;
 use api::v1;
 use model::{PathStep, Rejection, State, value_path, without_tag};
@@ -53,9 +57,15 @@ impl GivenValues {
         process: &mut v1::Process,
         values: &BTreeMap<String, String>,
     ) {
-        let own = &mut process.chart.get_or_insert_default().set;
+        let v1::Chart { set: own, secrets, .. } = process.chart.get_or_insert_default();
         for (path, hidden) in std::mem::take(&mut self.set) {
             own.remove(&path);
+            // A password of `set` has become a secret, which goes with it.
+            if secrets.get(&path).is_some_and(|secret| secret.key.starts_with(FLAG_KEY))
+                && values.get(&path).is_none_or(|value| value != STAND_IN)
+            {
+                secrets.remove(&path);
+            }
             own.extend(hidden.map(|value| (path, value)));
         }
         for (path, value) in values {

@@ -149,7 +149,10 @@ fn change_override(
 ) {
     let before = overrides.get(&application.name).cloned().unwrap_or_default();
     let mut after = before.clone();
-    after.env.extend(request.env.clone());
+    let is_of_package = |name: &String, value: &v1::Value| {
+        super::passwords::is_of_word(name) && application.env.get(name) == Some(value)
+    };
+    after.env.extend(request.env.clone().into_iter().filter(|own| !is_of_package(&own.0, &own.1)));
     for variable in request.unset.iter().filter_map(|field| field.strip_prefix("env.")) {
         after.env.remove(variable);
     }

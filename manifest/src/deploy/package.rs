@@ -127,6 +127,7 @@ pub(super) fn with_image(
     application::unset(application, &mut given, &unset, is_generated.then_some(image));
     let (before, settings) = (application.clone(), request.settings.clone().unwrap_or_default());
     application::set(application, &mut given, &settings);
+    super::passwords::follow_words(application, request);
     let ports = (is_generated.then_some(&image.ports), &unpublished);
     application::set_network(application, &mut given, (&settings, is_new), ports);
     let hiding = application::follow_values(application, &mut given, &before, &settings);
@@ -314,6 +315,7 @@ fn with_free_version(
     let content = content.replace(", stop_after_ms: 0", "").replace(", sidecar_of: \"\"", "");
     let content = content.replace(", start_period_seconds: 0", "").replace(", pids_limit: 0", "");
     let content = content.replace(", tty: false", "").replace(", stdin_open: false", "");
+    let content = content.replace(", file_permissions: {}", "").replace(", secret_files: {}", "");
     let content = content.replace(", reservations: None", "");
     let content = content.replace(", failover_without_data: None", "");
     let content = content.replace(", networks: [], disabled: false", "");

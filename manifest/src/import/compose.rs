@@ -4,10 +4,11 @@
 //! caller then stores the secrets, uploads the shipped paths, and gets the manifests from [`Translation::package`].
 //!
 //! Loading: `parse` (YAML to a `tree`), `variables`, `canonical` with `schema`, `short` and `scalars` (one form for each
-//! key), `merge`, `complete`. Translating: `keys`, `process`, `network`, `secrets` with `passwords`, `mounts` with
-//! `relative`. Both use `site` for the values that differ by site, and `encrypted` for those from SOPS.
+//! key), `merge`, `complete`. Translating: `keys`, `process`, `network`, `secrets` and `commands` with `passwords`,
+//! `mounts` with `relative`. Both use `site` for the values that differ by site, and `encrypted` for those from SOPS.
 
 mod canonical;
+mod commands;
 mod complete;
 mod config;
 mod encrypted;
@@ -21,7 +22,7 @@ mod merge;
 mod mounts;
 mod network;
 mod parse;
-mod passwords;
+pub(crate) mod passwords;
 mod paths;
 mod process;
 mod relative;
@@ -86,11 +87,19 @@ pub trait ProjectFiles {
     /// The thing that is at a path which a service mounts.
     fn inspect(&self, path: &str) -> PathKind;
 
+    /// The [`Shipped::secret_files`] of a path. `has_password` gets each of its files, with its path in the archive.
+    fn secret_files(&self, _shipped: &Shipped, _has_password: HasPassword<'_>) -> BTreeSet<String> {
+        BTreeSet::new()
+    }
+
     /// The plain text of an encrypted file, or its stand-in. `None` rejects the file.
     fn decrypt(&self, _path: &str, _file: &EncryptedFile) -> Option<Vec<u8>> {
         None
     }
 }
+
+/// Whether a file with this path and content has a password.
+pub type HasPassword<'a> = &'a dyn Fn(&str, &[u8]) -> bool;
 
 /// The thing that is at a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -174,6 +183,15 @@ impl Options {
         }
     }
 
+    /// The step that makes a variable plain.
+    fn how_to_show(&self) -> &'static str {
+        if self.is_of_source {
+            "add it to spec.compose.plainVariables"
+        } else {
+            "pass `--plain-variable NAME`"
+        }
+    }
+
     /// The name of the option `ship` or `volume`. A source has no flags.
     fn name_of(&self, option: &str) -> String {
         format!("{}{option}", if self.is_of_source { "spec.compose." } else { "--" })
@@ -219,6 +237,8 @@ pub struct Project {
     compose_files: BTreeSet<String>,
     /// The files of variables and secrets.
     private_files: BTreeSet<String>,
+    /// The passwords that variables have filled in.
+    filled: BTreeSet<String>,
     warnings: Vec<v1::Warning>,
 }
 
@@ -252,8 +272,28 @@ pub struct Shipped {
     pub is_file: bool,
     /// Files and folders that the archive must not have, such as `.env`, by their paths in the folder.
     pub excluded: BTreeSet<String>,
+    /// The files that are empty in the archive, by their paths in it. They have passwords, so hosts fill them from secrets.
+    pub secret_files: BTreeSet<String>,
     /// Its first mount.
     pub place: Place,
+}
+
+impl Shipped {
+    /// The last part of its path.
+    pub fn name(&self) -> &str {
+        paths::last_part(&self.path)
+    }
+
+    /// The path in the project of a file of its archive.
+    pub fn path_of(&self, inner: &str) -> String {
+        if self.is_file { self.path.clone() } else { normalise(&format!("{}/{inner}", self.path)) }
+    }
+
+    /// Whether a path in its folder stays out of the archive.
+    pub fn excludes(&self, inner: &str) -> bool {
+        let folders = inner.match_indices('/').map(|(end, _)| &inner[..end]);
+        folders.chain([inner]).any(|path| self.excluded.contains(path))
+    }
 }
 
 /// The image that a service names.
@@ -327,8 +367,6 @@ pub struct Translation {
     place: Place,
     /// The manifest of each application, with the origins of its fields.
     applications: Vec<(Value, Vec<(String, Place)>)>,
-    /// The values of `secrets` that can be recognised in other texts.
-    recognisable: Vec<String>,
 }
 
 #[cfg(test)]

@@ -16,8 +16,8 @@ mod tags;
 
 pub(crate) use kept::compose_files;
 pub(super) use of_commit::Project;
-pub(super) use secret::has_passwords;
 pub(crate) use secret::owner_of_secret;
+pub(super) use secret::{ProjectSecret, has_passwords};
 
 use super::{ChangeApplier, Options, Plan, dry_run::DryRun, folder::EncryptedFiles};
 use api::{json::Schema, status::manifest_errors, v1};
@@ -39,7 +39,6 @@ use node_core::{
     limits::MEMORY_SHARE,
     rows::name_in,
 };
-use secret::ProjectSecret;
 use std::sync::Arc;
 use tags::Tags;
 use tonic::Status;

@@ -1,6 +1,6 @@
 //! `Deployments.Deploy` and `Deployments.Scale`.
 
-use super::{ChangeApplier, Plan, consent::Consent, dry_run::DryRun};
+use super::{ChangeApplier, Plan, compose::ProjectSecret, consent::Consent, dry_run::DryRun};
 use api::{
     json::Schema,
     reason::{INVALID_OPTION, bad_field},
@@ -8,7 +8,7 @@ use api::{
 };
 use consensus::Ledger;
 use manifest::deploy::{self, Source};
-use model::Rejection;
+use model::{Name, Rejection};
 use node_core::{access::AuthorizedCall, grpc_status::rejected, rows::name_in};
 use tonic::Status;
 
@@ -16,6 +16,8 @@ struct Deploy {
     request: v1::DeployRequest,
     /// `None` if the log has the answer already.
     source: Option<Source>,
+    /// The passwords that were taken out of the request.
+    secret: Option<ProjectSecret>,
 }
 
 impl Plan for Deploy {
@@ -23,10 +25,14 @@ impl Plan for Deploy {
         let source = self.source.as_ref().ok_or_else(api::status::unknown_outcome)?;
         let changes =
             deploy::deploy(schema, trial.state(), &self.request, source).map_err(rejected)?;
-        changes
-            .into_iter()
-            .try_for_each(|change| trial.add_generated(change))
-            .map_err(|rejection| self.error(0, rejection))?;
+        let last = changes.len().saturating_sub(1);
+        for (position, change) in changes.into_iter().enumerate() {
+            // The deployment comes last.
+            if let Some(secret) = self.secret.as_ref().filter(|_| position == last) {
+                secret.add_to(trial, "")?;
+            }
+            trial.add_generated(change).map_err(|rejection| self.error(0, rejection))?;
+        }
         trial.reports.extend(trial.report(None));
         Ok(())
     }
@@ -109,7 +115,9 @@ impl ChangeApplier {
         deploy::check(&request).map_err(rejected)?;
         self.context.linearize(call.deadline).await?;
         if self.remembered(&options).is_some() {
-            return self.commit(&call, options, Deploy { request, source: None }).await;
+            return self
+                .commit(&call, options, Deploy { request, source: None, secret: None })
+                .await;
         }
         let preview = request.validate_only;
         let (name, found) = match &request.source {
@@ -124,12 +132,14 @@ impl ChangeApplier {
                 (String::new(), self.described_image(&tenant, image, preview)?)
             }
             Some(Wanted::Package(package)) => {
-                let source = Some(Source::package(package).map_err(rejected)?);
-                return self.commit(&call, options, Deploy { request, source }).await;
+                let source = Source::package(package).map_err(rejected)?;
+                return self
+                    .commit(&call, options, self.plan_of_deploy(&tenant, request, source)?)
+                    .await;
             }
             Some(Wanted::KeepVersion(true)) => {
-                let source = Some(Source::Present);
-                return self.commit(&call, options, Deploy { request, source }).await;
+                let plan = self.plan_of_deploy(&tenant, request, Source::Present)?;
+                return self.commit(&call, options, plan).await;
             }
             Some(Wanted::Compose(_) | Wanted::KeepVersion(false)) | None => return Err(no_source()),
         };
@@ -140,8 +150,9 @@ impl ChangeApplier {
             return Box::pin(self.describe_chart(&call, &tenant, (request, found.application)))
                 .await;
         }
-        if let Some(chart) = request.settings.as_mut().and_then(|settings| settings.chart.as_mut())
-        {
+        let mut plan =
+            self.plan_of_deploy(&tenant, request, Source::Image(Box::new(found.application)))?;
+        if let Some(chart) = plan.request.settings.as_mut().and_then(|own| own.chart.as_mut()) {
             let values = (&mut chart.values[..], &mut chart.set);
             let stored = self.store_values(&tenant, values, (preview, call.deadline)).await?;
             options.registrations.extend(stored);
@@ -149,10 +160,27 @@ impl ChangeApplier {
         }
         options.registrations.extend(found.registration);
         options.warnings.extend(found.warning);
-        let source = Some(Source::Image(Box::new(found.application)));
-        let mut response = self.commit(&call, options, Deploy { request, source }).await?;
+        let mut response = self.commit(&call, options, plan).await?;
         response.images.extend(found.full_name.map(|full_name| (name, full_name)));
         Ok(response)
+    }
+
+    /// Moves the passwords of a request into the deployment's secret.
+    fn plan_of_deploy(
+        &self,
+        tenant: &Name,
+        mut request: v1::DeployRequest,
+        source: Source,
+    ) -> Result<Deploy, Status> {
+        let name = source.deployment_name(&request).map_err(rejected)?;
+        let mut secret = ProjectSecret::new(&self.context, (tenant, &name), &[])?;
+        deploy::passwords::hide(&mut request, &mut |value| secret.insert(&self.context, value))
+            .map_err(rejected)?;
+        Ok(Deploy {
+            request,
+            source: Some(source),
+            secret: Some(secret).filter(|own| own.size() > 0),
+        })
     }
 
     /// See [`deploy::make_typed`].

@@ -139,6 +139,7 @@ impl DryRun {
     /// Adds a resource that muster has generated. A new package version expires once nothing needs it.
     pub(super) fn add_generated(&mut self, mut change: Change) -> Result<(), Rejection> {
         if let Some(v1::document::Draft::Package(draft)) = &mut change.document.draft {
+            manifest::deploy::passwords::check_level(&self.after, draft)?;
             draft.annotations.insert(model::EXPIRES_ANNOTATION.to_owned(), String::new());
         }
         self.add(change)

@@ -102,10 +102,13 @@ pub(super) fn convert(
     }
     let mut warnings = [translation.warnings.clone(), of_files].concat();
     for shipped in &translation.shipped {
-        let paths = shipped
-            .excluded
-            .iter()
-            .map(|inner| compose::normalise(&format!("{}/{inner}", shipped.path)));
+        if let Some(path) = shipped.secret_files.first().map(|inner| shipped.path_of(inner)) {
+            return Err(invalid(vec![shipped.place.error(
+                format!("{} has a password, which `muster apply` would ship", dotted(&path)),
+                "move it to `secrets`, or use `muster deploy`; if it has none, list it in `x-muster.plainFiles`".to_owned(),
+            )]));
+        }
+        let paths = shipped.excluded.iter().map(|inner| shipped.path_of(inner));
         warnings.extend(paths.filter(|path| files.place(path).exists()).map(|path| v1::Warning {
             message: format!(
                 "`muster apply` ships all of {}; move {} out of it first",

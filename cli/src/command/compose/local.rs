@@ -7,13 +7,13 @@ use artifact::content::{ContentEntry, PackedContent, folder_entries};
 use manifest::{
     deploy::compose::check_link,
     import::compose::{
-        FILE_MAX_BYTES, Options, PathKind, ProjectFiles, SHIPPED_FILES_MAX, SHIPPED_MAX_BYTES,
-        Shipped, Translation, looks_like_data, normalise,
+        FILE_MAX_BYTES, HasPassword, Options, PathKind, ProjectFiles, SHIPPED_FILES_MAX,
+        SHIPPED_MAX_BYTES, Shipped, Translation, looks_like_data, normalise,
     },
 };
 use std::{
     cell::RefCell,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, ErrorKind, Read},
     path::{Path, PathBuf},
@@ -74,7 +74,7 @@ impl LocalFiles {
                     target.display(),
                     dotted(path)
                 ))),
-                None => self.pack_one(shipped, translation, &mut warnings),
+                None => self.pack_one(shipped, &mut warnings),
             };
             match packed {
                 Ok(content) => {
@@ -82,6 +82,7 @@ impl LocalFiles {
                     let facts = paths.entry(path.clone()).or_default();
                     facts.digest = content.digest.to_string();
                     facts.archive_bytes = content.manifest.len() as u64;
+                    facts.secret_files = shipped.secret_files.iter().cloned().collect();
                     contents.push(content);
                 }
                 Err(error) => errors.push(shipped.place.error(
@@ -100,21 +101,24 @@ impl LocalFiles {
         (self.place(path).starts_with(&self.folder) && !real.starts_with(folder)).then_some(real)
     }
 
+    /// The entries of an archive, with all passwords.
+    fn entries(&self, shipped: &Shipped) -> io::Result<BTreeMap<String, ContentEntry>> {
+        let mut entries = folder_entries(&self.place(&shipped.path), &shipped.excluded)?;
+        if shipped.is_file {
+            let file = entries.remove("").map(|file| (shipped.name().to_owned(), file));
+            entries.extend(file);
+        }
+        Ok(entries)
+    }
+
     fn pack_one(
         &self,
         shipped: &Shipped,
-        translation: &Translation,
         warnings: &mut Vec<v1::Warning>,
     ) -> io::Result<PackedContent> {
-        let place = self.place(&shipped.path);
-        if shipped.is_file {
-            return PackedContent::of_path(&place);
-        }
-        let entries = folder_entries(&place, &shipped.excluded)?;
-        warnings.extend(entries.iter().filter_map(|(inner, entry)| match entry {
-            ContentEntry::File { bytes, .. } => {
-                translation.check_shipped(&normalise(&format!("{}/{inner}", shipped.path)), bytes)
-            }
+        let mut entries = self.entries(shipped)?;
+        warnings.extend(entries.iter_mut().filter_map(|(inner, entry)| match entry {
+            ContentEntry::File { bytes, .. } => shipped.prepare(inner, bytes),
             ContentEntry::Link(target) => check_link(shipped, inner, target),
             ContentEntry::Folder(_) => None,
         }));
@@ -180,6 +184,15 @@ impl ProjectFiles for LocalFiles {
         let value = (self.environment)(name)?;
         self.variables.borrow_mut().insert(name.to_owned(), value.clone());
         Some(value)
+    }
+
+    fn secret_files(&self, shipped: &Shipped, has_password: HasPassword<'_>) -> BTreeSet<String> {
+        // Packing reports the error.
+        let entries = self.entries(shipped).unwrap_or_default().into_iter();
+        let found = entries.filter(|(inner, entry)| {
+            matches!(entry, ContentEntry::File { bytes, .. } if has_password(inner, bytes))
+        });
+        found.map(|(inner, _)| inner).collect()
     }
 
     fn inspect(&self, path: &str) -> PathKind {

@@ -63,6 +63,22 @@ fn only_the_files_and_variables_that_a_project_names_are_collected() {
 }
 
 #[test]
+fn shipped_passwords_are_sent_beside_their_archives() {
+    let text = "services: {web: {image: web, volumes: ['./conf:/conf', './one.ini:/one.ini:ro']}}";
+    let root = folder(&[
+        ("compose.yaml", text),
+        ("one.ini", "password=hush"),
+        ("conf/a", "plain"),
+        ("conf/tls/key", "-----BEGIN PRIVATE KEY-----\nhush"),
+    ]);
+    let (project, contents) = collect(root.path(), v1::ComposeProject::default()).unwrap();
+    assert_eq!(Vec::from_iter(project.files.keys()), ["compose.yaml", "conf/tls/key", "one.ini"]);
+    assert_eq!(project.paths["conf"].secret_files, ["tls/key"]);
+    assert_eq!(project.paths["one.ini"].secret_files, ["one.ini"]);
+    assert!(contents.iter().all(|own| !String::from_utf8_lossy(&own.layer).contains("hush")));
+}
+
+#[test]
 fn override_file_is_read_only_for_a_default_name_without_further_files() {
     let names =
         ["docker-compose.yml", "docker-compose.override.yml", "stack.yaml", "more/prod.yaml"];

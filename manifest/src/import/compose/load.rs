@@ -108,6 +108,7 @@ pub fn load(files: &dyn ProjectFiles, options: &Options) -> Result<Project, Erro
         compose_files: inputs.paths(&of_compose),
         inputs,
         private_files,
+        filled: loader.report.passwords.take(),
         warnings: loader.report.finish()?,
     })
 }

@@ -5,8 +5,8 @@ use super::{
     process::size_text,
     relative::Layout,
     report::DIFFERS,
-    scalars, short,
-    translate::{Application, Context, valid_name},
+    scalars, secrets, short,
+    translate::{Application, Context, replicas, valid_name},
     tree::{Tree, word},
 };
 use model::{ALWAYS_OFFERED, cdi_name, is_tmpfs_option, limits::VOLUMES_MAX};
@@ -22,7 +22,7 @@ pub(super) fn of_service(context: &Context<'_>, service: &Tree) -> Vec<Mount> {
     let mut all = BTreeMap::new();
     for item in service.get("configs").items() {
         let file = project.get("configs").get(item.get("source").text()).get("file");
-        if file.is_set() {
+        if secrets::is_mounted(context, item, file) {
             let mut mount = bind(item, file);
             mount.set("target", short::file_target(item, "/"));
             mount.set("read_only", true);
@@ -127,6 +127,8 @@ pub(super) fn add(application: &mut Application<'_>, layout: &Layout<'_>) {
             let options: Vec<String> =
                 [size, mode, is_read_only.then(|| "ro".to_owned())].into_iter().flatten().collect();
             tmpfs.extend(in_memory(application, mount, target, &options.join(",")));
+        } else if let Some(options) = memory_options(context, layout, mount) {
+            tmpfs.extend(in_memory(application, mount, target, &options));
         } else if is_mount_point(
             application,
             mount,
@@ -145,6 +147,7 @@ pub(super) fn add(application: &mut Application<'_>, layout: &Layout<'_>) {
                 if is_read_only {
                     volume["readOnly"] = true.into();
                 }
+                layout.add_secret_files(application, &mut volume, mount);
                 volumes.insert(path, volume);
             }
         }
@@ -157,6 +160,28 @@ pub(super) fn add(application: &mut Application<'_>, layout: &Layout<'_>) {
         .or(service.get("devices"));
     application.put("volumes", at, volumes.into_values().collect::<Vec<_>>());
     application.put("tmpfs", service.get("tmpfs").or(at), tmpfs);
+}
+
+/// The options of a named volume of the type `tmpfs`. It becomes a tmpfs of its container, so it cannot be shared.
+fn memory_options(context: &Context<'_>, layout: &Layout<'_>, mount: &Mount) -> Option<String> {
+    let name = mount.get("source").text();
+    let is_own =
+        |own: &&Mount| own.get("type").text() == "volume" && own.get("source").text() == name;
+    let options = context.project.tree.get("volumes").get(name).get("driver_opts");
+    if !is_own(&mount) || options.get("type").text() != "tmpfs" {
+        return None;
+    }
+    let mut users = context.services.iter().flat_map(|(name, service)| {
+        layout.mounts(name).iter().filter(is_own).map(move |_| replicas(service))
+    });
+    if users.next() != Some(1) || users.next().is_some() {
+        let message =
+            format!("volume {} is in memory, so only one container can mount it", word(name));
+        let remedy = "to share it, remove its `driver_opts` and so keep it on disk, or mount a folder below the host's /run";
+        context.report.fail(options, message, remedy);
+    }
+    let read_only = if mount.get("read_only").is_on() { ",ro" } else { "" };
+    Some(format!("exec,{}{read_only}", options.get("o").text()))
 }
 
 fn is_mount_point(
@@ -221,16 +246,7 @@ fn check_declaration(context: &Context<'_>, key: &str) {
     let (all, report) = (context.project.tree.get("volumes"), &context.report);
     let (declared, name) = (all.get(key), all.get(key).get("name"));
     context.ignore(declared, "labels");
-    let is_in_memory = declared.dig("driver_opts.type").text() == "tmpfs";
-    if is_in_memory {
-        // The tmpfs of a container is neither shared nor filled from its image, as this volume is.
-        let message = format!(
-            "volume {} is on the host's disk instead of in memory, so it has no size limit and outlasts a restart",
-            valid_name(key)
-        );
-        report.warn(DIFFERS, declared.get("driver_opts"), &message);
-    }
-    for key in ["driver", "driver_opts"].into_iter().filter(|_| !is_in_memory) {
+    for key in ["driver", "driver_opts"] {
         if declared.get(key).is_on() && declared.get(key).text() != "local" {
             let remedy = "remove the key, or mount the file system on the hosts and name its path";
             report.fail(

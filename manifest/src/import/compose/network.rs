@@ -171,7 +171,7 @@ fn add_aliases(application: &mut Application<'_>) {
     let Application { context, service, service_name, .. } = *application;
     let mut names = vec![service.get("container_name"), service.get("hostname")];
     names.extend(service.get("networks").entries().flat_map(|(_, own)| own.get("aliases").items()));
-    names.iter().filter(|name| name.is_secret).for_each(|name| context.warn_of_password(name));
+    names.iter().for_each(|name| context.reject_password(name, name.text()));
     let links = context.services.values().flat_map(|other| other.get("links").texts());
     let linked = links.filter_map(|link| link.strip_prefix(service_name)?.strip_prefix(':'));
     let mut aliases: BTreeSet<&str> =

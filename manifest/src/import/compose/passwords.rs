@@ -5,8 +5,15 @@ use crate::sops::has_cipher_text;
 use std::collections::BTreeSet;
 
 /// Most values that are searched for in other texts, and the longest.
-const PASSWORDS_MAX: usize = 256;
+pub(super) const PASSWORDS_MAX: usize = 256;
 const PASSWORD_MAX_BYTES: usize = 4 << 10;
+/// A longer line is generated, such as minified code, and has no settings.
+const LINE_MAX_BYTES: usize = 4 << 10;
+/// Endings of files in which only a quoted value is a password, because any other is an expression.
+const CODE_ENDINGS: &str =
+    "c cjs cpp cs css go h htm html java js jsx kt lua md mjs php pl py rb rs ts tsx vue";
+/// Endings of binary files with private keys.
+const KEY_ENDINGS: [&str; 4] = ["p12", "pfx", "jks", "keystore"];
 
 /// Parts of a name that mean a password wherever they stand.
 const STEMS: [&str; 6] = ["PASSWORD", "PASSWD", "PASSPHRASE", "SECRET", "CREDENTIAL", "APIKEY"];
@@ -24,16 +31,29 @@ impl Options {
     /// Whether the value of a variable has to stay out of manifests and messages.
     pub(super) fn is_secret(&self, name: &str, value: &Tree) -> bool {
         let text = &*self.shared_text(value.text());
-        let is_named = || {
-            (is_name(name) || name.ends_with("_AUTH"))
-                && !is_switch(text)
-                && !text.starts_with("/run/secrets/")
-        };
-        let is_found = || value.is_secret || is_named() || is_in(text);
+        let is_found = || value.is_secret || is_variable(name, text);
         let is_password = || self.secret.contains(name) || !self.plain.contains(name) && is_found();
         // A plan cannot know that a decrypted value is empty.
         value.decrypted_at.is_some() || !text.is_empty() && is_password()
     }
+}
+
+/// Whether a variable has a password, by its name or by the form of its value.
+pub(crate) fn is_variable(name: &str, text: &str) -> bool {
+    let is_named = is_name(name) || name.ends_with("_AUTH");
+    is_named && !text.is_empty() && !is_switch(text) && !text.starts_with("/run/secrets/")
+        || is_in(text)
+}
+
+/// Whether a word of a command has a password by its form, or is the value of a flag such as `--password`.
+pub(crate) fn is_word(before: &str, word: &str) -> bool {
+    let is_flag = before.starts_with("--") && !before.contains(char::is_whitespace);
+    is_in(word) || is_flag && has_flag(&format!("{before} {word}"))
+}
+
+/// Whether a value is a path, as that of `TLS_KEY` may be.
+pub(super) fn is_path(value: &str) -> bool {
+    ["/", "./", "../", "~/"].iter().any(|start| value.starts_with(start))
 }
 
 fn is_switch(value: &str) -> bool {
@@ -55,7 +75,7 @@ pub(super) fn is_name(name: &str) -> bool {
 }
 
 /// Like [`is_name`] for settings inside a text, where `key` alone is too common.
-fn is_setting(name: &str) -> bool {
+pub(crate) fn is_setting(name: &str) -> bool {
     let lower = name.to_ascii_lowercase();
     let is_private = ["api", "access", "private", "auth"].iter().any(|kind| lower.contains(kind));
     lower == "pwd" || if is_private { is_name(name) } else { is_name(&lower.replace("key", "")) }
@@ -71,8 +91,12 @@ fn is_literal(value: &str) -> bool {
 }
 
 /// Whether a text has a password: in a URL, in a setting such as `password=x` or `--password x`, or as a private key.
-pub(super) fn is_in(text: &str) -> bool {
-    text.contains("PRIVATE KEY-----") || has_login(text) || has_setting(text) || has_flag(text)
+pub(crate) fn is_in(text: &str) -> bool {
+    has_key(text) || has_login(text) || has_setting(text, false) || has_flag(text)
+}
+
+fn has_key(text: &str) -> bool {
+    text.contains("PRIVATE KEY-----") || text.contains("PRIVATE KEY BLOCK-----")
 }
 
 /// Finds `://USER:PASSWORD@` and `USER:PASSWORD@tcp(`.
@@ -91,14 +115,18 @@ fn has_login(text: &str) -> bool {
     })
 }
 
-fn has_setting(text: &str) -> bool {
+fn has_setting(text: &str, needs_quotes: bool) -> bool {
     let is_padding = |c: char| matches!(c, ' ' | '\t' | '"' | '\'');
     text.lines().any(|line| {
         let (names, values) = (line.split(['=', ':']), line.split(['=', ':']).skip(1));
         names.zip(values).any(|(before, after)| {
             let is_other = |c: char| !c.is_ascii_alphanumeric() && !"_.-".contains(c);
             let name = before.trim_end_matches(is_padding).rsplit(is_other).next();
-            is_literal(after.trim_start_matches(is_padding)) && name.is_some_and(is_setting)
+            // PHP writes `=>` in arrays.
+            let after = after.strip_prefix('>').filter(|_| needs_quotes).unwrap_or(after);
+            (!needs_quotes || after.trim_start().starts_with(['"', '\'']))
+                && is_literal(after.trim_start_matches(is_padding))
+                && name.is_some_and(is_setting)
         })
     })
 }
@@ -125,32 +153,23 @@ pub(super) fn recognisable<'a>(all: impl Iterator<Item = &'a str>) -> Vec<String
     all.collect::<BTreeSet<_>>().into_iter().take(PASSWORDS_MAX).map(str::to_owned).collect()
 }
 
-/// Whether a text has a password, by its form or as one of the `known` ones.
-pub(super) fn is_among(text: &str, known: &[&str]) -> bool {
-    is_in(text) || known.iter().any(|password| text.contains(password))
-}
-
-/// The first line of a text file with a password, and the end of the warning about it.
-pub(super) fn in_file(content: &[u8], known: &[&str]) -> Option<(u32, &'static str)> {
-    let text = std::str::from_utf8(content).ok().filter(|text| text.len() <= FILE_MAX_BYTES)?;
-    if let Some((_, line)) =
-        text.lines().zip(1..).find(|(line, _)| has_cipher_text(line.as_bytes()))
-    {
-        return Some((
-            line,
-            "is shipped as SOPS has encrypted it; only the files of `secrets` and of variables are decrypted",
-        ));
+/// Whether a file has a private key, or a password by its form or as one of the `known` ones.
+pub(super) fn in_file(path: &str, content: &[u8], known: &[String]) -> bool {
+    let ending = path.rsplit_once('.').map_or("", |(_, ending)| ending);
+    if content.is_empty() || content.len() > FILE_MAX_BYTES || has_cipher_text(content) {
+        return false;
     }
-    let known: Vec<&str> =
-        known.iter().copied().filter(|password| text.contains(password)).collect();
+    if KEY_ENDINGS.contains(&ending) || content.contains(&0) {
+        return KEY_ENDINGS.contains(&ending);
+    }
+    let is_code = CODE_ENDINGS.split(' ').any(|code| code == ending);
     let has_one = |line: &str| {
-        let is_comment =
-            line.trim_start().starts_with(['#', ';']) || line.trim_start().starts_with("//");
-        !is_comment && is_in(line) || known.iter().any(|password| line.contains(password))
+        let is_comment = line.starts_with(['#', ';']) || line.starts_with("//");
+        let is_read = !is_comment && line.len() <= LINE_MAX_BYTES;
+        is_read && (has_login(line) || has_setting(line, is_code) || !is_code && has_flag(line))
     };
-    let (_, line) = text.lines().zip(1..).find(|(line, _)| has_one(line))?;
-    Some((
-        line,
-        "is shipped with a password, which everyone can see who may read the package; use a secret",
-    ))
+    let text = String::from_utf8_lossy(content);
+    has_key(&text)
+        || known.iter().any(|password| text.contains(password.as_str()))
+        || text.lines().map(str::trim_start).any(has_one)
 }

@@ -40,15 +40,16 @@ pub(super) fn size_text(bytes: i64) -> String {
 fn add_program(application: &mut Application<'_>) {
     let service = application.service;
     let (entrypoint, command) = (service.get("entrypoint"), service.get("command"));
-    if entrypoint.is_set() && entrypoint.texts().concat().is_empty() {
-        if !command.is_on() {
-            let message = "an empty `entrypoint` needs a `command`";
-            application.report.fail(entrypoint, message, "write the image's CMD as `command`");
-        }
-        application.put_program(command, &Tree::default());
-    } else {
-        application.put_program(entrypoint, command);
+    let is_empty = entrypoint.is_set() && entrypoint.texts().concat().is_empty();
+    if is_empty && !command.is_on() {
+        let message = "an empty `entrypoint` needs a `command`";
+        application.report.fail(entrypoint, message, "write the image's CMD as `command`");
     }
+    let none = Tree::default();
+    let (program, arguments) = if is_empty { (command, &none) } else { (entrypoint, command) };
+    let [fixed, filled] = application.program("COMMAND", program.items(), arguments.items());
+    application.put_command("command", program, fixed);
+    application.put_command("args", arguments.or(program), filled);
     for (field, key) in [("user", "user"), ("workingDir", "working_dir"), ("hostname", "hostname")]
     {
         application.put(field, service.get(key), service.get(key).text());
@@ -174,10 +175,8 @@ fn add_probe(application: &mut Application<'_>) {
             }
             return;
         }
-        ["CMD", ref command @ ..] => command.iter().map(|word| (*word).to_owned()).collect(),
-        ["CMD-SHELL", ref words @ ..] if !words.is_empty() => {
-            vec!["/bin/sh".to_owned(), "-c".to_owned(), words.join(" ")]
-        }
+        ["CMD", ..] => application.probe_command("CHECK", &check.get("test").items()[1..]),
+        ["CMD-SHELL", _, ..] => application.probe_script(&check.get("test").items()[1..]),
         _ => Vec::new(),
     };
     if command.is_empty() {
@@ -198,7 +197,7 @@ fn add_probe(application: &mut Application<'_>) {
         probe["startPeriodSeconds"] =
             within("start_period", 1_000_000_000, 1, START_PERIOD_SECONDS_MAX).into();
     }
-    application.put("readinessProbe", check.get("test"), probe);
+    application.put_command("readinessProbe", check.get("test"), probe);
 }
 
 fn add_idle_probe(application: &mut Application<'_>) {
@@ -213,7 +212,8 @@ fn add_idle_probe(application: &mut Application<'_>) {
         application.put(&format!("idleProbe.{keys}"), probe.dig(keys), probe.dig(keys).text());
     }
     let command = probe.dig("exec.command");
-    application.put("idleProbe.exec.command", command, command.texts());
+    let words = application.probe_command("IDLE", command.items());
+    application.put_command("idleProbe.exec.command", command, words);
     for key in ["periodSeconds", "timeoutSeconds", "successThreshold"] {
         application.put(&format!("idleProbe.{key}"), probe.get(key), probe.get(key).int());
     }
@@ -226,15 +226,20 @@ fn add_migrations(application: &mut Application<'_>) {
     let list = service.get(super::schema::EXTENSION).get("migrations");
     for at in list.items() {
         let (mut program, mut arguments) =
-            (at.get("entrypoint").texts(), at.get("command").texts());
-        if !at.get("name").is_on() || program.concat().is_empty() && arguments.is_empty() {
+            (at.get("entrypoint").items(), at.get("command").items());
+        let has_program = !at.get("entrypoint").texts().concat().is_empty();
+        if !at.get("name").is_on() || !has_program && arguments.is_empty() {
             let remedy = "write for example {name: schema, command: [migrate, up]}";
             application.report.fail(at, "a migration needs a `name` and a `command`", remedy);
         }
         let entrypoint = at.get("entrypoint").or(service.get("entrypoint"));
         if entrypoint.is_set() && entrypoint.texts().concat().is_empty() {
             program = std::mem::take(&mut arguments);
+        } else if application.fixed_words(entrypoint.items()) < entrypoint.items().len() {
+            // The application has the rest of its entrypoint among its own arguments.
+            program = entrypoint.items();
         }
+        let [program, arguments] = application.program("MIGRATION", program, arguments);
         let mut migration = json!({
             "name": valid_name(at.get("name").text()), "command": program, "args": arguments,
             "retries": at.get("retries").int().unwrap_or(0), "idempotent": at.get("idempotent").is_on(),
@@ -244,7 +249,7 @@ fn add_migrations(application: &mut Application<'_>) {
         }
         all.push(migration);
     }
-    application.put("migrations", list, all);
+    application.put_command("migrations", list, all);
 }
 
 /// `false` is kept too, because it ends an inherited consent.

@@ -8,11 +8,11 @@
 mod ship;
 
 use super::{
-    Choice, FILE_MAX_BYTES, PathKind, Shipped, Translation,
+    Choice, PathKind, Shipped, Translation,
     files::is_file_name,
     mounts::{self, Mount},
     paths::{below, join, last_part, within},
-    report::{DIFFERS, PASSWORD_VISIBLE},
+    report::DIFFERS,
     translate::{Application, Context, fingerprint, valid_name},
     tree::Tree,
 };
@@ -312,19 +312,6 @@ impl<'a> Layout<'a> {
                 if is_data(path, &own.kind) {
                     translation.stored.insert(format!("{path}//"), own.choice);
                 }
-            }
-        }
-        let passwords = translation.passwords();
-        for (path, own) in self.paths.iter().filter(|(_, own)| own.choice == Choice::Ship) {
-            if matches!(own.kind, PathKind::File { bytes } if bytes <= FILE_MAX_BYTES as u64)
-                && let Ok(Some(content)) = self.context.files.read(path)
-                && let Some((line, message)) = super::passwords::in_file(&content, &passwords)
-            {
-                self.context.report.warn(
-                    PASSWORD_VISIBLE,
-                    &Tree::at(path, line),
-                    &format!("{} {message}", shown(path)),
-                );
             }
         }
     }

@@ -3,7 +3,10 @@
 use super::{Inputs, Place, tree::Tree};
 use crate::{Errors, document::Origin, yaml::Position};
 use api::{reason::INVALID_MANIFEST, v1};
-use std::cell::{Cell, RefCell};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+};
 
 /// Most bytes of all values, with aliases, variables, `extends`, `include` and ranges of ports expanded.
 const EXPANDED_BYTES_MAX: usize = 64 << 20;
@@ -16,9 +19,6 @@ pub(super) const IGNORED: &str = "IGNORED";
 pub(super) const DIFFERS: &str = "COMPOSE_DIFFERS";
 /// The code of a warning about a variable without a value.
 pub(super) const VARIABLE_UNSET: &str = "VARIABLE_UNSET";
-/// The code of a warning about a password that cannot become a secret.
-pub(super) const PASSWORD_VISIBLE: &str = "PASSWORD_VISIBLE";
-/// The code of the one warning that lists the paths and privileges which hosts have to allow.
 
 #[derive(Default)]
 pub(super) struct Report {
@@ -26,6 +26,8 @@ pub(super) struct Report {
     warnings: RefCell<Vec<v1::Warning>>,
     spent: Cell<usize>,
     pub(super) inputs: RefCell<Inputs>,
+    /// The passwords that variables have filled in, except the decrypted ones.
+    pub(super) passwords: RefCell<BTreeSet<String>>,
 }
 
 impl Place {

@@ -145,6 +145,7 @@ pub(super) const SERVICE: Shape = Object(&[
             ("maxDefer", Kept(&Duration)),
             ("failoverWithoutData", Kept(&Bool)),
             ("migrations", List(&MIGRATION)),
+            ("plainFiles", List(&Text)),
         ]),
     ),
 ]);

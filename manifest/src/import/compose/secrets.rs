@@ -1,7 +1,7 @@
 //! The variables, secrets and configs of a service. Passwords are replaced by references.
 
 use super::{
-    Secret,
+    PathKind, Secret,
     complete::VALUE,
     encrypted::decrypt,
     files::read,
@@ -14,7 +14,10 @@ use crate::{
     sops::{ONLY_SOURCES_DECRYPT, has_cipher_text},
 };
 use api::v1::FileRole;
-use model::limits::{ENV_MAX, VOLUMES_MAX};
+use model::{
+    FilePermissions,
+    limits::{ENV_MAX, VOLUMES_MAX},
+};
 use serde_json::{Value, json};
 
 /// Longest key of a secret.
@@ -36,7 +39,12 @@ pub(super) fn add(application: &mut Application<'_>) {
             let source = context.project.tree.get(kind).get(item.get("source").text());
             let target = short::file_target(item, folder);
             context.ignore(source, "driver driver_opts labels template_driver");
-            context.ignore(item, "uid gid mode");
+            let is_mounted = kind == "configs" && is_mounted(context, item, source.get("file"));
+            if is_mounted {
+                context.ignore(item, "uid gid mode");
+            } else {
+                application.add_permissions(item, &target);
+            }
             let text = source.get("content").or(source.get(VALUE));
             if source.get("external").is_on() {
                 let remedy = "give it `file` or `environment`";
@@ -46,8 +54,7 @@ pub(super) fn add(application: &mut Application<'_>) {
                     remedy,
                 );
             } else if source.get("file").is_set() {
-                // The file of a config is mounted.
-                if kind == "secrets" {
+                if !is_mounted {
                     application.add_private_file(source.get("file"), &target, item);
                 }
             } else if !text.is_set() {
@@ -57,7 +64,7 @@ pub(super) fn add(application: &mut Application<'_>) {
             } else if kind == "secrets"
                 || text.is_secret
                 || passwords::is_in(text.text())
-                || context.has_password(text)
+                || context.known.are_in(text.text())
             {
                 application.add_secret_file(text.text().into(), &target, item);
             } else {
@@ -68,6 +75,23 @@ pub(super) fn add(application: &mut Application<'_>) {
             }
         }
     }
+}
+
+/// The `uid`, `gid` and `mode` of a secret or config, as `filePermissions` has them; empty if they are the defaults.
+fn permissions(item: &Tree) -> String {
+    let ids = ["uid", "gid"].into_iter().filter(|key| item.get(key).is_on());
+    let ids = ids.map(|key| format!("{key}={}", item.get(key).text()));
+    let mode = item.get("mode").int().map(|mode| format!("mode={mode:o}"));
+    Some(Vec::from_iter(ids.chain(mode)).join(","))
+        .filter(|all| all != "mode=444")
+        .unwrap_or_default()
+}
+
+/// Whether the `file` of a config is mounted. One of the project that needs an owner or a mode is given like a secret.
+pub(super) fn is_mounted(context: &Context<'_>, item: &Tree, file: &Tree) -> bool {
+    let is_file =
+        || matches!(context.files.inspect(&paths::normalise(file.text())), PathKind::File { .. });
+    file.is_set() && (permissions(item).is_empty() || paths::is_absolute(file.text()) || !is_file())
 }
 
 fn add_variables(application: &mut Application<'_>) {
@@ -110,6 +134,11 @@ fn add_variables(application: &mut Application<'_>) {
     }
 }
 
+/// The name of a file, as a part of a variable's name.
+fn variable_part(path: &str) -> String {
+    paths::last_part(path).to_ascii_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_")
+}
+
 /// Keeps muster from filling `${cluster.name}` and the like into a value.
 pub(super) fn escaped(text: &str) -> String {
     let forms = ["cluster.name}", "host.name}", "cluster.labels.", "host.labels."];
@@ -131,8 +160,41 @@ impl Context<'_> {
 }
 
 impl Application<'_> {
+    fn add_permissions(&mut self, item: &Tree, target: &str) {
+        let text = permissions(item);
+        if FilePermissions::parse(&text).is_some() {
+            self.manifest["filePermissions"][target] = text.into();
+            self.origins.push((".filePermissions".to_owned(), item.place()));
+        } else if !text.is_empty() {
+            let remedy = "write numbers, such as uid: \"70\" and mode: 0440";
+            self.report.fail(item, "`uid`, `gid` or `mode` is not valid", remedy);
+        }
+    }
+
+    /// The variable that gives a host the content of a shipped file.
+    pub(super) fn add_shipped_secret(&mut self, path: &Tree) -> String {
+        let variable = format!(
+            "SHIPPED_{:.24}_{}",
+            variable_part(path.text()),
+            fingerprint(path.text()).to_ascii_uppercase()
+        );
+        if self.manifest["env"][&variable].is_null()
+            && let Some(bytes) = read(self.context.files, path, true, self.report)
+        {
+            self.report.note_file(path, FileRole::Secret);
+            self.add_secret(&variable, bytes, json!({ "file": true }), path);
+        }
+        variable
+    }
+
     /// `reference` gets the name and the key of the secret later.
-    fn add_secret(&mut self, variable: &str, value: Vec<u8>, reference: Value, at: &Tree) {
+    pub(super) fn add_secret(
+        &mut self,
+        variable: &str,
+        value: Vec<u8>,
+        reference: Value,
+        at: &Tree,
+    ) {
         self.manifest["env"][variable]["secret"] = reference;
         self.origins.push((child(".env", variable), at.place()));
         self.keep_secret(variable, None, value, at);
@@ -168,9 +230,7 @@ impl Application<'_> {
 
     /// A manifest gets a secret's file through a variable, which holds its path.
     fn add_secret_file(&mut self, value: Vec<u8>, target: &str, at: &Tree) {
-        let name = paths::last_part(target)
-            .to_ascii_uppercase()
-            .replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        let name = variable_part(target);
         // Not `_FILE`, which many images act on.
         let mut variable = format!("COMPOSE_{}_PATH", &name[..name.len().min(64)]);
         if !self.manifest["env"][&variable].is_null() {

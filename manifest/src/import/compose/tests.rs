@@ -4,6 +4,7 @@ mod corpus;
 mod encrypted;
 mod gpus;
 mod loading;
+mod passwords;
 mod paths;
 mod resources;
 mod services;
@@ -71,6 +72,16 @@ impl ProjectFiles for Files {
 
     fn variable(&self, name: &str) -> Option<String> {
         self.0.get(&format!("${name}")).cloned()
+    }
+
+    fn secret_files(&self, shipped: &Shipped, has_password: HasPassword<'_>) -> BTreeSet<String> {
+        let found = self.0.iter().filter_map(|(path, text)| {
+            let inner = super::paths::below(path, &shipped.path)?;
+            let inner = if shipped.is_file { shipped.name() } else { inner };
+            (!shipped.excludes(inner) && has_password(inner, text.as_bytes()))
+                .then(|| inner.to_owned())
+        });
+        found.collect()
     }
 
     fn inspect(&self, path: &str) -> PathKind {

@@ -1,10 +1,11 @@
 //! Translates a project: the steps for each service, and the things that all of them share.
 
 use super::{
-    Build, Options, Place, Project, ProjectFiles, Secret, ServiceImage, Translation, keys, mounts,
-    network, passwords, process,
+    Build, Options, Place, Project, ProjectFiles, Secret, ServiceImage, Translation,
+    commands::KnownPasswords,
+    keys, mounts, network, passwords, process,
     relative::Layout,
-    report::{IGNORED, PASSWORD_VISIBLE, Report},
+    report::{IGNORED, Report},
     secrets,
     tree::{Tree, word},
 };
@@ -31,6 +32,7 @@ pub(super) struct Context<'a> {
     pub(super) services: BTreeMap<&'a str, &'a Tree>,
     /// The passwords in the variables of all services, except the decrypted ones.
     pub(super) passwords: Vec<String>,
+    pub(super) known: KnownPasswords,
     /// The keys without effect, each with its first use.
     ignored: RefCell<BTreeMap<String, Tree>>,
 }
@@ -65,7 +67,8 @@ pub fn translate(
     let known = variables.filter(|(_, value)| value.decrypted_at.is_none());
     let secret = known.filter(|(name, value)| options.is_secret(name, value));
     let passwords = passwords::recognisable(secret.map(|(_, value)| value.text()));
-    let context = Context { project, files, options, report, services, passwords, ignored };
+    let known = KnownPasswords::new(project, files, &passwords);
+    let context = Context { project, files, options, report, services, passwords, known, ignored };
     context.report.inputs.replace(project.inputs.clone());
     let mut translation = Translation {
         name: project.deployment_name(),
@@ -162,21 +165,7 @@ impl Context<'_> {
             translation.secrets.append(&mut application.secrets);
             translation.applications.push((application.manifest, application.origins));
         }
-        // A part may be no more than the rest of a URL.
-        let whole = translation.secrets.iter().filter(|secret| secret.part.is_none());
-        let values = whole.map(|secret| std::str::from_utf8(&secret.value));
-        translation.recognisable = passwords::recognisable(values.flatten());
         layout.finish(translation);
-        let passwords = translation.passwords();
-        for service in self.services.values() {
-            for command in
-                ["entrypoint", "command", "healthcheck.test"].map(|keys| service.dig(keys))
-            {
-                if passwords::is_among(&command.texts().join(" "), &passwords) {
-                    self.warn_of_password(command);
-                }
-            }
-        }
         self.summarise();
     }
 
@@ -203,14 +192,6 @@ impl Context<'_> {
 
     pub(super) fn ignore_as(&self, name: &str, at: &Tree) {
         self.ignored.borrow_mut().entry(name.to_owned()).or_insert_with(|| at.with(""));
-    }
-
-    pub(super) fn warn_of_password(&self, at: &Tree) {
-        let message = format!(
-            "{} has a password, which everyone can see who may read the package; pass it in a variable or a secret",
-            at.field
-        );
-        self.report.warn(PASSWORD_VISIBLE, at, &message);
     }
 
     /// Gives the warnings that are about the whole project.
@@ -248,11 +229,15 @@ impl Application<'_> {
     /// Sets a field, or with a dot the field of a field, unless the value is empty.
     pub(super) fn put(&mut self, field: &str, at: &Tree, value: impl Into<Value>) {
         let value = value.into();
+        self.context.reject_password(at, &value.to_string());
+        self.put_command(field, at, value);
+    }
+
+    /// Like [`Self::put`], for a value whose passwords are hidden already.
+    pub(super) fn put_command(&mut self, field: &str, at: &Tree, value: impl Into<Value>) {
+        let value = value.into();
         if [Value::Null, json!(""), json!([]), json!({}), json!(false)].contains(&value) {
             return;
-        }
-        if has_secret(at) {
-            self.context.warn_of_password(at);
         }
         *field.split('.').fold(&mut self.manifest, |object, key| &mut object[key]) = value;
         self.origins.push((format!(".{field}"), at.place()));
@@ -288,11 +273,6 @@ impl Application<'_> {
             translation.builds.push(Build { application: self.name.clone(), image, arguments });
         }
     }
-}
-
-fn has_secret(tree: &Tree) -> bool {
-    tree.is_secret
-        || tree.items().iter().chain(tree.entries().map(|(_, value)| value)).any(has_secret)
 }
 
 fn build_arguments(service: &Tree, options: &Options) -> String {

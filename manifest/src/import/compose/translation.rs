@@ -1,7 +1,7 @@
 //! The manifests of a translated project, and the way back from their fields to its lines.
 
-use super::{Bindings, Place, Translation, passwords, relative, report::PASSWORD_VISIBLE};
-use crate::Document;
+use super::{Bindings, FILE_MAX_BYTES, Place, Shipped, Translation, relative, report::DIFFERS};
+use crate::{Document, sops::has_cipher_text};
 use api::v1;
 use serde_json::{Value, json};
 use std::fmt;
@@ -80,16 +80,20 @@ impl Translation {
         let found = self.origins().into_iter().rfind(|(prefix, _)| field.starts_with(prefix));
         found.map_or(&self.place, |(_, place)| place).clone()
     }
+}
 
-    /// The warning about a file in a shipped folder that has a password. Single files have been checked already.
-    pub fn check_shipped(&self, path: &str, content: &[u8]) -> Option<v1::Warning> {
-        let (line, message) = passwords::in_file(content, &self.passwords())?;
-        let place = Place { file: path.to_owned(), line, field: String::new() };
-        Some(place.warning(PASSWORD_VISIBLE, &format!("{} {message}", relative::shown(path))))
-    }
-
-    /// The values of secrets that can be recognised in other texts.
-    pub(super) fn passwords(&self) -> Vec<&str> {
-        self.recognisable.iter().map(String::as_str).collect()
+impl Shipped {
+    /// Empties a file of its archive if hosts fill it. Returns the warning about one that SOPS has encrypted.
+    pub fn prepare(&self, inner: &str, content: &mut Vec<u8>) -> Option<v1::Warning> {
+        if self.secret_files.contains(inner) {
+            content.clear();
+        }
+        (content.len() <= FILE_MAX_BYTES && has_cipher_text(content)).then(|| {
+            let message = format!(
+                "{} is shipped as SOPS has encrypted it; only the files of `secrets` and of variables are decrypted",
+                relative::shown(&self.path_of(inner))
+            );
+            self.place.warning(DIFFERS, &message)
+        })
     }
 }

@@ -128,6 +128,9 @@ impl Filler<'_> {
 
     fn marked(self, name: &str, value: Tree) -> Tree {
         let is_secret = self.options.is_secret(name, &value);
+        if is_secret && value.decrypted_at.is_none() {
+            self.report.passwords.borrow_mut().insert(value.text().to_owned());
+        }
         Tree { is_secret, has_pwd: value.has_pwd || name == "PWD", ..value }
     }
 

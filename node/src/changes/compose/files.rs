@@ -15,8 +15,8 @@ use manifest::{
     Errors,
     deploy::compose::check_link,
     import::compose::{
-        FILE_MAX_BYTES, FILE_NAMES, Options, PathKind, ProjectFiles, SHIPPED_FILES_MAX, Shipped,
-        Translation, is_compose, looks_like_data, normalise,
+        FILE_MAX_BYTES, FILE_NAMES, HasPassword, Options, PathKind, ProjectFiles,
+        SHIPPED_FILES_MAX, Shipped, Translation, is_compose, looks_like_data, normalise,
     },
     sops::EncryptedFile,
 };
@@ -34,7 +34,7 @@ use tonic::Status;
 const PACKED_BYTES_MAX: usize = 48 << 20;
 /// Most bytes of the paths that one error asks for: it travels in headers.
 const NEEDED_BYTES_MAX: usize = 8 << 10;
-/// No further files are searched for passwords once there are this many warnings.
+/// Most warnings about shipped files.
 const WARNINGS_MAX: usize = 200;
 const USE_THE_CLI: &str = "deploy the folder with `muster deploy`, which uploads large files";
 
@@ -158,17 +158,15 @@ impl SentFiles {
                     digest.map_err(|_| io::Error::other("the request has no digest for it"))
                 }
                 None if bytes > PACKED_BYTES_MAX => Err(too_large()),
-                None => self.pack(shipped, translation, &mut attachments.answer.warnings).map(
-                    |packed| {
-                        let found = Blob {
-                            digest: Digest(*packed.digest.as_bytes()),
-                            size_bytes: packed.manifest.len() as u64,
-                        };
-                        bytes += packed.layer.len();
-                        attachments.packed.push(packed);
-                        found
-                    },
-                ),
+                None => self.pack(shipped, &mut attachments.answer.warnings).map(|packed| {
+                    let found = Blob {
+                        digest: Digest(*packed.digest.as_bytes()),
+                        size_bytes: packed.manifest.len() as u64,
+                    };
+                    bytes += packed.layer.len();
+                    attachments.packed.push(packed);
+                    found
+                }),
             };
             match found {
                 Ok(manifest) => {
@@ -180,6 +178,7 @@ impl SentFiles {
                     if let Some(facts) = self.seen.borrow_mut().paths.get_mut(&shipped.path) {
                         facts.digest = manifest.digest.to_string();
                         facts.archive_bytes = manifest.size_bytes;
+                        facts.secret_files = shipped.secret_files.iter().cloned().collect();
                     }
                 }
                 Err(error) => errors.push(shipped.place.error(
@@ -214,7 +213,6 @@ impl SentFiles {
     fn pack(
         &self,
         shipped: &Shipped,
-        translation: &Translation,
         warnings: &mut Vec<v1::Warning>,
     ) -> io::Result<PackedContent> {
         let kept = |inner: &str, entry: &ProjectEntry| match entry {
@@ -230,33 +228,24 @@ impl SentFiles {
         };
         let path = self.folder.resolve(&shipped.path).ok_or(io::ErrorKind::NotFound)?;
         let top = self.folder.get(&path).map(|entry| kept("", entry)).transpose()?;
-        if let Some(ContentEntry::File { mode, bytes }) = top {
-            return PackedContent::of_file(
-                shipped.path.rsplit('/').next().unwrap_or_default(),
-                mode,
-                bytes,
-            );
+        if let Some(ContentEntry::File { mode, mut bytes }) = top {
+            warnings.extend(shipped.prepare(shipped.name(), &mut bytes));
+            return PackedContent::of_file(shipped.name(), mode, bytes);
         }
         let mut entries = BTreeMap::from_iter(top.map(|top| (String::new(), top)));
         let mut failure = None;
-        for (inner, entry) in self.folder.below(&path) {
-            let mut folders = inner.match_indices('/').map(|(end, _)| &inner[..end]);
-            if shipped.excluded.contains(inner)
-                || folders.any(|folder| shipped.excluded.contains(folder))
-            {
-                continue;
-            }
+        for (inner, entry) in self.folder.below(&path).filter(|own| !shipped.excludes(own.0)) {
             // The loop goes on, so that one error asks for all files.
-            let Ok(entry) = kept(inner, entry).map_err(|error| failure = Some(error)) else {
+            let Ok(mut entry) = kept(inner, entry).map_err(|error| failure = Some(error)) else {
                 continue;
             };
-            warnings.extend(match &entry {
-                _ if warnings.len() >= WARNINGS_MAX => None,
-                ContentEntry::File { bytes, .. } => translation
-                    .check_shipped(&normalise(&format!("{}/{inner}", shipped.path)), bytes),
+            let warning = match &mut entry {
+                ContentEntry::File { bytes, .. } => shipped.prepare(inner, bytes),
                 ContentEntry::Link(target) => check_link(shipped, inner, target),
                 ContentEntry::Folder(_) => None,
-            });
+            };
+            let has_room = warnings.len() < WARNINGS_MAX;
+            warnings.extend(warning.filter(|_| has_room));
             entries.insert(inner.to_owned(), entry);
         }
         failure.map_or_else(|| PackedContent::of_entries(entries), Err)
@@ -337,6 +326,20 @@ impl ProjectFiles for SentFiles {
         let value = self.variables.get(name)?;
         self.seen.borrow_mut().variables.insert(name.to_owned(), value.clone());
         Some(value.clone())
+    }
+
+    fn secret_files(&self, shipped: &Shipped, has_password: HasPassword<'_>) -> BTreeSet<String> {
+        // The packer of an archive knows which of its files are empty.
+        if let Some(given) = self.paths.get(&shipped.path) {
+            return given.secret_files.iter().cloned().collect();
+        }
+        let Some(path) = self.folder.resolve(&shipped.path) else { return BTreeSet::new() };
+        let top = self.folder.get(&path).map(|entry| (shipped.name(), entry));
+        let inner = self.folder.below(&path).filter(|own| !shipped.excludes(own.0));
+        let found = top.into_iter().chain(inner).filter(|(inner, entry)| {
+            matches!(entry, ProjectEntry::Kept(ContentEntry::File { bytes, .. }) if has_password(inner, bytes))
+        });
+        found.map(|(inner, _)| inner.to_owned()).collect()
     }
 
     fn decrypt(&self, path: &str, file: &EncryptedFile) -> Option<Vec<u8>> {

@@ -95,7 +95,7 @@ impl KeptProject {
                 seen.files.extend(manifest::text::decode(&bytes).ok().map(|text| (path, text)));
             }
         }
-        // The search for passwords has read shipped files, which their archives have.
+        // A shipped file is in its archive, unless it is a secret.
         let is_shipped =
             |path: &String| seen.paths.get(path).is_some_and(|facts| !facts.digest.is_empty());
         seen.binary_files.retain(|path, _| {

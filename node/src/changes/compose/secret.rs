@@ -1,4 +1,4 @@
-//! The secret of a Compose deployment.
+//! The secret with the passwords of a deployment: those of its Compose project, and those of its flags.
 //!
 //! The key of each value ends with a keyed digest of that value, so a key never changes its value. A new password is
 //! therefore a new package version, and every earlier version keeps the values that it had.
@@ -31,7 +31,7 @@ use std::{
 use tonic::Status;
 
 /// The values of one version of a project.
-pub(super) struct ProjectSecret {
+pub(in crate::changes) struct ProjectSecret {
     tenant: Name,
     deployment: Name,
     name: Name,
@@ -68,7 +68,7 @@ impl ProjectSecret {
         Ok(Self { tenant: tenant.clone(), deployment: deployment.clone(), name, values, stand_ins })
     }
 
-    pub(super) fn new(
+    pub(in crate::changes) fn new(
         context: &NodeContext,
         project: (&Name, &Name),
         secrets: &[compose::Secret],
@@ -117,13 +117,28 @@ impl ProjectSecret {
         (self.name.to_string(), format!("{:.50}-{digest:.12}", secret.key))
     }
 
+    /// Adds a value, and returns its [`Self::reference`].
+    pub(in crate::changes) fn insert(
+        &mut self,
+        context: &NodeContext,
+        secret: compose::Secret,
+    ) -> (String, String) {
+        let (name, key) = self.reference(context, &secret);
+        self.values.insert(key.clone(), secret.value);
+        (name, key)
+    }
+
     /// The bytes of its values.
-    pub(super) fn size(&self) -> usize {
+    pub(in crate::changes) fn size(&self) -> usize {
         self.values.values().map(Vec::len).sum()
     }
 
     /// Adds the values of `version`, which `trial` has, and removes those that nothing refers to.
-    pub(super) fn add_to(&self, trial: &mut DryRun, version: &str) -> Result<(), Status> {
+    pub(in crate::changes) fn add_to(
+        &self,
+        trial: &mut DryRun,
+        version: &str,
+    ) -> Result<(), Status> {
         let (tenant, name, state) = (&self.tenant, &self.name, trial.so_far().clone());
         let is_own = owner_of_secret(&state, tenant, name)
             .is_some_and(|owner| owner == self.deployment.as_str());
@@ -233,6 +248,8 @@ impl ProjectSecret {
             });
         let of_specs = specs.into_iter().flat_map(values_of_spec);
         let mut kept = self.keys(of_specs.chain(needed.into_iter().flat_map(values_of_package)));
+        // The spec with the passwords of flags comes after the secret.
+        kept.extend(self.values.keys().map(String::as_str));
         let fits = |keys: &BTreeSet<&str>| {
             let sizes = keys
                 .iter()

@@ -4,6 +4,7 @@ mod consent;
 mod kept;
 mod outdated;
 mod overrides;
+mod passwords;
 mod reports;
 
 use crate::{

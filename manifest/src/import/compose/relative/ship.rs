@@ -1,16 +1,22 @@
-//! Checks a path before it is uploaded, and finds the files that stay out of its archive.
+//! Checks a path before it is uploaded, and finds the files that stay out of its archive or become secrets.
 
 use super::{Layout, shown};
 use crate::import::compose::{
     Choice, PathKind, SHIPPED_FILES_MAX, SHIPPED_MAX_BYTES, Shipped,
     files::looks_like_data,
-    normalise,
-    paths::{last_part, within},
+    normalise, passwords,
+    paths::{below, last_part, within},
     report::DIFFERS,
-    translate::Context,
+    schema::EXTENSION,
+    translate::{Application, Context},
     tree::Tree,
 };
-use std::collections::BTreeSet;
+use model::limits::{FILES_MAX, SECRET_MAX_BYTES};
+use serde_json::Value;
+use std::{cell::Cell, collections::BTreeSet};
+
+/// Most bytes of the secret files of one path. The project's secret also has those of earlier versions.
+const SECRET_BYTES_MAX: usize = SECRET_MAX_BYTES / 4;
 
 /// Whether a path looks like the data of a program.
 pub(super) fn is_data(path: &str, kind: &PathKind) -> bool {
@@ -71,8 +77,55 @@ impl Layout<'_> {
             report.fail(at, format!("{name} {doubt}"), remedy);
         }
         let excluded = self.excluded(path, at);
-        let shipped = Shipped { path: path.to_owned(), is_file, excluded, place: at.place() };
+        let (secret_files, place) = (BTreeSet::new(), at.place());
+        let mut shipped = Shipped { path: path.to_owned(), is_file, excluded, secret_files, place };
+        if !report.has_errors() {
+            shipped.secret_files = self.secret_files(&shipped, at);
+        }
         self.shipped.borrow_mut().insert(path.to_owned(), shipped);
+    }
+
+    /// The files with passwords, unless a service says that they have none.
+    fn secret_files(&self, shipped: &Shipped, at: &Tree) -> BTreeSet<String> {
+        let Context { files, known, report, services, .. } = self.context;
+        let plain = services.values().flat_map(|own| own.get(EXTENSION).get("plainFiles").texts());
+        let (plain, bytes) = (Vec::from_iter(plain.map(normalise)), Cell::new(0));
+        let found = files.secret_files(shipped, &|inner, content| {
+            let path = shipped.path_of(inner);
+            let has_password = plain.iter().all(|plain| below(&path, plain).is_none())
+                && passwords::in_file(&path, content, &known.distinctive);
+            bytes.set(bytes.get() + if has_password { content.len() } else { 0 });
+            has_password
+        });
+        if found.len() <= FILES_MAX && bytes.get() <= SECRET_BYTES_MAX {
+            return found;
+        }
+        let first =
+            Vec::from_iter(found.iter().take(5).map(|inner| shown(&shipped.path_of(inner))));
+        let message = format!(
+            "more than {FILES_MAX} shipped files, or more than {} KiB, seem to have passwords, such as {}",
+            SECRET_BYTES_MAX >> 10,
+            at.with(first.join(", ")).shown()
+        );
+        let remedy = "list the files or folders that have none in the service's `x-muster: {plainFiles: [PATH]}`";
+        report.fail(at, message, remedy);
+        BTreeSet::new()
+    }
+
+    /// Gives an application the secret files of a volume's content.
+    pub(in crate::import::compose) fn add_secret_files(
+        &self,
+        application: &mut Application<'_>,
+        volume: &mut Value,
+        at: &Tree,
+    ) {
+        let all = self.shipped.borrow();
+        let content = volume.get("content").and_then(Value::as_str);
+        let Some(shipped) = content.and_then(|path| all.get(path)) else { return };
+        for inner in &shipped.secret_files {
+            let variable = application.add_shipped_secret(&at.with(shipped.path_of(inner)));
+            volume["secretFiles"][inner] = variable.into();
+        }
     }
 
     /// The paths in a shipped folder that its archive must not have.

@@ -4,7 +4,6 @@ use super::Piece;
 use crate::{
     import::compose::{
         passwords,
-        report::PASSWORD_VISIBLE,
         secrets::escaped,
         translate::{Application, fingerprint},
         tree::{Tree, word},
@@ -48,10 +47,14 @@ impl Application<'_> {
                 Piece::Label { variable, placeholder } => {
                     if passwords::is_name(variable) && !options.plain.contains(variable) {
                         let message = format!(
-                            "{} comes from a label, which everyone can see; take a password from a secret",
+                            "the password {} comes from a label, which every viewer can read",
                             word(variable)
                         );
-                        self.report.warn(PASSWORD_VISIBLE, at, &message);
+                        let remedy = format!(
+                            "take it from a secret; if it is no password, {}",
+                            options.how_to_show()
+                        );
+                        self.report.fail(at, message, remedy);
                     }
                     add_text(&mut parts, &format!("${{{placeholder}}}"));
                 }
@@ -67,26 +70,46 @@ impl Application<'_> {
         self.origins.push((child(".env", name), at.place()));
     }
 
-    /// Sets the program and its arguments. A host fills only arguments, so these begin at the first value for each site.
-    pub(in crate::import::compose) fn put_program(&mut self, program: &Tree, arguments: &Tree) {
-        let (options, words) = (self.context.options, program.items());
-        let first = words.iter().position(|own| options.site_variable(own.text()).is_some());
-        let (fixed, moved) = words.split_at(first.unwrap_or(words.len()).max(1).min(words.len()));
-        if let Some(name) = fixed.first() {
+    /// A program and its arguments. A host fills only arguments, so these begin at the first word with a password or with a
+    /// value for each site. `field` names the variables of the passwords.
+    pub(in crate::import::compose) fn program(
+        &mut self,
+        field: &str,
+        program: &[Tree],
+        arguments: &[Tree],
+    ) -> [Vec<String>; 2] {
+        let words = Vec::from_iter(program.iter().chain(arguments));
+        let hidden = self.context.hidden_words(&words, !program.is_empty());
+        let count = self.fixed_words(program);
+        if let Some(name) = program.first() {
             self.rejects_site_value(name.text(), name);
         }
-        self.put("command", program, Vec::from_iter(fixed.iter().map(Tree::text)));
-        let all = moved.iter().chain(arguments.items());
-        let all: Vec<String> = all.map(|argument| self.argument(argument)).collect();
-        self.put("args", arguments.or(program), all);
+        let fixed = program[..count].iter().map(|word| word.text().to_owned()).collect();
+        let rest = words.into_iter().zip(hidden).skip(count);
+        [
+            fixed,
+            rest.map(|(word, is_hidden)| self.argument(word, is_hidden.then_some(field))).collect(),
+        ]
     }
 
-    /// An argument gets a label through a variable.
-    fn argument(&mut self, at: &Tree) -> String {
+    /// The number of the first words of a program into which a host fills nothing.
+    pub(in crate::import::compose) fn fixed_words(&self, program: &[Tree]) -> usize {
+        let hidden = self.context.hidden_words(&Vec::from_iter(program), true);
+        let first = program.iter().zip(hidden).position(|(word, is_hidden)| {
+            is_hidden || self.context.options.site_variable(word.text()).is_some()
+        });
+        first.unwrap_or(program.len()).max(1).min(program.len())
+    }
+
+    /// An argument gets a label through a variable, and with `hidden_in` its texts too.
+    fn argument(&mut self, at: &Tree, hidden_in: Option<&str>) -> String {
         let (options, mut out) = (self.context.options, String::new());
         for piece in options.pieces(at.text()) {
             match piece {
-                Piece::Text(text) => out.push_str(&text),
+                Piece::Text(text) => match hidden_in {
+                    Some(field) => out = format!("{out}${{env.{}}}", self.hide(field, &text, at)),
+                    None => out.push_str(&text),
+                },
                 Piece::Secret { variable, .. } => {
                     options.reject_site_value(self.report, at, variable)
                 }

@@ -125,10 +125,6 @@ secrets: {unused: {file: key.txt}}";
     );
     assert!(warnings(&translation).contains("without .env, conf/web.env, key.txt"));
     assert_eq!(translation.secrets[0].value, b"A=1");
-    let warning =
-        translation.check_shipped("conf/a.ini", b"; password=old\nkey=name\ntoken = abc").unwrap();
-    assert!(warning.message.starts_with("conf/a.ini:3: "), "{warning:?}");
-    assert!(translation.check_shipped("app.py", b"'password=%(PW)s token=%s'").is_none());
 }
 
 #[test]
@@ -139,11 +135,23 @@ fn the_env_file_is_not_shipped_when_another_one_is_used() {
 }
 
 #[test]
-fn a_volume_in_memory_is_kept_on_disk_with_a_warning() {
-    let compose = "services: {web: {image: a, volumes: ['cache:/a']}}\nvolumes: {cache: {driver_opts: {type: tmpfs}}}";
-    let translation = Files::of(compose).translation();
-    assert_eq!(volumes(&translation), json!([{ "path": "/a", "name": "cache" }]));
-    assert!(warnings(&translation).contains("compose.yaml:2: volume cache is on the host's disk"));
+fn a_volume_in_memory_is_a_tmpfs_of_one_container() {
+    let files = |keys: &str, other: &str| {
+        Files::of(&format!(
+            "services: {{web: {{image: a, volumes: ['cache:/a'], {keys}}}, {other}}}
+volumes: {{cache: {{driver_opts: {{type: tmpfs, device: tmpfs, o: 'size=1m,uid=70'}}}}}}"
+        ))
+    };
+    let web = files("", "").application("web");
+    assert_eq!(
+        web["tmpfs"],
+        json!([{ "path": "/a", "size": "1MiB", "options": ["exec", "uid=70"] }])
+    );
+    assert!(web["volumes"].is_null());
+    for shared in [files("scale: 2", ""), files("", "db: {image: a, volumes_from: [web]}")] {
+        let errors = shared.errors();
+        assert!(errors[0].starts_with("compose.yaml:2: volume cache is in memory"), "{errors:?}");
+    }
 }
 
 #[test]

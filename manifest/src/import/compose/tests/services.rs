@@ -286,12 +286,10 @@ fn no_message_has_a_password() {
         Files::web(&format!("environment: {{PASSWORD={PASSWORD}: x}}")),
         Files::web(&format!("environment: [PASSWORD={PASSWORD}: x]")),
         Files::web(&format!("PASSWORD={PASSWORD}: x")),
-        Files::web(&format!("command: 'login --password {PASSWORD}'")),
-        Files::web("healthcheck: {test: 'ping -p$PASS'}").and("$PASS", PASSWORD),
+        Files::web(&format!("entrypoint: ['login --password {PASSWORD}']")),
+        Files::web("hostname: $PASS").and("$PASS", PASSWORD),
         Files::web("ports: ['$PASS'], env_file: $PASS").and("$PASS", PASSWORD),
         Files::web("volumes: ['/$PASS:/a']").and("$PASS", PASSWORD),
-        Files::web("volumes: ['./a.conf:/a:ro']")
-            .and("a.conf", &format!("\npassword = {PASSWORD}")),
     ];
     for (number, files) in broken.iter().enumerate() {
         let said = files

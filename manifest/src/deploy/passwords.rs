@@ -1,0 +1,223 @@
+//! Takes the passwords out of the variables, arguments, probes and single values of a request.
+//!
+//! Each becomes a value of the deployment's secret. The variable of an argument belongs to the package, as the argument does.
+
+use super::invalid;
+use crate::{
+    import::compose::{Secret, passwords},
+    path::quoted,
+};
+use api::{
+    convert,
+    v1::{self, probe::Check, value::Value},
+};
+use model::{PASSWORD_VARIABLE, Rejection, State, interpolate, rejection::Code};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+
+/// The single value of a chart that stands in for a password. The secret at its path wins over it.
+pub(super) const STAND_IN: &str = "\"(secret)\"";
+
+/// The beginning of the keys of these passwords in the secret.
+pub(super) const FLAG_KEY: &str = "flag.";
+
+/// Stores a value, and returns the name of its secret and its key.
+pub type Store<'a> = &'a mut dyn FnMut(Secret) -> (String, String);
+
+/// Replaces the passwords of a request by references.
+///
+/// # Errors
+/// `INVALID_OPTION` for a password that no host can fill in.
+pub fn hide(request: &mut v1::DeployRequest, store: Store<'_>) -> Result<(), Rejection> {
+    let mut hider = Hider { application: request.app.clone(), store };
+    for (name, value) in &mut request.env {
+        if let Some(Value::Literal(text)) = &value.value
+            && passwords::is_variable(name, text)
+            && let Some(hidden) = hider.variable(name, text)
+        {
+            value.value = Some(hidden);
+        }
+    }
+    let Some(settings) = &mut request.settings else { return Ok(()) };
+    if settings.command.as_deref().is_some_and(passwords::is_in) {
+        return Err(visible("command", "the program", "pass it in an argument, after --"));
+    }
+    hider.words("COMMAND", &mut settings.args, &mut request.env);
+    for (field, probe) in [
+        ("STARTUP", &mut settings.startup_probe),
+        ("CHECK", &mut settings.readiness_probe),
+        ("LIVENESS", &mut settings.liveness_probe),
+        ("IDLE", &mut settings.idle_probe),
+    ] {
+        match probe.as_mut().and_then(|probe| probe.check.as_mut()) {
+            Some(Check::Exec(exec)) if !exec.command.is_empty() => {
+                hider.words(field, &mut exec.command[1..], &mut request.env);
+            }
+            Some(Check::HttpGet(get)) if passwords::is_in(&get.path) => {
+                return Err(visible("settings", "the path of a probe", "check with a command"));
+            }
+            _ => {}
+        }
+    }
+    let is_plain = |text: &str| !text.starts_with("${");
+    if let Some((path, _)) =
+        settings.set.iter().find(|own| is_plain(own.1) && is_value(own.0, own.1))
+    {
+        let remedy = "store it with `muster secret set`, and use --set-secret or --env-secret";
+        return Err(visible("settings.set", &quoted(path), remedy));
+    }
+    if let Some(chart) = &mut settings.chart {
+        hider.single_values(chart);
+    }
+    Ok(())
+}
+
+/// The first variable or argument of a task that has a password, in words. A task has no secret of its own.
+pub fn first_in(variables: &[(String, String)], arguments: &[String]) -> Option<String> {
+    let is_hidden = |own: &&(String, String)| {
+        !own.1.starts_with("${") && passwords::is_variable(&own.0, &own.1)
+    };
+    let variable = variables.iter().find(is_hidden).map(|own| format!("the variable {}", own.0));
+    let argument = hidden_words(arguments).iter().position(|is_hidden| *is_hidden);
+    variable.or(argument.map(|position| format!("argument {}", position + 1)))
+}
+
+/// Rejects a probe with a password below level 18, where nothing keeps it from agents that would not fill it.
+///
+/// # Errors
+/// `RULES_UNKNOWN`.
+pub fn check_level(state: &State, package: &v1::PackageDraft) -> Result<(), Rejection> {
+    let is_filled = |own: &v1::Application| {
+        let read = convert::package::application_from_proto(own.clone());
+        read.is_ok_and(|read| read.serving.probes.have_passwords())
+    };
+    if state.is_before(18) && package.applications.iter().any(is_filled) {
+        return Err(Code::RulesUnknown.reject("a password in a probe needs feature level 18"));
+    }
+    Ok(())
+}
+
+/// Whether muster has made a variable for a word of a command.
+pub(super) fn is_of_word(name: &str) -> bool {
+    let fields = ["COMMAND", "STARTUP", "CHECK", "LIVENESS", "IDLE", "MIGRATION"];
+    let parts = name.strip_prefix(PASSWORD_VARIABLE).and_then(|rest| rest.split_once('_'));
+    parts.is_some_and(|(field, number)| fields.contains(&field) && number.parse::<u32>().is_ok())
+}
+
+/// Gives an application the variables for the words of a request, and removes those that no command has any more.
+pub(super) fn follow_words(application: &mut v1::Application, request: &v1::DeployRequest) {
+    let mut env = std::mem::take(&mut application.env);
+    // Arguments, probes and migrations may all name one.
+    let commands = format!("{application:?}");
+    env.retain(|name, _| !is_of_word(name) || commands.contains(name.as_str()));
+    env.extend(request.env.clone().into_iter().filter(|(name, _)| is_of_word(name)));
+    application.env = env;
+}
+
+fn visible(field: &str, place: &str, remedy: &str) -> Rejection {
+    invalid(field, format!("{place} has a password, which every viewer could read"), remedy)
+}
+
+fn hidden_words(words: &[String]) -> Vec<bool> {
+    let before = std::iter::once("").chain(words.iter().map(String::as_str));
+    before.zip(words).map(|(before, word)| passwords::is_word(before, word)).collect()
+}
+
+/// Whether a single value of a chart has a password. Names such as `existingSecret` mean a secret of Kubernetes.
+fn is_value(path: &str, text: &str) -> bool {
+    let name = path.rsplit('.').next().and_then(|last| last.rsplit("__").next());
+    let name = name.unwrap_or(path).to_ascii_lowercase();
+    let is_reference = name.contains("existing") || name.ends_with("name") || name.ends_with("ref");
+    let is_setting = text.parse::<i64>().is_ok() && !name.ends_with("password");
+    let is_named = passwords::is_setting(&name) && !is_reference && !is_setting;
+    passwords::is_variable(if is_named { "PASSWORD" } else { "" }, text)
+}
+
+/// The texts of a value and the names of its placeholders, in turns. It begins and ends with a text, which may be empty.
+fn split(text: &str, starts: &[&str]) -> Vec<String> {
+    let names = text.split("${").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
+    let names = names.filter(|name| starts.iter().any(|start| name.starts_with(start)));
+    let marks = BTreeMap::from_iter(names.map(|name| (name, format!("\0{name}\0"))));
+    let marked = interpolate(text, |name| marks.get(name).map(String::as_str));
+    marked.split('\0').map(str::to_owned).collect()
+}
+
+struct Hider<'a> {
+    application: String,
+    store: Store<'a>,
+}
+
+impl Hider<'_> {
+    fn keep(&mut self, name: &str, part: usize, value: &str) -> v1::SecretRef {
+        let place = hex::encode(Sha256::digest(format!("{} {name} {part}", self.application)));
+        let word = name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        let (name, key) = (self.store)(Secret {
+            application: self.application.clone(),
+            variable: name.to_owned(),
+            part: None,
+            key: format!("{FLAG_KEY}{word:.36}.{place:.8}"),
+            value: value.into(),
+        });
+        v1::SecretRef { name, key, ..Default::default() }
+    }
+
+    /// `None` if it has only placeholders, or is invalid.
+    fn variable(&mut self, name: &str, text: &str) -> Option<Value> {
+        let starts = ["cluster.name", "host.name", "cluster.labels.", "host.labels."];
+        let (pieces, mut parts) = (split(text, &starts), Vec::new());
+        if text.contains('\0') || pieces.iter().step_by(2).all(String::is_empty) {
+            return None;
+        }
+        if let [whole] = &pieces[..] {
+            return Some(Value::SecretRef(self.keep(name, 0, whole)));
+        }
+        for (position, piece) in pieces.iter().enumerate().filter(|own| !own.1.is_empty()) {
+            parts.push(if position.is_multiple_of(2) {
+                v1::ValuePart {
+                    text: String::new(),
+                    secret: Some(self.keep(name, position, piece)),
+                }
+            } else {
+                v1::ValuePart { text: format!("${{{piece}}}"), secret: None }
+            });
+        }
+        Some(Value::Join(v1::JoinedValue { parts }))
+    }
+
+    fn words(&mut self, field: &str, words: &mut [String], env: &mut BTreeMap<String, v1::Value>) {
+        // A client may send back the placeholders of an earlier request.
+        let (hidden, all) = (hidden_words(words), words.join(" "));
+        if all.len() > model::limits::ARGUMENT_MAX_BYTES || all.contains('\0') {
+            // The rules reject it.
+            return;
+        }
+        let names = (1_u32..).map(|number| format!("{PASSWORD_VARIABLE}{field}_{number}"));
+        let mut names = names.filter(|name| !all.contains(&format!("{name}}}")));
+        for (word, _) in words.iter_mut().zip(hidden).filter(|own| own.1) {
+            let pieces = split(&std::mem::take(word), &["env."]);
+            for (position, piece) in pieces.iter().enumerate().filter(|own| !own.1.is_empty()) {
+                if !position.is_multiple_of(2) {
+                    word.extend(["${", piece.as_str(), "}"]);
+                } else if let Some(name) = names.next() {
+                    word.extend(["${env.", name.as_str(), "}"]);
+                    let value = Some(Value::SecretRef(self.keep(&name, 0, piece)));
+                    env.insert(name, v1::Value { value });
+                }
+            }
+        }
+    }
+
+    fn single_values(&mut self, chart: &mut v1::Chart) {
+        for (path, json) in chart.set.iter_mut().filter(|own| own.1.as_str() != STAND_IN) {
+            let text = match json.parse::<serde_json::Value>() {
+                Ok(serde_json::Value::String(text)) => text,
+                Ok(serde_json::Value::Number(number)) => number.to_string(),
+                _ => continue,
+            };
+            if is_value(path, &text) && !text.contains("${") && !chart.secrets.contains_key(path) {
+                chart.secrets.insert(path.clone(), self.keep(path, 0, &text));
+                STAND_IN.clone_into(json);
+            }
+        }
+    }
+}

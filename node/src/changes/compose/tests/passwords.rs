@@ -1,0 +1,68 @@
+//! The passwords of flags and of shipped files.
+
+use super::{
+    kept::{edit, files},
+    *,
+};
+
+/// The values of all variables that are secrets, with those of overrides.
+fn secrets(node: &TestNode) -> Vec<String> {
+    let overrides = deployment_of(node, "acme", "shop").spec.overrides.into_values();
+    let all =
+        applications(node).into_values().map(|own| own.env).chain(overrides.map(|own| own.env));
+    let all = Vec::from_iter(all.flat_map(BTreeMap::into_values));
+    let open = |(secret, key): (&Name, &str)| {
+        let sealed = state(node).secret(&name("acme"), secret).unwrap().values[key].clone();
+        let value = node.context.open((&name("acme"), secret, key), &sealed).unwrap();
+        String::from_utf8(value.expose().clone()).unwrap()
+    };
+    model::named_secrets(&all).map(open).collect()
+}
+
+fn with_flags(arguments: &[&str], variable: &str) -> v1::DeployRequest {
+    let value = v1::Value { value: Some(v1::value::Value::Literal(variable.into())) };
+    let args = arguments.iter().map(|word| (*word).to_owned()).collect();
+    v1::DeployRequest {
+        name: "shop".into(),
+        source: Some(Source::Image(digest(1).to_string())),
+        env: [("URL".to_owned(), value)].into(),
+        settings: Some(v1::ApplicationSettings { args, ..Default::default() }),
+        ..request(shop(""))
+    }
+}
+
+#[tokio::test]
+async fn passwords_of_flags_are_secrets_that_return_with_a_rollback() {
+    let node = start().await;
+    let flags = || with_flags(&["--requirepass", "first-Pw"], "pg://u:url-Pw@${cluster.name}");
+    let first = send(&node, flags()).await.unwrap();
+    assert_eq!(secrets(&node), ["first-Pw", "pg://u:url-Pw@"]);
+    let stored = format!("{first:?} {:?}", deployment_of(&node, "acme", "shop"));
+    let packages = format!("{:?}", Vec::from_iter(state(&node).packages_of(&name("acme"))));
+    assert!(!stored.contains("-Pw") && !packages.contains("-Pw"), "{stored} {packages}");
+    assert!(packages.contains("${env.PASSWORD_OF_COMMAND_1}"), "{packages}");
+    assert!(send(&node, flags()).await.unwrap().outcomes.iter().all(|outcome| !outcome.changed));
+
+    send(&node, with_flags(&[], "pg://u:next-Pw@db")).await.unwrap();
+    assert_eq!(secrets(&node), ["first-Pw", "pg://u:next-Pw@db"]);
+    send(&node, with_flags(&["--verbose"], "pg://db")).await.unwrap();
+    assert!(secrets(&node).is_empty());
+    let resource = "tenants/acme/deployments/shop".to_owned();
+    let back = v1::RollbackDeploymentRequest { resource, generation: 1, ..Default::default() };
+    deployments(&node, "ann").rollback(back).await.unwrap();
+    assert_eq!(secrets(&node), ["first-Pw", "pg://u:url-Pw@"]);
+}
+
+#[tokio::test]
+async fn shipped_password_is_in_no_archive_and_outlasts_an_edit() {
+    let node = start().await;
+    let services = "  web: {image: IMAGE, hostname: one, volumes: ['./conf:/conf:ro']}\n";
+    deploy(&node, project(services, &[("conf/a.ini", "password=file-Pw")])).await;
+    send(&node, edit(&files(&node).await, ("hostname: one", "hostname: two"))).await.unwrap();
+    assert_eq!(secrets(&node), ["password=file-Pw"]);
+    let empty = ("a.ini".to_owned(), ContentEntry::File { mode: 0o644, bytes: Vec::new() });
+    let archive = PackedContent::of_entries([empty].into()).unwrap().digest.to_string();
+    let volume = applications(&node)["web"].process.volumes[0].clone();
+    assert_eq!(volume.content.0.unwrap().to_string(), archive);
+    assert_eq!(Vec::from_iter(volume.secret_files.keys()), ["a.ini"]);
+}
