@@ -16,8 +16,8 @@ use crate::host::naming;
 const ATTEMPT: &str = "attempt/";
 const LOG: &str = "log/";
 const MEMORY_LOG: &str = "memory-log/";
-/// Most values that are kept for a log beside the job's present ones.
-const EARLIER_MAX: usize = 1_000;
+/// Most bytes of the values that are kept for a log beside the job's present ones. The oldest go first.
+const EARLIER_BYTES_MAX: usize = model::limits::SECRET_MAX_BYTES;
 
 fn numbered<'a>(values: impl IntoIterator<Item = &'a Value>, memory_only: bool) -> CachedSecret {
     let values = values.into_iter().enumerate();
@@ -68,7 +68,10 @@ impl<D: Disk> HostSecrets<D> {
             let before = all.remove(&name).unwrap_or_default().values;
             let mut kept = Vec::from_iter(before.values());
             kept.retain(|old| present.iter().all(|(own, _)| own.expose() != old.expose()));
-            kept.drain(..kept.len().saturating_sub(EARLIER_MAX));
+            let mut bytes: usize = kept.iter().map(|old| old.expose().len()).sum();
+            while bytes > EARLIER_BYTES_MAX {
+                bytes -= kept.remove(0).expose().len();
+            }
             kept.extend(present.iter().filter(|own| own.1 == memory_only).map(|own| &own.0));
             let is_same =
                 kept.iter().map(|own| own.expose()).eq(before.values().map(|own| own.expose()));

@@ -82,7 +82,10 @@ impl<'a> StreamLines<'a> {
         // After the read, so that it has the values of a job that has just started.
         let mask = naming::job_id(&log.label.key).and_then(|job| masks(&job));
         let mask = mask.ok_or(io::ErrorKind::NotFound)?;
-        let before = bytes_before(&log.dir, self.stream, chunk.start, mask.reach())?;
+        let mut before = bytes_before(&log.dir, self.stream, chunk.start, mask.reach().min(1))?;
+        if before != b"\n" {
+            before = bytes_before(&log.dir, self.stream, chunk.start, mask.reach())?;
+        }
         log.check_in_place()?;
         let has_more = chunk.bytes.len() >= bytes;
         let is_silent = time_at(&chunk, chunk.bytes.len())
