@@ -16,6 +16,8 @@ use crate::Secret;
 const BYTES_MIN: usize = 4;
 /// Values from this length on are hidden whatever they are. Shorter ones may be names, such as in `user=shop`.
 const ANY_BYTES_MIN: usize = 8;
+/// A password inside a value is at most this long.
+const INNER_BYTES_MAX: usize = 256;
 const MASK: &[u8] = b"***";
 
 /// The texts to hide, by their first bytes.
@@ -47,12 +49,19 @@ fn names_password(name: &str) -> bool {
 fn passwords_in(line: &str) -> Vec<&str> {
     const SEPARATORS: [char; 4] = [' ', '\t', '=', ':'];
     let (mut found, mut next) = (Vec::from_iter(line.strip_prefix("-p")), 0);
+    // As for mysql, but not in `-print`.
+    let attached = line.split(' ').filter_map(|word| word.strip_prefix("-p"));
+    found
+        .extend(attached.filter(|rest| rest.len() >= 6).map(|rest| rest.trim_matches(['"', '\''])));
+    // As in .pgpass.
+    found.extend(line.splitn(5, ':').nth(4));
     for (at, _) in line.match_indices(SEPARATORS) {
         let start = std::mem::replace(&mut next, at + 1);
         if !names_password(&line[start..at]) {
             continue;
         }
         let rest = line[at..].trim_start_matches(SEPARATORS);
+        let rest = &rest[..rest.floor_char_boundary(INNER_BYTES_MAX)];
         if let Some(quote @ ('"' | '\'')) = rest.chars().next() {
             found.extend(rest[1..].split(quote).next());
         } else {
@@ -61,6 +70,8 @@ fn passwords_in(line: &str) -> Vec<&str> {
             found.extend(rest.split([' ', ';', '&', ',', '"', '\'']).next());
         }
     }
+    // The login of a URL is found separately, and `proxy_pass` has none.
+    found.retain(|text| text.len() <= INNER_BYTES_MAX && !text.contains("://"));
     found.retain(|text| !["true", "false", "null", "none"].contains(text));
     found
 }
@@ -265,14 +276,19 @@ mod tests {
 
     #[test]
     fn passwords_in_settings_and_commands_are_hidden() {
-        let values: [&[u8]; 4] = [
+        let values: [&[u8]; 6] = [
+            b"mysql -uroot -phush4567 shop",
+            b"db:5432:shop:ann:hush5",
             b"HOST=db.example.com\nDB_PASSWORD=\"open sesame\"\nuse_token: true\n",
             b"for n in 1 2; do\n  redis-server --requirepass hush1; wait\ndone",
             b"--password=hush2",
             b"-phush3",
         ];
-        let text = b"open sesame, hush1 hush2 hush3 at db.example.com: true, done\n";
-        assert_eq!(masked(&values, text), "***, *** *** *** at db.example.com: true, done\n");
+        let text = b"open sesame, hush1 hush2 hush3 hush4567 hush5 at db.example.com: true, done\n";
+        assert_eq!(
+            masked(&values, text),
+            "***, *** *** *** *** *** at db.example.com: true, done\n"
+        );
     }
 
     #[test]
