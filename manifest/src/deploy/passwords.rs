@@ -1,8 +1,8 @@
-//! Takes the passwords out of the variables, arguments, probes and single values of a request.
+//! Takes the passwords out of the variables, arguments, probes, parameters and single values of a request.
 //!
 //! Each becomes a value of the deployment's secret. The variable of an argument belongs to the package, as the argument does.
 
-use super::invalid;
+use super::{Source, invalid};
 use crate::{
     import::compose::{Secret, passwords},
     path::quoted,
@@ -11,7 +11,10 @@ use api::{
     convert,
     v1::{self, probe::Check, value::Value},
 };
-use model::{PASSWORD_VARIABLE, Rejection, State, interpolate, rejection::Code};
+use model::{
+    Name, PASSWORD_VARIABLE, Parameter, ParameterType, Rejection, State, interpolate,
+    rejection::Code,
+};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
@@ -21,15 +24,23 @@ pub(super) const STAND_IN: &str = "\"(secret)\"";
 /// The beginning of the keys of these passwords in the secret.
 pub(super) const FLAG_KEY: &str = "flag.";
 
+/// The beginnings of the placeholders in a value.
+const OF_SITES: [&str; 4] = ["cluster.name", "host.name", "cluster.labels.", "host.labels."];
+
 /// Stores a value, and returns the name of its secret and its key.
 pub type Store<'a> = &'a mut dyn FnMut(Secret) -> (String, String);
 
-/// Replaces the passwords of a request by references.
+/// Replaces the passwords of a request by references. `declared` are the [`parameters`] of its package.
 ///
 /// # Errors
 /// `INVALID_OPTION` for a password that no host can fill in.
-pub fn hide(request: &mut v1::DeployRequest, store: Store<'_>) -> Result<(), Rejection> {
+pub fn hide(
+    request: &mut v1::DeployRequest,
+    declared: &[Parameter],
+    store: Store<'_>,
+) -> Result<(), Rejection> {
     let mut hider = Hider { application: request.app.clone(), store };
+    hider.parameters(&mut request.parameters, declared);
     for (name, value) in &mut request.env {
         if let Some(Value::Literal(text)) = &value.value
             && passwords::is_variable(name, text)
@@ -51,6 +62,13 @@ pub fn hide(request: &mut v1::DeployRequest, store: Store<'_>) -> Result<(), Rej
     ] {
         match probe.as_mut().and_then(|probe| probe.check.as_mut()) {
             Some(Check::Exec(exec)) if !exec.command.is_empty() => {
+                if passwords::is_in(&exec.command[0]) {
+                    return Err(visible(
+                        "settings",
+                        "the program of a probe",
+                        "pass it in an argument",
+                    ));
+                }
                 hider.words(field, &mut exec.command[1..], &mut request.env);
             }
             Some(Check::HttpGet(get)) if passwords::is_in(&get.path) => {
@@ -59,9 +77,8 @@ pub fn hide(request: &mut v1::DeployRequest, store: Store<'_>) -> Result<(), Rej
             _ => {}
         }
     }
-    let is_plain = |text: &str| !text.starts_with("${");
     if let Some((path, _)) =
-        settings.set.iter().find(|own| is_plain(own.1) && is_value(own.0, own.1))
+        settings.set.iter().find(|own| has_own_text(own.1) && is_value(own.0, own.1))
     {
         let remedy = "store it with `muster secret set`, and use --set-secret or --env-secret";
         return Err(visible("settings.set", &quoted(path), remedy));
@@ -72,11 +89,28 @@ pub fn hide(request: &mut v1::DeployRequest, store: Store<'_>) -> Result<(), Rej
     Ok(())
 }
 
+/// The parameters of the stored package that a deployment gets from a source.
+pub fn parameters(
+    state: &State,
+    (tenant, name): (&Name, &Name),
+    source: &Source,
+) -> Vec<Parameter> {
+    let package = match source {
+        Source::Package(name, version) | Source::Compose(name, version) => {
+            state.packages_of(tenant).find(|own| own.meta.name == *name && own.version == *version)
+        }
+        Source::Image(_) | Source::Present => {
+            state.deployment(tenant, name).and_then(|row| state.package_of(tenant, &row.spec))
+        }
+    };
+    let profiles = package.into_iter().flat_map(|package| &package.catalog.profiles);
+    profiles.flat_map(|profile| profile.parameters.clone()).collect()
+}
+
 /// The first variable or argument of a task that has a password, in words. A task has no secret of its own.
 pub fn first_in(variables: &[(String, String)], arguments: &[String]) -> Option<String> {
-    let is_hidden = |own: &&(String, String)| {
-        !own.1.starts_with("${") && passwords::is_variable(&own.0, &own.1)
-    };
+    let is_hidden =
+        |own: &&(String, String)| has_own_text(&own.1) && passwords::is_variable(&own.0, &own.1);
     let variable = variables.iter().find(is_hidden).map(|own| format!("the variable {}", own.0));
     let argument = hidden_words(arguments).iter().position(|is_hidden| *is_hidden);
     variable.or(argument.map(|position| format!("argument {}", position + 1)))
@@ -142,6 +176,11 @@ fn split(text: &str, starts: &[&str]) -> Vec<String> {
     marked.split('\0').map(str::to_owned).collect()
 }
 
+/// Whether a value is more than its placeholders.
+fn has_own_text(text: &str) -> bool {
+    split(text, &OF_SITES).iter().step_by(2).any(|piece| !piece.is_empty())
+}
+
 struct Hider<'a> {
     application: String,
     store: Store<'a>,
@@ -163,9 +202,8 @@ impl Hider<'_> {
 
     /// `None` if it has only placeholders, or is invalid.
     fn variable(&mut self, name: &str, text: &str) -> Option<Value> {
-        let starts = ["cluster.name", "host.name", "cluster.labels.", "host.labels."];
-        let (pieces, mut parts) = (split(text, &starts), Vec::new());
-        if text.contains('\0') || pieces.iter().step_by(2).all(String::is_empty) {
+        let (pieces, mut parts) = (split(text, &OF_SITES), Vec::new());
+        if text.contains('\0') || !has_own_text(text) {
             return None;
         }
         if let [whole] = &pieces[..] {
@@ -203,6 +241,26 @@ impl Hider<'_> {
                     let value = Some(Value::SecretRef(self.keep(&name, 0, piece)));
                     env.insert(name, v1::Value { value });
                 }
+            }
+        }
+    }
+
+    /// Only a text without a validator can come from a secret. The rules reject a text for a parameter that is declared secret.
+    fn parameters(&mut self, values: &mut BTreeMap<String, v1::Value>, declared: &[Parameter]) {
+        for (key, value) in values {
+            let name = key.rsplit(':').next().unwrap_or_default();
+            let own = Vec::from_iter(declared.iter().filter(|own| own.name == name));
+            let is_free = |own: &&Parameter| {
+                !own.secret && own.kind == ParameterType::String && own.validator.is_empty()
+            };
+            if let Some(Value::Literal(text)) = &value.value
+                && !own.is_empty()
+                && own.iter().all(is_free)
+                && is_value(name, text)
+                && !text.contains("${")
+            {
+                let secret = self.keep(key, 0, text);
+                value.value = Some(Value::SecretRef(secret));
             }
         }
     }

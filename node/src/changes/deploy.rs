@@ -7,7 +7,7 @@ use api::{
     v1::{self, deploy_request::Source as Wanted},
 };
 use consensus::Ledger;
-use manifest::deploy::{self, Source};
+use manifest::deploy::{self, Source, passwords};
 use model::{Name, Rejection};
 use node_core::{access::AuthorizedCall, grpc_status::rejected, rows::name_in};
 use tonic::Status;
@@ -174,7 +174,11 @@ impl ChangeApplier {
     ) -> Result<Deploy, Status> {
         let name = source.deployment_name(&request).map_err(rejected)?;
         let mut secret = ProjectSecret::new(&self.context, (tenant, &name), &[])?;
-        deploy::passwords::hide(&mut request, &mut |value| secret.insert(&self.context, value))
+        let declared = self
+            .context
+            .ledger
+            .read(|state| passwords::parameters(state, (tenant, &name), &source));
+        passwords::hide(&mut request, &declared, &mut |value| secret.insert(&self.context, value))
             .map_err(rejected)?;
         Ok(Deploy {
             request,

@@ -13,7 +13,10 @@ const LINE_MAX_BYTES: usize = 4 << 10;
 const CODE_ENDINGS: &str =
     "c cjs cpp cs css go h htm html java js jsx kt lua md mjs php pl py rb rs ts tsx vue";
 /// Endings of binary files with private keys.
-const KEY_ENDINGS: [&str; 4] = ["p12", "pfx", "jks", "keystore"];
+const KEY_ENDINGS: [&str; 6] = ["p12", "pfx", "jks", "keystore", "key", "p8"];
+/// Folders of libraries and translations, in which a setting named `password` is an example or a label.
+const FOREIGN_FOLDERS: [&str; 6] =
+    ["node_modules", "vendor", "site-packages", "locale", "locales", "i18n"];
 
 /// Parts of a name that mean a password wherever they stand.
 const STEMS: [&str; 6] = ["PASSWORD", "PASSWD", "PASSPHRASE", "SECRET", "CREDENTIAL", "APIKEY"];
@@ -155,21 +158,32 @@ pub(super) fn recognisable<'a>(all: impl Iterator<Item = &'a str>) -> Vec<String
 
 /// Whether a file has a private key, or a password by its form or as one of the `known` ones.
 pub(super) fn in_file(path: &str, content: &[u8], known: &[String]) -> bool {
-    let ending = path.rsplit_once('.').map_or("", |(_, ending)| ending);
+    let ending = path.rsplit_once('.').map_or("", |(_, ending)| ending).to_ascii_lowercase();
     if content.is_empty() || content.len() > FILE_MAX_BYTES || has_cipher_text(content) {
         return false;
     }
-    if KEY_ENDINGS.contains(&ending) || content.contains(&0) {
-        return KEY_ENDINGS.contains(&ending);
+    let text = String::from_utf8_lossy(content);
+    if KEY_ENDINGS.contains(&ending.as_str()) && text.contains(['\0', char::REPLACEMENT_CHARACTER])
+    {
+        return true;
     }
+    if content.contains(&0) {
+        return false;
+    }
+    let is_foreign = path.split('/').any(|name| FOREIGN_FOLDERS.contains(&name));
     let is_code = CODE_ENDINGS.split(' ').any(|code| code == ending);
     let has_one = |line: &str| {
         let is_comment = line.starts_with(['#', ';']) || line.starts_with("//");
-        let is_read = !is_comment && line.len() <= LINE_MAX_BYTES;
+        let is_read = !is_foreign && !is_comment && line.len() <= LINE_MAX_BYTES;
         is_read && (has_login(line) || has_setting(line, is_code) || !is_code && has_flag(line))
     };
-    let text = String::from_utf8_lossy(content);
-    has_key(&text)
+    // Code that reads keys has only their first line.
+    let is_data = |word: &str| word.len() >= 40;
+    let has_data = |rest: &str| {
+        let words = rest.split(|c: char| !c.is_ascii_alphanumeric() && !"+/".contains(c));
+        words.take(16).any(is_data)
+    };
+    has_key(&text) && (!is_code || text.split("PRIVATE KEY").skip(1).any(has_data))
         || known.iter().any(|password| text.contains(password.as_str()))
         || text.lines().map(str::trim_start).any(has_one)
 }

@@ -146,7 +146,7 @@ impl ProjectSecret {
             return Ok(());
         }
         if !is_own && state.secret(tenant, name).is_some() {
-            let message = format!("secret {name} does not belong to this Compose project");
+            let message = format!("secret {name} does not belong to this deployment");
             let rejection = bad_field(
                 "name",
                 message,

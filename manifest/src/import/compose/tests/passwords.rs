@@ -84,6 +84,8 @@ fn shipped_files_with_passwords_become_secrets() {
         .and("conf/users", &format!("ann {PASSWORD}"))
         .and("conf/settings.py", "SECRET_KEY = 'S3cret'")
         .and("conf/app.py", "password = read()\n'password=%(PW)s token=%s'")
+        .and("conf/pem.js", "if (text.startsWith('-----BEGIN PRIVATE KEY-----')) parse(text)")
+        .and("conf/locales/de.json", "{\"password\": \"Passwort\"}")
         .and("conf/a.ini", "; password=old\nkey=name")
         .and("conf/docs/example.ini", "password=example");
     let translation = files.translation();
