@@ -10,6 +10,7 @@ import { chooser } from "../parts/fields.js";
 import { openCluster } from "../parts/list.js";
 import { named } from "../parts/world.js";
 import { age, clock, count, number, sum } from "../text.js";
+import { confirmButton, RESTORED } from "./access/tokens.js";
 import { rollBackButton } from "./deployment-actions.js";
 import { addHosts } from "./hosts.js";
 
@@ -78,6 +79,7 @@ export const sharedLabels = (problem) => problem.shared.map(({ label }) => [h("c
 /** The label and address of the page that helps with a problem. @param {v1.Problem} problem @returns {[string, string]} */
 export function pageOf(problem) {
   const [kind, name] = problem.id.split("/");
+  if (problem.id === RESTORED) return ["Access", link("access")];
   if (kind === "control") return ["Nodes", link("control-plane")];
   if (kind === "gitsources") return ["Source", link(`gitsources/${name}`)];
   if (kind === "data" || kind === "restore" || kind === "copies") return ["Volumes", link("volumes", { deployment: name })];
@@ -114,7 +116,7 @@ export function problemItem(problem) {
       !problem.id.startsWith("control/") && causesView(problem),
     ),
     h("div.since", null, since ? [h("span.num", null, age(since)), h("p", null, h("time", null, `since ${clock(since).split(",")[0]}`))] : null),
-    rollBackButton(problem) || (!isHere && h("a.button.small", { href }, label)),
+    confirmButton(problem) || rollBackButton(problem) || (!isHere && h("a.button.small", { href }, label)),
   );
 }
 

@@ -15,6 +15,22 @@ import { deleteButton } from "../registry.js";
 /** @type {Record<v1.PersonTokenUse, string>} */
 const USES = { link: "Sign-in link", browser: "Browser", approval: "Approved login", cli: "Command line", ci: "CI job" };
 const LISTED_MAX = 20;
+export const RESTORED = "control/restore";
+
+/** The button of the problem about a restored backup. @param {v1.Problem} problem */
+export function confirmButton({ id, text }) {
+  const ask = () =>
+    perform({
+      title: "Confirm the restored access",
+      label: "Turn the tokens on",
+      fields: () => [h("p", null, text), command(muster("token", "confirm"))],
+      async run() {
+        await call("Tokens/Confirm", { request_id: requestId() });
+        return h("p", null, "The tokens of the backup are on.");
+      },
+    });
+  return id === RESTORED && action("Confirm…", "Tokens/Confirm", ask, { class: "small" });
+}
 
 export function createToken() {
   const values = { kind: "api", name: "" };
