@@ -48,6 +48,7 @@ mod own_volumes;
 mod restrict;
 mod rootfs;
 mod self_executable;
+mod shared_memory;
 mod terminal;
 mod tree;
 mod trial;

@@ -77,7 +77,7 @@ pub use catalog::serving::{
     PortNumbers, Probe, ProbeCheck, ProbePort, Probes, ReplicaMode, ServiceSpec,
 };
 pub use catalog::tuning::{
-    HOST_GATEWAY, TMPFS_FLAGS, ULIMITS, Ulimit, extra_host, is_tmpfs_option,
+    HOST_GATEWAY, TMPFS_FLAGS, ULIMITS, Ulimit, extra_host, is_tmpfs_option, shared_tmpfs,
 };
 pub use catalog::volume::{ALWAYS_OFFERED, Volume};
 pub use command::{Command, Context, Draft, HostProfile, JobAssignment, Report, RequestId};

@@ -93,6 +93,7 @@ const TESTS: &[Test] = &tests![
     mounts::shipped_files_are_read_only_and_readable_and_take_nested_mounts,
     mounts::update_of_shipped_files_reaches_a_running_container_and_keeps_its_work,
     mounts::secrets_fill_shipped_files_and_probes_and_get_their_permissions,
+    mounts::shared_tmpfs_keeps_its_files_while_a_container_has_it,
     mounts::part_of_a_volume_is_created_and_never_found_through_a_link,
     mounts::root_of_the_host_is_read_only_with_its_submounts,
     mounts::missing_host_folder_is_created_only_below_an_offered_one,

@@ -226,6 +226,20 @@ pub(crate) async fn secrets_fill_shipped_files_and_probes_and_get_their_permissi
     assert_eq!(fs::read(fixture.path("layers/content-1/tls/key")).unwrap(), b"");
 }
 
+pub(crate) async fn shared_tmpfs_keeps_its_files_while_a_container_has_it() {
+    let Some(fixture) = open().await else { return };
+    let mut spec = job(&fixture, "web", Vec::new());
+    spec.process.container.tmpfs.insert("/cache".into(), 0);
+    spec.process.container.tmpfs_options.insert("/cache".into(), vec!["shared=cache".into()]);
+    let holder = name("holder");
+    fixture.up(&holder, spec.clone()).await;
+    fixture.until_stdout(&holder, "ready").await;
+    check(&fixture, spec.clone(), &[("write /cache/a", "ok")]).await;
+    check(&fixture, spec.clone(), &[("read /cache/a", "written")]).await;
+    must(fixture.driver.stop(&holder, 0).await, "stop");
+    check(&fixture, spec, &[("read /cache/a", "NotFound")]).await;
+}
+
 pub(crate) async fn part_of_a_volume_is_created_and_never_found_through_a_link() {
     let Some(fixture) = open().await else { return };
     let empty = Volume { path: "/data".into(), no_copy: Added(true), ..Volume::default() };

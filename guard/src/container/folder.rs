@@ -39,6 +39,7 @@ impl ContainerFolder {
     /// Removes the mount points that the last start left in volumes.
     pub(crate) fn release_volumes(&self) {
         super::files::remove_mount_points(&self.0);
+        super::shared_memory::clear_unused();
     }
 
     /// Resets `/tmp` to the image's, after a program has finished its work.

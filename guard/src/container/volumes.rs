@@ -12,7 +12,7 @@ use nix::mount::MsFlags;
 
 use super::files::{MountPoints, Source};
 use super::mounts::{Mounts, quiet, trying};
-use super::{Container, ContainerImage, DATA};
+use super::{Container, ContainerImage, DATA, shared_memory};
 use crate::files::{ImageRoot, copy_permissions};
 use crate::layout::{self, OWN_DATA, UNNAMED};
 
@@ -57,10 +57,7 @@ impl Container {
             let path = Path::new(&text);
             let volume = match mount {
                 Mount::Tmpfs(size) => {
-                    let (flags, options) = self.tmpfs(&text, size);
-                    points.make_folder(root, path, None)?;
-                    root.add(&text, "tmpfs", flags, &options)?;
-                    points.add_volume(root.real_path(path)?, Source::Memory);
+                    self.mount_tmpfs((root, &mut points), &text, size)?;
                     continue;
                 }
                 Mount::Volume(volume) if !volume.host_path.is_empty() => {
@@ -104,6 +101,30 @@ impl Container {
         flags.set(MsFlags::MS_NODEV | MsFlags::MS_NOSUID, !self.options.privileged);
         flags.set(MsFlags::MS_RDONLY, read_only);
         flags
+    }
+
+    fn mount_tmpfs(
+        &self,
+        (root, points): (&Mounts, &mut MountPoints),
+        text: &str,
+        size: u64,
+    ) -> io::Result<()> {
+        let (path, (flags, options)) = (Path::new(text), self.tmpfs(text, size));
+        points.make_folder(root, path, None)?;
+        let source = if let Some(name) = options.split(',').find_map(model::shared_tmpfs) {
+            let joined =
+                shared_memory::join(&layout::named_beside(&self.data).join(name), &options);
+            let (volume, lock) = joined.map_err(trying(format_args!("share the tmpfs {name}")))?;
+            points.hold(lock);
+            root.bind(&volume, path)?;
+            root.restrict(path, flags & (quiet() | MsFlags::MS_RDONLY))?;
+            Source::Own { volume, part: PathBuf::new() }
+        } else {
+            root.add(text, "tmpfs", flags, &options)?;
+            Source::Memory
+        };
+        points.add_volume(root.real_path(path)?, source);
+        Ok(())
     }
 
     /// The flags and the options of a tmpfs. Of two that contradict each other, the later one counts.

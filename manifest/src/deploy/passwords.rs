@@ -116,6 +116,37 @@ pub fn first_in(variables: &[(String, String)], arguments: &[String]) -> Option<
     variable.or(argument.map(|position| format!("argument {}", position + 1)))
 }
 
+/// Rejects a password in a task that `muster run` or the console has made, unless it is taken from a stored task.
+///
+/// # Errors
+/// `INVALID_OPTION`.
+pub fn check_task(state: &State, document: &v1::Document) -> Result<(), Rejection> {
+    let Some(v1::document::Draft::Object(draft)) = &document.draft else { return Ok(()) };
+    let spec = draft.spec.as_ref().and_then(|own| own.spec.as_ref());
+    let Some(v1::object_spec::Spec::Task(task)) = spec else { return Ok(()) };
+    let literals = task.env.iter().filter_map(|(name, own)| {
+        let Some(Value::Literal(text)) = &own.value else { return None };
+        Some((name.clone(), text.clone()))
+    });
+    let arguments = task.process.as_ref().map_or(&[][..], |process| &process.args[..]);
+    let literals = Vec::from_iter(literals);
+    let Some(place) = first_in(&literals, arguments).filter(|_| task.temporary) else {
+        return Ok(());
+    };
+    let is_stored = state.objects.iter().any(|((tenant, ..), row)| {
+        let model::ObjectSpec::Task(stored) = &row.spec else { return false };
+        let has = |(name, text): &(String, String)| {
+            matches!(stored.env.get(name), Some(model::Value::Literal(own)) if own == text)
+        };
+        draft.resource.starts_with(&format!("tenants/{tenant}/"))
+            && stored.process.args == arguments
+            && literals.iter().all(has)
+    });
+    let remedy =
+        "store it as a secret, and take a variable from that; in an argument, write ${env.NAME}";
+    if is_stored { Ok(()) } else { Err(visible("spec.env", &place, remedy)) }
+}
+
 /// Rejects a probe with a password below level 18, where nothing keeps it from agents that would not fill it.
 ///
 /// # Errors

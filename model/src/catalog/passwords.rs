@@ -46,9 +46,11 @@ impl Probes {
 }
 
 impl Workload {
-    /// Whether an agent of level 17 would leave a placeholder or a shipped file unfilled, or ignore a file's owner.
+    /// Whether an agent of level 17 would leave a placeholder or a shipped file unfilled, or not know a file's owner or a shared tmpfs.
     pub(crate) fn has_filled_secrets(&self) -> bool {
+        let mut options = self.process.container.tmpfs_options.values().flatten();
         self.serving.probes.have_passwords()
+            || options.any(|option| crate::shared_tmpfs(option).is_some())
             || !self.process.container.file_permissions.is_empty()
             || self.process.volumes.iter().any(|volume| !volume.secret_files.is_empty())
     }

@@ -190,7 +190,7 @@ impl Process {
         }
         self.check_volumes(at, level)?;
         self.container.check(at)?;
-        super::tuning::check(self, at)?;
+        super::tuning::check(self, at, level)?;
         let signal = self.stop_signal.strip_prefix("SIG").unwrap_or(&self.stop_signal);
         let is_number = || signal.parse::<u8>().is_ok_and(|number| (1..=31).contains(&number));
         if !signal.is_empty() && !SIGNALS.contains(&signal) && !is_number() {

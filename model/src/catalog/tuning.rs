@@ -67,6 +67,11 @@ pub fn is_tmpfs_option(text: &str) -> bool {
     }
 }
 
+/// The name in the option `shared=NAME`, by which the containers of a deployment on a host share a tmpfs.
+pub fn shared_tmpfs(option: &str) -> Option<&str> {
+    option.strip_prefix("shared=").filter(|name| crate::Name::new(name).is_ok())
+}
+
 /// The name and the address of an entry of `extra_hosts`.
 pub fn extra_host(text: &str) -> Option<(&str, &str)> {
     let (name, address) = text.split_once(':')?;
@@ -90,7 +95,7 @@ fn rejection(at: &str, part: &str, text: &str, rule: &str) -> Rejection {
     Code::ProcessInvalid.reject(message).at(format!("{at}{part}"))
 }
 
-pub(super) fn check(process: &Process, at: &str) -> CheckResult {
+pub(super) fn check(process: &Process, at: &str, level: u32) -> CheckResult {
     let options = &*process.container;
     let invalid = |part: &str, text: &str, rule: &str| rejection(at, part, text, rule);
     for (part, number) in options.list_lengths() {
@@ -98,11 +103,13 @@ pub(super) fn check(process: &Process, at: &str) -> CheckResult {
             return Err(check::too_many(&format!("{at}{part}"), number, VOLUMES_MAX));
         }
     }
+    let is_known =
+        |option: &str| is_tmpfs_option(option) || level >= 18 && shared_tmpfs(option).is_some();
     for (path, list) in &*options.tmpfs_options {
         if !options.tmpfs.contains_key(path) {
             return Err(invalid("tmpfs", path, "has options but is no tmpfs"));
         }
-        if let Some(option) = list.iter().find(|option| !is_tmpfs_option(option)) {
+        if let Some(option) = list.iter().find(|option| !is_known(option)) {
             let rule = "is not an option of a tmpfs, such as exec, ro, mode=1777 or uid=1000";
             return Err(invalid("tmpfs", option, rule));
         }

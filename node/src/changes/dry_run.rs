@@ -161,6 +161,7 @@ impl DryRun {
             draft.annotations.insert(model::REDEPLOY_ANNOTATION.to_owned(), String::new());
         }
         if !self.is_of_source() {
+            manifest::deploy::passwords::check_task(&self.after, &change.document)?;
             manifest::drift::keep_operator_fields(&self.after, &mut change.document);
         }
         let resource =

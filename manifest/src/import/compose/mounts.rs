@@ -9,7 +9,7 @@ use super::{
     translate::{Application, Context, replicas, valid_name},
     tree::{Tree, word},
 };
-use model::{ALWAYS_OFFERED, cdi_name, is_tmpfs_option, limits::VOLUMES_MAX};
+use model::{ALWAYS_OFFERED, cdi_name, is_tmpfs_option, limits::VOLUMES_MAX, shared_tmpfs};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -162,7 +162,7 @@ pub(super) fn add(application: &mut Application<'_>, layout: &Layout<'_>) {
     application.put("tmpfs", service.get("tmpfs").or(at), tmpfs);
 }
 
-/// The options of a named volume of the type `tmpfs`. It becomes a tmpfs of its container, so it cannot be shared.
+/// The options of a named volume of the type `tmpfs`.
 fn memory_options(context: &Context<'_>, layout: &Layout<'_>, mount: &Mount) -> Option<String> {
     let name = mount.get("source").text();
     let is_own =
@@ -174,14 +174,10 @@ fn memory_options(context: &Context<'_>, layout: &Layout<'_>, mount: &Mount) -> 
     let mut users = context.services.iter().flat_map(|(name, service)| {
         layout.mounts(name).iter().filter(is_own).map(move |_| replicas(service))
     });
-    if users.next() != Some(1) || users.next().is_some() {
-        let message =
-            format!("volume {} is in memory, so only one container can mount it", word(name));
-        let remedy = "to share it, remove its `driver_opts` and so keep it on disk, or mount a folder below the host's /run";
-        context.report.fail(options, message, remedy);
-    }
+    let is_shared = users.next() != Some(1) || users.next().is_some();
+    let shared = if is_shared { format!(",shared={}", valid_name(name)) } else { String::new() };
     let read_only = if mount.get("read_only").is_on() { ",ro" } else { "" };
-    Some(format!("exec,{}{read_only}", options.get("o").text()))
+    Some(format!("exec,{}{read_only}{shared}", options.get("o").text()))
 }
 
 fn is_mount_point(
@@ -316,7 +312,9 @@ fn in_memory(
             .and_then(|bytes| i64::try_from(bytes).ok())
         {
             Some(bytes) => size = Some(bytes).filter(|bytes| *bytes > 0).map(size_text),
-            None if is_tmpfs_option(option) => others.push(option),
+            None if is_tmpfs_option(option) || shared_tmpfs(option).is_some() => {
+                others.push(option)
+            }
             None => {
                 let message =
                     format!("{} is not supported as an option of a tmpfs", at.with(option).shown());

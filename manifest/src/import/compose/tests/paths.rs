@@ -135,7 +135,7 @@ fn the_env_file_is_not_shipped_when_another_one_is_used() {
 }
 
 #[test]
-fn a_volume_in_memory_is_a_tmpfs_of_one_container() {
+fn a_volume_in_memory_is_a_tmpfs() {
     let files = |keys: &str, other: &str| {
         Files::of(&format!(
             "services: {{web: {{image: a, volumes: ['cache:/a'], {keys}}}, {other}}}
@@ -149,8 +149,7 @@ volumes: {{cache: {{driver_opts: {{type: tmpfs, device: tmpfs, o: 'size=1m,uid=7
     );
     assert!(web["volumes"].is_null());
     for shared in [files("scale: 2", ""), files("", "db: {image: a, volumes_from: [web]}")] {
-        let errors = shared.errors();
-        assert!(errors[0].starts_with("compose.yaml:2: volume cache is in memory"), "{errors:?}");
+        assert_eq!(shared.application("web")["tmpfs"][0]["options"][2], "shared=cache");
     }
 }
 
