@@ -16,7 +16,10 @@ pub(super) fn check(section: &mut Section, data: &Path) {
                 "the container {application} of {tenant}/{deployment} uses the host's network, so the site \
                  reaches every port that it listens on"
             ),
-            "unless it needs that, deploy it with `--network private`, or write `network: {}` in its manifest",
+            &format!(
+                "unless it needs that, write `network: {{}}` in its manifest, or run `muster deploy IMAGE --tenant {tenant} \
+                 --name {deployment} --app {application} --network private`"
+            ),
         );
     }
     for name in outdated(data) {
