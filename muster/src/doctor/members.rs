@@ -18,7 +18,7 @@ pub(super) fn judge(section: &mut Section, status: &v1::ControlPlaneStatus) {
     judge_backups(section, status);
     // The other kinds have checks of their own.
     for found in &status.problems {
-        if ["disk", "/actors", "/audit"].iter().any(|kind| found.id.ends_with(kind)) {
+        if ["disk", "/actors", "/audit", "/restore"].iter().any(|kind| found.id.ends_with(kind)) {
             section.warning("problems", &found.title, &found.text);
         }
     }

@@ -266,10 +266,14 @@ impl<'a> FleetView<'a> {
                 "Host {first} joined after the restored backup, and keeps its jobs. Check that it is still yours, and run `muster host approve {first}`; or delete the host, which stops them."
             )
         } else {
-            let serial = row.meta.annotations.get(model::SERIAL);
-            let serial = serial.map(|own| format!(" with serial number {own}")).unwrap_or_default();
+            // Any machine can ask for a name, so the operator needs more to tell which one has.
+            let marks = &row.meta.annotations;
+            let serial = marks.get(model::SERIAL).map(|own| format!(" with serial number {own}"));
+            let key = marks.get(model::CLAIM).filter(|own| own.starts_with("sha256:"));
+            let key = key.map(|own| format!(" whose agent names the key {own:.23}"));
+            let (serial, key) = (serial.unwrap_or_default(), key.unwrap_or_default());
             format!(
-                "Check the machine{serial}, and run `muster host approve {first}`; or delete the host."
+                "Check the machine{serial}{key}, and run `muster host approve {first}`; or delete the host."
             )
         };
         Some(found)

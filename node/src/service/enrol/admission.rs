@@ -68,7 +68,7 @@ impl Enrol {
             }
         };
         Err(waiting(
-            &format!("host {host} waits for approval"),
+            &format!("host {host} waits for approval, with the key {:.23}", key.to_string()),
             &format!("run `muster host approve {host}`"),
         ))
     }
