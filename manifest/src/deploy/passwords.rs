@@ -184,8 +184,7 @@ fn visible(field: &str, place: &str, remedy: &str) -> Rejection {
 }
 
 fn hidden_words(words: &[String]) -> Vec<bool> {
-    let before = std::iter::once("").chain(words.iter().map(String::as_str));
-    before.zip(words).map(|(before, word)| passwords::is_word(before, word)).collect()
+    passwords::in_words(&Vec::from_iter(words.iter().map(String::as_str)))
 }
 
 /// Whether a single value of a chart has a password. Names such as `existingSecret` mean a secret of Kubernetes.

@@ -18,7 +18,7 @@ const PARTS_MAX: usize = 1_024;
 
 /// The passwords of a project, to find them in its texts.
 pub(super) struct KnownPasswords {
-    /// Those that are in no text by chance: of variables, and of the secrets of services.
+    /// Those that are in no text by chance: of variables, commands and the secrets of services.
     pub(super) distinctive: Vec<String>,
     /// Those that were filled in, as the splitting of a command may have left them.
     parts: BTreeSet<String>,
@@ -44,7 +44,13 @@ impl KnownPasswords {
         });
         let of_secrets = Vec::from_iter(of_secrets);
         let all = of_variables.iter().chain(&project.filled).chain(&of_secrets);
-        let all = all.map(String::as_str).filter(|value| !passwords::is_path(value));
+        let services = project.tree.get("services").entries();
+        let of_commands = services.flat_map(|(_, service)| {
+            let keys = ["entrypoint", "command", "healthcheck.test"];
+            passwords::of_flags(&keys.map(|keys| service.dig(keys).texts()).concat())
+        });
+        let all = all.map(String::as_str).chain(of_commands.map(|(_, value)| value));
+        let all = all.filter(|value| !passwords::is_path(value));
         let is_gap = |c: char| c.is_whitespace() || "\"'\\;&|<>".contains(c);
         let parts = project.filled.iter().flat_map(|value| value.split(is_gap));
         let parts = parts.filter(|part| !part.is_empty()).take(PARTS_MAX).map(str::to_owned);
@@ -85,13 +91,15 @@ impl Context<'_> {
 
     /// Whether each word of a command has to be hidden. The program cannot be, so a password in it is rejected.
     pub(super) fn hidden_words(&self, words: &[&Tree], has_program: bool) -> Vec<bool> {
+        let texts = Vec::from_iter(words.iter().map(|word| self.options.shared_text(word.text())));
+        let texts = Vec::from_iter(texts.iter().map(|text| &**text));
+        let by_form = passwords::in_words(&texts);
         let is_hidden = |(position, word): (usize, &&Tree)| {
-            let before = position.checked_sub(1).map_or("", |before| words[before].text());
-            let text = &*self.options.shared_text(word.text());
+            let text: &str = texts[position];
             if !self.report.afford(word, text.len()) {
                 return false;
             }
-            let is_found = passwords::is_word(before, text) || self.known.are_in(text);
+            let is_found = by_form[position] || self.known.are_in(text);
             if has_program && position == 0 {
                 if is_found {
                     self.fail_for_password(word);

@@ -28,6 +28,18 @@ const OTHER_WORDS: [&str; 6] = ["BYPASS", "COMPASS", "VALKEY", "MONKEY", "HOTKEY
 const ABOUT: &str = "FILE FILES FILENAME PATH DIR FOLDER LOCATION URL URI ENDPOINT HOST PORT NAME TYPE METHOD MODE \
     ENABLED DISABLED REQUIRED LENGTH SIZE BITS TTL TIMEOUT LIFETIME EXPIRY EXPIRATION ALGORITHM PROVIDER POLICY HEADER \
     IMAGE VERSION TAG";
+/// Common clients, and their short flags for a password.
+const CLIENTS: [(&str, &str); 5] = [
+    ("redis-cli valkey-cli keydb-cli", "-a"),
+    (
+        "mysql mysqladmin mysqldump mariadb mariadb-admin mariadb-dump mongo mongosh mongodump cqlsh cypher-shell",
+        "-p",
+    ),
+    ("mosquitto_sub mosquitto_pub sqlcmd", "-P"),
+    ("curl", "-u --user"),
+    // These end a command.
+    ("&& || |", ""),
+];
 const SWITCHES: [&str; 10] = ["true", "false", "yes", "no", "on", "off", "0", "1", "none", "null"];
 
 impl Options {
@@ -48,10 +60,13 @@ pub(crate) fn is_variable(name: &str, text: &str) -> bool {
         || is_in(text)
 }
 
-/// Whether a word of a command has a password by its form, or is the value of a flag such as `--password`.
-pub(crate) fn is_word(before: &str, word: &str) -> bool {
-    let is_flag = before.starts_with("--") && !before.contains(char::is_whitespace);
-    is_in(word) || is_flag && has_flag(&format!("{before} {word}"))
+/// Whether each word of a command has a password, by its form or as the value of a flag such as `--password`.
+pub(crate) fn in_words(words: &[&str]) -> Vec<bool> {
+    let mut all = Vec::from_iter(words.iter().map(|word| is_in(word)));
+    for (position, _) in of_flags(words) {
+        all[position] = true;
+    }
+    all
 }
 
 /// Whether a value is a path, as that of `TLS_KEY` may be.
@@ -80,7 +95,9 @@ pub(super) fn is_name(name: &str) -> bool {
 /// Like [`is_name`] for settings inside a text, where `key` alone is too common.
 pub(crate) fn is_setting(name: &str) -> bool {
     let lower = name.to_ascii_lowercase();
-    let is_private = ["api", "access", "private", "auth"].iter().any(|kind| lower.contains(kind));
+    let is_private = ["api", "access", "private", "auth", "master", "encryption", "signing"]
+        .iter()
+        .any(|kind| lower.contains(kind));
     lower == "pwd" || if is_private { is_name(name) } else { is_name(&lower.replace("key", "")) }
 }
 
@@ -95,7 +112,11 @@ fn is_literal(value: &str) -> bool {
 
 /// Whether a text has a password: in a URL, in a setting such as `password=x` or `--password x`, or as a private key.
 pub(crate) fn is_in(text: &str) -> bool {
-    has_key(text) || has_login(text) || has_setting(text, false) || has_flag(text)
+    has_key(text)
+        || has_login(text)
+        || has_setting(text, false)
+        || has_flag(text)
+        || has_statement(text, false)
 }
 
 fn has_key(text: &str) -> bool {
@@ -114,7 +135,9 @@ fn has_login(text: &str) -> bool {
     text.split_whitespace().any(|word| {
         let mut logins = word.split("://").skip(1).filter_map(|rest| rest.rsplit_once('@'));
         logins.any(|(login, _)| has_password(login))
-            || word.split_once("@tcp(").is_some_and(|(login, _)| has_password(login))
+            || ["@tcp(", "@unix(", "@("]
+                .iter()
+                .any(|at| word.split_once(*at).is_some_and(|(login, _)| has_password(login)))
     })
 }
 
@@ -135,12 +158,63 @@ fn has_setting(text: &str, needs_quotes: bool) -> bool {
 }
 
 fn has_flag(text: &str) -> bool {
-    let (flags, values) = (text.split_whitespace(), text.split_whitespace().skip(1));
-    flags.zip(values).any(|(flag, value)| {
-        let is_flag = flag.starts_with("--") && !flag.contains('=') || flag == "requirepass";
-        let value = value.trim_start_matches(['"', '\'']);
-        is_flag && is_setting(flag) && !value.starts_with('-') && is_literal(value)
-    })
+    !of_flags(&[text]).is_empty()
+}
+
+/// The passwords that flags and headers have in a command or in its scripts, each with the position of its word.
+pub(super) fn of_flags<'a>(words: &[&'a str]) -> Vec<(usize, &'a str)> {
+    let (mut found, mut own_flags, mut before) = (Vec::new(), "", ["", ""]);
+    for (position, word) in words.iter().copied().enumerate() {
+        for token in word.split_whitespace().map(|token| token.trim_matches(['"', '\'', ';'])) {
+            let is_own = |flag: &str| own_flags.split_whitespace().any(|own| own == flag);
+            let is_flag = |flag: &str| {
+                let is_long = flag.starts_with("--") && !flag.contains('=') && is_setting(flag);
+                is_long
+                    || is_own(flag)
+                    || ["requirepass", "masterauth"].contains(&flag.trim_start_matches('-'))
+            };
+            let is_header = before[0].eq_ignore_ascii_case("authorization:")
+                && before[1].bytes().all(|c| c.is_ascii_alphabetic());
+            let given = if (is_header || is_flag(before[1])) && !token.starts_with('-') {
+                Some(token)
+            } else {
+                let short = token.split_at_checked(2).filter(|own| is_own(own.0));
+                token.split_once('=').filter(|own| is_flag(own.0)).or(short).map(|own| own.1)
+            };
+            let given = given.map(|value| value.trim_start_matches(['"', '\'']));
+            // The flags that are named after a user take `USER:PASSWORD`.
+            let given = if is_own("--user")
+                && [before[1], token]
+                    .iter()
+                    .any(|own| own.starts_with("-u") || own.starts_with("--user"))
+            {
+                given.and_then(|login| Some(login.split_once(':')?.1))
+            } else {
+                given
+            };
+            found.extend(given.filter(|value| is_literal(value)).map(|value| (position, value)));
+            let program = token.rsplit('/').next().unwrap_or_default();
+            let known = CLIENTS.iter().find(|own| own.0.split(' ').any(|name| name == program));
+            own_flags = known.map_or(own_flags, |own| own.1);
+            before = [before[1], token];
+        }
+    }
+    found
+}
+
+/// Finds `PASSWORD 'x'` and `IDENTIFIED BY 'x'` of SQL, unless the text `is_code`, and `define('DB_PASSWORD', 'x')` of PHP.
+fn has_statement(text: &str, is_code: bool) -> bool {
+    let parts = Vec::from_iter(text.split(['"', '\'']));
+    let is_sql = |before: &str| {
+        let mut words = before.split_whitespace().rev().map(str::to_ascii_uppercase);
+        let last = words.next().filter(|_| before.ends_with(' ')).unwrap_or_default();
+        last == "PASSWORD" || last == "BY" && words.take(3).any(|word| word == "IDENTIFIED")
+    };
+    let is_defined = |own: &[&str]| {
+        own[0].trim_end().ends_with("define(") && is_setting(own[1]) && own[2].trim() == ","
+    };
+    !is_code && parts.windows(2).any(|own| is_sql(own[0]) && is_literal(own[1]))
+        || parts.windows(4).any(|own| is_defined(own) && is_literal(own[3]))
 }
 
 /// Whether a password is unlikely to be in another text by chance, as `postgres` would be.
@@ -175,7 +249,11 @@ pub(super) fn in_file(path: &str, content: &[u8], known: &[String]) -> bool {
     let has_one = |line: &str| {
         let is_comment = line.starts_with(['#', ';']) || line.starts_with("//");
         let is_read = !is_foreign && !is_comment && line.len() <= LINE_MAX_BYTES;
-        is_read && (has_login(line) || has_setting(line, is_code) || !is_code && has_flag(line))
+        is_read
+            && (has_login(line)
+                || has_setting(line, is_code)
+                || has_statement(line, is_code)
+                || !is_code && has_flag(line))
     };
     // Code that reads keys has only their first line.
     let is_data = |word: &str| word.len() >= 40;

@@ -153,9 +153,10 @@ pub(super) fn escaped(text: &str) -> String {
 }
 
 impl Context<'_> {
-    /// Whether a text repeats the password of a variable of any service.
+    /// Whether a text repeats a password of any service.
     fn has_password(&self, text: &Tree) -> bool {
         self.passwords.iter().any(|password| text.text().contains(password))
+            || text.decrypted_at.is_none() && self.known.are_in(text.text())
     }
 }
 

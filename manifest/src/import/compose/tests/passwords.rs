@@ -61,6 +61,30 @@ fn checks_and_migrations_get_their_passwords() {
 }
 
 #[test]
+fn common_forms_of_literal_passwords_are_found() {
+    for command in [
+        "redis-cli --no-auth-warning -a S3cret ping",
+        "mysqladmin ping -uroot -pS3cret",
+        "/opt/bin/sqlcmd -U sa -P S3cret",
+        "curl -fs -u elastic:S3cret http://localhost",
+        "curl -H 'Authorization: Bearer S3cret' http://localhost",
+        "redis-server --masterauth S3cret",
+        "meilisearch --master-key=S3cret",
+        "exporter 'shop:S3cret@(db:3306)/'",
+        "psql -c \"create role app password 'S3cret'\"",
+    ] {
+        let keys = format!("command: {0}, healthcheck: {{test: {0}}}", json!(command));
+        assert!(filled(&Files::web(&keys))["args"].to_string().contains("S3cret"), "{command}");
+    }
+    let again = "command: serve --token S3cret, healthcheck: {test: [CMD, ping, S3cret]}, environment: [A=S3cret]";
+    assert_eq!(filled(&Files::web(again))["readinessProbe"]["exec"]["command"][1], "S3cret");
+    for command in ["mkdir -p data", "redis-cli ping && ls -a x", "curl -u ann http://localhost"] {
+        let files = Files::web(&format!("command: [sh, -c, '{command}']"));
+        assert!(files.translation().secrets.is_empty(), "{command}");
+    }
+}
+
+#[test]
 fn a_password_that_no_host_can_fill_in_is_rejected() {
     for keys in ["hostname: $PW", "working_dir: /$PW", "entrypoint: [$PW]", "container_name: $PW"] {
         let errors = web(keys).errors();
@@ -86,11 +110,13 @@ fn shipped_files_with_passwords_become_secrets() {
         .and("conf/app.py", "password = read()\n'password=%(PW)s token=%s'")
         .and("conf/pem.js", "if (text.startsWith('-----BEGIN PRIVATE KEY-----')) parse(text)")
         .and("conf/locales/de.json", "{\"password\": \"Passwort\"}")
+        .and("conf/init.sql", "CREATE USER app IDENTIFIED BY 'x';")
+        .and("conf/wp.php", "define( 'DB_PASSWORD', 'x' );")
         .and("conf/a.ini", "; password=old\nkey=name")
         .and("conf/docs/example.ini", "password=example");
     let translation = files.translation();
     let found = Vec::from_iter(translation.shipped.iter().flat_map(|own| &own.secret_files));
-    assert_eq!(found, ["settings.py", "tls/site.key", "users", "one.ini"]);
+    assert_eq!(found, ["init.sql", "settings.py", "tls/site.key", "users", "wp.php", "one.ini"]);
     let variable = filled(&files)["volumes"][0]["secretFiles"]["tls/site.key"].clone();
     let key = translation.secrets.iter().find(|secret| variable == secret.variable).unwrap();
     assert_eq!(key.value, KEY.as_bytes());
