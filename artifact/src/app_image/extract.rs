@@ -174,7 +174,7 @@ pub(super) fn write_file(
         .mode(mode)
         .open(place)
         .map_err(unwritten)?;
-    // Whatever the umask, because the job has another user than the agent.
+    // The umask must not apply, because the job has another user than the agent.
     output.set_permissions(fs::Permissions::from_mode(mode)).map_err(unwritten)?;
     let mut hasher = Hasher::new();
     let mut buffer = vec![0; 64 * 1024];

@@ -197,7 +197,8 @@ fn check_root(section: &mut Section, data: &Path) {
     let file = ExecutablesConfig::inherited_path(data);
     if file.exists() {
         let remedy = format!(
-            "give this host's executables and tasks `--user nobody`, delete {}, and restart the agent",
+            "run `muster deploy IMAGE --name NAME --user nobody` for this host's executables, or write \
+             `user: nobody` in their manifests and those of tasks; then delete {}, and restart the agent",
             file.display()
         );
         let message = "executables may run as root, because this host joined before 0.18";
