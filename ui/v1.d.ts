@@ -158,6 +158,7 @@ export type Methods = {
   "Tenants/Delete": { request: DeleteRequest; response: Outcome };
   "Tenants/Get": { request: GetRequest; response: Tenant };
   "Tenants/List": { request: ListRequest; response: ListTenantsResponse };
+  "Tokens/Confirm": { request: ConfirmTokensRequest; response: Outcome };
   "Tokens/Create": { request: CreateTokenRequest; response: CreateTokenResponse };
   "Tokens/List": { request: ListRequest; response: ListTokensResponse };
   "Tokens/Revoke": { request: DeleteRequest; response: Outcome };
@@ -304,6 +305,7 @@ export type ApplicationSettings = {
   max_defer_ms?: number;
   publish: { [key: string]: PublishedPort };
   failover_without_data?: boolean;
+  network: string;
 };
 
 export type ApplyClusterRequest = {
@@ -719,6 +721,11 @@ export type Condition = {
   since?: string;
 };
 
+export type ConfirmTokensRequest = {
+  validate_only: boolean;
+  request_id: string;
+};
+
 export type Contact = {
   state?: ContactState;
   node?: number;
@@ -976,6 +983,7 @@ export type Deployment = {
   shown_state?: string;
   inherited_failover: string[];
   pins: SitePin[];
+  inherited_root: string[];
 };
 
 export type DeploymentCluster = {
@@ -1790,6 +1798,7 @@ export type LastLines = {
   generation: number;
   spec_revision: number;
   lines: LogLine[];
+  masked: boolean;
 };
 
 export type LastLinesList = {
@@ -2292,6 +2301,7 @@ export type MountedPath = {
   data_file: string;
   digest: string;
   archive_bytes: number;
+  secret_files: string[];
 };
 
 export type Network = {
@@ -2300,6 +2310,8 @@ export type Network = {
   addresses: string[];
   internal: boolean;
   publish: { [key: string]: PublishedPort };
+  networks: string[];
+  disabled: boolean;
 };
 
 export type NewerJob = {
@@ -2764,6 +2776,7 @@ export type Process = {
   tty: boolean;
   stdin_open: boolean;
   failover_without_data?: boolean;
+  file_permissions: { [key: string]: string };
 };
 
 export type ProductHistory = {
@@ -2832,6 +2845,7 @@ export type PublishedPort = {
   target: number;
   protocol?: Protocol;
   address: string;
+  cluster_only: boolean;
 };
 
 export type PushedImages = {
@@ -4001,6 +4015,7 @@ export type Volume = {
   sub_path: string;
   no_copy: boolean;
   external: boolean;
+  secret_files: { [key: string]: string };
 };
 
 export type VolumeBackup = {
