@@ -307,6 +307,7 @@ fn add_project(sites: &mut Sites, versions: &[(&str, u8)]) {
         *version = (*next).to_owned();
         // The last digit is the version of the program.
         applications[0].version = next[1..].to_owned();
+        applications[0].env.insert("VERSION".to_owned(), Value::Literal(next[1..].to_owned()));
         let (file, path) = Default::default();
         let token = Value::SecretRef { name: secret.clone(), key: key(*number), file, path };
         applications[0].env.insert("TOKEN".to_owned(), token);
