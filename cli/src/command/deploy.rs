@@ -288,7 +288,14 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
         sent.await
     };
     match Box::pin(sent).await {
-        Ok(response) => finish(session, response, &arguments).await,
+        Ok(response) => {
+            let secret =
+                response.outcomes.iter().find_map(|own| own.resource.split_once("/secrets/"));
+            if let Some((_, name)) = secret.filter(|_| session.printer.is_for_people()) {
+                session.printer.say(&format!("the passwords of the flags go into secret {name}"));
+            }
+            finish(session, response, &arguments).await
+        }
         Err(failure) => {
             Err(with_suggestion(session, &arguments, parameters::with_flags(failure)).await)
         }
