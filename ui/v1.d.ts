@@ -3791,6 +3791,7 @@ export type Token = {
   uses_left: number;
   owner: string;
   created_by: string;
+  is_off?: boolean;
 };
 
 export type TokenKind = {

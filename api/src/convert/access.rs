@@ -65,6 +65,7 @@ pub fn token_to_proto(token: &Token) -> v1::Token {
         created_by: (created_by.0.as_deref().map(TokenCreator::author))
             .or_else(|| created_by_operator.0.as_ref().map(Name::to_string))
             .unwrap_or_default(),
+        is_off: None,
     }
 }
 

@@ -126,8 +126,10 @@ impl Service for Tokens {
                     _ => Unbounded,
                 };
                 let rows = state.tokens.range((from, Unbounded));
-                Ok(Box::new(rows.map(|(id, row)| {
-                    (Key::Token(id.clone()), convert::access::token_to_proto(row))
+                Ok(Box::new(rows.map(move |(id, row)| {
+                    let is_off = state.is_unconfirmed(&row.meta).then_some(true);
+                    let token = v1::Token { is_off, ..convert::access::token_to_proto(row) };
+                    (Key::Token(id.clone()), token)
                 })))
             },
         );

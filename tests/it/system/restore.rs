@@ -161,6 +161,7 @@ fn later_host_keeps_its_jobs_and_tokens_wait_for_a_confirmation() {
         String::from_utf8(curl.output().unwrap().stdout).unwrap()
     };
     assert_eq!(answer(), "401");
+    assert!(cluster.cli(&["token", "list"]).ok().contains("off until"));
     cluster.cli(&["token", "confirm"]).ok();
     assert_eq!(answer(), "200");
     until("its machine joins", 60, || cluster.contacts("acme", &[0]).contains_key("h3"));

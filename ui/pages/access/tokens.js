@@ -120,6 +120,6 @@ function actions(token) {
 export const TOKENS = [
   ["Owner", (row) => [h("b", null, ownerOf(row)), h("p.note", null, purpose(row))], "text"],
   ["Id", (row) => h("code.whole", null, row.meta.name), "roomy"],
-  ["Valid until", (row) => clock(row.expires_at), "dim num roomy"],
+  ["Valid until", (row) => (row.is_off ? "Off since the restore" : clock(row.expires_at)), "dim num roomy"],
   ["Actions", actions, "right"],
 ];

@@ -25,6 +25,7 @@ pub(super) const TOKEN: &[Column] = &[
     column("OWNER", |token| word(&token["owner"])),
     column("PROVIDER", |token| word(&token["kind"]["person"]["provider"])),
     column("USES LEFT", |token| match token_kind(token).as_str() {
+        _ if token["is_off"] == true => "off until `muster token confirm`".to_owned(),
         "node" | "agent" | "operator" => number(&token["uses_left"]).to_string(),
         "link" | "approval" => "1".to_owned(),
         _ => "no limit".to_owned(),
