@@ -45,14 +45,31 @@ fn names_password(name: &str) -> bool {
     })
 }
 
+/// The passwords in the short flags, logins and statements of common clients. Words such as `-print` are too short.
+fn passwords_of_clients(line: &str) -> Vec<&str> {
+    let words = line.split([' ', '"', '\'', ',', ';']).filter(|word| !word.is_empty());
+    let (mut found, mut before) = (Vec::new(), ["", ""]);
+    for word in words {
+        let is_named = ["-a", "-p", "-P", "Bearer", "Basic"].contains(&before[1])
+            || before[1].ends_with("masterauth")
+            || before[0].eq_ignore_ascii_case("identified")
+            || before[0].ends_with("define(") && names_password(before[1]);
+        found.extend(is_named.then_some(word));
+        found.extend(word.strip_prefix("-p").or_else(|| word.strip_prefix("-P")));
+        let is_login = ["-u", "--user"].contains(&before[1]) || word == line;
+        let login = word.rsplit_once('@').map(|(login, _)| login).or(is_login.then_some(word));
+        found.extend(login.and_then(|login| login.split_once(':')).map(|(_, password)| password));
+        before = [before[1], word];
+    }
+    found.retain(|text| text.len() >= 6 && !text.starts_with('/'));
+    found
+}
+
 /// The values of the settings and flags in a line that are named like a password.
 fn passwords_in(line: &str) -> Vec<&str> {
     const SEPARATORS: [char; 4] = [' ', '\t', '=', ':'];
     let (mut found, mut next) = (Vec::from_iter(line.strip_prefix("-p")), 0);
-    // As for mysql, but not in `-print`.
-    let attached = line.split(' ').filter_map(|word| word.strip_prefix("-p"));
-    found
-        .extend(attached.filter(|rest| rest.len() >= 6).map(|rest| rest.trim_matches(['"', '\''])));
+    found.extend(passwords_of_clients(line));
     // As in .pgpass.
     found.extend(line.splitn(5, ':').nth(4));
     for (at, _) in line.match_indices(SEPARATORS) {
@@ -289,6 +306,25 @@ mod tests {
             masked(&values, text),
             "***, *** *** *** *** *** at db.example.com: true, done\n"
         );
+    }
+
+    #[test]
+    fn passwords_of_common_clients_are_hidden() {
+        for value in [
+            "redis-cli -a hunter2 ping",
+            "curl -u ann:hunter2 http://localhost",
+            "ann:hunter2",
+            "ann:hunter2@tcp(db:3306)/",
+            "Authorization: Bearer hunter2",
+            "CREATE USER ann IDENTIFIED BY 'hunter2';",
+            "define('DB_PASSWORD','hunter2');",
+        ] {
+            assert_eq!(
+                masked(&[value.as_bytes()], b"ann has hunter2\n"),
+                "ann has ***\n",
+                "{value}"
+            );
+        }
     }
 
     #[test]
