@@ -825,6 +825,8 @@ export type DataLoss = {
 export type DataReview = {
   without_backup: DataReviewFinding[];
   unused: DataReviewFinding[];
+  host_network?: DataReviewFinding;
+  root: DataReviewFinding[];
 };
 
 export type DataReviewFinding = {

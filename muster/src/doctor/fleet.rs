@@ -84,6 +84,10 @@ fn judge_data(section: &mut Section, review: &v1::DataReview) {
             &found.remedy,
         );
     }
+    let networks = review.host_network.iter().map(|found| ("networks", found));
+    for (check, found) in networks.chain(review.root.iter().map(|found| ("root", found))) {
+        section.warning(check, &found.text, &found.remedy);
+    }
 }
 
 fn judge_summary(section: &mut Section, tenant: &str, summary: &v1::FleetSummary) {

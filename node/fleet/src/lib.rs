@@ -10,6 +10,7 @@
 pub mod affected;
 mod backups;
 pub mod events;
+mod exposure;
 mod facts;
 pub mod forecast;
 pub mod grants;

@@ -56,6 +56,20 @@ fn plan(fleet: &mut Fleet, label: (&str, &str)) -> Vec<String> {
 }
 
 #[test]
+fn container_in_the_network_of_the_host_is_named_with_a_command() {
+    let (mut fleet, tenant) = (needing(&[]), name("acme"));
+    let finding = |fleet: &Fleet| {
+        crate::FleetView::new(&fleet.state, &tenant, fleet.now).host_network_finding()
+    };
+    assert_eq!(finding(&fleet), None);
+    fleet.user(deployment("acme", "cam", spec("cam", "c01")));
+    let found = finding(&fleet).unwrap();
+    assert!(found.text.contains(": cam/"), "{found:?}");
+    let command = format!("`muster deploy {} -t acme --name cam --app ", digest(2));
+    assert!(found.remedy.contains(&command), "{found:?}");
+}
+
+#[test]
 fn hosts_are_told_exactly_what_they_lack() {
     let mut fleet = needing(&["/srv/it's", "/srv/it's/inner", "/dev/dri"]);
     allow(&mut fleet, 1, &["/srv", "/dev"]);

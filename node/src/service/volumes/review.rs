@@ -9,7 +9,7 @@ use model::{BackupKey, Name, State, VolumeKey};
 use node_core::{
     access::AuthorizedCall, blocking::aside, grpc_status::rejected, limits::QuotaOwner,
 };
-use node_fleet::counted;
+use node_fleet::{FleetView, counted};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 
@@ -113,9 +113,10 @@ impl Volumes {
         let owner = QuotaOwner::Tenant(tenant.clone());
         let (turn, name) =
             (context.turns.views.wait(&owner, 1, call.deadline).await?, tenant.clone());
-        let (without_backup, (mut unused, mut rows)) = aside(move || {
+        let ((without_backup, (mut unused, mut rows)), host_network, root) = aside(move || {
             let _turn = turn;
-            review(&state, &name)
+            let view = FleetView::new(&state, &name, state.globals.time);
+            (review(&state, &name), view.host_network_finding(), view.root_findings())
         })
         .await?;
         rows.truncate(FINDINGS_MAX);
@@ -127,6 +128,8 @@ impl Volumes {
         Ok(v1::DataReview {
             without_backup: limited(without_backup, &list),
             unused: limited(unused, &list),
+            host_network,
+            root,
         })
     }
 }
