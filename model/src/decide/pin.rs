@@ -83,6 +83,9 @@ impl Decision<'_> {
             return rejected(Code::UpdateUnfinished, "cluster", message, remedy);
         }
         let spec = self.state.spec_for_pin(at, row, runs, wanted);
+        // A rollback must not bring a replaced password back, not even for one start.
+        let renewed = self.state.with_new_passwords(tenant, &spec, row.proven_spec());
+        let spec = renewed.filter(|_| is_rollback).unwrap_or(spec);
         check_number_of_pins(row, cluster, &spec)?;
         if is_rollback {
             self.check_pinned_spec(at, row, running, &spec)?;
@@ -267,7 +270,7 @@ impl Decision<'_> {
     pub(super) fn hurry_passwords(&mut self, tenant: &Name, name: &Name) {
         self.hurry_pins_if(tenant, name, |state, _, row, pin| {
             let pinned = row.spec_at(pin.revision).1;
-            state.with_new_passwords((tenant, row, pin), pinned, &row.spec).is_some()
+            state.with_new_passwords(tenant, pinned, &row.spec).is_some()
         });
     }
 

@@ -98,8 +98,10 @@ impl<'a> WindowQueue<'a> {
 
     fn lacks_only_secrets(&self, cluster: &Name, runs: Revision) -> bool {
         let Self { state, tenant, row, .. } = *self;
-        row.spec_at(runs).1.runs_like(&row.spec)
+        let running = row.spec_at(runs).1;
+        running.runs_like(&row.spec)
             && !state.replaced_secrets(tenant, row, runs, Some(cluster)).is_empty()
+            || state.differ_only_in_passwords(tenant, [running, &row.spec])
     }
 
     fn is_away(&self, cluster: &Name) -> bool {

@@ -8,6 +8,7 @@ mod intent;
 mod kept;
 mod leaving;
 mod outdated;
+mod passwords;
 mod pins;
 mod plans;
 mod recurring;

@@ -3,9 +3,10 @@
 //! The key of such a password ends with its digest, so a new password comes with a new version of the package. The spec of
 //! a pin gets it as an override.
 
-use super::SitePin;
-use crate::{Deployment, DeploymentSpec, Name, Override, State, Value, ValuePart, named_secrets};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::{
+    Application, Deployment, DeploymentSpec, Name, Override, State, Value, ValuePart, named_secrets,
+};
+use std::collections::BTreeMap;
 
 /// The key of a Compose project's password without its digest. It is `None` for other secrets.
 pub(crate) fn password_stem<'a>(secret: &Name, key: &'a str) -> Option<&'a str> {
@@ -39,7 +40,7 @@ pub(crate) fn with_password_keys(
 
 impl DeploymentSpec {
     /// The spec of a pin without the passwords that it has got later.
-    pub(crate) fn without_later_passwords(&self) -> Self {
+    pub fn without_later_passwords(&self) -> Self {
         let mut spec = self.clone();
         spec.overrides.retain(|_, changes| {
             let count = changes.env.len();
@@ -54,7 +55,7 @@ impl DeploymentSpec {
 
 impl Deployment {
     /// The newest spec that has proved itself, and whose passwords are therefore safe to pass on.
-    pub(super) fn proven_spec(&self) -> &DeploymentSpec {
+    pub(crate) fn proven_spec(&self) -> &DeploymentSpec {
         let is_proven = self.rollout.as_ref().is_none_or(|rollout| {
             *rollout.has_run && !super::renewal::is_halted(self) && !self.has_approval_ahead()
         });
@@ -68,42 +69,52 @@ impl Deployment {
 }
 
 impl State {
-    /// The keys of a spec's passwords, each after its stem.
-    fn passwords_of(&self, tenant: &Name, spec: &DeploymentSpec) -> Vec<(&str, &str)> {
-        let package = self.package_of(tenant, spec);
-        let applications = package.into_iter().flat_map(|package| &package.applications);
-        let keys = named_secrets(applications.flat_map(|application| application.env.values()));
-        keys.filter_map(|(name, key)| Some((password_stem(name, key)?, key))).collect()
+    /// Whether two specs have the same version and settings, except for the passwords of their Compose project.
+    pub fn differ_only_in_passwords(&self, tenant: &Name, specs: [&DeploymentSpec; 2]) -> bool {
+        let [Some(one), Some(other)] = specs.map(|spec| self.package_of(tenant, spec)) else {
+            return false;
+        };
+        let without_digests = |application: &Application| {
+            let mut plain = application.clone();
+            for value in plain.env.values_mut() {
+                *value = with_password_keys(value.clone(), |stem| Some(stem.to_owned()));
+            }
+            plain
+        };
+        let [mut first, second] = specs.map(DeploymentSpec::without_later_passwords);
+        first.version.clone_from(&second.version);
+        first.runs_like(&second)
+            && one.applications != other.applications
+            && one.catalog.profiles == other.catalog.profiles
+            && one
+                .applications
+                .iter()
+                .map(without_digests)
+                .eq(other.applications.iter().map(without_digests))
     }
 
-    /// The spec of a pin with the passwords of `newest`, if it lacks any. Around a rollback, of the site or of the others, it
-    /// gets none from before the pin, because its data may not fit them.
+    /// The spec of a pin with the passwords of `newest`, if it lacks any.
     pub(crate) fn with_new_passwords(
         &self,
-        (tenant, row, pin): (&Name, &Deployment, &SitePin),
+        tenant: &Name,
         pinned: &DeploymentSpec,
         newest: &DeploymentSpec,
     ) -> Option<DeploymentSpec> {
-        let present = BTreeMap::from_iter(self.passwords_of(tenant, newest));
+        let applications = self.package_of(tenant, newest)?.applications.iter();
+        let keys = named_secrets(applications.flat_map(|application| application.env.values()));
+        let present: BTreeMap<_, _> =
+            keys.filter_map(|(name, key)| Some((password_stem(name, key)?, key))).collect();
         if present.is_empty() || newest.package != pinned.package {
             return None;
         }
-        let keeps_known = pin.takes_back.is_some() || row.rolled_back_revisions().is_some();
-        let earlier = row.revisions.iter().map(|past| (&past.note.0, &past.spec));
-        let all = earlier.chain([(&row.note.0, &row.spec)]);
-        let known = all.filter(|(note, _)| keeps_known && *note.revision <= pin.since);
-        let known: BTreeSet<_> =
-            known.flat_map(|(_, spec)| self.passwords_of(tenant, spec)).collect();
         let mut spec = pinned.clone();
         for application in &self.package_of(tenant, pinned)?.applications {
             let changes = pinned.overrides.get(&application.name);
             for (variable, original) in &application.env {
-                // A site that has followed one change follows its rollback too.
-                let followed = changes.and_then(|changes| changes.env.get(variable));
-                let value = followed.unwrap_or(original);
+                let value =
+                    changes.and_then(|changes| changes.env.get(variable)).unwrap_or(original);
                 let next = with_password_keys(value.clone(), |stem| {
-                    let key = *present.get(stem)?;
-                    (followed.is_some() || !known.contains(&(stem, key))).then(|| key.to_owned())
+                    present.get(stem).map(|key| (*key).to_owned())
                 });
                 if next != *value {
                     let changes = spec.overrides.entry(application.name.clone()).or_default();

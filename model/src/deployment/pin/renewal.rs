@@ -145,7 +145,7 @@ impl State {
                 self.target(tenant, row, cluster).filter(|part| *part.runs == pin.revision)?;
             let at = (tenant.clone(), row.meta.name.clone(), cluster.clone());
             let spec = self.spec_for_pin(&at, row, pin.revision, row.spec_at(pin.revision).1);
-            let renewed = self.with_new_passwords((tenant, row, pin), &spec, row.proven_spec());
+            let renewed = self.with_new_passwords(tenant, &spec, row.proven_spec());
             let (lacks_password, spec) = (renewed.is_some(), renewed.unwrap_or(spec));
             let is_due = self.outdated_since(&at, row, pin.revision).is_some()
                 || runs_otherwise(self, (tenant, row, pin.revision), &spec);

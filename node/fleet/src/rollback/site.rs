@@ -49,6 +49,10 @@ impl<'a> Site<'a> {
             return Ok(found.map(|(generation, spec)| RollbackTarget { generation, spec }));
         }
         let (generation, spec) = row.spec_at(row.revision_on(part));
+        // The history lacks the passwords that a pin has got later.
+        let plain = spec.without_later_passwords();
+        let mut listed = row.revisions.iter().map(|past| &past.spec).chain([&row.spec]);
+        let spec = listed.rfind(|listed| listed.runs_like(&plain)).unwrap_or(spec);
         let present = RollbackTarget { generation, spec };
         let pin = row.pins.sites.get(&self.cluster);
         let pin = pin.filter(|pin| pin.revision == row.revision_on(part));
@@ -63,7 +67,14 @@ impl<'a> Site<'a> {
         }
         let stable = before_update(row)
             .filter(|stable| stable.generation < generation && !stable.spec.runs_like(spec));
-        stable.or_else(|| further_back(row, present)).map(Some).ok_or_else(|| {
+        let first = stable.or_else(|| further_back(row, present));
+        // The site keeps its passwords, so a generation that differs only in those takes nothing back.
+        let mut earlier = std::iter::successors(first, |from| further_back(row, *from));
+        let found = earlier.find(|earlier| {
+            !earlier.spec.runs_like(spec)
+                && !state.differ_only_in_passwords(&self.tenant, [earlier.spec, spec])
+        });
+        found.map(Some).ok_or_else(|| {
             let name = &row.meta.name;
             let message = "no earlier generation with other settings is known to work";
             let remedy = format!("name a generation of `muster rollout history {name}` with --to");
@@ -119,7 +130,12 @@ pub fn effect_of_pin(
     };
     let (name, generation) = (&row.meta.name, target.generation);
     let package = format!("{}@{}", target.spec.package, target.spec.version);
-    let verb = if target.spec.runs_like(spec) { "stays on" } else { "returns to" };
+    let verb =
+        if target.spec.runs_like(&spec.without_later_passwords()) || target.spec.runs_like(spec) {
+            "stays on"
+        } else {
+            "returns to"
+        };
     let text = format!(
         "{cluster} {verb} {package} with the settings of generation {generation}, and gets no update until \
          `muster rollout unpin {name} --cluster {cluster}`"

@@ -4,10 +4,10 @@ use super::intent::{BROKEN, Sites, clusters};
 use crate::rollback;
 use api::v1::{self, VerdictReason, VerdictState, WaitGoal};
 use model::{
-    Command, DeploymentCluster, ObjectSpec, Revision, SealedValue, Secret, UpdateCopies,
-    UpdateCopy, Value, Window, WindowScope, WindowTimes,
+    Command, DeploymentCluster, ObjectSpec, Revision, UpdateCopies, UpdateCopy, Window,
+    WindowScope, WindowTimes,
 };
-use node_core::testing::{digest, draft, name, package};
+use node_core::testing::{draft, name};
 
 const SHOP: &str = "tenants/acme/deployments/shop";
 
@@ -34,11 +34,11 @@ impl Sites {
         self.fleet.view().judge(self.row(), None, &change).verdict.unwrap()
     }
 
-    fn come_to_rest(&mut self) {
+    pub(super) fn come_to_rest(&mut self) {
         (0..12).for_each(|_| self.step());
     }
 
-    fn update_to(&mut self, version: &str) -> u64 {
+    pub(super) fn update_to(&mut self, version: &str) -> u64 {
         let revision = self.deploy(version);
         self.come_to_rest();
         revision
@@ -60,12 +60,21 @@ impl Sites {
         Vec::from_iter(all).join(" ")
     }
 
-    fn pinned_part(&self) -> &DeploymentCluster {
+    pub(super) fn pinned_part(&self) -> &DeploymentCluster {
         self.fleet.state.target(&name("acme"), self.row(), &name("c01")).unwrap()
     }
 
     fn pinned_revision(&self) -> Revision {
         self.row().revision_on(self.pinned_part())
+    }
+
+    /// A window is closed until its times are known.
+    pub(super) fn close_window_of(&mut self, cluster: &str) {
+        let times = WindowTimes::Repeated { cron: "0 2 * * *".to_owned(), duration_ms: 3_600_000 };
+        let place = WindowScope::Cluster(name(cluster));
+        let window = Window { place, times, time_zone: String::new(), freeze: false };
+        let spec = Box::new(ObjectSpec::Window(window));
+        self.fleet.user(Command::ApplyObject { tenant: name("acme"), draft: draft("night"), spec });
     }
 
     fn pause_update(&mut self) {
@@ -284,87 +293,11 @@ fn a_site_whose_unpin_waits_gets_a_secret_and_then_a_later_revision() {
     assert_eq!(copy.spec(sites.row(), Some(sites.pinned_part())).version, "2");
 }
 
-/// Adds versions of a Compose project, each with the digest of its password.
-fn add_project(sites: &mut Sites, versions: &[(&str, u8)]) {
-    let (tenant, secret) = (name("acme"), name("shop-compose-0123abcd"));
-    let key = |number: u8| format!("web.TOKEN-{number}");
-    let sealed = |number| SealedValue { key: 1, digest: digest(number), sealed: vec![number] };
-    let values = versions.iter().map(|(_, number)| (key(*number), sealed(*number))).collect();
-    let spec = Box::new(ObjectSpec::Secret(Secret { values, memory_only: false }));
-    sites.fleet.user(Command::ApplyObject {
-        tenant: tenant.clone(),
-        draft: draft(secret.as_str()),
-        spec,
-    });
-    for (next, number) in versions {
-        let mut command = package("acme", "shop", digest(1));
-        let Command::ApplyPackage { version, applications, .. } = &mut command else {
-            unreachable!()
-        };
-        applications.clone_from(
-            &sites.fleet.state.package(&tenant, &name("shop"), "2").unwrap().applications,
-        );
-        *version = (*next).to_owned();
-        // The last digit is the version of the program.
-        applications[0].version = next[1..].to_owned();
-        applications[0].env.insert("VERSION".to_owned(), Value::Literal(next[1..].to_owned()));
-        let (file, path) = Default::default();
-        let token = Value::SecretRef { name: secret.clone(), key: key(*number), file, path };
-        applications[0].env.insert("TOKEN".to_owned(), token);
-        sites.fleet.user(command);
-    }
-}
-
-/// The version and the Compose password of each process.
-fn tokens(sites: &Sites) -> String {
-    let all = sites.processes.values().map(|process| {
-        let Value::SecretRef { key, .. } = &process.workload.env["TOKEN"] else { unreachable!() };
-        format!("{}/{}", process.workload.version, key.rsplit_once('-').unwrap().1)
-    });
-    Vec::from_iter(all).join(" ")
-}
-
-#[test]
-fn a_new_password_of_a_compose_file_reaches_pinned_sites_once_it_has_worked() {
-    let mut sites = Sites::running();
-    add_project(&mut sites, &[("21", 1), ("22", 2), ("23", 2), ("29", 3), ("24", 4)]);
-    sites.update_to("21");
-    sites.update_to("22");
-    sites.pin(&request("c01", true)).unwrap();
-    sites.update_to("23");
-    assert_eq!(tokens(&sites), "1/1 3/2 3/2", "the rollback has taken that password back");
-    sites.update_to("29");
-    assert_eq!(tokens(&sites), "1/1 3/2 3/2", "the update has failed");
-
-    let revision = sites.deploy("24");
-    while sites.verdict(WaitGoal::Update, revision).state() != VerdictState::Done {
-        assert!(sites.fleet.now.0 < 10_000_000, "{:?}", sites.verdict(WaitGoal::Update, revision));
-        sites.step();
-    }
-    assert_eq!(tokens(&sites), "1/4 4/4 4/4");
-    sites.come_to_rest();
-    let history = sites.row().spec_history(Some(sites.pinned_part()));
-    let first = sites.row().revisions.iter().find(|past| past.spec.version == "21").unwrap();
-    assert!(history.last().unwrap().1.runs_like(&first.spec));
-
-    sites.roll_back(0, false).unwrap();
-    sites.come_to_rest();
-    assert_eq!(tokens(&sites), "1/2 3/2 3/2");
-}
-
 #[test]
 fn a_rollback_resumes_the_update_that_waits_for_a_window() {
     for later in [BROKEN, "4"] {
         let mut sites = Sites::running();
-        let times = WindowTimes::Repeated { cron: "0 2 * * *".to_owned(), duration_ms: 3_600_000 };
-        let place = WindowScope::Cluster(name("c03"));
-        let window = Window { place, times, time_zone: String::new(), freeze: false };
-        let spec = Box::new(ObjectSpec::Window(window));
-        sites.fleet.user(Command::ApplyObject {
-            tenant: name("acme"),
-            draft: draft("night"),
-            spec,
-        });
+        sites.close_window_of("c03");
         sites.update_to("3");
         assert_eq!(sites.versions_and_passwords(), "3/0 3/0 2/0");
         sites.update_to(later);
