@@ -143,6 +143,8 @@ impl Reader {
     ) -> (Vec<(String, String)>, Vec<String>) {
         let index: &Value = &api::rest::index(&self.schema);
         let calls = TABLE.iter().map(|(path, needs)| (path.replace("/muster.v1.", "/v1/"), needs));
+        // The index has the calls of operators. `Objects/Delete` checks the role of each kind itself.
+        let calls = calls.filter(|(path, _)| index[path].is_array() && !path.ends_with("/Delete"));
         let calls =
             calls.filter(|(path, needs)| needs.role == Some(Role::Viewer) || self.takes_get(path));
         let all = stream::iter(calls).map(|(path, needs)| async move {
@@ -153,9 +155,9 @@ impl Reader {
             let answers = self.call(&path, &fields, resources, past).await;
             let is_for_viewers =
                 needs.role == Some(Role::Viewer) && needs.scope != RequiredScope::Cluster;
-            // Only a chart has pods, and this story has no Kubernetes. A query cannot bring files.
-            let is_for_viewers = is_for_viewers
-                && !["/v1/Logs/ListPods", "/v1/GitSources/PlanFiles"].contains(&path.as_str());
+            // Only a chart has pods, and this story has no Kubernetes. A POST may need more than a query.
+            let is_for_viewers =
+                is_for_viewers && path != "/v1/Logs/ListPods" && self.takes_get(&path);
             let is_refused = is_for_viewers
                 && answers
                     .iter()
