@@ -79,7 +79,7 @@ impl FleetView<'_> {
         let hosts =
             Vec::from_iter(self.hosts().filter(is_earlier).map(|host| host.meta.name.to_string()));
         let hosts = (!hosts.is_empty()).then(|| {
-            let remedy = "once their agents are upgraded and no job needs root, run `sudo rm /var/lib/muster-agent/allow-root && \
+            let remedy = "once their agents are upgraded and no job or scheduled task needs root, run `sudo rm /var/lib/muster-agent/allow-root && \
                 sudo systemctl restart muster-agent` on each";
             finding("these hosts joined before 0.18, and allow root", &hosts, remedy.to_owned())
         });
