@@ -1,6 +1,6 @@
 //! A tmpfs that several containers share.
 //!
-//! Their guards share no mounts, so it is a folder in the host's `/dev/shm`. Each container holds a lock on it, and as under
+//! Their guards share no mounts, so it is a folder in the host's memory. Each container holds a lock on it, and as under
 //! Docker its files go when none does.
 
 use std::fs::{self, DirBuilder, File};
@@ -13,7 +13,8 @@ use nix::libc::{O_DIRECTORY, O_NOFOLLOW};
 
 use crate::files::remove_tree;
 
-const MEMORY: &str = "/dev/shm";
+/// The place for root, and that for others. At a user's logout, systemd deletes that user's files in the second.
+const PLACES: [&str; 2] = ["/run", "/dev/shm"];
 const PREFIX: &str = "muster-tmpfs-";
 /// In the folder of one tmpfs: its files, and the file that its containers lock.
 const FILES: &str = "files";
@@ -38,9 +39,11 @@ fn clear(top: &Path) -> io::Result<bool> {
 }
 
 /// The folder of the tmpfs that a path identifies, and the lock that keeps it. A new one gets the `options` of its mount.
-pub(super) fn join(id: &Path, options: &str) -> io::Result<(PathBuf, Flock<File>)> {
+pub(super) fn join(id: &Path, options: &str, rootless: bool) -> io::Result<(PathBuf, Flock<File>)> {
     let id = artifact::Digest::of(id.as_os_str().as_encoded_bytes()).to_hex();
-    let top = Path::new(MEMORY).join(format!("{PREFIX}{id:.32}"));
+    // Root of a user namespace does not own it.
+    let owns_run = !rootless && fs::metadata(PLACES[0]).is_ok_and(|found| found.uid() == 0);
+    let top = Path::new(PLACES[usize::from(!owns_run)]).join(format!("{PREFIX}{id:.32}"));
     DirBuilder::new().recursive(true).mode(0o700).create(&top)?;
     let (_turn, files) = (take_turn(&top, FlockArg::LockExclusive)?, top.join(FILES));
     if clear(&top)? {
@@ -61,7 +64,8 @@ pub(super) fn join(id: &Path, options: &str) -> io::Result<(PathBuf, Flock<File>
 
 /// Frees the memory of those that no container uses any more.
 pub(super) fn clear_unused() {
-    for entry in fs::read_dir(MEMORY).into_iter().flatten().flatten() {
+    for entry in PLACES.into_iter().filter_map(|place| fs::read_dir(place).ok()).flatten().flatten()
+    {
         if entry.file_name().to_string_lossy().starts_with(PREFIX)
             && let Ok(_turn) = take_turn(&entry.path(), FlockArg::LockExclusiveNonblock)
         {

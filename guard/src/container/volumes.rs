@@ -112,8 +112,11 @@ impl Container {
         let (path, (flags, options)) = (Path::new(text), self.tmpfs(text, size));
         points.make_folder(root, path, None)?;
         let source = if let Some(name) = options.split(',').find_map(model::shared_tmpfs) {
-            let joined =
-                shared_memory::join(&layout::named_beside(&self.data).join(name), &options);
+            let joined = shared_memory::join(
+                &layout::named_beside(&self.data).join(name),
+                &options,
+                self.rootless,
+            );
             let (volume, lock) = joined.map_err(trying(format_args!("share the tmpfs {name}")))?;
             points.hold(lock);
             root.bind(&volume, path)?;

@@ -53,7 +53,8 @@ pub fn hide(
     if settings.command.as_deref().is_some_and(passwords::is_in) {
         return Err(visible("command", "the program", "pass it in an argument, after --"));
     }
-    hider.words("COMMAND", &mut settings.args, &mut request.env);
+    let program = settings.command.as_deref().unwrap_or_default();
+    hider.words("COMMAND", program, &mut settings.args, &mut request.env);
     for (field, probe) in [
         ("STARTUP", &mut settings.startup_probe),
         ("CHECK", &mut settings.readiness_probe),
@@ -69,7 +70,8 @@ pub fn hide(
                         "pass it in an argument",
                     ));
                 }
-                hider.words(field, &mut exec.command[1..], &mut request.env);
+                let (program, words) = exec.command.split_at_mut(1);
+                hider.words(field, &program[0], words, &mut request.env);
             }
             Some(Check::HttpGet(get)) if passwords::is_in(&get.path) => {
                 return Err(visible("settings", "the path of a probe", "check with a command"));
@@ -108,12 +110,17 @@ pub fn parameters(
 }
 
 /// The first variable or argument of a task that has a password, in words. A task has no secret of its own.
-pub fn first_in(variables: &[(String, String)], arguments: &[String]) -> Option<String> {
+pub fn first_in(
+    variables: &[(String, String)],
+    program: &str,
+    arguments: &[String],
+) -> Option<String> {
     let is_hidden =
         |own: &&(String, String)| has_own_text(&own.1) && passwords::is_variable(&own.0, &own.1);
     let variable = variables.iter().find(is_hidden).map(|own| format!("the variable {}", own.0));
-    let argument = hidden_words(arguments).iter().position(|is_hidden| *is_hidden);
-    variable.or(argument.map(|position| format!("argument {}", position + 1)))
+    let argument = hidden_words(program, arguments).iter().position(|is_hidden| *is_hidden);
+    let in_program = passwords::is_in(program).then(|| "the program".to_owned());
+    variable.or(in_program).or(argument.map(|position| format!("argument {}", position + 1)))
 }
 
 /// Rejects a password in a task that `muster run` or the console has made, unless it is taken from a stored task.
@@ -130,7 +137,9 @@ pub fn check_task(state: &State, document: &v1::Document) -> Result<(), Rejectio
     });
     let arguments = task.process.as_ref().map_or(&[][..], |process| &process.args[..]);
     let literals = Vec::from_iter(literals);
-    let Some(place) = first_in(&literals, arguments).filter(|_| task.temporary) else {
+    let program =
+        task.process.as_ref().map(|process| process.command.join(" ")).unwrap_or_default();
+    let Some(place) = first_in(&literals, &program, arguments).filter(|_| task.temporary) else {
         return Ok(());
     };
     let is_stored = state.objects.iter().any(|((tenant, ..), row)| {
@@ -183,8 +192,10 @@ fn visible(field: &str, place: &str, remedy: &str) -> Rejection {
     invalid(field, format!("{place} has a password, which every viewer could read"), remedy)
 }
 
-fn hidden_words(words: &[String]) -> Vec<bool> {
-    passwords::in_words(&Vec::from_iter(words.iter().map(String::as_str)))
+/// Whether each argument has a password. The program tells the meaning of short flags.
+fn hidden_words(program: &str, words: &[String]) -> Vec<bool> {
+    let all = std::iter::once(program).chain(words.iter().map(String::as_str));
+    passwords::in_words(&Vec::from_iter(all)).split_off(1)
 }
 
 /// Whether a single value of a chart has a password. Names such as `existingSecret` mean a secret of Kubernetes.
@@ -252,9 +263,15 @@ impl Hider<'_> {
         Some(Value::Join(v1::JoinedValue { parts }))
     }
 
-    fn words(&mut self, field: &str, words: &mut [String], env: &mut BTreeMap<String, v1::Value>) {
+    fn words(
+        &mut self,
+        field: &str,
+        program: &str,
+        words: &mut [String],
+        env: &mut BTreeMap<String, v1::Value>,
+    ) {
         // A client may send back the placeholders of an earlier request.
-        let (hidden, all) = (hidden_words(words), words.join(" "));
+        let (hidden, all) = (hidden_words(program, words), words.join(" "));
         if all.len() > model::limits::ARGUMENT_MAX_BYTES || all.contains('\0') {
             // The rules reject it.
             return;

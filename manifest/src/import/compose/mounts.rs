@@ -175,6 +175,10 @@ fn memory_options(context: &Context<'_>, layout: &Layout<'_>, mount: &Mount) -> 
         layout.mounts(name).iter().filter(is_own).map(move |_| replicas(service))
     });
     let is_shared = users.next() != Some(1) || users.next().is_some();
+    if is_shared && options.get("o").text().contains("size=") {
+        let message = format!("volume {} is shared, so its `size` is no limit", word(name));
+        context.report.warn(DIFFERS, options, &message);
+    }
     let shared = if is_shared { format!(",shared={}", valid_name(name)) } else { String::new() };
     let read_only = if mount.get("read_only").is_on() { ",ro" } else { "" };
     Some(format!("exec,{}{read_only}{shared}", options.get("o").text()))

@@ -70,13 +70,17 @@ async fn shipped_password_is_in_no_archive_and_outlasts_an_edit() {
 #[test]
 fn password_of_a_temporary_task_is_rejected() {
     let check = |argument: &str| {
-        let process = v1::Process { args: vec![argument.to_owned()], ..Default::default() };
+        let process = v1::Process {
+            command: vec!["mysql".to_owned()],
+            args: vec![argument.to_owned()],
+            ..Default::default()
+        };
         let task = v1::TaskSpec { temporary: true, process: Some(process), ..Default::default() };
         let spec = Some(v1::ObjectSpec { spec: Some(v1::object_spec::Spec::Task(task)) });
         let draft = v1::document::Draft::Object(v1::ObjectDraft { spec, ..Default::default() });
         let document = v1::Document { draft: Some(draft) };
         manifest::deploy::passwords::check_task(&State::default(), &document)
     };
-    assert!(check("--password=hunter2").unwrap_err().message.contains("argument 1"));
+    assert!(check("-phunter2").unwrap_err().message.contains("argument 1"));
     assert!(check("--password=${env.PASSWORD}").is_ok());
 }
