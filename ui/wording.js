@@ -16,6 +16,7 @@ const FLAGS = [
   [/omit --replicas/g, "leave the number of replicas unset"],
   [/roll back without --with-data; .*/g, "roll back without the data; the page Backups shows what can be restored"],
   [/(?:add |name the volume with )?--empty(?: (\S+\/\S+))?/g, "tick “Do not restore $1”"],
+  [/add --with-data to restore/g, "restore the data too, to get"],
   [/add --allow-newer/g, "tick “Even if a newer version wrote the backup”"],
   [/add --overwrite/g, "tick “Return to the backup”"],
   [/add --powered-off/g, "tick “The machine is certainly off”"],

@@ -133,6 +133,8 @@ impl Session {
             Some("this uninstalls Helm releases")
         } else if has("DATA_REPLACED") {
             Some("this sets aside the data that was written since the update")
+        } else if has("DATA_MIGRATED") {
+            Some("this starts the earlier version on data that may have been migrated")
         } else if has("MOVES_DATA") {
             Some("this stops each job while its last changes are copied")
         } else if has("UPDATE_CANCELLED") {

@@ -47,6 +47,13 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
     let plan =
         asked.with_data.then(|| data::DataPlan::of(state, &tenant, found, None, target.spec));
     let restore = plan.map(|plan| plan.command(&tenant, &name)).transpose()?;
+    // A rollback that has failed on the later version's data gets a second attempt with its own.
+    let has_failed = found.rollout.as_ref().is_some_and(|rollout| rollout.has_failed());
+    let resume = (has_failed && *spec == found.spec).then(|| Command::PauseRollout {
+        tenant: tenant.clone(),
+        deployment: name.clone(),
+        paused: false,
+    });
     let mut annotations = found.meta.annotations.clone();
     annotations.insert(model::ROLLBACK_ANNOTATION.to_owned(), target.generation.to_string());
     let draft = model::Draft {
@@ -61,11 +68,12 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
     if !continues {
         convert::command::add_now(&mut command);
     }
-    Ok(match (restore, asked.at_revision) {
-        (None, since) => convert::command::at_revision(command, since),
-        (Some(restore), 0) => Command::Batch(vec![command, restore]),
-        (Some(restore), since) => {
-            Command::BatchSince { since: Revision(since), commands: vec![command, restore] }
-        }
+    let Some(restore) = restore else {
+        return Ok(convert::command::at_revision(command, asked.at_revision));
+    };
+    let commands = Vec::from_iter([Some(command), resume, Some(restore)].into_iter().flatten());
+    Ok(match asked.at_revision {
+        0 => Command::Batch(commands),
+        since => Command::BatchSince { since: Revision(since), commands },
     })
 }

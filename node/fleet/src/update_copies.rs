@@ -106,16 +106,19 @@ impl<'a> FleetView<'a> {
     fn failed_update_advice(self, row: &Deployment) -> Option<String> {
         let (name, rollout) = (&row.meta.name, row.rollout.as_deref());
         let is_held = rollout.is_some_and(|rollout| rollout.phase == model::RolloutPhase::Held);
+        let keeps_crashing = self.state.probation_failure(self.tenant, row).is_some();
         // An outlived copy of an earlier failure lacks all that the site has written since.
         let is_awaited = |copy: &model::UpdateCopy| match copy.state {
             CopyState::Needed => true,
             CopyState::Outlived => is_held && copy.before >= row.workload_revision,
-            CopyState::Proved | CopyState::Restored => false,
+            CopyState::Proved => keeps_crashing && copy.before >= row.workload_revision,
+            CopyState::Restored => false,
         };
         let mut records = self.state.backups_of(self.tenant, Some(name), None);
         let has_failed = || {
             let mut jobs = self.state.jobs_with_errors(self.tenant, name, None);
             is_held
+                || keeps_crashing
                 || row.undone_failure().is_some()
                 || jobs.any(|(key, job)| self.data_advice(key, job).is_some())
         };

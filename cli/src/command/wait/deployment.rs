@@ -183,9 +183,10 @@ impl Awaited {
         span: Duration,
     ) -> Failure {
         let (name, text) = (self.name(), verdict.text.clone());
-        if let (VerdictState::Failed, Some(warning)) =
-            (verdict.state(), found["progress"]["data_warning"].as_str())
-        {
+        let data_warning = found["progress"]["data_warning"].as_str();
+        let has_stopped =
+            verdict.state() == VerdictState::Failed || verdict.reason() == Reason::Paused;
+        if let Some(warning) = data_warning.filter(|_| has_stopped) {
             session.printer.say(&format!("warning: {}", render::visible(warning)));
         }
         let failed =
@@ -220,7 +221,9 @@ impl Awaited {
                 failed(text, format!("run `muster rollout unpin {name} --cluster NAME`"))
             }
             (VerdictState::NeedsPerson, Reason::Paused) => {
-                let undo = format!("or undo it with `muster rollback {name}`");
+                let has_copy = data_warning.is_some_and(|text| text.contains("--with-data"));
+                let flag = if has_copy { " --with-data" } else { "" };
+                let undo = format!("or undo it with `muster rollback {name}{flag}`");
                 open(text, format!("continue with `muster rollout resume {name}`, {undo}"))
             }
             (VerdictState::NeedsPerson, Reason::Leaving) => {
@@ -230,27 +233,34 @@ impl Awaited {
             (VerdictState::NeedsPerson, Reason::Stopped) => {
                 open(text, format!("continue with `muster start {name}`"))
             }
-            (_, reason) => {
-                // The status also has the error of a job that is retried.
-                let (state, status) = (render::word(&found["state"]), render::status(found));
-                let mut own = format!("deployment {name} is {state}: {status}");
-                if let Some(warning) = found["progress"]["data_warning"].as_str() {
-                    own = format!("{own}; {}", render::visible(warning));
-                }
-                let text = if reason == Reason::Updating { own } else { text };
-                let downloads = status::downloads(found).map(|text| format!("; {text}"));
-                let more = downloads.unwrap_or_default();
-                let remedy = format!(
-                    "the change continues; see the reason with `muster describe deployment {name}`, or wait longer with `muster status {name} --wait`"
-                );
-                open(format!("after {} s, {text}{more}", span.as_secs()), remedy)
-            }
+            _ => timeout(name, found, &verdict, span),
         };
         if let Some(reasons) = reasons(session, &self.resource).await {
             failure.metadata.insert("reasons".into(), reasons);
         }
         failure
     }
+}
+
+/// The failure of a wait whose time is over.
+fn timeout(name: &str, found: &Value, verdict: &v1::Verdict, span: Duration) -> Failure {
+    // The status also has the error of a job that is retried.
+    let (state, status) = (render::word(&found["state"]), render::status(found));
+    let mut own = format!("deployment {name} is {state}: {status}");
+    if let Some(warning) = found["progress"]["data_warning"].as_str() {
+        own = format!("{own}; {}", render::visible(warning));
+    }
+    let text = if verdict.reason() == Reason::Updating { &own } else { &verdict.text };
+    let more = status::downloads(found).map(|text| format!("; {text}")).unwrap_or_default();
+    let step = if found["rollout"]["waiting"].as_str().is_some_and(|text| !text.is_empty()) {
+        format!("ignore windows and freezes with `muster rollout resume {name} --now`")
+    } else {
+        format!("see the reason with `muster describe deployment {name}`")
+    };
+    let remedy =
+        format!("the change continues; {step}, or wait longer with `muster status {name} --wait`");
+    let message = format!("after {} s, {text}{more}", span.as_secs());
+    Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy)
 }
 
 /// The last line of a wait that has not failed, unless the deployment runs and its row says so.

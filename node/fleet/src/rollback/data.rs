@@ -4,8 +4,8 @@ use super::target::{RollbackTarget, before_update};
 use api::{schedule::local_text, v1};
 use model::{
     BackupKey, Command, Contact, CopyEventKind, CopyState, Deployment, DeploymentSpec, Name,
-    Placement, Rejection, RestoreCommand, RestoreSet, ReturnCopies, Revision, State, UpdateCopy,
-    VolumeCommand, rejection::Code,
+    Placement, Rejection, RestartPolicy, RestoreCommand, RestoreSet, ReturnCopies, Revision, State,
+    UpdateCopy, VolumeCommand, rejection::Code,
 };
 
 /// Most hosts that a plan names.
@@ -100,12 +100,33 @@ fn is_rollback(row: &Deployment) -> bool {
     earlier.any(|is_alike| !is_alike) && earlier.any(|is_alike| is_alike)
 }
 
-/// The present spec, if it has taken an update back without the data. Only that is left to do then.
+/// The generation that somebody's rollback has brought, if that is the last change of the version or settings. The control
+/// plane may have undone it after a failure.
+fn requested_rollback(row: &Deployment) -> Option<RollbackTarget<'_>> {
+    let earlier = row.revisions.iter().map(|own| (own.generation, &own.spec, &**own.note));
+    let all = earlier.chain([(row.meta.generation, &row.spec, &**row.note)]).rev();
+    let is_undone = row.undone_failure().is_some();
+    let mut all = all.skip_while(|own| is_undone && own.1.runs_like(&row.spec)).peekable();
+    let (generation, spec, _) = *all.peek()?;
+    all.take_while(|own| own.1.runs_like(spec))
+        .any(|own| own.2.takes_back.is_some())
+        .then_some(RollbackTarget { generation, spec })
+}
+
+/// The spec that has taken an update back without the data. Only that is left to do then, also if it has failed on that data.
 pub(super) fn unfinished_rollback<'a>(
     state: &State,
     tenant: &Name,
     row: &'a Deployment,
 ) -> Option<RollbackTarget<'a>> {
+    let requested = requested_rollback(row).filter(|target| {
+        before_update(row).is_some()
+            || row.undone_failure().is_some()
+            || !DataPlan::of(state, tenant, row, None, target.spec).copies.is_empty()
+    });
+    if requested.is_some() {
+        return requested;
+    }
     let is_rollback = is_rollback(row);
     // A second update to a version looks like a rollback too, but its copies are proved.
     let is_awaited =
@@ -124,6 +145,29 @@ pub(super) fn unfinished_rollback<'a>(
     };
     (is_open || has_begun())
         .then_some(RollbackTarget { generation: row.meta.generation, spec: &row.spec })
+}
+
+/// Says that a rollback without data crosses a migration or a one-shot service, if a host has a copy from before that.
+pub(super) fn migration_warning(
+    state: &State,
+    (tenant, row): (&Name, &Deployment),
+    only: Option<&Name>,
+    [present, target]: [&DeploymentSpec; 2],
+) -> Option<v1::Warning> {
+    let (newer, earlier) = (state.package_of(tenant, present)?, state.package_of(tenant, target)?);
+    let migrating = newer.applications.iter().find(|new| {
+        (!new.process.migrations.is_empty() || *new.process.restart == RestartPolicy::Never)
+            && !earlier.applications.contains(new)
+    })?;
+    let name = &row.meta.name;
+    (!DataPlan::of(state, tenant, row, only, target).copies.is_empty()).then(|| v1::Warning {
+        resource: format!("tenants/{tenant}/deployments/{name}"),
+        code: "DATA_MIGRATED".to_owned(),
+        message: format!(
+            "app {} may have migrated the data, which the earlier version then has to read; add --with-data to restore the copy from before that",
+            migrating.name
+        ),
+    })
 }
 
 impl<'a> DataPlan<'a> {

@@ -1,6 +1,6 @@
 //! Tells the caller of a rollback which version the clusters will run.
 
-use super::data::DataPlan;
+use super::data::{DataPlan, migration_warning};
 use super::target::{
     RollbackTarget, before_update, choose, failure_of, further_back, restores_targets,
 };
@@ -36,7 +36,7 @@ pub fn effect(
         format!("the deployment stays stopped; after `muster start {name}` it runs {version}")
     } else if has_other_targets && restores && target.spec.runs_like(&row.spec) {
         format!("the deployment returns to the targets of generation {generation}")
-    } else if stable.is_some() && target.spec.runs_like(&row.spec) {
+    } else if stable.is_some() && target.spec.runs_like(&row.spec) && !asked.with_data {
         format!("the clusters will run {version} only when the update to it has finished")
     } else if kept == 0 {
         format!("the clusters will run {version}")
@@ -48,8 +48,9 @@ pub fn effect(
     } else {
         format!("the clusters will run {version}, which is already on {kept} of {total}")
     };
+    let adds_data = asked.with_data && generation == row.meta.generation;
     let messages = [
-        ("VERSION_FAILED", failed(state, tenant, row, target.spec)),
+        ("VERSION_FAILED", failed(state, tenant, row, target.spec).filter(|_| !adds_data)),
         ("TARGETS_KEPT", kept_targets),
         ("UPDATE_CANCELLED", (only_cancels || waits).then(|| cancelled(row, target, only_cancels))),
     ];
@@ -60,8 +61,11 @@ pub fn effect(
             message: message?,
         })
     });
-    let plan = asked.with_data.then(|| DataPlan::of(state, tenant, row, None, target.spec));
-    let of_data = plan.iter().flat_map(|plan| plan.warnings(state, tenant, row));
+    let of_data = if asked.with_data {
+        DataPlan::of(state, tenant, row, None, target.spec).warnings(state, tenant, row)
+    } else {
+        Vec::from_iter(migration_warning(state, (tenant, row), None, [&row.spec, target.spec]))
+    };
     let warnings = warnings.chain(of_data).collect();
     Some((v1::RollbackResult { generation, package, only_cancels, text }, warnings))
 }

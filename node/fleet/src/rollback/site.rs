@@ -1,7 +1,7 @@
 //! The pin of one site, and its rollback.
 
 use super::{
-    data::DataPlan,
+    data::{DataPlan, migration_warning},
     target::{RollbackTarget, before_update, further_back},
 };
 use api::{reason::bad_field, v1};
@@ -140,7 +140,10 @@ pub fn effect_of_pin(
         "{cluster} {verb} {package} with the settings of generation {generation}, and gets no update until \
          `muster rollout unpin {name} --cluster {cluster}`"
     );
-    let plan = asked.with_data.then(|| site.data_plan(state, target));
-    let warnings = plan.map(|plan| plan.warnings(state, tenant, row)).unwrap_or_default();
+    let warnings = if asked.with_data {
+        site.data_plan(state, target).warnings(state, tenant, row)
+    } else {
+        Vec::from_iter(migration_warning(state, (tenant, row), Some(cluster), [spec, target.spec]))
+    };
     Some((v1::RollbackResult { generation, package, only_cancels: false, text }, warnings))
 }

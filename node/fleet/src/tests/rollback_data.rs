@@ -1,5 +1,6 @@
 //! The wait for a rollback with data.
 
+use super::intent::Sites;
 use crate::{
     rollback,
     testing::{Fleet, shop},
@@ -9,7 +10,7 @@ use model::{
     BackupCommand, BackupKey, BackupReport, Caller, Command, CopyState, RestoreCommand,
     RestoreProgress, UpdateCopies, UpdateCopy, VolumeCommand, VolumeId,
 };
-use node_core::testing::name;
+use node_core::testing::{deployment, digest, name, package};
 
 fn key(number: u8) -> BackupKey {
     let (cluster, host) = (name(&format!("c{number:02}")), name(&format!("h{number:02}")));
@@ -42,6 +43,24 @@ impl Fleet {
             fleet.volume_command(VolumeCommand::Backup(key(*number), report.clone()));
         }
         fleet
+    }
+
+    fn shop_row(&self) -> &model::Deployment {
+        self.state.deployment(&self.tenant, &name("shop")).unwrap()
+    }
+
+    /// Lets the first site report a change of its copies.
+    fn change_copies(&mut self, change: impl FnOnce(&mut Vec<UpdateCopy>)) {
+        let record = self.state.backups.get(&key(1));
+        let mut update = record.map(|record| record.update.0.clone()).unwrap_or_default();
+        change(&mut update.copies);
+        let report = Box::new(BackupReport { update: update.into(), ..Default::default() });
+        self.volume_command(VolumeCommand::Backup(key(1), BackupCommand::Report(report)));
+    }
+
+    fn names_way_back(&self) -> bool {
+        let warning = self.view().data_warning(self.shop_row()).unwrap_or_default();
+        warning.contains("`muster rollback shop --with-data`")
     }
 
     /// Returns the revision of the change.
@@ -90,6 +109,7 @@ fn a_second_rollback_with_data_does_not_advise_a_return_to_the_bad_version() {
     let mut fleet = Fleet::with_copies(&[1], &[1], 5);
     fleet.roll_back_with_data();
     fleet.restore_copy(1);
+    fleet.change_copies(|copies| copies[0].state = CopyState::Restored);
     (0..5).for_each(|_| fleet.settle(|_| false));
     let resource = "tenants/acme/deployments/shop".to_owned();
     let asked = v1::RollbackDeploymentRequest { resource, with_data: true, ..Default::default() };
@@ -128,21 +148,78 @@ fn a_failed_update_names_the_way_back_only_if_a_host_has_a_copy_for_it() {
         [(CopyState::Needed, true), (CopyState::Outlived, true), (CopyState::Restored, false)]
     {
         let mut fleet = Fleet::with_copies(&[1], &[1], 0);
-        let mut update = fleet.state.backups.get(&key(1)).unwrap().update.0.clone();
-        update.copies[0].state = state;
-        let report = Box::new(BackupReport { update: update.into(), ..Default::default() });
-        fleet.volume_command(VolumeCommand::Backup(key(1), BackupCommand::Report(report)));
-        let names_way_back = |fleet: &Fleet| {
-            let row = fleet.state.deployment(&fleet.tenant, &name("shop")).unwrap();
-            let warning = fleet.view().data_warning(row).unwrap_or_default();
-            warning.contains("`muster rollback shop --with-data`")
-        };
-        assert!(!names_way_back(&fleet));
+        fleet.change_copies(|copies| copies[0].state = state);
+        assert!(!fleet.names_way_back());
         fleet.crashed = model::Phase::Failed;
         (0..2).for_each(|_| fleet.settle(|_| true));
-        assert_eq!(names_way_back(&fleet), is_named, "{state:?}");
+        assert_eq!(fleet.names_way_back(), is_named, "{state:?}");
         fleet.user(shop("three"));
         (0..2).for_each(|_| fleet.settle(|_| true));
-        assert_eq!(names_way_back(&fleet), state == CopyState::Needed, "{state:?}");
+        assert_eq!(fleet.names_way_back(), state == CopyState::Needed, "{state:?}");
     }
+}
+
+fn plain_rollback(generation: u64) -> v1::RollbackDeploymentRequest {
+    let resource = "tenants/acme/deployments/shop".to_owned();
+    v1::RollbackDeploymentRequest { resource, generation, ..Default::default() }
+}
+
+#[test]
+fn data_completes_a_rollback_that_is_under_way_has_failed_or_has_finished() {
+    for (steps, crashes) in [(0, false), (2, true), (5, false)] {
+        let mut fleet = Fleet::with_copies(&[1], &[1], 5);
+        let written_by = fleet.shop_row().workload_revision;
+        fleet.user(rollback::command(&fleet.state, &plain_rollback(0)).unwrap());
+        let (wanted, before) = (fleet.shop_row().spec.clone(), fleet.shop_row().workload_revision);
+        fleet.change_copies(|copies| {
+            let (id, state) = ("b".to_owned(), CopyState::Needed);
+            copies.push(UpdateCopy { id, written_by, before, state, ..copies[0].clone() });
+        });
+        fleet.crashed = model::Phase::Failed;
+        (0..steps).for_each(|_| fleet.settle(|_| crashes));
+        let has_failed =
+            |fleet: &Fleet| fleet.shop_row().rollout.iter().any(|own| own.has_failed());
+        assert_eq!(has_failed(&fleet), crashes);
+
+        fleet.roll_back_with_data();
+        assert_eq!(fleet.state.restore_at(&key(1)).unwrap().restore.source.id, "a", "{steps}");
+        let row = fleet.shop_row();
+        let part = fleet.state.target(&fleet.tenant, row, &name("c01")).unwrap();
+        assert!(row.spec_at(row.revision_on(part)).1.runs_like(&wanted), "{steps}");
+        assert!(!has_failed(&fleet), "{steps}");
+    }
+}
+
+#[test]
+fn a_rollback_without_data_warns_if_it_crosses_a_migration() {
+    let mut fleet = Fleet::with_copies(&[1], &[1], 5);
+    let warns = |fleet: &Fleet| {
+        let effect =
+            rollback::effect(&fleet.state, &fleet.tenant, &name("shop"), &plain_rollback(1));
+        effect.unwrap().1.iter().any(|warning| warning.code == "DATA_MIGRATED")
+    };
+    assert!(!warns(&fleet));
+    let mut command = package("acme", "shop", digest(1));
+    let Command::ApplyPackage { version, applications, .. } = &mut command else { unreachable!() };
+    *version = "2".to_owned();
+    let mut one_shot = applications[0].clone();
+    (one_shot.name, one_shot.process.0.restart.0) = (name("migrate"), model::RestartPolicy::Never);
+    applications.push(one_shot);
+    fleet.user(command);
+    let spec = model::DeploymentSpec { version: "2".to_owned(), ..fleet.shop_row().spec.clone() };
+    fleet.user(deployment("acme", "shop", spec));
+    assert!(warns(&fleet));
+}
+
+#[test]
+fn an_update_that_stays_although_it_keeps_crashing_names_the_way_back() {
+    let (mut sites, data) = (Sites::running(), VolumeId::Named(name("data")));
+    sites.update_to("3");
+    sites.fleet.volume_command(VolumeCommand::Imported(key(1).volume(data.clone())));
+    let (id, before, state) = ("a".to_owned(), sites.row().workload_revision, CopyState::Proved);
+    let copy = UpdateCopy { id, volumes: vec![data], before, state, ..Default::default() };
+    sites.fleet.change_copies(|copies| copies.push(copy));
+    assert!(!sites.fleet.names_way_back());
+    sites.keep_crashing();
+    assert!(sites.fleet.names_way_back());
 }
