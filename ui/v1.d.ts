@@ -4064,7 +4064,7 @@ export type VolumesRestore = {
   taken_at?: string;
 };
 
-export type WaitGoal = "update" | "run" | "restart" | "stop" | "canary" | "pin";
+export type WaitGoal = "update" | "run" | "restart" | "stop" | "canary" | "pin" | "secret" | "rollback";
 
 export type Warning = {
   resource: string;

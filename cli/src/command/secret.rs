@@ -130,7 +130,8 @@ async fn set(session: &Session, arguments: SetSecretArguments) -> Result<(), Fai
     let users = secret["spec"]["used_by"].as_array().into_iter().flatten();
     let users = users.filter_map(|user| user.as_str()?.strip_prefix("deployments/"));
     let users = users.map(|user| format!("tenants/{tenant}/deployments/{user}"));
-    let users = users.map(|user| Awaited::affected(&user, (v1::WaitGoal::Run, outcome.revision)));
+    let users =
+        users.map(|user| Awaited::affected(&user, (v1::WaitGoal::Secret, outcome.revision)));
     super::wait::for_all(session, users.collect(), span).await?;
     // Only the control plane can tell whether the secret still has these values.
     let trial =

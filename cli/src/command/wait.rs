@@ -68,7 +68,7 @@ impl WaitFlag {
         with_data: bool,
     ) -> Result<(), Failure> {
         let Some(span) = self.span(session) else { return Ok(()) };
-        let awaited = Awaited::named(session, name, (WaitGoal::Update, revision)).await?;
+        let awaited = Awaited::named(session, name, (WaitGoal::Rollback, revision)).await?;
         for_all(session, vec![awaited.with_data(with_data)], span).await
     }
 

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     Contact, Deployment, DeploymentCluster, DeploymentState, Download, Name, OnDisconnect,
-    Placement, ReplicaMode, RolloutPhase, Slot, State, Timestamp, expected_workload,
+    Placement, ReplicaMode, Revision, RolloutPhase, Slot, State, Timestamp, expected_workload,
     job::counts::{has_rolled_back, runs_current_order},
     state::index::DeploymentClusterKey,
 };
@@ -275,6 +275,55 @@ impl State {
         let mut jobs = self.jobs_of_deployment_cluster(&at.0, &at.1, &at.2);
         (row.revision_on(part) == row.workload_revision)
             .then(|| jobs.find_map(|(key, job)| self.update_waits_for(key, job)))?
+    }
+
+    /// Whether all clusters in contact have the present secrets, although their update waits for a window.
+    pub fn has_secrets_before_window(&self, tenant: &Name, row: &Deployment) -> bool {
+        self.is_settled_before_window(tenant, row, |cluster, runs| {
+            self.replaced_secrets(tenant, row, runs, Some(cluster)).is_empty()
+        })
+    }
+
+    /// Whether all clusters in contact have left what a rollback takes back, although an earlier update waits for a window.
+    pub fn is_rolled_back_before_window(&self, tenant: &Name, row: &Deployment) -> bool {
+        let Some(range) = row.rolled_back_revisions() else { return false };
+        let undone = row.revisions.iter().filter(|past| range.contains(&*past.note.revision));
+        let undone = Vec::from_iter(undone.filter(|past| !past.spec.runs_like(&row.spec)));
+        self.is_settled_before_window(tenant, row, |_, runs| {
+            undone.iter().all(|past| !past.spec.runs_like(row.spec_at(runs).1))
+        })
+    }
+
+    /// Whether a cluster is queued, and each one in contact runs its own revision, which `fits`.
+    fn is_settled_before_window(
+        &self,
+        tenant: &Name,
+        row: &Deployment,
+        fits: impl Fn(&Name, Revision) -> bool,
+    ) -> bool {
+        let (mut is_queued, mut runs) = (false, false);
+        for (at, part) in self.deployment_clusters_of(tenant, &row.meta.name) {
+            if !row.follows_updates(part) || row.spec.is_stopped_on(&at.2) {
+                continue;
+            }
+            is_queued |= part.queued.is_some();
+            let proof = UpdateEvidence::of(self, row, (at, part));
+            if part.counts.running == 0 && !is_reachable(self, at) || proof.is_dark() {
+                continue;
+            }
+            if part.state == DeploymentState::Error
+                || !proof.is_settled()
+                || !fits(&at.2, row.revision_on(part))
+                || self.has_newer_jobs(tenant, &at.1, Some(&at.2))
+            {
+                return false;
+            }
+            runs |= proof.holds();
+        }
+        is_queued
+            && runs
+            && row.restart.is_none()
+            && self.open_database_change(tenant, row).is_none()
     }
 
     /// Whether a job of a deployment is kept from the newest version or settings, so that a new spec would not restart it.

@@ -10,6 +10,21 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
+impl State {
+    /// The clusters whose update a window or a freeze holds now, each with its wait. Their waves need not have begun.
+    pub fn window_waits(&self, tenant: &Name, row: &Deployment) -> Vec<(&Name, WindowWait)> {
+        let Some(rollout) = row.rollout.as_deref().filter(|own| !own.has_failed()) else {
+            return Vec::new();
+        };
+        let queue = WindowQueue::new(self, (tenant, row), *rollout.now, self.globals.time);
+        let parts = self.deployment_clusters_of(tenant, &row.meta.name);
+        let behind = parts.filter(|(_, part)| {
+            row.follows_updates(part) && row.revision_on(part) != row.workload_revision
+        });
+        behind.filter_map(|(at, _)| Some((&at.2, queue.wait(&at.2)?))).collect()
+    }
+}
+
 /// The windows, as they apply to one deployment.
 pub(super) struct WindowQueue<'a> {
     state: &'a State,

@@ -2,6 +2,7 @@
 
 mod pins;
 mod replaced;
+mod windows;
 
 use crate::{FleetView, health::awaits_upgrade, rollback};
 use api::{
@@ -30,6 +31,7 @@ impl FleetView<'_> {
         outage_end: Option<Timestamp>,
         change: &AwaitedChange,
     ) -> v1::DeploymentProgress {
+        let (asked, change) = (change.goal(), &windows::with_plain_goal(change));
         let facts = self.state.progress((self.tenant, row), outage_end, self.now);
         let mut progress = progress_to_proto(row, &facts);
         let moving = self.move_of(row, &facts);
@@ -60,8 +62,9 @@ impl FleetView<'_> {
         let of_data = is_open.then(|| self.of_returning_data(row, change, None)).flatten();
         progress.done &= of_data.is_none();
         progress.data_warning = self.data_warning(row);
-        let mut verdict =
-            of_data.or(own).unwrap_or_else(|| self.of_newest_change(row, &progress, is_update));
+        let mut verdict = of_data.or(own).unwrap_or_else(|| {
+            self.before_window(row, asked, self.of_newest_change(row, &progress, is_update))
+        });
         if goal != WaitGoal::Pin {
             verdict = self.with_pins(row, change, verdict);
             progress.done &= row.pins.is_empty() || verdict.state() == Done;

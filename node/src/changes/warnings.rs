@@ -31,10 +31,23 @@ pub(super) fn of_deployment(state: &State, tenant: &Name, name: &Name) -> Vec<v1
     let all = [
         ("UNCERTIFIED", deployment.flag().map(|text| format!("{text}{no_start}"))),
         ("NO_MATCHING_CLUSTER", unmatched),
+        ("UPDATE_WAITS", update_waits(state, tenant, deployment)),
         ("SURGE_IGNORED", surge_ignored(state, tenant, deployment)),
         ("STOP_WITHOUT_FAILOVER", stop_without_failover(state, tenant, deployment)),
     ];
     all.into_iter().filter_map(warning).collect()
+}
+
+/// Names the cluster whose update a window or a freeze holds longest.
+fn update_waits(state: &State, tenant: &Name, row: &Deployment) -> Option<String> {
+    let all = state.window_waits(tenant, row);
+    let (cluster, wait) = all.iter().max_by_key(|(_, wait)| wait.until)?;
+    let (name, count) = (&row.meta.name, all.len());
+    let total = if count > 1 { format!(" on {count} clusters") } else { String::new() };
+    Some(format!(
+        "the update of {name} is held{total}: {cluster} is {}; `muster rollout resume {name} --now` sends it at once",
+        wait.text
+    ))
 }
 
 /// Says that the gate does not cover a cluster that was production, or whose environment looks like that.

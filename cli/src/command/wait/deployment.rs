@@ -153,7 +153,8 @@ impl Awaited {
                     return Err(KIND.with_suggestion(&session.client, self.name(), failure).await);
                 }
             };
-            if self.change.revision == 0 && self.change.goal() == WaitGoal::Update {
+            let is_update = matches!(self.change.goal(), WaitGoal::Update | WaitGoal::Rollback);
+            if self.change.revision == 0 && is_update {
                 self.change.revision = found.meta.as_ref().map_or(0, |meta| meta.revision);
             }
             let verdict = match &found.progress {

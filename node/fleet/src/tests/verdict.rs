@@ -205,3 +205,37 @@ fn secret_reaches_its_users_when_an_update_without_them_is_taken_back() {
         assert_eq!(running(&sites), ["2 1"; 3], "{is_rollback}");
     }
 }
+
+#[test]
+fn secret_is_done_when_all_sites_have_it_although_an_update_waits_for_a_window() {
+    let mut sites = Sites::running();
+    sites.close_window_of("c03");
+    sites.deploy("3");
+    let held = sites.fleet.state.window_waits(&name("acme"), sites.row());
+    assert_eq!(Vec::from_iter(held.iter().map(|(cluster, _)| cluster.as_str())), ["c03"]);
+    finish(&mut sites);
+    sites.set_password(1);
+    let revision = sites.fleet.state.globals.revision.0;
+    for _ in 0..30 {
+        let is_done = sites.verdict(WaitGoal::Secret, revision).state() == Done;
+        assert!(!is_done || running(&sites) == ["3 1", "3 1", "2 1"], "{:?}", running(&sites));
+        sites.step();
+    }
+    assert_verdict(&sites, (WaitGoal::Secret, revision), Done, "");
+    assert_verdict(&sites, (Update, 0), Working, "c03");
+}
+
+#[test]
+fn rollback_is_done_when_no_site_has_the_later_version_although_an_update_waits_for_a_window() {
+    let mut sites = Sites::running();
+    sites.close_window_of("c03");
+    sites.update_to("3");
+    sites.update_to("4");
+    sites.roll_back(0, false).unwrap();
+    let revision = sites.fleet.state.globals.revision.0;
+    assert_verdict(&sites, (WaitGoal::Rollback, revision), Working, "");
+    finish(&mut sites);
+    assert_eq!(running(&sites), ["3 0", "3 0", "2 0"]);
+    assert_verdict(&sites, (WaitGoal::Rollback, revision), Done, "");
+    assert_verdict(&sites, (Update, revision), Working, "c03");
+}
