@@ -680,6 +680,7 @@ export type ComposeFiles = {
   variables: string[];
   diffs: FileDiff[];
   is_outdated: boolean;
+  failure?: string;
 };
 
 export type ComposeFilesChange = {

@@ -17,6 +17,7 @@ const FLAGS = [
   [/roll back without --with-data; .*/g, "roll back without the data; the page Backups shows what can be restored"],
   [/(?:add |name the volume with )?--empty(?: (\S+\/\S+))?/g, "tick “Do not restore $1”"],
   [/add --with-data to restore/g, "restore the data too, to get"],
+  [/until `muster rollout unpin [^`]+`/g, "until you unpin it"],
   [/add --allow-newer/g, "tick “Even if a newer version wrote the backup”"],
   [/add --overwrite/g, "tick “Return to the backup”"],
   [/add --powered-off/g, "tick “The machine is certainly off”"],

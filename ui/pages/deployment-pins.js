@@ -1,6 +1,7 @@
 // The pins of a deployment's clusters, and the dialogs that set and end them.
 
-import { link } from "../app.js";
+import { call } from "../api.js";
+import { app, link } from "../app.js";
 import { h } from "../dom.js";
 import { action, card, table } from "../parts/basics.js";
 import { field, tick } from "../parts/fields.js";
@@ -18,15 +19,25 @@ export function pin({ meta: { name, resource } }, { generations }) {
   const values = { cluster: "", to: "keep", with_data: false, reason: "" };
   const earlier = generations.slice(1).map(({ generation, summary, package: version }) => [generation, `Generation ${generation}: ${summary ?? version}`]);
   const choices = { keep: "The version that it runs", before: "The version before that", ...Object.fromEntries(earlier) };
+  /** @type {string[]} */
+  let clusters = [];
+  // The form works without suggestions too.
+  call("Fleet/List", { tenant: app.tenant, kind: "targets", deployment: name }).then(
+    ({ rows }) => {
+      clusters = rows.map((row) => row.cluster || row.name);
+      app.draw();
+    },
+    () => {},
+  );
   propose({
-    title: `Pin one cluster of ${name}`,
-    label: "Pin",
+    title: `Pin or roll back one cluster of ${name}`,
+    label: () => (values.to === "keep" ? "Pin" : values.with_data ? "Roll back and restore the data" : "Roll back"),
     method: "Deployments/Pin",
     name,
     text: "The cluster gets no update until you unpin it. Changed secrets still reach it.",
     destroys: () => values.to !== "keep" && values.with_data,
     fields: () => [
-      field("Cluster", values, "cluster"),
+      field("Cluster", values, "cluster", { suggestions: clusters }),
       field("To", values, "to", { choices }),
       values.to !== "keep" && tick("Also restore its data from before the update", values, "with_data"),
       field("Reason", values, "reason"),

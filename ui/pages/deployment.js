@@ -109,7 +109,7 @@ function header(found, report, row) {
     ],
     actions: [
       generations.length > 1 && action([icon("back"), "Roll back…"], "Deployments/Rollback", () => rollBack(found, report)),
-      action("Pin one cluster…", "Deployments/Pin", () => pin(found, report)),
+      action("Pin or roll back one cluster…", "Deployments/Pin", () => pin(found, report)),
       update?.awaits_approval
         ? action("Promote…", "Deployments/Promote", () => promote(found), { class: "primary" })
         : update && action(isHalted ? "Resume update…" : [icon("pause"), "Pause update…"], "Deployments/PauseRollout", () => pause(found, !isHalted)),

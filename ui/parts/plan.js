@@ -66,6 +66,9 @@ const imagesOf = (answer) => ("images" in answer ? answer.images : {});
 /** @param {Answer[] | null} answers */
 const rollbackOf = (answers) => answers?.flatMap(outcomesOf).find((outcome) => outcome.rollback)?.rollback;
 
+/** @param {v1.RollbackResult} rollback */
+const resultOf = ({ text }) => sentence(withoutFlags(text).replaceAll("`", ""));
+
 /**
  * Rejects a change whose tags no longer name the images of its plan. Tags of other registries have no revision.
  * @param {Step} step
@@ -310,7 +313,7 @@ export class Plan {
     const absence = versions.length ? "A cluster is updated when one of its hosts reconnects." : "No job can start on a cluster without a host in contact.";
     const rollback = rollbackOf(answers);
     const all = [
-      rollback && [rollback.only_cancels ? "warn" : "busy", sentence(rollback.text)],
+      rollback && [rollback.only_cancels ? "warn" : "busy", resultOf(rollback)],
       ...versions.map((version) => ["busy", sentence(version.text)]),
       this.total("versions_total") > versions.length && ["busy", `and ${count(this.total("versions_total") - versions.length, "more deployment")}`],
       total > 0 && ["busy", [count(total, "cluster"), order].filter(Boolean).join(", "), some(clusters, total)],
@@ -366,7 +369,7 @@ export class Plan {
 /**
  * @typedef {object} Proposal
  * @property {string} title
- * @property {string} label The verb on its button.
+ * @property {string | (() => string)} label The verb on its button.
  * @property {Method} method The method whose permission it needs.
  * @property {() => Change | null | Promise<Change | null>} change
  * @property {string} [name] The word that confirms it.
@@ -393,7 +396,7 @@ export function propose({ title, label, method, change, name = app.tenant, destr
     if (dialog) finishDraft(dialog);
     applied?.();
     const result = rollback?.only_cancels ? `${title}: only the waiting update was cancelled.` : `${title}: done.`;
-    toast((typeof done === "function" ? done() : done) || (rollback ? `${result} ${sentence(rollback.text)}` : result));
+    toast((typeof done === "function" ? done() : done) || (rollback ? `${result} ${resultOf(rollback)}` : result));
     // The user may have left it meanwhile, and opened another one.
     if (app.dialog !== dialog) return;
     closeDialog();
@@ -405,7 +408,7 @@ export function propose({ title, label, method, change, name = app.tenant, destr
       { onsubmit, oninput: () => plan.renew() },
       (text || fields) && h("div.pad.form-rows", { key: "fields" }, text && h("p.dim", null, text), fields?.()),
       plan.view(),
-      plan.footer({ label, method, name, destroys: destroys?.() }),
+      plan.footer({ label: typeof label === "string" ? label : label(), method, name, destroys: destroys?.() }),
     ),
   );
   plan.renew(0);

@@ -69,9 +69,7 @@ impl Consent {
         };
         let kinds = Vec::from_iter(missing.into_iter().map(word)).join(",");
         let message = format!("nothing changed, because this removes {}", parts.join("; and "));
-        let remedy = format!(
-            "if that is intended, add --allow-removal {kinds}; the CLI has this flag since 0.18"
-        );
+        let remedy = format!("if that is intended, add --allow-removal {kinds}");
         Err(rejection(Class::FailedPrecondition, NOT_CONFIRMED, &message, &remedy))
     }
 }

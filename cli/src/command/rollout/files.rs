@@ -3,6 +3,7 @@
 use crate::{
     command::{Session, apply::diff_text},
     failure::{Failure, exit},
+    render,
     resource_kind::ResourceKind,
     retry::CallKind,
 };
@@ -63,6 +64,12 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
     }
     if session.printer.is_structured() {
         return session.printer.document(&session.client.json(&kept)?);
+    }
+    if let Some(failure) = &kept.failure {
+        session.printer.say(&format!(
+            "warning: the update to this file failed on {}; `muster rollout history {name}` lists the values for --generation",
+            render::visible(failure)
+        ));
     }
     if diff {
         return session.printer.text(&kept.diffs.iter().map(diff_text).collect::<String>());

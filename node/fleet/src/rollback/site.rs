@@ -137,7 +137,7 @@ pub fn effect_of_pin(
             "returns to"
         };
     let text = format!(
-        "{cluster} {verb} {package} with the settings of generation {generation}, and gets no update until \
+        "cluster {cluster} {verb} {package} with the settings of generation {generation}, and gets no update until \
          `muster rollout unpin {name} --cluster {cluster}`"
     );
     let warnings = if asked.with_data {

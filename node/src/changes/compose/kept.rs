@@ -295,6 +295,7 @@ pub(crate) fn compose_files(
         variables: variables.into_iter().collect(),
         diffs,
         is_outdated: row.spec.version != present,
+        failure: history.last().and_then(|entry| entry.2.final_failure()).map(str::to_owned),
         ..without(Origin::Kept)
     })
 }
