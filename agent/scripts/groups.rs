@@ -14,7 +14,7 @@ use crate::{HostScript, describe_report, describe_step};
 
 /// The further arguments of `order`: `[standby=true] [volume=NAME] [path=HOST_PATH] [password=MARK] [interval=SECONDS]
 /// [server=ADDRESS [database=NAME]] [chart=true [takes-back=SPEC]] [max-defer=SECONDS] [urgent=true] [when-idle=true]
-/// [probation=true [rollback=true]] [migration=true] [check=SECONDS] [token=SECRET]`.
+/// [probation=true [rollback=true]] [migration=true] [check=SECONDS] [token=SECRET [key=KEY]] [restarts=N]`.
 pub fn add_settings(
     order: &mut Order,
     args: &mut ArgumentConsumer<'_>,
@@ -63,8 +63,12 @@ pub fn add_settings(
         workload.env.insert("PASSWORD".to_owned(), Value::SecretRef { name, key, file, path });
     }
     if let Some(name) = args.take_key("token") {
-        let (name, key, (file, path)) = (Name::new(name)?, "value".to_owned(), Default::default());
+        let (name, (file, path)) = (Name::new(name)?, Default::default());
+        let key = args.take_key("key").unwrap_or("value").to_owned();
         workload.env.insert("TOKEN".to_owned(), Value::SecretRef { name, key, file, path });
+    }
+    if let Some(count) = args.take_key("restarts") {
+        workload.env.insert("MUSTER_RESTARTS".to_owned(), Value::Literal(count.to_owned()));
     }
     if let Some(address) = args.take_key("server") {
         workload.env.insert("SERVER".to_owned(), Value::Literal(address.to_owned()));

@@ -12,6 +12,7 @@ pub(crate) mod restart;
 mod rollback;
 pub(crate) mod rollout;
 pub(crate) mod rollup;
+mod same_version;
 pub(crate) mod settings;
 pub(crate) mod stopped;
 mod strategy;
@@ -239,7 +240,7 @@ pub struct Deployment {
     pub restart: Added<1517, Option<Box<crate::Restart>>>,
     /// The revision at which a person first chose its version after a restore of the control plane.
     pub redeployed_at: Added<1658, Revision>,
-    /// Its last update, which may still fail its probation.
+    /// The finished update that has brought its present programs, and may still fail its probation.
     pub finished_update: Added<1852, Option<crate::FinishedUpdate>>,
     /// The clusters that updates pass by.
     pub pins: Added<1813, crate::Pins>,

@@ -59,4 +59,6 @@ pub enum KeptBecause {
     EarlierFails,
     /// The host lacks a part of the earlier version, or that is a chart.
     EarlierIsIncomplete,
+    /// A person has pinned the site to it, or has rolled back to it.
+    Chosen,
 }

@@ -143,6 +143,26 @@ impl<D: Disk> HostSecrets<D> {
         }
     }
 
+    /// Gives the version before an update the values with which its successor runs.
+    pub(crate) async fn pass_on(&self, successor: &Workload, earlier: &Workload) {
+        let mut is_file_old = false;
+        for (name, key) in fixed_secrets(&earlier.env) {
+            let mut all = self.lock();
+            let Some(known) = all.get_mut(name.as_str()) else { continue };
+            let of = |own: &Workload| known.values.get(&known.entry(key, own.spec_revision));
+            let is_shared = fixed_secrets(&successor.env).any(|own| own == (name, key));
+            let next = of(successor).filter(|next| {
+                is_shared && of(earlier).is_none_or(|own| own.expose() != next.expose())
+            });
+            let Some(next) = next.cloned() else { continue };
+            known.values.insert(format!("{key}={}", earlier.spec_revision), next);
+            is_file_old = true;
+        }
+        if is_file_old {
+            self.save().await;
+        }
+    }
+
     /// Whether another spec would give a workload other values.
     pub(crate) fn differ(&self, workload: &Workload, other: Revision) -> bool {
         let all = self.lock();
@@ -355,12 +375,23 @@ mod tests {
         let named = model::Value::SecretRef { name: name.clone(), key: "key".into(), file, path };
         let mut changed = sent("db", false);
         changed.secrets[0].values.insert("key".into(), "next".into());
-        secrets.keep_for(&[("PASSWORD".to_owned(), named)].into(), Revision(9), &changed);
+        let env = BTreeMap::from([("PASSWORD".to_owned(), named)]);
+        secrets.keep_for(&env, Revision(9), &changed);
         secrets.receive(changed).await;
         secrets.retain(&[("db", "key", Revision(9))].into()).await;
         let secrets = open(folder.path(), b"machine").await;
         assert_eq!(value(&secrets, "db", "key").await.as_deref(), Some(MARKER));
         assert_eq!(secrets.value(&name, "key", Revision(10)).await.unwrap().expose(), b"next");
+
+        // The version before an update gets the value once its successor has run with it.
+        let [earlier, successor] = [9, 10].map(|revision| {
+            let order = crate::executor::tests::order("web", 0);
+            let spec_revision = Revision(revision);
+            Workload { spec_revision, env: env.clone(), ..(*order.scheduled.workload).clone() }
+        });
+        secrets.pass_on(&successor, &earlier).await;
+        let secrets = open(folder.path(), b"machine").await;
+        assert_eq!(value(&secrets, "db", "key").await.as_deref(), Some(&b"next"[..]));
     }
 
     #[tokio::test]

@@ -1,12 +1,13 @@
 //! Begins the probation of a job, and counts the crashes that speak against its version. `update::probation` judges them.
 
+use std::sync::Arc;
+
 use guard::state::ExitReason;
-use model::{JobError, Name, RestartPolicy, UNSTABLE, Value, ValuePart, Workload};
+use model::{JobError, RestartPolicy, UNSTABLE, Workload};
 
 use super::ObservedJob;
 use super::failure::{shortened, was_asked_to_end};
 use super::job::JobReconciler;
-use super::pull::is_same_version;
 use super::start_order::has_completed;
 use super::update::differ;
 use crate::agent_state::{
@@ -27,24 +28,37 @@ impl SavedJob {
         let Some(new) = self.launch.as_ref().map(|last| &last.workload) else { return update };
         let mark = *update.rules.migrations_mark;
         let migrates = std::mem::replace(&mut update.good_migrations.0, mark) != mark && mark != 0;
-        if earlier.is_some_and(|earlier| !differ(earlier, new)) {
-            // A return with the update of its group would mix two earlier versions.
-            update.probation.take_if(|_| self.update.trial.is_some());
+        if let Some(good) = earlier.filter(|good| !differ(good, new) || good.is_same_program(new)) {
+            // A restart, a secret or the update of another member says nothing about this version.
+            let is_over = self.update.trial.is_some() || differ(good, new);
+            update.probation.take_if(|probation| is_over && probation.failed_order.is_some());
+            match update.probation.as_deref_mut() {
+                Some(probation) => {
+                    probation.has_migrated |= migrates;
+                    probation.earlier.iter_mut().for_each(|earlier| follow(earlier, good, new));
+                }
+                None if differ(good, new) => update.crashes.0 = 0,
+                None => {}
+            }
             return update;
         }
-        // Neither a version that somebody has rolled back nor a replaced secret may return.
+        // A version that somebody has rolled back must not return.
         let is_update = match earlier {
-            Some(earlier) => {
-                earlier.spec_revision < new.spec_revision
-                    && !(is_same_version(earlier, new) && references(earlier) == references(new))
-            }
+            Some(earlier) => earlier.spec_revision < new.spec_revision,
             None => update.trial.is_some_and(|trial| !trial.was_unwell),
         };
         let begins = is_update && *update.rules.probation_ms > 0 && !*update.rules.is_rollback;
-        let is_excused = std::mem::take(&mut update.crashes.0) >= REPEATED_CRASHES;
+        // The crashes of an overtaken update have not been reported as its failure, so they must not hide those of this one.
+        let overtakes = update
+            .probation
+            .as_deref()
+            .is_some_and(|open| open.stage == ProbationStage::Watching && !open.is_excused);
+        let is_excused = std::mem::take(&mut update.crashes.0) >= REPEATED_CRASHES && !overtakes;
+        // Members that prove healthy together return together, even if an overtaken order has launched one of them.
+        let ordered = self.order.as_ref().map(|order| order.scheduled.workload.spec_revision);
         update.probation.0 = begins.then(|| {
             Box::new(Probation {
-                revision: new.spec_revision,
+                revision: ordered.unwrap_or(new.spec_revision),
                 earlier: earlier.cloned(),
                 since: now,
                 is_excused,
@@ -65,6 +79,7 @@ impl SavedJob {
         let why = match because {
             KeptBecause::Migration => "stays because of a migration",
             KeptBecause::EarlierFails => "stays because the earlier version fails too",
+            KeptBecause::Chosen => "stays because a pin or a rollback asks for it",
             KeptBecause::EarlierIsIncomplete => "stays until `muster rollback`",
         };
         let (last, retryable, attempt) = match &error {
@@ -76,15 +91,17 @@ impl SavedJob {
     }
 }
 
-/// The variables that are no plain values, each with its secrets and the texts between them.
-fn references(workload: &Workload) -> Vec<(&String, Vec<&Name>, Vec<&ValuePart>)> {
-    let all = workload.env.iter().filter(|(_, value)| !matches!(value, Value::Literal(_)));
-    all.map(|(variable, value)| {
-        let secrets = model::named_secrets([value]).map(|(name, _)| name);
-        let texts = value.parts().iter().filter(|part| matches!(part, ValuePart::Text(_)));
-        (variable, secrets.collect(), texts.collect())
-    })
-    .collect()
+/// Gives the version before an update the passwords and the number of replicas that have changed from `good` to `new`.
+fn follow(earlier: &mut Arc<Workload>, good: &Workload, new: &Workload) {
+    for (variable, value) in &new.env {
+        let is_like = |own: &model::Value| own.without_keys() == value.without_keys();
+        if good.env.get(variable) != Some(value) && earlier.env.get(variable).is_some_and(is_like) {
+            Arc::make_mut(earlier).env.insert(variable.clone(), value.clone());
+        }
+    }
+    if good.num_partitions != new.num_partitions {
+        Arc::make_mut(earlier).num_partitions = new.num_partitions;
+    }
 }
 
 impl JobReconciler<'_> {
@@ -155,7 +172,11 @@ impl JobReconciler<'_> {
         if mark != *self.job.update.good_migrations
             && self.good_launch().is_some_and(|good| order.asks_for(good))
         {
-            self.note_update(JobUpdate { good_migrations: mark.into(), ..self.job.update.clone() });
+            let mut update = JobUpdate { good_migrations: mark.into(), ..self.job.update.clone() };
+            if let Some(probation) = update.probation.as_deref_mut() {
+                probation.has_migrated |= mark != 0;
+            }
+            self.note_update(update);
         }
     }
 

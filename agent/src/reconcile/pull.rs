@@ -51,7 +51,7 @@ pub(super) fn is_return(
 }
 
 /// Whether two workloads differ at most in secrets and restarts. Values alone may bring a chart's next version.
-pub(super) fn is_same_version(one: &Workload, other: &Workload) -> bool {
+fn is_same_version(one: &Workload, other: &Workload) -> bool {
     let plain = |workload: &Workload| {
         let mut plain = workload.clone();
         plain.env.retain(|name, value| {

@@ -277,7 +277,7 @@ impl<'a> Unit<'a> {
                     member.job.update_after_proof(member.found(), self.input.now_boot_ms);
                 if let Some(probation) = update.probation.as_deref_mut() {
                     let is_gone = |other: &Member<'_>| other.is_standby() && other.is_changed();
-                    probation.has_removed = self.members.iter().any(is_gone);
+                    probation.has_removed |= self.members.iter().any(is_gone);
                 }
                 after_proof = Some(update).filter(|update| *update != member.job.update);
             }

@@ -77,6 +77,14 @@ impl<D: Disk> AgentLoop<D> {
     pub(super) async fn check_secrets(&mut self) {
         self.unusable_secrets.clear();
         for (key, job) in self.log.state().jobs() {
+            // A fallback on probation must not bring back a secret that has been replaced since the update.
+            if let Some((probation, good)) =
+                job.update.probation.as_deref().zip(job.last_good.as_ref())
+                && let Some(earlier) = &probation.earlier
+                && good.spec_revision > probation.revision
+            {
+                self.executor.secrets.pass_on(good, earlier).await;
+            }
             let Some(order) = job.order.as_ref().filter(|order| order.scheduled.active) else {
                 continue;
             };

@@ -133,7 +133,10 @@ impl Unit<'_> {
         let members =
             self.current().filter(|member| !self.rules.pauses || member.key == culprit.key);
         let returning = members.filter_map(|member| {
-            let watched = member.probation().filter(|other| other.failed_order.is_none())?;
+            // The members that only an earlier update has changed keep it.
+            let watched = member.probation().filter(|other| {
+                other.failed_order.is_none() && other.revision >= probation.revision
+            })?;
             Some((member, member.with_good(watched.earlier.clone())))
         });
         let returning = Vec::from_iter(returning);
@@ -177,9 +180,15 @@ impl Unit<'_> {
         if has_migrated {
             return Some(KeptBecause::Migration);
         }
+        if *culprit.job.update.rules.is_rollback {
+            return Some(KeptBecause::Chosen);
+        }
         let can_all_start = returning.iter().all(|(member, job)| {
             job.last_good.is_none()
-                || job.fallback(member.ordered()).is_some_and(|good| self.input.has_images(good))
+                || job.fallback(member.ordered()).is_some_and(|good| {
+                    // A member that a later update has changed again would return only half of the way.
+                    self.input.has_images(good) && good.spec_revision < probation.revision
+                })
         });
         // An update that has only added jobs leaves the others to return to.
         let has_earlier = returning.iter().any(|(_, job)| job.last_good.is_some())
@@ -215,9 +224,7 @@ impl Unit<'_> {
         if !self.is_due(starts.fold(probation.since, u64::max).saturating_add(outlasts_ms), plan) {
             return Vec::new();
         }
-        // Control would blame a later change, which has left this job alone.
-        let is_newest = culprit.ordered().spec_revision == probation.revision;
-        let retry = culprit.blame(if is_newest { REGRESSION } else { UNSTABLE }, probation);
+        let retry = culprit.blame(REGRESSION, probation);
         vec![
             culprit.with_probation(Some(self.failed(culprit, probation, ProbationStage::Returned))),
             StateRecord::AttemptFailed { key: culprit.key.clone(), retry },
