@@ -115,7 +115,7 @@ pub use deployment::requirements::Dependencies;
 pub use deployment::restart::{
     ClusterRestart, Restart, RestartPhase, RestartScope, RestartStep, restart_step,
 };
-pub use deployment::rollout::probation::{FinishedUpdate, REGRESSION, UNSTABLE};
+pub use deployment::rollout::probation::{FinishedUpdate, OpenProbation, REGRESSION, UNSTABLE};
 pub use deployment::rollout::{
     CANARY_ANNOTATION, EarlierSpec, HaltCause, OnFailure, Rollout, RolloutPhase, RolloutStep, Wave,
     WaveClusters, rollout_step,

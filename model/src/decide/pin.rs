@@ -4,6 +4,7 @@ use super::{Decided, Decision, check, check::CheckResult, done, reason::other_up
 use crate::{
     Deployment, DeploymentSpec, Event, HaltCause, Name, PinAction, PinChange, PinRequest,
     Rejection, Revision, RolloutPhase, RolloutStep, SitePin, State,
+    deployment::pin::probation::return_to_ended_pin,
     limits::{PINNED_VERSIONS_MAX, PINS_MAX, REASON_MAX_BYTES},
     pin_step,
     rejection::Code,
@@ -221,7 +222,12 @@ impl Decision<'_> {
         let step = pin_step(&self.state, tenant, name, self.context.time).filter(|_| is_free);
         let Some((cluster, change)) = step else { return false };
         let is_lifted = change == PinChange::Lifted;
-        self.emit_pin(&(tenant.clone(), name.clone(), cluster), change);
+        let again = row.and_then(|row| return_to_ended_pin(&self.state, tenant, row));
+        let at = (tenant.clone(), name.clone(), cluster);
+        self.emit_pin(&at, change);
+        if let Some((.., failure)) = again {
+            self.emit_pin(&at, PinChange::Returned(failure));
+        }
         if is_lifted {
             let values = self.working_values(tenant, name);
             self.relabel(tenant, name, values, false);

@@ -115,7 +115,7 @@ impl Decision<'_> {
     /// Rolls back a finished update that has failed its probation, as a person would. What the earlier version needs may
     /// be gone by now, and then the other clusters keep the update.
     fn take_back(&mut self, tenant: &Name, name: &Name) -> bool {
-        let row = self.state.deployment(tenant, name).filter(|row| row.rollout.is_none());
+        let row = self.state.deployment(tenant, name).filter(|row| row.finished_update.is_some());
         let Some(row) = row else { return false };
         let step = rollout_step(&self.state, tenant, name, self.context.time);
         let Some((RolloutStep::TakeBack { reason }, earlier)) = step.zip(row.replaced_spec())

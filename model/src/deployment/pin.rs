@@ -6,8 +6,10 @@
 
 mod history;
 pub(crate) mod passwords;
+pub(crate) mod probation;
 mod renewal;
 
+pub(crate) use history::EndedPin;
 pub use history::PinnedPeriod;
 pub use renewal::pin_step;
 

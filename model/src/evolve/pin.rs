@@ -3,7 +3,7 @@
 use super::{StateWriter, restart::copy_entry};
 use crate::{
     Deployment, DeploymentSpec, Name, PinChange, PinnedPeriod, Revision, SitePin,
-    limits::PINNED_PERIODS_MAX, state::index::DeploymentClusterKey,
+    deployment::pin::EndedPin, limits::PINNED_PERIODS_MAX, state::index::DeploymentClusterKey,
 };
 
 impl StateWriter<'_> {
@@ -52,7 +52,12 @@ impl StateWriter<'_> {
                 self.leave_rollout(at, runs);
                 self.begin_period(at, revision, row.spec_at(runs).1);
             }
-            (PinChange::Ended, _) => self.end_pin(at),
+            (PinChange::Ended, pin) => {
+                self.end_pin(at);
+                if let Some(pin) = pin.filter(|pin| pin.is_lifted) {
+                    self.remember_pin(at, &row, pin);
+                }
+            }
             (_, None) => {}
         }
     }
@@ -83,6 +88,18 @@ impl StateWriter<'_> {
             row.pins.change(|sites| drop(sites.remove(cluster)));
         });
         self.end_period(at, self.context.revision);
+    }
+
+    fn remember_pin(&mut self, at: &DeploymentClusterKey, row: &Deployment, pin: SitePin) {
+        let (generation, spec) = row.spec_at(pin.revision);
+        let (spec, takes_back, reason) = (Box::new(spec.clone()), pin.takes_back, pin.reason);
+        let again = PinChange::Set { generation, spec, takes_back, reason };
+        let ended = Box::new(EndedPin { at: self.context.time, again });
+        self.change_part(at.clone(), |part| {
+            if let Some(last) = part.pinned_periods.last_mut() {
+                last.ended = Some(ended);
+            }
+        });
     }
 
     /// Gives a cluster the spec of a pin with a new revision. It keeps the values of its labels.
@@ -132,7 +149,8 @@ impl StateWriter<'_> {
                 }
                 last.until = Some(since);
             }
-            periods.push(PinnedPeriod { since, until: None, spec: spec.clone() });
+            periods.iter_mut().for_each(|period| period.ended = None);
+            periods.push(PinnedPeriod { since, until: None, spec: spec.clone(), ended: None });
             periods.drain(..periods.len().saturating_sub(PINNED_PERIODS_MAX));
         });
     }

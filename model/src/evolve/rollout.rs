@@ -25,11 +25,11 @@ impl StateWriter<'_> {
         row: &mut Deployment,
         may_return: bool,
     ) {
-        let name = &before.meta.name;
+        row.finished_update.0 = self.state.continued_update((tenant, before), &row.spec);
         if row.has_approvals() {
             self.unbegin_restart(tenant, before);
         }
-        let parts = targeted(self.state, tenant, name);
+        let parts = targeted(self.state, tenant, &before.meta.name);
         let stable = self.state.stable_before((tenant, before), &row.spec);
         let is_stable = if self.is_before(17) {
             replay::v16::is_stable(before.spec_at(stable).1, &row.spec)
@@ -256,7 +256,7 @@ impl StateWriter<'_> {
         self.change_parts((tenant, name), changes);
         // A correction may still follow an automatic rollback.
         let keeps_canary = row.canary.is_some() && row.spec.runs_like(row.stable_spec());
-        let finished = row.finishing_update(self.context.time).filter(|_| !self.is_before(18));
+        let finished = self.state.finishing_update((tenant, row), self.context.time);
         self.change_deployment(tenant, name, |row| {
             (row.rollout, row.finished_update.0) = (Added::default(), finished);
             row.canary.take_if(|_| !keeps_canary);

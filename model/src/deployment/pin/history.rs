@@ -1,6 +1,7 @@
 //! The specs that one cluster has run. With pins they differ from the generations of its deployment.
 
-use crate::{Deployment, DeploymentCluster, DeploymentSpec, Name, Revision};
+use super::PinChange;
+use crate::{Deployment, DeploymentCluster, DeploymentSpec, Name, Revision, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -11,6 +12,16 @@ pub struct PinnedPeriod {
     /// `None` while it lasts.
     pub(crate) until: Option<Revision>,
     pub(crate) spec: DeploymentSpec,
+    /// Only the last period has it.
+    pub(crate) ended: Option<Box<EndedPin>>,
+}
+
+/// A lifted pin whose cluster has run the update, which may still fail its probation there.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct EndedPin {
+    pub(crate) at: Timestamp,
+    /// The change that sets it again.
+    pub(crate) again: PinChange,
 }
 
 impl Deployment {

@@ -2,7 +2,7 @@
 //!
 //! Each renewal needs a workload revision, so a command has at most one. The first cluster tries it for the others.
 
-use super::{PinChange, PinRenewal, SitePin};
+use super::{PinChange, PinRenewal, SitePin, probation::return_to_ended_pin};
 use crate::{
     Deployment, DeploymentCluster, DeploymentSpec, DeploymentState, Maintenance, Name, Revision,
     RolloutPhase, State, Timestamp,
@@ -31,9 +31,13 @@ pub fn pin_step(
     name: &Name,
     now: Timestamp,
 ) -> Option<(Name, PinChange)> {
-    let row = state.deployment(tenant, name).filter(|row| !row.pins.is_empty())?;
+    let row = state.deployment(tenant, name)?;
     if row.meta.deletion.is_some() || state.is_in_steps(tenant, name) {
         return None;
+    }
+    let again = return_to_ended_pin(state, tenant, row);
+    if again.is_some() || row.pins.is_empty() {
+        return again.map(|(cluster, change, _)| (cluster, change));
     }
     let mut pins = row.pins.sites.iter();
     if let Some((cluster, _)) = pins.find(|(cluster, pin)| !state.has_cluster(tenant, cluster, pin))

@@ -3,13 +3,16 @@
 //! Hosts judge the probation and fall back by themselves. The first such failure halts the rollout. The other sites return
 //! only if the earlier version has done better on a tenth of the updated ones, also soon after the rollout has finished.
 
-use super::{Rollout, RolloutPhase, RolloutStep, evidence::has_update};
+use super::{Rollout, RolloutPhase, RolloutStep};
 use crate::{
-    Deployment, DeploymentSpec, HaltCause, JobError, Name, OnFailure, Revision, State, Timestamp,
-    limits::PROBATION_MS, without_retry_note,
+    Deployment, DeploymentCluster, DeploymentSpec, DriverKind, HaltCause, JobError, Name,
+    OnFailure, Revision, State, Timestamp, limits::PROBATION_MS, without_retry_note,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// The reason of a job that has failed its probation, perhaps not because of the update.
 pub const UNSTABLE: &str = "UNSTABLE";
@@ -19,12 +22,21 @@ pub const REGRESSION: &str = "REGRESSION";
 /// The last update whose rollout has finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FinishedUpdate {
-    /// Its workload revision.
-    pub revision: Revision,
     /// The generation that it has replaced.
     pub replaced: u64,
     /// The end of its rollout.
     pub at: Timestamp,
+    /// Whether a password has changed since, which that generation lacks.
+    pub has_later_password: bool,
+}
+
+/// The rest of an update's probation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OpenProbation {
+    /// Its time on the last sites, in ms.
+    pub left_ms: u64,
+    /// Whether hosts return by themselves. They do not for a chart, or after a migration.
+    pub falls_back: bool,
 }
 
 impl Rollout {
@@ -36,52 +48,90 @@ impl Rollout {
 }
 
 impl Deployment {
-    /// The record of its rollout, if that finishes now and brings another version or other settings.
-    pub(crate) fn finishing_update(&self, at: Timestamp) -> Option<FinishedUpdate> {
-        // The failures that an operator has seen must not take the update back afterwards.
-        let rollout = self.rollout.as_ref().filter(|rollout| rollout.excused.is_empty())?;
-        let (replaced, _) = self.spec_at(rollout.overtaken.unwrap_or(rollout.stable));
-        let revision = self.workload_revision;
-        self.rolls_forward().then_some(FinishedUpdate { revision, replaced, at })
-    }
-
-    /// Its newest update, if that has finished less than `span_ms` ago.
-    fn finished_within(&self, span_ms: u64, now: Timestamp) -> Option<FinishedUpdate> {
-        self.finished_update.0.filter(|update| {
-            update.revision == self.workload_revision && now < update.at.plus_ms(span_ms)
-        })
+    /// Whether its newest update has finished less than `span_ms` ago.
+    fn has_finished_within(&self, span_ms: u64, now: Timestamp) -> bool {
+        self.finished_update.is_some_and(|update| now < update.at.plus_ms(span_ms))
     }
 
     /// The spec before its newest update.
     pub(crate) fn replaced_spec(&self) -> Option<&DeploymentSpec> {
-        if self.rollout.is_some() {
-            return Some(self.stable_spec());
-        }
-        let replaced = self.finished_update.0?.replaced;
-        let earlier = self.revisions.iter().find(|earlier| earlier.generation >= replaced)?;
+        let Some(update) = self.finished_update.0 else {
+            return self.rollout.is_some().then(|| self.stable_spec());
+        };
+        let earlier = self.revisions.iter().find(|past| past.generation >= update.replaced)?;
         Some(&earlier.spec).filter(|spec| !spec.runs_like(&self.spec))
+    }
+
+    /// The workload revisions of its present version and settings. A restart or a secret adds one.
+    fn revisions_of_version(&self) -> BTreeSet<Revision> {
+        let alike = self.unpinned_specs().filter(|(.., spec)| spec.runs_like(&self.spec));
+        alike.map(|(revision, ..)| revision).collect()
     }
 }
 
 impl State {
+    /// The finished update of a deployment once it has the `next` spec.
+    pub(crate) fn continued_update(
+        &self,
+        (tenant, row): (&Name, &Deployment),
+        next: &DeploymentSpec,
+    ) -> Option<FinishedUpdate> {
+        let mut update = row.finished_update.0?;
+        update.has_later_password |= !row.spec.runs_like(next);
+        self.has_same_programs(tenant, [&row.spec, next], None).then_some(update)
+    }
+
+    /// The finished update of a deployment once its rollout ends `at` this time.
+    pub(crate) fn finishing_update(
+        &self,
+        (tenant, row): (&Name, &Deployment),
+        at: Timestamp,
+    ) -> Option<FinishedUpdate> {
+        // The failures that an operator has seen must not take the update back afterwards.
+        let rollout = row.rollout.as_deref().filter(|rollout| rollout.excused.is_empty())?;
+        let mut has_later_password = false;
+        for revision in rollout.overtaken.0.into_iter().chain([rollout.stable]) {
+            let (replaced, spec) = row.spec_at(revision);
+            if !self.is_before(18) && !self.has_same_programs(tenant, [spec, &row.spec], None) {
+                let update = FinishedUpdate { replaced, at, has_later_password };
+                return row.rolls_forward().then_some(update);
+            }
+            has_later_password |= !spec.runs_like(&row.spec);
+        }
+        row.finished_update.0
+    }
+
     /// The trouble of a cluster on which the newest update has failed its probation. Its job may run between its crashes.
     pub fn probation_failure(&self, tenant: &Name, row: &Deployment) -> Option<String> {
         let (cluster, failure) = failed_probations(self, tenant, row).pop_first()?;
         Some(describe(cluster, failure.0, failure.1))
     }
 
-    /// The time for which the last sites of a finished update are still on probation, in ms.
-    pub fn probation_left_ms(
+    /// The probation of a finished update, or that of a cluster which has just left its pin.
+    pub fn open_probation(
         &self,
-        tenant: &Name,
-        row: &Deployment,
+        (tenant, row): (&Name, &Deployment),
+        unpinned: Option<&Name>,
         now: Timestamp,
-    ) -> Option<u64> {
-        let update = row.finished_within(PROBATION_MS, now)?;
-        let mut workloads = self.workloads_of(tenant, &row.meta.name, update.revision);
-        workloads
-            .any(|(_, workload)| workload.driver != crate::DriverKind::Helm)
-            .then(|| update.at.plus_ms(PROBATION_MS).since_ms(now))
+    ) -> Option<OpenProbation> {
+        let (since, earlier) = if let Some(cluster) = unpinned {
+            let period = self.target(tenant, row, cluster)?.pinned_periods.last()?;
+            let is_lifted = row.pins.sites.get(cluster).is_some_and(|pin| pin.is_lifted);
+            (if is_lifted { now } else { period.ended.as_ref()?.at }, &period.spec)
+        } else {
+            (row.finished_update.0?.at, row.replaced_spec()?)
+        };
+        let ends_at = since.plus_ms(PROBATION_MS);
+        if ends_at <= now
+            || row.rolled_back_revisions().is_some()
+            || self.has_same_programs(tenant, [earlier, &row.spec], None)
+        {
+            return None;
+        }
+        let mut workloads = self.workloads_of(tenant, &row.meta.name, row.workload_revision);
+        let falls_back = workloads.all(|(_, workload)| workload.driver != DriverKind::Helm)
+            && !may_have_migrated(self, tenant, earlier, &row.spec);
+        Some(OpenProbation { left_ms: ends_at.since_ms(now), falls_back })
     }
 }
 
@@ -95,21 +145,20 @@ pub(crate) fn failed_probations<'a>(
     if state.is_before(18) {
         return failed;
     }
+    // A restart in the middle of an update must not hide its failures. After it, they must not hold up a changed secret.
+    let revisions = LazyCell::new(|| {
+        if row.rolls_forward() {
+            row.revisions_of_version()
+        } else {
+            [row.workload_revision].into()
+        }
+    });
     for (key, job) in state.jobs_with_errors(tenant, &row.meta.name, None) {
-        let errors = job.placements.iter().filter_map(|copy| {
-            let (order, current) = (&copy.scheduled, copy.current.as_ref()?);
-            let is_of_update = order.active
-                && order.workload.spec_revision == row.workload_revision
-                && current.order == order.revision;
-            current.error.as_deref().filter(|_| is_of_update)
-        });
-        for error in errors.filter(|error| [UNSTABLE, REGRESSION].contains(&error.reason.as_str()))
-        {
-            let at = (tenant.clone(), key.deployment.clone(), key.cluster.clone());
-            let part = state.deployment_clusters.get(&at);
-            if part.is_some_and(|part| has_update(row, part))
-                && (error.reason == REGRESSION || !failed.contains_key(&key.cluster))
-            {
+        let Some(part) = state.target(tenant, row, &key.cluster) else { continue };
+        let runs = row.revision_on(part);
+        let errors = job.placements.iter().filter_map(|copy| copy.failed_probation(runs));
+        for error in errors.filter(|_| revisions.contains(&runs)) {
+            if error.reason == REGRESSION || !failed.contains_key(&key.cluster) {
                 failed.insert(&key.cluster, (&key.application, error));
             }
         }
@@ -117,7 +166,20 @@ pub(crate) fn failed_probations<'a>(
     failed
 }
 
-fn describe(cluster: &Name, application: &Name, error: &JobError) -> String {
+impl crate::Placement {
+    /// Its error, if it has failed its probation under the order of this spec revision.
+    pub(crate) fn failed_probation(&self, revision: Revision) -> Option<&JobError> {
+        let (order, current) = (&self.scheduled, self.current.as_ref()?);
+        current.error.as_deref().filter(|error| {
+            order.active
+                && order.workload.spec_revision == revision
+                && current.order == order.revision
+                && [UNSTABLE, REGRESSION].contains(&error.reason.as_str())
+        })
+    }
+}
+
+pub(crate) fn describe(cluster: &Name, application: &Name, error: &JobError) -> String {
     format!("cluster {cluster}: app {application}: {}", without_retry_note(&error.text))
 }
 
@@ -130,11 +192,12 @@ pub(super) fn step(
 ) -> Option<RolloutStep> {
     let rollout = row.rollout.as_deref();
     let is_paused = rollout.is_some_and(|rollout| rollout.phase == RolloutPhase::Paused);
+    // After the last crash, the earlier version may need as long again to do better.
+    let is_recent = row.has_finished_within(2 * PROBATION_MS, now);
     let is_open = match rollout {
         Some(rollout) if is_paused => rollout.has_failed(),
         Some(rollout) => rollout.phase != RolloutPhase::Held,
-        // After the last crash, the earlier version may need as long again to do better.
-        None => row.finished_within(2 * PROBATION_MS, now).is_some(),
+        None => is_recent,
     };
     if !is_open || row.meta.deletion.is_some() || *row.spec.stopped {
         return None;
@@ -148,10 +211,23 @@ pub(super) fn step(
         let (application, error) = failed.get(cluster)?;
         Some(describe(cluster, application, error))
     };
-    let regressed = failed.iter().filter(|(_, (_, error))| error.reason == REGRESSION);
+    // The job may be on probation for an earlier update than the one that would be taken back.
+    let is_changed = |application: &Name| {
+        row.replaced_spec().is_some_and(|earlier| {
+            !state.has_same_programs(tenant, [earlier, &row.spec], Some(application))
+        })
+    };
+    let blamed = BTreeSet::from_iter(failed.values().map(|(application, _)| *application));
+    let blamed = BTreeSet::from_iter(blamed.into_iter().filter(|name| is_changed(name)));
+    let regressed = failed.iter().filter(|(_, (application, error))| {
+        error.reason == REGRESSION && blamed.contains(application)
+    });
     let regressed = Vec::from_iter(regressed.map(|(cluster, _)| *cluster));
+    let revisions = row.revisions_of_version();
+    let has_version =
+        |part: &DeploymentCluster| part.targeted && revisions.contains(&row.revision_on(part));
     let parts = state.deployment_clusters_of(tenant, &row.meta.name);
-    let mut updated = parts.filter(|(_, part)| has_update(row, part));
+    let mut updated = parts.filter(|(_, part)| has_version(part));
     let first = regressed
         .first()
         .copied()
@@ -165,6 +241,10 @@ pub(super) fn step(
     let halt = Some(HaltCause::Failure(Some(cluster.clone()))).into();
     match rollout {
         None => Some(RolloutStep::TakeBack { reason }),
+        // The rollout brings only a restart or a secret. It is halted if the update cannot be taken back.
+        Some(rollout) if is_recent && !row.pins.sites.contains_key(cluster) => {
+            (!rollout.reason.starts_with(&reason)).then_some(RolloutStep::TakeBack { reason })
+        }
         // The failure may leave the rollout paused, as after a restore of the control plane.
         Some(rollout) => (rollout.reason != reason).then_some(RolloutStep::Fail { reason, halt }),
     }
@@ -172,18 +252,24 @@ pub(super) fn step(
 
 /// Whether sites that run the update well may return.
 fn may_return(state: &State, tenant: &Name, row: &Deployment) -> bool {
-    let earlier = row.replaced_spec().and_then(|spec| state.package_of(tenant, spec));
-    let Some((earlier, newer)) = earlier.zip(state.package_of(tenant, &row.spec)) else {
-        return false;
-    };
-    let has_migrated = newer.applications.iter().any(|new| {
-        !new.process.migrations.is_empty()
-            && earlier
-                .applications
-                .iter()
-                .all(|old| old.name != new.name || old.version != new.version)
-    });
     *row.spec.strategy.on_failure == OnFailure::Rollback
-        && !has_migrated
+        && row.replaced_spec().is_some_and(|old| !may_have_migrated(state, tenant, old, &row.spec))
+        && row.finished_update.is_none_or(|update| !update.has_later_password)
         && !state.has_newer_jobs(tenant, &row.meta.name, None)
+}
+
+fn may_have_migrated(
+    state: &State,
+    tenant: &Name,
+    earlier: &DeploymentSpec,
+    newer: &DeploymentSpec,
+) -> bool {
+    let packages = state.package_of(tenant, earlier).zip(state.package_of(tenant, newer));
+    packages.is_none_or(|(earlier, newer)| {
+        newer.applications.iter().any(|new| {
+            let mut before = earlier.applications.iter();
+            !new.process.migrations.is_empty()
+                && before.all(|old| old.name != new.name || old.version != new.version)
+        })
+    })
 }
