@@ -11,6 +11,7 @@ mod outdated;
 mod passwords;
 mod pins;
 mod plans;
+mod probation;
 mod recurring;
 mod reservations;
 mod rollback;

@@ -1,6 +1,7 @@
 //! Whether a change of a deployment has taken effect. Waits, Git sources and the console all use this answer.
 
 mod pins;
+mod probation;
 mod replaced;
 mod windows;
 
@@ -83,7 +84,7 @@ impl FleetView<'_> {
             verdict.text = format!("{}; {note}", verdict.text);
         }
         if verdict.state() == Done {
-            progress.probation = self.probation_note(row);
+            progress.probation = self.probation_note(row, change);
             if let Some(failed) = self.of_probation(row).filter(|_| is_update) {
                 (verdict, progress.probation, progress.done) = (failed, None, false);
             }
@@ -91,22 +92,6 @@ impl FleetView<'_> {
         // A script that reads only `done` must not take the rollback for its update.
         let done = progress.done && !(is_update && row.undone_failure().is_some());
         v1::DeploymentProgress { verdict: Some(verdict), done, ..progress }
-    }
-
-    /// The verdict on an update that runs between its crashes.
-    fn of_probation(self, row: &Deployment) -> Option<Verdict> {
-        let trouble = for_people(&self.state.probation_failure(self.tenant, row)?);
-        let text = format!("the update of deployment {} failed on {trouble}", row.meta.name);
-        Some(verdict(Failed, Reason::JobFailed, text))
-    }
-
-    /// Says that a finished update is not final yet.
-    fn probation_note(self, row: &Deployment) -> Option<String> {
-        let minutes = self.state.probation_left_ms(self.tenant, row, self.now)?.div_ceil(60_000);
-        Some(format!(
-            "the update of {} stays on probation for {minutes} min: a site where it keeps crashing returns to the earlier version",
-            row.meta.name
-        ))
     }
 
     /// The state of the move that keeps a job on a host that has left its cluster.

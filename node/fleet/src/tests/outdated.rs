@@ -4,7 +4,7 @@ use super::*;
 use api::v1::{Health, VerdictState};
 use model::{FEATURE_LEVEL_MIN, NodeId};
 
-fn connect(fleet: &mut Fleet, number: u8, level: u32) {
+pub(super) fn connect(fleet: &mut Fleet, number: u8, level: u32) {
     let mut profile = Box::new(profile());
     profile.agent.feature_level = level;
     let (tenant, host, node) = (name("acme"), name(&format!("h{number:02}")), NodeId(1));

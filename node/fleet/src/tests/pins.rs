@@ -45,7 +45,7 @@ impl Sites {
     }
 
     /// Version 3 runs, and `c01` has been rolled back to 2.
-    fn with_pin() -> Self {
+    pub(super) fn with_pin() -> Self {
         let mut sites = Self::running();
         sites.update_to("3");
         sites.pin(&request("c01", true)).unwrap();
@@ -54,7 +54,7 @@ impl Sites {
     }
 
     /// The version and the password of each process, as in `2/0 3/0 3/0`.
-    fn versions_and_passwords(&self) -> String {
+    pub(super) fn versions_and_passwords(&self) -> String {
         let all = self.processes.values();
         let all = all.map(|process| format!("{}/{}", process.workload.version, process.password));
         Vec::from_iter(all).join(" ")

@@ -94,6 +94,15 @@ impl Sites {
         true
     }
 
+    /// Lets the first job return to an earlier workload, which does better.
+    pub(in crate::tests) fn fall_back_to(&mut self, earlier: &Workload) {
+        let (key, _) = self.processes.pop_first().unwrap();
+        let copy = self.fleet.state.jobs.get(&key).unwrap().placements.last().unwrap().clone();
+        let (reason, text) = (model::REGRESSION.to_owned(), "crashed 3 times".to_owned());
+        let error = JobError { reason, text, retryable: false, attempt: 3 };
+        self.report(&key, &copy, (Phase::Failed, earlier), Some(error));
+    }
+
     /// Lets the first job report that it runs between the crashes of a failed probation.
     pub(in crate::tests) fn keep_crashing(&mut self) {
         let key = self.processes.keys().next().unwrap().clone();
