@@ -577,6 +577,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn followed_secret_is_masked_across_two_writes() {
+        let folder = Folder::new(1_000, 1_000, Vec::new());
+        let mask = identity::Mask::of(&[identity::Secret::new(b"open-sesame".to_vec())]);
+        let masks = crate::logs::masked::StreamMasks::by(mask);
+        let search = Search { masks, ..Search::default() };
+        let selection = LogSelection { follow: true, ..all() };
+        let mut lines = LineReader::search(&folder, &selection, &search).await.unwrap();
+        let mut sieve = Sieve::new(&search);
+        for (stream, text, shown) in [
+            (Stdout, "is open-", "is "),
+            (Stderr, "other\n", "other\n"),
+            (Stdout, "sesame\n", "***\n"),
+        ] {
+            folder.write(stream, text, 1);
+            assert_eq!(folder.sieved(&mut lines, &mut sieve).await.0, shown);
+        }
+    }
+
+    #[tokio::test]
     async fn newest_line_is_found_however_long_it_is() {
         let folder = Folder::new(1 << 20, 64 << 10, Vec::new());
         let long = "x".repeat(300_000) + "\n";

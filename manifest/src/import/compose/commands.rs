@@ -127,6 +127,14 @@ impl Application<'_> {
         // Beyond the limit, the application is rejected for the number of its variables.
         let variable = (1..=ENV_MAX).map(name).find(is_free).unwrap_or_else(|| name(0));
         self.add_secret(&variable, text.into(), json!({}), at);
+        // A host masks values, and cannot tell which words of a script are passwords.
+        let known = &self.context.known;
+        let inside = known.distinctive.iter().chain(&known.parts).map(String::as_str);
+        let inside = inside.filter(|own| !own.is_empty() && *own != text && text.contains(*own));
+        let inside = Vec::from_iter(BTreeSet::from_iter(inside)).join("\n");
+        if !inside.is_empty() {
+            self.add_secret(&format!("{variable}_MASK"), inside.into_bytes(), json!({}), at);
+        }
         variable
     }
 

@@ -19,6 +19,7 @@ const TELL: &str = r#"cat >bin/tell <<'END'
 for word in "$@"; do echo "${word#*=}"; done
 env
 for file in /conf/* /run/secrets/*; do [ -f "$file" ] && cat "$file" && echo; done
+printf 'halves %.4s' "$B"; sleep 1; echo "${B#????}"
 echo "printed for $LOGIN"
 [ -z "$FAIL" ] || exit 1
 trap exit TERM
@@ -121,6 +122,7 @@ fn viewer_finds_no_planted_secret() {
     assert_answered(&answers, ["Logs/ReadLines", "acme"], "printed for shop");
     assert_answered(&answers, ["Logs/ListLastLines", "acme"], "B=***");
     assert_answered(&answers, ["Events/List", "acme"], "command run on h1: echo");
+    assert_answered(&answers, ["Logs/ReadLines", "acme"], "halves ***\"");
     assert_absent(&answers, SECRET, true);
     assert_absent(&answers, SHORT, false);
     let finds = |reader: &Reader, text: &str| reader.search(text).contains("\"job\"");

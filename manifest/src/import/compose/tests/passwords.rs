@@ -58,6 +58,7 @@ fn checks_and_migrations_get_their_passwords() {
     let command = json!(["/bin/sh", "-c", "eval \"$PASSWORD_OF_CHECK_1\""]);
     assert_eq!(filled(&script)["readinessProbe"]["exec"]["command"], command);
     assert_eq!(script.translation().secrets[0].value, b"ping -pSup3r-S3cret || exit 1");
+    assert_eq!(script.translation().secrets[1].value, PASSWORD.as_bytes(), "for the mask");
 }
 
 #[test]
