@@ -24,6 +24,7 @@ mod last_host;
 mod lookup;
 mod losses;
 mod manifests;
+mod passwords;
 pub(crate) mod people;
 pub(crate) mod required;
 mod restart;

@@ -2,6 +2,10 @@
 //!
 //! Each becomes a value of the deployment's secret. The variable of an argument belongs to the package, as the argument does.
 
+mod manifests;
+
+pub use manifests::hide_in_change;
+
 use super::{Source, invalid};
 use crate::{
     import::compose::{Secret, passwords},
@@ -41,44 +45,20 @@ pub fn hide(
 ) -> Result<(), Rejection> {
     let mut hider = Hider { application: request.app.clone(), store };
     hider.parameters(&mut request.parameters, declared);
-    for (name, value) in &mut request.env {
-        if let Some(Value::Literal(text)) = &value.value
-            && passwords::is_variable(name, text)
-            && let Some(hidden) = hider.variable(name, text)
-        {
-            value.value = Some(hidden);
-        }
-    }
+    hider.variables(&mut request.env, true);
     let Some(settings) = &mut request.settings else { return Ok(()) };
     if settings.command.as_deref().is_some_and(passwords::is_in) {
         return Err(visible("command", "the program", "pass it in an argument, after --"));
     }
     let program = settings.command.as_deref().unwrap_or_default();
     hider.words("COMMAND", program, &mut settings.args, &mut request.env);
-    for (field, probe) in [
-        ("STARTUP", &mut settings.startup_probe),
-        ("CHECK", &mut settings.readiness_probe),
-        ("LIVENESS", &mut settings.liveness_probe),
-        ("IDLE", &mut settings.idle_probe),
-    ] {
-        match probe.as_mut().and_then(|probe| probe.check.as_mut()) {
-            Some(Check::Exec(exec)) if !exec.command.is_empty() => {
-                if passwords::is_in(&exec.command[0]) {
-                    return Err(visible(
-                        "settings",
-                        "the program of a probe",
-                        "pass it in an argument",
-                    ));
-                }
-                let (program, words) = exec.command.split_at_mut(1);
-                hider.words(field, &program[0], words, &mut request.env);
-            }
-            Some(Check::HttpGet(get)) if passwords::is_in(&get.path) => {
-                return Err(visible("settings", "the path of a probe", "check with a command"));
-            }
-            _ => {}
-        }
-    }
+    let probes = [
+        &mut settings.startup_probe,
+        &mut settings.readiness_probe,
+        &mut settings.liveness_probe,
+        &mut settings.idle_probe,
+    ];
+    hider.probes("settings", probes, &mut request.env)?;
     if let Some((path, _)) =
         settings.set.iter().find(|own| has_own_text(own.1) && is_value(own.0, own.1))
     {
@@ -239,6 +219,50 @@ impl Hider<'_> {
             value: value.into(),
         });
         v1::SecretRef { name, key, ..Default::default() }
+    }
+
+    /// `may_join`: the variables may have placeholders beside their secrets.
+    fn variables(&mut self, env: &mut BTreeMap<String, v1::Value>, may_join: bool) {
+        for (name, value) in env {
+            if let Some(Value::Literal(text)) = &value.value
+                && passwords::is_variable(name, text)
+                && (may_join || !text.contains("${"))
+                // A chart needs a number, such as that of `tokenLength`, with its type.
+                && (text.parse::<u8>().is_err() || name.to_ascii_lowercase().ends_with("password"))
+                && let Some(hidden) = self.variable(name, text)
+            {
+                value.value = Some(hidden);
+            }
+        }
+    }
+
+    /// Takes the startup, readiness, liveness and idle probe.
+    fn probes(
+        &mut self,
+        at: &str,
+        probes: [&mut Option<v1::Probe>; 4],
+        env: &mut BTreeMap<String, v1::Value>,
+    ) -> Result<(), Rejection> {
+        for (field, probe) in ["STARTUP", "CHECK", "LIVENESS", "IDLE"].into_iter().zip(probes) {
+            match probe.as_mut().and_then(|probe| probe.check.as_mut()) {
+                Some(Check::Exec(exec)) if !exec.command.is_empty() => {
+                    let (program, words) = exec.command.split_at_mut(1);
+                    if passwords::is_in(&program[0]) {
+                        return Err(visible(
+                            at,
+                            "the program of a probe",
+                            "pass it in an argument",
+                        ));
+                    }
+                    self.words(field, &program[0], words, env);
+                }
+                Some(Check::HttpGet(get)) if passwords::is_in(&get.path) => {
+                    return Err(visible(at, "the path of a probe", "check with a command"));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// `None` if it has only placeholders, or is invalid.

@@ -1,7 +1,8 @@
 //! `Apply.ApplyManifests`: reads the manifests, checks access, finds their images, and collects all errors.
 
 use super::{
-    ChangeApplier, Plan, consent::Consent, dry_run::DryRun, secrets::set_command, versions,
+    ChangeApplier, Plan, consent::Consent, dry_run::DryRun, passwords, secrets::set_command,
+    versions,
 };
 use api::{
     json::Schema,
@@ -214,7 +215,14 @@ impl Manifests {
             }
             _ => entry.document.patch((schema, trial.so_far()), &self.tenant, present.as_ref()),
         };
-        change.map_err(Failure::Invalid)
+        let mut change = change.map_err(Failure::Invalid)?;
+        passwords::hide(schema, trial, (target, present.as_ref()), &mut change).map_err(
+            |status| {
+                one(rejection_of(status)
+                    .unwrap_or_else(|other| Code::Conflict.reject(other.message())))
+            },
+        )?;
+        Ok(change)
     }
 
     pub(super) fn add(

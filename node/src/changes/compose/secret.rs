@@ -128,6 +128,12 @@ impl ProjectSecret {
         (name, key)
     }
 
+    /// Whether a state has all its values.
+    pub(in crate::changes) fn is_in(&self, state: &State) -> bool {
+        let stored = state.secret(&self.tenant, &self.name);
+        self.values.keys().all(|key| stored.is_some_and(|secret| secret.values.contains_key(key)))
+    }
+
     /// The bytes of its values.
     pub(in crate::changes) fn size(&self) -> usize {
         self.values.values().map(Vec::len).sum()
@@ -155,6 +161,8 @@ impl ProjectSecret {
             return Err(rejected(Rejection { code: INVALID_OPTION.to_owned(), ..rejection }));
         }
         let (context, outdated) = (trial.context.clone(), RefCell::new(Vec::new()));
+        // The guard of the first change in a batch covers the others.
+        let is_repeated = trial.state().secret(tenant, name) != state.secret(tenant, name);
         let command = |removes: bool| {
             let mut command = command_on(&state, (tenant, name), |mut secret, newest| {
                 for (key, value) in &self.values {
@@ -167,6 +175,7 @@ impl ProjectSecret {
             })?;
             if let Command::ApplyObject { draft, .. } = &mut command {
                 draft.annotations.insert(ANNOTATION.to_owned(), self.deployment.to_string());
+                draft.if_revision.take_if(|_| is_repeated);
             }
             Ok::<_, Status>(command)
         };
@@ -247,7 +256,8 @@ impl ProjectSecret {
                     && state.releases.get(&release).is_none()
             });
         let of_specs = specs.into_iter().flat_map(values_of_spec);
-        let mut kept = self.keys(of_specs.chain(needed.into_iter().flat_map(values_of_package)));
+        let mut kept = self.keys(of_specs);
+        kept.extend(needed.into_iter().flat_map(|package| self.keys_of(package)));
         // The spec with the passwords of flags comes after the secret.
         kept.extend(self.values.keys().map(String::as_str));
         let fits = |keys: &BTreeSet<&str>| {
@@ -264,11 +274,19 @@ impl ProjectSecret {
         spare.sort_by_key(|package| std::cmp::Reverse(package.meta.uid));
         let mut outdated = Vec::new();
         for package in spare {
-            let more = &kept | &self.keys(values_of_package(package));
+            let more = &kept | &self.keys_of(package);
             if fits(&more) { kept = more } else { outdated.push(package.version.clone()) }
         }
         secret.values.retain(|key, _| kept.contains(key.as_str()));
         Ok(outdated)
+    }
+
+    fn keys_of<'a>(&self, package: &'a Package) -> BTreeSet<&'a str> {
+        let of_charts =
+            package.applications.iter().flat_map(|own| own.process.chart.secrets.values());
+        let mut keys = self.keys(values_of_package(package));
+        keys.extend(of_charts.filter(|own| own.name == self.name).map(|own| own.key.as_str()));
+        keys
     }
 
     fn keys<'a>(&self, values: impl Iterator<Item = &'a Value>) -> BTreeSet<&'a str> {

@@ -47,6 +47,21 @@ configs:
   settings: {content: "password=${CONFIG_PASSWORD}"}
 "#;
 
+const MANIFESTS: &str = "
+apiVersion: muster/v1
+kind: Package
+metadata: {name: written}
+spec:
+  version: '1'
+  applications:
+  - {name: app, image: 'box:1', args: [tell, --requirepass, mxsecret-argument], env: {DB_PASSWORD: mxsecret-package}}
+---
+apiVersion: muster/v1
+kind: Deployment
+metadata: {name: written}
+spec: {package: written, version: '1', targets: {clusters: [north]}, overrides: {app: {env: {API_TOKEN: mxsecret-override}}}}
+";
+
 const FILES: [(&str, &str); 5] = [
     ("compose.yaml", COMPOSE),
     (
@@ -83,6 +98,10 @@ fn plant(cluster: &Cluster) {
     ));
     admin(&format!("deploy box:1 --name crash {stored} -e FAIL=1 -y -- tell"));
     admin(&format!("run box:1 --name once {stored} --detach -- tell"));
+    let manifests = cluster.root().join("written.yaml");
+    fs::write(&manifests, MANIFESTS).unwrap();
+    admin(&format!("apply -f {} -y", manifests.display()));
+    await_printed(cluster, "written", &["-package", "-argument", "-override"]);
     let ends =
         ["-entry", "-command", "-literal", "-address", "-file", "-second", "-config", "KeyLine"];
     await_printed(cluster, "shop", &ends);

@@ -84,3 +84,27 @@ fn password_of_a_temporary_task_is_rejected() {
     assert!(check("-phunter2").unwrap_err().message.contains("argument 1"));
     assert!(check("--password=${env.PASSWORD}").is_ok());
 }
+
+#[tokio::test]
+async fn passwords_of_manifests_are_secrets_and_apply_again_unchanged() {
+    let node = start().await;
+    let text = format!(
+        "{{apiVersion: muster/v1, kind: Package, metadata: {{name: shop}}, spec: {{version: '1', applications: [
+  {{name: db, image: '{}', command: [serve, --password, word-Pw], args: [-v], env: {{TOKEN: own-Pw}}}}]}}}}
+---
+{{apiVersion: muster/v1, kind: Deployment, metadata: {{name: shop}}, spec: {{package: shop, version: '1',
+  targets: {{clusters: [north]}}, overrides: {{db: {{env: {{DB_PASSWORD: site-Pw}}}}}}}}}}",
+        digest(1)
+    );
+    let files = vec![v1::ManifestFile { name: "shop.yaml".into(), text }];
+    let request = v1::ApplyManifestsRequest { tenant: "acme".into(), files, ..Default::default() };
+    let mut client = v1::apply_client::ApplyClient::new(node.client(Some(operator("ann"))));
+    let first = Box::pin(client.apply_manifests(request.clone())).await.unwrap().into_inner();
+    assert_eq!(secrets(&node), ["word-Pw", "own-Pw", "site-Pw"]);
+    let db = applications(&node).remove("db").unwrap();
+    assert_eq!(db.process.args, ["${env.PASSWORD_OF_COMMAND_1}", "-v"]);
+    assert!(!format!("{first:?} {db:?}").contains("-Pw"), "{first:?}");
+    let again = Box::pin(client.apply_manifests(request)).await.unwrap().into_inner();
+    let is_same = |outcome: &v1::Outcome| !outcome.changed && outcome.changes.is_empty();
+    assert!(again.outcomes.len() == 2 && again.outcomes.iter().all(is_same), "{again:?}");
+}
