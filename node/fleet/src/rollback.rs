@@ -48,7 +48,8 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
         asked.with_data.then(|| data::DataPlan::of(state, &tenant, found, None, target.spec));
     let restore = plan.map(|plan| plan.command(&tenant, &name)).transpose()?;
     // A rollback that has failed on the later version's data gets a second attempt with its own.
-    let has_failed = found.rollout.as_ref().is_some_and(|rollout| rollout.has_failed());
+    let has_failed = found.rollout.as_ref().is_some_and(|rollout| rollout.has_failed())
+        && target::before_update(found).is_some();
     let resume = (has_failed && *spec == found.spec).then(|| Command::PauseRollout {
         tenant: tenant.clone(),
         deployment: name.clone(),

@@ -154,6 +154,9 @@ pub(super) fn migration_warning(
     only: Option<&Name>,
     [present, target]: [&DeploymentSpec; 2],
 ) -> Option<v1::Warning> {
+    if state.differ_only_in_passwords(tenant, [present, target]) {
+        return None;
+    }
     let (newer, earlier) = (state.package_of(tenant, present)?, state.package_of(tenant, target)?);
     let migrating = newer.applications.iter().find(|new| {
         (!new.process.migrations.is_empty() || *new.process.restart == RestartPolicy::Never)
