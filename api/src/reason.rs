@@ -59,6 +59,8 @@ pub const INVALID_MANIFEST: &str = "INVALID_MANIFEST";
 pub const INVALID_OPTION: &str = "INVALID_OPTION";
 /// FAILED_PRECONDITION: a change takes something away, and `allow_removal` lacks its kind.
 pub const NOT_CONFIRMED: &str = "NOT_CONFIRMED";
+/// The end of its remedy. A CLI that has the flag does not print it.
+pub const FLAG_SINCE: &str = "; the CLI has this flag since 0.18";
 /// ABORTED: an image is still being copied from another registry. Repeat the request at the same node.
 pub const IMAGE_FETCHING: &str = "IMAGE_FETCHING";
 /// FAILED_PRECONDITION: an agent could not export or import a volume.

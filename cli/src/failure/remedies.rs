@@ -87,7 +87,8 @@ pub(super) fn for_people(failure: &Failure) -> String {
         None => {
             let mut all = COMMANDS.map(|(code, plain)| (code.remedy(), plain)).into_iter().chain(OTHERS);
             let known = all.find(|(stored, _)| *stored == failure.remedy);
-            known.map_or_else(|| failure.remedy.clone(), |(_, plain)| plain.to_owned())
+            let own = failure.remedy.trim_end_matches(api::reason::FLAG_SINCE);
+            known.map_or(own, |(_, plain)| plain).to_owned()
         }
     }
 }

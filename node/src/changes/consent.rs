@@ -5,7 +5,7 @@ use super::{
     losses::{Comparison, Found, Freezes, Loss, Thing, has_freeze, volume_name},
 };
 use api::{
-    reason::NOT_CONFIRMED,
+    reason::{FLAG_SINCE, NOT_CONFIRMED},
     v1::{self, LossKind, RemovalKind},
 };
 use manifest::deploy::{counted, loss};
@@ -69,7 +69,7 @@ impl Consent {
         };
         let kinds = Vec::from_iter(missing.into_iter().map(word)).join(",");
         let message = format!("nothing changed, because this removes {}", parts.join("; and "));
-        let remedy = format!("if that is intended, add --allow-removal {kinds}");
+        let remedy = format!("if that is intended, add --allow-removal {kinds}{FLAG_SINCE}");
         Err(rejection(Class::FailedPrecondition, NOT_CONFIRMED, &message, &remedy))
     }
 }

@@ -34,7 +34,7 @@ async fn each_loss_changes_nothing_until_its_kinds_are_allowed() {
         let error = refusal(&node, allowing(&others, asked.clone())).await;
         assert_eq!(error.reason, "NOT_CONFIRMED");
         assert!(error.message.contains(named), "{error:?}");
-        assert!(error.remedy.ends_with(&format!("--allow-removal {flag}")), "{error:?}");
+        assert!(error.remedy.contains(&format!("--allow-removal {flag};")), "{error:?}");
         send(&node, allowing(needed, asked)).await.unwrap();
     }
 }
