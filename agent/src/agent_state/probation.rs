@@ -32,8 +32,10 @@ pub struct Probation {
     pub longest_run_ms: u64,
     /// The message of the last one.
     pub cause: String,
-    /// Revision of the order under which it has failed. A newer order ends the probation.
+    /// Revision of the order under which it has failed. A newer order ends that stage.
     pub failed_order: Option<Revision>,
+    /// The reason why it has stayed after an earlier failure, if a restart or a secret has given it another chance.
+    pub was_kept: Option<KeptBecause>,
 }
 
 /// The stage of a probation.

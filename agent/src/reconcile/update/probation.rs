@@ -41,6 +41,18 @@ impl Member<'_> {
         taken_back(self.job, self.order, reason.to_owned(), &text)
     }
 
+    /// The probation of a version that has stayed despite its crashes, if the next order leaves its program as it is.
+    fn another_chance(&self, failed: &Probation, now: u64) -> Option<Probation> {
+        let ProbationStage::Kept(because) = failed.stage else { return None };
+        self.job.last_good.as_ref()?.is_same_program(self.ordered()).then(|| Probation {
+            revision: failed.revision,
+            since: now,
+            has_migrated: failed.has_migrated,
+            was_kept: Some(because),
+            ..Probation::default()
+        })
+    }
+
     /// Whether the earlier version, to which it has returned, fails.
     fn fails_as_before(&self) -> bool {
         let is_unhealthy = self.found().is_some_and(|found| found.is_up() && found.is_unhealthy());
@@ -77,7 +89,7 @@ impl Unit<'_> {
         if probation.failed_order.is_some_and(|order| order != member.order.scheduled.revision)
             || is_taken_back && !member.has_fallen_back()
         {
-            return vec![member.with_probation(None)];
+            return vec![member.with_probation(member.another_chance(probation, now))];
         }
         // The clock begins anew with each boot.
         let rebooted_at = member.found().and_then(|found| found.rebooted_at_boot_ms);
@@ -135,12 +147,16 @@ impl Unit<'_> {
         let returning = members.filter_map(|member| {
             // The members that only an earlier update has changed keep it.
             let watched = member.probation().filter(|other| {
-                other.failed_order.is_none() && other.revision >= probation.revision
+                other.failed_order.is_none()
+                    && other.was_kept.is_none()
+                    && other.revision >= probation.revision
             })?;
             Some((member, member.with_good(watched.earlier.clone())))
         });
         let returning = Vec::from_iter(returning);
-        if let Some(because) = self.reason_to_keep(culprit, probation, &returning) {
+        let reason =
+            probation.was_kept.or_else(|| self.reason_to_keep(culprit, probation, &returning));
+        if let Some(because) = reason {
             let kept = self.failed(culprit, probation, ProbationStage::Kept(because));
             return vec![culprit.with_probation(Some(kept))];
         }

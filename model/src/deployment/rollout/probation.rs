@@ -6,7 +6,8 @@
 use super::{Rollout, RolloutPhase, RolloutStep};
 use crate::{
     Deployment, DeploymentCluster, DeploymentSpec, DriverKind, HaltCause, JobError, Name,
-    OnFailure, Revision, State, Timestamp, limits::PROBATION_MS, without_retry_note,
+    OnFailure, RestartPolicy, Revision, State, Timestamp, Workload,
+    deployment::workload::applications, limits::PROBATION_MS, without_retry_note,
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -35,7 +36,7 @@ pub struct FinishedUpdate {
 pub struct OpenProbation {
     /// Its time on the last sites, in ms.
     pub left_ms: u64,
-    /// Whether hosts return by themselves. They do not for a chart, or after a migration.
+    /// Whether hosts return by themselves. They do not for a chart, or after a migration or a one-shot program.
     pub falls_back: bool,
 }
 
@@ -128,8 +129,16 @@ impl State {
         {
             return None;
         }
-        let mut workloads = self.workloads_of(tenant, &row.meta.name, row.workload_revision);
-        let falls_back = workloads.all(|(_, workload)| workload.driver != DriverKind::Helm)
+        let before = applications(self, tenant, earlier);
+        let keeps_update = |(name, new): &(Name, Workload)| {
+            let old = before.iter().find(|own| own.0 == *name).map(|own| &own.1);
+            let tasks = &new.process.after_tasks;
+            new.driver == DriverKind::Helm
+                || *new.process.restart == RestartPolicy::Never
+                    && old.is_none_or(|old| old.program_mark() != new.program_mark())
+                || !tasks.is_empty() && old.is_none_or(|old| old.process.after_tasks != *tasks)
+        };
+        let falls_back = !applications(self, tenant, &row.spec).iter().any(keeps_update)
             && !may_have_migrated(self, tenant, earlier, &row.spec);
         Some(OpenProbation { left_ms: ends_at.since_ms(now), falls_back })
     }

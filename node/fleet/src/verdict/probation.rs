@@ -1,4 +1,4 @@
-//! What a wait says about an update that has finished, and is not final yet.
+//! The verdict and the last line of a wait for an update that has finished, and is not final yet.
 
 use super::verdict;
 use crate::FleetView;
