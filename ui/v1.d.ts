@@ -3715,6 +3715,7 @@ export type TaskStatus = {
   by: string;
   next_run_at?: string;
   dropping: boolean;
+  inherited_root: boolean;
 };
 
 export type TaskTarget = {

@@ -80,6 +80,10 @@ pub(crate) fn users(state: &State, words: &mut ScriptWords) -> ParseResult<Strin
         let user = if workload.needs_root() { model::ROOT } else { workload.process.user.as_str() };
         writeln!(out, "{job} {}: {user}", workload.version)?;
     }
+    let tasks = state.objects_of(&tenant, model::ObjectKind::Task);
+    for row in tasks.filter(|row| state.task_inherits_root(&tenant, row)) {
+        writeln!(out, "task {} has inherited root", row.meta.name)?;
+    }
     Ok(out)
 }
 

@@ -200,6 +200,7 @@ pub fn status(state: &State, key: &Key, now: Timestamp) -> Option<v1::TaskStatus
         by: row.control.by.clone(),
         next_run_at: next.map(field::time),
         dropping: row.control.dropping,
+        inherited_root: state.task_inherits_root(tenant, row),
         text,
     })
 }

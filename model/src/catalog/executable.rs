@@ -4,8 +4,8 @@
 //! and the others have [`UNPRIVILEGED`]. So the upgrade changes no workload, and restarts nothing.
 
 use crate::{
-    Component, Deployment, DriverKind, Grant, Host, Name, OWN_PROGRAM, State, Workload,
-    deployment::workload::applications,
+    Component, Deployment, DriverKind, Grant, Host, Name, OWN_PROGRAM, Object, ObjectSpec, State,
+    Workload, deployment::workload::applications,
 };
 use std::collections::BTreeSet;
 
@@ -67,6 +67,25 @@ impl Host {
 }
 
 impl State {
+    /// Whether an object is a task with an executable from before level 18 that states no user, and so asks for root.
+    pub fn task_inherits_root(&self, tenant: &Name, row: &Object) -> bool {
+        let ObjectSpec::Task(task) = &row.spec else { return false };
+        let image = self.images.get(&(tenant.clone(), task.image));
+        row.meta.uid.revision < *self.globals.unprivileged_since
+            && task.process.user.is_empty()
+            && image.is_some_and(|image| image.application.driver == DriverKind::Exec)
+    }
+
+    /// The first deployment or task on a host that asks for root.
+    pub fn root_user_on(&self, tenant: &Name, host: &Name) -> Option<Name> {
+        let jobs = self.jobs_on(tenant, host).filter(|(_, job)| job.workload.needs_root());
+        let tasks = self.tasks_on(tenant, host).filter(|(_, target)| {
+            target.order.as_ref().is_some_and(|order| order.workload.needs_root())
+        });
+        let tasks = tasks.map(|(key, _)| key.owner.name());
+        jobs.map(|(key, _)| &key.deployment).chain(tasks).next().cloned()
+    }
+
     /// The executables of all specs that a deployment runs, or can return to.
     pub(crate) fn executables_of(&self, tenant: &Name, row: &Deployment) -> BTreeSet<Name> {
         let earlier = row.revisions.iter().map(|past| &past.spec);

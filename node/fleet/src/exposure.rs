@@ -74,6 +74,19 @@ impl FleetView<'_> {
             );
             finding("these executables run as root, because they were deployed before 0.18", &names, remedy)
         });
+        let tasks = self.state.objects_of(self.tenant, model::ObjectKind::Task);
+        let tasks = tasks.filter(|row| {
+            row.spec.cron().is_some() && self.state.task_inherits_root(self.tenant, row)
+        });
+        let tasks = Vec::from_iter(tasks.map(|row| row.meta.name.to_string()));
+        let tasks = (!tasks.is_empty()).then(|| {
+            let remedy = "write `user: nobody` or `user: root` in each manifest, and apply it";
+            finding(
+                "these scheduled tasks run as root, because they were created before 0.18",
+                &tasks,
+                remedy.to_owned(),
+            )
+        });
         let since = *self.state.globals.unprivileged_since;
         let is_earlier = |host: &&Host| host.meta.uid.revision < since && host.passes_on_root();
         let hosts =
@@ -83,6 +96,6 @@ impl FleetView<'_> {
                 sudo systemctl restart muster-agent` on each";
             finding("these hosts joined before 0.18, and allow root", &hosts, remedy.to_owned())
         });
-        executables.into_iter().chain(hosts).collect()
+        executables.into_iter().chain(tasks).chain(hosts).collect()
     }
 }

@@ -45,6 +45,8 @@ fn executable_is_root_only_if_it_asks_and_its_host_allows_that() {
     prints("plain", "open 65534");
     prints("asks", "open 0");
     assert!(cluster.guard_pids(0).is_empty());
+    let replaced = run("host replace open --with strict --yes");
+    assert!(replaced.code != 0 && replaced.stderr.contains("asks runs as root"), "{replaced:?}");
 
     // It gets the file that it has written as root.
     deploy("--name asks --user nobody").ok();

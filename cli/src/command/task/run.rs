@@ -208,6 +208,9 @@ async fn spec_from(
     {
         spec[field] = Value::Null;
     }
+    if found["status"]["inherited_root"] == true {
+        spec["user"] = json!(model::ROOT);
+    }
     if spec["volumesFrom"].is_null()
         && spec["volumes"].as_array().into_iter().flatten().any(|volume| volume["name"].is_string())
     {

@@ -126,6 +126,9 @@ pub(in crate::command) async fn describe(
         "Name:        {name}\nState:       {state}\nStatus:      {text}\nCaller:      {by}\n{}",
         next.unwrap_or_default()
     ))?;
+    if status["inherited_root"] == true {
+        printer.text("User:        root, because it was created before 0.18\n")?;
+    }
     rows.sort_by_key(|row| row["reason"] == "");
     let more = rows.len().saturating_sub(SHOWN);
     rows.truncate(SHOWN);

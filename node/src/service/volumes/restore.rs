@@ -127,6 +127,7 @@ impl ResourceApi {
         let request = restore::replace_from_proto(asked).map_err(rejected)?;
         self.context.linearize(call.deadline).await?;
         let (before, _) = self.context.fork();
+        check_root(&before, &request).map_err(rejected)?;
         let command = command_of(RestoreCommand::ReplaceHost(request.clone()));
         let command = convert::command::at_revision(command, asked.at_revision);
         let options =
@@ -205,6 +206,20 @@ fn in_folder(state: &State, resource: &str, volume: &model::ReplacedVolume) -> O
     })
 }
 
+/// Rejects a spare on which the old machine's executables would wait for root. Only its own settings can allow that.
+fn check_root(state: &State, request: &model::ReplaceHost) -> Result<(), Rejection> {
+    let spare = request.spare.as_ref().and_then(|spare| state.host(&request.tenant, spare));
+    let spare = spare.filter(|spare| !spare.has_grant(&model::Grant::Root));
+    let Some((spare, user)) = spare.zip(state.root_user_on(&request.tenant, &request.host)) else {
+        return Ok(());
+    };
+    Err(bad_field(
+        "spare",
+        format!("{user} runs as root, which host {} does not allow", spare.meta.name),
+        "run `muster agent allow root && systemctl restart muster-agent` on the spare, and repeat this command",
+    ))
+}
+
 /// Warns of a spare that allows containers less than the old machine did. Only its own settings can change that.
 fn lacks_permissions(resource: &str, spare: &model::Host, allow: &[String]) -> Option<v1::Warning> {
     let grants = allow.iter().filter_map(|text| text.parse::<model::Grant>().ok());
@@ -214,7 +229,7 @@ fn lacks_permissions(resource: &str, spare: &model::Host, allow: &[String]) -> O
         resource: resource.to_owned(),
         code: "SPARE_ALLOWS_LESS".to_owned(),
         message: format!(
-            "host {} allows less than the old machine, so jobs or restores may wait: run `muster agent allow {}` there",
+            "host {} allows less than the old machine, so jobs or restores may wait: run `muster agent allow {}` there, and restart its agent",
             spare.meta.name,
             missing.join(" ")
         ),
