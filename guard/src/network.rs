@@ -71,7 +71,7 @@ pub const CLUSTER_ADDRESSES: &str = "cluster-addresses.json";
 /// The address at which containers find their name server, as under Docker.
 pub(crate) const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
-/// Raised when containers gain something from a new network guard. A running one is never replaced.
+/// Raised when containers gain something from a new network guard. A running one is replaced only for a container that needs that.
 const REVISION: u32 = 2;
 /// The name of the host's network among the [`OrderedMembers`]. Its one member has the ports of all jobs.
 pub const HOST: &str = "host";

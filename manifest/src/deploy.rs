@@ -118,8 +118,12 @@ pub fn check(request: &v1::DeployRequest) -> Result<(), Rejection> {
         Some(v1::deploy_request::Source::KeepVersion(_)) => Some(&request.name),
         _ => None,
     };
+    let mut fixed = settings.clone();
+    if matches!(request.source, Some(v1::deploy_request::Source::KeepVersion(_))) {
+        (fixed.network, fixed.user) = (String::new(), None);
+    }
     if let Some(package) = package
-        && (settings != v1::ApplicationSettings::default() || request.unset.iter().any(is_setting))
+        && (fixed != v1::ApplicationSettings::default() || request.unset.iter().any(is_setting))
     {
         let message = format!("the settings of the applications of {package} are fixed");
         let remedy = "set variables and values of charts with --env, or apply another version of the package: docs/manifests.md";
@@ -140,6 +144,11 @@ pub fn deploy(
 ) -> Result<Vec<Change>, Rejection> {
     let tenant = name_in("tenant", &request.tenant)?;
     let name = source.deployment_name(request)?;
+    if matches!(source, Source::Present)
+        && let Some(image) = network::present_image(state, (&tenant, &name), request)?
+    {
+        return deploy(schema, state, request, &Source::Image(Box::new(image)));
+    }
     let mut draft = deployment_draft(state, &tenant, &name);
     let mut warnings = no_effect::unknown_names((state, &tenant), &draft, source, request);
     let mut spec = draft.spec.take().unwrap_or_default();

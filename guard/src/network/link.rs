@@ -11,6 +11,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns, unshare};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
 
 use super::netlink::needs;
@@ -60,20 +62,15 @@ impl NetworkLink {
         let found =
             Member::of((&spec.tenant, &spec.deployment), (&spec.app, &spec.slot), &spec.process);
         let Some((name, member)) = found else { return Ok(None) };
+        // A network guard of an earlier release would leave these open to everybody.
+        let needs_newest = !network.networks.is_empty() || spec.process.has_cluster_ports();
         let (stream, Greeting { pid, is_rootless, revision }) =
-            greet_newest(&spec.lease.with_file_name(NETWORKS), &name)?;
+            greet_newest(&spec.lease.with_file_name(NETWORKS), &name, needs_newest)?;
         if is_rootless {
             let namespace = File::open(format!("/proc/{pid}/ns/user")).map_err(unavailable)?;
             setns(namespace, CloneFlags::CLONE_NEWUSER).map_err(unavailable)?;
         }
-        let is_outdated = revision < REVISION;
-        // A network guard of an earlier release would open these ports to everybody.
-        if is_outdated && spec.published.iter().any(|port| port.cluster_only) {
-            return Err(unavailable(
-                "its relay is of an earlier release, and cannot keep a port to the cluster: \
-                 run `muster stop DEPLOYMENT --wait` and `muster start DEPLOYMENT`",
-            ));
-        }
+        let is_outdated = revision == 0;
         let request = JoinRequest {
             member: if spec.is_task() { member.into_guest() } else { member },
             default_subnet: spec.default_subnet.clone(),
@@ -103,8 +100,8 @@ impl NetworkLink {
 
     /// Once, the line for the job's log if the network guard is of an earlier release.
     pub(crate) fn take_outdated_note(&mut self) -> Option<String> {
-        let note = "muster: the private network is of an earlier release, so it does not separate services \
-            until you run `muster stop DEPLOYMENT --wait` and `muster start DEPLOYMENT`\n";
+        let note = "muster: the private network hides the addresses of clients and the errors of connections, \
+            as in the earlier release, until you run `muster stop DEPLOYMENT --wait` and `muster start DEPLOYMENT`\n";
         std::mem::take(&mut self.is_outdated).then(|| note.to_owned())
     }
 
@@ -135,7 +132,12 @@ impl Drop for NetworkLink {
 
 /// Connects to the guard of a network. One of an earlier release is replaced if it has no container. It would otherwise
 /// outlast a restart, because it stays until the connections of its last container have ended.
-fn greet_newest(networks: &Path, name: &str) -> io::Result<(UnixStream, Greeting)> {
+/// For a container that `needs_newest` it is replaced in any case, and its containers restart.
+fn greet_newest(
+    networks: &Path,
+    name: &str,
+    needs_newest: bool,
+) -> io::Result<(UnixStream, Greeting)> {
     let mut has_looked = false;
     loop {
         let (folder, stream) = reach(networks, name).map_err(unavailable)?;
@@ -150,6 +152,12 @@ fn greet_newest(networks: &Path, name: &str) -> io::Result<(UnixStream, Greeting
         let _lock = lock(networks).map_err(unavailable)?;
         if !short_path(&folder).exists() {
             // It has ended, or another guard has replaced it.
+            continue;
+        }
+        if needs_newest {
+            // This fails if it has just ended.
+            let _ = kill(Pid::from_raw(greeting.pid.cast_signed()), Signal::SIGKILL);
+            fs::remove_dir_all(networks.join(name)).map_err(unavailable)?;
             continue;
         }
         if let Some(stream) = kept {

@@ -288,15 +288,12 @@ pub fn package(
     let Some(Draft::Package(mut draft)) = draft.draft else {
         return Err(Code::Empty.reject("the project has no package"));
     };
+    let joined = super::network::join_for_earlier_hosts(state, (tenant, name), &mut draft);
     for application in &mut draft.applications {
         // A deploy has to work while the control nodes are being upgraded.
         if state.is_before(18) {
             let volumes = application.process.iter_mut().flat_map(|process| &mut process.volumes);
             volumes.for_each(|volume| volume.external = false);
-            for network in application.process.iter_mut().flat_map(|own| &mut own.network) {
-                network.internal |= std::mem::take(&mut network.disabled);
-                network.networks.clear();
-            }
         }
         // In the form of a stored one, with which it is compared. The log reports what is invalid.
         if let Ok(read) = convert::package::application_from_proto(application.clone()) {
@@ -305,7 +302,8 @@ pub fn package(
     }
     let current = state.deployment(tenant, name).map(|row| row.spec.version.clone());
     let deployed = current.as_ref().and_then(|own| stored(state, tenant, name.as_str(), own));
-    let warnings = deferred::defer(&mut draft, deployed.as_ref());
+    let mut warnings = deferred::defer(&mut draft, deployed.as_ref());
+    warnings.extend(joined);
     // Fields that a later release adds are left out of these bytes while they are unset, so the version stays.
     let mut content: Vec<u8> = draft.applications.iter().flat_map(encoded).collect();
     // Another tag of the same image is another version, so that the stored names are those of the last deploy.

@@ -161,6 +161,84 @@ pub(super) fn choose(
     }
 }
 
+/// Keeps the networks of a Compose project joined while a control node or one of its hosts cannot separate them, so
+/// that the project still takes updates. Returns the warning.
+pub(super) fn join_for_earlier_hosts(
+    state: &State,
+    (tenant, deployment): (&Name, &Name),
+    draft: &mut v1::PackageDraft,
+) -> Option<v1::Warning> {
+    let processes = draft.applications.iter_mut().flat_map(|own| &mut own.process);
+    let networks = processes.flat_map(|process| &mut process.network);
+    let separate = Vec::from_iter(networks.filter(|own| own.disabled || !own.networks.is_empty()));
+    if separate.is_empty() {
+        return None;
+    }
+    let earlier = if state.is_before(18) {
+        "the control plane".to_owned()
+    } else {
+        let parts = state.deployment_clusters_of(tenant, deployment);
+        let jobs = parts.flat_map(|((.., cluster), _)| {
+            state.jobs_of_deployment_cluster(tenant, deployment, cluster)
+        });
+        // A project that is separated already stays so.
+        let copies = Vec::from_iter(jobs.flat_map(|(_, job)| &job.placements));
+        let is_separate = |own: &model::Network| *own.disabled || !own.networks.is_empty();
+        if copies.iter().any(|copy| copy.scheduled.workload.process.network.iter().any(is_separate))
+        {
+            return None;
+        }
+        let mut hosts = copies.iter().filter_map(|copy| state.host(tenant, &copy.host));
+        let host = hosts.find(|host| (1..18).contains(&host.agent.feature_level))?;
+        format!("host {}", host.meta.name)
+    };
+    for network in separate {
+        network.internal |= std::mem::take(&mut network.disabled);
+        network.networks.clear();
+    }
+    Some(v1::Warning {
+        resource: format!("tenants/{tenant}/deployments/{deployment}"),
+        code: "COMPOSE_DIFFERS".to_owned(),
+        message: format!(
+            "all services still reach each other, because {earlier} has not been upgraded to 0.18; \
+             deploy the project again after the upgrade"
+        ),
+    })
+}
+
+/// The present image of the application whose network or user a request changes without naming an image.
+pub(super) fn present_image(
+    state: &State,
+    (tenant, name): (&Name, &Name),
+    request: &v1::DeployRequest,
+) -> Result<Option<v1::Application>, Rejection> {
+    let is_set = |own: &v1::ApplicationSettings| !own.network.is_empty() || own.user.is_some();
+    let row = state.deployment(tenant, name).filter(|_| request.settings.iter().any(is_set));
+    let Some(package) = row.and_then(|row| state.package_of(tenant, &row.spec)) else {
+        return Ok(None);
+    };
+    if super::compose::is_generated(package) {
+        let message = format!("the settings of {name} come from its Compose file");
+        return Err(invalid("settings", message, "change that file, and deploy it"));
+    }
+    let is_meant = |own: &&model::Application| {
+        if request.app.is_empty() {
+            package.applications.len() == 1
+        } else {
+            own.name.as_str() == request.app
+        }
+    };
+    let digest =
+        package.applications.iter().find(is_meant).and_then(|own| Some((own, own.image()?)));
+    let found =
+        digest.and_then(|(own, digest)| Some((own, state.images.get(&(tenant.clone(), digest))?)));
+    let Some((own, image)) = found else {
+        return Err(invalid("app", "no application is selected", "name one of them with --app"));
+    };
+    let image = api::convert::package::application_to_proto(&image.application);
+    Ok(Some(v1::Application { version: own.version.clone(), ..image }))
+}
+
 /// Whether an application has only its loopback interface.
 pub(super) fn is_disabled(application: &v1::Application) -> bool {
     network_of(application).is_some_and(|network| network.disabled)

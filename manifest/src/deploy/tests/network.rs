@@ -87,6 +87,22 @@ fn container_that_replaces_an_executable_is_new() {
 }
 
 #[test]
+fn network_changes_without_naming_the_image() {
+    let mut shop = Shop::new();
+    shop.image('a', "web", &json!({}));
+    shop.manifest("1", &[("web", 'a', "")]);
+    let settings = json!({ "network": "private" });
+    let request =
+        json!({ "tenant": "acme", "name": "shop", "keep_version": true, "settings": settings });
+    let request: v1::DeployRequest = SCHEMA.read(&request).unwrap();
+    check(&request).unwrap();
+    let changes = deploy(&SCHEMA, &shop.0, &request, &Source::Present).unwrap();
+    let documents = changes.into_iter().map(|change| change.document).collect();
+    shop.decide(&convert::draft::batch(documents).unwrap());
+    assert_eq!(network(&shop.applications()[0]), "private");
+}
+
+#[test]
 fn new_manifest_publishes_only_the_ports_that_it_names() {
     for (more, expected) in [
         ("", "private cluster:80"),

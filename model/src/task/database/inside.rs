@@ -2,7 +2,7 @@
 
 use super::{DatabaseConnection, DatabaseServer};
 use crate::{Name, Protocol, State, Workload};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 const POSTGRES_PORT: u16 = 5432;
 
@@ -64,7 +64,15 @@ impl State {
         outside.host.parse::<IpAddr>().ok().filter(IpAddr::is_loopback)?;
         let members = &self.cluster(tenant, cluster)?.spec.members;
         let only = members.first().filter(|_| members.len() == 1)?;
-        let host = self.host(tenant, only)?.routed_address()?;
+        let row = self.host(tenant, only)?;
+        let mut host = row.routed_address()?;
+        // An agent beside its control node names loopback first, which is the container's own.
+        let is_loopback = |text: &str| text.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        if is_loopback(&host) && !self.is_before(18) {
+            let mut all =
+                row.agent.addresses.iter().filter_map(|text| text.parse::<Ipv4Addr>().ok());
+            host = all.find(|ip| !ip.is_loopback()).map_or(host, |ip| ip.to_string());
+        }
         Some(DatabaseConnection { host, ..outside.clone() })
     }
 
