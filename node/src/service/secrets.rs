@@ -101,8 +101,8 @@ impl Secrets {
             && !(request.values.is_empty() && request.remove.is_empty())
         {
             // Its earlier versions rely on values that never change.
-            let message = format!("secret {name} belongs to the Compose project {owner}");
-            let remedy = "change the variable in the project, and deploy it again";
+            let message = format!("secret {name} holds the passwords of {owner}");
+            let remedy = "change the value in its file or flag, and deploy it again";
             return Err(rejected(bad_field("resource", message, remedy)));
         }
         if request.values.values().any(|value| sops::is_cipher_text(value)) {

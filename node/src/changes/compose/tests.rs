@@ -151,14 +151,7 @@ async fn changed_password_changes_one_service_and_rollbacks_bring_back_the_earli
         values: [("any".to_owned(), "x".into())].into(),
         ..Default::default()
     };
-    assert!(
-        secrets
-            .set(set)
-            .await
-            .unwrap_err()
-            .message()
-            .contains("belongs to the Compose project shop")
-    );
+    assert!(secrets.set(set).await.unwrap_err().message().contains("holds the passwords of shop"));
 }
 
 #[tokio::test]
