@@ -133,7 +133,9 @@ def edit(tab):
     tab.page.keyboard.type(":wq\n")
     tab.prints("\x1b[?1049l")
     assert in_job('cat "$MUSTER_DATA_DIR/note"') == "price/kg: 3\nsecond\nthird"
-    assert re.search("ann.*exec bash|exec bash.*ann", muster("-t", "acme", "get", "events", "--by", "ann"))
+    events = muster("-t", "acme", "get", "events", "--by", "ann")
+    assert re.search(r"command run on \S+: sh\b", events) and "ann" in events, events
+    assert "exec bash" not in events
     done("vi edits a file behind nginx, and the event names the author")
 
 
