@@ -49,7 +49,9 @@ pub(crate) fn unrestored_copy<'a>(
     since: Revision,
 ) -> Option<(BackupKey, &'a UpdateCopy)> {
     let pin = only.and_then(|cluster| row.pins.of(cluster));
-    let spec = pin.map_or(&row.spec, |pin| row.spec_at(pin.revision).1);
+    // Copies belong to the version, whichever passwords its pin has got.
+    let pinned = pin.map(|pin| row.spec_at(pin.revision).1.without_later_passwords());
+    let spec = pinned.as_ref().unwrap_or(&row.spec);
     DataPlan::of(state, tenant, row, only, spec).copies.into_iter().find(|(key, copy)| {
         let mut copied =
             state.volumes_to_back_up(key).filter(|(at, _)| copy.volumes.contains(&at.id));
