@@ -43,6 +43,8 @@ pub(super) struct Manifests {
     pub(super) entries: Vec<ManifestEntry>,
     /// The rest of an import, whose documents are the entries.
     pub(super) import: Import,
+    /// Whether they are in the plan of a viewer, who must not test guesses of passwords.
+    pub(super) is_offline: bool,
     tenant: String,
     mode: ApplyMode,
 }
@@ -73,7 +75,7 @@ impl Manifests {
             ManifestEntry { document, read, rejections: Vec::new(), images: ImageDefaults::new() }
         };
         let entries = std::mem::take(&mut import.documents).into_iter().map(entry).collect();
-        Ok(Self { entries, import, tenant, mode })
+        Ok(Self { entries, import, is_offline: false, tenant, mode })
     }
 
     /// The drafts of the manifests that could be read.
@@ -216,12 +218,11 @@ impl Manifests {
             _ => entry.document.patch((schema, trial.so_far()), &self.tenant, present.as_ref()),
         };
         let mut change = change.map_err(Failure::Invalid)?;
-        passwords::hide(schema, trial, (target, present.as_ref()), &mut change).map_err(
-            |status| {
+        passwords::hide(schema, trial, (target, present.as_ref()), &mut change, self.is_offline)
+            .map_err(|status| {
                 one(rejection_of(status)
                     .unwrap_or_else(|other| Code::Conflict.reject(other.message())))
-            },
-        )?;
+            })?;
         Ok(change)
     }
 

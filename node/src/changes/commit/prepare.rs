@@ -168,6 +168,7 @@ impl ChangeApplier {
         let import = Import { documents, ..Import::default() };
         let mode = v1::ApplyMode::Merge.into();
         let mut manifests = Manifests::read(schema, import, tenant.to_string(), mode)?;
+        manifests.is_offline = is_offline;
         let (registry, mut unchecked) = (self.images.as_ref(), BTreeMap::new());
         for (entry, (_, item, key)) in manifests.entries.iter_mut().zip(plain()) {
             let Ok((_, draft)) = &mut entry.read else { continue };

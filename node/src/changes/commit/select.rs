@@ -179,10 +179,18 @@ impl Selection {
             });
         let has_changed = !is_known && !is_promoted || self.undone.contains(&key);
         // The fingerprint covers the passwords, so its comparison would confirm a guess.
-        let is_hidden = work.options.offline
-            && item.compose.is_some()
-            && matches!(&key, ManagedKey::Deployment(name) if has_passwords(state, &work.tenant, name));
-        if is_hidden {
+        let owner = match &key {
+            ManagedKey::Deployment(name) => Some(name),
+            ManagedKey::Package(name, _) | ManagedKey::Object(model::ObjectKind::Task, name) => {
+                Some(name).filter(|_| !is_gone)
+            }
+            _ => None,
+        };
+        let is_hidden =
+            work.options.offline && owner.is_some_and(|name| has_passwords(state, tenant, name));
+        // A stored version cannot change anyway.
+        let is_kept = is_hidden && matches!(key, ManagedKey::Package(..));
+        if is_hidden && !is_kept {
             self.hidden.insert(key.clone());
             self.warnings.push(v1::Warning {
                 resource: item.target.resource.clone(),
@@ -197,7 +205,7 @@ impl Selection {
             key,
             file,
             fingerprint,
-            applied: has_changed || is_hidden,
+            applied: !is_kept && (has_changed || is_hidden),
         });
         self.items.push(item);
     }

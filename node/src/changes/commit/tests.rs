@@ -409,6 +409,23 @@ async fn compose_project_keeps_its_passwords_and_a_plan_confirms_no_guess() {
 }
 
 #[tokio::test]
+async fn manifests_keep_their_passwords_and_a_plan_confirms_no_guess() {
+    let fleet = Fleet::start().await;
+    let files = |password: &str| -> Files {
+        let env = format!("env: {{DB_PASSWORD: {password}}}");
+        let package = package("1", &format!("container, {env}"), &digest(1).to_string());
+        let what = format!("package: shop, version: '1', overrides: {{web: {{{env}}}}}");
+        vec![("shop.yaml", yaml(&[&deployment("shop", &what, "store"), &package]))]
+    };
+    fleet.expect("a", &files("first-Pw"), Applied).await;
+    let stored = format!("{:?}", fleet.shop().unwrap().spec);
+    assert!(stored.contains("DB_PASSWORD") && !stored.contains("-Pw"), "{stored}");
+    let offline = PlanOptions { offline: true, ..Default::default() };
+    let right = fleet.plan("", &files("first-Pw"), offline).await;
+    assert_eq!(right, fleet.plan("", &files("wrong-Pw"), offline).await);
+}
+
+#[tokio::test]
 async fn password_can_stay_out_of_git_and_warnings_name_files_from_the_top() {
     let fleet = Fleet::start().await;
     let project = |value: &str| -> Files {

@@ -128,6 +128,19 @@ impl ProjectSecret {
         (name, key)
     }
 
+    /// Like [`Self::insert`] without reading the value: it keeps the key that the text of the `deployed` resource has.
+    pub(in crate::changes) fn insert_stand_in(
+        &mut self,
+        deployed: &str,
+        secret: &compose::Secret,
+    ) -> (String, String) {
+        let stem = format!("{:.50}-", secret.key);
+        let digest = deployed.split_once(&stem).and_then(|(_, rest)| rest.get(..12));
+        let key = format!("{stem}{}", digest.unwrap_or("unknown"));
+        self.values.extend(digest.is_none().then(|| (key.clone(), b"unknown".to_vec())));
+        (self.name.to_string(), key)
+    }
+
     /// Whether a state has all its values.
     pub(in crate::changes) fn is_in(&self, state: &State) -> bool {
         let stored = state.secret(&self.tenant, &self.name);
