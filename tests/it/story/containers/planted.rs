@@ -54,7 +54,8 @@ metadata: {name: written}
 spec:
   version: '1'
   applications:
-  - {name: app, image: 'box:1', args: [tell, --requirepass, mxsecret-argument], env: {DB_PASSWORD: mxsecret-package}}
+  - {name: app, version: '1', driver: container, numPartitions: 1, image: 'box:1',
+     args: [tell, --requirepass, mxsecret-argument], env: {DB_PASSWORD: mxsecret-package}}
 ---
 apiVersion: muster/v1
 kind: Deployment
