@@ -27,7 +27,11 @@ fn update_is_taken_back_after_a_change_that_keeps_its_version() {
         |sites| assert!(sites.restart()),
         |sites| sites.set_password(1),
         |sites| _ = sites.scale(2),
-        |sites| sites.label(true),
+        |sites| {
+            // Its first wave begins only with the next step.
+            sites.label(true);
+            sites.step();
+        },
     ];
     for (number, change) in changes.into_iter().enumerate() {
         for steps in [1, 12] {
