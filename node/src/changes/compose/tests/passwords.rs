@@ -90,7 +90,8 @@ async fn passwords_of_manifests_are_secrets_and_apply_again_unchanged() {
     let node = start().await;
     let text = format!(
         "{{apiVersion: muster/v1, kind: Package, metadata: {{name: shop}}, spec: {{version: '1', applications: [
-  {{name: db, image: '{}', command: [serve, --password, word-Pw], args: [-v], env: {{TOKEN: own-Pw}}}}]}}}}
+  {{name: db, version: '1', driver: container, image: '{}',
+   command: [serve, --password, word-Pw], args: [-v], env: {{TOKEN: own-Pw}}}}]}}}}
 ---
 {{apiVersion: muster/v1, kind: Deployment, metadata: {{name: shop}}, spec: {{package: shop, version: '1',
   targets: {{clusters: [north]}}, overrides: {{db: {{env: {{DB_PASSWORD: site-Pw}}}}}}}}}}",
