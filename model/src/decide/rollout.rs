@@ -124,7 +124,8 @@ impl Decision<'_> {
         };
         let failed = failed_probations(&self.state, tenant, row).pop_first();
         let Some(cluster) = failed.map(|(cluster, _)| cluster.clone()) else { return false };
-        let spec = self.state.rolled_back((tenant, row), earlier);
+        let (spec, has_rollout) =
+            (self.state.rolled_back((tenant, row), earlier), row.rollout.is_some());
         let replaced = row.finished_update.0.map_or(0, |update| update.replaced);
         let (labels, mut annotations) = (row.meta.labels.clone(), row.meta.annotations.clone());
         annotations.insert(NOW_ANNOTATION.to_owned(), "true".to_owned());
@@ -140,7 +141,9 @@ impl Decision<'_> {
         self.manual.is_watched = is_watched;
         let (tenant, deployment) = (tenant.clone(), name.clone());
         let step = Box::new(if let Err(rejection) = applied {
-            let reason = format!("{reason}; it cannot be rolled back: {}", rejection.message);
+            // A rollout keeps the step's own reason, so that the step is not asked for again.
+            let why = format!("; it cannot be rolled back: {}", rejection.message);
+            let reason = if has_rollout { reason } else { reason + &why };
             RolloutStep::Halt { cluster, reason }
         } else {
             let (tenant, deployment) = (tenant.clone(), deployment.clone());
