@@ -124,8 +124,7 @@ impl Decision<'_> {
         };
         let failed = failed_probations(&self.state, tenant, row).pop_first();
         let Some(cluster) = failed.map(|(cluster, _)| cluster.clone()) else { return false };
-        let (spec, has_rollout) =
-            (self.state.rolled_back((tenant, row), earlier), row.rollout.is_some());
+        let spec = self.state.rolled_back((tenant, row), earlier);
         let replaced = row.finished_update.0.map_or(0, |update| update.replaced);
         let (labels, mut annotations) = (row.meta.labels.clone(), row.meta.annotations.clone());
         annotations.insert(NOW_ANNOTATION.to_owned(), "true".to_owned());
@@ -141,9 +140,7 @@ impl Decision<'_> {
         self.manual.is_watched = is_watched;
         let (tenant, deployment) = (tenant.clone(), name.clone());
         let step = Box::new(if let Err(rejection) = applied {
-            // A rollout keeps the step's own reason, so that the step is not asked for again.
-            let why = format!("; it cannot be rolled back: {}", rejection.message);
-            let reason = if has_rollout { reason } else { reason + &why };
+            let reason = format!("{reason}; it cannot be rolled back: {}", rejection.message);
             RolloutStep::Halt { cluster, reason }
         } else {
             let (tenant, deployment) = (tenant.clone(), deployment.clone());

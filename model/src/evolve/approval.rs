@@ -60,9 +60,11 @@ impl StateWriter<'_> {
         step: &crate::RolloutStep,
     ) -> bool {
         let name = &row.meta.name;
+        // With nothing left to pause, a halt means that the update cannot be taken back.
+        let is_at_rest = row.rollout.as_ref().is_none_or(|rollout| rollout.has_failed());
         match step {
             crate::RolloutStep::TakeBack { reason } => self.update_taken_back(tenant, name, reason),
-            crate::RolloutStep::Halt { .. } if row.rollout.is_none() => {
+            crate::RolloutStep::Halt { .. } if is_at_rest => {
                 self.change_deployment(tenant, name, |row| row.finished_update.0 = None);
             }
             _ => return false,

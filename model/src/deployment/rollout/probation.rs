@@ -251,8 +251,8 @@ pub(super) fn step(
     match rollout {
         None => Some(RolloutStep::TakeBack { reason }),
         // The rollout brings only a restart or a secret. It is halted if the update cannot be taken back.
-        Some(rollout) if is_recent && !row.pins.sites.contains_key(cluster) => {
-            (rollout.reason != reason).then_some(RolloutStep::TakeBack { reason })
+        Some(_) if is_recent && !row.pins.sites.contains_key(cluster) => {
+            Some(RolloutStep::TakeBack { reason })
         }
         // The failure may leave the rollout paused, as after a restore of the control plane.
         Some(rollout) => (rollout.reason != reason).then_some(RolloutStep::Fail { reason, halt }),
