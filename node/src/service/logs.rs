@@ -139,10 +139,13 @@ pub(super) fn needs_mask<T>(context: &NodeContext, call: &mut AuthorizedCall<T>)
 /// An agent of 0.17 would ignore the request for a mask.
 fn check_mask(state: &State, key: &JobKey, host: &Name) -> Result<(), Rejection> {
     let is_old = state.host(&key.tenant, host).is_some_and(|row| row.agent.feature_level < 18);
-    let Some(job) = state.jobs.get(key).filter(|_| is_old) else { return Ok(()) };
-    let ordered = job.placements.iter().map(|copy| &copy.scheduled.workload);
-    let mut values = ordered.chain([&job.workload]).flat_map(|workload| workload.env.values());
-    if values.all(|value| matches!(value, Value::Literal(_))) {
+    // A job that is gone may have had secrets.
+    let is_plain = state.jobs.get(key).is_some_and(|job| {
+        let ordered = job.placements.iter().map(|copy| &copy.scheduled.workload);
+        let mut values = ordered.chain([&job.workload]).flat_map(|workload| workload.env.values());
+        values.all(|value| matches!(value, Value::Literal(_)))
+    });
+    if !is_old || is_plain {
         return Ok(());
     }
     let message = format!("the agent of host {host} cannot mask this job's secrets for a viewer");
