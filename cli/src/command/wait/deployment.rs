@@ -223,8 +223,12 @@ impl Awaited {
             }
             (VerdictState::NeedsPerson, Reason::Paused) => {
                 let has_copy = data_warning.is_some_and(|text| text.contains("--with-data"));
-                let flag = if has_copy { " --with-data" } else { "" };
-                let undo = format!("or undo it with `muster rollback {name}{flag}`");
+                let flag = if has_copy {
+                    ", adding --with-data only if it has changed the data"
+                } else {
+                    ""
+                };
+                let undo = format!("or undo it with `muster rollback {name}`{flag}");
                 open(text, format!("continue with `muster rollout resume {name}`, {undo}"))
             }
             (VerdictState::NeedsPerson, Reason::Leaving) => {

@@ -2,7 +2,7 @@
 
 use super::{
     data::{DataPlan, migration_warning},
-    target::{RollbackTarget, before_update, further_back},
+    target::{RollbackTarget, before_update, further_back, other_program},
 };
 use api::{reason::bad_field, v1};
 use model::{
@@ -69,12 +69,7 @@ impl<'a> Site<'a> {
             .filter(|stable| stable.generation < generation && !stable.spec.runs_like(spec));
         let first = stable.or_else(|| further_back(row, present));
         // The site keeps its passwords, so a generation that differs only in those takes nothing back.
-        let mut earlier = std::iter::successors(first, |from| further_back(row, *from));
-        let found = earlier.find(|earlier| {
-            !earlier.spec.runs_like(spec)
-                && !state.differ_only_in_passwords(&self.tenant, [earlier.spec, spec])
-        });
-        found.map(Some).ok_or_else(|| {
+        other_program(state, (&self.tenant, row), first, spec).map(Some).ok_or_else(|| {
             let name = &row.meta.name;
             let message = "no earlier generation with other settings is known to work";
             let remedy = format!("name a generation of `muster rollout history {name}` with --to");

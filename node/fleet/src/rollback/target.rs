@@ -67,6 +67,15 @@ fn by_default<'a>(
     tenant: &Name,
     row: &'a Deployment,
 ) -> Result<Option<RollbackTarget<'a>>, Rejection> {
+    // A later password does not excuse the version that has failed its probation.
+    let present = RollbackTarget { generation: row.meta.generation, spec: &row.spec };
+    let last = before_update(row).or_else(|| further_back(row, present));
+    if last.is_some_and(|last| state.differ_only_in_passwords(tenant, [last.spec, &row.spec]))
+        && state.probation_failure(tenant, row).is_some()
+        && let Some(earlier) = other_program(state, (tenant, row), last, &row.spec)
+    {
+        return Ok(Some(earlier));
+    }
     // The update that is under way or held is the one to take back.
     if let Some(stable) = before_update(row) {
         // An old failure alone must not take healthy clusters further back.
@@ -139,6 +148,19 @@ pub(super) fn further_back<'a>(
         own.generation < from.generation && !own.spec.runs_like(from.spec) && is_sound(row, own)
     });
     found.map(Into::into)
+}
+
+/// The newest sound generation from `first` backwards that differs from `spec` in more than its passwords.
+pub(super) fn other_program<'a>(
+    state: &State,
+    (tenant, row): (&Name, &'a Deployment),
+    first: Option<RollbackTarget<'a>>,
+    spec: &DeploymentSpec,
+) -> Option<RollbackTarget<'a>> {
+    std::iter::successors(first, |from| further_back(row, *from)).find(|earlier| {
+        !earlier.spec.runs_like(spec)
+            && !state.differ_only_in_passwords(tenant, [earlier.spec, spec])
+    })
 }
 
 fn is_sound(row: &Deployment, revision: &DeploymentRevision) -> bool {

@@ -81,3 +81,17 @@ fn a_new_password_alone_waits_for_no_window() {
     sites.update_to("22");
     assert_eq!(tokens(&sites), "2/3 2/3 1/2");
 }
+
+#[test]
+fn a_rollback_undoes_a_password_alone_only_if_its_version_has_not_failed() {
+    for (has_crashed, target) in [(false, "shop@22"), (true, "shop@21")] {
+        let mut sites = Sites::running();
+        add_project(&mut sites, &[("21", 1), ("22", 1), ("32", 2)]);
+        for version in ["21", "22", "32"] {
+            sites.update_to(version);
+        }
+        assert!(!has_crashed || sites.regress("c01", "2"));
+        sites.step();
+        assert_eq!(sites.roll_back(0, false).unwrap().0.package, target);
+    }
+}

@@ -182,7 +182,7 @@ impl Selection {
         let owner = match &key {
             ManagedKey::Deployment(name) => Some(name),
             ManagedKey::Package(name, _) | ManagedKey::Object(model::ObjectKind::Task, name) => {
-                Some(name).filter(|_| !is_gone)
+                (!is_gone).then_some(name)
             }
             _ => None,
         };
