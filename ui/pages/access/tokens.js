@@ -99,7 +99,11 @@ async function endAll({ owner, kind }) {
     ],
     async run() {
       const { revoked, remaining } = await call("Tokens/RevokePerson", { ...request, request_id: requestId() });
-      return [h("p", null, `${count(signIns(revoked).length, "sign-in")} of ${owner} ended.`), listed("These tokens have ended:", created(revoked)), listed(stay, remaining)];
+      return [
+        h("p", null, `${count(signIns(revoked).length, "sign-in")} of ${owner} ended.`),
+        listed("These tokens have ended:", created(revoked)),
+        listed(stay, remaining),
+      ];
     },
   });
 }
