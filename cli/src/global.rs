@@ -17,6 +17,7 @@ pub(crate) const REMOVALS: &[(&str, RemovalKind)] = &[
     ("variable", RemovalKind::Variable),
     ("edit", RemovalKind::Edit),
     ("frozen", RemovalKind::Frozen),
+    ("password", RemovalKind::Password),
 ];
 
 fn removal(text: &str) -> Result<RemovalKind, String> {
@@ -52,7 +53,7 @@ pub struct GlobalFlags {
     /// Stop running jobs, allow all removals, delete volumes and replace files without asking for confirmation
     #[arg(short, long, global = true, help_heading = HEADING)]
     pub yes: bool,
-    /// Let a change take away things of this kind: cluster, service, volume, variable, edit or frozen; repeat for more
+    /// Let a change take away things of this kind: cluster, service, volume, variable, edit, frozen or password; repeat for more
     #[arg(long, global = true, help_heading = HEADING, value_name = "KIND", value_delimiter = ',', value_parser = removal)]
     pub allow_removal: Vec<RemovalKind>,
     /// Timeout of a call to the control nodes, including retries, such as 30 (seconds) or 2m

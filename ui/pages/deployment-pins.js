@@ -47,10 +47,12 @@ export function pin({ meta: { name, resource } }, { generations }) {
       const roll_back = to !== "keep";
       const generation = roll_back && to !== "before" ? to : undefined;
       const with_data = roll_back && values.with_data;
+      // The plan warns of a changed password before its button restores the data.
+      const allow_removal = with_data ? [/** @type {const} */ ("password")] : undefined;
       const verb = roll_back ? ["rollback"] : ["rollout", "pin"];
       return cluster
         ? {
-            calls: [step("Deployments/Pin", { resource, cluster, roll_back, generation, with_data, reason })],
+            calls: [step("Deployments/Pin", { resource, cluster, roll_back, generation, with_data, reason, allow_removal })],
             command: muster(
               ...verb,
               name,

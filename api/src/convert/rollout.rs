@@ -109,6 +109,7 @@ pub fn progress_to_proto(
         in_steps: None,
         verdict: None,
         data_warning: None,
+        has_copy: None,
         probation: None,
         leaving: progress.leaving.first().map(|(cluster, host)| {
             format!("a job has yet to stop on host {host} of cluster {cluster}")

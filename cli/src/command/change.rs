@@ -131,6 +131,10 @@ impl Session {
         let has = |code: &str| tried.warnings().iter().any(|warning| warning.code == code);
         let of_warning = if has("DELETES_CLAIMS") || has("UNINSTALLS") {
             Some("this uninstalls Helm releases")
+        } else if has("PASSWORD_CHANGED") {
+            Some(
+                "this sets aside the data that was written since the update, and restores data that is older than a password",
+            )
         } else if has("DATA_REPLACED") {
             Some("this sets aside the data that was written since the update")
         } else if has("DATA_MIGRATED") {
@@ -139,6 +143,8 @@ impl Session {
             Some("this stops each job while its last changes are copied")
         } else if has("UPDATE_CANCELLED") {
             Some("this cancels an update that waits")
+        } else if has("PASSWORD_RETURNS") {
+            Some("this brings back a password that was replaced")
         } else {
             has("VERSION_FAILED").then_some("this applies a version that has failed")
         };

@@ -103,7 +103,7 @@ impl<'a> FleetView<'a> {
     }
 
     /// The earlier version may look well on damaged data, and a correction would then build on that.
-    fn failed_update_advice(self, row: &Deployment) -> Option<String> {
+    pub(crate) fn failed_update_advice(self, row: &Deployment) -> Option<String> {
         let (name, rollout) = (&row.meta.name, row.rollout.as_deref());
         let is_held = rollout.is_some_and(|rollout| rollout.phase == model::RolloutPhase::Held);
         let keeps_crashing = self.state.probation_failure(self.tenant, row).is_some();

@@ -63,6 +63,8 @@ impl FleetView<'_> {
         let of_data = is_open.then(|| self.of_returning_data(row, change, None)).flatten();
         progress.done &= of_data.is_none();
         progress.data_warning = self.data_warning(row);
+        let has_copy = progress.data_warning.is_some() && self.failed_update_advice(row).is_some();
+        progress.has_copy = has_copy.then_some(true);
         let mut verdict = of_data.or(own).unwrap_or_else(|| {
             self.before_window(row, asked, self.of_newest_change(row, &progress, is_update))
         });

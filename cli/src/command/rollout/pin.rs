@@ -64,8 +64,15 @@ pub(super) async fn send(
     let resource = KIND.resource(&session.client.tenant().await?, name)?;
     let call = async |validate_only: bool, at_revision: u64| -> Result<v1::Outcome, Failure> {
         let (resource, request_id) = (resource.clone(), request_id()?);
-        let request =
-            v1::PinRequest { resource, validate_only, request_id, at_revision, ..asked.clone() };
+        let allow_removal = session.allow_removal(at_revision);
+        let request = v1::PinRequest {
+            resource,
+            validate_only,
+            request_id,
+            at_revision,
+            allow_removal,
+            ..asked.clone()
+        };
         let outcome = session.client.change(rpc::deployments::Pin, request).await?;
         if asked.with_data && validate_only {
             // Says from when the copy is, before anything changes.

@@ -222,7 +222,7 @@ impl Awaited {
                 failed(text, format!("run `muster rollout unpin {name} --cluster NAME`"))
             }
             (VerdictState::NeedsPerson, Reason::Paused) => {
-                let has_copy = data_warning.is_some_and(|text| text.contains("--with-data"));
+                let has_copy = found["progress"]["has_copy"] == true;
                 let flag = if has_copy {
                     ", adding --with-data only if it has changed the data"
                 } else {

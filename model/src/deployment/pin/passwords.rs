@@ -4,9 +4,10 @@
 //! a pin gets it as an override.
 
 use crate::{
-    Application, Deployment, DeploymentSpec, Name, Override, State, Value, ValuePart, named_secrets,
+    Application, Deployment, DeploymentSpec, Name, ObjectKind, Override, Revision, State, Value,
+    ValuePart, deployment::workload::applications, named_secrets,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The key of a Compose project's password without its digest. It is `None` for other secrets.
 pub(crate) fn password_stem<'a>(secret: &Name, key: &'a str) -> Option<&'a str> {
@@ -55,7 +56,7 @@ impl DeploymentSpec {
 
 impl Deployment {
     /// The newest spec that has proved itself, and whose passwords are therefore safe to pass on.
-    pub(crate) fn proven_spec(&self) -> &DeploymentSpec {
+    pub fn proven_spec(&self) -> &DeploymentSpec {
         let is_proven = self.rollout.as_ref().is_none_or(|rollout| {
             *rollout.has_run && !super::renewal::is_halted(self) && !self.has_approval_ahead()
         });
@@ -69,6 +70,56 @@ impl Deployment {
 }
 
 impl State {
+    /// The secrets and keys that the applications of a spec get.
+    fn secrets_in(&self, tenant: &Name, spec: &DeploymentSpec) -> Vec<(Name, String)> {
+        let all = applications(self, tenant, spec);
+        let secrets = named_secrets(all.iter().flat_map(|(_, workload)| workload.env.values()));
+        secrets.map(|(name, key)| (name.clone(), key.to_owned())).collect()
+    }
+
+    /// The stems of the Compose passwords that two specs have with different values.
+    pub fn changed_passwords(
+        &self,
+        tenant: &Name,
+        specs: [&DeploymentSpec; 2],
+    ) -> BTreeSet<String> {
+        let [one, other] = specs.map(|spec| {
+            let mut keys = BTreeMap::new();
+            for (name, key) in self.secrets_in(tenant, spec) {
+                if let Some(stem) = password_stem(&name, &key) {
+                    keys.insert(stem.to_owned(), key.clone());
+                }
+            }
+            keys
+        });
+        let mut stems = BTreeSet::new();
+        for (stem, key) in one {
+            if other.get(&stem).is_some_and(|present| *present != key) {
+                stems.insert(stem);
+            }
+        }
+        stems
+    }
+
+    /// The other secrets of a spec that have changed after a revision. A secret does not record which of its keys has.
+    pub fn secrets_changed_after(
+        &self,
+        tenant: &Name,
+        spec: &DeploymentSpec,
+        revision: Revision,
+    ) -> BTreeSet<Name> {
+        let mut names = BTreeSet::new();
+        for (name, key) in self.secrets_in(tenant, spec) {
+            let row = self.objects.get(&(tenant.clone(), ObjectKind::Secret, name.clone()));
+            if password_stem(&name, &key).is_none()
+                && row.is_some_and(|row| row.meta.spec_revision > revision)
+            {
+                names.insert(name);
+            }
+        }
+        names
+    }
+
     /// Whether two specs have the same version and settings, except for the passwords of their Compose project.
     pub fn differ_only_in_passwords(&self, tenant: &Name, specs: [&DeploymentSpec; 2]) -> bool {
         let [Some(one), Some(other)] = specs.map(|spec| self.package_of(tenant, spec)) else {

@@ -249,6 +249,28 @@ impl<'a> DataPlan<'a> {
         Ok(Command::Volume(Box::new(VolumeCommand::Restore(restore))))
     }
 
+    /// Names the passwords that are newer than the copies of `target`. `passwords_of` is the spec whose Compose passwords the
+    /// sites will have. Nothing shows whether a password is stored in the data or at another service, so a person decides.
+    pub(super) fn password_warning(
+        &self,
+        state: &State,
+        (tenant, row): (&Name, &Deployment),
+        [target, passwords_of]: [&DeploymentSpec; 2],
+    ) -> Option<v1::Warning> {
+        let written_by = self.copies.iter().map(|(_, copy)| copy.written_by).min()?;
+        let mut changed = Vec::from_iter(state.changed_passwords(tenant, [target, passwords_of]));
+        let secrets = state.secrets_changed_after(tenant, target, written_by);
+        changed.extend(secrets.iter().map(|name| format!("secret {name}")));
+        (!changed.is_empty()).then(|| v1::Warning {
+            resource: format!("tenants/{tenant}/deployments/{}", row.meta.name),
+            code: "PASSWORD_CHANGED".to_owned(),
+            message: format!(
+                "the data is older than the present value of {}, so a restored database may reject its applications until you set the present password in it",
+                some_of(changed.into_iter())
+            ),
+        })
+    }
+
     /// The plan in words.
     pub(super) fn warnings(
         &self,

@@ -52,6 +52,7 @@ pub fn effect(
     let messages = [
         ("VERSION_FAILED", failed(state, tenant, row, target.spec).filter(|_| !adds_data)),
         ("TARGETS_KEPT", kept_targets),
+        ("PASSWORD_RETURNS", returning_passwords(state, tenant, row, target.spec)),
         ("UPDATE_CANCELLED", (only_cancels || waits).then(|| cancelled(row, target, only_cancels))),
     ];
     let warnings = messages.into_iter().filter_map(|(code, message)| {
@@ -62,7 +63,10 @@ pub fn effect(
         })
     });
     let of_data = if asked.with_data {
-        DataPlan::of(state, tenant, row, None, target.spec).warnings(state, tenant, row)
+        let plan = DataPlan::of(state, tenant, row, None, target.spec);
+        let mut warnings = plan.warnings(state, tenant, row);
+        warnings.extend(plan.password_warning(state, (tenant, row), [target.spec; 2]));
+        warnings
     } else {
         Vec::from_iter(migration_warning(state, (tenant, row), None, [&row.spec, target.spec]))
     };
@@ -90,6 +94,19 @@ fn clusters_with(
     let parts = parts.filter(|(_, part)| row.follows_updates(part));
     parts.fold((0, 0), |(kept, total), (_, part)| {
         (kept + usize::from(alike.contains(&row.revision_on(part))), total + 1)
+    })
+}
+
+/// A password may have been replaced because it had leaked.
+fn returning_passwords(
+    state: &State,
+    tenant: &Name,
+    row: &Deployment,
+    spec: &DeploymentSpec,
+) -> Option<String> {
+    let names = Vec::from_iter(state.changed_passwords(tenant, [&row.spec, spec])).join(", ");
+    (!names.is_empty()).then(|| {
+        format!("this brings back the earlier value of {names}; if that has leaked, deploy the earlier files with the new password")
     })
 }
 

@@ -4,12 +4,18 @@ use super::{
     data::{DataPlan, migration_warning},
     target::{RollbackTarget, before_update, further_back, other_program},
 };
-use api::{reason::bad_field, v1};
+use api::{
+    reason::{NOT_CONFIRMED, bad_field},
+    v1,
+};
 use model::{
-    Command, Deployment, InfrastructureCommand, Key, Name, PinAction, PinRequest, Rejection,
+    Class, Command, Deployment, InfrastructureCommand, Key, Name, PinAction, PinRequest, Rejection,
     Revision, RolloutPhase, State,
 };
-use node_core::rows::{deployment_named, unknown};
+use node_core::{
+    grpc_status::rejection,
+    rows::{deployment_named, unknown},
+};
 
 /// A deployment on the cluster that a request names.
 struct Site<'a> {
@@ -80,6 +86,12 @@ impl<'a> Site<'a> {
     fn data_plan<'b>(&self, state: &'b State, target: RollbackTarget<'_>) -> DataPlan<'b> {
         DataPlan::of(state, &self.tenant, self.row, Some(&self.cluster), target.spec)
     }
+
+    /// A pinned site has the present passwords, whichever version it runs.
+    fn password_warning(&self, state: &State, target: RollbackTarget<'_>) -> Option<v1::Warning> {
+        let specs = [target.spec, self.row.proven_spec()];
+        self.data_plan(state, target).password_warning(state, (&self.tenant, self.row), specs)
+    }
 }
 
 /// The command for `Deployments.Pin`.
@@ -97,6 +109,16 @@ pub fn pin(state: &State, asked: &v1::PinRequest) -> Result<Command, Rejection> 
     let pin = site.command(PinAction::RollBack(generation), &asked.reason);
     let Some(target) = target.filter(|_| asked.with_data) else { return Ok(pin) };
     let restore = site.data_plan(state, target).command(&site.tenant, &site.row.meta.name)?;
+    let is_allowed = asked.allow_removal.contains(&i32::from(v1::RemovalKind::Password));
+    if !is_allowed
+        && !asked.validate_only
+        && let Some(warning) = site.password_warning(state, target)
+    {
+        let message = format!("nothing changed, because {}", warning.message);
+        let remedy =
+            "if you will do that, or the data has no such password, add --allow-removal password";
+        return Err(rejection(Class::FailedPrecondition, NOT_CONFIRMED, &message, remedy));
+    }
     let commands = vec![pin, restore];
     Ok(match asked.at_revision {
         0 => Command::Batch(commands),
@@ -136,7 +158,9 @@ pub fn effect_of_pin(
          `muster rollout unpin {name} --cluster {cluster}`"
     );
     let warnings = if asked.with_data {
-        site.data_plan(state, target).warnings(state, tenant, row)
+        let mut warnings = site.data_plan(state, target).warnings(state, tenant, row);
+        warnings.extend(site.password_warning(state, target));
+        warnings
     } else {
         Vec::from_iter(migration_warning(state, (tenant, row), Some(cluster), [spec, target.spec]))
     };

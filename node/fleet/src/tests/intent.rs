@@ -205,6 +205,7 @@ fn run(seed: u64) {
     } else {
         verdict.state() == VerdictState::Done
             || is_held && intent.version == BROKEN
+            || is_held && sites.row().pins.in_force().any(|(_, pin)| !pin.failure.is_empty())
             || verdict.reason() == VerdictReason::Pinned
                 && intent.is_pinned
                 && intent.clusters == [1]

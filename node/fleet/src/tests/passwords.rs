@@ -6,7 +6,7 @@ use model::{Command, ObjectSpec, SealedValue, Secret, Value};
 use node_core::testing::{digest, draft, name, package};
 
 /// Adds versions of a Compose project, each with the digest of its password.
-fn add_project(sites: &mut Sites, versions: &[(&str, u8)]) {
+pub(super) fn add_project(sites: &mut Sites, versions: &[(&str, u8)]) {
     let (tenant, secret) = (name("acme"), name("shop-compose-0123abcd"));
     let key = |number: u8| format!("web.TOKEN-{number}");
     let sealed = |number| SealedValue { key: 1, digest: digest(number), sealed: vec![number] };
@@ -92,6 +92,11 @@ fn a_rollback_undoes_a_password_alone_only_if_its_version_has_not_failed() {
         }
         assert!(!has_crashed || sites.regress("c01", "2"));
         sites.step();
-        assert_eq!(sites.roll_back(0, false).unwrap().0.package, target);
+        let (result, warnings) = sites.roll_back(0, false).unwrap();
+        assert_eq!(result.package, target);
+        assert!(
+            has_crashed || warnings.iter().any(|code| code == "PASSWORD_RETURNS"),
+            "{warnings:?}"
+        );
     }
 }

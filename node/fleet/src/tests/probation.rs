@@ -109,4 +109,7 @@ fn site_that_falls_back_after_its_unpin_is_pinned_again() {
     assert_eq!(sites.versions_and_passwords(), "2/0 3/0 3/0");
     assert!(sites.row().pins.of(&name("c01")).unwrap().failure.contains("crashed 3 times"));
     assert_eq!(sites.verdict_on("c01", WaitGoal::Update, revision).state(), VerdictState::Failed);
+    assert_eq!(sites.verdict(WaitGoal::Update, 0).state(), VerdictState::Failed);
+    let revision = sites.update_to("4");
+    assert_eq!(sites.verdict(WaitGoal::Update, revision).state(), VerdictState::Done);
 }

@@ -1,6 +1,6 @@
 //! The wait for a rollback with data.
 
-use super::intent::Sites;
+use super::{intent::Sites, passwords::add_project, pins::request};
 use crate::{
     rollback,
     testing::{Fleet, shop},
@@ -59,8 +59,10 @@ impl Fleet {
     }
 
     fn names_way_back(&self) -> bool {
-        let warning = self.view().data_warning(self.shop_row()).unwrap_or_default();
-        warning.contains("`muster rollback shop --with-data`")
+        let progress = self.view().judge(self.shop_row(), None, &v1::AwaitedChange::default());
+        let is_named = progress.data_warning().contains("`muster rollback shop --with-data`");
+        assert_eq!(progress.has_copy(), is_named);
+        is_named
     }
 
     /// Returns the revision of the change.
@@ -222,4 +224,35 @@ fn an_update_that_stays_although_it_keeps_crashing_names_the_way_back() {
     assert!(!sites.fleet.names_way_back());
     sites.keep_crashing();
     assert!(sites.fleet.names_way_back());
+}
+
+#[test]
+fn data_of_one_site_that_is_older_than_a_password_needs_consent() {
+    for changed in [None, Some("web.TOKEN"), Some("secret db")] {
+        let (mut sites, data) = (Sites::running(), VolumeId::Named(name("data")));
+        add_project(&mut sites, &[("21", 1), ("22", 1), ("32", 2)]);
+        sites.update_to("21");
+        sites.fleet.volume_command(VolumeCommand::Imported(key(1).volume(data.clone())));
+        let written_by = sites.row().workload_revision;
+        sites.update_to("22");
+        let (id, before) = ("a".to_owned(), sites.row().workload_revision);
+        let (volumes, state) = (vec![data], CopyState::Proved);
+        let copy = UpdateCopy { id, volumes, written_by, before, state, ..Default::default() };
+        sites.fleet.change_copies(|copies| copies.push(copy));
+        match changed {
+            Some("web.TOKEN") => _ = sites.deploy("32"),
+            Some(_) => sites.set_password(1),
+            None => {}
+        }
+        sites.come_to_rest();
+
+        let mut asked = v1::PinRequest { with_data: true, ..request("c01", true) };
+        if let Some(changed) = changed {
+            let message = sites.pin(&asked).unwrap_err();
+            assert!(message.contains(&format!("present value of {changed},")), "{message}");
+            asked.allow_removal.push(v1::RemovalKind::Password.into());
+        }
+        sites.pin(&asked).unwrap();
+        assert!(sites.fleet.state.restore_at(&key(1)).is_some(), "{changed:?}");
+    }
 }

@@ -61,14 +61,20 @@ impl FleetView<'_> {
             return of_others;
         }
         let again = Name::new(&change.cluster).ok().filter(|_| goal == WaitGoal::Update);
-        if let Some(pin) = again.and_then(|cluster| row.pins.of(&cluster)) {
+        let again = again.or_else(|| {
+            let would_succeed = goal == WaitGoal::Update && of_others.state() == Done;
+            would_succeed.then(|| self.failed_unpin(row)).flatten()
+        });
+        if let Some(cluster) = again
+            && let Some(pin) = row.pins.of(&cluster)
+        {
             let cause = match pin.failure.as_str() {
                 "" => format!("by {}", pin.by),
                 failure => {
                     format!("after a failure on {}", for_people(without_retry_note(failure)))
                 }
             };
-            let text = format!("deployment {name} is pinned again on {} {cause}", change.cluster);
+            let text = format!("deployment {name} is pinned again on {cluster} {cause}");
             return verdict(Failed, Reason::Held, text);
         }
         let is_everywhere = self.state.is_pinned_everywhere(self.tenant, row)
@@ -88,6 +94,18 @@ impl FleetView<'_> {
             }
             None => of_others,
         }
+    }
+
+    /// A cluster that has returned to its pin since the newest generation. Later ones pass it by like any pinned cluster.
+    fn failed_unpin(self, row: &Deployment) -> Option<Name> {
+        let (cluster, _) = row.pins.in_force().find(|(cluster, pin)| {
+            !pin.failure.is_empty()
+                && self.state.target(self.tenant, row, cluster).is_some_and(|part| {
+                    let history = row.spec_history(Some(part));
+                    history.last().is_some_and(|(since, _)| *since > *row.note.revision)
+                })
+        })?;
+        Some(cluster.clone())
     }
 }
 
