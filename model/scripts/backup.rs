@@ -60,6 +60,7 @@ fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
         words.take(word).unwrap_or_default().split_terminator(',').map(str::to_owned).collect()
     });
     let (time_zone, overlap, catch_up_ms, suspended, site_time) = Default::default();
+    let logins = words.take("logins");
     Ok(BackupPolicy {
         deployments: deployments.collect::<ParseResult<_>>()?,
         schedule: Schedule {
@@ -78,7 +79,8 @@ fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
         format: words.number("format")?.map_or(0, |format| format as u32).into(),
         before_update: Default::default(),
         host_paths: model::HostPathChoices { saved, omitted }.into(),
-        login_per_cluster: (words.take("logins").as_deref() == Some("each")).into(),
+        login_per_cluster: (logins.as_deref() == Some("each")).into(),
+        shared_login: (logins.as_deref() == Some("shared")).into(),
     })
 }
 
@@ -190,7 +192,9 @@ pub(crate) fn show(state: &State, words: &mut ScriptWords) -> ParseResult<String
             .unprotected_by(&tenant, policy)
             .into_iter()
             .map(|own| format!("leaves out {own}"));
-        for text in state.backup_policy_problem(&tenant, policy).into_iter().chain(left_out) {
+        let shared = state.check_shared_login(&tenant, &meta.name, policy).err();
+        let problems = state.backup_policy_problem(&tenant, policy).into_iter();
+        for text in problems.chain(shared.map(|rejection| rejection.message)).chain(left_out) {
             writeln!(out, "{}: {text}", meta.name)?;
         }
     }

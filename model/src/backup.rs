@@ -8,6 +8,7 @@ mod failure;
 mod generations;
 mod order;
 mod policy;
+mod shared_login;
 mod update_copy;
 
 pub use coverage::{HostPathChoices, Unprotected};

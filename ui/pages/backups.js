@@ -37,7 +37,7 @@ function add() {
         field("Deployments", values, "deployments", { required: true, lines: true }),
         field("Repository", values, "repository", { required: true, wide: true, placeholder: "s3:https://s3.example.com/backups" }),
         field("Secret with the password", values, "password", { required: true, note: "With the key password. Keep a copy outside muster." }),
-        field("Secret with the login", values, "credentials"),
+        field("Secret with the login", values, "credentials", { note: `With NAME-\${cluster.name}, each cluster has its own.` }),
         field("Schedule", values, "schedule", { placeholder: "0 3 * * *", note: "As in cron, in UTC." }),
         field("Upload rate", values, "rate", { placeholder: "no limit" }),
         field("Retention", values, "retention", { wide: true, placeholder: "last=3, daily=7, weekly=4, monthly=6" }),

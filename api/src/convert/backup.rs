@@ -39,6 +39,7 @@ pub(super) fn policy_to_proto(policy: &BackupPolicy) -> v1::BackupPolicySpec {
         before_update,
         host_paths,
         login_per_cluster,
+        shared_login,
     } = policy.clone();
     let end = if *login_per_cluster { BackupPolicy::PER_CLUSTER } else { "" };
     let live = deployments.iter().filter(|(_, method)| is_live(method));
@@ -58,6 +59,7 @@ pub(super) fn policy_to_proto(policy: &BackupPolicy) -> v1::BackupPolicySpec {
         before_update: choice_to_proto(*before_update),
         saved_host_paths: Vec::from_iter(host_paths.0.saved),
         omitted_host_paths: Vec::from_iter(host_paths.0.omitted),
+        shared_login: *shared_login,
     }
 }
 
@@ -109,6 +111,7 @@ pub(super) fn policy_from_proto(spec: v1::BackupPolicySpec) -> FieldResult<Backu
         password,
         credentials: field::optional_name("credentials", per_cluster.or(login))?,
         login_per_cluster: per_cluster.is_some().into(),
+        shared_login: spec.shared_login.into(),
         retention: retention_from_proto(&spec.retention)?,
         rate: spec.rate,
         format: spec.format.unwrap_or(0).into(),

@@ -38,6 +38,8 @@ pub struct BackupPolicy {
     pub host_paths: Added<1820, HostPathChoices>,
     /// Whether each cluster has its own login, in the secret `CREDENTIALS-CLUSTER`.
     pub login_per_cluster: Added<1844, bool>,
+    /// Whether somebody has accepted that several clusters get the same login.
+    pub shared_login: Added<1845, bool>,
 }
 
 /// The way in which the data of a deployment is read. Variants are appended only.

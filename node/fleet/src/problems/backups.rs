@@ -8,7 +8,9 @@ use crate::{
     rows::ListItem,
 };
 use api::{convert::backup::failure_to_proto, v1::Health};
-use model::{BackupCause, BackupPolicy, BackupTarget, Contact, Deployment, Host, Meta, Timestamp};
+use model::{
+    BackupCause, BackupPolicy, BackupTarget, Contact, Deployment, Host, Meta, Rejection, Timestamp,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The trouble of one target.
@@ -85,8 +87,21 @@ impl<'a> FleetView<'a> {
                     meta.updated_at,
                 )
             }));
+            all.extend(only.is_none().then(|| self.of_shared_login(meta, policy)).flatten());
         }
         all
+    }
+
+    fn of_shared_login(self, meta: &Meta, policy: &BackupPolicy) -> Option<ProblemGroup<'a>> {
+        let Rejection { message, remedy, .. } =
+            self.state.check_shared_login(self.tenant, &meta.name, policy).err()?;
+        let id = format!("backuppolicies/{}/shared-login", meta.name);
+        Some(ProblemGroup {
+            title: format!("Several clusters share the login of the backup policy {}", meta.name),
+            text: format!("The backups continue, but {message}; {remedy}"),
+            is_dated: false,
+            ..ProblemGroup::new(id, Health::Degraded, meta.updated_at)
+        })
     }
 
     fn of_backup_targets(

@@ -46,6 +46,7 @@ fn fleet(third: &str) -> Fleet {
         before_update: Default::default(),
         host_paths: Default::default(),
         login_per_cluster: Default::default(),
+        shared_login: Default::default(),
     };
     let secret =
         Secret { values: [("password".to_owned(), Default::default())].into(), memory_only: false };

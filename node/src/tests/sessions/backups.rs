@@ -53,6 +53,7 @@ fn policy() -> ObjectSpec {
         before_update: Default::default(),
         host_paths: Default::default(),
         login_per_cluster: Default::default(),
+        shared_login: Default::default(),
     })
 }
 

@@ -123,6 +123,7 @@ fn policy() -> Command {
         before_update: Default::default(),
         host_paths: Default::default(),
         login_per_cluster: Default::default(),
+        shared_login: Default::default(),
     });
     Command::ApplyObject { tenant: tenant(), draft: draft(POLICY), spec: Box::new(spec) }
 }

@@ -50,6 +50,7 @@ fn found() -> Vec<Command> {
         before_update: Default::default(),
         host_paths: Default::default(),
         login_per_cluster: Default::default(),
+        shared_login: Default::default(),
     };
     let policy = apply_object("nightly", ObjectSpec::BackupPolicy(policy));
     vec![secret(PASSWORD, BackupPolicy::PASSWORD_KEY, 0), policy]
