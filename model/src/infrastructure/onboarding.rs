@@ -277,7 +277,10 @@ impl State {
         if let Some(row) = rows.into_iter().flatten().find(is_own) {
             return Ok(answer(row));
         }
-        let name = if named.is_none_or(is_open) { asked.clone() } else { spare };
+        let name = if named.is_none() { asked.clone() } else { spare };
+        // It may be the machine of that host, whose registration could not get identifiers that another host has.
+        let unknown = MachineId::default();
+        let machine = if named.is_some_and(is_open) { &unknown } else { machine };
         Ok(JoinDecision::Unknown(name, self.annotations_of(tenant, rules, key, machine)))
     }
 

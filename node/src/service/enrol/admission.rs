@@ -67,9 +67,15 @@ impl Enrol {
                 name
             }
         };
+        let mut remedy = format!("run `muster host approve {host}`");
+        if host != asked && state.host(tenant, &asked).is_some_and(|row| row.agent_key.is_none()) {
+            remedy = format!(
+                "{remedy}; to join as host {asked}, register this machine's serial number for it, or use a token without --approval"
+            );
+        }
         Err(waiting(
             &format!("host {host} waits for approval, with the key {:.23}", key.to_string()),
-            &format!("run `muster host approve {host}`"),
+            &remedy,
         ))
     }
 }
