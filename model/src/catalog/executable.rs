@@ -35,6 +35,16 @@ impl Workload {
         self.driver == DriverKind::Exec && self.process.user.is_empty() && self.image != OWN_PROGRAM
     }
 
+    /// Whether it is an executable that does not ask for root, and that the agent of this host would run as root.
+    pub(crate) fn would_be_root_on(&self, state: &State, host: &Host) -> bool {
+        // Still earlier agents are outdated, and keep their jobs.
+        host.agent.feature_level == 17
+            && !state.is_before(18)
+            && self.driver == DriverKind::Exec
+            && self.image != OWN_PROGRAM
+            && !self.needs_root()
+    }
+
     /// Everything that its host has to allow.
     pub fn grants(&self) -> BTreeSet<Grant> {
         let mut all = self.process.grants();

@@ -121,8 +121,15 @@ impl Obstacle {
                 if workload.process.group.is_none() { ", or use --network host" } else { "" };
             return format!("{self} for this private network (upgrade it{other})");
         }
-        let row = state.host(&key.tenant, host).filter(|_| self == Self::LabelMissing);
-        match row.and_then(|row| workload.process.missing_label(row)) {
+        let row = state.host(&key.tenant, host);
+        if self == Self::AgentTooOld && row.is_some_and(|row| workload.would_be_root_on(state, row))
+        {
+            return format!("{self} for an unprivileged user (upgrade it, or use --user root)");
+        }
+        match row
+            .filter(|_| self == Self::LabelMissing)
+            .and_then(|row| workload.process.missing_label(row))
+        {
             Some((label, value)) => format!("without the label {label}={value}"),
             None => self.to_string(),
         }
@@ -242,7 +249,9 @@ pub(crate) fn able(
     }) {
         return Err(Obstacle::NoInterpreter);
     }
-    if row.agent.feature_level < agent_level_for(state, &key.tenant, workload) {
+    if row.agent.feature_level < agent_level_for(state, &key.tenant, workload)
+        || workload.would_be_root_on(state, row)
+    {
         return Err(Obstacle::AgentTooOld);
     }
     offers(state, key, &workload.process, row)?;

@@ -44,7 +44,8 @@ impl Fleet {
         cluster.cli(&["-t", "acme", "cluster", "create", "north", "--members", "h1,h2"]).ok();
 
         let image = images::idler(cluster.root(), 10_000);
-        cluster.cli(&["-t", "acme", "deploy", image.to_str().unwrap(), "--cluster", "north"]).ok();
+        let image = image.to_str().unwrap();
+        cluster.cli(&["-t", "acme", "deploy", image, "--cluster", "north", "--user=root"]).ok();
         let fleet = Self { cluster, faults, uplinks };
         until("both hosts run two jobs", 60, || fleet.jobs().iter().all(|jobs| jobs.len() == 2));
         Some(fleet)

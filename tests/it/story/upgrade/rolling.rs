@@ -232,7 +232,11 @@ fn upgrade_from(old_binary: &str, mut steps: Steps) -> Cluster {
     steps.done("all nodes are new, and the newest feature level is in force");
     upgrade.reject_old(old_binary);
     steps.done("the old program is rejected");
-    loss::deploy(&upgrade.cluster, "more", "keep_running");
+    loss::deploy_with(
+        &upgrade.cluster,
+        "more",
+        &["--user=root", "--on-disconnect=keep_running", "--wait=5m"],
+    );
     upgrade.replace_agent(1, BINARY);
     let kept = |(now, then): (&BTreeMap<String, i32>, &BTreeMap<String, i32>)| {
         then.iter().all(|(job, guard)| now.get(job) == Some(guard))
