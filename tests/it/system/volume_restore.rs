@@ -170,9 +170,8 @@ fn backups_return_to_their_host_and_to_a_spare() {
         return;
     }
     let (mut cluster, allowed) = begin();
-    for host in ["h1", "h2"] {
-        cluster.add_agent("acme", host, &[&allowed]);
-    }
+    cluster.add_agent("acme", "h1", &[&allowed]);
+    cluster.add_agent("acme", "h2", &[&allowed, "--set=executables.user=nobody"]);
     deploy_shop(&cluster, IDLE);
     apply_policy(&cluster, "shop", &json!({}));
     let [first, second] = two_backups(&cluster);
@@ -205,6 +204,10 @@ fn backups_return_to_their_host_and_to_a_spare() {
     assert!(replaced.stderr.contains("needs that disk or share"), "{replaced:?}");
     assert_eq!(orders(&cluster, 1), "4 loaves");
     until("the job runs on the spare", 60, || !cluster.job_pids(1).is_empty());
+    let owner = |path: &Path| fs::metadata(path).unwrap().uid();
+    // Only an agent that is root gives its jobs another user.
+    let user = Some(owner(cluster.root())).filter(|uid| *uid != 0).unwrap_or(65_534);
+    assert!(files(&data_folder(&cluster, 1).unwrap()).iter().all(|file| owner(file) == user));
     assert!(!cluster.job_pids(0).is_empty());
     cluster.start_agent(0);
     until("the old machine is refused, and stops its job", 60, || cluster.job_pids(0).is_empty());
