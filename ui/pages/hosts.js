@@ -28,6 +28,7 @@ const inherited = (host) =>
 const allowed = ({ paths, privileges: own, facts }) => [
   ...paths,
   ...(facts?.components.some(({ kind, name }) => kind === "executables" && name === "root") ? ["executables as root"] : []),
+  ...(facts?.components.some(({ kind }) => kind === "kubernetes") ? ["pods of charts as root"] : []),
   ...(own
     ? [...own.capabilities, ...own.groups.map((name) => `group ${name}`), ...(own.cdi_devices ?? []), ...(own.privileged ? ["privileged mode"] : [])]
     : []),

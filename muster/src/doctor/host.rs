@@ -223,7 +223,11 @@ fn check_settings(section: &mut Section, host: &HostFolder) {
         section.ok("settings", "the agent's settings are valid");
         section.attach("agent-settings.json", bundle::without_texts(json!(settings)));
     }
-    let network = settings.clone().into_config(PathBuf::new(), Vec::new()).network;
+    let AgentConfig { network, machine, .. } =
+        settings.clone().into_config(PathBuf::new(), Vec::new());
+    if !machine.kubernetes.install_command.is_empty() {
+        section.ok("kubernetes", "this host allows Kubernetes, and so root for the pods of charts");
+    }
     let (kind, from, to) = match network.port_from {
         0 => ("default ports", model::limits::PORT_FROM, model::limits::PORT_TO),
         from => ("ports", from, network.port_to),

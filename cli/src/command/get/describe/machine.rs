@@ -53,10 +53,11 @@ pub(super) fn facts(host: &Value) -> Vec<Fact> {
             }
             Some("updates") => facts
                 .push(("Updates", format!("{}: {}", word(&part["name"]), word(&part["detail"])))),
-            Some("kubernetes") => facts.push((
-                "Kubernetes",
-                format!("{}, installation {}", word(&part["name"]), word(&part["detail"])),
-            )),
+            Some("kubernetes") => {
+                let (version, id) = (word(&part["name"]), word(&part["detail"]));
+                facts.push(("Kubernetes", format!("{version}, installation {id}")));
+                facts.push(("Allows", "root, for the pods of charts".to_owned()));
+            }
             Some("cdi-device") => facts.push(("CDI device", word(&part["name"]))),
             Some("way") => facts.push(("Way", word(&part["name"]))),
             Some("volume-claim") => facts.push(("Claim", word(&part["name"]))),
