@@ -345,8 +345,9 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
             write.deployment_flagged(tenant, deployment, text.as_deref())
         }
         Event::ContentPut { tenant, repository, name, value } => {
+            let is_chosen = write.state.is_admins_repository(repository).into();
+            let row = Content { since: write.context.time, value: value.clone(), is_chosen };
             let at = (tenant.clone(), repository.clone(), name.clone());
-            let row = Content { since: write.context.time, value: value.clone() };
             write.state.put_content(at, Some(Arc::new(row)));
         }
         Event::ContentRemoved { tenant, repository, name } => {

@@ -193,6 +193,8 @@ pub struct Content {
     pub since: Timestamp,
     /// The content behind the name.
     pub value: ContentValue,
+    /// Whether it belongs to a distribution of Kubernetes that an admin has stored.
+    pub is_chosen: crate::Added<1828, bool>,
 }
 
 impl Content {

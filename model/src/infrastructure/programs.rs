@@ -1,6 +1,9 @@
 //! The programs of muster that the control plane gives to hosts.
 
-use crate::{Caller, Digest, Image, Name, Role, State};
+use crate::{
+    Caller, ContentName, Digest, HostAction, Image, KUBERNETES_REPOSITORY, Name, Operation,
+    Repository, Role, State,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -41,6 +44,26 @@ impl State {
     pub fn is_admins_program(&self, tenant: &Name, image: Digest) -> bool {
         let row = self.images.get(&(tenant.clone(), image));
         self.is_set_program(image) || row.is_some_and(|row| row.parts.chosen_in.contains(tenant))
+    }
+
+    /// Whether only admins write to a repository, because hosts run its files as root.
+    pub(crate) fn is_admins_repository(&self, repository: &Repository) -> bool {
+        !self.is_before(18) && repository.as_str() == KUBERNETES_REPOSITORY
+    }
+
+    /// Whether an operation would run an agent or a distribution of Kubernetes as root that no admin has chosen.
+    pub fn lacks_admins_choice(&self, tenant: &Name, operation: &Operation) -> bool {
+        if self.is_before(18) {
+            return false;
+        }
+        if let HostAction::Upgrade(image) = operation.action {
+            return !self.is_admins_program(tenant, image);
+        }
+        let Some(version) = &operation.version.0 else { return false };
+        let row = Repository::new(KUBERNETES_REPOSITORY).ok().and_then(|repository| {
+            self.contents.get(&(tenant.clone(), repository, ContentName::Tag(version.tag())))
+        });
+        !row.is_some_and(|row| *row.is_chosen)
     }
 
     /// An image of muster's programs as it is to be registered after this caller's upload, if that is an admin's choice.

@@ -132,11 +132,8 @@ impl State {
             && self.serves_agent_before(host, 15)
         {
             "its agent is too old to manage Kubernetes"
-        } else if let HostAction::Upgrade(image) = operation.action
-            && !self.is_before(18)
-            && !self.is_admins_program(tenant, image)
-        {
-            "no admin has chosen its programs: start another upgrade"
+        } else if self.lacks_admins_choice(tenant, operation) {
+            "no admin has chosen its programs: start another operation"
         } else if operation.action == HostAction::InstallKubernetes {
             return self.import_obstacle(tenant, host);
         } else {

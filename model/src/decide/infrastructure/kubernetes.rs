@@ -28,6 +28,15 @@ impl Decision<'_> {
             let rejection = Code::UnknownContent.reject(message).at("spec.version");
             return Err(Rejection { remedy: remedy.to_owned(), ..rejection });
         }
+        if self.state.lacks_admins_choice(tenant, operation) {
+            let remedy = "an admin stores it again with `muster kubernetes push`".to_owned();
+            let message =
+                format!("no admin has chosen Kubernetes {version}, which hosts would run as root");
+            return Err(Rejection {
+                remedy,
+                ..Code::AdminPrograms.reject(message).at("spec.version")
+            });
+        }
         if operation.action == HostAction::InstallKubernetes {
             return self.check_installation(tenant, version, &hosts);
         }
@@ -144,8 +153,7 @@ impl Decision<'_> {
         tenant: &Name,
         repository: &Repository,
     ) -> CheckResult {
-        if self.is_before(18)
-            || repository.as_str() != KUBERNETES_REPOSITORY
+        if !self.state.is_admins_repository(repository)
             || self.state.may_choose_programs(&self.context.caller, tenant)
         {
             return Ok(());

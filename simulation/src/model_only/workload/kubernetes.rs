@@ -69,6 +69,9 @@ fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
             operation.version.0 = VERSIONS[1 + rng.index(3)].parse().ok();
         }
     }
+    if state.lacks_admins_choice(&tenant, &operation) {
+        return found().pop();
+    }
     let delete = last.map(|_| Command::DeleteObject { tenant, kind, name: name(OPERATION) });
     let create = apply_object(OPERATION, ObjectSpec::Operation(operation));
     Some(Command::Batch(delete.into_iter().chain([create]).collect()))
