@@ -6,6 +6,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, IntoRawFd};
 use std::os::unix::fs::FileExt;
 
+use model::FILE_PASSWORD_VARIABLE;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
@@ -65,6 +66,18 @@ pub fn replace_secrets(guard: u32, secrets: &[SecretVariable]) -> io::Result<()>
 }
 
 impl JobSpec {
+    /// Puts the lines with passwords back into the job's files.
+    pub fn fill_files(&mut self, secrets: &[SecretVariable]) {
+        let lines = Vec::from_iter(
+            secrets.iter().filter(|secret| secret.name.starts_with(FILE_PASSWORD_VARIABLE)).map(
+                |secret| (secret.name.clone(), String::from_utf8_lossy(&secret.value).into_owned()),
+            ),
+        );
+        for text in self.process.files.values_mut() {
+            *text = interpolate_env(text, &lines);
+        }
+    }
+
     /// Reads the secrets from the agent's pipe, and fills in variables and arguments.
     pub(crate) fn complete(&mut self, mut pipe: impl Read) -> io::Result<()> {
         let mut sent = Vec::new();
@@ -75,7 +88,11 @@ impl JobSpec {
         let secrets: Vec<SecretVariable> =
             if sent.is_empty() { Vec::new() } else { serde_json::from_slice(&sent)? };
         let mut env = Vec::with_capacity(secrets.len());
+        self.fill_files(&secrets);
         for SecretVariable { name, value, file, path } in secrets {
+            if name.starts_with(FILE_PASSWORD_VARIABLE) {
+                continue;
+            }
             let value = if !file {
                 String::from_utf8(value).map_err(io::Error::other)?
             } else if self.driver == DriverKind::Container {

@@ -68,7 +68,7 @@ pub use catalog::package::{
     Application, Image, ImageOrigin, ImageParts, OnDisconnect, Package, Value, ValuePart, Version,
 };
 pub use catalog::parameter::{Parameter, ParameterType, ParameterValues, parse_boolean};
-pub use catalog::passwords::{FilePermissions, PASSWORD_VARIABLE};
+pub use catalog::passwords::{FILE_PASSWORD_VARIABLE, FilePermissions, PASSWORD_VARIABLE};
 pub use catalog::process::{FileOptions, Process};
 pub use catalog::profile::{CatalogEntry, Profile, Requirement};
 pub use catalog::prune::{Prunable, Prune, PruneLimits};

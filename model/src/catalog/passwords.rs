@@ -5,6 +5,9 @@ use crate::{ProbeCheck, Probes, Workload};
 /// The beginning of the variables that hold a word of a command. A host fills them into probes as it does into arguments.
 pub const PASSWORD_VARIABLE: &str = "PASSWORD_OF_";
 
+/// The beginning of the variables that hold a line of a file. A host fills them into that file, and gives them to no program.
+pub const FILE_PASSWORD_VARIABLE: &str = "PASSWORD_OF_FILE_";
+
 /// The owner and the mode of a file in a container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FilePermissions {
@@ -50,6 +53,7 @@ impl Workload {
     pub(crate) fn has_filled_secrets(&self) -> bool {
         let mut options = self.process.container.tmpfs_options.values().flatten();
         self.serving.probes.have_passwords()
+            || self.env.keys().any(|name| name.starts_with(FILE_PASSWORD_VARIABLE))
             || options.any(|option| crate::shared_tmpfs(option).is_some())
             || !self.process.container.file_permissions.is_empty()
             || self.process.volumes.iter().any(|volume| !volume.secret_files.is_empty())

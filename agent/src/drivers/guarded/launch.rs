@@ -201,7 +201,7 @@ impl GuardedDriver {
         job: &JobId,
         secrets: &[SecretVariable],
     ) -> Result<JobState, DriverError> {
-        let spec = self.spec(job).await?;
+        let mut spec = self.spec(job).await?;
         let state = self.state(job).await?;
         match state.phase {
             GuardPhase::Starting | GuardPhase::Running => return Ok(state),
@@ -223,6 +223,7 @@ impl GuardedDriver {
         let volumes_stay = self.hold_for_launch(&spec, user.clone()).await?;
         let mounts = (spec.driver == DriverKind::Container).then(|| spec.data_dir.clone());
         if spec.driver != DriverKind::Container && !spec.process.files.is_empty() {
+            spec.fill_files(secrets);
             let write = move || write_files(&spec, user.as_ref());
             blocking(format!("write the files of {job}"), write).await?;
         }
