@@ -19,6 +19,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
         what @ ("labels" | "runs-of" | "admission" | "progress" | "obstacle" | "hosts-of"
         | "loss" | "download-rate" | "prefetch" | "peers") => out = fleet(state, what, words)?,
         "urls" => out = crate::group::urls(state, words)?,
+        "accepted" => out = accepted(state, words)?,
         "updates" => out = crate::group::update_rules(state, words)?,
         "sizes" => out = crate::group::sizes(state, words)?,
         "users" => out = crate::group::users(state, words)?,
@@ -52,11 +53,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
                 )?;
             }
         }
-        "remaining" => {
-            let (tenant, deployment) = words.pair()?;
-            let jobs = state.remaining_jobs(&Key::Deployment(tenant, deployment));
-            writeln!(out, "{}", jobs.as_ref().map_or("nothing", |jobs| &jobs.text))?;
-        }
+        "remaining" => out = remaining(state, words)?,
         "due" => {
             let tenant = words.name()?;
             match state.next_due(&tenant) {
@@ -288,4 +285,16 @@ fn verb(order: &model::ScheduledState) -> String {
         (false, model::DriverKind::Helm) => format!("{:?}", *order.ending),
         (false, _) => "stop".to_owned(),
     }
+}
+
+/// `show accepted acme/h1`: the addresses that the cluster-only ports of a host accept.
+fn accepted(state: &model::State, words: &mut ScriptWords) -> ParseResult<String> {
+    let (tenant, host) = words.pair()?;
+    Ok(format!("[{}]\n", state.cluster_addresses_for(&tenant, &host).join(", ")))
+}
+
+fn remaining(state: &model::State, words: &mut ScriptWords) -> ParseResult<String> {
+    let (tenant, deployment) = words.pair()?;
+    let jobs = state.remaining_jobs(&Key::Deployment(tenant, deployment));
+    Ok(format!("{}\n", jobs.as_ref().map_or("nothing", |jobs| &jobs.text)))
 }

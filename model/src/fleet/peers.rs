@@ -20,6 +20,12 @@ impl Host {
             && self.replaced.is_none()
             && self.meta.deletion.is_none()
     }
+
+    /// The addresses from which its cluster accepts its jobs. They run on while a deletion of the host moves their data.
+    pub fn accepted_addresses(&self) -> &[String] {
+        let is_trusted = self.state == HostState::Onboarded && self.replaced.is_none();
+        if is_trusted { &self.agent.addresses } else { &[] }
+    }
 }
 
 impl State {
@@ -49,8 +55,6 @@ impl State {
         let cluster = self.cluster_of(tenant, host).and_then(|name| self.cluster(tenant, name));
         let members = cluster.into_iter().flat_map(|cluster| &cluster.spec.members);
         let rows = members.filter_map(|member| self.host(tenant, member));
-        rows.filter(|row| row.is_trusted_neighbour())
-            .flat_map(|row| row.agent.addresses.clone())
-            .collect()
+        rows.flat_map(Host::accepted_addresses).cloned().collect()
     }
 }

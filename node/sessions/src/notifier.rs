@@ -339,7 +339,7 @@ fn data_report(row: &Option<Row>) -> (model::Revision, &[model::NewerJob], bool)
 /// The addresses from which the other hosts of its cluster accept a host.
 fn listed_addresses(row: &Option<Row>) -> &[String] {
     let Some(Row::Host(host)) = row else { return &[] };
-    if host.is_trusted_neighbour() { &host.agent.addresses } else { &[] }
+    host.accepted_addresses()
 }
 
 /// The number of backup repositories that a tenant has given up after thefts.
