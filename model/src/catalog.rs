@@ -20,5 +20,6 @@ pub(crate) mod prune;
 pub(crate) mod reservations;
 pub(crate) mod serving;
 pub(crate) mod sidecar;
+pub(crate) mod stand_ins;
 pub(crate) mod tuning;
 pub(crate) mod volume;

@@ -76,6 +76,9 @@ pub use catalog::reservations::Reservations;
 pub use catalog::serving::{
     PortNumbers, Probe, ProbeCheck, ProbePort, Probes, ReplicaMode, ServiceSpec,
 };
+pub use catalog::stand_ins::{
+    FLAG_KEY, NUMBER_OF_VALUES, field_path, merge_values, stand_in, stand_ins, stands_for_number,
+};
 pub use catalog::tuning::{
     HOST_GATEWAY, TMPFS_FLAGS, ULIMITS, Ulimit, extra_host, is_tmpfs_option, shared_tmpfs,
 };

@@ -24,6 +24,7 @@ mod last_host;
 mod lookup;
 mod losses;
 mod manifests;
+pub(crate) mod offered_passwords;
 mod passwords;
 pub(crate) mod people;
 pub(crate) mod required;

@@ -281,7 +281,7 @@ pub(super) fn follow_values(
     if has_set || !chart::has_values(settings) {
         return hiding;
     }
-    let Some((was, is)) = chart::documents(old).zip(chart::documents(application)) else {
+    let Some((was, is)) = chart::both_documents(old, application) else {
         return Vec::from_iter(given.paths());
     };
     let mut stays = |path: &str, text: &str| {

@@ -2,12 +2,12 @@
 
 use super::{
     deployment_draft, invalid, name_in, package,
-    passwords::{FLAG_KEY, STAND_IN},
+    passwords::{STAND_IN, values::adopt_stand_ins},
     stored,
 };
 use crate::chart;
 use api::v1;
-use model::{PathStep, Rejection, State, value_path, without_tag};
+use model::{FLAG_KEY, PathStep, Rejection, State, value_path, without_tag};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -95,6 +95,16 @@ pub(super) fn documents(application: &v1::Application) -> Option<Vec<Value>> {
     let files = files.flat_map(|(_, text)| chart::values(text).unwrap_or_default());
     let texts = files.chain(process.chart.unwrap_or_default().values);
     texts.map(|text| serde_json::from_str(&text).ok()).collect()
+}
+
+/// The [`documents`] of two versions of an application, to compare them.
+pub(super) fn both_documents(
+    old: &v1::Application,
+    new: &v1::Application,
+) -> Option<(Vec<Value>, Vec<Value>)> {
+    let (mut was, is) = documents(old).zip(documents(new))?;
+    was.iter_mut().zip(&is).for_each(|(older, newer)| adopt_stand_ins(older, newer));
+    Some((was, is))
 }
 
 /// The value at a path in the last object that has one.

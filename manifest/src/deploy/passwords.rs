@@ -3,6 +3,7 @@
 //! Each becomes a value of the deployment's secret. The variable of an argument belongs to the package, as the argument does.
 
 mod manifests;
+pub mod values;
 
 pub use manifests::hide_in_change;
 
@@ -16,7 +17,7 @@ use api::{
     v1::{self, probe::Check, value::Value},
 };
 use model::{
-    Name, PASSWORD_VARIABLE, Parameter, ParameterType, Rejection, State, interpolate,
+    FLAG_KEY, Name, PASSWORD_VARIABLE, Parameter, ParameterType, Rejection, State, interpolate,
     rejection::Code,
 };
 use sha2::{Digest, Sha256};
@@ -25,8 +26,8 @@ use std::collections::BTreeMap;
 /// The single value of a chart that stands in for a password. The secret at its path wins over it.
 pub(super) const STAND_IN: &str = "\"(secret)\"";
 
-/// The beginning of the keys of these passwords in the secret.
-pub(super) const FLAG_KEY: &str = "flag.";
+/// Endings of the names of values that only say something about a password, in lower case.
+const ABOUT: &str = "name ref file files path dir namespace passwordkey type mode method policy provider ttl header url";
 
 /// The beginnings of the placeholders in a value.
 const OF_SITES: [&str; 4] = ["cluster.name", "host.name", "cluster.labels.", "host.labels."];
@@ -182,10 +183,13 @@ fn hidden_words(program: &str, words: &[String]) -> Vec<bool> {
 fn is_value(path: &str, text: &str) -> bool {
     let name = path.rsplit('.').next().and_then(|last| last.rsplit("__").next());
     let name = name.unwrap_or(path).to_ascii_lowercase();
-    let is_reference = name.contains("existing") || name.ends_with("name") || name.ends_with("ref");
+    let is_reference = name.contains("existing")
+        || ABOUT.split(' ').any(|end| name.ends_with(end))
+        || text.starts_with("{{");
     let is_setting = text.parse::<i64>().is_ok() && !name.ends_with("password");
     let is_named = passwords::is_setting(&name) && !is_reference && !is_setting;
-    passwords::is_variable(if is_named { "PASSWORD" } else { "" }, text)
+    model::stand_ins(text).next().is_none()
+        && passwords::is_variable(if is_named { "PASSWORD" } else { "" }, text)
 }
 
 /// The texts of a value and the names of its placeholders, in turns. It begins and ends with a text, which may be empty.

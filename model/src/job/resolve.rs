@@ -67,6 +67,9 @@ pub(crate) fn resolved(
         values.extend(value.map(|value| (placeholder.name, value)));
     }
     fill_texts(state, (key, host), &values, (fills, is_chart), &mut workload);
+    if is_chart && !state.is_before(18) {
+        workload.name_stand_ins();
+    }
     sources.name_secrets(state, key, &mut workload);
     if let Some(numbers) = ports {
         fill_ports(&mut workload, numbers);

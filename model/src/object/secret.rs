@@ -134,7 +134,15 @@ impl State {
         revision: Revision,
     ) -> BTreeSet<(Name, String)> {
         let env = self.variables_at(tenant, row, revision);
-        named_secrets(env).map(|(name, key)| (name.clone(), key.to_owned())).collect()
+        let mut all: BTreeSet<_> =
+            named_secrets(env).map(|(name, key)| (name.clone(), key.to_owned())).collect();
+        if !self.is_before(18) {
+            let spec = row.spec_at(revision).1;
+            let of_package = self.package_of(tenant, spec).into_iter();
+            let of_charts = of_package.flat_map(crate::Package::stand_ins).chain(spec.stand_ins());
+            all.extend(of_charts.map(|(name, key)| (name, key.to_owned())));
+        }
+        all
     }
 
     /// Whether no job of a deployment gets a value at a workload revision. Like tasks, its migrations need no rollout.

@@ -153,7 +153,7 @@ impl ChangeApplier {
         let mut plan =
             self.plan_of_deploy(&tenant, request, Source::Image(Box::new(found.application)))?;
         if let Some(chart) = plan.request.settings.as_mut().and_then(|own| own.chart.as_mut()) {
-            let values = (&mut chart.values[..], &mut chart.set);
+            let values = (&mut chart.values, &mut chart.set);
             let stored = self.store_values(&tenant, values, (preview, call.deadline)).await?;
             options.registrations.extend(stored);
             Box::pin(self.pin_images(&call, &tenant, &mut chart.images, &mut options)).await?;
@@ -180,6 +180,12 @@ impl ChangeApplier {
             .read(|state| passwords::parameters(state, (tenant, &name), &source));
         passwords::hide(&mut request, &declared, &mut |value| secret.insert(&self.context, value))
             .map_err(rejected)?;
+        // Nodes below that level would pass the stand-ins on to Helm.
+        if !self.context.ledger.read(|state| state.is_before(18)) {
+            passwords::values::hide_values(&mut request, &mut |value| {
+                secret.insert(&self.context, value)
+            });
+        }
         Ok(Deploy {
             request,
             source: Some(source),

@@ -7,6 +7,7 @@ use api::{
     v1,
 };
 use consensus::Ledger;
+use manifest::deploy::passwords::values::{divide, is_in_value};
 use model::{Added, Blob, Class, Command, ImageParts, Name, rejection::Code};
 use node_core::{access::AuthorizedCall, grpc_status, grpc_status::rejected};
 use node_registry::{Artifacts, ImageDescription};
@@ -94,14 +95,34 @@ impl ChangeApplier {
     pub(super) async fn store_values(
         &self,
         tenant: &Name,
-        (values, set): (&mut [String], &mut BTreeMap<String, String>),
+        (values, set): (&mut Vec<String>, &mut BTreeMap<String, String>),
         (preview, deadline): (bool, Instant),
     ) -> Result<Vec<Command>, Status> {
-        let documents = values.iter_mut().map(|text| (text, true));
-        let mut all: Vec<_> = documents.chain(set.values_mut().map(|text| (text, false))).collect();
+        let mut inline: usize = values.iter().chain(set.values()).map(String::len).sum();
+        if inline <= INLINE_VALUES_MAX {
+            return Ok(Vec::new());
+        }
+        // Passwords stay out of the store, which viewers read. Their stand-ins have to be in the state.
+        let mut may_go = Vec::new();
+        for text in std::mem::take(values) {
+            let is_open = self.is_open(tenant, &text);
+            if let Some([plain, taken]) = divide(&text).filter(|_| !is_open) {
+                values.extend([plain, taken]);
+                may_go.extend([true, false]);
+            } else {
+                values.push(text);
+                may_go.push(true);
+            }
+        }
+        let documents = values.iter_mut().zip(may_go).filter(|pair| pair.1);
+        let mut all: Vec<_> = documents.map(|pair| (pair.0, true)).collect();
+        for (path, text) in set {
+            if !is_in_value(path, text) || self.is_open(tenant, text) {
+                all.push((text, false));
+            }
+        }
         all.sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
-        let (mut inline, mut registrations) =
-            (all.iter().map(|(text, _)| text.len()).sum::<usize>(), Vec::new());
+        let mut registrations = Vec::new();
         for (text, is_object) in all {
             // The conversion rejects values that are not valid.
             let is_valid = || {
@@ -118,6 +139,15 @@ impl ChangeApplier {
             *text = digest;
         }
         Ok(registrations)
+    }
+
+    /// Whether values are kept as written: below level 18, or because an immutable package of that time may have them.
+    fn is_open(&self, tenant: &Name, text: &str) -> bool {
+        let described = ImageDescription::of_file("chart-values", text.as_bytes()).ok();
+        let key = described.map(|file| (tenant.clone(), file.blob.digest));
+        self.context.ledger.read(|state| {
+            state.is_before(18) || key.as_ref().is_some_and(|key| state.images.contains(key))
+        })
     }
 
     /// Stores a file of a package, and returns its digest. With `preview` also the command that would register it.

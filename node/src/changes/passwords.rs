@@ -2,8 +2,14 @@
 
 use super::{compose::ProjectSecret, dry_run::DryRun};
 use api::{json::Schema, v1::document::Draft};
-use manifest::{Change, Present, Target, deploy::passwords::hide_in_change};
-use model::{EXTENSION_LABEL, Name};
+use manifest::{
+    Change, Present, Target,
+    deploy::{
+        Source,
+        passwords::{hide_in_change, parameters},
+    },
+};
+use model::Name;
 use node_core::grpc_status::rejected;
 use tonic::Status;
 
@@ -19,16 +25,20 @@ pub(super) fn hide(
     let Some((tenant, name)) = api::resource::tenant(&target.resource).zip(name) else {
         return Ok(());
     };
-    // Other tenants get extensions and the packages of products, and would lack the secret.
-    let is_offered = matches!(&change.document.draft, Some(Draft::Package(draft))
-        if draft.labels.get(EXTENSION_LABEL.0).is_some_and(|kind| kind == EXTENSION_LABEL.1)
-            || trial.so_far().product(&tenant, &name).is_some());
-    if is_offered || trial.so_far().is_before(18) {
+    if trial.so_far().is_before(18) {
         return Ok(());
     }
+    let source = match &change.document.draft {
+        Some(Draft::Deployment(draft)) => draft.spec.as_ref().and_then(|spec| {
+            Some(Source::Package(Name::new(&spec.package).ok()?, spec.version.clone()))
+        }),
+        _ => None,
+    };
+    let declared = source.map(|source| parameters(trial.so_far(), (&tenant, &name), &source));
+    let declared = declared.unwrap_or_default();
     let mut secret = ProjectSecret::new(&trial.context, (&tenant, &name), &[])?;
     let deployed = is_offline.then(|| format!("{present:?}"));
-    hide_in_change(schema, present, change, &mut |value| match &deployed {
+    hide_in_change(schema, present, change, &declared, &mut |value| match &deployed {
         Some(deployed) => secret.insert_stand_in(deployed, &value),
         None => secret.insert(&trial.context, value),
     })

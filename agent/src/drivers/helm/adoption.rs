@@ -13,11 +13,11 @@ use tokio::time::Instant;
 
 use super::install::Installation;
 use super::release::{self, HelmRevision, OWN};
-use super::values::merge;
 use super::{HelmDriver, Notes, disk, manifest, one_line};
 use crate::driver::{
     Cause, DriverError, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState,
 };
+use model::merge_values;
 
 /// The first version fails with this many crashes.
 const CRASHES_MAX: u32 = 3;
@@ -184,14 +184,14 @@ fn check_values(wanted: &Installation<'_>, present: &Value) -> Result<(), Driver
     let mut given = Value::Object(Default::default());
     for file in &wanted.files {
         let text = fs::read_to_string(file).map_err(disk("read the chart's values"))?;
-        merge(
+        merge_values(
             &mut given,
             manifest::parsed(&text)
                 .filter(Value::is_object)
                 .unwrap_or_else(|| serde_json::json!({})),
         );
     }
-    merge(&mut given, wanted.values.clone());
+    merge_values(&mut given, wanted.values.clone());
     let files = fs::read(wanted.chart).and_then(|archive| artifact::chart::unpacked(&archive));
     let files = files.map_err(disk("read the chart"))?;
     let defaults =

@@ -24,6 +24,10 @@ pub(super) fn path_of(name: &str) -> String {
 
 /// The secret as a value of the type `kind`, or the rule that it breaks. The text never has the value.
 pub(crate) fn with_type(secret: SecretVariable, kind: &str) -> Result<SecretVariable, String> {
+    // Its stand-in has the type, and a chart prints it as it would from a values file.
+    if kind == model::NUMBER_OF_VALUES {
+        return Ok(secret);
+    }
     // A file ends with a line break.
     let text = str::from_utf8(&secret.value).unwrap_or_default().trim();
     let value = if kind == "boolean" {

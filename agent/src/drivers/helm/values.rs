@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use guard::files::{read_json, removed, write_json};
-use model::{PathStep, value_path};
+use model::{CHART_SECRET, PathStep, merge_values, stand_ins, stands_for_number, value_path};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -20,6 +20,9 @@ const TYPED: &str = "typed.json";
 pub(super) struct TypedValues {
     values: Vec<String>,
     set: std::collections::BTreeMap<String, String>,
+    /// The paths at which a secret wins over all values.
+    #[serde(default)]
+    secrets: Vec<String>,
 }
 
 /// Moves the values of a specification into files: it is read often, and kept in a small Secret.
@@ -35,6 +38,7 @@ pub(super) fn write_values(folder: &Path, spec: &mut JobSpec) -> io::Result<()> 
         &TypedValues {
             values: std::mem::take(&mut chart.values),
             set: std::mem::take(&mut chart.set),
+            secrets: chart.secrets.keys().cloned().collect(),
         },
     )
 }
@@ -57,8 +61,10 @@ pub(super) fn values_of(
         text.parse::<Value>().map_err(|_| invalid("a value is not valid JSON".to_owned()))
     };
     let (mut all, mut single) = (Value::Object(Map::new()), Vec::new());
-    for text in &typed.values {
-        merge(&mut all, parsed(text)?);
+    let documents: Vec<Value> =
+        typed.values.iter().map(|text| parsed(text)).collect::<Result<_, _>>()?;
+    for document in &documents {
+        merge_values(&mut all, document.clone());
     }
     for (path, text) in &typed.set {
         single.push((path.clone(), parsed(text)?));
@@ -87,8 +93,17 @@ pub(super) fn values_of(
         let path = path_of(name);
         let text = str::from_utf8(value)
             .map_err(|_| invalid(format!("the secret for {path} is not valid UTF-8")))?;
-        let typed = name.starts_with(TYPED_SECRET).then(|| typed_value(text)).flatten();
-        *place(&mut all, &steps(&path)) = typed.unwrap_or_else(|| text.into());
+        let is_of_values = name.starts_with(CHART_SECRET)
+            && !typed.secrets.contains(&path)
+            && documents.iter().any(|document| stand_in_at(document, &path).is_some());
+        let stand_in = stand_in_at(&all, &path).filter(|_| is_of_values);
+        // Control does not read stored values, which may have replaced the stand-in.
+        if is_of_values && stand_in.is_none() {
+            continue;
+        }
+        let is_typed = name.starts_with(TYPED_SECRET) || stand_in.is_some_and(stands_for_number);
+        let value = is_typed.then(|| typed_value(text)).flatten();
+        *place(&mut all, &steps(&path)) = value.unwrap_or_else(|| text.into());
     }
     integers.retain(|(path, value)| {
         value_path(path).is_some_and(|steps| find(&all, &steps) == Some(value))
@@ -102,16 +117,8 @@ fn steps(path: &str) -> Vec<PathStep> {
         .unwrap_or_else(|| path.split('.').map(|key| PathStep::Key(key.to_owned())).collect())
 }
 
-/// Merges as Helm does with values files. A null stays, because it removes a default of the chart.
-pub(super) fn merge(all: &mut Value, later: Value) {
-    match (all, later) {
-        (Value::Object(all), Value::Object(later)) => {
-            later
-                .into_iter()
-                .for_each(|(key, value)| merge(all.entry(key).or_insert(Value::Null), value));
-        }
-        (all, later) => *all = later,
-    }
+fn stand_in_at<'a>(all: &'a Value, path: &str) -> Option<&'a str> {
+    find(all, &steps(path))?.as_str().filter(|text| stand_ins(text).next().is_some())
 }
 
 fn find<'a>(all: &'a Value, steps: &[PathStep]) -> Option<&'a Value> {
@@ -142,8 +149,23 @@ fn place<'a>(all: &'a mut Value, steps: &[PathStep]) -> &'a mut Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::CHART_SECRET;
     use serde_json::json;
+
+    #[test]
+    fn stand_in_gets_its_type_back_unless_a_later_value_replaces_it() {
+        let [text, number] = [false, true].map(|kind| model::stand_in("db", "flag.a", kind));
+        let first = json!({"text": text, "number": number, "gone": text}).to_string();
+        let values = vec![first, r#"{"gone":""}"#.to_owned()];
+        let secrets = ["text", "number", "gone"].map(|path| SecretVariable {
+            name: format!("{CHART_SECRET}{path}"),
+            value: b"123".to_vec(),
+            file: false,
+            path: String::new(),
+        });
+        let typed = TypedValues { values, ..TypedValues::default() };
+        let (all, _) = values_of(&typed, &[], &secrets).unwrap();
+        assert_eq!(all, json!({"text": "123", "number": 123, "gone": ""}));
+    }
 
     #[test]
     fn variables_and_secrets_win_over_typed_values() {
@@ -154,6 +176,7 @@ mod tests {
                 r#"{"tls":{"ca":null}}"#.into(),
             ],
             set: [("hosts[0].b", "2"), ("auth.pin", "4"), ("replicas", "1")].map(owned).into(),
+            secrets: Vec::new(),
         };
         let env =
             [("image__tag", "1.0"), ("replicas", "3"), ("tls__on", "true"), ("MUSTER_APP", "x")]

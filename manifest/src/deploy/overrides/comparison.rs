@@ -20,7 +20,7 @@ pub(super) struct Comparison<'a> {
 impl Comparison<'_> {
     pub(super) fn follow_file(&mut self, changes: &mut v1::Override, old: &v1::Application) {
         let new = self.new;
-        let Some((was, is)) = chart::documents(old).zip(chart::documents(new)) else {
+        let Some((was, is)) = chart::both_documents(old, new) else {
             if *changes != v1::Override::default() {
                 let message = format!(
                     "the values of {} are too large to compare, so its overrides stay",

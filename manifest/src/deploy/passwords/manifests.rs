@@ -1,15 +1,17 @@
 //! Takes the passwords out of the manifest of a package, a deployment or a task.
 
-use super::{Hider, Store, hidden_words, is_of_word, visible};
+use super::{Hider, Store, hidden_words, is_of_word, is_value, visible};
 use crate::{Change, Present, import::compose::passwords};
 use api::{
     json::Schema,
     v1::{self, document::Draft, object_spec::Spec},
 };
-use model::Rejection;
+use model::{Parameter, Rejection};
 
 /// The beginnings of the fields that may have passwords.
-const FIELDS: [&str; 6] = [
+const FIELDS: [&str; 8] = [
+    "spec.profiles",
+    "spec.parameters",
     "spec.applications",
     "spec.overrides",
     "spec.onClusters",
@@ -19,7 +21,8 @@ const FIELDS: [&str; 6] = [
 ];
 
 /// Replaces the passwords of a change by references. One that touches none of their fields stays as it is, so what an
-/// earlier release has stored with its passwords still applies as unchanged.
+/// earlier release has stored with its passwords still applies as unchanged. `declared` are the parameters of a
+/// deployment's package.
 ///
 /// # Errors
 /// `INVALID_OPTION` for a password that no host can fill in.
@@ -27,6 +30,7 @@ pub fn hide_in_change(
     schema: &Schema,
     present: Option<&Present>,
     change: &mut Change,
+    declared: &[Parameter],
     store: Store<'_>,
 ) -> Result<(), Rejection> {
     let has_passwords =
@@ -41,12 +45,24 @@ pub fn hide_in_change(
             for (position, application) in draft.applications.iter_mut().enumerate() {
                 hider.application(application, &format!("spec.applications[{position}]"))?;
             }
+            for profile in draft.catalog.iter_mut().flat_map(|catalog| &mut catalog.profiles) {
+                move_defaults(profile, &draft.applications);
+                for (name, changes) in &mut profile.overrides {
+                    hider.changes(format!("profiles/{}/{name}", profile.name), changes);
+                }
+            }
         }
         Some(Draft::Deployment(v1::DeploymentDraft { spec: Some(spec), .. })) => {
-            let of_clusters = spec.on_clusters.iter_mut().flat_map(|entry| &mut entry.overrides);
-            for (name, changes) in of_clusters.chain(&mut spec.overrides) {
-                hider.application = format!("overrides/{name}");
-                hider.variables(&mut changes.env, true);
+            hider.parameters(&mut spec.parameters, declared);
+            for (name, changes) in &mut spec.overrides {
+                hider.changes(format!("overrides/{name}"), changes);
+            }
+            for (position, entry) in spec.on_clusters.iter_mut().enumerate() {
+                hider.application = format!("onClusters/{position}");
+                hider.parameters(&mut entry.parameters, declared);
+                for (name, changes) in &mut entry.overrides {
+                    hider.changes(format!("onClusters/{position}/{name}"), changes);
+                }
             }
         }
         Some(Draft::Object(v1::ObjectDraft { spec: Some(v1::ObjectSpec { spec: Some(Spec::Task(task)) }), .. }))
@@ -63,6 +79,37 @@ pub fn hide_in_change(
     Ok(())
 }
 
+/// Makes each default with a password an override of its profile, because a default cannot name a secret.
+fn move_defaults(profile: &mut v1::Profile, applications: &[v1::Application]) {
+    for parameter in &mut profile.parameters {
+        let is_text =
+            !matches!(parameter.r#type(), v1::ParameterType::Number | v1::ParameterType::Boolean);
+        // The rules reject the default of these two.
+        let is_free = is_text && !parameter.mandatory && !parameter.secret;
+        let name = parameter.name.clone();
+        let Some(text) = parameter.default.take_if(|text| is_free && is_value(&name, text)) else {
+            continue;
+        };
+        if std::mem::take(&mut parameter.preset) {
+            continue;
+        }
+        for application in applications {
+            if parameter.application.as_ref().is_some_and(|only| *only != application.name) {
+                continue;
+            }
+            let changes = profile.overrides.entry(application.name.clone()).or_default();
+            if application.driver() == v1::DriverKind::Helm {
+                changes
+                    .set
+                    .insert(name.clone(), serde_json::Value::from(text.as_str()).to_string());
+            } else {
+                let value = Some(v1::value::Value::Literal(text.clone()));
+                changes.env.insert(name.clone(), v1::Value { value });
+            }
+        }
+    }
+}
+
 /// Removes the words from the first password on from a command, because a host fills only arguments.
 fn take_rest(command: &mut Vec<String>, at: &str) -> Result<Vec<String>, Rejection> {
     let Some((program, words)) = command.split_first() else { return Ok(Vec::new()) };
@@ -74,12 +121,23 @@ fn take_rest(command: &mut Vec<String>, at: &str) -> Result<Vec<String>, Rejecti
 }
 
 impl Hider<'_> {
+    fn changes(&mut self, place: String, changes: &mut v1::Override) {
+        self.application = place;
+        self.variables(&mut changes.env, true);
+        self.words("OVERRIDE", "", &mut changes.args, &mut changes.env);
+        self.values(&mut changes.values, &mut changes.set);
+    }
+
     fn application(
         &mut self,
         application: &mut v1::Application,
         at: &str,
     ) -> Result<(), Rejection> {
         self.application = format!("applications/{}", application.name);
+        if let Some(chart) = application.process.as_mut().and_then(|process| process.chart.as_mut())
+        {
+            self.values(&mut chart.values, &mut chart.set);
+        }
         let v1::Application { env, artifacts, process, .. } = application;
         self.variables(env, true);
         if let Some(v1::Process { command, args, migrations, .. }) = process {

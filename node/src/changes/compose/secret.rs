@@ -152,6 +152,23 @@ impl ProjectSecret {
         self.values.values().map(Vec::len).sum()
     }
 
+    pub(in crate::changes) fn name(&self) -> &Name {
+        &self.name
+    }
+
+    /// The command that changes it as it is in `state`, and names its owner.
+    pub(in crate::changes) fn command_on(
+        &self,
+        state: &State,
+        change: impl Fn(Secret, u32) -> Result<Secret, Status>,
+    ) -> Result<Command, Status> {
+        let mut command = command_on(state, (&self.tenant, &self.name), change)?;
+        if let Command::ApplyObject { draft, .. } = &mut command {
+            draft.annotations.insert(ANNOTATION.to_owned(), self.deployment.to_string());
+        }
+        Ok(command)
+    }
+
     /// Adds the values of `version`, which `trial` has, and removes those that nothing refers to.
     pub(in crate::changes) fn add_to(
         &self,
@@ -177,7 +194,7 @@ impl ProjectSecret {
         // The guard of the first change in a batch covers the others.
         let is_repeated = trial.state().secret(tenant, name) != state.secret(tenant, name);
         let command = |removes: bool| {
-            let mut command = command_on(&state, (tenant, name), |mut secret, newest| {
+            let mut command = self.command_on(&state, |mut secret, newest| {
                 for (key, value) in &self.values {
                     set_value(&context, &mut secret, (tenant, name, key), newest, value)?;
                 }
@@ -187,7 +204,6 @@ impl ProjectSecret {
                 Ok(secret)
             })?;
             if let Command::ApplyObject { draft, .. } = &mut command {
-                draft.annotations.insert(ANNOTATION.to_owned(), self.deployment.to_string());
                 draft.if_revision.take_if(|_| is_repeated);
             }
             Ok::<_, Status>(command)
@@ -268,8 +284,9 @@ impl ProjectSecret {
                     && !versions.contains(package.version.as_str())
                     && state.releases.get(&release).is_none()
             });
-        let of_specs = specs.into_iter().flat_map(values_of_spec);
-        let mut kept = self.keys(of_specs);
+        let mut kept = self.keys(specs.iter().copied().flat_map(values_of_spec));
+        let of_charts = specs.iter().copied().flat_map(DeploymentSpec::stand_ins);
+        kept.extend(of_charts.filter(|found| found.0 == self.name).map(|found| found.1));
         kept.extend(needed.into_iter().flat_map(|package| self.keys_of(package)));
         // The spec with the passwords of flags comes after the secret.
         kept.extend(self.values.keys().map(String::as_str));
@@ -294,11 +311,12 @@ impl ProjectSecret {
         Ok(outdated)
     }
 
-    fn keys_of<'a>(&self, package: &'a Package) -> BTreeSet<&'a str> {
+    pub(in crate::changes) fn keys_of<'a>(&self, package: &'a Package) -> BTreeSet<&'a str> {
         let of_charts =
             package.applications.iter().flat_map(|own| own.process.chart.secrets.values());
         let mut keys = self.keys(values_of_package(package));
         keys.extend(of_charts.filter(|own| own.name == self.name).map(|own| own.key.as_str()));
+        keys.extend(package.stand_ins().filter(|found| found.0 == self.name).map(|found| found.1));
         keys
     }
 

@@ -6,6 +6,7 @@ mod outdated;
 mod overrides;
 mod passwords;
 mod reports;
+mod values;
 
 use crate::{
     tests::node::{TestNode, deployment_of},
